@@ -273,6 +273,9 @@ pub struct LastReportedStatus {
     /// The digest of the bundle of the last successful full sync.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applied: Option<Digest>,
+    /// The digest of the bundle with which `resources` were compared. Older hubs send none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target: Option<Digest>,
     /// The Application's latest operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<OperationReport>,
@@ -299,6 +302,9 @@ pub struct ReportedResources {
     /// Those of both lists that an unverified revision may have taken over.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub taken_over: Vec<ResourceKey>,
+    /// Those of `desired` that were OutOfSync.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub differing: Vec<ResourceKey>,
     /// The resources with edits that wait for a manual sync, each with its [`ResourceStatus::unapplied`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unapplied: Vec<(ResourceKey, Box<str>)>,
@@ -318,8 +324,10 @@ impl ReportedResources {
         };
         let from = |origin| known.clone().filter(|it| it.origin == Some(origin)).map(ResourceStatus::key).collect();
         let (created, taken_over) = (from(ResourceOrigin::Created), from(ResourceOrigin::MayBeTakenOver));
+        let differing = known.clone().filter(|it| it.status == SyncStatus::OutOfSync && !it.requires_pruning);
+        let differing = differing.map(ResourceStatus::key).collect();
         let unapplied = resources.iter().filter_map(|it| Some((it.key(), it.unapplied.clone()?))).collect();
-        Self { desired: keys(false), extraneous: keys(true), created, taken_over, unapplied }
+        Self { desired: keys(false), extraneous: keys(true), created, taken_over, differing, unapplied }
     }
 
     /// Returns whether no resource is listed.

@@ -30,7 +30,7 @@ pub(crate) use self::{
     lists::{DuplicateKey, duplicate_keys, list_keys},
     replicas::{changes_replicas, leave_replicas},
     selectors::{SelectorHistory, selector_keys},
-    unapplied::without_unapplied_edits,
+    unapplied::{can_omit_edits, without_unapplied_edits},
 };
 
 /// The JSON pointer length, in bytes, at which a search stops descending.
@@ -53,6 +53,14 @@ pub struct FieldDifference {
     /// The digest of the pointer, the manifest's value and the live value.
     pub(crate) digest: Digest,
     pub(crate) kind: DifferenceKind,
+}
+
+impl FieldDifference {
+    /// Returns whether one of the two fields is or contains the other.
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        let [own, other] = [self, other].map(|difference| format!("{}/", difference.pointer));
+        own.starts_with(&other) || other.starts_with(&own)
+    }
 }
 
 /// The ownership of a differing field, which shows who can have caused the difference.

@@ -1,6 +1,6 @@
 //! Sync options from the Application, the operation and the resource. A resource's own options take precedence.
 
-use crate::metadata::Metadata;
+use crate::{action::ApplyMode, metadata::Metadata};
 
 /// The annotation that contains a resource's own sync options.
 pub const OPTIONS_ANNOTATION: &str = "argocd.argoproj.io/sync-options";
@@ -34,6 +34,17 @@ impl SyncOptions {
     #[must_use]
     pub fn is(&self, object: &impl Metadata, name: &str, value: &str) -> bool {
         self.value_for(object, name) == Some(value)
+    }
+}
+
+/// Returns the write method that the sync options select for a resource that is not recreated.
+pub(crate) fn apply_mode(manifest: &impl Metadata, options: &SyncOptions) -> ApplyMode {
+    if options.is(manifest, "Replace", "true") {
+        ApplyMode::Replace
+    } else if options.is(manifest, "ServerSideApply", "false") {
+        ApplyMode::ClientSide
+    } else {
+        ApplyMode::ServerSide
     }
 }
 

@@ -37,6 +37,8 @@ const EDITORS: [&str; 5] = ["oc", "k9s", "node-fetch", "Mozilla", "dashboard"];
 
 /// The label that Argo CD uses for tracking, instead of or in addition to its annotation.
 const ARGO_LABEL: &str = "app.kubernetes.io/instance";
+/// The label that Helm adds to the objects of a release.
+const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
 /// The annotation that distinguishes the objects of several Argo CD installations.
 const ARGO_INSTALLATION: &str = "argocd.argoproj.io/installation-id";
 
@@ -153,13 +155,18 @@ pub fn inherited(live: &Value, desired: &Value) -> Option<Value> {
         })
         .collect();
     let mut fields = joined(wanted.iter(), desired);
-    // Argo CD's tracking metadata is not in Git. The first sync removes it, but it must not make the resource
+    // The tracking metadata of Argo CD and Helm is not in Git. The first sync removes it, but it must not make the resource
     // OutOfSync.
     let tracked = tracking::tracked_by(live);
     if tracked.is_some() && tracked == manifest::label(live, ARGO_LABEL) {
         leave(&mut fields, &["f:metadata", "f:labels", &format!("f:{ARGO_LABEL}")]);
     }
-    leave(&mut fields, &["f:metadata", "f:annotations", &format!("f:{ARGO_INSTALLATION}")]);
+    for annotation in [ARGO_INSTALLATION, "meta.helm.sh/release-name", "meta.helm.sh/release-namespace"] {
+        leave(&mut fields, &["f:metadata", "f:annotations", &format!("f:{annotation}")]);
+    }
+    if manifest::label(live, MANAGED_BY_LABEL) == Some("Helm") {
+        leave(&mut fields, &["f:metadata", "f:labels", &format!("f:{MANAGED_BY_LABEL}")]);
+    }
     Some(fields)
 }
 

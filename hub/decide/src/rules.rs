@@ -233,6 +233,7 @@ impl CommonRules {
                 receipt.ordinal != record.ordinal && receipt.applied == record.released.as_ref().map(|it| it.digest);
             said.last = Some(Box::new(LastReportedStatus {
                 applied: receipt.applied.filter(|_| !is_moved),
+                target: receipt.target,
                 operation,
                 was_sick_before,
                 ..LastReportedStatus::default()

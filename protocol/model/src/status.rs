@@ -234,7 +234,7 @@ pub struct ResourceStatus {
     /// Windlass only: how the Application got the resource, if no verified revision contains it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<ResourceOrigin>,
-    /// Windlass only: the keyed digest of the manifest, if the resource has edits that wait for a manual sync.
+    /// Windlass only: the keyed digest of the manifest, if the resource has or may have edits that wait for a manual sync.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unapplied: Option<Box<str>>,
     #[serde(skip_serializing_if = "is_zero")]

@@ -50,6 +50,7 @@ impl Defaults {
 fn depends(field: &str, beside: &Map<String, Value>) -> Option<Value> {
     let text = |key: &str| beside.get(key).and_then(Value::as_str);
     match field {
+        "serviceAccount" => beside.get("serviceAccountName").cloned(),
         "targetPort" => beside.get("port").cloned(),
         "imagePullPolicy" => Some(Value::from(if is_latest(text("image")?) { "Always" } else { "IfNotPresent" })),
         "policyTypes" => {

@@ -183,12 +183,12 @@ fn a_partial_write_restores_drift_and_leaves_out_edits() {
     let item = |name: &str| (format!("k:{}", json!({"name": name})), json!({".": {}, "f:name": {}, "f:value": {}}));
     let owned = json!({"f:spec": {"f:tls": {}, "f:old": {}, "f:env": Value::from_iter([item("A"), item("B")])}});
     let env = |names: [&str; 2], value: &str| names.map(|name| json!({"name": name, "value": value}));
-    let spec = json!({"replicas": 9, "old": false, "tls": [{"secretName": "s"}], "env": env(["A", "B"], "1.1")});
-    let desired = json!({"spec": {"replicas": 2, "new": false, "tls": [{}], "env": env(["B", "A"], "1.10")}});
+    let spec = json!({"replicas": 9, "context": {}, "old": false, "tls": [{"secretName": "s"}], "env": env(["A", "B"], "1.1")});
+    let desired = json!({"spec": {"replicas": 2, "new": false, "context": {"user": 0}, "tls": [{}], "env": env(["B", "A"], "1.10")}});
     let mut expected = spec.clone();
     expected["replicas"] = json!(2);
-    assert_eq!(without_unapplied_edits(&desired, &with_owned(json!({"spec": spec}), owned)).unwrap()["spec"], expected);
-    assert_eq!(without_unapplied_edits(&desired, &json!({"spec": spec})), None);
+    assert_eq!(without_unapplied_edits(&desired, &with_owned(json!({"spec": spec}), owned))["spec"], expected);
+    assert!(!can_omit_edits(&desired, &json!({"spec": spec})));
 }
 
 #[test]

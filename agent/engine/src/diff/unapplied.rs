@@ -9,37 +9,42 @@ use windlass_model::manifest;
 use super::{
     approximate,
     fields::{self, OwnedFields},
-    lists::{owned_element, unique_identities},
+    lists::{duplicate_keys, owned_element, unique_identities},
     walk::PathSegment,
 };
 
-/// Returns the manifest with its unapplied edits reverted, or `None` if Windlass has never applied the object.
-pub(crate) fn without_unapplied_edits(desired: &Value, live: &Value) -> Option<Value> {
-    let applied = Some(fields::applied_by_us(live)).filter(|applied| !applied.is_leaf())?;
-    let mut restored = restore("", desired, live, applied);
+/// Returns whether Windlass has written the object with server-side apply, and can do so again.
+pub(crate) fn can_omit_edits(desired: &Value, live: &Value) -> bool {
+    !fields::applied_by_us(live).is_leaf() && duplicate_keys(desired).is_empty()
+}
+
+/// Returns the manifest with its unapplied edits reverted. It needs [`can_omit_edits`].
+pub(crate) fn without_unapplied_edits(desired: &Value, live: &Value) -> Value {
+    let mut restored = restore("", desired, live, fields::applied_by_us(live));
     windlass_formats::json::remove(&mut restored, &["metadata", "annotations", manifest::APPLIED_ANNOTATION]);
-    Some(restored)
+    restored
 }
 
 /// The recursion is bounded by the nesting limit of the parser that read `live`.
 fn restore(name: &str, desired: &Value, live: &Value, owned: OwnedFields<'_>) -> Value {
     match live {
-        _ if owned.is_leaf() => live.clone(),
-        Value::Object(live) => {
+        _ if owned.is_known() && owned.is_leaf() => live.clone(),
+        Value::Object(live) if owned.is_known() || desired.is_object() => {
             let is_unapplied = |key: &str, value: &Value| {
                 !live.contains_key(key)
                     && approximate::may_be_dropped(&[PathSegment::Key(name), PathSegment::Key(key)], value)
             };
             let wanted = desired.as_object().into_iter().flatten().filter(|(key, value)| !is_unapplied(key, value));
             let mut restored: Map<String, Value> = wanted.map(|(key, value)| (key.clone(), value.clone())).collect();
-            for (key, value) in owned.keys().filter_map(|key| live.get_key_value(key)) {
+            for (key, value) in live.iter().filter(|(key, _)| desired.get(key).is_some() || owned.child(key).is_known())
+            {
                 let desired = desired.get(key).unwrap_or(&Value::Null);
                 restored.insert(key.clone(), restore(key, desired, value, owned.child(key)));
             }
             Value::Object(restored)
         }
         Value::Array(live) => restore_list(desired, live, owned).unwrap_or_else(|| desired.clone()),
-        _ => live.clone(),
+        _ => desired.clone(),
     }
 }
 

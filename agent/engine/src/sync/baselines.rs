@@ -9,9 +9,16 @@ use std::{
 };
 
 use windlass_formats::time::Millis;
-use windlass_model::manifest::ResourceKey;
+use windlass_model::{ids::Digest, manifest::ResourceKey, secret_references::REFERENCES_ANNOTATION};
+use windlass_protocol::rules::LastReportedStatus;
 
-use crate::{applied::Fingerprint, resume::Baseline, scope::SharedKey};
+use super::verdict::Criteria;
+use crate::{
+    applied::Fingerprint,
+    metadata::Metadata as _,
+    resume::Baseline,
+    scope::{ResolvedBundle, SharedKey},
+};
 
 /// The number of dry-run manifests that one baseline remembers: those of the target, released and applied bundles.
 const TESTED_MAX: usize = 3;
@@ -28,6 +35,9 @@ pub(super) struct Baselines {
     complete: BTreeSet<SharedKey>,
     failures: BTreeMap<SharedKey, DryRunFailure>,
     unsaved_dry_runs: usize,
+    /// A bundle, and its resources that the last report showed as Synced. They count as applied, if the agent has lost its
+    /// checkpoint and with it the manifests of the applied bundle.
+    recalled: Option<(Digest, BTreeSet<ResourceKey>)>,
 }
 
 /// A dry run that gave no result.
@@ -48,6 +58,38 @@ impl Baselines {
     pub(super) fn to_saved(&self) -> Vec<(SharedKey, Baseline)> {
         let saved = self.known.iter().filter(|(_, baseline)| !baseline.is_derived);
         saved.map(|(key, baseline)| (Arc::clone(key), baseline.clone())).collect()
+    }
+
+    /// Restores from the last status report which manifests count as applied. `has_applied_bundle` is whether the hub still
+    /// sends the manifests of the applied bundle, which then all count.
+    pub(super) fn recall(&mut self, last: &LastReportedStatus, has_applied_bundle: bool) {
+        for (key, manifest) in &last.resources.unapplied {
+            self.edit(&Arc::new(key.clone()), |baseline| baseline.assumed = Fingerprint::parse(manifest));
+        }
+        self.recalled = last.target.filter(|_| !has_applied_bundle && last.applied.is_some()).map(|target| {
+            let differing: BTreeSet<&ResourceKey> = last.resources.differing.iter().collect();
+            (target, last.resources.desired.iter().filter(|key| !differing.contains(key)).cloned().collect())
+        });
+    }
+
+    /// Records which manifests of a newly loaded bundle count as applied: all if `is_applied`, and else the recalled ones.
+    pub(super) fn assume(
+        &mut self,
+        (digest, bundle): (Digest, &ResolvedBundle),
+        is_applied: bool,
+        criteria: &Criteria<'_>,
+    ) {
+        let recalled = self.recalled.take_if(|(target, _)| *target == digest).map(|(_, keys)| keys);
+        if !is_applied && recalled.is_none() {
+            return;
+        }
+        for item in bundle.items.values().filter(|item| recalled.as_ref().is_none_or(|keys| keys.contains(&*item.key)))
+        {
+            // The values of a Secret with references change without a new bundle.
+            if item.manifest.control_annotation(REFERENCES_ANNOTATION).is_none() {
+                self.edit(&item.key, |baseline| baseline.assumed = Some(criteria.fingerprint(&item.manifest)));
+            }
+        }
     }
 
     pub(super) fn get(&self, key: &ResourceKey) -> Option<&Baseline> {

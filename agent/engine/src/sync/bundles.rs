@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
 };
 
-use windlass_model::{ids::Digest, manifest::ResourceKey, secret_references::REFERENCES_ANNOTATION};
+use windlass_model::{ids::Digest, manifest::ResourceKey};
 use windlass_protocol::message::BundleRef;
 
 use super::{
@@ -25,7 +25,6 @@ use super::{
 use crate::{
     diff::IgnoreRules,
     discovery::{GroupKind, Kinds, Scope},
-    metadata::Metadata as _,
     options::SyncOptions,
     packed::Packed,
     scope::{self, ResolvedManifest},
@@ -235,15 +234,8 @@ impl Bundles {
             let earlier = self.replaced.as_ref().or_else(|| self.comparisons.values().next());
             let share = |key: ResourceKey| cache.share_key(key);
             let resolved = scope::resolve_packed_bundle(manifests, &destination, earlier.map(|it| &it.placed), &share);
-            if assumed == Some(digest) {
-                // The values of a Secret with references change without a new bundle.
-                let is_fixed =
-                    |item: &&Arc<ResolvedManifest>| item.manifest.control_annotation(REFERENCES_ANNOTATION).is_none();
-                for item in resolved.items.values().filter(is_fixed) {
-                    comparer.baselines.edit(&item.key, |it| it.assumed = Some(criteria.fingerprint(&item.manifest)));
-                }
-                record.edit_lazily().has_assumed_manifests = true;
-            }
+            comparer.baselines.assume((digest, &resolved), assumed == Some(digest), &criteria);
+            record.edit_lazily().has_assumed_manifests |= assumed == Some(digest);
             let customizations = Arc::clone(&environment.customizations);
             comparer.is_released = Some(digest) == released;
             let comparison = Comparison::new(resolved, customizations, earlier, &mut comparer);

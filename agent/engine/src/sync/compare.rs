@@ -103,8 +103,8 @@ pub(super) enum Doubt {
     Observed,
     /// The manifest counts as applied, so its dry run is not urgent.
     Queued,
-    /// The dry run failed with this message. The flag is whether the manifest counts as applied.
-    Failed(String, bool),
+    /// The dry run failed with this message. The fingerprint is that of the manifest, if it counts as applied.
+    Failed(String, Option<Fingerprint>),
 }
 
 impl Difference {
@@ -119,7 +119,7 @@ impl Difference {
 impl Remark {
     /// Returns whether the resource has or may have unapplied edits, which only a user's sync writes.
     pub(super) const fn needs_manual_sync(&self) -> bool {
-        matches!(self, Self::Unapplied(..) | Self::Approximate(Doubt::Queued | Doubt::Failed(_, true)))
+        matches!(self, Self::Unapplied(..) | Self::Approximate(Doubt::Queued | Doubt::Failed(_, Some(_))))
     }
 }
 

@@ -29,10 +29,12 @@ pub(super) fn describe(remark: &Remark) -> String {
     }
 }
 
-/// Returns the fingerprint of a manifest with unapplied edits, from which a replaced agent recognizes it.
+/// Returns the fingerprint of a manifest that has or may have unapplied edits, from which a replaced agent recognizes it.
 pub(super) fn unapplied_manifest(remark: &Remark) -> Option<Box<str>> {
     match remark {
-        Remark::Unapplied(manifest, _) => Some(manifest.to_string().into()),
+        Remark::Unapplied(manifest, _) | Remark::Approximate(Doubt::Failed(_, Some(manifest))) => {
+            Some(manifest.to_string().into())
+        }
         Remark::Altered(_) | Remark::Approximate(_) => None,
     }
 }

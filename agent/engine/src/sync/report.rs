@@ -181,7 +181,7 @@ impl Reporter<'_> {
         let key: &ResourceKey = &item.key;
         let unapplied = remark.and_then(remarks::unapplied_manifest);
         let status = match verdict {
-            ResourceComparison::Synced if unapplied.is_some() => SyncStatus::OutOfSync,
+            ResourceComparison::Synced if matches!(remark, Some(Remark::Unapplied(..))) => SyncStatus::OutOfSync,
             ResourceComparison::Synced => SyncStatus::Synced,
             ResourceComparison::Missing | ResourceComparison::Different(_) | ResourceComparison::Shared(_) => {
                 SyncStatus::OutOfSync
@@ -202,7 +202,12 @@ impl Reporter<'_> {
         };
         let health = self.view.health_of(item, known);
         let (origin, sync_wave) = (lost_takeovers::origin(self.record, key), item.wave);
-        if status == SyncStatus::Synced && message.is_empty() && health.is_none() && origin.is_none() && sync_wave == 0
+        if status == SyncStatus::Synced
+            && message.is_empty()
+            && health.is_none()
+            && origin.is_none()
+            && unapplied.is_none()
+            && sync_wave == 0
         {
             return ListEntry::Unchanged { key: Arc::clone(&item.key), version: Arc::clone(&item.version) };
         }

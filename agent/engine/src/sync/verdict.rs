@@ -19,11 +19,12 @@ use super::{
     live_cache::Live,
 };
 use crate::{
+    action::ApplyMode,
     applied::{Fingerprint, RecordKey},
     diff::{self, DifferenceKind, FieldDifference, IgnoreRules, IgnoredFields, Precision},
     extension::Extension,
     metadata::Metadata as _,
-    options::SyncOptions,
+    options::{self, SyncOptions},
     packed::{self, Packed},
     resume::Baseline,
     scope::ResolvedManifest,
@@ -248,7 +249,9 @@ impl ResourceCheck<'_> {
         }
         let is_assumed = self.baselines.get(key).is_some_and(|baseline| baseline.assumed == Some(pair.manifest));
         let failure = self.baselines.failure(key).filter(|_| !is_explained);
-        let failed = failure.map(|failure| Remark::Approximate(Doubt::Failed(failure.message.clone(), is_assumed)));
+        let failed = failure.map(|failure| {
+            Remark::Approximate(Doubt::Failed(failure.message.clone(), is_assumed.then_some(pair.manifest)))
+        });
         if !is_assumed {
             return match failure {
                 Some(failure) if failure.is_forbidden => Some((self.approximate(exact), failed)),
@@ -256,19 +259,38 @@ impl ResourceCheck<'_> {
                 Some(_) | None => Some((Some(self.difference(&exact)), failed)),
             };
         }
-        let (_, drift) = pair.split(Precision::Approximate, self.baselines.get(key));
-        if !drift.is_empty() {
-            // A value that Windlass still owns is an older version, such as that of a failed sync, and needs the manifest.
-            let keeps_unapplied_edits =
-                !drift.iter().any(|it| matches!(it.kind, DifferenceKind::Owned | DifferenceKind::Leftover));
-            let difference = Difference { keeps_unapplied_edits, ..self.difference(&drift) };
-            return (is_explained || failed.is_some()).then_some((Some(difference), failed));
+        self.compare_assumed(&exact, is_explained, failed)
+    }
+
+    /// Separates drift from unapplied edits, for a manifest that counts as applied. An earlier agent would have written
+    /// every difference that an approximate comparison finds.
+    fn compare_assumed(
+        &self,
+        exact: &[FieldDifference],
+        is_explained: bool,
+        failed: Option<Remark>,
+    ) -> Option<(Option<Difference>, Option<Remark>)> {
+        let (_, drift) = self.pair.split(Precision::Approximate, self.baselines.get(&self.item.key));
+        if !is_explained && failed.is_none() {
+            return drift.is_empty().then_some((None, Some(Remark::Approximate(Doubt::Queued))));
         }
-        let unapplied = || Remark::Unapplied(pair.manifest, Difference::of(exact.iter().map(|it| it.pointer.as_str())));
-        Some((
-            None,
-            Some(if is_explained { unapplied() } else { failed.unwrap_or(Remark::Approximate(Doubt::Queued)) }),
-        ))
+        // A value that Windlass still owns is an older version, such as that of a failed sync, and needs the manifest.
+        let is_outdated = drift.iter().any(|it| matches!(it.kind, DifferenceKind::Owned | DifferenceKind::Leftover));
+        let mut edits = exact.iter().filter(|edit| !drift.iter().any(|it| it.overlaps(edit))).peekable();
+        if is_outdated || edits.peek().is_none() {
+            return Some((Some(self.difference(&drift)), failed));
+        }
+        let remark = |fields: &mut dyn Iterator<Item = &FieldDifference>| {
+            let fields = Difference::of(fields.map(|difference| difference.pointer.as_str()));
+            Some(failed.unwrap_or(Remark::Unapplied(self.pair.manifest, fields)))
+        };
+        let Pair { desired, live, .. } = &self.pair;
+        let can_heal = options::apply_mode(&self.item.manifest, &self.criteria.options) == ApplyMode::ServerSide
+            && diff::can_omit_edits(desired, live);
+        if drift.is_empty() || (is_explained && !can_heal) {
+            return Some((None, remark(&mut exact.iter())));
+        }
+        Some((Some(Difference { keeps_unapplied_edits: true, ..self.difference(&drift) }), remark(&mut edits)))
     }
 
     /// Returns the result for an object that has its manifest. `has_accepted` is whether the API server changed anything.

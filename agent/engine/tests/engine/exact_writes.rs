@@ -11,7 +11,7 @@ use windlass_model::{
         conditions::{APPROXIMATE_COMPARISON, UNAPPLIED_EDITS},
     },
 };
-use windlass_protocol::rules::{ApplicationRules, LastReportedStatus};
+use windlass_protocol::rules::{ApplicationRules, LastReportedStatus, ReportedResources};
 
 use crate::{driver::*, lost_checkpoint::lose_checkpoint};
 
@@ -291,4 +291,29 @@ fn a_selector_key_from_a_webhook_is_no_drift_after_a_replace() {
     driver.release(&[web(json!({"nodeSelector": {"disk": "ssd"}}))]);
     driver.run(LONG);
     assert_eq!((driver.writes().len(), driver.status().sync), (1, SyncStatus::Synced));
+}
+
+#[test]
+fn a_lost_edit_is_found_while_a_newer_revision_waits() {
+    let hardened = web(json!({"automountServiceAccountToken": false}));
+    let mut driver = upgraded(&web(json!({})), std::slice::from_ref(&hardened), None);
+    let resources = ReportedResources { desired: vec![ResourceKey::of(&hardened)], ..ReportedResources::default() };
+    let (applied, target) = (driver.status().applied, Some(driver.release(&[hardened, config("a", "1")])));
+    driver.disk = None;
+    driver.restart();
+    let last = LastReportedStatus { applied, target, resources, ..LastReportedStatus::default() };
+    driver.reconciler.handle_rules(ApplicationRules { last: Some(Box::new(last)), ..ApplicationRules::default() });
+    driver.run(LONG);
+    assert_eq!(driver.writes(), ["apply ConfigMap default/a"]);
+    assert_eq!(conditions(&driver), [UNAPPLIED_EDITS]);
+}
+
+#[test]
+fn drift_waits_with_a_lost_edit_if_a_write_cannot_leave_the_edit_out() {
+    let replaced = |fields: Value| annotated(web(fields), "argocd.argoproj.io/sync-options", "Replace=true");
+    let mut driver = upgraded(&replaced(json!({})), &[replaced(json!({"hostUsers": false}))], None);
+    edit(&mut driver, "kubectl-edit", json!({"spec": {"replicas": 9}}));
+    assert_eq!((driver.writes().len(), driver.status().sync), (0, SyncStatus::OutOfSync));
+    assert_eq!(conditions(&driver), [UNAPPLIED_EDITS]);
+    assert!(driver.status().resources[0].message.contains("/spec/replicas"));
 }

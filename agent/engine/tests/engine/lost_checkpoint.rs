@@ -23,8 +23,13 @@ const CLAIM: &str = "PersistentVolumeClaim";
 pub(crate) fn lose_checkpoint(driver: &mut Driver, epoch: u64, meanwhile: impl FnOnce(&mut Driver)) {
     let status = driver.status();
     let resources = ReportedResources::of(&status.resources);
-    let last =
-        LastReportedStatus { applied: status.applied, operation: status.operation, resources, ..Default::default() };
+    let last = LastReportedStatus {
+        applied: status.applied,
+        target: status.target,
+        operation: status.operation,
+        resources,
+        ..Default::default()
+    };
     meanwhile(driver);
     driver.disk = None;
     driver.restart();

@@ -15,7 +15,7 @@ use crate::{
     diff::{self, WriteMethod},
     discovery::GroupKind,
     metadata::Metadata as _,
-    options::SyncOptions,
+    options::{self, SyncOptions},
     packed::Packed,
     prepare,
     resume::Cause,
@@ -241,14 +241,16 @@ impl Runner<'_> {
         if !matches!(task.work, TaskWork::Apply { .. }) {
             return false;
         }
-        let applied = live.filter(|_| writing == WriteMethod::Apply).zip(self.cache.get(&task.key));
-        let partial = applied.filter(|_| task.keeps_unapplied_edits);
-        match (partial.and_then(|(live, _)| diff::without_unapplied_edits(object, live)), environment.record_key) {
+        let partial = live.filter(|live| {
+            task.keeps_unapplied_edits && writing != WriteMethod::Whole && diff::can_omit_edits(object, live)
+        });
+        match (partial.map(|live| diff::without_unapplied_edits(object, live)), environment.record_key) {
             (Some(partial), _) => *object = partial,
             (None, Some(key)) => key.stamp(object, key.fingerprint(content.as_bytes())),
             (None, None) => {}
         }
-        let applied = applied.zip(environment.record_key);
+        let applied =
+            live.filter(|_| writing == WriteMethod::Apply).zip(self.cache.get(&task.key)).zip(environment.record_key);
         applied.is_some_and(|((live, known), key)| known.selectors.keep(object, live, key.record(live).as_ref()))
     }
 
@@ -260,7 +262,7 @@ impl Runner<'_> {
         if task.replacing.as_deref() == Some(RECREATE) || (replace && force && !contains_others) {
             ApplyMode::Recreate(deletion_cause::new(self.inputs, self.record, DeletionReason::Recreate))
         } else {
-            declared_mode(manifest, options)
+            options::apply_mode(manifest, options)
         }
     }
 
@@ -277,17 +279,6 @@ impl Runner<'_> {
         let forced = self.is_forced() || self.inputs.sync_options(self.record).is(manifest, "Force", "true");
         let is_fixed = IMMUTABLE_FIELD_PHRASES.iter().any(|words| failure.message.contains(words));
         forced && !contains_others && task.replacing.as_deref() != Some(RECREATE) && is_fixed
-    }
-}
-
-/// Returns the write method that the sync options select for a resource that is not recreated.
-pub(super) fn declared_mode(manifest: &Packed, options: &SyncOptions) -> ApplyMode {
-    if options.is(manifest, "Replace", "true") {
-        ApplyMode::Replace
-    } else if options.is(manifest, "ServerSideApply", "false") {
-        ApplyMode::ClientSide
-    } else {
-        ApplyMode::ServerSide
     }
 }
 

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     action::{Action, ApplyMode, DryRun, Failure, FailureReason, Outcome, Work},
     discovery::GroupKind,
-    options::SyncOptions,
+    options::{self, SyncOptions},
     order::Phase,
     packed::Packed,
     scope::{ResolvedManifest, SharedKey},
@@ -51,7 +51,7 @@ impl Runner<'_> {
         let work = TaskWork::Apply { manifest: item.manifest.clone(), in_sync: false };
         let task = Task::new(Arc::clone(&item.key), Arc::clone(&item.version), Phase::Sync, 0, work);
         let options = SyncOptions::new(&self.inputs.assignment.policy.sync_options);
-        let mode = super::issue::declared_mode(&item.manifest, &options);
+        let mode = options::apply_mode(&item.manifest, &options);
         let mut apply = self.build_apply(&task, &item.manifest, (mode, &options), None);
         if self.inputs.awaits_scripts() {
             return None;

@@ -16,7 +16,6 @@ use windlass_protocol::{
 use super::Reconciler;
 use crate::{
     action::LiveChange,
-    applied::Fingerprint,
     discovery::{GroupKind, Kinds},
     metadata::Metadata as _,
     packed::Packed,
@@ -84,12 +83,10 @@ impl Reconciler {
             self.cache.intend(last.resources.keys().cloned());
             hub_restore::recall_kept(&mut self.record, &last);
             self.history.recall(&last);
-            for (key, manifest) in &last.resources.unapplied {
-                self.baselines.edit(&self.cache.share_key(key.clone()), |it| it.assumed = Fingerprint::parse(manifest));
-            }
-            // The hub sends the manifests of no other bundle.
             let mut sent = self.inputs.assignment.target.iter().chain(&self.inputs.assignment.released);
-            self.record.edit().has_assumed_manifests = !sent.any(|bundle| Some(bundle.digest) == last.applied);
+            let has_applied_bundle = sent.any(|bundle| Some(bundle.digest) == last.applied);
+            self.baselines.recall(&last, has_applied_bundle);
+            self.record.edit().has_assumed_manifests = !has_applied_bundle;
             self.operations.recall(&self.inputs, &mut self.record, *last);
         }
         is_new
