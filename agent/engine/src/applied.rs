@@ -15,8 +15,6 @@ use windlass_model::{
     manifest::{self, APPLIED_ANNOTATION},
 };
 
-use crate::diff;
-
 /// The number of hexadecimal digits that identify the key, or one of an object's few selector keys.
 const SHORT_DIGITS: usize = 6;
 
@@ -69,9 +67,9 @@ impl RecordKey {
     }
 
     /// Adds the record of a manifest to the object that is sent for it.
-    pub(crate) fn stamp(&self, object: &mut Value, manifest: Fingerprint) {
+    pub(crate) fn stamp(&self, object: &mut Value, manifest: Fingerprint, selector_keys: &[String]) {
         let mut parts = vec![self.short(APPLIED_ANNOTATION), manifest.to_string()];
-        parts.extend(diff::selector_keys(object).iter().map(|id| self.short(id)));
+        parts.extend(selector_keys.iter().map(|id| self.short(id)));
         json::set(object, &["metadata", "annotations", APPLIED_ANNOTATION], Value::from(parts.join(".")));
     }
 
@@ -100,10 +98,10 @@ mod tests {
     fn only_the_same_key_reads_a_record() {
         let (key, other) = (RecordKey([1; 32]), RecordKey([2; 32]));
         let mut object = json!({"spec": {"selector": {"app": "web"}}});
-        key.stamp(&mut object, key.fingerprint("password"));
+        key.stamp(&mut object, key.fingerprint("password"), &["app".to_owned()]);
         let record = key.record(&object).unwrap();
         assert_eq!(record.manifest, key.fingerprint("password"));
-        assert!(record.has_selector_key(&diff::selector_keys(&object)[0]) && !record.has_selector_key("tier"));
+        assert!(record.has_selector_key("app") && !record.has_selector_key("tier"));
         assert!(other.record(&object).is_none());
         assert_ne!(key.fingerprint("password"), other.fingerprint("password"));
     }

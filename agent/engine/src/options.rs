@@ -37,6 +37,11 @@ impl SyncOptions {
     }
 }
 
+/// Returns whether Windlass may take over other tools' fields. `ClientSideApplyMigration=false` disables this.
+pub(crate) fn migrates(desired: &impl Metadata, options: &SyncOptions) -> bool {
+    !options.is(desired, "ClientSideApplyMigration", "false")
+}
+
 /// Returns the write method that the sync options select for a resource that is not recreated.
 pub(crate) fn apply_mode(manifest: &impl Metadata, options: &SyncOptions) -> ApplyMode {
     if options.is(manifest, "Replace", "true") {

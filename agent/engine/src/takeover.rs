@@ -7,9 +7,7 @@ use windlass_model::manifest::{self, FIELD_MANAGER};
 
 use crate::{
     diff,
-    metadata::Metadata,
     normalize::{self, LAST_APPLIED_ANNOTATION},
-    options::SyncOptions,
     tracking,
 };
 
@@ -124,15 +122,10 @@ fn subtract(fields: &mut Value, other: &Value) {
     });
 }
 
-/// Returns whether a live object has fields to take over. A sync takes them if it [`migrates`] and the manifest has no duplicate list
+/// Returns whether a live object has fields to take over. A sync takes them if it [`migrates`](crate::options::migrates) and the manifest has no duplicate list
 /// keys: such a manifest is merged on the client, which needs the last-applied annotation.
 pub(crate) fn is_possible(live: &Value) -> bool {
     with_former_fields(live, &Value::Null).is_some()
-}
-
-/// Returns whether Windlass may take over other tools' fields. `ClientSideApplyMigration=false` disables this.
-pub(crate) fn migrates(desired: &impl Metadata, options: &SyncOptions) -> bool {
-    !options.is(desired, "ClientSideApplyMigration", "false")
 }
 
 /// Returns the `fieldsV1` set that other deployment tools applied, or `None` if Windlass has already written the
@@ -210,6 +203,10 @@ fn within(fields: &Value, object: &Value) -> Value {
                 // A key field that the manifest omits was defaulted.
                 let is_it = |item: &&Value| element.iter().all(|(name, key)| item.get(name).is_none_or(|it| it == key));
                 object.as_array()?.iter().find(is_it)?
+            }
+            Some(("v", member)) => {
+                let member: Value = serde_json::from_str(member).ok()?;
+                object.as_array()?.iter().find(|item| **item == member)?
             }
             _ => return Some((key.clone(), below.clone())),
         };

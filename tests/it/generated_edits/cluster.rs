@@ -93,7 +93,7 @@ impl<'a> Installation<'a> {
             let mut application = batch.application(&test.repository, NAME, &json!({"name": NAME, "namespace": NAME}));
             application["metadata"]["labels"] = json!({"step": if index < FIRST_STEP_SIZE { "first" } else { "rest" }});
             // A rule for another field must not hide an edit. All copies have this annotation, and no edit changes it.
-            if index % 2 == 0 {
+            if batch.has_ignore_rule {
                 let pointer = "/metadata/annotations/argocd.argoproj.io~1ignore-healthcheck";
                 application["spec"]["ignoreDifferences"] =
                     json!([{"group": "*", "kind": "*", "jsonPointers": [pointer]}]);

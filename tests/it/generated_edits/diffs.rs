@@ -56,7 +56,9 @@ pub(super) async fn check_waiting(
             let resources = status["resources"].as_array().filter(|_| status["sync"]["revision"] == revision);
             let differing = resources.into_iter().flatten().filter(|it| it["status"] == "OutOfSync");
             let differing = BTreeSet::from_iter(differing.map(|it| text(&it["name"])));
-            synced.extend(batch.cases.iter().filter(|case| !differing.contains(case.name.as_str())));
+            // Under `ignoreDifferences`, an edit that leaves the stored object as it is cannot be told from an ignored one.
+            let edited = batch.cases.iter().filter(|case| case.has_effect() || !batch.has_ignore_rule);
+            synced.extend(edited.filter(|case| !differing.contains(case.name.as_str())));
         }
         Ok(synced)
     });

@@ -15,13 +15,17 @@ use crate::fleet::Hub;
 pub(super) struct Batch<'a> {
     pub(super) name: String,
     pub(super) cases: Vec<&'a Case>,
+    pub(super) has_ignore_rule: bool,
 }
 
 impl<'a> Batch<'a> {
     /// Returns Applications with at most `size` cases each.
     pub(super) fn split(prefix: &str, cases: &[&'a Case], size: usize) -> Vec<Self> {
-        let batch =
-            |(number, cases): (usize, &[&'a Case])| Self { name: format!("{prefix}-{number}"), cases: cases.to_vec() };
+        let batch = |(number, cases): (usize, &[&'a Case])| Self {
+            name: format!("{prefix}-{number}"),
+            cases: cases.to_vec(),
+            has_ignore_rule: number % 2 == 0,
+        };
         cases.chunks(size).enumerate().map(batch).collect()
     }
 

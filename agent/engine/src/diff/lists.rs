@@ -16,11 +16,11 @@ use super::{
 impl<'a> DiffWalker<'a> {
     pub(super) fn list(&mut self, key: &'a str, desired: &'a [Value], live: &'a [Value], owners: Owners<'a>) {
         let may_merge = !(self.is_exact && owners.is_atomic);
-        if may_merge && let Some(keys) = self.keys_of(key, &owners) {
-            let [wanted, found] = [desired, live].map(|items| unique_identities(items, &keys));
-            if let Some((wanted, found)) = wanted.zip(found) {
-                return self.keyed(&keys, (desired, &wanted), (live, &found), &owners);
-            }
+        if may_merge
+            && let Some(keys) = self.keys_of(key, &owners)
+            && let Some((wanted, found)) = paired_identities(desired, live, &keys, owners.applied, &owners.all)
+        {
+            return self.keyed(&keys, (desired, &wanted), (live, &found), &owners);
         }
         let has_members = owners.all.iter().any(|fields| fields.members().next().is_some());
         let is_set = has_members || (key == "finalizers" && !owners.all.iter().any(|fields| fields.is_known()));
@@ -104,6 +104,33 @@ pub(super) fn owned_element<'a>(list: OwnedFields<'a>, keys: &[String], name: &s
     let mut elements = list.elements();
     let found = elements.find(|(key, _)| identity(&Value::Object(key.clone()), keys).as_deref() == Some(name));
     found.map(|(_, fields)| fields).unwrap_or_default()
+}
+
+/// Returns the identities of a manifest's elements and of the live ones. A key that the manifest omits has a default, which
+/// the live element shows, unless that element belongs only to other managers.
+pub(super) fn paired_identities(
+    desired: &[Value],
+    live: &[Value],
+    keys: &[String],
+    applied: OwnedFields<'_>,
+    all: &[OwnedFields<'_>],
+) -> Option<(Vec<String>, Vec<String>)> {
+    let (mut wanted, found) = (unique_identities(desired, keys)?, unique_identities(live, keys)?);
+    let is_owned = |fields: &OwnedFields<'_>, name: &str| owned_element(*fields, keys, name).is_known();
+    for (index, item) in desired.iter().enumerate().filter(|(_, item)| keys.iter().any(|key| item.get(key).is_none())) {
+        if wanted.get(index).is_some_and(|name| found.contains(name)) {
+            continue;
+        }
+        let defaulted = live.iter().zip(&found).find(|(stored, name)| {
+            keys.iter().all(|key| item.get(key).is_none_or(|value| stored.get(key) == Some(value)))
+                && !wanted.contains(name)
+                && (is_owned(&applied, name) || !all.iter().any(|fields| is_owned(fields, name)))
+        });
+        if let Some((name, (_, defaulted))) = wanted.get_mut(index).zip(defaulted) {
+            name.clone_from(defaulted);
+        }
+    }
+    Some((wanted, found))
 }
 
 /// Returns the identity of each element, or `None` if one has a duplicate or missing key.

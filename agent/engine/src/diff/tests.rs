@@ -271,3 +271,16 @@ fn a_respected_field_keeps_the_value_of_its_own_element() {
     ignored.respect(&mut manifest, &env(&[("TOKEN", "live"), ("B", "b")]), WriteMethod::Apply, &NoExtension);
     assert_eq!(manifest, env(&[("NEW", "1"), ("TOKEN", "live"), ("B", "b")]));
 }
+
+#[test]
+fn an_element_with_a_defaulted_key_is_compared_with_its_live_element() {
+    let desired = json!({"spec": {"listeners": [{"id": 1, "weight": 5}]}});
+    let live = |manager: &str, weight: u32| {
+        let fields = json!({"f:spec": {"f:listeners": {r#"k:{"id":1,"scheme":"HTTP"}"#: {".": {}, "f:id": {}}}}});
+        json!({"spec": {"listeners": [{"id": 1, "scheme": "HTTP", "weight": weight}]},
+            "metadata": {"managedFields": [{"manager": manager, "operation": "Apply", "fieldsV1": fields}]}})
+    };
+    assert_eq!(differences(&desired, &live("windlass", 5), Precision::Exact), [""; 0]);
+    assert_eq!(differences(&desired, &live("windlass", 6), Precision::Exact), ["/spec/listeners/0/weight"]);
+    assert_eq!(differences(&desired, &live("other", 5), Precision::Exact), ["/spec/listeners/0"]);
+}

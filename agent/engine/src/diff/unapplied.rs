@@ -9,7 +9,7 @@ use windlass_model::manifest;
 use super::{
     approximate,
     fields::{self, OwnedFields},
-    lists::{duplicate_keys, owned_element, unique_identities},
+    lists::{duplicate_keys, owned_element, paired_identities},
     walk::PathSegment,
 };
 
@@ -51,7 +51,7 @@ fn restore(name: &str, desired: &Value, live: &Value, owned: OwnedFields<'_>) ->
 fn restore_list(desired: &Value, live: &[Value], owned: OwnedFields<'_>) -> Option<Value> {
     let keys: Vec<String> = owned.elements().next()?.0.into_iter().map(|(key, _)| key).collect();
     let desired = desired.as_array()?;
-    let (wanted, found) = (unique_identities(desired, &keys)?, unique_identities(live, &keys)?);
+    let (wanted, found) = paired_identities(desired, live, &keys, owned, &[])?;
     let mut items: Vec<(Option<usize>, Value)> = Vec::new();
     for (item, name) in desired.iter().zip(&wanted) {
         let (position, owned) = (found.iter().position(|other| other == name), owned_element(owned, &keys, name));

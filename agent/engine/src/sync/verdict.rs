@@ -49,8 +49,9 @@ pub(super) struct Pair {
     inherited: Option<Value>,
     ignored: IgnoredFields,
     key: RecordKey,
-    /// Whether a fingerprint of a Secret's value would reveal it, because there is no secret key.
-    has_exposed_data: bool,
+    is_secret: bool,
+    /// Whether `key` is secret. Otherwise the fingerprint of a Secret's value would reveal it.
+    has_key: bool,
     pub(super) manifest: Fingerprint,
     /// The manifest that the object's record names.
     recorded: Option<Fingerprint>,
@@ -90,14 +91,15 @@ impl Criteria<'_> {
             json::remove(&mut desired, &["metadata", "labels", label]);
         }
         let history = live.filter(|_| self.record_key.is_some()).map(|live| &live.selectors);
-        let inherits = takeover::migrates(&item.manifest, &self.options);
+        let inherits = options::migrates(&item.manifest, &self.options);
         Ok(Pair {
             manual_selector_keys: history
                 .map(|it| it.compare(&mut desired, &parsed, record.as_ref()))
                 .unwrap_or_default(),
             inherited: inherits.then(|| takeover::inherited(&parsed, &desired)).flatten(),
             key: self.record_key.unwrap_or_default(),
-            has_exposed_data: self.record_key.is_none() && secrets::is_secret_key(&item.key),
+            is_secret: secrets::is_secret_key(&item.key),
+            has_key: self.record_key.is_some(),
             manifest: self.fingerprint(&item.manifest),
             recorded: record.map(|record| record.manifest),
             desired,
@@ -132,8 +134,8 @@ impl Pair {
 
     fn accept(&self, differences: &[FieldDifference], baseline: &mut Baseline) {
         baseline.is_scaled |= differences.iter().any(|difference| difference.pointer == diff::REPLICAS);
-        let is_exposed = |pointer: &str| self.has_exposed_data && pointer.starts_with("/data");
-        let storable = differences.iter().filter(|it| it.pointer != diff::REPLICAS && !is_exposed(&it.pointer));
+        let storable =
+            differences.iter().filter(|it| it.pointer != diff::REPLICAS && (self.has_key || !self.is_secret_data(it)));
         baseline.accepted.extend(storable.map(|difference| self.key.fingerprint(difference.digest.0)));
         baseline.accepted.sort_unstable();
         baseline.accepted.dedup();
@@ -184,9 +186,14 @@ impl Pair {
     }
 
     /// Returns whether only the API server can have caused the differences: Windlass applied this manifest, and a manager
-    /// that had changed a field since would own it.
+    /// that had changed a field since would own it. A Secret's `data` can also be changed through `stringData`.
     fn is_explained_by_ownership(&self, differences: &[FieldDifference]) -> bool {
-        self.recorded == Some(self.manifest) && differences.iter().all(|it| it.kind == DifferenceKind::Owned)
+        let is_owned = |it: &FieldDifference| it.kind == DifferenceKind::Owned && !self.is_secret_data(it);
+        self.recorded == Some(self.manifest) && differences.iter().all(is_owned)
+    }
+
+    fn is_secret_data(&self, difference: &FieldDifference) -> bool {
+        self.is_secret && difference.pointer.starts_with("/data")
     }
 }
 
@@ -232,6 +239,10 @@ impl ResourceCheck<'_> {
         let is_edited = pair.recorded.is_some_and(|recorded| recorded != pair.manifest);
         if is_edited && pair.ignored.is_empty() && !self.criteria.is_observed {
             return Some((Some(self.difference(&exact)), None));
+        }
+        if is_edited && self.baselines.get(key).is_some_and(|baseline| baseline.is_derived) {
+            // After a restart, the record of another manifest explains no difference.
+            self.baselines.edit(key, |baseline| baseline.is_derived = false);
         }
         let is_explained = self.baselines.explains(key, pair.manifest);
         if !exact.is_empty() && !is_explained && pair.is_explained_by_ownership(&exact) {
@@ -312,7 +323,7 @@ impl ResourceCheck<'_> {
         let applies = self.criteria.record_key.is_some() && self.is_released && !self.criteria.is_observed;
         if applies
             && self.live.facts.has_manual_fields
-            && takeover::migrates(&self.item.manifest, &self.criteria.options)
+            && options::migrates(&self.item.manifest, &self.criteria.options)
         {
             let Pair { desired, live, .. } = &self.pair;
             self.baselines.edit(&self.item.key, |baseline| {

@@ -201,7 +201,7 @@ impl Runner<'_> {
         let reclaimed = reclaimed.and_then(|fields| takeover::removed_fields(fields, &manifest.parse())).map(Arc::new);
         let takes_over = mode == ApplyMode::ServerSide
             && known.is_some_and(|live| live.facts.can_be_taken_over || reclaimed.is_some())
-            && takeover::migrates(manifest, options)
+            && options::migrates(manifest, options)
             && !is_doubled;
         if let Some(live) = known.filter(|_| has_kept_keys && !takes_over) {
             // The write must not undo a controller's newer change of those keys.
@@ -246,7 +246,10 @@ impl Runner<'_> {
         });
         match (partial.map(|live| diff::without_unapplied_edits(object, live)), environment.record_key) {
             (Some(partial), _) => *object = partial,
-            (None, Some(key)) => key.stamp(object, key.fingerprint(content.as_bytes())),
+            (None, Some(key)) => {
+                let selector_keys = diff::selector_keys(object);
+                key.stamp(object, key.fingerprint(content.as_bytes()), &selector_keys);
+            }
             (None, None) => {}
         }
         let applied =

@@ -10,7 +10,7 @@ use crate::{
     diff::{self, IgnoreRules},
     hook,
     metadata::Metadata as _,
-    options::SyncOptions,
+    options::{self, SyncOptions},
     order::{self, Phase},
     packed::Packed,
     settings::Settings,
@@ -19,7 +19,6 @@ use crate::{
         live_cache::{CacheLookup, LiveCache},
         namespace::{self, NewNamespace},
     },
-    takeover,
     tracking::{self, Owner},
 };
 
@@ -168,7 +167,7 @@ impl TaskPlanner<'_> {
         tracking::tracked_by(&live.object).is_none()
             || (live.facts.can_be_taken_over
                 && applies()
-                && takeover::migrates(manifest, self.options)
+                && options::migrates(manifest, self.options)
                 && diff::duplicate_keys(&manifest.parse()).is_empty())
     }
 
