@@ -17,7 +17,7 @@
 //!
 //! | decision | file |
 //! |---|---|
-//! | whether a check passes | `checks.rs` only queries; the leader calls `hub/rollout/src/checks.rs` |
+//! | whether a check passes | `checks.rs` only queries; the leader calls `hub/ledger/src/checks.rs` |
 //! | which blob is the base of a delta | `checkpoint/download.rs`, verified by `hub/state/src/blobs/read.rs` |
 //! | when the checkpoint can be written again after a disk failure | `checkpoint/recovery.rs` |
 //! | which objects are watched | `executor/watches.rs` |

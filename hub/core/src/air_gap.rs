@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_formats::{json::Json, time::Millis};
+use windlass_ledger::Named;
 use windlass_model::{
     ids::{Digest, Epoch, Generation, NamespacedName},
     manifest,
@@ -23,7 +24,6 @@ use windlass_protocol::{
     codec,
     site_status::{REPORT_DEADLINE_ANNOTATION, SiteEvidence, SiteInventory, SiteStatus},
 };
-use windlass_rollout::Named;
 
 pub use self::description::{DeliveryChange, ExportNumber, IN_TRANSIT_MAX, KeyRefusal, SiteDelivery, SiteDescription};
 pub use self::kit::{KitChange, KitRecord, KitStatus};

@@ -439,7 +439,7 @@ impl Command {
             // Older hubs cannot decode the key of a kind that they do not know.
             Self::Write { writes } if writes.iter().any(|write| write.key().kind == Kind::PlacementDecision) => 6,
             Self::StageTransition { part, .. } | Self::Transition { part, .. }
-                if !part.writes.iter().all(windlass_rollout::Write::is_positional) =>
+                if !part.writes.iter().all(windlass_ledger::Write::is_positional) =>
             {
                 8
             }

@@ -12,11 +12,11 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
+use windlass_ledger::Named;
 use windlass_model::{
     ids::{NamespacedName, StateRevision},
     status::Condition,
 };
-use windlass_rollout::Named;
 
 use crate::state::{Map, ObjectKey, State};
 

@@ -1,4 +1,4 @@
-//! The ledger of gated rollouts ([`windlass_rollout`]) as a part of the state. The leader runs the rules, and
+//! The ledger of gated rollouts ([`windlass_ledger`]) as a part of the state. The leader runs the rules, and
 //! `State::apply` only stores their results.
 
 mod members;
@@ -6,10 +6,8 @@ mod records;
 
 use std::sync::Arc;
 
+pub use windlass_ledger::{Action, JoinRender, Ledger, Recipe, RolloutId, Scope, ScopeId, Version};
 use windlass_model::{ids::NamespacedName, resource::Kind};
-pub use windlass_rollout::{
-    Action, Comparison, JoinRender, Ledger, Recipe, Repetition, RolloutId, Scope, ScopeId, Version,
-};
 
 pub(crate) use self::records::{RolloutState, needed_bundles};
 pub use self::{

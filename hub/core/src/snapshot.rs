@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
+use windlass_ledger::Named;
 use windlass_model::{
     audit::Link,
     ids::{Digest, NamespacedName, RequestId},
 };
 use windlass_protocol::codec;
-use windlass_rollout::Named;
 
 use crate::{
     air_gap::AirGapRecord,
@@ -72,7 +72,7 @@ enum Record {
     Audit(Link),
     Rendering(NamespacedName, RenderingRecord),
     VersionEnd(u32, Millis),
-    Ledger(ScopeId, windlass_rollout::Record),
+    Ledger(ScopeId, windlass_ledger::Record),
     Observation(NamespacedName, Observation),
     PendingTransition(ScopeId, PendingTransition),
     TransitionPart((ScopeId, u32), TransitionPart),
@@ -445,7 +445,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         Record::Staged(_, changes) => {
             Ok(changes.iter().filter_map(|planned| Some(planned.change.target.as_ref()?.digest)).collect())
         }
-        Record::Ledger(_, windlass_rollout::Record::Write(write)) => Ok(crate::rollouts::needed_bundles(&write)),
+        Record::Ledger(_, windlass_ledger::Record::Write(write)) => Ok(crate::rollouts::needed_bundles(&write)),
         Record::TransitionPart(_, part) => Ok(part.bundles().collect()),
         Record::Ledger(..)
         | Record::Observation(..)

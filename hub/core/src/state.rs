@@ -43,6 +43,7 @@ use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_formats::time::Millis;
+use windlass_ledger::fleet_map::{FleetKey, FleetMap, KeyWriter};
 use windlass_model::{
     audit::Link,
     ids::{
@@ -52,7 +53,6 @@ use windlass_model::{
     resource::{Kind, RolloutPhase, RolloutSpec},
 };
 use windlass_protocol::message::{Assignment, AssignmentPolicy, AssignmentReceipt, BundleRef, Operation, Tombstone};
-use windlass_rollout::fleet_map::{FleetKey, FleetMap, KeyWriter};
 
 pub(crate) use self::specs::{PostponedChange, RequestedSettings, SpecRecord};
 pub(crate) use self::{

@@ -43,7 +43,7 @@ pub struct StatusInputs<'a> {
     pub is_rerendered: bool,
     knowledge: summary::Knowledge,
     /// The Application's record in gated rollouts.
-    pub track: Option<&'a windlass_rollout::Track>,
+    pub track: Option<&'a windlass_ledger::Track>,
 }
 
 impl State {

@@ -18,7 +18,7 @@ use windlass_decide::{
 };
 use windlass_hub_core::{
     Command, ObjectKey,
-    rollouts::{Comparison, JoinRender, Repetition, RolloutId},
+    rollouts::{JoinRender, RolloutId},
 };
 use windlass_hub_state::{
     calendar::CronCalendar,
@@ -26,6 +26,7 @@ use windlass_hub_state::{
     wake::{FALLBACK, Input, Wakeup},
 };
 use windlass_model::ids::NamespacedName;
+use windlass_rollout::{Comparison, Repetition};
 
 use self::pace::{PassPace, REST_MIN};
 use crate::{joins::JoinRenderer, rendering::Renderer};

@@ -10,7 +10,10 @@ use windlass_model::{
 };
 use windlass_protocol::checks::JobResult;
 
-use crate::{CheckRules, CheckState, JoinRender, PinnedRevision, Plan, Recipe, Render, RolloutId, SyncRules, Version};
+use crate::{
+    CheckRules, CheckState, DependencyState, JoinRender, PinnedRevision, Plan, Recipe, Render, RolloutId, SyncRules,
+    Version,
+};
 
 /// The world outside the ledger, for one scope at one moment. The methods other than [`Self::applications`] are called
 /// only when a rule needs them, so they may be slow.
@@ -137,27 +140,6 @@ pub trait Fleet {
     /// Returns the revision at which an Application could not be rendered, if it is known.
     fn failed_revision(&self, _application: &NamespacedName) -> Option<&str> {
         None
-    }
-}
-
-/// The state of an Application's dependencies, for its current release.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DependencyState {
-    /// The Application waits for no dependency.
-    Met,
-    /// The agent has not started the sync, because a dependency is not ready yet.
-    Awaited,
-    /// A dependency was rolled back, or can never become ready without a user.
-    Blocked { is_unstarted: bool },
-    /// The Application would be blocked, but a user has synced it with `--override`.
-    Overridden,
-}
-
-impl DependencyState {
-    /// Returns whether the agent delays the sync. The Application then shows nothing about its release.
-    #[must_use]
-    pub const fn delays_sync(self) -> bool {
-        matches!(self, Self::Awaited | Self::Blocked { is_unstarted: true })
     }
 }
 

@@ -14,7 +14,6 @@ use std::{
     sync::Arc,
 };
 
-use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 use windlass_model::ids::NamespacedName;
 
@@ -22,7 +21,10 @@ use self::{
     index::RankIndex,
     progress::{CommitState, Progress},
 };
-use crate::{Input, Member, MemberState, PinnedRevision, Render, Rollout, RolloutId, Scope, ScopeId, Step};
+use crate::{
+    AwaitedStep, Input, Member, MemberState, PeerState, PinnedRevision, Render, Rollout, RolloutId, Scope, ScopeId,
+    Step,
+};
 
 /// One of the scopes that a project's policy orders.
 #[derive(Debug)]
@@ -50,42 +52,6 @@ pub struct PeerApplication<'a> {
     pub selection: Vec<usize>,
     /// The Applications that must be updated before its agent starts to sync.
     pub awaited: Vec<&'a NamespacedName>,
-}
-
-/// The reason why a step of another scope has not passed, with the most serious one last.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum PeerState {
-    /// The scope may be about to get another spec or its first render. A step waits for a limited time.
-    Gathering,
-    /// The scope is not rendered at the same commits.
-    Rendering,
-    /// The change is waiting for the step, or is being verified in it.
-    Progressing,
-    /// The step's Applications are unavailable or quarantined, or cannot be rendered.
-    Untested,
-    /// The change has failed there, or a user has rolled it back or aborted it.
-    Stopped,
-}
-
-impl PeerState {
-    /// Returns whether the wait does not end without a user.
-    #[must_use]
-    pub const fn needs_user(self) -> bool {
-        matches!(self, Self::Untested | Self::Stopped)
-    }
-}
-
-/// The step of another scope that a rollout waits for.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AwaitedStep {
-    pub scope: ScopeId,
-    pub step: String,
-    /// The rollout that contains or blocks the change, if there is one.
-    pub rollout: Option<RolloutId>,
-    pub state: PeerState,
-    /// The start of the wait, for [`PeerState::Gathering`].
-    #[serde(default)]
-    pub since: Millis,
 }
 
 /// The effect of the other scopes on one step of a rollout.
@@ -259,7 +225,7 @@ impl<'a> StepChange<'a> {
         self.newest_commits.extend(commits.last().copied());
         self.commits.extend(commits);
         // New Applications are not related merely because they have the same sync rules.
-        let rules = version.rules().filter(|_| settled.is_none()).map(crate::spec::rule_inputs);
+        let rules = version.rules().filter(|_| settled.is_none()).map(crate::rule_inputs);
         for input in member.change.iter().filter(|input| rules.is_none_or(|rules| !rules.contains(input))) {
             let inputs = if version.inputs.contains(input) { &mut self.new_inputs } else { &mut self.old_inputs };
             inputs.insert(input);

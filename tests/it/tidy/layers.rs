@@ -27,12 +27,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("windlass-grpc", &["windlass-protocol"]),
     ("windlass-plugin", &["windlass-protocol", "windlass-grpc", "windlass-render"]),
     ("windlass-generate", &["windlass-protocol", "windlass-template"]),
-    ("windlass-rollout", &["windlass-protocol"]),
+    ("windlass-ledger", &["windlass-protocol"]),
+    ("windlass-rollout", &["windlass-protocol", "windlass-ledger"]),
     ("windlass-expr", &["windlass-template"]),
     ("windlass-notify", &["windlass-protocol", "windlass-template", "windlass-expr"]),
     ("windlass-outgoing", &["windlass-protocol", "windlass-transport"]),
     ("windlass-delivery", &["windlass-protocol", "windlass-transport", "windlass-outgoing", "windlass-notify"]),
-    ("windlass-hub-core", &["windlass-protocol", "windlass-rollout"]),
+    ("windlass-hub-core", &["windlass-protocol", "windlass-ledger"]),
     ("windlass-decide", &["windlass-protocol", "windlass-hub-core", "windlass-generate", "windlass-rollout"]),
     ("windlass-render", &["windlass-protocol", "windlass-template", "windlass-sops"]),
     (
@@ -209,7 +210,8 @@ const INDEPENDENT: [&str; 3] = ["windlass-story", "windlass-test-host", "windlas
 const ANYTHING: &[&str] = &["*"];
 
 /// The pure crates, which contain deterministic logic and do no I/O.
-pub(super) const PURE: [&str; 16] = [
+pub(super) const PURE: [&str; 17] = [
+    "windlass-ledger",
     "windlass-decide",
     "windlass-formats",
     "windlass-model",

@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
+use windlass_ledger::Named;
 use windlass_model::ids::{Digest, Epoch, Generation, NamespacedName};
 use windlass_protocol::{message::BundleRef, site_status::SiteAction};
-use windlass_rollout::Named;
 
 use super::{AirGapCommand, KitChange, KitRecord, ReportHeader};
 use crate::{Command, State, status_inputs::StatusInputs};

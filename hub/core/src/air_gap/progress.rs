@@ -5,12 +5,12 @@
 
 use serde_json::{Value, json};
 use windlass_formats::{json, time::Millis};
+use windlass_ledger::MemberState;
 use windlass_model::{
     ids::{Epoch, Generation, NamespacedName},
     status::{HealthStatus, OperationPhase, SyncStatus},
 };
 use windlass_protocol::{message::AssignmentReceipt, site_status::REPORT_DEADLINE_ANNOTATION};
-use windlass_rollout::MemberState;
 
 use super::{AirGapRecord, SiteDelivery};
 use crate::{

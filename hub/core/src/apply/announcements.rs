@@ -10,11 +10,11 @@ use std::{
     sync::Arc,
 };
 
+use windlass_ledger::{Rollout, RolloutId, Scope, ScopeId, Stage, Wait};
 use windlass_model::{
     ids::{NamespacedName, StateRevision},
     resource::{Kind, SETTINGS_CONFIG_MAP},
 };
-use windlass_rollout::{Rollout, RolloutId, Scope, ScopeId, Stage, Wait};
 
 use super::Transaction;
 use crate::{

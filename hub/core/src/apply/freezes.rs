@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use windlass_formats::fair::tenant_of;
+use windlass_ledger::Named;
 use windlass_model::{
     ids::{Generation, NamespacedName, OperationId, Ordinal},
     resource::Kind,
 };
-use windlass_rollout::Named;
 
 use super::Transaction;
 use crate::{

@@ -6,6 +6,7 @@ mod stops;
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use windlass_ledger::{Guard, RolloutId, Track, Write};
 use windlass_model::{
     ids::{Digest, Generation, NamespacedName, RequestId},
     resource::Kind,
@@ -14,7 +15,6 @@ use windlass_protocol::{
     history::{History, HistoryClaim, RunningReport},
     message::{BundleRef, Cascade, Tombstone},
 };
-use windlass_rollout::{Guard, RolloutId, Track, Write};
 
 use super::{Transaction, membership::disconnection::with_unknown_status, within_limit};
 use crate::{

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use windlass_ledger::{MemberState, RolloutId, ScopeId, Stage, Wait};
 use windlass_model::ids::NamespacedName;
-use windlass_rollout::{MemberState, RolloutId, ScopeId, Stage, Wait};
 
 use super::{Dependant, graph::find_cycle};
 use crate::state::State;

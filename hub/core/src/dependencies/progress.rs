@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 use windlass_formats::json;
+use windlass_ledger::{DependencyState, MemberState};
 use windlass_model::{
     ids::{Digest, NamespacedName},
     status::{Condition, HealthStatus, SyncStatus, conditions},
 };
 use windlass_protocol::dependencies::{DEPENDS_ON_ANNOTATION, satisfies};
-use windlass_rollout::{DependencyState, MemberState};
 
 use super::{ClusterDependencies, DependencyRecord, graph::DependencyProblem};
 use crate::{

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use windlass_ledger::SyncRules;
 use windlass_model::ids::NamespacedName;
 use windlass_protocol::message::AssignmentPolicy;
-use windlass_rollout::SyncRules;
 
 use super::graph::{self, ClusterApplication, Limits, ResolvedDependencies};
 use crate::{feature::Feature, state::State};

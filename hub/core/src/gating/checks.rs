@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+pub use windlass_ledger::{CheckOutcome, CheckRules};
 use windlass_model::resource::{FieldError, NoData, PolicyCheck};
 use windlass_protocol::checks::{CheckDefinition, PROMETHEUS};
-pub use windlass_rollout::{CheckOutcome, CheckRules};
 
 use super::{
     problems::{ProblemKind, Problems},

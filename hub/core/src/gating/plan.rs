@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use windlass_ledger::{Misconfiguration, OnFailure, Plan, Rules, Share, Step};
 use windlass_model::resource::{LabelExpression, LabelOperator, LabelSelector};
-use windlass_rollout::{Misconfiguration, OnFailure, Plan, Rules, Share, Step};
 
 use super::{FailureAction, ParsedStep, Policy, StepRules};
 use crate::deletion_safeguard::Budget;

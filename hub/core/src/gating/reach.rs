@@ -10,7 +10,7 @@ use std::{
     iter::Sum,
 };
 
-use windlass_rollout::Step;
+use windlass_ledger::Step;
 
 use super::{ParsedStep, Policy, StepCandidate, StepRules};
 use crate::deletion_safeguard::Budget;

@@ -15,14 +15,14 @@ use std::{
 
 use serde_json::json;
 use windlass_formats::json;
+use windlass_ledger::{
+    Input, Member, Placement, Rollout, RolloutId, ScopeHeader, ScopeId, Stage as NewStage, Track, Version, Wait, Write,
+};
 use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::Kind,
 };
 use windlass_protocol::message::BundleRef;
-use windlass_rollout::{
-    Input, Member, Placement, Rollout, RolloutId, ScopeHeader, ScopeId, Stage as NewStage, Track, Version, Wait, Write,
-};
 
 use super::{GatesRecord, LegacyState, Stage};
 use crate::{

@@ -1,5 +1,6 @@
 //! The placement, progress and checks of one Application in the ledger.
 
+use windlass_ledger::{Placement, Scope, Track};
 use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::Kind,
@@ -8,7 +9,6 @@ use windlass_protocol::{
     agent_feature::AgentFeature,
     checks::{AssignedChecks, CheckDefinition},
 };
-use windlass_rollout::{Placement, Scope, Track};
 
 use crate::{
     app_of_apps,

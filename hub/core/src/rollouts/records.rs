@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
+use windlass_ledger::{Hold, Input, Ledger, Record, ScopeId, Write};
 use windlass_model::{
     audit::Decision,
     ids::{Digest, NamespacedName, Ordinal},
 };
 use windlass_protocol::{checks::CheckResult, message::ReleaseHealth};
-use windlass_rollout::{Hold, Input, Ledger, Record, ScopeId, Write};
 
 use crate::state::{LargeMap, Map};
 

@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use windlass_ledger::{MemberState, Outcome, Rollout, Scope, ScopeId, Stage, Track};
 use windlass_model::{
     ids::{NamespacedName, StateRevision},
     resource::Kind,
     status::SyncStatus,
 };
 use windlass_protocol::agent_feature::AgentFeature;
-use windlass_rollout::{MemberState, Outcome, Rollout, Scope, ScopeId, Stage, Track};
 
 use super::{ObjectKey, ObjectRecord, State};
 use crate::{app_of_apps, dependencies::Dependant, feature::Feature};

@@ -15,11 +15,11 @@ use std::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_formats::time::Millis;
+use windlass_ledger::Named;
 use windlass_model::{
     ids::{Generation, NamespacedName, OperationId, Ordinal},
     selector::{Grammar, TextSelector},
 };
-use windlass_rollout::Named;
 
 use crate::{
     Command, State,

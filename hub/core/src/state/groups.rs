@@ -3,7 +3,7 @@
 use std::ops::RangeFrom;
 
 use rpds::RedBlackTreeSetSync;
-use windlass_rollout::fleet_map::FleetMap;
+use windlass_ledger::fleet_map::FleetMap;
 
 /// The members of each UID. Cheap to clone. Invariant: no set is empty.
 #[derive(Clone, Debug)]

@@ -4,12 +4,12 @@
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::{json::Json, time::Millis};
+use windlass_ledger::{Placement, Sources, Version};
 use windlass_model::{
     application_status::ApplicationStatus,
     ids::{Digest, NamespacedName},
 };
 use windlass_protocol::message::{AssignmentPolicy, Automated, BundleRef};
-use windlass_rollout::{Placement, Sources, Version};
 
 use super::{AssignmentRecord, ObjectKey, State};
 use crate::feature::Feature;

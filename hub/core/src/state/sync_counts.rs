@@ -67,7 +67,7 @@ impl SyncCounters {
 
     /// Returns a faster form of [`Self::of`] that must be called in the order of the Applications' names.
     pub fn in_order<'a>(&'a self) -> impl FnMut(&NamespacedName, &str) -> Option<&'a SyncCounts> {
-        let mut cursor = windlass_rollout::Cursor::new(&self.applications);
+        let mut cursor = windlass_ledger::Cursor::new(&self.applications);
         move |application, uid| cursor.seek(application).map(|counts| &**counts).filter(|counts| counts.uid == uid)
     }
 

@@ -1,12 +1,12 @@
 //! The part of an Application's status that a scan of all Applications needs.
 
 use windlass_formats::time::Millis;
+use windlass_ledger::{Cursor, Scope, Track};
 use windlass_model::{
     ids::NamespacedName,
     resource::Kind,
     status::{HealthStatus, SyncStatus},
 };
-use windlass_rollout::{Cursor, Scope, Track};
 
 use crate::{
     app_of_apps,

@@ -47,6 +47,7 @@ fn every_stored_phrase_occurs_in_the_source() {
     let source = [
         "src",
         "../core/src",
+        "../ledger/src",
         "../rollout/src",
         "../../protocol/src",
         "../../protocol/model/src",

@@ -85,11 +85,3 @@ impl Pass<'_> {
         }
     }
 }
-
-impl Member {
-    /// Returns whether the Application was already failing before it got the version, and is not held against the change.
-    #[must_use]
-    pub fn has_earlier_failure(&self) -> bool {
-        self.failure.is_some() && !self.has_counted_failure() && !self.extension.failing_inputs.is_empty()
-    }
-}

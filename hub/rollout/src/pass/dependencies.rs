@@ -61,13 +61,3 @@ impl Pass<'_> {
         }
     }
 }
-
-impl Member {
-    /// Returns whether the member has the rollout's version, so that its dependencies can stop the rollout.
-    #[must_use]
-    pub const fn may_block_by_dependency(&self) -> bool {
-        matches!(self.state, MemberState::Updating | MemberState::Verified)
-            && !self.is_late
-            && !self.extension.overrides_dependencies
-    }
-}

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use windlass_model::ids::NamespacedName;
 
 use super::Pass;
-use crate::{IdleReason, IdleStep, Order, Rollout, RolloutId, Step};
+use crate::{IdleReason, IdleStep, Order, RolloutId, Step};
 
 impl Pass<'_> {
     /// Records the policy steps that select no member of a new rollout.
@@ -35,15 +35,6 @@ impl Pass<'_> {
         let is_named = |step: &&Step| filled.contains(&step.origin) || !is_implicit(step);
         let idle = idle.into_iter().filter(is_named).map(describe).collect();
         self.edit_rollout(id, |rollout| rollout.extension.idle_steps = idle);
-    }
-}
-
-impl Rollout {
-    /// Returns why a step had no member when the rollout started, if it had none.
-    #[must_use]
-    pub fn idle_reason(&self, step: usize) -> Option<IdleReason> {
-        let name = &self.steps.get(step)?.name;
-        self.extension.idle_steps.iter().find(|idle| idle.name == *name).map(|idle| idle.reason)
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use windlass_model::ids::NamespacedName;
 
 use super::Pass;
-use crate::{Entry, Hold, Member, RolloutId, Track, Version, VersionKey, spec::rule_inputs};
+use crate::{Entry, Hold, Member, RolloutId, Track, Version, VersionKey, rule_inputs};
 
 impl Pass<'_> {
     /// Gives the rules of an Application's assignment to its versions that have none. Those versions were recorded when

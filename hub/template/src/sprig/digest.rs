@@ -120,7 +120,7 @@ fn derive_password(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, E
         [b"com.lyndir.masterpassword", length.as_slice(), name].concat()
     };
     let mut key = [0; 64];
-    let parameters = scrypt::Params::new(15, 8, 2, 64).map_err(|error| error.to_string())?;
+    let parameters = scrypt::Params::new(15, 8, 2).map_err(|error| error.to_string())?;
     scrypt::scrypt(password, &scoped(user), &parameters, &mut key).map_err(|error| error.to_string())?;
     let mut code = <Hmac<Sha256> as hmac::Mac>::new_from_slice(&key).map_err(|error| error.to_string())?;
     code.update(&scoped(site));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use windlass_formats::{json, time::Millis};
+use windlass_ledger::{Placement, Sources, SyncRules, Track, Version};
 use windlass_model::{
     ids::NamespacedName,
     resource::{DELETION_APPROVED_ANNOTATION, Kind},
@@ -12,7 +13,6 @@ use windlass_protocol::{
     clock::SKEW_TOLERATED,
     message::{AssignmentPolicy, BundleRef, Operation},
 };
-use windlass_rollout::{Placement, Sources, SyncRules, Track, Version};
 
 use crate::{
     app_of_apps,

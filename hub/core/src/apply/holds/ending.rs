@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use windlass_ledger::{Entry, Guard, RolloutId, SyncRules, Track, Version, Write};
 use windlass_model::{
     ids::{NamespacedName, OperationId, Ordinal},
     resource::Kind,
     status::HealthStatus,
 };
 use windlass_protocol::message::BundleRef;
-use windlass_rollout::{Entry, Guard, RolloutId, SyncRules, Track, Version, Write};
 
 use crate::{
     app_of_apps::{self, ParentRecord},

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use windlass_formats::{json, time::Millis};
+use windlass_ledger::Sources;
 use windlass_model::{
     application_status::ApplicationStatus,
     ids::{Digest, NamespacedName},
 };
 use windlass_protocol::message::Operation;
-use windlass_rollout::Sources;
 
 use crate::{
     apply::Transaction,

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use windlass_formats::json;
+use windlass_ledger::{Action, CHECK_RESULTS_MAX, Deploy, Placement, Request, Scope, ScopeId, Track, Write};
 use windlass_model::{
     ids::{NamespacedName, Ordinal},
     resource::{DECISION_ANNOTATION, Kind},
     status::HealthStatus,
 };
 use windlass_protocol::message::{AssignmentReceipt, Cascade, Receipt, ReleaseHealth};
-use windlass_rollout::{Action, CHECK_RESULTS_MAX, Deploy, Placement, Request, Scope, ScopeId, Track, Write};
 
 use crate::{
     apply::{Transaction, within_limit},

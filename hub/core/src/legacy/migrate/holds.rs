@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use windlass_model::ids::{Digest, NamespacedName};
-use windlass_protocol::message::BundleRef;
-use windlass_rollout::{
+use windlass_ledger::{
     Block, BlockCause, Cause, Hold, Inputs, Member, MemberState, Outcome, Rollout, RolloutId, Stage,
 };
+use windlass_model::ids::{Digest, NamespacedName};
+use windlass_protocol::message::BundleRef;
 
 use super::{NewScope, OldScope, Tracked, common_input, digest, version};
 use crate::{

@@ -6,12 +6,12 @@ use std::{
 };
 
 use windlass_formats::time::Millis;
+use windlass_ledger::{Failure, FailureReason, Inputs, Member, MemberState, RolloutId, Version};
 use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::RolloutMember,
 };
 use windlass_protocol::message::BundleRef;
-use windlass_rollout::{Failure, FailureReason, Inputs, Member, MemberState, RolloutId, Version};
 
 use super::{OldRollout, OldScope, common_input, digest, version};
 use crate::{

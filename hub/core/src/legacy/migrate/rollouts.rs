@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use windlass_formats::time::Millis;
-use windlass_model::{ids::NamespacedName, resource::Decision};
-use windlass_rollout::{
+use windlass_ledger::{
     Action, Cause, DecisionRecord, Halt, Input, Inputs, Member, MemberState, Misconfiguration, OnFailure, Outcome,
     Pause, Rollout, RolloutId, Rules, Share, Stage, Step, StepRun, Unverified, Wait,
 };
+use windlass_model::{ids::NamespacedName, resource::Decision};
 
 use super::{NewScope, OldRollout};
 use crate::{
@@ -46,7 +46,7 @@ pub(super) fn convert(old: OldRollout<'_>) -> Rollout {
         pause: (!gates.paused_by.is_empty()).then(|| Pause { by: gates.paused_by.clone(), at: gates.paused_at }),
         resumed_at: Millis(0),
         quarantine: None,
-        extension: windlass_rollout::RolloutExtension::default(),
+        extension: windlass_ledger::RolloutExtension::default(),
         decisions: gates.decisions.iter().map(decision).collect(),
     }
 }

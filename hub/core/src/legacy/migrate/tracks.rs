@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use windlass_ledger::{CHECK_RESULTS_MAX, CheckOutcome, Entry, Guard, MemberState, Rollout, RolloutId, Track};
 use windlass_model::ids::NamespacedName;
 use windlass_protocol::message::BundleRef;
-use windlass_rollout::{CHECK_RESULTS_MAX, CheckOutcome, Entry, Guard, MemberState, Rollout, RolloutId, Track};
 
 use super::{NewScope, OldRollout, common_input, digest, version};
 use crate::{

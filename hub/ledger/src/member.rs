@@ -147,6 +147,12 @@ pub struct Rejection {
 }
 
 impl Member {
+    /// Returns the cluster that the member's version deploys to.
+    #[must_use]
+    pub fn cluster(&self) -> Option<&str> {
+        self.version.as_ref().map(|version| version.placement.cluster.as_str())
+    }
+
     /// Returns a member that is waiting for the last step of `selection`.
     #[must_use]
     pub fn new(version: Option<Arc<Version>>, origin: RolloutId, selection: Vec<usize>) -> Self {
@@ -189,7 +195,7 @@ impl Member {
     }
 
     /// Returns whether the Application's failure counts against `maxFailures`.
-    pub(crate) fn has_counted_failure(&self) -> bool {
+    pub fn has_counted_failure(&self) -> bool {
         self.failure.as_ref().is_some_and(|failure| failure.counted_in.is_some())
     }
 
@@ -213,5 +219,19 @@ impl Member {
         };
         let unchanged = self.extension.rejection.map(|rejection| rejection.good.bundle);
         self.version.as_ref().map(|version| version.bundle.digest).into_iter().chain(good).chain(unchanged)
+    }
+
+    /// Returns whether the member has the rollout's version, so that its dependencies can stop the rollout.
+    #[must_use]
+    pub const fn may_block_by_dependency(&self) -> bool {
+        matches!(self.state, MemberState::Updating | MemberState::Verified)
+            && !self.is_late
+            && !self.extension.overrides_dependencies
+    }
+
+    /// Returns whether the Application was already failing before it got the version, and is not held against the change.
+    #[must_use]
+    pub fn has_earlier_failure(&self) -> bool {
+        self.failure.is_some() && !self.has_counted_failure() && !self.extension.failing_inputs.is_empty()
     }
 }

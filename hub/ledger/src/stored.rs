@@ -11,7 +11,7 @@ use windlass_model::ids::NamespacedName;
 
 use crate::{
     Deploy, IgnoreRule, Member, MemberExtension, Recipe, Rollout, RolloutExtension, RolloutId, Scope, ScopeHeader,
-    Track, TrackExtension, Transition, Version, VersionExtension, Write,
+    Track, TrackExtension, Version, VersionExtension, Write,
 };
 
 /// A [`Write`] as it is stored. Only append variants.
@@ -182,7 +182,7 @@ impl Write {
     }
 
     /// Returns the closest record that state version 7 can store. An enum variant that it lacks must be replaced here.
-    fn positional(self) -> Self {
+    pub fn positional(self) -> Self {
         match self {
             Self::Track(name, track, deploy) => Self::Track(name, extend_track(track, Extensions::empty()), deploy),
             Self::Rollout(id, mut rollout) => {
@@ -200,7 +200,7 @@ impl Write {
         }
     }
 
-    fn is_stored_in(&self, scope: &Scope) -> bool {
+    pub fn is_stored_in(&self, scope: &Scope) -> bool {
         match self {
             Self::Track(name, track, deploy) => deploy.is_none() && scope.track(name) == Some(track),
             Self::Rollout(id, rollout) => scope.rollout(*id) == Some(rollout),
@@ -209,17 +209,6 @@ impl Write {
                 false
             }
         }
-    }
-}
-
-impl Transition {
-    /// Returns the part of the transition that state version 7 can store, if any. Rollouts then continue while the
-    /// hubs are upgraded one by one.
-    #[must_use]
-    pub fn positional(self, before: &Scope) -> Option<Self> {
-        let writes = self.writes.into_iter().map(Write::positional).filter(|write| !write.is_stored_in(before));
-        let writes: Vec<Write> = writes.collect();
-        (!writes.is_empty()).then_some(Self { writes, ..self })
     }
 }
 

@@ -57,7 +57,7 @@ pub struct RemovalGates {
 
 impl RemovalGates {
     /// Returns `None` if the step lets a deletion begin at once.
-    pub(crate) fn of(step: &Step) -> Option<Self> {
+    pub fn of(step: &Step) -> Option<Self> {
         let (needs_approval, window) = (step.rules.needs_approval_to_delete(), step.rules.window.clone());
         (needs_approval || window.is_some()).then(|| Self { step: step.name.clone(), needs_approval, window })
     }
@@ -73,12 +73,12 @@ impl RemovalGates {
     }
 
     /// Returns whether a step with these rules has all of the gates.
-    pub(crate) fn are_in(&self, rules: &Rules) -> bool {
+    pub fn are_in(&self, rules: &Rules) -> bool {
         (!self.needs_approval || rules.needs_approval_to_delete())
             && (self.window.is_none() || self.window == rules.window)
     }
 
-    pub(crate) fn add_to(&self, rules: &mut Rules) {
+    pub fn add_to(&self, rules: &mut Rules) {
         let has_two = self.window.is_some() && rules.window.is_some() && self.window != rules.window;
         rules.approval |= (self.needs_approval || has_two) && !rules.is_manual();
         rules.window = rules.window.take().or_else(|| self.window.clone());
@@ -104,7 +104,7 @@ impl GateHistory {
     }
 
     /// Returns the history with the gates that the Application has now, or `None` if they are already recorded.
-    pub(crate) fn with(&self, current: Option<RemovalGates>, newest: RolloutId) -> Option<Self> {
+    pub fn with(&self, current: Option<RemovalGates>, newest: RolloutId) -> Option<Self> {
         (current.as_ref() != self.current.as_deref()).then(|| Self {
             current: current.map(Box::new),
             earlier: self.all().map(|gates| (Box::new(gates), newest)),
@@ -112,12 +112,12 @@ impl GateHistory {
     }
 
     /// Returns the history without the gates that were replaced before the rollout `completed` started, if it has any.
-    pub(crate) fn since(&self, completed: RolloutId) -> Option<Self> {
+    pub fn since(&self, completed: RolloutId) -> Option<Self> {
         let is_outdated = self.earlier.as_ref().is_some_and(|(_, newest)| *newest < completed);
         is_outdated.then(|| Self { current: self.current.clone(), earlier: None })
     }
 
-    pub(crate) fn all(&self) -> Option<RemovalGates> {
+    pub fn all(&self) -> Option<RemovalGates> {
         let earlier = self.earlier.as_ref().map(|(gates, _)| &**gates);
         earlier.into_iter().chain(self.current.as_deref()).cloned().reduce(RemovalGates::and)
     }
@@ -171,7 +171,7 @@ impl Scope {
     }
 
     /// Returns whether a rollout has a deletion that waits for its step.
-    pub(crate) fn has_waiting_removal(&self, id: RolloutId) -> bool {
+    pub fn has_waiting_removal(&self, id: RolloutId) -> bool {
         self.removals(id).any(|(_, member)| member.state == MemberState::Waiting)
     }
 

@@ -183,7 +183,7 @@ impl Scope {
     }
 
     /// Returns the members whose Jobs have passed their step, and that still run the rollout's version.
-    pub(crate) fn tested_members(&self, id: RolloutId) -> impl Iterator<Item = (&NamespacedName, &Member)> {
+    pub fn tested_members(&self, id: RolloutId) -> impl Iterator<Item = (&NamespacedName, &Member)> {
         let members = self.members(id).map(|(name, member)| (name, &**member));
         members.filter(move |(name, member)| {
             let rules = self.rollout(id).and_then(|rollout| rollout.rules(member.step));
@@ -196,7 +196,7 @@ impl Scope {
     }
 
     /// Returns the step with Jobs that a waiting rollout has just passed, if the rollout can return to it.
-    pub(crate) fn step_to_repeat(&self, id: RolloutId) -> Option<usize> {
+    pub fn step_to_repeat(&self, id: RolloutId) -> Option<usize> {
         let rollout = self.rollout(id).filter(|it| it.stage == Stage::Waiting && id == self.header().newest)?;
         let verified = self.members(id).filter(|(_, member)| member.state == MemberState::Verified);
         let step = verified.map(|(_, member)| member.step).max().filter(|step| *step < rollout.step)?;
@@ -213,7 +213,7 @@ impl Scope {
 
     /// Returns whether a user's rollback would restart a member's rollback: it has failed, or it is an automatic one
     /// that is suspended, as by a sync window that allows manual syncs.
-    pub(crate) fn has_stalled_rollback(&self, application: &NamespacedName, member: &Member) -> bool {
+    pub fn has_stalled_rollback(&self, application: &NamespacedName, member: &Member) -> bool {
         let is_automatic = || self.track(application).is_some_and(|track| track.user_rollback().is_none());
         member.state == MemberState::RollbackFailed
             || (member.state == MemberState::RollingBack && member.since.is_none() && is_automatic())

@@ -179,7 +179,7 @@ impl Version {
     }
 
     /// Returns the rules of [`Self::restricted_by`], or `None` if `limit` restricts nothing.
-    pub(crate) fn restricted_rules(&self, limit: &Self) -> Option<SyncRules> {
+    pub fn restricted_rules(&self, limit: &Self) -> Option<SyncRules> {
         let (own, limit) = self.rules().zip(limit.rules()).filter(|_| !self.has_same_rules(limit))?;
         Some(own.restricted_by(limit)).filter(|restricted| restricted != own)
     }
@@ -226,7 +226,7 @@ pub struct VersionKey {
 
 impl VersionKey {
     /// Turns the key of a version without sync rules into that of the same version with these rules.
-    pub(crate) fn with_rules(self, rules: &SyncRules) -> Self {
+    pub fn with_rules(self, rules: &SyncRules) -> Self {
         let placement = rule_inputs(rules).into_iter().fold(self.placement.0, |sum, Input(input)| sum ^ input);
         Self { placement: Input(placement), ..self }
     }

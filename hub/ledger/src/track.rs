@@ -179,18 +179,18 @@ impl Track {
     }
 
     /// Returns whether no commit is recorded for the target, although other scopes may have to wait for it.
-    pub(crate) fn lacks_commit(&self) -> bool {
+    pub fn lacks_commit(&self) -> bool {
         self.extension.commits.ends_unrendered() || (self.extension.commits.is_empty() && self.is_unsettled())
     }
 
     /// Returns whether the commits of a revision that could not be rendered are recorded.
-    pub(crate) fn has_unrendered(&self, revision: &str) -> bool {
+    pub fn has_unrendered(&self, revision: &str) -> bool {
         let previous = self.target.as_ref().map_or("", |target| target.bundle.revision.as_str());
         self.extension.commits.has_unrendered((previous, revision))
     }
 
     /// Returns the inputs of all versions in the history. An input may appear more than once.
-    pub(crate) fn inputs(&self) -> impl Iterator<Item = Input> + '_ {
+    pub fn inputs(&self) -> impl Iterator<Item = Input> + '_ {
         self.history.iter().flat_map(|entry| entry.version.inputs.iter())
     }
 
@@ -200,7 +200,7 @@ impl Track {
         versions.map(|version| version.bundle.digest)
     }
 
-    pub(crate) fn push(&mut self, entry: Entry) {
+    pub fn push(&mut self, entry: Entry) {
         // No rollback restores a version that was never healthy.
         self.history.retain(|known| known.is_healthy);
         self.history.push(entry);

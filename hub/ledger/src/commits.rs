@@ -9,31 +9,31 @@ use crate::{Input, PinnedRevision, RolloutId, Version};
 /// step. Older changes are still connected by the inputs that they share.
 const COMMITS_MAX: usize = 32;
 /// The revision that is recorded if an Application fails before its source is read. It stands for any commit.
-pub(crate) const UNKNOWN_REVISION: &str = "unknown";
+pub const UNKNOWN_REVISION: &str = "unknown";
 
 /// A commit or chart version that gave an Application a new target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct CommitRecord {
-    pub(crate) commit: u64,
+pub struct CommitRecord {
+    pub commit: u64,
     /// The fingerprint of the target, or `None` if the commit could not be rendered.
     version: Option<u64>,
     /// The oldest rollout that can contain the change. Earlier ones with the same version are no evidence for it.
-    pub(crate) since: RolloutId,
+    pub since: RolloutId,
 }
 
 impl CommitRecord {
-    pub(crate) const fn is_unrendered(self) -> bool {
+    pub const fn is_unrendered(self) -> bool {
         self.version.is_none()
     }
 
     /// Returns whether the record stands for commits that are not known.
-    pub(crate) fn is_unknown(self) -> bool {
+    pub fn is_unknown(self) -> bool {
         self.is_unrendered() && self.commit == commit_id(UNKNOWN_REVISION)
     }
 
     /// Returns whether the commit rendered this version.
-    pub(crate) fn produced(self, version: &Version) -> bool {
+    pub fn produced(self, version: &Version) -> bool {
         // The bundle alone rules out most versions, and needs no hashing.
         self.version.is_some_and(|own| own >> 32 == bundle_bits(version) && own == fingerprint(version))
     }
@@ -50,23 +50,23 @@ impl CommitLog {
         self.0.is_empty()
     }
 
-    pub(crate) fn records(&self) -> &[CommitRecord] {
+    pub fn records(&self) -> &[CommitRecord] {
         &self.0
     }
 
     /// Returns whether the newest commit could not be rendered.
-    pub(crate) fn ends_unrendered(&self) -> bool {
+    pub fn ends_unrendered(&self) -> bool {
         self.0.last().is_some_and(|record| record.is_unrendered())
     }
 
     /// Returns whether the newest records say that `revision`, which follows `previous`, could not be rendered.
-    pub(crate) fn has_unrendered(&self, revisions: (&str, &str)) -> bool {
+    pub fn has_unrendered(&self, revisions: (&str, &str)) -> bool {
         let unrendered = || self.0.iter().rev().take_while(|record| record.is_unrendered());
         moved_commits(revisions).into_iter().map(commit_id).all(|commit| unrendered().any(|it| it.commit == commit))
     }
 
     /// Records that `revision` follows `previous`, and renders `version`.
-    pub(crate) fn push(&mut self, (previous, revision): (&str, &str), version: Option<&Version>, since: RolloutId) {
+    pub fn push(&mut self, (previous, revision): (&str, &str), version: Option<&Version>, since: RolloutId) {
         let commits = moved_commits((previous, revision));
         let version = version.map(fingerprint);
         self.0.extend(commits.into_iter().map(|commit| CommitRecord { commit: commit_id(commit), version, since }));
@@ -74,7 +74,7 @@ impl CommitLog {
     }
 
     /// Records that later commits have the same result as the newest one.
-    pub(crate) fn repeat(&mut self, commits: &[u64]) {
+    pub fn repeat(&mut self, commits: &[u64]) {
         let Some(newest) = self.0.last().copied() else { return };
         self.0.extend(commits.iter().map(|commit| CommitRecord { commit: *commit, ..newest }));
         self.truncate();
@@ -89,7 +89,7 @@ impl CommitLog {
     }
 
     /// Returns the commits that lead from the version `from` to the version `to`.
-    pub(crate) fn between(&self, from: Option<&Version>, to: &Version) -> Vec<u64> {
+    pub fn between(&self, from: Option<&Version>, to: &Version) -> Vec<u64> {
         let Some(end) = self.0.iter().rposition(|record| record.produced(to)) else {
             return rendered_commits(to);
         };
@@ -106,12 +106,12 @@ fn moved_commits<'a>((previous, revision): (&str, &'a str)) -> Vec<&'a str> {
 }
 
 /// Returns the IDs of the commits that references have resolved to.
-pub(crate) fn planned_commits(revisions: &[PinnedRevision]) -> Vec<u64> {
+pub fn planned_commits(revisions: &[PinnedRevision]) -> Vec<u64> {
     revisions.iter().map(|revision| commit_id(&revision.resolved)).collect()
 }
 
 /// Returns the IDs of the commits that rendered a version.
-pub(crate) fn rendered_commits(version: &Version) -> Vec<u64> {
+pub fn rendered_commits(version: &Version) -> Vec<u64> {
     sources::split(&version.bundle.revision).into_iter().map(commit_id).collect()
 }
 

@@ -185,7 +185,7 @@ impl Scope {
         entry.is_healthy && !is_undone && !is_rejected
     }
 
-    pub(crate) fn store(&mut self, write: &Write) {
+    pub fn store(&mut self, write: &Write) {
         match write {
             Write::Header(header) => self.header = *header,
             Write::Consumed(count) => drop(self.requests.drain(..self.requests.len().min(*count))),

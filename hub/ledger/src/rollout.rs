@@ -280,7 +280,7 @@ impl Rollout {
     }
 
     /// Returns whether a user has removed the gates with an emergency.
-    pub(crate) fn is_emergency(&self) -> bool {
+    pub fn is_emergency(&self) -> bool {
         let emergency = Action::Decide(windlass_model::resource::Decision::Emergency);
         self.decisions.iter().any(|record| record.action == emergency && record.refusal.is_none())
     }
@@ -326,5 +326,12 @@ impl Rollout {
             (_, Wait::Busy(_) | Wait::Peer) => RolloutPhase::Pending,
             _ => RolloutPhase::Progressing,
         }
+    }
+
+    /// Returns why a step had no member when the rollout started, if it had none.
+    #[must_use]
+    pub fn idle_reason(&self, step: usize) -> Option<IdleReason> {
+        let name = &self.steps.get(step)?.name;
+        self.extension.idle_steps.iter().find(|idle| idle.name == *name).map(|idle| idle.reason)
     }
 }

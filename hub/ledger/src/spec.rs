@@ -81,7 +81,7 @@ impl OversizedRules {
 }
 
 /// Returns one input for each group of fields, so that Applications with the same edit share a change.
-pub(crate) fn rule_inputs(rules: &SyncRules) -> [Input; 4] {
+pub fn rule_inputs(rules: &SyncRules) -> [Input; 4] {
     [
         ("automated", to_json(&rules.automated)),
         ("syncOptions", to_json(&rules.options)),
