@@ -408,7 +408,7 @@ mod tests {
             "f:spec": {"f:ports": {"k:{\"port\":80}": {}, "k:{\"port\":81}": {}}},
         });
         let live = json!({"data": {"a": 1, "b": 2, "theirs": 3}, "spec": {"ports": [{"port": 80}, {"port": 81}, {"port": 82}]}});
-        let patch = json!({"metadata": {"managedFields": [{"fieldsV1": fields}]}});
+        let patch = json!({"metadata": {"managedFields": [{"manager": FIELD_MANAGER, "operation": "Apply", "fieldsV1": fields}]}});
         let mut predicted = live.clone();
         without_former(&mut predicted, &live, &patch, &json!({"data": {"a": 1}, "spec": {"ports": [{"port": 80}]}}));
         let expected = json!({"data": {"a": 1, "theirs": 3}, "spec": {"ports": [{"port": 80}, {"port": 82}]}});
@@ -423,7 +423,7 @@ mod tests {
             "k:{\"port\":53,\"protocol\":\"TCP\"}": {"f:port": {}, "f:protocol": {}},
             "k:{\"port\":53,\"protocol\":\"UDP\"}": {"f:port": {}, "f:protocol": {}},
         }}});
-        let patch = json!({"metadata": {"managedFields": [{"fieldsV1": fields}]}});
+        let patch = json!({"metadata": {"managedFields": [{"manager": FIELD_MANAGER, "operation": "Apply", "fieldsV1": fields}]}});
         let desired = json!({"spec": {"ports": [{"port": 53}, {"port": 53, "protocol": "UDP"}]}});
         let mut predicted = live.clone();
         without_former(&mut predicted, &live, &patch, &desired);

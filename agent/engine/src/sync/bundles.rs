@@ -16,7 +16,7 @@ use windlass_protocol::message::BundleRef;
 
 use super::{
     baselines::Baselines,
-    compare::{Comparer, Comparison},
+    compare::{BundleStage, Comparer, Comparison},
     inputs::Inputs,
     live_cache::LiveCache,
     record::Record,
@@ -206,11 +206,16 @@ impl Bundles {
         let Inputs { assignment, environment, .. } = inputs;
         let assumed = self.bundle_to_assume(inputs, record);
         let criteria = criteria(&self.ignore, inputs);
-        let mut comparer = Comparer { cache, baselines, criteria: &criteria, is_released: false };
-        let released = assignment.released.as_ref().map(|released| released.digest);
-        let current = self.comparisons.iter_mut().map(|(digest, comparison)| (Some(*digest) == released, comparison));
-        for (is_released, comparison) in current.chain(self.replaced.iter_mut().map(|replaced| (false, replaced))) {
-            comparer.is_released = is_released;
+        let mut comparer = Comparer { cache, baselines, criteria: &criteria, stage: BundleStage::Unreleased };
+        let [released, applied] = [&assignment.released, &record.applied].map(|it| it.as_ref().map(|it| it.digest));
+        let stage_of = |digest: Digest| match (Some(digest) == released, Some(digest) == applied) {
+            (false, _) => BundleStage::Unreleased,
+            (true, false) => BundleStage::Released,
+            (true, true) => BundleStage::Applied,
+        };
+        let current = self.comparisons.iter_mut().map(|(digest, comparison)| (stage_of(*digest), comparison));
+        for (stage, comparison) in current.chain(self.replaced.iter_mut().map(|it| (BundleStage::Unreleased, it))) {
+            comparer.stage = stage;
             comparison.update(changed, &mut comparer);
         }
         // Other bundles share manifests with the applied one, which must count as applied before they are compared.
@@ -237,7 +242,7 @@ impl Bundles {
             comparer.baselines.assume((digest, &resolved), assumed == Some(digest), &criteria);
             record.edit_lazily().has_assumed_manifests |= assumed == Some(digest);
             let customizations = Arc::clone(&environment.customizations);
-            comparer.is_released = Some(digest) == released;
+            comparer.stage = stage_of(digest);
             let comparison = Comparison::new(resolved, customizations, earlier, &mut comparer);
             self.comparisons.insert(digest, comparison);
             has_new_bundle = true;

@@ -135,8 +135,17 @@ pub(super) struct Comparer<'a> {
     pub(super) cache: &'a LiveCache,
     pub(super) baselines: &'a mut Baselines,
     pub(super) criteria: &'a Criteria<'a>,
-    /// Whether the agent may apply the bundle that is being compared.
-    pub(super) is_released: bool,
+    pub(super) stage: BundleStage,
+}
+
+/// How far the bundle that is being compared has been deployed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BundleStage {
+    Unreleased,
+    /// The agent may apply the bundle.
+    Released,
+    /// The bundle was synced last. An object that needed no write still has the record of an earlier manifest.
+    Applied,
 }
 
 impl Comparison {
@@ -293,8 +302,8 @@ impl Comparer<'_> {
         }
         match self.criteria.pair(item, is_autoscaled, &live.object, Some(live)) {
             Ok(pair) => {
-                let (criteria, is_released) = (self.criteria, self.is_released);
-                ResourceCheck { item, live, criteria, baselines: self.baselines, pair, is_released }.run()
+                let (criteria, stage) = (self.criteria, self.stage);
+                ResourceCheck { item, live, criteria, baselines: self.baselines, pair, stage }.run()
             }
             Err(error) => (ResourceComparison::Unknown(UnknownReason::IgnoreFailed, error), None),
         }

@@ -15,7 +15,7 @@ use windlass_model::{manifest, secrets};
 
 use super::{
     baselines::Baselines,
-    compare::{Difference, Doubt, Remark, ResourceComparison, UnknownReason},
+    compare::{BundleStage, Difference, Doubt, Remark, ResourceComparison, UnknownReason},
     live_cache::Live,
 };
 use crate::{
@@ -204,8 +204,7 @@ pub(super) struct ResourceCheck<'a> {
     pub(super) criteria: &'a Criteria<'a>,
     pub(super) baselines: &'a mut Baselines,
     pub(super) pair: Pair,
-    /// Whether the agent may apply the manifest's bundle.
-    pub(super) is_released: bool,
+    pub(super) stage: BundleStage,
 }
 
 impl ResourceCheck<'_> {
@@ -213,7 +212,12 @@ impl ResourceCheck<'_> {
         let Some((difference, remark)) = self.compare() else {
             return (ResourceComparison::Unknown(UnknownReason::DryRun, AWAITS_DRY_RUN.to_owned()), None);
         };
-        if difference.is_none() || self.pair.recorded == Some(self.pair.manifest) {
+        let is_deployed = match self.stage {
+            BundleStage::Unreleased => false,
+            BundleStage::Released => difference.is_none() || self.pair.recorded == Some(self.pair.manifest),
+            BundleStage::Applied => true,
+        };
+        if is_deployed {
             self.note_manual_fields();
         }
         let marks = self.missing_marks();
@@ -320,7 +324,7 @@ impl ResourceCheck<'_> {
     /// Remembers the fields of the deployed manifest that users have set too. Server-side apply would keep those when they
     /// are removed from Git.
     fn note_manual_fields(&mut self) {
-        let applies = self.criteria.record_key.is_some() && self.is_released && !self.criteria.is_observed;
+        let applies = self.criteria.record_key.is_some() && !self.criteria.is_observed;
         if applies
             && self.live.facts.has_manual_fields
             && options::migrates(&self.item.manifest, &self.criteria.options)
