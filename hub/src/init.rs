@@ -117,6 +117,8 @@ async fn bootstrap_raft(
         for command in [raise, Command::SetControlNamespace { name: namespace.to_owned(), uids }] {
             replica.propose("hub", "init", Vec::new(), command).await?;
         }
+        // The raise has started a snapshot, which must not outlive this function.
+        raft.save_snapshot().await;
     }
     let record = Trust::founding_record(&config.trust())?;
     replica.propose("hub", "init", Vec::new(), Command::SetTrust { trust: record }).await?;

@@ -27,7 +27,7 @@ use windlass_hub_state::{
     trust::{Listeners, Trust, follow_trust_bundle, operator_key},
 };
 use windlass_raft::{
-    RaftConfig, RaftNode, Replicated as _,
+    RaftConfig, RaftNode,
     peers::{PeerMembership, PeerTls, Peers, PeersConfig},
 };
 use windlass_render::Limits as RenderLimits;
@@ -75,8 +75,6 @@ const HANDOVER_AND_DRAIN: Duration = Duration::from_secs(6);
 /// The time from the start of a shutdown until which the hub waits for its last snapshot. The process exits a second
 /// later.
 const UNTIL_SNAPSHOT_END: Duration = Duration::from_secs(8);
-/// The number of object changes from which a stopping hub takes a snapshot. Fewer are replayed almost immediately.
-const SNAPSHOT_CHANGES_MIN: u64 = 1_000;
 
 /// A running hub.
 #[derive(Debug)]
@@ -198,9 +196,9 @@ impl Node {
             let tasks = self.tasks.len();
             tracing::warn!(tasks, "timed out waiting for background tasks to stop; continuing the shutdown");
         }
-        // A hub that has failed keeps its log as it is, since its state in memory may be the cause.
-        let is_worthwhile = self.replica.live().changes_since_snapshot() >= SNAPSHOT_CHANGES_MIN;
-        if is_worthwhile && self.failure.borrow().is_none() {
+        // With a snapshot, the next release need not replay this release's commands. A hub that has failed keeps its log
+        // as it is, since its state in memory may be the cause.
+        if self.failure.borrow().is_none() {
             let saving = tokio::time::timeout_at(began + UNTIL_SNAPSHOT_END, self.replica.raft().save_snapshot());
             if saving.await.is_err() {
                 tracing::info!("there is no time left for a snapshot; the next start replays the Raft log");

@@ -1,6 +1,6 @@
-//! Log compaction: triggers snapshots by log size and by objects changed, and purges old entries.
+//! Log compaction: triggers snapshots by log size, objects changed and new rules, and purges old entries.
 //!
-//! openraft triggers snapshots by number of entries; this task adds the other two limits. It purges the log only up to
+//! openraft triggers snapshots by number of entries; this task adds the other causes. It purges the log only up to
 //! the older of the two retained snapshots, so a node can recover from a damaged newest snapshot by replaying the log.
 
 use std::sync::Arc;
@@ -32,12 +32,13 @@ impl Compaction {
                 let index = |id: &Option<super::types::LogId>| id.map(|id| id.index);
                 (index(&metrics.last_applied), index(&metrics.snapshot), index(&metrics.purged))
             };
-            let full = applied > snapshot
+            let is_due = applied > snapshot
                 && (self.log.bytes_after(snapshot) >= self.bytes_max
-                    || self.replicated.changes_since_snapshot() >= self.changes_max);
-            if full && asked_after != Some(snapshot) {
+                    || self.replicated.changes_since_snapshot() >= self.changes_max
+                    || self.replicated.has_new_rules());
+            if is_due && asked_after != Some(snapshot) {
                 asked_after = Some(snapshot);
-                tracing::debug!(applied, "Raft log reached its limit; requesting a snapshot");
+                tracing::debug!(applied, "requesting a Raft snapshot");
                 if self.raft.trigger().snapshot().await.is_err() {
                     return;
                 }

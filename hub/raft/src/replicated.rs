@@ -24,6 +24,12 @@ pub trait Replicated: Send + Sync + 'static {
         0
     }
 
+    /// Returns whether the rules of [`Replicated::apply`] have changed since the last snapshot. A new snapshot then
+    /// spares a restart the replay of entries under the earlier rules.
+    fn has_new_rules(&self) -> bool {
+        false
+    }
+
     /// Returns a cheap, consistent copy of the current state, which is written to disk while later commands are
     /// applied. It is never called concurrently with [`Replicated::apply`].
     fn snapshot(&self) -> Box<dyn SnapshotSource>;

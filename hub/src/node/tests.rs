@@ -111,6 +111,21 @@ fn applications(state: &State) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hub_takes_a_snapshot_after_raising_the_state_version_and_when_it_stops() {
+    let (config, folder) = initialize().await;
+    let snapshots = || std::fs::read_dir(config.data.join("snapshots")).unwrap().count();
+    assert_eq!(snapshots(), 0);
+    let hub = Hub { node: Node::start(&config).await.unwrap(), _folder: folder };
+    let mut status = hub.node.replica.raft().status();
+    assert!(soon(async { status.wait_for(|status| status.snapshot.is_some()).await.is_ok() }).await);
+    assert_eq!((snapshots(), hub.node.replica.state().meta().version), (1, windlass_hub_core::STATE_VERSION));
+    let metadata = json!({"name": "note", "namespace": "argocd"});
+    hub.create(Kind::ConfigMap, json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata})).await;
+    hub.node.stop().await;
+    assert_eq!(snapshots(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn applications_follow_pull_requests_and_survive_a_provider_error() {
     let forge = FakeProvider::start().await;
     forge.pulls(&[1, 2]);

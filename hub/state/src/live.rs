@@ -8,7 +8,7 @@ use std::{
     io::{Read, Write},
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -58,6 +58,8 @@ pub struct LiveState {
     /// The number of applied commands at the last hashed state, and that state's hash.
     hashed: Mutex<Option<(u64, Digest)>>,
     changes_since_snapshot: AtomicU64,
+    /// Whether the state version has been raised since the last snapshot.
+    has_raised_version: AtomicBool,
 }
 
 impl Default for LiveState {
@@ -72,6 +74,7 @@ impl Default for LiveState {
             picked: watch::channel(None).0,
             hashed: Mutex::default(),
             changes_since_snapshot: AtomicU64::new(0),
+            has_raised_version: AtomicBool::new(false),
         }
     }
 }
@@ -176,6 +179,9 @@ impl Replicated for LiveState {
                 if let Err(rejection) = &applied.result {
                     tracing::debug!(index, %rejection, subject = envelope.subject, "command rejected");
                 }
+                if matches!(envelope.command, Command::RaiseVersion { .. }) && applied.result.is_ok() {
+                    self.has_raised_version.store(true, Ordering::Relaxed);
+                }
                 let compare = state.meta().applied.is_multiple_of(COMPARE_EVERY);
                 let input = Input::of(matches!(envelope.command, Command::Tick { .. }), &applied.effects);
                 let changes = applied.effects.iter().filter(|effect| matches!(effect, Effect::Object(_))).count();
@@ -209,8 +215,13 @@ impl Replicated for LiveState {
         self.changes_since_snapshot.load(Ordering::Relaxed)
     }
 
+    fn has_new_rules(&self) -> bool {
+        self.has_raised_version.load(Ordering::Relaxed)
+    }
+
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
         self.changes_since_snapshot.store(0, Ordering::Relaxed);
+        self.has_raised_version.store(false, Ordering::Relaxed);
         snapshot_source(self.state())
     }
 
@@ -222,6 +233,7 @@ impl Replicated for LiveState {
         let state = reader.finish().map_err(restore_error)?;
         self.events.lock().unwrap_or_else(PoisonError::into_inner).restart(state.meta().revision);
         self.changes_since_snapshot.store(0, Ordering::Relaxed);
+        self.has_raised_version.store(false, Ordering::Relaxed);
         self.publish(state, Vec::new());
         self.wake(|_| true);
         self.activity.send_modify(|activity| activity.record(Input::Definitions));
