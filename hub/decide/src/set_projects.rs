@@ -39,7 +39,7 @@ pub fn own_clusters(state: &State, set: &Value, all: &[ClusterView]) -> Option<V
     }
     let spec = |name: String| {
         let project = projects::effective_spec(state, &name)?;
-        Some((name, serde_json::from_value::<AppProjectSpec>(project).ok()?))
+        Some((name, AppProjectSpec::from_json(&project)?))
     };
     let own: Vec<_> = projects(set).into_iter().filter_map(spec).collect();
     // A view has only the name that Applications use, and a project may list the Cluster's own.

@@ -74,7 +74,7 @@ fn check_views(kind: Kind, value: &Value, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn check_typed_field<T: serde::de::DeserializeOwned>(value: &Value, field: &str, errors: &mut Vec<FieldError>) {
+fn check_typed_field<T: windlass_model::resource::Typed>(value: &Value, field: &str, errors: &mut Vec<FieldError>) {
     let Some(part) = value.get(field).filter(|part| !part.is_null()) else { return };
     if let Err(error) = parse::<T>(field, part) {
         errors.push(FieldError { message: format!("Invalid value: {}", error.message), ..error });

@@ -27,7 +27,7 @@ pub(crate) fn project_spec(state: &State, project: &str) -> Option<AppProjectSpe
     let globals = GlobalProjects::of(state);
     let project = state.object(&state.control_key(Kind::AppProject, project));
     let project = project.filter(|project| has_any(project) || !globals.is_empty())?;
-    serde_json::from_value(globals.stored_spec(state, project)).ok()
+    AppProjectSpec::from_json(&globals.stored_spec(state, project))
 }
 
 /// Returns the sync windows in the spec of an Application's project that apply to it.

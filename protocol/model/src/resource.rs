@@ -87,7 +87,42 @@ impl FieldError {
 ///
 /// # Errors
 /// Returns a [`FieldError`] for the first field that has the wrong type.
-pub fn parse<T: DeserializeOwned>(prefix: &str, value: &Value) -> Result<Parsed<T>, FieldError> {
+pub fn parse<T: Typed>(prefix: &str, value: &Value) -> Result<Parsed<T>, FieldError> {
+    T::parse_at(prefix, value)
+}
+
+/// A type that is read from the JSON of a stored object.
+///
+/// Its functions are not generic, so its parser is compiled once, and not in every crate that reads the type.
+pub trait Typed: Sized {
+    /// Implements [`parse`].
+    fn parse_at(prefix: &str, value: &Value) -> Result<Parsed<Self>, FieldError>;
+}
+
+macro_rules! typed {
+    ($($name:ty),*) => {$(
+        impl Typed for $name {
+            #[inline(never)]
+            fn parse_at(prefix: &str, value: &Value) -> Result<Parsed<Self>, FieldError> {
+                parse_any(prefix, value)
+            }
+        }
+    )*};
+}
+
+typed!(ApplicationOperation, ApplicationSource, ApplicationSpec, AppProjectSpec, ClusterSpec, PolicyStep);
+typed!(ApplicationSetSpec, ApplicationSetStrategy, Generator);
+
+impl AppProjectSpec {
+    /// Reads a spec without tracking the paths of its fields, which is faster than [`parse`].
+    #[must_use]
+    #[inline(never)]
+    pub fn from_json(spec: &Value) -> Option<Self> {
+        serde::Deserialize::deserialize(spec).ok()
+    }
+}
+
+pub(crate) fn parse_any<T: DeserializeOwned>(prefix: &str, value: &Value) -> Result<Parsed<T>, FieldError> {
     let join = |path: &str| match (prefix, path) {
         ("", path) => path.to_owned(),
         (prefix, "" | ".") => prefix.to_owned(),

@@ -243,7 +243,7 @@ async fn sync_windows(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     // A caller who may read an Application may see its sync windows, even without read access to the project.
     let state = gate.api.context.replica.state();
     let spec = windlass_decide::projects::effective_spec(&state, project).unwrap_or_default();
-    let spec: AppProjectSpec = serde_json::from_value(spec).unwrap_or_default();
+    let spec = AppProjectSpec::from_json(&spec).unwrap_or_default();
     let destination = json::at(&application, &["spec", "destination"]).cloned().unwrap_or_default();
     let windows = Windows::of(&spec, name, &serde_json::from_value(destination).unwrap_or_default());
     let moment = calendar::moment(&gate.api.context.replica.state());

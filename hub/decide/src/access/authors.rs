@@ -68,7 +68,7 @@ impl Rights {
         let destination = spec.get("destination").and_then(|it| Destination::deserialize(it).ok());
         let Some(destination) = destination else { return true };
         let permits = |name: &str, cluster: &ResolvedDestination| {
-            let spec = projects::effective_spec(state, name).and_then(|spec| AppProjectSpec::deserialize(spec).ok());
+            let spec = projects::effective_spec(state, name).and_then(|spec| AppProjectSpec::from_json(&spec));
             spec.is_some_and(|spec| projects::is_destination_permitted(name, &spec, cluster, &destination.namespace))
         };
         if self.allow(&Need::new(Resource::Projects, "update", project))

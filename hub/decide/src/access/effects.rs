@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use serde::Deserialize as _;
 use serde_json::Value;
 use windlass_formats::json;
 use windlass_generate::normalize;
@@ -130,7 +129,7 @@ pub(super) fn on_trust(old: &Value, new: &Value) -> Permission {
 /// can pass on the access that its project has.
 fn on_widening(name: &str, old: &Value, new: &Value) -> Permission {
     let [old, new] = [old, new].map(|spec| {
-        let spec = AppProjectSpec::deserialize(spec).unwrap_or_default();
+        let spec = AppProjectSpec::from_json(spec).unwrap_or_default();
         let at_hub = projects::permitted(name, &spec, &ResolvedDestination::in_cluster()).namespaces;
         let is_open = projects::is_cluster_permitted(name, &spec, &ResolvedDestination::in_cluster());
         let kinds = (spec.namespace_resource_whitelist, spec.namespace_resource_blacklist);

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize as _;
 use serde_json::Value;
 use windlass_formats::glob::{self, Dialect};
 use windlass_hub_core::{
@@ -244,7 +243,7 @@ pub(super) fn grant_for(need: &Need) -> Option<ProjectGrant> {
 }
 
 fn permitted_at_hub(state: &State, project: &str) -> Option<Permitted> {
-    let spec = AppProjectSpec::deserialize(projects::effective_spec(state, project)?).ok()?;
+    let spec = AppProjectSpec::from_json(&projects::effective_spec(state, project)?)?;
     let ClusterEntry { project: scope, alias, .. } = ClusterEntry::stored(state, IN_CLUSTER_NAME);
     let destination = ResolvedDestination { project: scope, alias, ..ResolvedDestination::in_cluster() };
     Some(projects::permitted(project, &spec, &destination))

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize as _;
 use serde_json::Value;
 use windlass_formats::{json, yaml};
 use windlass_hub_core::{ObjectKey, State, audit::POLICY_CONFIG_MAP};
@@ -165,7 +164,7 @@ impl Policy {
 
     fn add_project(&mut self, project: &Value, mode: MatchMode) {
         let name = manifest::name(project);
-        let spec = project.get("spec").and_then(|spec| AppProjectSpec::deserialize(spec).ok()).unwrap_or_default();
+        let spec = project.get("spec").and_then(AppProjectSpec::from_json).unwrap_or_default();
         let mut lines = PolicyLines::default();
         for (place, role) in spec.roles.iter().enumerate() {
             let subject = format!("proj:{name}:{}", json::text(role, &["name"]));

@@ -12,7 +12,7 @@ use windlass_hub_core::{
 use windlass_model::{
     ids::NamespacedName,
     manifest,
-    resource::{ApplicationSetSpec, IgnoredApplicationDifferences, Kind},
+    resource::{ApplicationSetSpec, IgnoredApplicationDifferences, Kind, parse},
 };
 
 use super::sets::may_update;
@@ -72,7 +72,7 @@ impl<'a> SpecEdit<'a> {
     pub fn overwritten_by_set(&self) -> Option<Overwrite> {
         let mut sets = self.state.objects(Kind::ApplicationSet, Some(&self.name.namespace));
         let (key, set) = sets.find(|(_, set)| !set.deleting && self.owners.contains(&set.uid))?;
-        let spec = ApplicationSetSpec::deserialize(set.value().get("spec")?).unwrap_or_default();
+        let spec = parse::<ApplicationSetSpec>("spec", set.value().get("spec")?).map(|it| it.value).unwrap_or_default();
         let policy = Parameters::of(self.state).applications_sync(spec.sync_policy.and_then(|it| it.applications_sync));
         let regenerated = self.with_ignored_fields(self.current.clone(), &spec.ignore_application_differences);
         let is_lost = may_update(policy) && normalized(spec_of(&regenerated)) != normalized(spec_of(&self.edited));

@@ -51,7 +51,7 @@ impl ProjectAccess {
     #[must_use]
     pub fn of(state: &State, application: &Value, cluster: &str) -> Self {
         let name = application::project(application);
-        let project = projects::effective_spec(state, name).and_then(|spec| serde_json::from_value(spec).ok());
+        let project = projects::effective_spec(state, name).and_then(|spec| AppProjectSpec::from_json(&spec));
         let project: AppProjectSpec = project.unwrap_or_default();
         let destination = destination(state, application, cluster);
         let limit = projects::ClusterLimit::of(state, &destination.name);

@@ -49,7 +49,7 @@ fn project_and_destination(
     let value = application.value();
     let name = application::project(&value);
     let project = projects::effective_spec(state, name);
-    let project: AppProjectSpec = project.and_then(|spec| serde_json::from_value(spec).ok()).unwrap_or_default();
+    let project = project.and_then(|spec| AppProjectSpec::from_json(&spec)).unwrap_or_default();
     let cluster = projects::ClusterEntry::stored(state, &record.name);
     let written = json::text(&value, &["spec", "destination", "server"]).to_owned();
     let server = if written.is_empty() { cluster.servers.first().cloned().unwrap_or_default() } else { written };

@@ -6,7 +6,6 @@ use std::{
     sync::Arc,
 };
 
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 use windlass_decide::{
     projects::{ResolvedDestination, check_application},
@@ -34,7 +33,7 @@ impl Folder {
     }
 
     /// Parses the `spec` in a file, and asserts that it has no unknown fields.
-    pub(crate) fn spec<T: DeserializeOwned>(&self, file: &str) -> T {
+    pub(crate) fn spec<T: windlass_model::resource::Typed>(&self, file: &str) -> T {
         let parsed = parse::<T>("spec", &self.object(file)["spec"]).unwrap();
         assert_eq!(parsed.unknown, Vec::<String>::new(), "{file}");
         parsed.value

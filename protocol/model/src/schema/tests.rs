@@ -104,7 +104,7 @@ fn typed_views_know_no_field_that_the_schema_lacks() {
 }
 
 fn reads<T: DeserializeOwned>(field: &str) -> bool {
-    crate::resource::parse::<T>("", &json!({field: "?"})).map_or(true, |parsed| parsed.unknown.is_empty())
+    crate::resource::parse_any::<T>("", &json!({field: "?"})).map_or(true, |parsed| parsed.unknown.is_empty())
 }
 
 /// Builds an object that contains every field of a schema, to check that a typed view accepts them all.

@@ -5,7 +5,6 @@ use std::{collections::BTreeSet, path::PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use windlass_decide::{
     access::Policy,
@@ -19,7 +18,7 @@ use windlass_model::{
     ids::NamespacedName,
     manifest::{self, Scope},
     older_peers::{ConditionCause, OperationFailure},
-    resource::{AppProjectSpec, ApplicationSpec, Kind},
+    resource::{AppProjectSpec, ApplicationSpec, Kind, Typed, parse},
     status::conditions,
 };
 
@@ -198,7 +197,9 @@ fn denials(admission: &Admission, app: &Value, has_clusters: bool) -> Result<BTr
     Ok(denials.into_iter().map(|denial| denial.message).chain(kinds).chain(refused).collect())
 }
 
-fn spec_of<T: DeserializeOwned>(object: &Value) -> Result<T> {
+fn spec_of<T: Typed>(object: &Value) -> Result<T> {
     let spec = object.get("spec").cloned().unwrap_or_else(|| json!({}));
-    serde_json::from_value(spec).with_context(|| format!("the spec of {} is invalid", manifest::name(object)))
+    parse("spec", &spec)
+        .map(|it| it.value)
+        .with_context(|| format!("the spec of {} is invalid", manifest::name(object)))
 }

@@ -1,10 +1,12 @@
 //! Finds out who chose the destination of a generated Application: the author of the ApplicationSet, or whoever can change
 //! the inputs of its generators.
 
-use serde::Deserialize as _;
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_model::{repository_url::RepositoryUrl, resource::Generator};
+use windlass_model::{
+    repository_url::RepositoryUrl,
+    resource::{Generator, parse},
+};
 
 use super::is_literal;
 
@@ -17,7 +19,7 @@ pub(super) fn chosen_in(spec: &Value, namespace: &str) -> Option<Vec<String>> {
     let mut pending = spec.get("generators").and_then(Value::as_array).cloned().unwrap_or_default();
     let (mut repositories, mut has_outside_input) = (Vec::new(), false);
     while let Some(entry) = pending.pop() {
-        match Generator::deserialize(&entry).unwrap_or_default() {
+        match parse::<Generator>("", &entry).map(|it| it.value).unwrap_or_default() {
             Generator { git: Some(git), .. } if is_literal(&git.repo_url) => {
                 repositories.push(RepositoryUrl::new(&git.repo_url).identity());
             }
