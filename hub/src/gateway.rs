@@ -8,7 +8,6 @@ mod ask;
 mod balance;
 mod bandwidth;
 mod contact;
-mod encrypted_bundles;
 mod enrol;
 mod outbox;
 mod registry;
@@ -45,6 +44,7 @@ use self::{
     outbox::{Outbox, RaftCommandLog},
     rules::RulesCache,
 };
+use crate::older_agents::encrypted_bundles::EncryptedBundles;
 
 /// The QUIC close code that the hub uses when it ends a session.
 pub(crate) const CLOSE_SESSION: CloseCode = CloseCode(CloseCode::FIRST_FREE);
@@ -61,7 +61,7 @@ pub struct Gateway {
     pub replica: Replica,
     pub trust: Arc<Trust>,
     pub bundles: Bundles,
-    encrypted: encrypted_bundles::EncryptedBundles,
+    encrypted: EncryptedBundles,
     pub registry: Arc<Registry>,
     /// This hub's node id.
     pub node: u64,
@@ -93,7 +93,7 @@ impl Gateway {
             replica,
             trust,
             bundles,
-            encrypted: encrypted_bundles::EncryptedBundles::default(),
+            encrypted: EncryptedBundles::default(),
             registry,
             node,
             hubs: hubs.into(),

@@ -66,6 +66,7 @@ pub mod init;
 mod metrics;
 pub mod node;
 mod notifications;
+mod older_agents;
 mod recovery;
 mod secret_mirror;
 mod stop;

@@ -11,7 +11,7 @@ pub(crate) mod deletions;
 mod freezes;
 mod holds;
 mod kinds;
-pub(crate) mod modes;
+mod modes;
 pub mod older_agents;
 mod origins;
 mod orphans;
@@ -433,9 +433,8 @@ fn applications(
         if state.assignment(name).is_none_or(|it| it.cluster != cluster) {
             (said.verified_release, said.first_verified_operation) = (None, None);
         }
-        // While a rollout has a rollback target, it decides whether data is kept.
-        if said.has_pending_prune && !said.keeps_data && said.way_back.is_none() {
-            (said.keeps_data, said.keeps_data_in_older_agents) = (true, true);
+        if said.has_pending_prune {
+            older_agents::keep_data(&mut said);
         }
         said.dependencies = dependencies::agent_rules(state, cluster, name);
         said.site = is_air_gapped.then(|| rollouts::site_rules(state, name));
@@ -466,7 +465,7 @@ fn applications(
         |said: &ApplicationRules| *said != ApplicationRules { uid: said.uid.clone(), ..ApplicationRules::default() };
     let mut rules: BTreeMap<_, _> = known.into_iter().map(|(name, _, said)| (name, said)).collect();
     modes::skip_all(state, cluster, &mut rules);
-    modes::stop_older_agents(state, cluster, &mut rules);
+    older_agents::skip_observed(state, cluster, &mut rules);
     freezes::add(state, cluster, &mut rules);
     rules.retain(|_, said| is_news(said));
     ClusterApplicationRules { applications: rules, projects, checks }

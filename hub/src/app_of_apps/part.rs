@@ -8,7 +8,6 @@
 //! `hooks` tracks the hooks that the agent has skipped.
 
 mod follow;
-mod hooks;
 mod phase;
 mod request;
 mod status;
@@ -16,7 +15,7 @@ mod status;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use windlass_decide::{planner::Applications, rules::argo_cd::may_have_older_agent};
+use windlass_decide::{planner::Applications, rules::older_agents::may_have_older_agent};
 use windlass_engine::{
     Apply, DryRun, Failure, FailureReason, GroupKind, Kinds, Outcome, Reconciler, Scope, StatusView,
     health::WAIT_READY_ANNOTATION,
@@ -46,8 +45,9 @@ use windlass_protocol::{
 };
 use windlass_store::blobs::BlobLease;
 
-use self::{hooks::HookRecord, request::WaveSupport};
+use self::request::WaveSupport;
 use super::port::HubApiAdapter;
+use crate::older_agents::hooks::{self, HookRecord};
 
 const GROUP: &str = "windlass.io";
 const VERSION: &str = "v1alpha1";

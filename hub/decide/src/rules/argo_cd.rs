@@ -10,7 +10,8 @@ use windlass_hub_core::{
     names::cluster_aliases,
 };
 use windlass_model::resource::{IN_CLUSTER_SERVER, Kind, SETTINGS_CONFIG_MAP};
-use windlass_protocol::agent_feature::VERIFIED_RELEASES_FACT;
+
+use super::older_agents::may_have_older_agent;
 
 /// The annotation of the control Namespace that counts the writes with a [`SkipGuard`].
 const GUARD_ANNOTATION: &str = "windlass.io/guarded-writes";
@@ -155,20 +156,6 @@ pub(crate) fn skip_obstacle(state: &State) -> Option<SkipObstacle> {
 
 fn is_in_cluster(server: &str) -> bool {
     server.trim_end_matches('/') == IN_CLUSTER_SERVER
-}
-
-/// Returns whether the cluster with this UID has an agent that is not known to be current.
-///
-/// An agent is current only if its own facts show that. An older hub does not record that a newer feature is missing.
-#[must_use]
-pub fn may_have_older_agent(state: &State, cluster: &str) -> bool {
-    let Some(record) = state.cluster(cluster) else { return false };
-    let object = state.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str()));
-    let value = object.map(|it| it.value()).unwrap_or_default();
-    let has_fact = |name: &str| json::at(&value, &["status", "facts", name]).is_some();
-    // A kit has the hub's version.
-    let has_joined = record.key.is_some() && state.pending_kit(cluster).is_none();
-    (has_joined || has_fact("agentVersion")) && !has_fact(VERIFIED_RELEASES_FACT)
 }
 
 /// Returns whether `argocd-cm` makes Applications skip Argo CD's components.

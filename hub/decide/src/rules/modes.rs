@@ -1,11 +1,8 @@
-//! The rules that stop the agent of a paused or observed cluster.
+//! The rules that stop the agent of a paused cluster.
 
 use std::collections::BTreeMap;
 
-use windlass_hub_core::{
-    State,
-    cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
-};
+use windlass_hub_core::{State, cluster_modes::pause::PausedCluster};
 use windlass_model::ids::NamespacedName;
 use windlass_protocol::rules::ApplicationRules;
 
@@ -18,20 +15,6 @@ pub(super) fn skip_all(state: &State, cluster: &str, rules: &mut BTreeMap<String
         let rule = rules.entry(name.to_string()).or_default();
         rule.uid.clone_from(uid);
         rule.skip_reconcile = true;
-    }
-}
-
-/// Makes agents that lack observe mode skip every Application of an observed cluster.
-pub(crate) fn stop_older_agents(state: &State, cluster: &str, rules: &mut BTreeMap<String, ApplicationRules>) {
-    if ObservedCluster::with_uid(state, cluster).is_none() {
-        return;
-    }
-    for (name, uid) in applications_of(state, cluster) {
-        let rule = rules.entry(name.to_string()).or_default();
-        rule.uid.clone_from(uid);
-        if !std::mem::replace(&mut rule.skip_reconcile, true) {
-            rule.skips_in_older_agents = true;
-        }
     }
 }
 

@@ -1,102 +1,76 @@
-//! Enforces signatures on an agent whose rules name no verified bundle: an older agent, or any agent at a state version
-//! that records no verifications.
+//! Imitates newer rules for the agents that ignore them, with the flags that those agents know.
 //!
-//! Invariants, for each Application whose project requires signatures:
-//! - The agent applies no new bundle until it is known to have the current release. Rules arrive before their assignment.
-//! - An older agent is paused while it may have a sync of a refused bundle, because no other rule stops that sync.
+//! Add nothing here. An older agent keeps its released behaviour, and the status recommends the upgrade.
+
+mod signatures;
 
 use std::collections::BTreeMap;
 
-use windlass_hub_core::state::{ObjectKey, State};
-use windlass_model::{
-    ids::{Generation, NamespacedName},
-    resource::Kind,
-};
+use windlass_formats::json;
+use windlass_hub_core::{ObjectKey, State, cluster_modes::observe::ObservedCluster, state::AssignmentRecord};
+use windlass_model::{ids::NamespacedName, resource::Kind};
 use windlass_protocol::{
-    agent_feature::AgentFeature,
-    message::Delta,
-    rules::{RulesDocument, RulesTooLarge},
+    agent_feature::VERIFIED_RELEASES_FACT,
+    rules::{ApplicationRules, FreezeRules},
 };
 
-use crate::projects::verification;
+pub use self::signatures::{AssignmentDelivery, SignatureRestrictions};
+use super::modes::applications_of;
+use crate::freezes::has_started_release;
 
-/// The way in which an agent gets its assignments.
-#[derive(Clone, Copy, Debug)]
-pub enum AssignmentDelivery<'a> {
-    /// A session, whose agent has stored this generation.
-    Session(Generation),
-    /// An export, which carries this desired state together with the rules.
-    Export(&'a Delta),
+/// Returns whether the cluster with this UID has an agent that is not known to be current.
+///
+/// An agent is current only if its own facts show that. An older hub does not record that a newer feature is missing.
+#[must_use]
+pub fn may_have_older_agent(state: &State, cluster: &str) -> bool {
+    let Some(record) = state.cluster(cluster) else { return false };
+    let object = state.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str()));
+    let value = object.map(|it| it.value()).unwrap_or_default();
+    let has_fact = |name: &str| json::at(&value, &["status", "facts", name]).is_some();
+    // A kit has the hub's version.
+    let has_joined = record.key.is_some() && state.pending_kit(cluster).is_none();
+    (has_joined || has_fact("agentVersion")) && !has_fact(VERIFIED_RELEASES_FACT)
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Restriction {
-    uid: String,
-    is_paused: bool,
+/// Makes agents that lack observe mode skip every Application of an observed cluster.
+pub(crate) fn skip_observed(state: &State, cluster: &str, rules: &mut BTreeMap<String, ApplicationRules>) {
+    if ObservedCluster::with_uid(state, cluster).is_none() {
+        return;
+    }
+    for (name, uid) in applications_of(state, cluster) {
+        let rule = rules.entry(name.to_string()).or_default();
+        rule.uid.clone_from(uid);
+        if !std::mem::replace(&mut rule.skip_reconcile, true) {
+            rule.skips_in_older_agents = true;
+        }
+    }
 }
 
-/// The Applications of one cluster that may apply no new bundle, whatever their other rules permit.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SignatureRestrictions(BTreeMap<NamespacedName, Restriction>);
-
-impl SignatureRestrictions {
-    /// Returns the restrictions for the agent of the cluster with this UID, which lacks the `missing` features.
-    #[must_use]
-    pub fn of(state: &State, cluster: &str, missing: &[AgentFeature], delivery: AssignmentDelivery<'_>) -> Self {
-        let is_older = missing.contains(&verification::AGENT_FEATURE);
-        let mut found = BTreeMap::new();
-        if (!is_older && verification::is_recorded(state))
-            || !state.objects(Kind::AppProject, None).any(|(_, project)| verification::has_signature_rules(project))
-        {
-            return Self(found);
-        }
-        let mut required = BTreeMap::new();
-        for (name, record) in state.assignments_of(cluster).filter(|(_, record)| record.cluster == cluster) {
-            let Some(object) = state.object(&ObjectKey::application(name)).filter(|it| !it.deleting) else { continue };
-            let project = object.project();
-            if !*required.entry(project).or_insert_with(|| verification::is_required(state, project)) {
-                continue;
-            }
-            let (has_release, is_stored) = match delivery {
-                // An agent can store an assignment long before it has downloaded the manifests and uses it.
-                AssignmentDelivery::Session(stored) => (
-                    record.receipt.as_ref().is_some_and(|receipt| receipt.ordinal == record.ordinal),
-                    stored >= record.changed_at,
-                ),
-                AssignmentDelivery::Export(desired) => {
-                    let is_carried = desired.assignments.iter().any(|it| it.application == *name);
-                    (is_carried, is_carried)
-                }
-            };
-            let is_paused = is_older && verification::may_have_refused_sync(state, name, is_stored);
-            if is_paused || (!has_release && record.released.is_some()) {
-                found.insert(name.clone(), Restriction { uid: record.uid.clone(), is_paused });
-            }
-        }
-        Self(found)
+/// Makes an older agent prune no data. While a rollout has a rollback target, the rollout decides that instead.
+pub(super) const fn keep_data(rule: &mut ApplicationRules) {
+    if !rule.keeps_data && rule.way_back.is_none() {
+        (rule.keeps_data, rule.keeps_data_in_older_agents) = (true, true);
     }
+}
 
-    /// Returns a rules document with these restrictions added.
-    ///
-    /// # Errors
-    /// Returns [`RulesTooLarge`] if it then exceeds the size limit.
-    pub fn add_to(&self, document: RulesDocument) -> Result<RulesDocument, RulesTooLarge> {
-        if self.0.is_empty() {
-            return Ok(document);
-        }
-        // Decoding cannot fail, because this hub has encoded the document.
-        let mut rules = document.rules().unwrap_or_default();
-        for (name, restriction) in &self.0 {
-            let own = rules.applications.entry(name.to_string()).or_default();
-            own.uid.clone_from(&restriction.uid);
-            own.unverified = true;
-            if restriction.is_paused {
-                (own.skip_reconcile, own.skips_in_older_agents) = (true, false);
-                if let Some(freeze) = &mut own.freeze {
-                    freeze.stops_older_agents = false;
-                }
-            }
-        }
-        rules.document()
+/// Makes an older agent keep the data of a frozen Application, and pauses the Application while it has a sync or a
+/// deletion that must not start.
+pub(super) fn enforce_freeze(state: &State, cluster: &str, name: &NamespacedName, rule: &mut ApplicationRules) {
+    let Some(freeze) = &mut rule.freeze else { return };
+    let has_forbidden_work = match state.on_agent(name).filter(|record| record.cluster == cluster) {
+        Some(record) => has_forbidden_sync(record, *freeze),
+        None => state.assignment(name).is_none() && !freeze.permits_deletion,
+    };
+    freeze.stops_older_agents = has_forbidden_work && !std::mem::replace(&mut rule.skip_reconcile, true);
+    keep_data(rule);
+}
+
+/// Returns whether an assignment has a release or an operation from before the freeze that no report shows as started.
+fn has_forbidden_sync(record: &AssignmentRecord, freeze: FreezeRules) -> bool {
+    let reported = record.receipt.as_ref().and_then(|receipt| receipt.operation.as_ref());
+    if let Some(requested) = record.operation.as_ref().filter(|it| !it.dry_run && !it.terminate && !record.has_ended())
+    {
+        return requested.id <= freeze.operation && reported.is_none_or(|report| report.id != Some(requested.id));
     }
+    record.policy.automated.is_some() && record.ordinal <= freeze.ordinal && !has_started_release(record)
 }

@@ -152,7 +152,7 @@ fn observe_mode_stops_an_older_agent_and_lets_a_current_one_compare() {
     assert_eq!(agent.pull(&hub, &[]), ["shop"]);
 
     let mut applications = BTreeMap::new();
-    crate::rules::modes::stop_older_agents(&hub.state, CLUSTER, &mut applications);
+    crate::rules::older_agents::skip_observed(&hub.state, CLUSTER, &mut applications);
     assert!(applications["argocd/shop"].skip_reconcile, "an older agent reads only this field");
     let rules = windlass_protocol::rules::ClusterRules { applications, observes: true, ..Default::default() };
     let current = rules.of(&NamespacedName::new("argocd", "shop"), "shop");

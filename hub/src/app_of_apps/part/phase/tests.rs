@@ -14,7 +14,7 @@ use windlass_protocol::message::{
 };
 
 use super::*;
-use crate::app_of_apps::part::hooks::{self, HookRecord};
+use crate::older_agents::hooks::{self, HookRecord};
 
 const SENT: OperationHistory<'static> = OperationHistory { has_sent: true, shown: None };
 

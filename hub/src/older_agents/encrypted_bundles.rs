@@ -26,7 +26,7 @@ pub(crate) struct EncryptedBundles(Arc<Mutex<BTreeMap<Digest, bool>>>);
 
 impl EncryptedBundles {
     /// Returns the Applications in a delta for which an agent would load a bundle with references, if SOPS is `missing` in it.
-    pub(super) async fn applications(
+    pub(crate) async fn applications(
         &self,
         bundles: &Bundles,
         missing: &[AgentFeature],

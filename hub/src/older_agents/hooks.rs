@@ -21,7 +21,7 @@ const NAMES_MAX: usize = 5;
 
 /// The hooks of a parent's last sync that are not known to have run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct HookRecord {
+pub(crate) struct HookRecord {
     /// The names of the hooks of each wave that the agent has applied without a sync.
     skipped: Vec<String>,
     /// The finish time of the agent's last operation before the current wave, and the names of that wave's hooks.
@@ -31,7 +31,7 @@ pub(super) struct HookRecord {
 }
 
 /// Returns the names of a wave's hooks for a message, or "" if it has none.
-pub(super) fn list_names<'a>(hooks: impl Iterator<Item = &'a Value>) -> String {
+pub(crate) fn list_names<'a>(hooks: impl Iterator<Item = &'a Value>) -> String {
     let describe = |hook: &Value| {
         let name = json::text(hook, &["metadata", "name"]);
         let name = if name.is_empty() { json::text(hook, &["metadata", "generateName"]) } else { name };
@@ -46,7 +46,7 @@ pub(super) fn list_names<'a>(hooks: impl Iterator<Item = &'a Value>) -> String {
 
 /// Returns whether the hooks of a part's applied wave have run, or `None` while that depends on the result of an operation
 /// that `detail` lacks. `may_be_older` is whether the agent is not known to be current.
-pub(super) fn have_run(part: &AssignmentRecord, may_be_older: bool, detail: Option<&Detail>) -> Option<bool> {
+pub(crate) fn have_run(part: &AssignmentRecord, may_be_older: bool, detail: Option<&Detail>) -> Option<bool> {
     let record = HookRecord::of(part);
     let Some((after, _)) = record.awaited else { return Some(true) };
     let released = part.released.as_ref().map(|bundle| bundle.digest);
@@ -69,7 +69,7 @@ pub(super) fn have_run(part: &AssignmentRecord, may_be_older: bool, detail: Opti
 }
 
 impl HookRecord {
-    pub(super) fn of(part: &AssignmentRecord) -> Self {
+    pub(crate) fn of(part: &AssignmentRecord) -> Self {
         let options = &part.policy.sync_options;
         let skipped = options.iter().filter_map(|it| it.strip_prefix(SKIPPED_OPTION)).map(str::to_owned).collect();
         let awaited = options.iter().find_map(|it| {
@@ -80,7 +80,7 @@ impl HookRecord {
     }
 
     /// Returns the record after the end of the current wave.
-    pub(super) fn finish_wave(mut self, has_run: bool) -> Self {
+    pub(crate) fn finish_wave(mut self, has_run: bool) -> Self {
         let awaited = self.awaited.take().filter(|_| !has_run);
         self.skipped.extend(awaited.map(|(_, names)| names));
         self.had_older_agent = false;
@@ -89,7 +89,7 @@ impl HookRecord {
 
     /// Returns the record for the release of a wave with the hooks `names`. `earlier` has the hooks of the waves before it,
     /// so the first wave of a sync starts a new record.
-    pub(super) fn start_wave(mut self, part: Option<&AssignmentRecord>, names: &str, earlier: &[&str]) -> Self {
+    pub(crate) fn start_wave(mut self, part: Option<&AssignmentRecord>, names: &str, earlier: &[&str]) -> Self {
         self.skipped.retain(|skipped| earlier.contains(&skipped.as_str()));
         let after = part.and_then(|part| part.receipt.as_ref()?.operation.as_ref()?.finished_at);
         self.awaited = (!names.is_empty()).then(|| (after.unwrap_or_default(), names.to_owned()));
@@ -97,20 +97,20 @@ impl HookRecord {
     }
 
     /// Returns the record with the kind of agent to which the wave is released.
-    pub(super) fn for_agent(self, may_be_older: bool) -> Self {
+    pub(crate) fn for_agent(self, may_be_older: bool) -> Self {
         Self { had_older_agent: may_be_older && self.awaited.is_some(), ..self }
     }
 
     /// Turns self-heal off while the hub waits for an older agent's hooks, because it would replace the report on them. The
     /// caller must be able to update the policy after the wave.
-    pub(super) fn suspend_self_heal(&self, policy: &mut AssignmentPolicy) {
+    pub(crate) fn suspend_self_heal(&self, policy: &mut AssignmentPolicy) {
         if let Some(automated) = policy.automated.as_mut().filter(|_| self.had_older_agent) {
             automated.self_heal = false;
         }
     }
 
     /// Replaces the record in a part's sync options.
-    pub(super) fn write(&self, options: &mut Vec<String>) {
+    pub(crate) fn write(&self, options: &mut Vec<String>) {
         options.retain(|it| {
             !it.starts_with(SKIPPED_OPTION) && !it.starts_with(AWAITED_OPTION) && it != OLDER_AGENT_OPTION
         });
@@ -120,7 +120,7 @@ impl HookRecord {
     }
 
     /// Returns the message that names the skipped hooks, if there are any.
-    pub(super) fn warning(&self) -> Option<String> {
+    pub(crate) fn warning(&self) -> Option<String> {
         let names = self.skipped.join(", ");
         (!names.is_empty()).then(|| {
             format!("the agent of the Cluster named in-cluster reported no run of the hooks {names}, so they may not have run: upgrade it, then sync again")
