@@ -124,14 +124,14 @@ pub struct ApplicationRules {
     pub observes: bool,
     /// Whether the hub holds or does not know the Application, filled in from [`ClusterRules::hold`].
     #[serde(skip)]
-    pub is_withheld: bool,
+    pub is_held: bool,
     /// Whether the Application is being deleted but can still be restored. Automated sync and self-heal are suspended,
     /// because another Application may have taken over its resources.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub held: bool,
+    #[serde(rename = "held", skip_serializing_if = "std::ops::Not::not")]
+    pub is_in_undelete_period: bool,
     /// Whether the Application's latest commit failed to render, so that its desired resources are unknown.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub unread: bool,
+    #[serde(rename = "unread", skip_serializing_if = "std::ops::Not::not")]
+    pub has_render_failure: bool,
     /// Whether signature verification failed. The agent then applies no new bundle, because it may have been signed
     /// with a key that was since revoked.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -145,8 +145,8 @@ pub struct ApplicationRules {
     pub first_verified_operation: Option<OperationId>,
     /// The name of another Application from the same repository whose desired resources are unknown. Resources that
     /// disappear from this Application may have moved to that one.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub unread_beside: String,
+    #[serde(rename = "unreadBeside", skip_serializing_if = "String::is_empty")]
+    pub unknown_sibling: String,
     /// The time at which a user approved deletions that require confirmation. For an Application that is being deleted,
     /// it is set only if the approval came after the deletion request.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -183,8 +183,8 @@ pub struct ApplicationRules {
     pub check_limits: BTreeMap<String, CheckLimits>,
     /// The digest of the bundle that a rollback would restore, or has restored. It is a digest and not a flag, because
     /// rules arrive before their assignment and must also be correct for the previous one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub way_back: Option<Digest>,
+    #[serde(rename = "wayBack", skip_serializing_if = "Option::is_none")]
+    pub rollback_target: Option<Digest>,
     /// The digest of the bundle that a user's rollback has restored. Sync windows treat its sync as a manual one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user_rollback: Option<Digest>,
@@ -418,7 +418,7 @@ impl ClusterRules {
             observes: self.observes,
             argo_cd_namespace: self.argo_cd_namespace.clone(),
             frozen_owners: Arc::clone(&self.frozen_owners),
-            is_withheld: self.hold.as_ref().is_some_and(|hold| !hold.current.contains(uid)),
+            is_held: self.hold.as_ref().is_some_and(|hold| !hold.current.contains(uid)),
             ..rules
         }
     }
@@ -467,6 +467,15 @@ mod tests {
 
     use super::*;
 
+    /// An unknown field is ignored, so an agent of another version would silently lose a rule with a changed name.
+    #[test]
+    fn wire_names_that_differ_from_the_rust_names_are_kept() {
+        let sent = serde_json::json!({"uid": "u", "held": true, "unread": true, "unreadBeside": "a/b", "wayBack": Digest::of(b"")});
+        let rules = ApplicationRules::deserialize(&sent).unwrap();
+        assert!(rules.is_in_undelete_period && rules.has_render_failure && !rules.is_held);
+        assert_eq!(serde_json::to_value(rules).unwrap(), sent);
+    }
+
     #[test]
     fn rules_grow_without_a_version() {
         let newer = br#"{"settings":{"a":"b"},"moon":{"phase":3},"applications":{"argocd/shop":{"uid":"u","skipReconcile":true,"x":1}}}"#;
@@ -503,13 +512,13 @@ mod tests {
             skip_reconcile: true,
             skips_in_older_agents: true,
             observes: true,
-            is_withheld: true,
-            held: true,
-            unread: true,
+            is_held: true,
+            is_in_undelete_period: true,
+            has_render_failure: true,
             unverified: true,
             verified_release: (!is_deleting).then_some(bundle),
             first_verified_operation: (!is_deleting).then_some(OperationId(u64::MAX)),
-            unread_beside: name.to_owned(),
+            unknown_sibling: name.to_owned(),
             deletion_approved: Some(Millis(u64::MAX)),
             windows: None,
             acts_as: Some(SyncIdentity::User("u".repeat(320))),
@@ -520,7 +529,7 @@ mod tests {
             job_checks: Vec::new(),
             finished_jobs: (0..10).map(|run| (format!("{run:0>12}"), outcome)).collect(),
             check_limits: BTreeMap::new(),
-            way_back: Some(bundle),
+            rollback_target: Some(bundle),
             user_rollback: Some(bundle),
             keeps_data: true,
             has_pending_prune: true,

@@ -124,9 +124,9 @@ fn notes(view: &StatusView, reconciler: &Reconciler, rules: &ApplicationRules) -
     let holds = [
         (rules.freeze.is_some(), "frozen by the hub"),
         (rules.skip_reconcile, "paused by the hub"),
-        (rules.is_withheld, "held by the hub, or unknown to it"),
+        (rules.is_held, "held by the hub, or unknown to it"),
         (rules.observes, "in observe mode"),
-        (rules.held, "its deletion waits at the hub, so automated sync is suspended"),
+        (rules.is_in_undelete_period, "its deletion waits at the hub, so automated sync is suspended"),
     ];
     let mut notes: Vec<String> = holds.into_iter().filter(|(applies, _)| *applies).map(|it| it.1.to_owned()).collect();
     notes.extend(view.conditions.iter().map(|condition| format!("{}: {}", condition.kind, condition.message)));

@@ -162,11 +162,11 @@ impl Slot {
     /// Passes the hub's rules for this Application to the reconciler, and tracks whether its manifests are currently
     /// unknown.
     pub(super) fn handle_rules(&mut self, rules: ApplicationRules, now: Millis) {
-        if !rules.unread_beside.is_empty() {
-            self.failed_sibling.clone_from(&rules.unread_beside);
+        if !rules.unknown_sibling.is_empty() {
+            self.failed_sibling.clone_from(&rules.unknown_sibling);
         }
         let (was_unknown, was_left_alone) = (self.is_unknown, self.is_skipped);
-        self.is_unknown = rules.skip_reconcile || rules.unread;
+        self.is_unknown = rules.skip_reconcile || rules.has_render_failure;
         self.is_skipped = rules.skip_reconcile;
         self.reconciler.handle_rules(rules);
         if was_unknown && !self.is_unknown {

@@ -247,7 +247,7 @@ impl Executor {
         let assignment = self.slots.get(other)?.reconciler.assignment();
         if assignment.target.is_none() && assignment.released.is_none() {
             Some(UnknownManifestsReason::NeverRead)
-        } else if rules.unread {
+        } else if rules.has_render_failure {
             Some(UnknownManifestsReason::Unreadable)
         } else if rules.skip_reconcile {
             Some(UnknownManifestsReason::LeftAlone)

@@ -43,7 +43,7 @@ pub use self::{
         assignments::ASSIGNMENTS_PER_CLUSTER_MAX,
         plans::{PLAN_PARTS_MAX, ROLLOUT_MEMBERS_MAX},
     },
-    membership::{hubs::HUBS_MAX, keys::HELD_KEYS_MAX},
+    membership::{hubs::HUBS_MAX, keys::LOADED_KEYS_MAX},
 };
 use crate::{
     command::{
@@ -300,7 +300,7 @@ impl Transaction {
             Command::Clock { .. } => Ok(Reply::default()),
             // `run` has already written the audit records, as it does for every command.
             Command::Audit { deeds } => within_limit(deeds.len()).map(done),
-            Command::HoldKeys { node, keys } => self.hold_keys(*node, keys).map(done),
+            Command::ReportKeys { node, keys } => self.record_loaded_keys(*node, keys).map(done),
             Command::ChangeKey { change } => self.change_key(change).map(done),
             Command::Reseal { secrets } => self.reseal(secrets).map(done),
             Command::Restored { cluster_id, node, hub } => self.restored(cluster_id, *node, hub).map(done),

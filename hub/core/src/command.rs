@@ -17,7 +17,7 @@ use crate::{
     gating::Opening,
     notifications::NotificationWrite,
     rollouts::{ScopeId, TransitionPart},
-    state::{GroupKey, HeldKeys, HubRecord, ObjectKey, Owner, TriedRecord, TrustRecord, deletions::DeletionCommand},
+    state::{GroupKey, HubRecord, LoadedKeys, ObjectKey, Owner, TriedRecord, TrustRecord, deletions::DeletionCommand},
 };
 
 /// The maximum encoded size of an envelope. Raft replicates each log entry in one piece, so a large entry delays
@@ -324,7 +324,7 @@ pub enum Command {
         next: u32,
     },
     /// Reports which operator keys a hub has loaded, and which of them it needs to decrypt its disk.
-    HoldKeys { node: u64, keys: HeldKeys },
+    ReportKeys { node: u64, keys: LoadedKeys },
     /// Switches encryption at rest to another operator key. It is rejected while a hub lacks that key.
     ChangeKey { change: Box<KeyChange> },
     /// Stores Secrets that were re-encrypted with the current operator key. A Secret that was modified in the meantime
@@ -474,7 +474,7 @@ impl Command {
             | Self::Clock { .. }
             | Self::Begin { .. }
             | Self::Advance { .. }
-            | Self::HoldKeys { .. }
+            | Self::ReportKeys { .. }
             | Self::ChangeKey { .. }
             | Self::Reseal { .. }
             | Self::Opening { .. }

@@ -96,13 +96,13 @@ impl SafeguardSettings {
         };
         Self {
             budget: budget.unwrap_or(Budget::Percent(10)),
-            hold: hold.iter().find_map(|text| Millis::parse_duration(text)).unwrap_or(HOLD_DEFAULT),
+            hold: hold.iter().find_map(|text| Millis::parse_duration(text)).unwrap_or(UNDELETE_PERIOD_DEFAULT),
         }
     }
 }
 
 /// The default undelete hold, which is long enough to notice a mistake and undo it.
-const HOLD_DEFAULT: Millis = Millis::from_secs(300);
+const UNDELETE_PERIOD_DEFAULT: Millis = Millis::from_secs(300);
 
 /// Validates the deletion safeguard annotations of an ApplicationSet and appends the problems to `errors`.
 pub fn check(set: &Value, errors: &mut Vec<FieldError>) {

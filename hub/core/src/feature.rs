@@ -78,7 +78,7 @@ pub enum Feature {
     /// A Rollout has a label that identifies the projects of its Applications.
     RolloutProjects,
     /// Manifests that changed only because Windlass was upgraded are not deployed automatically.
-    HeldRenderings,
+    DeferredRenderings,
     /// The start and end times of an operation are converted to the hub's clock.
     StampedOperations,
     /// Notifications are sent, and their delivery is recorded.
@@ -202,7 +202,7 @@ impl Feature {
             | Self::MovesBetweenSets
             | Self::MovedClusters
             | Self::RolloutProjects => 6,
-            Self::HeldRenderings
+            Self::DeferredRenderings
             | Self::StampedOperations
             | Self::Notifications
             | Self::SyncCounts

@@ -23,7 +23,7 @@ use crate::{
     notifications::NotificationWrite,
     rollouts::{Observation, PendingTransition, ScopeId, TransitionPart},
     state::{
-        AssignmentRecord, ClusterRecord, DisconnectionRecord, GroupKey, Hashes, HeldKeys, HubRecord, HubTokenRecord,
+        AssignmentRecord, ClusterRecord, DisconnectionRecord, GroupKey, Hashes, HubRecord, HubTokenRecord, LoadedKeys,
         Meta, ObjectKey, ObjectRecord, Owner, PhaseCounts, PlanRecord, QuarantineRecord, RenderingRecord,
         ReplacedRecord, RequestRecord, RolloutRecord, SetRecord, State, SyncCounts, TokenRecord, TriedRecord,
         TrustRecord, WithdrawnRecord, announcements::Announcement, deletions::DeletionRecord,
@@ -67,7 +67,7 @@ enum Record {
     Gates(NamespacedName, Box<GatesRecord>),
     Candidate(NamespacedName, Owner),
     GroupKey(GroupKey),
-    HeldKeys(u64, HeldKeys),
+    LoadedKeys(u64, LoadedKeys),
     Checked((NamespacedName, NamespacedName), CheckedRecord),
     Audit(Link),
     Rendering(NamespacedName, RenderingRecord),
@@ -253,7 +253,7 @@ fn put_remaining_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Resu
         put(&Record::GroupKey((**record).clone()))?;
     }
     for (node, record) in &state.held_keys {
-        put(&Record::HeldKeys(*node, (**record).clone()))?;
+        put(&Record::LoadedKeys(*node, (**record).clone()))?;
     }
     for (name, counts) in &state.sync_counters.applications {
         put(&Record::SyncCounts(name.clone(), (**counts).clone()))?;
@@ -375,7 +375,7 @@ impl Reader {
             Record::Quarantined(candidate, record) => state.quarantined.insert_mut(candidate, Arc::new(record)),
             Record::Clock(node, ahead) => state.clocks.insert_mut(node, Arc::new(ahead)),
             Record::GroupKey(record) => state.group_key = Some(Arc::new(record)),
-            Record::HeldKeys(node, record) => state.held_keys.insert_mut(node, Arc::new(record)),
+            Record::LoadedKeys(node, record) => state.held_keys.insert_mut(node, Arc::new(record)),
             Record::Ending(key, record) => state.endings.insert_mut(key, record),
             Record::Gates(name, record) => state.legacy.gates.insert_mut(name, Arc::new(*record)),
             Record::Audit(link) => state.audit.insert_mut(link.number, Arc::new(link)),
@@ -488,7 +488,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         | Record::Dependencies(..)
         | Record::Deletion(..)
         | Record::Freeze(_)
-        | Record::HeldKeys(..) => Ok(Vec::new()),
+        | Record::LoadedKeys(..) => Ok(Vec::new()),
     }
 }
 

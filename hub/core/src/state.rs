@@ -68,7 +68,7 @@ pub use self::{
     failures::{SYNC_FAILED, awaits_consent, failure_message, has_sync_failed},
     footprint::Footprint,
     hubs::{Hashes, HubRecord, HubTokenRecord, TrustRecord},
-    keys::{GroupKey, HeldKeys, KeyId},
+    keys::{GroupKey, KeyId, LoadedKeys},
     lookups::{OwnerFlags, SpecFlags, StatusFlags},
     members::Members,
     owners::Owner,
@@ -443,7 +443,7 @@ pub struct State {
     pub(crate) audit: Map<u64, Link>,
     pub(crate) group_key: Option<Arc<GroupKey>>,
     /// The operator keys that each hub has, by node ID.
-    pub(crate) held_keys: Map<u64, HeldKeys>,
+    pub(crate) held_keys: Map<u64, LoadedKeys>,
 }
 
 /// The result of a request, kept so that a retry gets the same response.

@@ -68,7 +68,7 @@ impl State {
             waiting: name.filter(|_| is_waiting && self.has(Feature::WaitingReasons)).map(|name| (self, name)),
             stored: self.objects.get_key_value(&owner).map(|(key, _)| (self, &key.name)),
             knowledge: self.knowledge(application),
-            is_rerendered: self.has_held_target(application),
+            is_rerendered: self.has_deferred_target(application),
             track: self.ledger().track(application).map(|(_, _, track)| track).filter(|track| track.uid == uid),
             assignment,
             quarantine: quarantine.filter(|record| record.uid == uid),

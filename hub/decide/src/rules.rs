@@ -362,7 +362,7 @@ impl<'a> RulesBuilder<'a> {
             rules.deletion_approved.filter(|_| !self.state.has_approval_from_git(name, &record.uid));
         rules.deletion_approved =
             rules.deletion_approved.filter(|at| record.deleting || !is_for_unseen_sync(self.state, name, *at));
-        rules.unread = self.state.status_inputs(name, &record.uid).is_failing();
+        rules.has_render_failure = self.state.status_inputs(name, &record.uid).is_failing();
         let (state, project) = (self.state, record.project());
         let known = self.requirements.entry(project.to_owned()).or_insert_with(|| Requirement::named(state, project));
         rules.first_verified_operation = known.first_verified_operation(state, name, record);
@@ -486,8 +486,8 @@ fn rules_from_metadata(application: &ObjectRecord) -> ApplicationRules {
     ApplicationRules {
         uid: application.uid.clone(),
         skip_reconcile: application::is_skipped(&value),
-        held: application.deleting && manifest::finalizers(&value).contains(&HELD_FINALIZER),
-        unread: false,
+        is_in_undelete_period: application.deleting && manifest::finalizers(&value).contains(&HELD_FINALIZER),
+        has_render_failure: false,
         deletion_approved: approved.filter(|approved| asked.is_none_or(|asked| *approved >= asked)),
         ..ApplicationRules::default()
     }

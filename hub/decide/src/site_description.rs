@@ -133,7 +133,7 @@ fn other_rules(rules: &ApplicationRules) -> Option<ApplicationRules> {
         asked: None,
         finished_jobs: BTreeMap::new(),
         check_limits: BTreeMap::new(),
-        way_back: None,
+        rollback_target: None,
         user_rollback: None,
         verified_release: None,
         first_verified_operation: None,

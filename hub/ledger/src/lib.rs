@@ -38,7 +38,7 @@ pub use self::{
     commits::CommitLog,
     cursor::Cursor,
     ledger::{Deploy, Ledger, Record, Scope, ScopeHeader, ScopeId, Write},
-    member::{Failure, FailureReason, Hold, Member, MemberClass, MemberExtension, MemberState, Rejection},
+    member::{Failure, FailureReason, Member, MemberClass, MemberExtension, MemberState, QuarantineScope, Rejection},
     removal::{GateHistory, Removal, RemovalGates, RemovalRelease},
     rollout::{
         Cause, DecisionRecord, Halt, IdleReason, IdleStep, Outcome, Pause, Rollout, RolloutExtension, RolloutId, Stage,

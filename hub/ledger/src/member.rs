@@ -37,7 +37,7 @@ pub struct Member {
     pub has_unverified_hooks: bool,
     /// The failure, which is kept after the rollback.
     pub failure: Option<Failure>,
-    pub hold: Option<Hold>,
+    pub hold: Option<QuarantineScope>,
     #[serde(skip)]
     pub extension: MemberExtension,
 }
@@ -127,7 +127,7 @@ pub enum FailureReason {
 
 /// The way in which a member's change is quarantined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Hold {
+pub enum QuarantineScope {
     /// Every version is blocked that leaves the objects as this rollout changed them from `good`.
     Own { good: Option<VersionKey> },
     /// Every version is blocked until the Applications that failed in this rollout are fixed.
@@ -214,8 +214,8 @@ impl Member {
     /// Returns the bundles that the hubs must keep, to deploy them or to compare later versions with them.
     pub fn bundles(&self) -> impl Iterator<Item = Digest> {
         let good = match self.hold {
-            Some(Hold::Own { good }) => good.map(|good| good.bundle),
-            Some(Hold::Dependent | Hold::Exact) | None => None,
+            Some(QuarantineScope::Own { good }) => good.map(|good| good.bundle),
+            Some(QuarantineScope::Dependent | QuarantineScope::Exact) | None => None,
         };
         let unchanged = self.extension.rejection.map(|rejection| rejection.good.bundle);
         self.version.as_ref().map(|version| version.bundle.digest).into_iter().chain(good).chain(unchanged)

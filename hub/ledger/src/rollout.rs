@@ -31,7 +31,7 @@ pub struct Rollout {
     pub pause: Option<Pause>,
     /// The end of the last pause of the scope. Deadlines start again from then.
     pub resumed_at: Millis,
-    /// Set while members have a [`crate::Hold`]. It contains the inputs that the failure is attributed to.
+    /// Set while members have a [`crate::QuarantineScope`]. It contains the inputs that the failure is attributed to.
     pub quarantine: Option<Inputs>,
     /// The latest actions of users, oldest first.
     pub decisions: Vec<DecisionRecord>,

@@ -117,7 +117,7 @@ pub struct Guard {
     /// The last bundle that was verified.
     pub last_good: Option<BundleRef>,
     /// The bundle that a rollback would restore, or has restored.
-    pub way_back: Option<Digest>,
+    pub rollback_target: Option<Digest>,
     /// Whether resources that may hold data must not be pruned.
     pub keeps_data: bool,
     /// The time within which no new container may restart.

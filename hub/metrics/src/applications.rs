@@ -25,7 +25,7 @@ use crate::{
 
 /// The reason why an Application's status is expected and needs no alert of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Hold {
+enum AlertSuppression {
     None,
     Rollout,
     Disconnected,
@@ -35,7 +35,7 @@ enum Hold {
 struct Status {
     sync: SyncStatus,
     health: HealthStatus,
-    hold: Hold,
+    hold: AlertSuppression,
 }
 
 impl Status {
@@ -43,20 +43,20 @@ impl Status {
         let sync = summary.sync();
         let is_waiting = |(scope, track)| waits_for_step(name, scope, track);
         let hold = if summary.unreachable_since.is_some() {
-            Hold::Disconnected
+            AlertSuppression::Disconnected
         } else if sync == SyncStatus::OutOfSync && scope.zip(summary.track).is_some_and(is_waiting) {
-            Hold::Rollout
+            AlertSuppression::Rollout
         } else {
-            Hold::None
+            AlertSuppression::None
         };
         Self { sync, health: summary.health(), hold }
     }
 
     fn labels(self) -> [(&'static str, &'static str); 3] {
         let held = match self.hold {
-            Hold::None => "",
-            Hold::Rollout => "rollout",
-            Hold::Disconnected => "disconnected",
+            AlertSuppression::None => "",
+            AlertSuppression::Rollout => "rollout",
+            AlertSuppression::Disconnected => "disconnected",
         };
         [("sync_status", self.sync.as_str()), ("health_status", self.health.as_str()), ("held", held)]
     }

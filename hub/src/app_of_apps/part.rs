@@ -317,19 +317,19 @@ impl AgentWaves {
     }
 
     /// Returns whether a requested sync has begun, but must send no wave until a report on it is committed. A termination
-    /// ends an unreported operation at once, without waiting for the agent. `told` is this leader's last committed report.
+    /// ends an unreported operation at once, without waiting for the agent. `last_sent` is this leader's last committed report.
     pub(super) fn awaits_first_report(
         &self,
         port: &HubApiAdapter,
         machine: &Reconciler,
-        told: Option<&AssignmentReceipt>,
+        last_sent: Option<&AssignmentReceipt>,
     ) -> bool {
         let parent = machine.assignment();
         let is_syncing = self.has_waves() && machine.is_operating() && !machine.is_ending();
         let Some(asked) = parent.operation.as_ref().filter(|_| is_syncing) else { return false };
         let state = port.replica.state();
         let stored = state.assignment(&parent.application).and_then(|record| record.receipt.as_ref());
-        let mut reports = told.into_iter().chain(stored).filter_map(|receipt| receipt.operation.as_ref());
+        let mut reports = last_sent.into_iter().chain(stored).filter_map(|receipt| receipt.operation.as_ref());
         let is_reported = reports.any(|report| report.id == Some(asked.id));
         !is_reported && running_request(machine).is_some()
     }

@@ -80,7 +80,7 @@ pub(super) struct ParentSync {
     poll_at: Millis,
     report_at: Option<Millis>,
     /// The last status report that was committed.
-    told: Option<Receipt>,
+    last_sent: Option<Receipt>,
     /// Whether the sync continues only after the next status report has been committed.
     awaits_report: bool,
     /// The last reported reason why the Application's deletion is failing.
@@ -119,7 +119,7 @@ impl ParentSync {
             dirty: true,
             poll_at: now.plus(POLL_INTERVAL),
             report_at: None,
-            told: None,
+            last_sent: None,
             awaits_report: false,
             reported_deletion_error: String::new(),
             detail_at: Millis(0),
@@ -304,8 +304,8 @@ impl ParentSync {
         self.scripts.begin_turn(&self.reconciler.assignment().policy.permitted.project);
         for _ in 0..ACTIONS_PER_TURN {
             self.load(port).await;
-            let told = self.told.as_ref().and_then(Receipt::assignment);
-            self.awaits_report = self.parts.awaits_first_report(port, &self.reconciler, told);
+            let last_sent = self.last_sent.as_ref().and_then(Receipt::assignment);
+            self.awaits_report = self.parts.awaits_first_report(port, &self.reconciler, last_sent);
             if self.awaits_report {
                 self.dirty = false;
                 return;
@@ -441,7 +441,7 @@ impl ParentSync {
         if let Some(ended) = view.ended.pop().filter(|ended| view.operation.as_ref() != Some(ended)) {
             // Report the finished operation first, because a client may be waiting for it. The next report covers the
             // new one.
-            view.show_ended(ended, self.told.as_ref().and_then(Receipt::assignment));
+            view.show_ended(ended, self.last_sent.as_ref().and_then(Receipt::assignment));
             self.report_at = Some(now);
         }
         let prunes = Some(view.resources.iter().filter(|line| line.requires_pruning).count());
@@ -455,14 +455,15 @@ impl ParentSync {
         view.conditions.extend(self.postponed.iter().chain(&self.denial).cloned());
         self.parts.merge(&mut view, &self.reconciler, port).await;
         view.release = view.release.filter(|_| port.replica.state().has(Feature::Policies));
-        let told = self.told.as_ref().and_then(Receipt::assignment);
+        let last_sent = self.last_sent.as_ref().and_then(Receipt::assignment);
         let untold = view.receipt(now, None);
-        let known = told.and_then(|told| told.detail);
+        let known = last_sent.and_then(|last_sent| last_sent.detail);
         let content = view.detail_json().unwrap_or_default();
         let digest = Digest::of(&content);
         let ended = view.operation.as_ref().is_some_and(|operation| operation.phase.is_final())
-            && told
-                .is_none_or(|told| told.operation.as_ref() != untold.assignment().and_then(|it| it.operation.as_ref()));
+            && last_sent.is_none_or(|last_sent| {
+                last_sent.operation.as_ref() != untold.assignment().and_then(|it| it.operation.as_ref())
+            });
         let due = self.detail_at.plus(DETAIL_EVERY);
         let mut lease = None;
         let mut detail = known;
@@ -479,7 +480,8 @@ impl ParentSync {
         }
         let receipt = view.receipt(self.clock_offset.apply(now), detail);
         // Only a committed report clears a finished operation, which would otherwise hide the awaited one.
-        let is_due = self.awaits_report || self.told.as_ref().is_none_or(|told| receipt.needs_sending_after(told));
+        let is_due = self.awaits_report
+            || self.last_sent.as_ref().is_none_or(|last_sent| receipt.needs_sending_after(last_sent));
         is_due.then_some((receipt, lease))
     }
 
@@ -487,7 +489,7 @@ impl ParentSync {
     pub(super) fn reported(&mut self, receipt: &Receipt) {
         if receipt.assignment().is_some() {
             self.reconciler.acknowledge_report();
-            self.told = Some(receipt.clone());
+            self.last_sent = Some(receipt.clone());
             self.dirty |= std::mem::take(&mut self.awaits_report);
         }
     }

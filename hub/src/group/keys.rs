@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{
     Command,
     command::{ENVELOPE_BYTES_MAX, ENVELOPE_OBJECTS_MAX, ReencryptedSecret},
-    state::{HeldKeys, KeyId},
+    state::{KeyId, LoadedKeys},
 };
 use windlass_hub_state::{
     blobs::Bundles,
@@ -181,9 +181,9 @@ impl KeyKeeper {
     async fn publish_keys(&self, held: Vec<KeyId>) -> anyhow::Result<()> {
         let (state, node) = (self.replica.state(), self.replica.raft().identity().node);
         let disk = self.sealer.key_id().map_or_else(|_| self.trust.sealed_with(), |key| self.trust.disk_key(key))?;
-        let keys = HeldKeys { held, disk };
+        let keys = LoadedKeys { held, disk };
         let is_known = state.held_keys(node) == Some(&keys) || state.hub(node).is_none_or(|hub| hub.removed);
-        let command = Command::HoldKeys { node, keys };
+        let command = Command::ReportKeys { node, keys };
         let has_leader = self.replica.raft().status().borrow().leader.is_some();
         if is_known || !has_leader || command.since_version() > state.meta().version {
             return Ok(());

@@ -80,12 +80,14 @@ impl Receipt {
         }
     }
 
-    /// Returns whether this report must be sent after the previous report `told`: the current status changed, or the
+    /// Returns whether this report must be sent after the previous report `last_sent`: the current status changed, or the
     /// worst health got worse. An improved worst health alone needs no report.
     #[must_use]
-    pub fn needs_sending_after(&self, told: &Self) -> bool {
-        let is_worse = |(new, told): (WorstHealth, WorstHealth)| new.all > told.all || new.of_release > told.of_release;
-        self.worst().zip(told.worst()).is_some_and(is_worse) || self.current_status() != told.current_status()
+    pub fn needs_sending_after(&self, last_sent: &Self) -> bool {
+        let is_worse = |(new, last_sent): (WorstHealth, WorstHealth)| {
+            new.all > last_sent.all || new.of_release > last_sent.of_release
+        };
+        self.worst().zip(last_sent.worst()).is_some_and(is_worse) || self.current_status() != last_sent.current_status()
     }
 
     fn worst(&self) -> Option<WorstHealth> {

@@ -267,7 +267,7 @@ impl SiteApplication<'_> {
     }
 
     const fn is_stopped(&self) -> bool {
-        self.after.skip_reconcile || self.after.observes || self.after.held || self.after.unverified
+        self.after.skip_reconcile || self.after.observes || self.after.is_in_undelete_period || self.after.unverified
     }
 
     /// Describes the change of an assignment, if there is one.

@@ -119,7 +119,7 @@ pub(super) fn is_exempt_from_wave(
     manifest: &Packed,
     is_changed: bool,
 ) -> bool {
-    let is_in_rollout = view.inputs.rules.way_back.is_some() || view.inputs.rules.keeps_data;
+    let is_in_rollout = view.inputs.rules.rollback_target.is_some() || view.inputs.rules.keeps_data;
     let Some(running) = record.running.as_ref().filter(|_| is_in_rollout) else { return false };
     if is_suspended_on_purpose(manifest, view.status_of(key)) {
         return true;

@@ -123,7 +123,7 @@ impl Decider<'_> {
             }
             return;
         }
-        if self.inputs.assignment.policy.automated.is_some() && !self.inputs.rules.held {
+        if self.inputs.assignment.policy.automated.is_some() && !self.inputs.rules.is_in_undelete_period {
             if self.is_blocked_by_window(self.has_unattempted_release(), now) {
                 self.decisions.blocked_reason = self.inputs.window_message(now);
             } else if self.is_blocked_by_signatures() {
@@ -287,7 +287,9 @@ impl Decider<'_> {
         let before = [self.record.applied.as_ref(), self.inputs.assignment.last_good.as_ref()];
         let newest = [self.inputs.assignment.target.as_ref(), self.inputs.assignment.released.as_ref()];
         let is = |known: Option<&BundleRef>| known.is_some_and(|known| known.digest == bundle.digest);
-        before.into_iter().any(is) || self.inputs.rules.way_back == Some(bundle.digest) || !newest.into_iter().any(is)
+        before.into_iter().any(is)
+            || self.inputs.rules.rollback_target == Some(bundle.digest)
+            || !newest.into_iter().any(is)
     }
 
     /// Starts an operation, unless observe mode forbids it.

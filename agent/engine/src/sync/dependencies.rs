@@ -116,7 +116,7 @@ fn installed<'a>(view: View<'_>, record: &'a Record) -> Option<&'a BundleRef> {
 fn is_update(view: View<'_>, record: &Record, bundle: Digest) -> bool {
     let last_good = view.inputs.assignment.last_good.as_ref().map(|good| good.digest);
     installed(view, record).is_none_or(|installed| {
-        ![Some(installed.digest), view.inputs.rules.way_back, last_good].contains(&Some(bundle))
+        ![Some(installed.digest), view.inputs.rules.rollback_target, last_good].contains(&Some(bundle))
             && !record.is_rolled_back_at_site()
     })
 }

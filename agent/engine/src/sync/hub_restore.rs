@@ -57,7 +57,7 @@ pub(super) fn update(view: View<'_>, record: &mut Record) {
         let count = kept.len();
         kept.retain(|key| inventory.contains_key(key) && !is_released(key));
         let retained = kept.len();
-        if view.inputs.rules.is_withheld {
+        if view.inputs.rules.is_held {
             kept.extend(view.cache.inventory_keys().filter(|key| may_own_data(key) && !is_released(key)).cloned());
         }
         retained != count || kept.len() != retained

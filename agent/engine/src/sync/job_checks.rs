@@ -380,8 +380,8 @@ fn write_obstacle(inputs: &Inputs) -> Option<&'static str> {
         (rules.observes, "the cluster is in observe mode"),
         (rules.skip_reconcile, "reconciliation is paused"),
         (rules.freeze.is_some(), freeze::FROZEN),
-        (rules.is_withheld, "the hub holds the Application"),
-        (rules.held, "the Application is being deleted"),
+        (rules.is_held, "the hub holds the Application"),
+        (rules.is_in_undelete_period, "the Application is being deleted"),
         (inputs.is_on_hold, "updates are on hold at the site"),
     ];
     obstacles.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)

@@ -18,7 +18,7 @@ pub(super) fn recall(inputs: &Inputs, record: &mut Record, last: Option<&LastRep
     if let Some(last) = last {
         record.edit().maybe_adopted.extend(last.resources.taken_over.iter().cloned());
     }
-    let Some(good) = inputs.rules.way_back else { return };
+    let Some(good) = inputs.rules.rollback_target else { return };
     let point = record.edit();
     let own = point.not_adopted.get_or_insert_default();
     let Some(last) = last else { return };

@@ -196,7 +196,7 @@ impl Reconciler {
         self.pruning.note_rules(&self.inputs, now);
         if !self.record.is_rolled_back_at_site() {
             self.site.follow_release(&self.inputs, &mut self.record);
-            self.inputs.rules.way_back = self.site.rollback_target(&self.record);
+            self.inputs.rules.rollback_target = self.site.rollback_target(&self.record);
         }
     }
 

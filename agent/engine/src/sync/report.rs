@@ -403,7 +403,7 @@ impl Reporter<'_> {
         match health {
             // During a rollout, the old revision can be healthy while a safeguard blocks the new one.
             HealthStatus::Healthy => {
-                let guard = self.decisions.safeguard().filter(|_| self.view.inputs.rules.way_back.is_some());
+                let guard = self.decisions.safeguard().filter(|_| self.view.inputs.rules.rollback_target.is_some());
                 return guard.map(|guard| guard.message.clone()).unwrap_or_default();
             }
             // Resources are missing because their sync failed or is blocked, so report that cause.

@@ -23,14 +23,14 @@ pub(super) fn update(view: View<'_>, record: &mut Record) {
 /// was rolled back from a version that is still the latest in Git.
 pub(super) fn is_possible(inputs: &Inputs, record: &Record) -> bool {
     let newest = [inputs.assignment.target.as_ref(), inputs.assignment.released.as_ref()];
-    let differs = newest.into_iter().any(|bundle| digest(bundle) != inputs.rules.way_back);
-    inputs.rules.keeps_data || (inputs.rules.way_back.is_some() && (differs || record.has_rolled_back_namespace))
+    let differs = newest.into_iter().any(|bundle| digest(bundle) != inputs.rules.rollback_target);
+    inputs.rules.keeps_data || (inputs.rules.rollback_target.is_some() && (differs || record.has_rolled_back_namespace))
 }
 
 /// Returns whether syncing `bundle` to the released namespace is a rollback.
 pub(super) fn is_target(inputs: &Inputs, record: &Record, bundle: Digest) -> bool {
     let undo = record.undo.as_ref();
-    inputs.rules.way_back == Some(bundle)
+    inputs.rules.rollback_target == Some(bundle)
         && undo.is_none_or(|undo| undo.is_undone_by(bundle, &inputs.assignment.namespace))
 }
 
@@ -41,16 +41,17 @@ pub(super) fn is_running(inputs: &Inputs, record: &Record) -> bool {
 
 /// Drops the changes to undo once their revision is verified. A rollback that skips revisions still undoes them.
 fn follow_rollback_target(inputs: &Inputs, record: &mut Record) {
-    let way_back = inputs.rules.way_back;
-    let Some(undo) = record.edit_lazily().undo.take_if(|undo| Some(undo.to) != way_back) else { return };
-    let earlier = way_back.filter(|to| Some(*to) != digest(record.applied.as_ref()));
+    let rollback_target = inputs.rules.rollback_target;
+    let Some(undo) = record.edit_lazily().undo.take_if(|undo| Some(undo.to) != rollback_target) else { return };
+    let earlier = rollback_target.filter(|to| Some(*to) != digest(record.applied.as_ref()));
     record.edit().undo = earlier.map(|to| RollbackChanges { to, namespace: None, ..undo });
 }
 
 /// Records whether the released version is a rollback that changes only the namespace.
 fn note_namespace_rollback(inputs: &Inputs, record: &mut Record) {
     let newest = [inputs.assignment.target.as_ref(), inputs.assignment.released.as_ref()];
-    let is_at_target = inputs.rules.way_back.is_some() && newest.map(digest) == [inputs.rules.way_back; 2];
+    let is_at_target =
+        inputs.rules.rollback_target.is_some() && newest.map(digest) == [inputs.rules.rollback_target; 2];
     let is_rollback = is_at_target
         && match placement::namespace_being_left(inputs, record) {
             Some(_) => !inputs.rules.keeps_data,

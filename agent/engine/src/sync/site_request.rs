@@ -99,12 +99,12 @@ pub(super) fn refusal(
 ) -> Option<SiteRefusal> {
     let (inputs, rules) = (view.inputs, &view.inputs.rules);
     let stopped = [
-        (rules.is_withheld, SiteRefusal::Held),
+        (rules.is_held, SiteRefusal::Held),
         (rules.site.is_none(), SiteRefusal::Connected),
         (rules.freeze.is_some(), SiteRefusal::Frozen),
         (rules.skip_reconcile, SiteRefusal::Paused),
         (rules.observes, SiteRefusal::Observed),
-        (rules.held || record.is_deleting(), SiteRefusal::Deleting),
+        (rules.is_in_undelete_period || record.is_deleting(), SiteRefusal::Deleting),
         (inputs.is_on_hold, SiteRefusal::OnHold),
     ];
     if let Some((_, refusal)) = stopped.into_iter().find(|(applies, _)| *applies) {

@@ -37,7 +37,7 @@ pub(super) struct SiteRollbacks {
     /// The hub's assignment, while a rollback replaces it.
     replaced: Option<Box<Assignment>>,
     /// The rollback target in the hub's rules.
-    hub_way_back: Option<Digest>,
+    hub_rollback_target: Option<Digest>,
     timers: TrialTimers,
     import: (Epoch, Generation),
 }
@@ -171,15 +171,15 @@ impl SiteRollbacks {
 
     /// Returns the rules to follow for those that the hub has sent.
     pub(super) fn effective_rules(&mut self, record: &Record, rules: ApplicationRules) -> ApplicationRules {
-        self.hub_way_back = rules.way_back;
-        ApplicationRules { way_back: self.rollback_target(record), ..rules }
+        self.hub_rollback_target = rules.rollback_target;
+        ApplicationRules { rollback_target: self.rollback_target(record), ..rules }
     }
 
     /// Returns the bundle that a rollback would restore. The site's own history takes precedence over the hub's.
     pub(super) fn rollback_target(&self, record: &Record) -> Option<Digest> {
         let site = record.site.as_ref();
-        let site = site.filter(|site| site.rollback.is_some() || self.hub_way_back.is_some());
-        site.and_then(|site| site.previous.as_ref()).map(|version| version.bundle.digest).or(self.hub_way_back)
+        let site = site.filter(|site| site.rollback.is_some() || self.hub_rollback_target.is_some());
+        site.and_then(|site| site.previous.as_ref()).map(|version| version.bundle.digest).or(self.hub_rollback_target)
     }
 
     /// Starts the trial of a new release, and chooses the version that a rollback would restore. Do not call this
@@ -200,7 +200,7 @@ impl SiteRollbacks {
                 None => [applied_version(record, &current), None],
             };
             // The version that the hub has rolled back must not be restored.
-            let is_hubs_rollback = self.hub_way_back == Some(current.bundle.digest) && !inputs.rules.keeps_data;
+            let is_hubs_rollback = self.hub_rollback_target == Some(current.bundle.digest) && !inputs.rules.keeps_data;
             let previous = candidates
                 .into_iter()
                 .flatten()
@@ -431,7 +431,7 @@ pub(super) fn describe(inputs: &Inputs, record: &Record, progress: SyncProgress)
         progress: site.rollback.as_ref().map(|rollback| rollback_progress(inputs, record, progress, rollback)),
         is_undeployed: is_undeployed(record),
         is_in_last_import: None,
-        is_held: inputs.rules.is_withheld,
+        is_held: inputs.rules.is_held,
         needs_sync: inputs.assignment.policy.automated.is_none() && inputs.pending_request(record).is_none(),
     })
 }

@@ -73,7 +73,7 @@ fn the_end_of_a_hold_prunes_no_claim_that_the_release_already_lacked() {
     driver.reconciler.handle_rules(keeping.clone());
     driver.release(&[claim("reviewed", "1Gi"), config("a", "2")]);
     driver.run(LONG);
-    driver.reconciler.handle_rules(ApplicationRules { is_withheld: true, ..keeping });
+    driver.reconciler.handle_rules(ApplicationRules { is_held: true, ..keeping });
     driver.run(LONG);
     driver.reconciler.handle_rules(ApplicationRules::default());
     driver.release(&[config("a", "3")]);

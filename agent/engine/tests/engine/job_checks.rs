@@ -213,11 +213,12 @@ fn a_site_rolls_back_a_release_whose_job_fails() {
         let site = Some(SiteRules { rolls_back: true, deadline: Millis(10 * MINUTE.0), soak: Millis(0) });
         let mut driver = Driver::new(Some(ALL));
         driver.reconciler.handle_rules(ApplicationRules { site, ..ApplicationRules::default() });
-        let way_back = Some(driver.release(&manifests("ok:1", "ok:1")));
+        let rollback_target = Some(driver.release(&manifests("ok:1", "ok:1")));
         driver.run(MINUTE);
         driver.release(&manifests("ok:2", test));
         let check_limits = [("test".to_owned(), CheckLimits::default())].into();
-        let rules = ApplicationRules { site, way_back, check_limits, keeps_data: true, ..rules(&driver, "first") };
+        let rules =
+            ApplicationRules { site, rollback_target, check_limits, keeps_data: true, ..rules(&driver, "first") };
         outcome_with(&mut driver, rules);
         driver.run(MINUTE);
         assert_eq!((driver.reconciler.site_rollback().unwrap().progress, created(&driver)), (expected, 1));

@@ -133,8 +133,12 @@ fn a_claim_that_was_kept_after_a_restore_stays_until_a_user_prunes_it() {
 fn restart_blank(driver: &mut Driver, last: Option<LastReportedStatus>, is_rolling_out: bool) {
     driver.disk = None;
     driver.restart();
-    let way_back = driver.assignment.last_good.as_ref().map(|good| good.digest).filter(|_| is_rolling_out);
-    driver.reconciler.handle_rules(ApplicationRules { way_back, last: last.map(Box::new), ..Default::default() });
+    let rollback_target = driver.assignment.last_good.as_ref().map(|good| good.digest).filter(|_| is_rolling_out);
+    driver.reconciler.handle_rules(ApplicationRules {
+        rollback_target,
+        last: last.map(Box::new),
+        ..Default::default()
+    });
     driver.run(LONG);
 }
 

@@ -29,8 +29,8 @@ fn deployed(automated: Option<Automated>, manifests: &[Value]) -> Driver {
 impl Driver {
     /// Releases the same bundle with another placement. `keeps_data` is false for a rollback.
     fn place(&mut self, keeps_data: bool, change: impl FnOnce(&mut Assignment)) {
-        let way_back = self.assignment.last_good.as_ref().map(|good| good.digest);
-        self.reconciler.handle_rules(ApplicationRules { way_back, keeps_data, ..ApplicationRules::default() });
+        let rollback_target = self.assignment.last_good.as_ref().map(|good| good.digest);
+        self.reconciler.handle_rules(ApplicationRules { rollback_target, keeps_data, ..ApplicationRules::default() });
         change(&mut self.assignment);
         self.assignment.ordinal = self.assignment.ordinal.next();
         self.assign();

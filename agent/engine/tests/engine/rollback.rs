@@ -30,8 +30,8 @@ impl Driver {
     }
 
     fn tell_way_back(&mut self) {
-        let way_back = self.assignment.last_good.as_ref().map(|good| good.digest);
-        self.reconciler.handle_rules(ApplicationRules { way_back, ..ApplicationRules::default() });
+        let rollback_target = self.assignment.last_good.as_ref().map(|good| good.digest);
+        self.reconciler.handle_rules(ApplicationRules { rollback_target, ..ApplicationRules::default() });
     }
 
     fn run_step(&mut self) {
@@ -140,8 +140,8 @@ fn a_rollback_that_skips_a_revision_undoes_the_newest_and_runs_no_hook() {
     let first = driver.assignment.released.clone();
     driver.roll_out(&[config("a", "2")]);
     driver.roll_out(&[config("a", "3"), config("new", "1")]);
-    let way_back = first.as_ref().map(|first| first.digest);
-    driver.reconciler.handle_rules(ApplicationRules { way_back, ..ApplicationRules::default() });
+    let rollback_target = first.as_ref().map(|first| first.digest);
+    driver.reconciler.handle_rules(ApplicationRules { rollback_target, ..ApplicationRules::default() });
     driver.assignment.released = first;
     driver.assign();
     driver.run(MINUTE);

@@ -268,9 +268,13 @@ fn a_window_treats_a_users_rollback_as_a_manual_sync() {
         let mut driver = Driver::new(automated);
         driver.roll_out(&[config("a", "1")]);
         driver.roll_out(&[config("a", "2")]);
-        let way_back = driver.assignment.last_good.as_ref().map(|good| good.digest);
-        let user_rollback = way_back.filter(|_| is_by_user);
-        driver.say(ApplicationRules { way_back, user_rollback, ..closed_for_an_hour(driver.now, by_hand, false) });
+        let rollback_target = driver.assignment.last_good.as_ref().map(|good| good.digest);
+        let user_rollback = rollback_target.filter(|_| is_by_user);
+        driver.say(ApplicationRules {
+            rollback_target,
+            user_rollback,
+            ..closed_for_an_hour(driver.now, by_hand, false)
+        });
         driver.release(&[config("a", "1")]);
         if automated.is_none() {
             driver.sync(|operation| operation.sync_options.push(BY_STEP_OPTION.to_owned()));

@@ -32,7 +32,7 @@ impl Site {
     }
 
     fn assign(&mut self, manifests: &[Value]) {
-        self.rules.way_back = self.driver.assignment.released.as_ref().map(|bundle| bundle.digest);
+        self.rules.rollback_target = self.driver.assignment.released.as_ref().map(|bundle| bundle.digest);
         self.driver.reconciler.handle_rules(self.rules.clone());
         self.driver.release(manifests);
         if self.driver.assignment.policy.automated.is_none() {

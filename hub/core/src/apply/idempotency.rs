@@ -79,7 +79,7 @@ impl State {
             | Command::Clock { .. }
             | Command::Begin { .. }
             | Command::Advance { .. }
-            | Command::HoldKeys { .. }
+            | Command::ReportKeys { .. }
             | Command::ChangeKey { .. }
             | Command::Reseal { .. }
             | Command::Opening { .. }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
-use windlass_ledger::{Hold, Input, Ledger, Record, ScopeId, Write};
+use windlass_ledger::{Input, Ledger, QuarantineScope, Record, ScopeId, Write};
 use windlass_model::{
     audit::Decision,
     ids::{Digest, NamespacedName, Ordinal},
@@ -91,7 +91,8 @@ impl TransitionPart {
 
 /// Returns the bundles that the hubs must keep for a record.
 pub(crate) fn needed_bundles(write: &Write) -> Vec<Digest> {
-    let is_uncompared = |hold| matches!(hold, Some(Hold::Own { good: Some(good) }) if good.bundle == NOT_COMPARED);
+    let is_uncompared =
+        |hold| matches!(hold, Some(QuarantineScope::Own { good: Some(good) }) if good.bundle == NOT_COMPARED);
     match write {
         Write::Member(_, _, member) if is_uncompared(member.hold) => Vec::new(),
         _ => write.bundles(),

@@ -29,7 +29,7 @@ pub struct GroupKey {
 
 /// The operator keys that one hub has reported.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HeldKeys {
+pub struct LoadedKeys {
     /// The keys in the hub's key file, oldest first.
     pub held: Vec<KeyId>,
     /// The key with which all data on the hub's disk is encrypted.
@@ -45,7 +45,7 @@ impl State {
 
     /// Returns the operator keys that a hub has reported.
     #[must_use]
-    pub fn held_keys(&self, node: u64) -> Option<&HeldKeys> {
+    pub fn held_keys(&self, node: u64) -> Option<&LoadedKeys> {
         self.held_keys.get(&node).map(|record| &**record)
     }
 

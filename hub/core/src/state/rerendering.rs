@@ -45,19 +45,19 @@ impl State {
     }
 
     /// Returns whether a bundle must not be deployed automatically when it becomes the target.
-    pub(crate) fn is_held_rendering(&self, application: &NamespacedName, uid: &str, bundle: &Digest) -> bool {
+    pub(crate) fn is_deferred_rendering(&self, application: &NamespacedName, uid: &str, bundle: &Digest) -> bool {
         self.rendering(application, uid).is_some_and(|record| record.held == Some(*bundle))
     }
 
     /// Returns whether the target of an Application waits for a manual sync because only an upgrade changed it.
-    pub fn has_held_target(&self, application: &NamespacedName) -> bool {
-        self.assignment(application).is_some_and(|record| self.is_target_held(application, record))
+    pub fn has_deferred_target(&self, application: &NamespacedName) -> bool {
+        self.assignment(application).is_some_and(|record| self.is_target_deferred(application, record))
     }
 
-    /// Returns [`Self::has_held_target`] for an assignment that the caller has already looked up.
-    pub fn is_target_held(&self, application: &NamespacedName, record: &super::AssignmentRecord) -> bool {
+    /// Returns [`Self::has_deferred_target`] for an assignment that the caller has already looked up.
+    pub fn is_target_deferred(&self, application: &NamespacedName, record: &super::AssignmentRecord) -> bool {
         record.target.as_ref().is_some_and(|target| {
-            self.is_held_rendering(application, &record.uid, &target.digest)
+            self.is_deferred_rendering(application, &record.uid, &target.digest)
                 && record.released.as_ref().is_none_or(|released| released.digest != target.digest)
         })
     }

@@ -133,7 +133,7 @@ impl State {
         let target = self.assignment(application).and_then(|record| record.target.as_ref());
         self.postponed_change(application).is_some_and(|change| change.target == target.map(|it| it.digest))
             && self.is_waiting(application)
-            && !self.has_held_target(application)
+            && !self.has_deferred_target(application)
     }
 
     /// Returns the `policy.parameters` of the spec that was planned last. The assignment has those of its release.

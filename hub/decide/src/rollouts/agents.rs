@@ -26,14 +26,15 @@ pub(crate) fn add_agent_rules(
     rules: &mut ApplicationRules,
 ) {
     if state.has_legacy_rollouts() {
-        rules.way_back = legacy::rollback_target(state, cluster, application);
+        rules.rollback_target = legacy::rollback_target(state, cluster, application);
         return;
     }
     let runs_it = state.on_agent(application).is_some_and(|record| record.cluster == cluster)
         || state.assignment(application).is_some_and(|record| record.cluster == cluster);
     if let Some((_, scope, track)) = state.ledger().track(application).filter(|_| runs_it) {
         let guard = &track.guard;
-        (rules.way_back, rules.keeps_data, rules.min_ready) = (guard.way_back, guard.keeps_data, guard.min_ready);
+        (rules.rollback_target, rules.keeps_data, rules.min_ready) =
+            (guard.rollback_target, guard.keeps_data, guard.min_ready);
         rules.user_rollback = track.user_rollback();
         let member = guard.checks.and_then(|(rollout, _)| scope.member(rollout, application));
         if let Some(recorded) = member.map(|member| &member.extension) {

@@ -11,7 +11,7 @@ use windlass_model::{
 };
 use windlass_protocol::message::Operation;
 use windlass_rollout::{
-    Block, BlockCause, Hold, MemberState, Relaxation, Render, Scope, ScopeId, Stage, Track, Version, Wait,
+    Block, BlockCause, MemberState, QuarantineScope, Relaxation, Render, Scope, ScopeId, Stage, Track, Version, Wait,
 };
 
 use super::RolloutView;
@@ -21,7 +21,7 @@ use super::RolloutView;
 #[must_use]
 pub fn is_tracked_at(state: &State, application: &NamespacedName, render: &Render) -> bool {
     let (Some((_, _, track)), Render::Done(version)) = (state.ledger().track(application), render) else { return true };
-    state.has_held_target(application) || track.target.as_ref().is_some_and(|target| target.is_same(version))
+    state.has_deferred_target(application) || track.target.as_ref().is_some_and(|target| target.is_same(version))
 }
 
 /// Returns the reason to reject a manual sync. It keeps a CI pipeline that syncs after each commit from deploying a
@@ -49,7 +49,9 @@ pub fn sync_rejection(state: &State, application: &NamespacedName, operation: &O
     let (revision, block) = match &operation.bundle {
         Some(bundle) if !is_target => {
             let has_failed = |rollout: &windlass_rollout::RolloutId| {
-                let member = scope.member(*rollout, application).filter(|it| matches!(it.hold, Some(Hold::Own { .. })));
+                let member = scope
+                    .member(*rollout, application)
+                    .filter(|it| matches!(it.hold, Some(QuarantineScope::Own { .. })));
                 member.and_then(|member| member.version.as_ref()).is_some_and(|it| it.bundle.digest == bundle.digest)
             };
             let is_running = record.released.as_ref().is_some_and(|released| released.digest == bundle.digest);

@@ -177,7 +177,7 @@ impl Surroundings<'_> {
         if object.deleting {
             // The planner skips the Application, as it does a paused one.
             render = Render::Failed;
-        } else if let Some(record) = record.filter(|record| state.is_target_held(name, record)) {
+        } else if let Some(record) = record.filter(|record| state.is_target_deferred(name, record)) {
             let target = record.target.as_ref().map(|bundle| bundle.digest);
             let is_changed = is_unstored && !matches!(&render, Render::Done(it) if Some(it.bundle.digest) == target);
             // Manifests that only an upgrade has changed are not a change.

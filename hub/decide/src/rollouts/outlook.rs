@@ -98,7 +98,7 @@ impl RolloutView<'_> {
         let planned = self.state.assignment(name).and_then(|record| record.target.as_ref());
         let tracked = track.target.as_ref().map(|target| target.bundle.digest);
         if planned.is_some_and(|planned| Some(planned.digest) != tracked) && !self.is_paused(name) {
-            return !self.state.has_held_target(name);
+            return !self.state.has_deferred_target(name);
         }
         let member = self.scope.member(track.last, name);
         track.block.is_none() && track.pending().is_some_and(|target| member.is_none_or(|it| !it.deploys(target)))

@@ -48,7 +48,7 @@ pub(crate) fn skip_observed(state: &State, cluster: &str, rules: &mut BTreeMap<S
 
 /// Makes an older agent prune no data. While a rollout has a rollback target, the rollout decides that instead.
 pub(super) const fn keep_data(rule: &mut ApplicationRules) {
-    if !rule.keeps_data && rule.way_back.is_none() {
+    if !rule.keeps_data && rule.rollback_target.is_none() {
         (rule.keeps_data, rule.keeps_data_in_older_agents) = (true, true);
     }
 }

@@ -12,16 +12,17 @@ use windlass_protocol::rules::ApplicationRules;
 
 use super::deletions;
 
-/// Sets each Application's `unread_beside` to another Application of the same repository whose desired state is
+/// Sets each Application's `unknown_sibling` to another Application of the same repository whose desired state is
 /// unknown. One that fails to render is preferred over one with `skip-reconcile`, which may stay that way.
 pub(super) fn link_unreadable_applications(
     state: &State,
     cluster: &str,
     applications: &mut [(String, &Arc<ObjectRecord>, ApplicationRules)],
 ) {
-    let is_unknown = |rules: &ApplicationRules| rules.unread || rules.skip_reconcile;
+    let is_unknown = |rules: &ApplicationRules| rules.has_render_failure || rules.skip_reconcile;
     let unknown = applications.iter().filter(|(.., rules)| is_unknown(rules));
-    let mut unknown: Vec<_> = unknown.map(|(name, record, rules)| ((!rules.unread, name.clone()), *record)).collect();
+    let mut unknown: Vec<_> =
+        unknown.map(|(name, record, rules)| ((!rules.has_render_failure, name.clone()), *record)).collect();
     unknown.sort_by(|(one, _), (other, _)| one.cmp(other));
     // The candidates of each spelling of a repository and each project, best first.
     let mut by_repository: BTreeMap<(Spelling, &str), Vec<_>> = BTreeMap::new();
@@ -46,7 +47,7 @@ pub(super) fn link_unreadable_applications(
                 && (!is_unknown(rules) || reach.may_hold(record, (other, its_record)))
         });
         if let Some((_, other)) = candidates.map(|(candidate, _)| *candidate).min() {
-            rules.unread_beside.clone_from(other);
+            rules.unknown_sibling.clone_from(other);
         }
     }
 }

@@ -134,7 +134,7 @@ impl<'a> RollingView<'a> {
             let rollout = self.running.iter().rfind(|(rollout, _)| has(rollout));
             let message = match (standing.rolled_back_revision(), &self.problem, rollout) {
                 (Some(commit), ..) => format!("Revision {commit} was rolled back"),
-                _ if self.state.has_held_target(name) => {
+                _ if self.state.has_deferred_target(name) => {
                     "A Windlass upgrade changed the manifests; the Application waits for a manual sync or a commit"
                         .to_owned()
                 }

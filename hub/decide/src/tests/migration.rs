@@ -45,7 +45,7 @@ impl Site {
             "the state names a bundle that hubs have deleted"
         );
         for (name, _) in before.assignments() {
-            assert_eq!(self.rules(&name.name).way_back, old.rules(&name.name).way_back, "{name}");
+            assert_eq!(self.rules(&name.name).rollback_target, old.rules(&name.name).rollback_target, "{name}");
         }
         self.restart_from_snapshot();
     }
@@ -71,7 +71,7 @@ fn a_soak_keeps_its_progress() {
     assert_eq!(site.runs(), "v2 v2 v2 v2");
     site.work(10);
     assert_eq!((site.newest(), site.phase().as_str()), (name, "Succeeded"));
-    assert_eq!((site.rules("a").keeps_data, site.rules("a").way_back), (false, None));
+    assert_eq!((site.rules("a").keeps_data, site.rules("a").rollback_target), (false, None));
 }
 
 #[test]

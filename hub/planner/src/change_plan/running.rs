@@ -8,7 +8,7 @@ use windlass_decide::change_plan::{Finding, ProblemType};
 use windlass_hub_core::{ObjectKey, State};
 use windlass_model::{ids::NamespacedName, manifest::ResourceKey, status::ResourceStatus};
 use windlass_protocol::message::{AssignmentPolicy, Detail};
-use windlass_rollout::{Hold, Relaxation, SyncRules, Track, Version};
+use windlass_rollout::{QuarantineScope, Relaxation, SyncRules, Track, Version};
 
 use super::PlanRun;
 
@@ -49,7 +49,9 @@ pub(super) fn behind_base(live: &State, name: &NamespacedName) -> Option<Finding
 pub(super) fn has_own_quarantine(live: &State, name: &NamespacedName) -> bool {
     live.ledger().track(name).is_some_and(|(_, scope, _)| {
         let mut members = scope.rollouts().filter_map(|(id, _)| scope.member(id, name));
-        members.any(|member| matches!(member.hold, Some(Hold::Own { .. })) || member.extension.rejection.is_some())
+        members.any(|member| {
+            matches!(member.hold, Some(QuarantineScope::Own { .. })) || member.extension.rejection.is_some()
+        })
     })
 }
 

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use windlass_model::{ids::NamespacedName, status::HealthStatus};
 
 use super::{EventKind, Members, Pass};
-use crate::{Cause, Entry, Halt, Hold, Input, Inputs, Member, MemberState, OnFailure, Rollout, RolloutId, Stage};
+use crate::{
+    Cause, Entry, Halt, Input, Inputs, Member, MemberState, OnFailure, QuarantineScope, Rollout, RolloutId, Stage,
+};
 
 impl Pass<'_> {
     pub(super) fn handle_failures(&mut self) {
@@ -13,8 +15,9 @@ impl Pass<'_> {
             let Some(rollout) = self.rollout(id) else { continue };
             self.excuse_earlier_failures(id);
             self.excuse_value_failures(id, &rollout);
-            let is_new =
-                |member: &Member| member.state == MemberState::Failed && !matches!(member.hold, Some(Hold::Own { .. }));
+            let is_new = |member: &Member| {
+                member.state == MemberState::Failed && !matches!(member.hold, Some(QuarantineScope::Own { .. }))
+            };
             let (late, failed): (Members, Members) =
                 self.members(id, is_new).into_iter().partition(|(_, it)| it.is_late);
             for (name, member) in late {
@@ -144,7 +147,9 @@ impl Pass<'_> {
         };
         // Changes that were carried along from before then are not suspected.
         let unsuspected = failed.iter().map(healthy_in).min().unwrap_or_default();
-        for (name, member) in failed.iter().filter(|(_, member)| !matches!(member.hold, Some(Hold::Own { .. }))) {
+        for (name, member) in
+            failed.iter().filter(|(_, member)| !matches!(member.hold, Some(QuarantineScope::Own { .. })))
+        {
             self.hold_own(id, name, member);
         }
         let is_dependent = |member: &Member| {
@@ -153,7 +158,7 @@ impl Pass<'_> {
             member.hold.is_none() && (member.change.overlaps(culprits) || (is_waiting && is_suspected))
         };
         for (name, _) in self.members(id, is_dependent) {
-            self.edit_member(id, &name, |member| member.hold = Some(Hold::Dependent));
+            self.edit_member(id, &name, |member| member.hold = Some(QuarantineScope::Dependent));
         }
         // An Application that is added or rendered later can read an input that is private so far.
         let suspects = failed.iter().flat_map(|(name, member)| self.suspects(name, member)).collect();

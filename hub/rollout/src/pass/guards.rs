@@ -72,7 +72,10 @@ impl Pass<'_> {
         let repeating = repeating.and_then(|_| self.scope.member(track.reached, application));
         let repeating = repeating.filter(|member| member.deploys(&running.version) && jobs::has_open_job(member));
         Guard {
-            way_back: last_good.as_ref().filter(|_| !running.is_settled || track.is_rolled_back).map(|it| it.digest),
+            rollback_target: last_good
+                .as_ref()
+                .filter(|_| !running.is_settled || track.is_rolled_back)
+                .map(|it| it.digest),
             last_good,
             keeps_data: !running.is_settled,
             min_ready: rules.map(|rules| rules.min_ready).filter(|time| *time > Millis(0)),

@@ -149,7 +149,7 @@ impl Pass<'_> {
         }
         // Any other failure is evaluated again before the step releases anything, and restores its quarantine.
         if is_halted || members.iter().any(|(_, has_hold)| *has_hold) {
-            self.lift_failure_holds(id);
+            self.lift_quarantines(id);
         }
         self.edit_rollout(id, |rollout| {
             (rollout.stage, rollout.wait, rollout.run.stalled_since) = (Stage::Running, Wait::Updating, None);

@@ -12,8 +12,8 @@ use windlass_model::ids::NamespacedName;
 
 use super::{JoinRequest, Pass};
 use crate::{
-    Hold, Input, Inputs, JoinRender, Member, MemberState, Outcome, Render, Rollout, RolloutId, Stage, Step, Version,
-    Write,
+    Input, Inputs, JoinRender, Member, MemberState, Outcome, QuarantineScope, Render, Rollout, RolloutId, Stage, Step,
+    Version, Write,
 };
 
 /// The inputs of a rollout that decide whether a new Application takes part in it.
@@ -127,7 +127,8 @@ impl Pass<'_> {
     fn aborted_member(&self, id: RolloutId, version: Arc<Version>, step: usize) -> Option<Member> {
         let changed: Inputs = self.scope.members(id).flat_map(|(_, member)| member.changed_inputs()).collect();
         let change: Inputs = version.inputs.iter().filter(|input| changed.contains(*input)).collect();
-        let member = Member { change, hold: Some(Hold::Exact), ..Member::new(Some(version), id, vec![step]) };
+        let member =
+            Member { change, hold: Some(QuarantineScope::Exact), ..Member::new(Some(version), id, vec![step]) };
         (!member.change.is_empty()).then_some(member)
     }
 

@@ -13,8 +13,8 @@ use windlass_model::ids::NamespacedName;
 
 use super::Pass;
 use crate::{
-    Block, BlockCause, Cause, Comparison, FailureReason, Hold, Input, Inputs, Member, MemberState, Relaxation, Render,
-    Repetition, Rollout, RolloutId, Track, Version,
+    Block, BlockCause, Cause, Comparison, FailureReason, Input, Inputs, Member, MemberState, QuarantineScope,
+    Relaxation, Render, Repetition, Rollout, RolloutId, Track, Version,
 };
 
 /// The state of each quarantined rollout's failure as of a later rollout, or as of the targets.
@@ -68,20 +68,24 @@ impl Pass<'_> {
         let track = self.scope.track(application).filter(|track| track.overridden < id)?;
         let has_moved_on = track.settled().is_some_and(|entry| entry.rollout > id);
         let is_dependent = match member.and_then(|member| Some((member, member.hold?))) {
-            Some((_, Hold::Exact)) if is_same => return Some(BlockCause::Aborted),
-            Some((member, Hold::Exact))
+            Some((_, QuarantineScope::Exact)) if is_same => return Some(BlockCause::Aborted),
+            Some((member, QuarantineScope::Exact))
                 if (is_later || member.version.is_some())
                     && self.is_stopped_commit(id, application, member, version) =>
             {
                 return Some(BlockCause::Aborted);
             }
-            Some((_, Hold::Own { .. })) if is_same => return Some(BlockCause::Same),
-            Some((member, Hold::Own { .. })) if is_later && self.repetition(member, version) == Repetition::All => {
+            Some((_, QuarantineScope::Own { .. })) if is_same => return Some(BlockCause::Same),
+            Some((member, QuarantineScope::Own { .. }))
+                if is_later && self.repetition(member, version) == Repetition::All =>
+            {
                 return Some(BlockCause::Repeats);
             }
-            Some((_, Hold::Dependent)) => is_same || (is_later && !has_moved_on),
+            Some((_, QuarantineScope::Dependent)) => is_same || (is_later && !has_moved_on),
             // A new Application has no version to compare with, so it follows the others.
-            Some((member, Hold::Own { .. })) => is_later && track.history.is_empty() && member.failure.is_none(),
+            Some((member, QuarantineScope::Own { .. })) => {
+                is_later && track.history.is_empty() && member.failure.is_none()
+            }
             _ => false,
         };
         if !is_dependent && culprits.is_empty() {
@@ -156,7 +160,7 @@ impl Pass<'_> {
 
     /// Returns how much of a quarantined member's change a version leaves as it was.
     pub(super) fn repetition(&self, member: &Member, candidate: &Version) -> Repetition {
-        let (Some(failed), Some(Hold::Own { good })) = (&member.version, member.hold) else {
+        let (Some(failed), Some(QuarantineScope::Own { good })) = (&member.version, member.hold) else {
             return Repetition::Nothing;
         };
         if failed.is_same(candidate) {
@@ -196,7 +200,7 @@ impl Pass<'_> {
         let good = good.map(|entry| entry.version.key());
         // A second rollback must not change which objects count as the failed change.
         if !has_own_hold(member) {
-            self.edit_member(id, application, |member| member.hold = Some(Hold::Own { good }));
+            self.edit_member(id, application, |member| member.hold = Some(QuarantineScope::Own { good }));
         }
         self.open_quarantine(id, &Inputs::default());
     }
@@ -259,5 +263,5 @@ impl Pass<'_> {
 }
 
 const fn has_own_hold(member: &Member) -> bool {
-    matches!(member.hold, Some(Hold::Own { .. }))
+    matches!(member.hold, Some(QuarantineScope::Own { .. }))
 }

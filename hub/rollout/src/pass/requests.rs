@@ -5,8 +5,8 @@ use windlass_model::resource::Decision;
 
 use super::{EventKind, Pass, undo::Extent};
 use crate::{
-    Action, CheckState, DecisionRecord, Hold, Inputs, Link, Member, MemberState, Outcome, Pause, Request, Rollout,
-    RolloutId, Stage, Wait, refusal,
+    Action, CheckState, DecisionRecord, Inputs, Link, Member, MemberState, Outcome, Pause, QuarantineScope, Request,
+    Rollout, RolloutId, Stage, Wait, refusal,
 };
 
 /// The maximum number of actions that a rollout records.
@@ -115,7 +115,7 @@ impl Pass<'_> {
         }
         if matches!(rollout.stage, Stage::Halted(_)) {
             // The user accepts the change.
-            self.lift_failure_holds(id);
+            self.lift_quarantines(id);
         }
         // A rollout that halted before its step started must still pass that step's gates.
         let has_started = rollout.stage == Stage::Running
@@ -128,7 +128,7 @@ impl Pass<'_> {
     }
 
     /// Ends the quarantine of a rollout that continues. Applications that were rolled back on their own stay quarantined.
-    pub(super) fn lift_failure_holds(&mut self, id: RolloutId) {
+    pub(super) fn lift_quarantines(&mut self, id: RolloutId) {
         let is_back = |member: &Member| matches!(member.state, MemberState::RollingBack | MemberState::RolledBack);
         for (name, _) in self.members(id, |member| member.hold.is_some() && !is_back(member)) {
             self.edit_member(id, &name, |member| member.hold = None);
@@ -145,13 +145,13 @@ impl Pass<'_> {
         for (name, member) in self.members(id, |member| is_left(member) && member.hold.is_none()) {
             let has_owner = member.origin != id && self.scope.rollout(member.origin).is_some_and(|it| it.is_open());
             if !has_owner {
-                self.edit_member(id, &name, |member| member.hold = Some(Hold::Exact));
+                self.edit_member(id, &name, |member| member.hold = Some(QuarantineScope::Exact));
                 self.open_quarantine(id, &Inputs::default());
             }
         }
         for (name, member) in self.members(id, |member| member.version.is_none() && member.state != MemberState::Gone) {
             if (member.state != MemberState::Unchanged && member.hold.is_none()) || self.uses_values(&name) {
-                self.edit_member(id, &name, |member| member.hold = Some(Hold::Exact));
+                self.edit_member(id, &name, |member| member.hold = Some(QuarantineScope::Exact));
                 self.open_quarantine(id, &Inputs::default());
             }
         }

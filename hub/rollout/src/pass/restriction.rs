@@ -8,7 +8,7 @@ use std::sync::Arc;
 use windlass_model::ids::NamespacedName;
 
 use super::Pass;
-use crate::{Entry, Hold, Member, RolloutId, Track, Version, VersionKey, rule_inputs};
+use crate::{Entry, Member, QuarantineScope, RolloutId, Track, Version, VersionKey, rule_inputs};
 
 impl Pass<'_> {
     /// Gives the rules of an Application's assignment to its versions that have none. Those versions were recorded when
@@ -108,7 +108,7 @@ fn rewritten(
     let mut new = member.clone();
     new.version = member.version.as_ref().map(version);
     new.previous = member.previous.map(&key);
-    if let Some(Hold::Own { good: Some(good) }) = &mut new.hold {
+    if let Some(QuarantineScope::Own { good: Some(good) }) = &mut new.hold {
         *good = key(*good);
     }
     if let Some(rejection) = &mut new.extension.rejection {

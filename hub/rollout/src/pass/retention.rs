@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Pass;
-use crate::{Hold, RolloutId, Write};
+use crate::{QuarantineScope, RolloutId, Write};
 
 /// The number of finished rollouts that are kept for each scope, in addition to those that are still needed. Rollouts
 /// of cluster values are counted separately, so that no cluster can remove the rollout of a commit.
@@ -46,7 +46,7 @@ impl Pass<'_> {
     fn holds_unrendered(&self, id: RolloutId) -> bool {
         self.scope.members(id).any(|(name, member)| {
             member.version.is_none()
-                && member.hold == Some(Hold::Exact)
+                && member.hold == Some(QuarantineScope::Exact)
                 && self.scope.track(name).is_some_and(|track| track.reached <= id)
         })
     }

@@ -10,8 +10,8 @@ use windlass_model::ids::NamespacedName;
 
 use super::Pass;
 use crate::{
-    Cause, Entry, Hold, Inputs, Member, MemberState, Outcome, Rollout, RolloutId, Scope, Stage, Track, TrackExtension,
-    Write,
+    Cause, Entry, Inputs, Member, MemberState, Outcome, QuarantineScope, Rollout, RolloutId, Scope, Stage, Track,
+    TrackExtension, Write,
 };
 
 /// The rollouts that one pass has recorded for inherited quarantines, by the name of the original.
@@ -68,9 +68,11 @@ impl Pass<'_> {
         own.extension.rejection = member.and_then(|member| member.extension.rejection);
         own.hold = match member.and_then(|member| member.hold) {
             _ if old.block.is_none() => None,
-            Some(hold @ (Hold::Own { .. } | Hold::Exact)) => Some(hold),
+            Some(hold @ (QuarantineScope::Own { .. } | QuarantineScope::Exact)) => Some(hold),
             // The Application that failed may stay behind, so only this one's own manifests can show a fix.
-            Some(Hold::Dependent) | None => Some(Hold::Own { good: old.running().map(|entry| entry.version.key()) }),
+            Some(QuarantineScope::Dependent) | None => {
+                Some(QuarantineScope::Own { good: old.running().map(|entry| entry.version.key()) })
+            }
         };
         self.put_member(id, application, own);
     }

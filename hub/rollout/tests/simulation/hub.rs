@@ -245,7 +245,7 @@ impl Hub {
             for (name, member) in self.scope().members(id) {
                 let content = member.version.as_deref().map(Content::of).unwrap_or_default();
                 let hold = member.hold.map_or("", |hold| match hold {
-                    windlass_rollout::Hold::Own { .. } => "/own",
+                    windlass_rollout::QuarantineScope::Own { .. } => "/own",
                     _ => "/held",
                 });
                 let _ = write!(text, " {name}@{}={:?}{content:?}{hold}", member.step, member.state);

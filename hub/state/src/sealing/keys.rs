@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ring::aead::{CHACHA20_POLY1305, LessSafeKey, UnboundKey};
-use windlass_hub_core::{ObjectKey, ObjectRecord, State, apply::HELD_KEYS_MAX, state::KeyId};
+use windlass_hub_core::{ObjectKey, ObjectRecord, State, apply::LOADED_KEYS_MAX, state::KeyId};
 use windlass_model::{ids::Digest, resource::Kind};
 
 use super::{FORMAT, OPERATOR_KEY_BYTES, SealError};
@@ -84,9 +84,9 @@ impl Keys {
             }
             keys.push(Arc::new(key));
         }
-        if keys.is_empty() || keys.len() > HELD_KEYS_MAX {
+        if keys.is_empty() || keys.len() > LOADED_KEYS_MAX {
             let count = keys.len();
-            return Err(SealError::File(format!("the file contains {count} keys; expected 1 to {HELD_KEYS_MAX}")));
+            return Err(SealError::File(format!("the file contains {count} keys; expected 1 to {LOADED_KEYS_MAX}")));
         }
         Ok(Self { in_file: keys.len(), keys, file_error: None })
     }

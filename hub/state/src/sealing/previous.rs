@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, PoisonError};
 
-use windlass_hub_core::{apply::HELD_KEYS_MAX, state::KeyId};
+use windlass_hub_core::{apply::LOADED_KEYS_MAX, state::KeyId};
 
 use super::{OPERATOR_KEY_BYTES, SealError, Sealer, keys::OperatorKey};
 
@@ -23,7 +23,7 @@ pub(crate) struct KeyInventory {
 impl Sealer {
     pub(crate) fn inventory(&self) -> KeyInventory {
         let keys = self.keys();
-        let older = keys.all().iter().rev().skip(1).take(2 * HELD_KEYS_MAX);
+        let older = keys.all().iter().rev().skip(1).take(2 * LOADED_KEYS_MAX);
         KeyInventory { in_file: keys.in_file(), previous: older.map(|key| key.id).collect() }
     }
 

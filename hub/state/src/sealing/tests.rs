@@ -4,7 +4,7 @@ use windlass_formats::time::Millis;
 use windlass_hub_core::{
     Command, Envelope,
     command::{ENVELOPE_BYTES_MAX, HubAnnouncement},
-    state::{HeldKeys, TrustRecord},
+    state::{LoadedKeys, TrustRecord},
 };
 use windlass_model::ids::RequestId;
 use windlass_protocol::codec;
@@ -60,7 +60,7 @@ fn digests_and_template_seeds_survive_a_key_rotation() {
     both.follow(Arc::clone(&live));
     assert_eq!(both.key_id().unwrap(), id, "the hub cluster must still use its first key");
     let new = both.keys_in_file()[1];
-    apply(&live, Command::HoldKeys { node: 1, keys: HeldKeys { held: both.keys_in_file(), disk: id } });
+    apply(&live, Command::ReportKeys { node: 1, keys: LoadedKeys { held: both.keys_in_file(), disk: id } });
     let change = |names| change_key(live.state().trust(), &both, (new, names), Vec::new()).unwrap();
     apply(&live, Command::ChangeKey { change: Box::new(change(DerivedKeyPolicy::Stay).unwrap()) });
     assert_eq!(change(DerivedKeyPolicy::Stay), None, "done already");

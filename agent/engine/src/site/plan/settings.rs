@@ -62,8 +62,9 @@ pub(super) fn policy_changes(old: &Assignment, new: &Assignment) -> Vec<String> 
 /// Returns the changes of one Application's rules. `old` is `None` for a new Application.
 pub(super) fn application_changes(old: Option<&ApplicationRules>, new: &ApplicationRules) -> Vec<String> {
     let was_paused = old.is_some_and(|old| old.skip_reconcile);
-    let postpones_prunes =
-        |rules: &ApplicationRules| rules.unread || rules.has_pending_prune || !rules.unread_beside.is_empty();
+    let postpones_prunes = |rules: &ApplicationRules| {
+        rules.has_render_failure || rules.has_pending_prune || !rules.unknown_sibling.is_empty()
+    };
     let windows = |rules: &ApplicationRules| rules.windows.as_ref().map(|schedule| schedule.definitions.clone());
     let changes = [
         (new.skip_reconcile, "paused, so nothing is applied"),
@@ -73,8 +74,11 @@ pub(super) fn application_changes(old: Option<&ApplicationRules>, new: &Applicat
         (new.deletion_approved > old.and_then(|old| old.deletion_approved), "deletions approved"),
         (old.is_some_and(|old| old.keeps_data && !new.keeps_data), "may now prune resources with data"),
         (old.is_some_and(postpones_prunes) && !postpones_prunes(new), "postponed prunes may now run"),
-        (new.held, "its deletion waits at the hub, so nothing is synced"),
-        (old.is_some_and(|old| old.held) && !new.held, "no longer waits for its deletion"),
+        (new.is_in_undelete_period, "its deletion waits at the hub, so nothing is synced"),
+        (
+            old.is_some_and(|old| old.is_in_undelete_period) && !new.is_in_undelete_period,
+            "no longer waits for its deletion",
+        ),
     ];
     changes.into_iter().filter(|(applies, _)| *applies).map(|(_, part)| part.to_owned()).collect()
 }
@@ -96,9 +100,9 @@ mod tests {
         assert_eq!(application_changes(Some(&running), &paused), ["paused, so nothing is applied"]);
         assert_eq!(application_changes(Some(&paused), &running), ["no longer paused"]);
         assert!(application_changes(Some(&running), &running).is_empty());
-        let held = ApplicationRules { held: true, ..ApplicationRules::default() };
+        let held = ApplicationRules { is_in_undelete_period: true, ..ApplicationRules::default() };
         assert_eq!(application_changes(Some(&running), &held), ["its deletion waits at the hub, so nothing is synced"]);
-        let waiting = ApplicationRules { unread_beside: "argocd/b".to_owned(), ..ApplicationRules::default() };
+        let waiting = ApplicationRules { unknown_sibling: "argocd/b".to_owned(), ..ApplicationRules::default() };
         assert_eq!(application_changes(Some(&waiting), &running), ["postponed prunes may now run"]);
     }
 }

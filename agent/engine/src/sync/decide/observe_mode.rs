@@ -33,7 +33,7 @@ impl Decider<'_> {
         if self.answer_request(now) {
             return OperationStep::Again;
         }
-        if !self.inputs.rules.held {
+        if !self.inputs.rules.is_in_undelete_period {
             self.decide_automatic(now);
         }
         self.adopt();

@@ -54,7 +54,7 @@ impl Runner<'_> {
             return self.step_stop(operation, stop, now);
         }
         if let Some(at) = operation.retry_at {
-            if self.inputs.rules.held {
+            if self.inputs.rules.is_in_undelete_period {
                 let message = running.failure.clone().unwrap_or_default();
                 return self.finish(operation, OperationPhase::Failed, message, now);
             }
@@ -351,7 +351,7 @@ impl Runner<'_> {
         let (message, retries) = (running.failure.clone().unwrap_or_default(), running.retries);
         let policy = self.retry_policy(&running.cause);
         if !self.record.is_dry_run()
-            && !self.inputs.rules.held
+            && !self.inputs.rules.is_in_undelete_period
             && (policy.limit < 0 || i64::from(retries) < policy.limit)
         {
             let wait = backoff(&policy, retries);

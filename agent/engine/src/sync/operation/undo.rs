@@ -24,7 +24,7 @@ impl Runner<'_> {
     /// Records the resources that a sync of an unverified bundle will create or take over, so that a rollback can undo
     /// this.
     pub(super) fn note_undo(&mut self, bundle: Digest, tasks: &[Task]) {
-        let Some(to) = self.inputs.rules.way_back else { return };
+        let Some(to) = self.inputs.rules.rollback_target else { return };
         // A release that changes only the namespace has the same digest as its rollback target.
         let namespace = placement::namespace_being_left(self.inputs, self.record)
             .filter(|_| to == bundle && self.inputs.rules.keeps_data)
@@ -62,8 +62,8 @@ impl Runner<'_> {
     /// rejection would block the whole rollback.
     pub(super) fn keep_size(&self, key: &ResourceKey, object: &mut Value, live: &Value) {
         let bundle = rollback::digest(self.record.running.as_ref().map(|running| &running.bundle));
-        let is_rollback =
-            bundle == self.inputs.rules.way_back || bundle != rollback::digest(self.inputs.assignment.target.as_ref());
+        let is_rollback = bundle == self.inputs.rules.rollback_target
+            || bundle != rollback::digest(self.inputs.assignment.target.as_ref());
         if !is_rollback || !key.group.is_empty() || key.kind != "PersistentVolumeClaim" {
             return;
         }

@@ -63,7 +63,7 @@ impl Reconciler {
         let rules = self.site.effective_rules(&self.record, rules);
         let is_new = self.inputs.rules != rules;
         // A paused Application makes no decisions, so protect its resources before its hold ends.
-        if self.inputs.rules.is_withheld {
+        if self.inputs.rules.is_held {
             hub_restore::update(view_of!(self), &mut self.record);
         }
         if rules.observes != self.inputs.rules.observes {
@@ -282,6 +282,6 @@ impl Reconciler {
     fn switch_site_release(&mut self) {
         let assignment = self.site.take_hub_assignment().unwrap_or_else(|| self.inputs.assignment.clone());
         self.handle_assignment(assignment);
-        self.inputs.rules.way_back = self.site.rollback_target(&self.record);
+        self.inputs.rules.rollback_target = self.site.rollback_target(&self.record);
     }
 }

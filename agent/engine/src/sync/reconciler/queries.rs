@@ -110,7 +110,11 @@ impl Reconciler {
     pub fn may_resume_prune(&self, prune: &PostponedPrune, now: Millis) -> bool {
         let (rules, time) = (&self.inputs.rules, self.inputs.time.offset.apply(now));
         let is_denied = rules.windows.as_ref().is_some_and(|windows| windows.at(time).is_some());
-        let is_stopped = rules.skip_reconcile || rules.held || rules.observes || rules.freeze.is_some() || rules.unread;
+        let is_stopped = rules.skip_reconcile
+            || rules.is_in_undelete_period
+            || rules.observes
+            || rules.freeze.is_some()
+            || rules.has_render_failure;
         let may_have_moved = rules.has_pending_prune;
         !is_denied && !is_stopped && !may_have_moved && postponed::is_wanted(view_of!(self), prune) == Some(true)
     }

@@ -54,8 +54,8 @@ fn the_site_cannot_sync_an_application_that_the_hub_has_stopped() {
     let stops: [fn(&mut ApplicationRules); 7] = [
         |rules| rules.freeze = Some(FreezeRules::default()),
         |rules| rules.skip_reconcile = true,
-        |rules| rules.is_withheld = true,
-        |rules| rules.held = true,
+        |rules| rules.is_held = true,
+        |rules| rules.is_in_undelete_period = true,
         |rules| rules.observes = true,
         |rules| rules.unverified = true,
         |rules| rules.site = None,

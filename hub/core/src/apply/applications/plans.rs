@@ -185,7 +185,7 @@ impl Transaction {
         let known = known.filter(|record| record.cluster == *cluster && record.uid == change.uid);
         let same = known.and_then(|record| record.target.as_ref()).is_some_and(|bundle| bundle.digest == target.digest);
         let same = same && !self.state.has_postponed_target(&change.application);
-        let is_held = self.state.is_held_rendering(&change.application, &change.uid, &target.digest)
+        let is_held = self.state.is_deferred_rendering(&change.application, &change.uid, &target.digest)
             || self.state.restraint(&change.application).is_some()
             || self.inherited_quarantine(change).is_some();
         (!same && !is_held && self.is_current(planned)).then(|| RolloutMember {
@@ -249,7 +249,7 @@ impl Transaction {
         let Some(mut draft) = self.draft(change)? else { return Ok(Some(MemberState::Superseded)) };
         let mut state = None;
         let is_held =
-            |target: &BundleRef| self.state.is_held_rendering(&change.application, &change.uid, &target.digest);
+            |target: &BundleRef| self.state.is_deferred_rendering(&change.application, &change.uid, &target.digest);
         if is_restrained || inherited.is_some() || (draft.is_new && change.target.as_ref().is_some_and(is_held)) {
             state = Some(MemberState::Superseded);
         } else if draft.is_new && (is_gated || self.legacy_target(&change.application, &draft.record)) {

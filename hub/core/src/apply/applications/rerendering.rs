@@ -15,7 +15,7 @@ impl Transaction {
     /// Records that every existing target was rendered at state version `previous`. Called after the state version is
     /// raised.
     pub(in crate::apply) fn mark_targets_outdated(&mut self, previous: u32) {
-        if previous >= self.state.meta.version || !self.state.has(Feature::HeldRenderings) {
+        if previous >= self.state.meta.version || !self.state.has(Feature::DeferredRenderings) {
             return;
         }
         if self.state.assignments().any(|(_, record)| record.target.is_some()) {
@@ -42,7 +42,7 @@ impl Transaction {
                 Some(RenderingRecord { held: *held, ..record })
             } else {
                 // A target that an earlier upgrade blocked stays blocked.
-                self.state.has_held_target(application).then_some(RenderingRecord { version: *version, ..record })
+                self.state.has_deferred_target(application).then_some(RenderingRecord { version: *version, ..record })
             };
             match record {
                 Some(record) => self.state.renderings.insert_mut(application.clone(), Arc::new(record)),
@@ -65,7 +65,7 @@ impl Transaction {
     }
 
     /// Unblocks a target that only an upgrade had changed. Returns whether it was blocked.
-    pub(in crate::apply) fn lift_rendering_hold(&mut self, application: &NamespacedName) -> bool {
-        self.state.has_held_target(application) && self.state.renderings.remove_mut(application)
+    pub(in crate::apply) fn end_deferral(&mut self, application: &NamespacedName) -> bool {
+        self.state.has_deferred_target(application) && self.state.renderings.remove_mut(application)
     }
 }

@@ -46,7 +46,7 @@ impl Transaction {
         let Some(bundle) = kept.cloned() else { return };
         // The agent has received the target, so nothing of the lost history still blocks it.
         self.forget_quarantine(object);
-        self.lift_rendering_hold(&object.name);
+        self.end_deferral(&object.name);
         self.end_hold(object, &hold, Some(&Baseline { bundle, is_settled: true }));
     }
 

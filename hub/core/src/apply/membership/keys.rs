@@ -7,18 +7,18 @@ use crate::{
     apply::Transaction,
     command::{ENVELOPE_OBJECTS_MAX, KeyChange, ReencryptedSecret, Rejection},
     effect::Effect,
-    state::{GroupKey, HeldKeys, ObjectRecord, TrustRecord},
+    state::{GroupKey, LoadedKeys, ObjectRecord, TrustRecord},
 };
 
 /// The maximum number of operator keys that one hub may have. It leaves room for old keys that were never removed from
 /// the key file.
-pub const HELD_KEYS_MAX: usize = 16;
+pub const LOADED_KEYS_MAX: usize = 16;
 
 impl Transaction {
-    pub(in crate::apply) fn hold_keys(&mut self, node: u64, keys: &HeldKeys) -> Result<(), Rejection> {
+    pub(in crate::apply) fn record_loaded_keys(&mut self, node: u64, keys: &LoadedKeys) -> Result<(), Rejection> {
         let count = keys.held.len();
-        if count > HELD_KEYS_MAX {
-            return Err(Rejection::Invalid(format!("{count} operator keys; the limit is {HELD_KEYS_MAX}")));
+        if count > LOADED_KEYS_MAX {
+            return Err(Rejection::Invalid(format!("{count} operator keys; the limit is {LOADED_KEYS_MAX}")));
         }
         if self.state.hub(node).is_none_or(|hub| hub.removed) {
             return Err(Rejection::NotFound { kind: "hubs".to_owned(), name: node.to_string() });

@@ -51,7 +51,7 @@ impl Transaction {
             return;
         }
         let was_held = !is_back && self.state.quarantined.remove_mut(&(owner, target.digest));
-        let was_held = (!is_back && self.lift_rendering_hold(application)) || was_held;
+        let was_held = (!is_back && self.end_deferral(application)) || was_held;
         // A manual sync deploys a change that was waiting for its step.
         let was_waiting = self.legacy_is_waiting(application) || track.is_some();
         let postponed = self.state.postponed_placement(application).filter(|_| !is_back && track.is_none()).cloned();
@@ -113,7 +113,7 @@ impl Transaction {
         let is_held = self.state.quarantine(&ObjectKey::application(application), &target.digest).is_some();
         let is_waiting = self.legacy_is_waiting(application)
             || (!self.state.has_legacy_rollouts() && self.is_gated(application, &record.cluster));
-        if is_released || is_held || is_waiting || self.state.has_held_target(application) {
+        if is_released || is_held || is_waiting || self.state.has_deferred_target(application) {
             return;
         }
         if self.state.restraint(application).is_some() {

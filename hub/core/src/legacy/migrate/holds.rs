@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_ledger::{
-    Block, BlockCause, Cause, Hold, Inputs, Member, MemberState, Outcome, Rollout, RolloutId, Stage,
+    Block, BlockCause, Cause, Inputs, Member, MemberState, Outcome, QuarantineScope, Rollout, RolloutId, Stage,
 };
 use windlass_model::ids::{Digest, NamespacedName};
 use windlass_protocol::message::BundleRef;
@@ -21,7 +21,7 @@ pub(super) struct Quarantine<'a> {
     rollout: NamespacedName,
     /// The bundle that failed or was left out.
     bundle: BundleRef,
-    hold: Hold,
+    hold: QuarantineScope,
     /// Set if the Application's target is known to be blocked.
     cause: Option<BlockCause>,
 }
@@ -57,9 +57,9 @@ pub(super) fn quarantines<'a>(state: &'a State, scope: &OldScope<'a>) -> Vec<Qua
         let of_commit = by_revision.get(bundle.revision.as_str()).filter(|_| !bundle.revision.is_empty());
         let held = by_digest.get(&bundle.digest).or(of_commit)?;
         let (hold, cause) = if held.is_left_out {
-            (Hold::Exact, BlockCause::Aborted)
+            (QuarantineScope::Exact, BlockCause::Aborted)
         } else {
-            (Hold::Dependent, BlockCause::Dependent)
+            (QuarantineScope::Dependent, BlockCause::Dependent)
         };
         Some(Quarantine { application, tracked, rollout: held.rollout()?, bundle, hold, cause: Some(cause) })
     });
@@ -69,7 +69,7 @@ pub(super) fn quarantines<'a>(state: &'a State, scope: &OldScope<'a>) -> Vec<Qua
 /// Completes the quarantine of an Application's target.
 fn of_target<'a>(state: &State, held: &QuarantineRecord, target: Quarantine<'a>) -> Quarantine<'a> {
     if held.is_left_out {
-        return Quarantine { hold: Hold::Exact, cause: Some(BlockCause::Aborted), ..target };
+        return Quarantine { hold: QuarantineScope::Exact, cause: Some(BlockCause::Aborted), ..target };
     }
     let Tracked { assignment, is_governed } = target.tracked;
     // Without a policy, a hold blocks only the member's own version.
@@ -89,9 +89,9 @@ fn of_target<'a>(state: &State, held: &QuarantineRecord, target: Quarantine<'a>)
     Quarantine { bundle, hold, cause: (!held.is_partial).then_some(cause), ..target }
 }
 
-fn own_hold(tracked: Tracked<'_>, good: Option<Digest>) -> Hold {
+fn own_hold(tracked: Tracked<'_>, good: Option<Digest>) -> QuarantineScope {
     let key = |digest| version(tracked.assignment, BundleRef { digest, revision: String::new() }).key();
-    Hold::Own { good: good.map(key) }
+    QuarantineScope::Own { good: good.map(key) }
 }
 
 /// Adds a rollout without an object for each quarantine whose Rollout was deleted or belongs to another scope. These

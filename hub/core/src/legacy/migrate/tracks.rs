@@ -31,12 +31,12 @@ pub(super) fn add(state: &State, name: &NamespacedName, record: &AssignmentRecor
     }
     let old = last_rollout(state, record);
     let is_settled = history.last().is_none_or(|entry| entry.is_settled);
-    let way_back = rollback_target(state, &record.cluster, name);
+    let rollback_target = rollback_target(state, &record.cluster, name);
     let checked = old.filter(|old| state.legacy.checked.contains_key(&(old.name.clone(), name.clone())));
     let guard = Guard {
         last_good: record.last_good.clone(),
-        way_back,
-        keeps_data: way_back.is_some() && !is_settled,
+        rollback_target,
+        keeps_data: rollback_target.is_some() && !is_settled,
         min_ready: None,
         checks: updated.zip(checked).map(|(id, old)| (id, old.record.step)),
     };

@@ -12,7 +12,7 @@ const CHECKS: &str = r#""soak": "60s", "checks": [{"name": "errors", "query": "r
 fn an_agent_keeps_data_until_the_rollout_has_succeeded() {
     let rules = |site: &Site, name| {
         let rules = site.rules(name);
-        (rules.way_back, rules.keeps_data, rules.min_ready)
+        (rules.rollback_target, rules.keeps_data, rules.min_ready)
     };
     let (v1, min_ready) = (Some(bundle("v1").digest), Some(Millis::from_secs(10)));
     let mut site = site(CANARY);

@@ -6,7 +6,7 @@ use windlass_hub_core::{
     Command, ObjectKey, Rejection, State,
     command::{HubAnnouncement, KeyChange, ReencryptedSecret, Write},
     snapshot,
-    state::{GroupKey, HeldKeys, KeyId, TrustRecord},
+    state::{GroupKey, KeyId, LoadedKeys, TrustRecord},
 };
 use windlass_model::{ids::Digest, resource::Kind};
 
@@ -37,7 +37,7 @@ fn group() -> Hub {
 }
 
 fn hold(node: u64, held: &[KeyId]) -> Command {
-    Command::HoldKeys { node, keys: HeldKeys { held: held.to_vec(), disk: OLD } }
+    Command::ReportKeys { node, keys: LoadedKeys { held: held.to_vec(), disk: OLD } }
 }
 
 fn change(trust_version: u64, away: &[u64]) -> Command {

@@ -160,8 +160,8 @@ fn applications_that_share_a_repository_with_a_broken_one_are_marked() {
     hub.apply(Command::Tried { tried: vec![(NamespacedName::new("argocd", "broken"), tried)] }).unwrap();
     let said = rules(&hub).applications;
     assert_eq!(said.keys().collect::<Vec<_>>(), ["argocd/broken", "argocd/near"]);
-    assert!(said["argocd/broken"].unread && said["argocd/broken"].unread_beside.is_empty());
-    assert_eq!(said["argocd/near"].unread_beside, "argocd/broken");
+    assert!(said["argocd/broken"].has_render_failure && said["argocd/broken"].unknown_sibling.is_empty());
+    assert_eq!(said["argocd/near"].unknown_sibling, "argocd/broken");
 }
 
 /// Creates an Application with these repositories, and renders it.
@@ -183,7 +183,7 @@ fn fail_to_render(hub: &mut Hub, name: &str) {
 
 /// Returns the Application that postpones the pruning of `name`.
 fn postponed_by(hub: &Hub, name: &str) -> String {
-    rules(hub).applications.remove(&format!("argocd/{name}")).unwrap_or_default().unread_beside
+    rules(hub).applications.remove(&format!("argocd/{name}")).unwrap_or_default().unknown_sibling
 }
 
 #[test]

@@ -56,7 +56,7 @@ fn agent_rules(state: &State) -> Vec<String> {
     let rules = CommonRules::new(state).document(state, CLUSTER, moment).unwrap().rules().unwrap();
     let mut lines = Vec::new();
     for (name, application) in &rules.applications {
-        lines.extend(application.way_back.map(|digest| format!("{name} rolls back to {}", digest.short())));
+        lines.extend(application.rollback_target.map(|digest| format!("{name} rolls back to {}", digest.short())));
         let checks = application.asked.iter().flat_map(|request| &rules.checks[&request.questions]);
         lines.extend(checks.map(|check| format!("{name} runs the check {}", check.name)));
     }

@@ -157,7 +157,7 @@ fn blocked(state: &State) -> Releases {
 /// Returns the content of each Application whose agent keeps data because a rollback is possible.
 fn protected(site: &Site) -> BTreeMap<&'static str, String> {
     let is_protected =
-        |name: &&str| site.rules(name).way_back.is_some_and(|it| it != bundle(site.content(name)).digest);
+        |name: &&str| site.rules(name).rollback_target.is_some_and(|it| it != bundle(site.content(name)).digest);
     NAMES.into_iter().filter(is_protected).map(|name| (name, site.content(name).to_owned())).collect()
 }
 

@@ -67,7 +67,10 @@ fn obstacle(assignment: &Assignment, rules: &ApplicationRules) -> Option<&'stati
     let has_windows = rules.windows.as_ref().is_some_and(|windows| !windows.definitions.is_empty());
     let reasons = [
         (rules.observes, "is not deployed, because the cluster is in observe mode"),
-        (rules.skip_reconcile || rules.held || rules.unverified, "is not deployed, because it is paused or held"),
+        (
+            rules.skip_reconcile || rules.is_in_undelete_period || rules.unverified,
+            "is not deployed, because it is paused or held",
+        ),
         (rules.freeze.is_some(), "is frozen, so it may not be deployed"),
         (!is_requested && assignment.released.is_none(), "is not deployed, because it has no released revision"),
         (!is_requested && assignment.policy.automated.is_none(), "waits for `windlass-agent sync` at the site"),
