@@ -1,25 +1,19 @@
 //! The `windlass-chaos` command line: arguments, output and exit code.
 
-use std::{
-    io::{Error, ErrorKind},
-    path::{Path, PathBuf},
-    process::ExitCode,
-};
+use std::process::ExitCode;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 
 use crate::{
-    Options, Outcome, Plant, Trouble,
     cluster::cli::{self, ClusterArguments},
     load::{self, cli::LoadArguments},
-    recording, simulate,
     slow_links::{self, cli::LinksArguments},
 };
 
 /// Test Windlass with seeded simulations, injected faults and load
 #[derive(Debug, Parser)]
 #[command(name = "windlass-chaos", version)]
-#[command(after_help = examples(&[("Simulate a fleet with seed 7", "sim --seed 7")]))]
+#[command(after_help = examples(&[("Measure a commit to 1,000 clusters", "load commit")]))]
 pub struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -34,7 +28,8 @@ enum Command {
         ("Simulate seeds 1 to 100", "sim --seed 1 --seeds 100"),
         ("Print every event of a run with a misbehaving agent", "sim --seed 7 --trouble bad-agent -v"),
     ]))]
-    Sim(SimArguments),
+    #[cfg(feature = "simulation")]
+    Sim(crate::sim::cli::SimArguments),
     /// Inject faults into a cluster of real hub processes
     ///
     /// The seed does not make a run fully reproducible, because process timing varies.
@@ -61,99 +56,22 @@ enum Command {
         ("Play seed 7 for 45 minutes, and report every broken promise", "story --seed 7 --seconds 2700 --keep-going"),
         ("Repeat one episode and print its history", "story --seed 7 --episode 3 -v"),
     ]))]
+    #[cfg(feature = "simulation")]
     Story(windlass_story::Arguments),
-}
-
-#[derive(Args, Debug)]
-struct SimArguments {
-    /// First random seed to simulate; the seed determines every event
-    #[arg(long)]
-    seed: u64,
-    /// Number of consecutive seeds to simulate
-    #[arg(long, default_value_t = 1)]
-    seeds: u64,
-    /// Number of events to simulate with faults, before checking that the fleet converges
-    #[arg(long, default_value_t = Options::STEPS)]
-    steps: u64,
-    /// Deliberate bug to inject, to test that an invariant detects it
-    #[arg(long, value_enum)]
-    plant: Option<Plant>,
-    /// Misbehaviour to simulate for the whole run, in addition to the random faults
-    #[arg(long, value_enum)]
-    trouble: Option<Trouble>,
-    /// Print every event
-    #[arg(long, short)]
-    verbose: bool,
-    /// Write each seed's Raft log to `seed-N.log` in this directory, for replay tests of later Windlass versions
-    #[arg(long, value_name = "FOLDER")]
-    record: Option<PathBuf>,
 }
 
 /// Runs the selected command and returns a failure exit code if it finds a violation or cannot finish.
 #[must_use]
 pub fn run(arguments: &Arguments) -> ExitCode {
     match &arguments.command {
-        Command::Sim(arguments) => run_simulations(arguments),
+        #[cfg(feature = "simulation")]
+        Command::Sim(arguments) => crate::sim::cli::run(arguments),
         Command::Cluster(arguments) => cli::run(arguments),
         Command::Load(arguments) => load::cli::run(arguments),
         Command::Links(arguments) => slow_links::cli::run(arguments),
+        #[cfg(feature = "simulation")]
         Command::Story(arguments) => windlass_story::run(arguments),
     }
-}
-
-#[allow(clippy::print_stdout, clippy::print_stderr, reason = "the output of the program")]
-fn run_simulations(arguments: &SimArguments) -> ExitCode {
-    let mut failed = 0_u64;
-    for seed in arguments.seed..arguments.seed.saturating_add(arguments.seeds) {
-        let SimArguments { steps, plant, trouble, verbose: print, .. } = *arguments;
-        let options = Options { seed, steps, plant, trouble, print };
-        let outcome = simulate(&options);
-        println!("{}", describe(&options, &outcome));
-        failed += u64::from(outcome.failure.is_some());
-        if let Some(Err(error)) = arguments.record.as_deref().map(|folder| record(folder, seed, &outcome)) {
-            eprintln!("error: failed to write the recorded log of seed {seed}: {error}");
-            return ExitCode::FAILURE;
-        }
-    }
-    if arguments.seeds > 1 {
-        println!("{} seeds, {failed} failed", arguments.seeds);
-    }
-    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-}
-
-fn record(folder: &Path, seed: u64, outcome: &Outcome) -> Result<(), Error> {
-    let bytes = recording(&outcome.log).map_err(|error| Error::new(ErrorKind::InvalidData, error.to_string()))?;
-    std::fs::write(folder.join(format!("seed-{seed}.log")), bytes)
-}
-
-/// Formats the outcome of a seed: one line if it passed, otherwise the violation, the last events and the command that
-/// reproduces it.
-#[must_use]
-pub fn describe(options: &Options, outcome: &Outcome) -> String {
-    let seed = options.seed;
-    let Some(failure) = &outcome.failure else {
-        return format!("seed {seed}: ok, {}, trace {:016x}", outcome.coverage, outcome.trace);
-    };
-    let mut text = format!(
-        "seed {seed}: FAILED at {} ms: {}\n  {}\n  rule: {}\nlast events:\n",
-        failure.at.0, failure.invariant, failure.message, failure.rule
-    );
-    for line in &failure.last {
-        text.push_str("  ");
-        text.push_str(line);
-        text.push('\n');
-    }
-    let mut reproduce = format!("windlass-chaos sim --seed {seed}");
-    if options.steps != Options::STEPS {
-        reproduce.push_str(&format!(" --steps {}", options.steps));
-    }
-    if let Some(trouble) = options.trouble {
-        reproduce.push_str(&format!(" --trouble {}", trouble.name()));
-    }
-    if let Some(plant) = options.plant {
-        reproduce.push_str(&format!(" --plant {}", plant.name()));
-    }
-    format!("{text}covered: {}\nreproduce: {reproduce} -v", outcome.coverage)
 }
 
 /// Formats the "Examples:" section of a command's help from pairs of a description and the arguments.

@@ -16,9 +16,9 @@ mod releases;
 mod replicas;
 mod requests;
 mod restores;
-mod rollout_steps;
 mod rollouts;
 mod statuses;
+mod verification;
 
 pub(crate) use self::{
     acknowledged::AcknowledgedWrites,
@@ -35,9 +35,9 @@ pub(crate) use self::{
     replicas::Replicas,
     requests::Requests,
     restores::{Restores, WatchedAgent},
-    rollout_steps::RolloutSteps,
     rollouts::Rollouts,
     statuses::check_summaries,
+    verification::Verification,
 };
 
 /// An invariant violation.

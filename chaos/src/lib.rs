@@ -18,20 +18,25 @@
 //! [`load`] measures hubs with thousands of agents. [`slow_links`] measures one agent on a slow link. [`shim`]
 //! injects disk faults. [`host`] provides processes, ports and directories for these and for the end-to-end tests.
 //!
-//! The subcommand `story` is a crate of its own, [`windlass_story`], so that it cannot use the product's code.
+//! The subcommand `story` is a crate of its own, `windlass-story`, so that it cannot use the product's code.
 
 pub mod cli;
 pub mod cluster;
+#[cfg(feature = "simulation")]
 mod invariants;
 pub mod load;
+#[cfg(feature = "simulation")]
 pub mod plant;
 pub mod shim;
+#[cfg(feature = "simulation")]
 pub mod sim;
 pub mod slow_links;
+#[cfg(feature = "simulation")]
 pub mod trouble;
 
 pub use windlass_test_host as host;
 
+#[cfg(feature = "simulation")]
 pub use self::{
     plant::Plant,
     sim::{Coverage, Failure, Options, Outcome, recording, simulate},

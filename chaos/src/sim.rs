@@ -13,6 +13,7 @@
 mod agent;
 mod bad_agent;
 mod checks;
+pub mod cli;
 mod client;
 mod clocks;
 mod dependencies;

@@ -5,7 +5,7 @@
 
 use std::ops::RangeInclusive;
 
-use windlass_chaos::{Coverage, Options, Plant, Trouble, cli, recording, simulate};
+use windlass_chaos::{Coverage, Options, Plant, Trouble, recording, sim::cli, simulate};
 use windlass_test_support::short_or_long;
 
 /// The number of events with faults per run. It is low enough to finish in a minute in a debug build, and high enough
@@ -81,7 +81,7 @@ fn a_clock_that_is_a_year_ahead_has_no_effect() {
 }
 
 #[test]
-fn a_crashing_commit_stays_in_the_first_step() {
+fn rollouts_converge_and_verify_no_crashing_commit() {
     for seed in sample(1..=3) {
         let coverage = holds(&Options { trouble: Some(Trouble::BadCommits), ..Options::new(seed) });
         assert!(coverage.succeeded > 0 && coverage.releases > 0, "seed {seed} does not test rollouts: {coverage}");

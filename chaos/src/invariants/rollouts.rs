@@ -1,10 +1,8 @@
-//! Invariant: a Rollout needs at least one verified member to succeed, unless all members are manual, superseded or
-//! deleted.
+//! Invariant: a Rollout without gates needs at least one verified member to succeed, unless all members are manual,
+//! superseded or deleted.
 
-use windlass_decide::rollouts::RolloutView;
 use windlass_hub_core::{State, state::MemberState as UngatedState};
 use windlass_model::{ids::NamespacedName, resource::RolloutPhase};
-use windlass_rollout::MemberState;
 
 use super::InvariantViolation;
 
@@ -13,20 +11,12 @@ use super::InvariantViolation;
 pub(crate) struct Rollouts;
 
 impl Rollouts {
-    pub(crate) fn applied(before: &State, state: &State) -> Result<(), InvariantViolation> {
+    pub(crate) fn in_state(state: &State) -> Result<(), InvariantViolation> {
         for (name, rollout) in state.rollouts().filter(|(_, rollout)| rollout.phase == RolloutPhase::Succeeded) {
             let excused = [UngatedState::Manual, UngatedState::Superseded, UngatedState::Gone];
             let excused = excused.into_iter().map(|state| rollout.done.count(state)).sum();
             let members = rollout.spec.steps.iter().map(|step| step.members.len()).sum();
             check_counts(name, members, rollout.done.count(UngatedState::Proven), excused)?;
-        }
-        // The members of a gated rollout can change after its success, as when a user rolls it back.
-        let had_succeeded = |name| RolloutView::find(before, name).is_some_and(|it| it.rollout.has_succeeded());
-        for view in RolloutView::all(state).filter(|view| view.rollout.has_succeeded() && !had_succeeded(view.name)) {
-            let count = |states: [MemberState; 2]| view.members().filter(|(_, it)| states.contains(&it.state)).count();
-            let verified = count([MemberState::Verified, MemberState::Unchanged]);
-            let excused = count([MemberState::Superseded, MemberState::Gone]);
-            check_counts(view.name, view.members().count(), verified, excused)?;
         }
         Ok(())
     }

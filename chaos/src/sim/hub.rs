@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     Plant, Trouble,
-    invariants::{AgentIsolation, HubTime, Plans, RolloutSteps, Rollouts, check_summaries},
+    invariants::{AgentIsolation, HubTime, Plans, Rollouts, Verification, check_summaries},
 };
 
 /// The wall-clock time at which the simulation starts.
@@ -253,9 +253,9 @@ impl World {
             self.history.observe(state);
             findings.push(invariants.generations.in_state(state));
             findings.push(invariants.releases.in_state(state, &self.history, &self.crashing));
-            findings.push(Rollouts::applied(before, state));
+            findings.push(Rollouts::in_state(state));
             findings.push(check_summaries(state));
-            findings.push(RolloutSteps::applied(&self.crashing, envelope, before, state));
+            findings.push(Verification::in_state(&self.crashing, state));
             invariants.checks.record(index, envelope, before, state);
             self.coverage.count_rollouts(before, state);
             findings.push(invariants.brake.applied(envelope, &applied.effects, state));
