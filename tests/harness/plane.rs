@@ -58,6 +58,14 @@ impl ControlPlane {
         planes.try_into().ok().context("as many planes as names")
     }
 
+    /// Runs one of several tests that share this control plane, and then deletes its ConfigMaps and workloads from the
+    /// namespace `default`. Starting a control plane costs more than most tests do.
+    pub async fn share(&self, test: impl AsyncFnOnce(&Self) -> Result<()>) -> Result<()> {
+        let name = std::any::type_name_of_val(&test);
+        Box::pin(test(self)).await.context(name)?;
+        self.kubectl(&["delete", "configmaps,deployments,statefulsets,daemonsets,jobs", "--all"]).await.map(drop)
+    }
+
     /// Returns the name that the control plane was started with.
     #[must_use]
     pub fn name(&self) -> &str {

@@ -96,52 +96,53 @@ fn a_control_plane_survives_an_outage_and_reports_a_bad_image() -> Result<()> {
 }
 
 #[test]
-fn every_kind_of_workload_gets_its_pods() -> Result<()> {
+fn a_control_plane_has_workloads_and_rbac() -> Result<()> {
     scenario(async {
-        let plane = ControlPlane::start("workloads").await?;
-        plane.apply(WORKLOADS).await?;
-        for (resource, path, wanted) in [
-            ("statefulset/web", "{.status.readyReplicas}", "2"),
-            ("daemonset/web", "{.status.numberReady}", "1"),
-            ("job/good", "{.status.conditions[?(@.type=='Complete')].status}", "True"),
-            ("job/bad", "{.status.conditions[?(@.type=='Failed')].status}", "True"),
-        ] {
-            wait_until(WAIT_DEADLINE, resource, async || {
-                let output = format!("--output=jsonpath={path}");
-                let seen = plane.kubectl(&["get", resource, &output]).await?;
-                ensure!(seen == wanted, "{path} is {seen:?}");
-                Ok(Some(()))
-            })
-            .await?;
-        }
-        plane.kubectl(&["delete", "statefulset/web", "daemonset/web"]).await?;
-        wait_until(WAIT_DEADLINE, "garbage collection of the pods", async || {
-            let pods = plane.kubectl(&["get", "pods", "--selector=app=web", "--output=name"]).await?;
-            ensure!(pods.is_empty(), "{pods}");
-            Ok(Some(()))
-        })
-        .await
+        let plane = ControlPlane::start("shared").await?;
+        plane.share(every_kind_of_workload_gets_its_pods).await?;
+        plane.share(a_service_account_is_limited_by_rbac).await
     })
 }
 
-#[test]
-fn a_service_account_is_limited_by_rbac() -> Result<()> {
-    scenario(async {
-        let plane = ControlPlane::start("rbac").await?;
-        plane.kubectl(&["create", "serviceaccount", "reader"]).await?;
-        let binding = ["create", "rolebinding", "reader", "--clusterrole=view", "--serviceaccount=default:reader"];
-        plane.kubectl(&binding).await?;
-        let config = plane.service_account_kubeconfig("default", "reader").await?;
-        let config = format!("--kubeconfig={}", config.display());
-
-        let who = plane.kubectl(&[&config, "auth", "whoami", "--output=jsonpath={.status.userInfo.username}"]).await?;
-        ensure!(who == "system:serviceaccount:default:reader", "{who}");
-        plane.kubectl(&[&config, "get", "configmaps"]).await?;
-        let denied = plane.kubectl(&[&config, "get", "secrets"]).await;
-        let denied = denied.err().map(|error| error.to_string()).unwrap_or_default();
-        ensure!(denied.contains("forbidden"), "a viewer must not read secrets: {denied}");
-        Ok(())
+async fn every_kind_of_workload_gets_its_pods(plane: &ControlPlane) -> Result<()> {
+    plane.apply(WORKLOADS).await?;
+    for (resource, path, wanted) in [
+        ("statefulset/web", "{.status.readyReplicas}", "2"),
+        ("daemonset/web", "{.status.numberReady}", "1"),
+        ("job/good", "{.status.conditions[?(@.type=='Complete')].status}", "True"),
+        ("job/bad", "{.status.conditions[?(@.type=='Failed')].status}", "True"),
+    ] {
+        wait_until(WAIT_DEADLINE, resource, async || {
+            let output = format!("--output=jsonpath={path}");
+            let seen = plane.kubectl(&["get", resource, &output]).await?;
+            ensure!(seen == wanted, "{path} is {seen:?}");
+            Ok(Some(()))
+        })
+        .await?;
+    }
+    plane.kubectl(&["delete", "statefulset/web", "daemonset/web"]).await?;
+    wait_until(WAIT_DEADLINE, "garbage collection of the pods", async || {
+        let pods = plane.kubectl(&["get", "pods", "--selector=app=web", "--output=name"]).await?;
+        ensure!(pods.is_empty(), "{pods}");
+        Ok(Some(()))
     })
+    .await
+}
+
+async fn a_service_account_is_limited_by_rbac(plane: &ControlPlane) -> Result<()> {
+    plane.kubectl(&["create", "serviceaccount", "reader"]).await?;
+    let binding = ["create", "rolebinding", "reader", "--clusterrole=view", "--serviceaccount=default:reader"];
+    plane.kubectl(&binding).await?;
+    let config = plane.service_account_kubeconfig("default", "reader").await?;
+    let config = format!("--kubeconfig={}", config.display());
+
+    let who = plane.kubectl(&[&config, "auth", "whoami", "--output=jsonpath={.status.userInfo.username}"]).await?;
+    ensure!(who == "system:serviceaccount:default:reader", "{who}");
+    plane.kubectl(&[&config, "get", "configmaps"]).await?;
+    let denied = plane.kubectl(&[&config, "get", "secrets"]).await;
+    let denied = denied.err().map(|error| error.to_string()).unwrap_or_default();
+    ensure!(denied.contains("forbidden"), "a viewer must not read secrets: {denied}");
+    Ok(())
 }
 
 #[test]

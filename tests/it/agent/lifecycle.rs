@@ -72,159 +72,154 @@ async fn has_value(plane: &ControlPlane, name: &str, expected: &str) -> Result<(
 }
 
 #[test]
-fn an_agent_joins_applies_heals_and_prunes() -> Result<()> {
+fn an_agent_manages_a_real_cluster() -> Result<()> {
     scenario(async {
         let plane = ControlPlane::start("life").await?;
-        let folder = Workdir::new("agent-life")?;
-        let world = FakeHubState::new()?;
-        let hub = FakeHub::start(&world)?;
-        world.assign(
-            "shop",
-            &[config_map("one", "a"), config_map("two", "b"), deployment("example.org/web:1")],
-            automated(),
-        );
-        let agent = start_agent(&hub, folder.path(), &plane);
-
-        let receipt = world
-            .receipt("shop", "a healthy shop", |receipt| {
-                receipt.sync == SyncStatus::Synced && receipt.health == HealthStatus::Healthy
-            })
-            .await?;
-        ensure!(receipt.operation.as_ref().is_some_and(|operation| operation.phase == OperationPhase::Succeeded));
-        ensure!(world.detail(&receipt).await?.resources.len() == 3, "{:?}", world.detail(&receipt).await?);
-        ensure!(hub.world().facts().await?.get("kubernetesVersion").is_some());
-        has_value(&plane, "one", "a").await?;
-
-        // Self-heal reverts drift.
-        let started = std::time::Instant::now();
-        plane.kubectl(&["patch", "configmap", "one", "--type=merge", "--patch", r#"{"data":{"key":"x"}}"#]).await?;
-        has_value(&plane, "one", "a").await?;
-        eprintln!("healed within {:?}", started.elapsed());
-        plane.kubectl(&["delete", "configmap", "two"]).await?;
-        has_value(&plane, "two", "b").await?;
-
-        // An update transfers only the new blobs, and prunes removed resources.
-        let served = world.served();
-        let bundle = world.assign("shop", &[config_map("one", "c"), deployment("example.org/web:1")], automated());
-        world.receipt("shop", "the change", |receipt| receipt.applied == Some(bundle.digest)).await?;
-        ensure!(
-            world.served() - served == 2,
-            "expected 2 new blobs (the index and one manifest), got {}",
-            world.served() - served
-        );
-        ensure!(value_of(&plane, "one").await? == "c");
-        ensure!(value_of(&plane, "two").await.is_err(), "ConfigMap two was not pruned");
-
-        world.end("shop", Cascade::Foreground);
-        world.ended("shop").await?;
-        ensure!(value_of(&plane, "one").await.is_err(), "ConfigMap one was not deleted");
-        ensure!(world.enrolments() == 1);
-        agent.stop().await
+        plane.share(an_agent_joins_applies_heals_and_prunes).await?;
+        plane.share(an_agent_heals_without_its_hub_and_after_a_restart).await?;
+        plane.share(a_manual_assignment_waits_for_its_operation).await?;
+        plane.share(a_rejected_object_is_reported_with_the_api_servers_message).await
     })
 }
 
-#[test]
-fn an_agent_heals_without_its_hub_and_after_a_restart() -> Result<()> {
-    scenario(async {
-        let plane = ControlPlane::start("alone").await?;
-        let folder = Workdir::new("agent-alone")?;
-        let world = FakeHubState::new()?;
-        let hub = FakeHub::start(&world)?;
-        let address = hub.address;
-        let bundle = world.assign("shop", &[config_map("one", "a")], automated());
-        let agent = start_agent(&hub, folder.path(), &plane);
-        world.receipt("shop", "the first sync", |receipt| receipt.applied == Some(bundle.digest)).await?;
-        agent.stop().await?;
-        drop(hub);
+async fn an_agent_joins_applies_heals_and_prunes(plane: &ControlPlane) -> Result<()> {
+    let folder = Workdir::new("agent-life")?;
+    let world = FakeHubState::new()?;
+    let hub = FakeHub::start(&world)?;
+    world.assign(
+        "shop",
+        &[config_map("one", "a"), config_map("two", "b"), deployment("example.org/web:1")],
+        automated(),
+    );
+    let agent = start_agent(&hub, folder.path(), plane);
 
-        // Point the agent at the old hub address, on which nothing listens now.
-        let gone = FakeHub::start(&world)?;
-        let mut silent = FakeHub::start(&FakeHubState::new()?)?;
-        silent.address = address;
-        drop(gone);
-        plane.kubectl(&["delete", "configmap", "one"]).await?;
-        let agent = start_agent(&silent, folder.path(), &plane);
-        has_value(&plane, "one", "a").await?;
-        plane.kubectl(&["patch", "configmap", "one", "--type=merge", "--patch", r#"{"data":{"key":"x"}}"#]).await?;
-        has_value(&plane, "one", "a").await?;
+    let receipt = world
+        .receipt("shop", "a healthy shop", |receipt| {
+            receipt.sync == SyncStatus::Synced && receipt.health == HealthStatus::Healthy
+        })
+        .await?;
+    ensure!(receipt.operation.as_ref().is_some_and(|operation| operation.phase == OperationPhase::Succeeded));
+    ensure!(world.detail(&receipt).await?.resources.len() == 3, "{:?}", world.detail(&receipt).await?);
+    ensure!(hub.world().facts().await?.get("kubernetesVersion").is_some());
+    has_value(plane, "one", "a").await?;
 
-        // The hub restarts with a change. Only the new blobs are transferred.
-        let served = world.served();
-        let hub = FakeHub::start_at(&world, address)?;
-        let bundle = world.assign("shop", &[config_map("one", "b")], automated());
-        world.receipt("shop", "the change after the outage", |receipt| receipt.applied == Some(bundle.digest)).await?;
-        ensure!(world.served() - served == 2, "{}", world.served() - served);
-        ensure!(world.enrolments() == 1, "the agent enrolled again");
-        has_value(&plane, "one", "b").await?;
-        agent.stop().await?;
-        drop(hub);
-        Ok(())
-    })
+    // Self-heal reverts drift.
+    let started = std::time::Instant::now();
+    plane.kubectl(&["patch", "configmap", "one", "--type=merge", "--patch", r#"{"data":{"key":"x"}}"#]).await?;
+    has_value(plane, "one", "a").await?;
+    eprintln!("healed within {:?}", started.elapsed());
+    plane.kubectl(&["delete", "configmap", "two"]).await?;
+    has_value(plane, "two", "b").await?;
+
+    // An update transfers only the new blobs, and prunes removed resources.
+    let served = world.served();
+    let bundle = world.assign("shop", &[config_map("one", "c"), deployment("example.org/web:1")], automated());
+    world.receipt("shop", "the change", |receipt| receipt.applied == Some(bundle.digest)).await?;
+    ensure!(
+        world.served() - served == 2,
+        "expected 2 new blobs (the index and one manifest), got {}",
+        world.served() - served
+    );
+    ensure!(value_of(plane, "one").await? == "c");
+    ensure!(value_of(plane, "two").await.is_err(), "ConfigMap two was not pruned");
+
+    world.end("shop", Cascade::Foreground);
+    world.ended("shop").await?;
+    ensure!(value_of(plane, "one").await.is_err(), "ConfigMap one was not deleted");
+    ensure!(world.enrolments() == 1);
+    agent.stop().await
 }
 
-#[test]
-fn a_manual_assignment_waits_for_its_operation() -> Result<()> {
-    scenario(async {
-        let plane = ControlPlane::start("manual").await?;
-        let folder = Workdir::new("agent-manual")?;
-        let world: Arc<FakeHubState> = FakeHubState::new()?;
-        let hub = FakeHub::start(&world)?;
-        world.assign("shop", &[config_map("one", "a")], manual());
-        let agent = start_agent(&hub, folder.path(), &plane);
-        world.receipt("shop", "out of sync", |receipt| receipt.sync == SyncStatus::OutOfSync).await?;
-        ensure!(value_of(&plane, "one").await.is_err(), "the ConfigMap was applied without a sync request");
-        world.change("shop", |assignment| {
-            assignment.operation = Some(Operation {
-                id: OperationId(1),
-                bundle: None,
-                prune: false,
-                dry_run: false,
-                force: false,
-                resources: Vec::new(),
-                sync_options: Vec::new(),
-                terminate: false,
-                initiated_by: "test".to_owned(),
-            });
+async fn an_agent_heals_without_its_hub_and_after_a_restart(plane: &ControlPlane) -> Result<()> {
+    let folder = Workdir::new("agent-alone")?;
+    let world = FakeHubState::new()?;
+    let hub = FakeHub::start(&world)?;
+    let address = hub.address;
+    let bundle = world.assign("shop", &[config_map("one", "a")], automated());
+    let agent = start_agent(&hub, folder.path(), plane);
+    world.receipt("shop", "the first sync", |receipt| receipt.applied == Some(bundle.digest)).await?;
+    agent.stop().await?;
+    drop(hub);
+
+    // Point the agent at the old hub address, on which nothing listens now.
+    let gone = FakeHub::start(&world)?;
+    let mut silent = FakeHub::start(&FakeHubState::new()?)?;
+    silent.address = address;
+    drop(gone);
+    plane.kubectl(&["delete", "configmap", "one"]).await?;
+    let agent = start_agent(&silent, folder.path(), plane);
+    has_value(plane, "one", "a").await?;
+    plane.kubectl(&["patch", "configmap", "one", "--type=merge", "--patch", r#"{"data":{"key":"x"}}"#]).await?;
+    has_value(plane, "one", "a").await?;
+
+    // The hub restarts with a change. Only the new blobs are transferred.
+    let served = world.served();
+    let hub = FakeHub::start_at(&world, address)?;
+    let bundle = world.assign("shop", &[config_map("one", "b")], automated());
+    world.receipt("shop", "the change after the outage", |receipt| receipt.applied == Some(bundle.digest)).await?;
+    ensure!(world.served() - served == 2, "{}", world.served() - served);
+    ensure!(world.enrolments() == 1, "the agent enrolled again");
+    has_value(plane, "one", "b").await?;
+    agent.stop().await?;
+    drop(hub);
+    Ok(())
+}
+
+async fn a_manual_assignment_waits_for_its_operation(plane: &ControlPlane) -> Result<()> {
+    let folder = Workdir::new("agent-manual")?;
+    let world: Arc<FakeHubState> = FakeHubState::new()?;
+    let hub = FakeHub::start(&world)?;
+    world.assign("shop", &[config_map("one", "a")], manual());
+    let agent = start_agent(&hub, folder.path(), plane);
+    world.receipt("shop", "out of sync", |receipt| receipt.sync == SyncStatus::OutOfSync).await?;
+    ensure!(value_of(plane, "one").await.is_err(), "the ConfigMap was applied without a sync request");
+    world.change("shop", |assignment| {
+        assignment.operation = Some(Operation {
+            id: OperationId(1),
+            bundle: None,
+            prune: false,
+            dry_run: false,
+            force: false,
+            resources: Vec::new(),
+            sync_options: Vec::new(),
+            terminate: false,
+            initiated_by: "test".to_owned(),
         });
-        world
-            .receipt("shop", "the operation", |receipt| {
-                receipt.operation.as_ref().is_some_and(|operation| {
-                    operation.id == Some(OperationId(1)) && operation.phase == OperationPhase::Succeeded
-                })
+    });
+    world
+        .receipt("shop", "the operation", |receipt| {
+            receipt.operation.as_ref().is_some_and(|operation| {
+                operation.id == Some(OperationId(1)) && operation.phase == OperationPhase::Succeeded
             })
-            .await?;
-        ensure!(value_of(&plane, "one").await? == "a");
-        // Without selfHeal, drift is reported but not reverted.
-        plane.kubectl(&["patch", "configmap", "one", "--type=merge", "--patch", r#"{"data":{"key":"x"}}"#]).await?;
-        world.receipt("shop", "the drift", |receipt| receipt.sync == SyncStatus::OutOfSync).await?;
-        ensure!(value_of(&plane, "one").await? == "x");
-        agent.stop().await?;
-        drop(hub);
-        Ok(())
-    })
+        })
+        .await?;
+    ensure!(value_of(plane, "one").await? == "a");
+    // Without selfHeal, drift is reported but not reverted.
+    plane.kubectl(&["patch", "configmap", "one", "--type=merge", "--patch", r#"{"data":{"key":"x"}}"#]).await?;
+    world.receipt("shop", "the drift", |receipt| receipt.sync == SyncStatus::OutOfSync).await?;
+    ensure!(value_of(plane, "one").await? == "x");
+    agent.stop().await?;
+    drop(hub);
+    Ok(())
 }
 
-#[test]
-fn a_rejected_object_is_reported_with_the_api_servers_message() -> Result<()> {
-    scenario(async {
-        let plane = ControlPlane::start("refused").await?;
-        let folder = Workdir::new("agent-refused")?;
-        let world = FakeHubState::new()?;
-        let hub = FakeHub::start(&world)?;
-        let mut broken = config_map("broken", "a");
-        windlass_formats::json::set(&mut broken, &["data"], json!({"not a key!": "x"}));
-        world.assign("shop", &[config_map("one", "a"), broken], automated());
-        let agent = start_agent(&hub, folder.path(), &plane);
-        let receipt = world
-            .receipt("shop", "the failure", |receipt| {
-                receipt.operation.as_ref().is_some_and(|operation| operation.phase == OperationPhase::Failed)
-                    || receipt.operation.as_ref().is_some_and(|operation| operation.retries > 0)
-            })
-            .await?;
-        ensure!(receipt.sync != SyncStatus::Synced, "the Application is Synced although an object was rejected");
-        world.wait_for_detail("shop", "not a key!").await?;
-        agent.stop().await?;
-        drop(hub);
-        Ok(())
-    })
+async fn a_rejected_object_is_reported_with_the_api_servers_message(plane: &ControlPlane) -> Result<()> {
+    let folder = Workdir::new("agent-refused")?;
+    let world = FakeHubState::new()?;
+    let hub = FakeHub::start(&world)?;
+    let mut broken = config_map("broken", "a");
+    windlass_formats::json::set(&mut broken, &["data"], json!({"not a key!": "x"}));
+    world.assign("shop", &[config_map("one", "a"), broken], automated());
+    let agent = start_agent(&hub, folder.path(), plane);
+    let receipt = world
+        .receipt("shop", "the failure", |receipt| {
+            receipt.operation.as_ref().is_some_and(|operation| operation.phase == OperationPhase::Failed)
+                || receipt.operation.as_ref().is_some_and(|operation| operation.retries > 0)
+        })
+        .await?;
+    ensure!(receipt.sync != SyncStatus::Synced, "the Application is Synced although an object was rejected");
+    world.wait_for_detail("shop", "not a key!").await?;
+    agent.stop().await?;
+    drop(hub);
+    Ok(())
 }

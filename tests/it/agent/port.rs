@@ -48,68 +48,66 @@ async fn next(changes: &mut mpsc::Receiver<Change>) -> Result<Change> {
 }
 
 #[test]
-fn the_port_writes_watches_and_deletes() -> Result<()> {
+fn the_port_works_with_a_real_api_server() -> Result<()> {
     scenario(async {
         let plane = ControlPlane::start("port").await?;
-        let port = port(&plane).await?;
-        let map = target(&*port, "", "ConfigMap", "one").await?;
-        let (sender, mut changes) = mpsc::channel(64);
-        let _watch = port.watch(&map.resource, sender);
-        ensure!(
-            matches!(next(&mut changes).await?, Change::Complete { .. }),
-            "expected the end of an empty initial list"
-        );
-
-        let dry = WriteOptions { dry_run: true, strict: true };
-        port.write(&map, Write::Apply(&config_map("one", "a")), dry).await?;
-        ensure!(port.get(&map).await?.is_none(), "the dry run stored the object");
-
-        let strict = WriteOptions { dry_run: false, strict: true };
-        let applied = port.write(&map, Write::Apply(&config_map("one", "a")), strict).await?;
-        ensure!(json::text(&applied, &["data", "key"]) == "a");
-        let Change::Present { object, .. } = next(&mut changes).await? else {
-            bail!("expected an event for the creation")
-        };
-        let object = object.parse();
-        ensure!(json::text(&object, &["kind"]) == "ConfigMap", "the event's object has no kind: {object}");
-
-        plane.kubectl(&["patch", "configmap", "one", "--type=merge", "--patch", r#"{"data":{"key":"b"}}"#]).await?;
-        let Change::Present { object, .. } = next(&mut changes).await? else {
-            bail!("expected an event for the patch")
-        };
-        let object = object.parse();
-        ensure!(json::text(&object, &["data", "key"]) == "b");
-
-        plane.kubectl(&["label", "configmap", "one", "windlass.io/owner-"]).await?;
-        let Change::Present { object, .. } = next(&mut changes).await? else {
-            bail!("removing the label must not be reported as a deletion")
-        };
-        let object = object.parse();
-        ensure!(json::at(&object, &["metadata", "labels"]).is_none(), "{object}");
-        let healed = port.write(&map, Write::Apply(&config_map("one", "a")), strict).await?;
-        ensure!(json::text(&healed, &["data", "key"]) == "a", "the apply did not overwrite the conflicting field");
-        ensure!(matches!(next(&mut changes).await?, Change::Present { .. }));
-
-        let uid = json::text(&healed, &["metadata", "uid"]).to_owned();
-        let wrong =
-            DeleteOptions { propagation: Propagation::Background, uid: Some("other".to_owned()), at_once: false };
-        ensure!(port.delete(&map, &wrong).await? == Deletion::NotThere, "an object with a different UID was deleted");
-        let right = DeleteOptions { propagation: Propagation::Foreground, uid: Some(uid.clone()), at_once: false };
-        ensure!(port.delete(&map, &right).await? == Deletion::Accepted);
-        loop {
-            match next(&mut changes).await? {
-                Change::Gone { uid: gone, .. } => {
-                    ensure!(gone == uid);
-                    break;
-                }
-                // A foreground deletion first marks the object.
-                Change::Present { .. } => {}
-                other => bail!("unexpected {other:?}"),
-            }
-        }
-        ensure!(port.delete(&map, &right).await? == Deletion::NotThere);
-        check_unlabelled_watch(&plane, &*port, &map).await
+        plane.share(the_port_writes_watches_and_deletes).await?;
+        plane.share(the_port_returns_the_api_servers_errors).await?;
+        plane.share(the_manifests_of_the_agent_are_accepted).await
     })
+}
+
+async fn the_port_writes_watches_and_deletes(plane: &ControlPlane) -> Result<()> {
+    let port = port(plane).await?;
+    let map = target(&*port, "", "ConfigMap", "one").await?;
+    let (sender, mut changes) = mpsc::channel(64);
+    let _watch = port.watch(&map.resource, sender);
+    ensure!(matches!(next(&mut changes).await?, Change::Complete { .. }), "expected the end of an empty initial list");
+
+    let dry = WriteOptions { dry_run: true, strict: true };
+    port.write(&map, Write::Apply(&config_map("one", "a")), dry).await?;
+    ensure!(port.get(&map).await?.is_none(), "the dry run stored the object");
+
+    let strict = WriteOptions { dry_run: false, strict: true };
+    let applied = port.write(&map, Write::Apply(&config_map("one", "a")), strict).await?;
+    ensure!(json::text(&applied, &["data", "key"]) == "a");
+    let Change::Present { object, .. } = next(&mut changes).await? else { bail!("expected an event for the creation") };
+    let object = object.parse();
+    ensure!(json::text(&object, &["kind"]) == "ConfigMap", "the event's object has no kind: {object}");
+
+    plane.kubectl(&["patch", "configmap", "one", "--type=merge", "--patch", r#"{"data":{"key":"b"}}"#]).await?;
+    let Change::Present { object, .. } = next(&mut changes).await? else { bail!("expected an event for the patch") };
+    let object = object.parse();
+    ensure!(json::text(&object, &["data", "key"]) == "b");
+
+    plane.kubectl(&["label", "configmap", "one", "windlass.io/owner-"]).await?;
+    let Change::Present { object, .. } = next(&mut changes).await? else {
+        bail!("removing the label must not be reported as a deletion")
+    };
+    let object = object.parse();
+    ensure!(json::at(&object, &["metadata", "labels"]).is_none(), "{object}");
+    let healed = port.write(&map, Write::Apply(&config_map("one", "a")), strict).await?;
+    ensure!(json::text(&healed, &["data", "key"]) == "a", "the apply did not overwrite the conflicting field");
+    ensure!(matches!(next(&mut changes).await?, Change::Present { .. }));
+
+    let uid = json::text(&healed, &["metadata", "uid"]).to_owned();
+    let wrong = DeleteOptions { propagation: Propagation::Background, uid: Some("other".to_owned()), at_once: false };
+    ensure!(port.delete(&map, &wrong).await? == Deletion::NotThere, "an object with a different UID was deleted");
+    let right = DeleteOptions { propagation: Propagation::Foreground, uid: Some(uid.clone()), at_once: false };
+    ensure!(port.delete(&map, &right).await? == Deletion::Accepted);
+    loop {
+        match next(&mut changes).await? {
+            Change::Gone { uid: gone, .. } => {
+                ensure!(gone == uid);
+                break;
+            }
+            // A foreground deletion first marks the object.
+            Change::Present { .. } => {}
+            other => bail!("unexpected {other:?}"),
+        }
+    }
+    ensure!(port.delete(&map, &right).await? == Deletion::NotThere);
+    check_unlabelled_watch(plane, &*port, &map).await
 }
 
 /// Checks that the watch for unlabelled objects reports complete objects, and only those that its filter accepts.
@@ -137,38 +135,34 @@ async fn check_unlabelled_watch(plane: &ControlPlane, port: &dyn ClusterPort, ma
     Ok(())
 }
 
-#[test]
-fn the_port_returns_the_api_servers_errors() -> Result<()> {
-    scenario(async {
-        let plane = ControlPlane::start("refusals").await?;
-        let port = port(&plane).await?;
-        let discovery = port.discovery(Freshness::Cached).await?;
-        ensure!(discovery.kinds().scope(&GroupKind::new("", "Namespace")) == Some(Scope::Cluster));
-        ensure!(discovery.kinds().serves(&GroupKind::new("apps", "Deployment"), "v1"));
-        ensure!(matches!(discovery.find("example.com", "Widget", Some("v1")), Err(ClusterError::NoKind { .. })));
+async fn the_port_returns_the_api_servers_errors(plane: &ControlPlane) -> Result<()> {
+    let port = port(plane).await?;
+    let discovery = port.discovery(Freshness::Cached).await?;
+    ensure!(discovery.kinds().scope(&GroupKind::new("", "Namespace")) == Some(Scope::Cluster));
+    ensure!(discovery.kinds().serves(&GroupKind::new("apps", "Deployment"), "v1"));
+    ensure!(matches!(discovery.find("example.com", "Widget", Some("v1")), Err(ClusterError::NoKind { .. })));
 
-        let map = target(&*port, "", "ConfigMap", "bad").await?;
-        let mut unknown = config_map("bad", "a");
-        json::set(&mut unknown, &["dada"], json!({}));
-        let strict = WriteOptions { dry_run: true, strict: true };
-        let error = port.write(&map, Write::Apply(&unknown), strict).await.unwrap_err();
-        ensure!(error.to_string().contains("dada"), "{error}");
-        let nowhere = Target { namespace: "nowhere".to_owned(), ..map.clone() };
-        let mut elsewhere = config_map("bad", "a");
-        json::set(&mut elsewhere, &["metadata", "namespace"], json!("nowhere"));
-        let error = port.write(&nowhere, Write::Apply(&elsewhere), WriteOptions::default()).await.unwrap_err();
-        ensure!(error.is_not_found() && error.to_string().contains("nowhere"), "{error}");
+    let map = target(&*port, "", "ConfigMap", "bad").await?;
+    let mut unknown = config_map("bad", "a");
+    json::set(&mut unknown, &["dada"], json!({}));
+    let strict = WriteOptions { dry_run: true, strict: true };
+    let error = port.write(&map, Write::Apply(&unknown), strict).await.unwrap_err();
+    ensure!(error.to_string().contains("dada"), "{error}");
+    let nowhere = Target { namespace: "nowhere".to_owned(), ..map.clone() };
+    let mut elsewhere = config_map("bad", "a");
+    json::set(&mut elsewhere, &["metadata", "namespace"], json!("nowhere"));
+    let error = port.write(&nowhere, Write::Apply(&elsewhere), WriteOptions::default()).await.unwrap_err();
+    ensure!(error.is_not_found() && error.to_string().contains("nowhere"), "{error}");
 
-        for number in 0..25 {
-            let name = format!("page-{number}");
-            let one = Target { name: name.clone(), ..map.clone() };
-            port.write(&one, Write::Apply(&config_map(&name, "x")), WriteOptions::default()).await?;
-        }
-        let listed = port.list(&map.resource, "", "windlass.io/owner=shop").await?;
-        ensure!(listed.len() == 25, "expected 25 objects from three pages, got {}", listed.len());
-        ensure!(listed.iter().all(|object| json::text(object, &["apiVersion"]) == "v1"));
-        Ok(())
-    })
+    for number in 0..25 {
+        let name = format!("page-{number}");
+        let one = Target { name: name.clone(), ..map.clone() };
+        port.write(&one, Write::Apply(&config_map(&name, "x")), WriteOptions::default()).await?;
+    }
+    let listed = port.list(&map.resource, "", "windlass.io/owner=shop").await?;
+    ensure!(listed.len() == 25, "expected 25 objects from three pages, got {}", listed.len());
+    ensure!(listed.iter().all(|object| json::text(object, &["apiVersion"]) == "v1"));
+    Ok(())
 }
 
 #[test]
@@ -202,33 +196,29 @@ fn watches_outlive_the_api_server() -> Result<()> {
 }
 
 /// Checks that a real API server accepts the manifests that `windlass cluster add --manifest` prints.
-#[test]
-fn the_manifests_of_the_agent_are_accepted() -> Result<()> {
-    scenario(async {
-        let plane = ControlPlane::start("manifests").await?;
-        let folder = windlass_tests::workspace_root().join("deploy/agent");
-        let filled = |name: &str| -> Result<String> {
-            let mut text = std::fs::read_to_string(folder.join(name)).with_context(|| name.to_owned())?;
-            let pin = format!("sha256:{}", "0".repeat(64));
-            let values =
-                [("CLUSTER", "east"), ("TOKEN", "a.b"), ("ROOT_PIN", &pin), ("HUBS", "hub:7443"), ("IMAGE", "i:1")];
-            for (placeholder, value) in values {
-                text = text.replace(&format!("${{{placeholder}}}"), value);
-            }
-            ensure!(!text.lines().any(|line| !line.starts_with('#') && line.contains("${")), "a placeholder is left");
-            Ok(text)
-        };
-        plane.apply(&filled("agent.yaml")?).await?;
-        plane.apply(&filled("restricted.yaml")?).await?;
-
-        let account = "system:serviceaccount:windlass-system:windlass-agent";
-        for question in [["patch", "deployments.apps"], ["create", "customresourcedefinitions.apiextensions.k8s.io"]] {
-            let answer = plane
-                .kubectl(&["auth", "can-i", question[0], question[1], "--as", account, "--all-namespaces"])
-                .await
-                .with_context(|| question.join(" "))?;
-            ensure!(answer.trim() == "yes", "{question:?}: {answer}");
+async fn the_manifests_of_the_agent_are_accepted(plane: &ControlPlane) -> Result<()> {
+    let folder = windlass_tests::workspace_root().join("deploy/agent");
+    let filled = |name: &str| -> Result<String> {
+        let mut text = std::fs::read_to_string(folder.join(name)).with_context(|| name.to_owned())?;
+        let pin = format!("sha256:{}", "0".repeat(64));
+        let values =
+            [("CLUSTER", "east"), ("TOKEN", "a.b"), ("ROOT_PIN", &pin), ("HUBS", "hub:7443"), ("IMAGE", "i:1")];
+        for (placeholder, value) in values {
+            text = text.replace(&format!("${{{placeholder}}}"), value);
         }
-        Ok(())
-    })
+        ensure!(!text.lines().any(|line| !line.starts_with('#') && line.contains("${")), "a placeholder is left");
+        Ok(text)
+    };
+    plane.apply(&filled("agent.yaml")?).await?;
+    plane.apply(&filled("restricted.yaml")?).await?;
+
+    let account = "system:serviceaccount:windlass-system:windlass-agent";
+    for question in [["patch", "deployments.apps"], ["create", "customresourcedefinitions.apiextensions.k8s.io"]] {
+        let answer = plane
+            .kubectl(&["auth", "can-i", question[0], question[1], "--as", account, "--all-namespaces"])
+            .await
+            .with_context(|| question.join(" "))?;
+        ensure!(answer.trim() == "yes", "{question:?}: {answer}");
+    }
+    Ok(())
 }
