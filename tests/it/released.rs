@@ -82,7 +82,9 @@ fn released_backups_restore_without_loss() -> Result<()> {
                 restore.args(["admin", "restore"]).arg(&backup).arg("--config").arg(config);
                 let output = restore.output()?;
                 let advice = String::from_utf8_lossy(&output.stderr);
-                ensure!(output.status.success() && advice.contains("cannot resolve the incidents"), "{advice}");
+                ensure!(output.status.success(), "{advice}");
+                // From state version 8 on, an incident names its installation, so the warning is not needed.
+                ensure!(advice.contains("cannot resolve the incidents") != has_safeguards(&archive), "{advice}");
                 fs::copy(archive.join("hub/admin.kubeconfig"), folder.join("admin.kubeconfig"))?;
                 Ok(())
             })

@@ -40,6 +40,7 @@ const IGNORED_FIELDS: [&str; 24] = [
 /// Returns the manifest that the oracle applies.
 ///
 /// - A null field is not set, as in an update with `kubectl apply`. A server-side apply would store some nulls.
+///   A null in Helm values stays, because it removes a default of the chart.
 /// - A Secret's `stringData` is part of its `data`. A server-side apply would never remove such a key.
 /// - An empty `clusterIP` is not set. The API server treats both alike.
 pub(super) fn as_applied(manifest: &Value) -> Value {
@@ -87,7 +88,8 @@ fn remove_empty_metadata(object: &mut Value) {
 fn without_nulls(value: &Value) -> Value {
     match value {
         Value::Object(fields) => {
-            fields.iter().filter(|(_, it)| !it.is_null()).map(|(name, it)| (name.clone(), without_nulls(it))).collect()
+            let kept = |name: &str, it: &Value| if name == "valuesObject" { it.clone() } else { without_nulls(it) };
+            fields.iter().filter(|(_, it)| !it.is_null()).map(|(name, it)| (name.clone(), kept(name, it))).collect()
         }
         Value::Array(items) => items.iter().map(without_nulls).collect(),
         other => other.clone(),
