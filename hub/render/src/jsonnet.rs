@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use windlass_model::{
     jsonnet::{File, Imports, Input, JsonnetInputs},
-    resource::{ApplicationSource, parse},
+    resource::{ApplicationSource, parse_any},
 };
 
 use crate::{
@@ -77,7 +77,7 @@ impl JsonnetContext<'_> {
     /// library first).
     fn options(&self) -> Result<(JsonnetInputs, Vec<String>), Problem> {
         let options: Options = match self.source.directory.as_ref().and_then(|options| options.jsonnet.as_ref()) {
-            Some(given) => parse(FIELD, &given.0).map_err(|error| Problem::field(error.to_string()))?.value,
+            Some(given) => parse_any(FIELD, &given.0).map_err(|error| Problem::field(error.to_string()))?.value,
             None => Options::default(),
         };
         let input = |Variable { name, value, code }| {

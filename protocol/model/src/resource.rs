@@ -122,7 +122,8 @@ impl AppProjectSpec {
     }
 }
 
-pub(crate) fn parse_any<T: DeserializeOwned>(prefix: &str, value: &Value) -> Result<Parsed<T>, FieldError> {
+/// Does the same as [`parse`] for a type that only one crate reads.
+pub fn parse_any<T: DeserializeOwned>(prefix: &str, value: &Value) -> Result<Parsed<T>, FieldError> {
     let join = |path: &str| match (prefix, path) {
         ("", path) => path.to_owned(),
         (prefix, "" | ".") => prefix.to_owned(),

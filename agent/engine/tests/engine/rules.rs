@@ -95,7 +95,7 @@ fn a_running_sync_begins_no_wave_and_no_retry_without_its_verification() {
 /// Another Application may have taken over its resources in the meantime.
 #[test]
 fn a_deleted_application_that_can_be_restored_is_not_synced_automatically() {
-    let held = |held: bool| ApplicationRules { held, ..ApplicationRules::default() };
+    let held = |held: bool| ApplicationRules { is_in_undelete_period: held, ..ApplicationRules::default() };
     let mut driver = Driver::new(Some(ALL));
     driver.release(&[config("a", "1")]);
     driver.run(MINUTE);

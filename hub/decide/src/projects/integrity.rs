@@ -14,7 +14,7 @@ use windlass_hub_core::state::{ObjectKey, State};
 use windlass_model::{
     chart_signatures::{ChartPolicy, ChartPolicyError, key_id},
     repository_url::RepositoryUrl,
-    resource::{Kind, parse},
+    resource::{Kind, parse_any},
     sops::{SopsPolicy, SopsPolicyError},
     sources::SignatureRequirement,
 };
@@ -195,7 +195,8 @@ fn items<'a>(project: &'a Value, field: &str) -> impl Iterator<Item = &'a Value>
 
 fn policies(project: &Value) -> Result<Vec<Policy>, IntegrityError> {
     let written = json::at(project, &["spec", "sourceIntegrity", "git", "policies"]);
-    let parsed = written.map(|written| parse::<Vec<Policy>>("spec.sourceIntegrity.git.policies", written)).transpose();
+    let parsed =
+        written.map(|written| parse_any::<Vec<Policy>>("spec.sourceIntegrity.git.policies", written)).transpose();
     let parsed = parsed.map_err(|error| IntegrityError::Unreadable(error.to_string()))?;
     let policies = parsed.map(|parsed| parsed.value).unwrap_or_default();
     let keys: Vec<String> = items(project, "signatureKeys").map(|key| json::text(key, &["keyID"]).to_owned()).collect();

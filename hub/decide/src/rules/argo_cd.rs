@@ -10,6 +10,7 @@ use windlass_hub_core::{
     names::cluster_aliases,
 };
 use windlass_model::resource::{IN_CLUSTER_SERVER, Kind, SETTINGS_CONFIG_MAP};
+use windlass_protocol::agent_feature::VERIFIED_RELEASES_FACT;
 
 use super::older_agents::may_have_older_agent;
 

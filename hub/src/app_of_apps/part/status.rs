@@ -7,11 +7,12 @@ use windlass_model::status::{Condition, HealthStatus, OperationPhase, SyncStatus
 use windlass_protocol::message::{Assignment, AssignmentReceipt, Detail, OperationReport};
 
 use super::{
-    AgentWaves, GROUP, KIND, hooks, is_part,
+    AgentWaves, GROUP, KIND, is_part,
     phase::{self, AgentLink, OperationHistory},
     selection_error, wave_support,
 };
 use crate::app_of_apps::port::HubApiAdapter;
+use crate::older_agents::hooks;
 
 /// Changes the operation in `view` so that it does not end before the agent's wave. `skipped` is the warning about hooks that
 /// have not run, and `awaits_hooks` is whether that is not known yet.
