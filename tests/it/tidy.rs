@@ -8,6 +8,7 @@ mod clocks;
 mod cycles;
 mod deletions;
 mod fixtures;
+mod frozen;
 mod http_clients;
 mod layers;
 mod layout;
@@ -40,54 +41,29 @@ fn crates_depend_only_downwards() -> Result<()> {
     report(layers::check(&layers::members(metadata()?)?))
 }
 
+/// One test applies all rules, because parsing the sources takes longer than any of them.
 #[test]
-fn pure_crates_use_no_io_clock_or_randomness() -> Result<()> {
-    report(adapters::check_purity(&sources()?))
-}
-
-#[test]
-fn heavy_dependencies_are_used_only_in_their_adapter_modules() -> Result<()> {
-    report(adapters::check_adapters(&sources()?))
-}
-
-#[test]
-fn only_the_state_reads_stored_json_as_text() -> Result<()> {
-    report(stored_json::check(&sources()?))
-}
-
-#[test]
-fn hubs_read_one_source_of_time() -> Result<()> {
-    report(clocks::check(&sources()?))
-}
-
-#[test]
-fn every_deletion_has_a_cause() -> Result<()> {
-    report(deletions::check(&sources()?))
-}
-
-#[test]
-fn one_crate_makes_all_http_requests() -> Result<()> {
-    report(http_clients::check_owners(&sources()?))
-}
-
-#[test]
-fn http_clients_need_no_ca_certificates() -> Result<()> {
-    report(http_clients::check(&sources()?))
-}
-
-#[test]
-fn top_level_modules_have_no_import_cycles() -> Result<()> {
-    report(cycles::check(&sources()?, cycles::EXCEPTIONS))
-}
-
-#[test]
-fn mixed_logical_operators_have_parentheses() -> Result<()> {
-    report(precedence::check(&sources()?))
-}
-
-#[test]
-fn no_other_decision_imports_access_control() -> Result<()> {
-    report(cycles::check_top("hub/decide/src", "access", &sources()?))
+fn the_sources_follow_the_rules() -> Result<()> {
+    let sources = sources()?;
+    let results = [
+        ("pure crates use no I/O, clock or randomness", adapters::check_purity(&sources)),
+        ("heavy dependencies are used only in their adapter modules", adapters::check_adapters(&sources)),
+        ("only the state reads stored JSON as text", stored_json::check(&sources)),
+        ("the frozen state machine does not grow", frozen::check(&sources)),
+        ("hubs read one source of time", clocks::check(&sources)),
+        ("every deletion has a cause", deletions::check(&sources)),
+        ("one crate makes all HTTP requests", http_clients::check_owners(&sources)),
+        ("HTTP clients need no CA certificates", http_clients::check(&sources)),
+        ("top level modules have no import cycles", cycles::check(&sources, cycles::EXCEPTIONS)),
+        ("mixed logical operators have parentheses", precedence::check(&sources)),
+        ("no other decision imports access control", cycles::check_top("hub/decide/src", "access", &sources)),
+        ("files have a module comment and stay short", layout::check_files(&sources)),
+        ("tests use the shared fixtures", fixtures::check(&sources)),
+        ("logs name objects in the same fields everywhere", log_fields::check(&sources)),
+    ];
+    report(
+        results.iter().flat_map(|(rule, found)| found.iter().map(move |it| format!("{it} (rule: {rule})"))).collect(),
+    )
 }
 
 #[test]
@@ -97,21 +73,6 @@ fn licences_are_on_the_list_and_banned_crates_absent() -> Result<()> {
     report(licences::check(&packages))?;
     let deny = fs::read_to_string(workspace_root().join(".deny.toml")).context("read .deny.toml")?;
     report(licences::check_deny_file(&deny))
-}
-
-#[test]
-fn files_have_a_module_comment_and_stay_short() -> Result<()> {
-    report(layout::check_files(&sources()?))
-}
-
-#[test]
-fn tests_use_the_shared_fixtures() -> Result<()> {
-    report(fixtures::check(&sources()?))
-}
-
-#[test]
-fn logs_name_objects_in_the_same_fields_everywhere() -> Result<()> {
-    report(log_fields::check(&sources()?))
 }
 
 #[test]
