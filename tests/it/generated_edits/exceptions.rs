@@ -44,7 +44,7 @@ const IGNORED_FIELDS: [&str; 24] = [
 /// - A Secret's `stringData` is part of its `data`. A server-side apply would never remove such a key.
 /// - An empty `clusterIP` is not set. The API server treats both alike.
 pub(super) fn as_applied(manifest: &Value) -> Value {
-    let mut manifest = without_nulls(manifest);
+    let mut manifest = without_nulls(manifest, &["valuesObject"]);
     if let Some(Value::Object(texts)) = manifest.as_object_mut().and_then(|fields| fields.remove("stringData")) {
         texts.iter().for_each(|(key, value)| manifest["data"][key] = json!(STANDARD.encode(text(value))));
     }
@@ -53,6 +53,11 @@ pub(super) fn as_applied(manifest: &Value) -> Value {
     }
     remove_empty_metadata(&mut manifest);
     manifest
+}
+
+/// Returns an Application as a template generates it. As in Argo CD, that drops the nulls in Helm values too.
+pub(super) fn as_generated(application: &Value) -> Value {
+    without_nulls(application, &[])
 }
 
 /// Returns an object without the [`IGNORED_FIELDS`].
@@ -85,13 +90,15 @@ fn remove_empty_metadata(object: &mut Value) {
     }
 }
 
-fn without_nulls(value: &Value) -> Value {
+/// Removes null fields, except below the `exempt` ones.
+fn without_nulls(value: &Value, exempt: &[&str]) -> Value {
     match value {
         Value::Object(fields) => {
-            let kept = |name: &str, it: &Value| if name == "valuesObject" { it.clone() } else { without_nulls(it) };
+            let kept =
+                |name: &str, it: &Value| if exempt.contains(&name) { it.clone() } else { without_nulls(it, exempt) };
             fields.iter().filter(|(_, it)| !it.is_null()).map(|(name, it)| (name.clone(), kept(name, it))).collect()
         }
-        Value::Array(items) => items.iter().map(without_nulls).collect(),
+        Value::Array(items) => items.iter().map(|item| without_nulls(item, exempt)).collect(),
         other => other.clone(),
     }
 }

@@ -26,9 +26,8 @@ pub(super) async fn check(tally: &mut Tally) -> Result<()> {
     let cases = oracle::play(&hub, samples::of_hub(fleet.git.url())?).await?;
     check_children(&fleet, &hub, &Vec::from_iter(&cases), tally).await?;
 
-    let mut generated = cases;
-    generated.retain(|case| case.edit.before["kind"] == "Application");
-    generated.iter_mut().for_each(|case| case.name.insert_str(0, "generated-"));
+    let generated =
+        Vec::from_iter(cases.iter().filter(|it| it.edit.before["kind"] == "Application").map(Case::generated));
     check_templates(&hub, &Vec::from_iter(&generated), tally).await
 }
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use windlass_test_support::Edit;
 
 use super::{
-    exceptions::{as_applied, comparable},
+    exceptions::{as_applied, as_generated, comparable},
     server::{KUBECTL_MANAGERS, REQUESTS_MAX, Server, text},
     tally::{Tally, until_none},
 };
@@ -40,6 +40,11 @@ pub(super) struct Case {
 impl Case {
     pub(super) fn manifest(&self, commit: Commit) -> Value {
         named(if commit == Commit::Edited { &self.edit.after } else { &self.edit.before }, &self.name)
+    }
+
+    /// Returns the case for a copy that an ApplicationSet generates.
+    pub(super) fn generated(&self) -> Self {
+        Self { name: format!("generated-{}", self.name), edited: as_generated(&self.edited), ..self.clone() }
     }
 
     /// Returns whether the edit changes the stored object. Adding a default value does not.
