@@ -63,6 +63,8 @@ impl ControlPlane {
     pub async fn share(&self, test: impl AsyncFnOnce(&Self) -> Result<()>) -> Result<()> {
         let name = std::any::type_name_of_val(&test);
         Box::pin(test(self)).await.context(name)?;
+        // The Lease records a generation, below which the next test's agent would not write.
+        self.kubectl(&["delete", "leases", "--all", "--namespace=windlass-system"]).await?;
         self.kubectl(&["delete", "configmaps,deployments,statefulsets,daemonsets,jobs", "--all"]).await.map(drop)
     }
 
