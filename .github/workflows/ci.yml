@@ -1,4 +1,4 @@
-# Runs all tests and cargo-deny for every change. The weekly run finds security advisories that were published since.
+# Runs the tests and cargo-deny for every change. The nightly run and a manual one have a job for each part of the long tests instead.
 name: ci
 
 on:
@@ -6,7 +6,8 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    - cron: "17 4 * * 1"
+    - cron: "17 4 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -20,8 +21,26 @@ defaults:
     shell: bash
 
 jobs:
+  parts:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.list.outputs.names || '[""]' }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - id: list
+        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+        run: echo "names=$(.ci/parts list | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
+
   test:
-    if: github.event_name != 'schedule'
+    name: ${{ matrix.part || 'test' }}
+    needs: parts
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.parts.outputs.names) }}
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     # Some peers are Debian packages. Tests create mount namespaces, and `--init` reaps the processes that they orphan.
@@ -41,7 +60,7 @@ jobs:
           git config --global --add safe.directory "$PWD"
           rustup component add clippy rustfmt
           apt-get update
-          apt-get install --yes --no-install-recommends gnupg openssh-client procps python3-venv zstd
+          apt-get install --yes --no-install-recommends gnupg iproute2 jq nftables openssh-client procps python3-venv zstd
       - uses: actions/setup-go@v5
         with:
           go-version: "1.26"
@@ -57,11 +76,15 @@ jobs:
         with:
           path: ${{ env.WINDLASS_TOOLS_CACHE }}
           key: tools-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/**', 'tests/tools/**') }}
-      - run: .ci/run
+      - run: .ci/run ${PART:+--long "$PART"}
+        env:
+          PART: ${{ matrix.part }}
+          # Each night plays another story.
+          WINDLASS_STORY_SEED: ${{ matrix.part && github.run_number || 1 }}
       - uses: actions/upload-artifact@v4
         if: ${{ !cancelled() }}
         with:
-          name: test-report
+          name: ${{ matrix.part || 'test' }}-report
           path: target/nextest/default/junit.xml
 
   deny:

@@ -2,9 +2,9 @@
 //!
 //! A failure prints the history of the affected Applications, and the command that repeats its episode.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use windlass_story::{Options, Report, play};
 use windlass_test_support::short_or_long;
 use windlass_tests::Binaries;
@@ -44,10 +44,16 @@ fn play_story(seed: u64, kinds: &[&str], duration: Duration) -> Result<Report> {
 
 #[test]
 fn random_play_breaks_no_promise() -> Result<()> {
-    let (start, duration) = (Instant::now(), Duration::from_secs(short_or_long(180, 720)));
+    let seed =
+        std::env::var("WINDLASS_STORY_SEED").map_or(Ok(1), |seed| seed.parse()).context("WINDLASS_STORY_SEED")?;
+    play_story(seed, &[], Duration::from_secs(short_or_long(60, 720))).map(drop)
+}
+
+#[test]
+fn sites_and_tenants_keep_their_promises_in_a_story() -> Result<()> {
     let played = play_story(LATE_SEED, &LATE_KINDS, Duration::ZERO)?.played;
     ensure!(LATE_KINDS.iter().all(|kind| played.contains(kind)), "the episode played only {played:?}");
-    play_story(1, &[], duration.saturating_sub(start.elapsed())).map(drop)
+    Ok(())
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Tests of `.ci/affected`, which selects the tests for `.ci/quick`.
+//! Tests of `.ci/affected` and `.ci/parts`, which select the tests for `.ci/quick`.
 
 use std::{
     fs,
@@ -11,9 +11,14 @@ use windlass_tests::workspace_root;
 const TIDY: &str = "package(windlass-tests) & test(/^tidy::/)";
 
 fn selection(path: &str) -> Vec<String> {
-    let mut script = Command::new(workspace_root().join(".ci/affected"));
-    let mut child = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    writeln!(child.stdin.take().unwrap(), "{path}").unwrap();
+    run_script(".ci/affected", &[], path)
+}
+
+fn run_script(script: &str, arguments: &[&str], path: &str) -> Vec<String> {
+    let mut script = Command::new(workspace_root().join(script));
+    let mut child = script.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    // A script that reads no input may have exited already.
+    let _ = writeln!(child.stdin.take().unwrap(), "{path}");
     let output = child.wait_with_output().unwrap();
     assert!(output.status.success(), "{path}");
     String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
@@ -75,6 +80,15 @@ fn a_page_that_a_node_script_reads_selects_the_node_tests() {
     for path in ["deploy/docs/how-to/install-on-kubernetes.md", "deploy/docs/how-to/upgrade.md"] {
         assert!(selection(path).contains(&module("node")), "{path}");
     }
+}
+
+#[test]
+fn a_change_names_the_long_parts_that_cover_its_paths() {
+    let parts = |path: &str| run_script(".ci/parts", &["affected"], path);
+    assert_eq!(parts("hub/template/src/go.rs"), ["comparisons"]);
+    assert_eq!(parts("hub/store/src/lib.rs"), ["faults"]);
+    assert_eq!(parts("deploy/docs/README.md"), [""; 0]);
+    assert_eq!(parts("Cargo.lock"), run_script(".ci/parts", &["list"], ""));
 }
 
 #[test]
