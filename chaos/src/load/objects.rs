@@ -19,7 +19,7 @@ use super::{
     synced::SyncWatch,
     usage::wait_for_quiet,
 };
-use crate::{cluster::group::GroupOptions, shim::HeapMeter};
+use crate::{cluster::group::GroupOptions, host::WAIT_DEADLINE, shim::HeapMeter};
 
 /// The name of the ApplicationSet, and of the namespace that it deploys to.
 const SET: &str = "windlass-load";
@@ -75,7 +75,7 @@ pub(super) async fn measure(hubs: GroupOptions, options: &ObjectOptions, benchma
         fixture.send_webhook().await?;
         if options.refresh {
             let path = format!("/api/v1/applications/{SET}-{}?refresh=normal", cluster_name(0));
-            fixture.group.api().get(0, &path).await?;
+            fixture.group.api().download(0, &path, WAIT_DEADLINE).await?;
         }
         watch.wait(1, &commit, Instant::now()).await?;
         wait_for_quiet(&fixture.group).await?;
