@@ -223,12 +223,37 @@ fn one_bad_application_stops_no_other() {
     assert!(run.notes()[0].starts_with("skipped an invalid Application: "), "{:?}", run.notes());
     assert_eq!(names(run.result), ["one", "two"]);
 
-    // A template that fails to render could be for any Application, so the whole run fails.
+    // A template whose name fails to render could be for any Application, so the whole run fails.
     let spec = json!({
         "goTemplate": true, "goTemplateOptions": ["missingkey=error"],
         "generators": [{"list": {"elements": [{"x": "one"}, {}]}}], "template": template("{{.x}}", "p"),
     });
     assert!(run_again(spec, &Repository::default()).result.is_err());
+}
+
+#[test]
+fn a_template_that_fails_for_one_cluster_leaves_the_others_running() {
+    let (failing, all) = (clusters().remove(0).name, clusters().len());
+    let run = |name: &str, condition: &str| {
+        let path = format!("{{{{ if {condition} }}}}{{{{ .missing }}}}{{{{ end }}}}p");
+        let spec = json!({
+            "goTemplate": true, "goTemplateOptions": ["missingkey=error"],
+            "generators": [{"clusters": {}}], "template": template(name, &path),
+        });
+        run_again(spec, &Repository::default())
+    };
+    let one = run("web-{{ .nameNormalized }}", &format!("eq .name \"{failing}\""));
+    let error = conditions(&one).remove(0);
+    assert!(error.message.contains(&format!("(cluster {failing}; Application web-")), "{}", error.message);
+    assert_eq!((error.reason.as_str(), one.refused.len()), ("RenderTemplateParamsError", 1));
+    assert_eq!(one.result.unwrap().len(), all - 1);
+    for whole in [run("web-{{ .nameNormalized }}", "true"), run("{{ .missing }}", "false")] {
+        let error = whole.result.unwrap_err();
+        assert!(
+            error.application().is_none() && error.to_string().ends_with(&format!("(cluster {failing})")),
+            "{error}"
+        );
+    }
 }
 
 #[test]

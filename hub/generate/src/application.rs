@@ -80,6 +80,25 @@ impl ApplicationRenderer<'_> {
         Ok(application)
     }
 
+    /// Confines an error of the template to the Application of `params`, provided that `name_template` gives its name.
+    pub(super) fn confine(
+        &self,
+        cause: GenerateCause,
+        name_template: &str,
+        params: &Map<String, Value>,
+    ) -> GenerateCause {
+        if !matches!(cause, GenerateCause::Template(_) | GenerateCause::Patch { .. }) {
+            return cause;
+        }
+        // With a wrong name, the existing Application would count as dropped.
+        let may_rename =
+            self.spec.template_patch.as_ref().is_some_and(|patch| patch.contains("metadata") && patch.contains("name"));
+        let name = self.engine.render_text(name_template, params, &self.limits.template).ok();
+        let name = name.filter(|name| !may_rename && check_name(name).is_ok());
+        let cluster = params.get("name").and_then(Value::as_str).filter(|_| params.contains_key("server"));
+        GenerateCause::of_parameters(name, cluster.map(str::to_owned), cause)
+    }
+
     /// Renders `templatePatch` and merges it into `application`, without changing `spec.project`. Returns any YAML
     /// warnings.
     fn patch(

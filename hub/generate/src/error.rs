@@ -35,7 +35,9 @@ impl GenerateError {
     pub const fn reason(&self) -> &'static str {
         match self.cause {
             GenerateCause::NotPermitted(_) => Self::NOT_PERMITTED,
-            GenerateCause::Template(_) | GenerateCause::Patch { .. } => "RenderTemplateParamsError",
+            GenerateCause::Template(_) | GenerateCause::Patch { .. } | GenerateCause::OfParameters { .. } => {
+                "RenderTemplateParamsError"
+            }
             GenerateCause::DuplicateName { .. } | GenerateCause::Field { .. } => "ApplicationValidationError",
             _ => "ApplicationGenerationFromParamsError",
         }
@@ -48,8 +50,25 @@ impl GenerateError {
             GenerateCause::DuplicateName { application, .. }
             | GenerateCause::Field { application, .. }
             | GenerateCause::ProjectQuota { application, .. } => Some(application),
+            GenerateCause::OfParameters { application, .. } => application.as_deref(),
             _ => None,
         }
+    }
+
+    /// Returns this error without its Application and cluster, if it is one of the template.
+    #[must_use]
+    pub fn of_template(&self) -> Option<Self> {
+        let GenerateCause::OfParameters { cause, .. } = &self.cause else { return None };
+        Some(Self { cause: GenerateCause::clone(cause), ..*self })
+    }
+
+    /// Turns the template error of one Application into a failure of the whole ApplicationSet.
+    pub(super) fn for_whole_set(self) -> Self {
+        let cause = match self.cause {
+            GenerateCause::OfParameters { cluster, cause, .. } => GenerateCause::of_parameters(None, cluster, *cause),
+            other => other,
+        };
+        Self { cause, ..self }
     }
 }
 
@@ -64,6 +83,24 @@ impl fmt::Display for GenerateError {
 }
 
 impl std::error::Error for GenerateError {}
+
+impl GenerateCause {
+    /// Adds the Application and the cluster that are known to an error of the template.
+    pub(super) fn of_parameters(application: Option<String>, cluster: Option<String>, cause: Self) -> Self {
+        if application.is_none() && cluster.is_none() {
+            return cause;
+        }
+        Self::OfParameters { application, cluster, cause: Box::new(cause) }
+    }
+}
+
+fn subject(application: Option<&str>, cluster: Option<&str>) -> String {
+    let parts = [
+        cluster.map(|name| format!("cluster {name}")),
+        application.map(|name| format!("Application {name} is left unchanged")),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+}
 
 /// The cause of a [`GenerateError`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -171,6 +208,15 @@ pub enum GenerateCause {
     /// The template cannot be rendered.
     #[error("template.{0}")]
     Template(#[from] TemplateError),
+    /// The template or `templatePatch` cannot be rendered with one parameter set.
+    #[error("{cause} ({})", subject(.application.as_deref(), .cluster.as_deref()))]
+    OfParameters {
+        /// The name of the Application, if that can be rendered. The other Applications are then unaffected.
+        application: Option<String>,
+        /// The name of the cluster from which the parameters come.
+        cluster: Option<String>,
+        cause: Box<Self>,
+    },
     /// Two parameter sets produce the same Application name. The message is Argo CD's.
     #[error("ApplicationSet {set} contains applications with duplicate name: {application}")]
     DuplicateName {

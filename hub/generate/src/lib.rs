@@ -1,9 +1,10 @@
 //! Generates Applications from an ApplicationSet. Each generator produces parameter sets, and each set renders the
 //! template once.
 //!
-//! If a generator or the template fails, the run produces no Applications, and the caller must not change or delete
-//! any. An ApplicationSet that really generates nothing returns `Ok` with an empty list, which the planner's deletion
-//! safeguard checks. An invalid or duplicate Application is rejected without affecting the others.
+//! If a generator fails, the run produces no Applications, and the caller must not change or delete any. An
+//! ApplicationSet that really generates nothing returns `Ok` with an empty list, which the planner's deletion safeguard
+//! checks. An invalid or duplicate Application is rejected without affecting the others, and so is one whose template
+//! fails although its name can be rendered.
 //!
 //! `engine.rs` stores parameters in the form that the template syntax needs, and `budget.rs` limits their memory.
 //!
@@ -348,7 +349,7 @@ pub fn generate_again(
     let mut result = generate_from(spec, &inputs, settled, &mut made);
     if result.is_ok() && made.inputs.is_empty() && !made.refused.is_empty() {
         // If every Application is invalid, the template is broken. Fail the run, so that nothing is deleted.
-        result = Err(made.refused.swap_remove(0));
+        result = Err(made.refused.swap_remove(0).for_whole_set());
     }
     let given = inputs.counts.into_inner().given.into_iter();
     GeneratorRun {
@@ -388,6 +389,7 @@ fn generate_from(
         for GeneratorOutput { kind, template, sets } in produced {
             let error = |cause| GenerateError::new(index, kind, cause);
             let template = application::merge_templates(template, &spec.template);
+            let name_template = windlass_formats::json::text(&template, &["metadata", "name"]).to_owned();
             let template = engine.template(template).map_err(|wrong| error(wrong.into()))?;
             let place = format!("{index} {kind} ");
             for ParameterSet { parameters: set, mut elements } in sets.into_sets() {
@@ -399,7 +401,10 @@ fn generate_from(
                 }
                 let (name, new) = match settled.get(&made_of) {
                     Some(name) => (name.clone(), None),
-                    None => match making.application(&template, &set, parameters).map_err(error) {
+                    None => match making
+                        .application(&template, &set, parameters)
+                        .map_err(|cause| error(making.confine(cause, &name_template, &set)))
+                    {
                         Ok(new) => {
                             inputs.budget.charge_application(new.size()).map_err(error)?;
                             (new.name.clone(), Some(GeneratedApplication { made_of, ..new }))

@@ -167,7 +167,7 @@ function problem(fullSet, { type, message }) {
     });
   return notice(
     "warn",
-    "This ApplicationSet is blocked until you approve its deletions or its generators produce a different result",
+    "These changes wait until you approve them or the generators produce a different result",
     text,
     may("update", KIND, objectName) && button("Approve", approve, "danger"),
   );

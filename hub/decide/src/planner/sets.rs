@@ -1,7 +1,8 @@
 //! Compares an ApplicationSet's generated Applications with the stored ones, and computes the commands to propose.
 //!
-//! Nothing is changed if a generator fails. An invalid Application is reported and does not block the others. The whole
-//! run waits for an approval if it exceeds the deletion budget or a generator has become empty. Under a
+//! Nothing is changed if a generator fails. An invalid Application is reported and does not block the others, and neither
+//! do deletions that exceed the budget. The whole run waits for an approval if it would move or rename Applications beyond the
+//! budget, or a generator has become empty. Under a
 //! RolloutPolicy, a deletion reaches the budget only after its rollout has released it, and an Application that moves to
 //! another owner is handed over without a deletion.
 
@@ -31,8 +32,8 @@ use windlass_model::{
     resource::{ApplicationSetSpec, ApplicationsSync, Kind},
 };
 
-pub use self::moves::Moves;
 pub(crate) use self::{content::ApplicationBuilder, moves::new_parent};
+pub use self::{moves::Moves, report::has_pending_deletion};
 use self::{report::SetReport, withdrawals::Withdrawals};
 use crate::{
     adoption, deletions,
@@ -63,8 +64,8 @@ pub struct SetPlan {
     pub taken: Vec<ObjectKey>,
     /// The generated Applications that this ApplicationSet is adopting, or would adopt if their owner dropped them.
     pub claimed: Vec<ObjectKey>,
-    /// Whether the Applications match the run once the plan is committed. They do not if a generator failed or the
-    /// changes need an approval.
+    /// Whether the Applications match the run once the plan is committed. They do not if a generator failed or all
+    /// changes need an approval. Deletions that wait do not count.
     pub is_applied: bool,
     /// The Applications that are no longer generated, including those whose deletion waits for a rollout. It is `None`
     /// if the generators have failed.
@@ -128,6 +129,10 @@ fn plan_behind(
         report.problems.push(denial);
         return SetPlan { report: report.writes(run), ..SetPlan::default() };
     }
+    if let Some(error) = run.refused.iter().find_map(|error| report.earlier_failure(error)) {
+        // The upgrade by itself must not deploy the changes that this failure has stopped.
+        return SetPlan { report: report.writes(&Err(error).into()), ..SetPlan::default() };
+    }
     let difference = Difference::of((state, moves), (key, set), spec, (generated, run), new_uid);
     let undeletions = undeletions(key, set, &difference.regenerated);
     let is_held = gate.is_some() && state.hold(key).is_some();
@@ -157,14 +162,18 @@ fn plan_behind(
     plan.written = difference.written;
     (plan.taken, plan.claimed) = (difference.taken, difference.claimed);
     let made = difference.writes.iter().filter(|write| matches!(write, Write::Create { .. })).count();
-    if let Some(why) = withdrawals.objection(made) {
-        report.require_approval(why, withdrawals.approval());
+    let stops_all = !withdrawals.are_only_deletions(generated) || report.has_stopped_all_for(&withdrawals.approval());
+    let objection = withdrawals.objection(if stops_all { made } else { 0 });
+    plan.is_applied = objection.is_none() || !stops_all;
+    if let Some(why) = objection {
+        report.require_approval(why, withdrawals.approval(), stops_all);
     } else {
         let first = withdrawals.proposals();
         report.accept(counts, first.is_empty());
         plan.first.extend(first);
+    }
+    if plan.is_applied {
         plan.writes = difference.writes;
-        plan.is_applied = true;
     }
     plan.report = report.writes(run);
     plan

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use windlass_formats::{json, time::Millis};
-use windlass_generate::{GeneratorCount, GeneratorRun, conditions};
+use windlass_generate::{ApplicationSetCondition, GenerateError, GeneratorCount, GeneratorRun, conditions};
 use windlass_hub_core::{
     command::{Part, Write},
     state::{ObjectKey, ObjectRecord},
@@ -13,6 +13,23 @@ use windlass_model::{
     resource::{APPROVED_ANNOTATION, GENERATORS_ANNOTATION, WITHHELD_ANNOTATION},
     status::conditions::{DELETION_PENDING, HELD},
 };
+
+const ERROR: &str = "ErrorOccurred";
+const UP_TO_DATE: &str = "ResourcesUpToDate";
+/// The reason of [`ERROR`] for a problem of the plan, as opposed to one of the generators.
+const PLAN_PROBLEM: &str = "ApplicationGenerationError";
+
+/// Returns the stored condition of an ApplicationSet that has this type.
+fn stored_condition(set: &Value, kind: &str) -> Option<ApplicationSetCondition> {
+    let all = json::at(set, &["status", "conditions"])?.as_array()?;
+    all.iter().filter_map(|it| ApplicationSetCondition::deserialize(it).ok()).find(|it| it.kind == kind)
+}
+
+/// Returns whether an ApplicationSet's status shows a deletion that waits.
+#[must_use]
+pub fn has_pending_deletion(set: &ObjectRecord) -> bool {
+    stored_condition(&set.value(), UP_TO_DATE).is_some_and(|it| it.reason == DELETION_PENDING)
+}
 
 /// A builder for an ApplicationSet's updated status and annotations.
 #[derive(Debug)]
@@ -26,6 +43,8 @@ pub(super) struct SetReport<'a> {
     pub(super) waiting: Option<String>,
     /// The reason of the condition that shows `waiting`.
     waiting_reason: &'static str,
+    /// The reason of [`UP_TO_DATE`] while there are `problems`.
+    problem_reason: &'static str,
 }
 
 /// One generator's entry in the annotation that stores result counts.
@@ -40,7 +59,16 @@ struct GeneratorCountEntry {
 impl<'a> SetReport<'a> {
     pub(super) fn new(key: &'a ObjectKey, set: &ObjectRecord, wall: Millis) -> Self {
         let old = set.value();
-        Self { key, new: old.clone(), old, wall, problems: Vec::new(), waiting: None, waiting_reason: DELETION_PENDING }
+        Self {
+            key,
+            new: old.clone(),
+            old,
+            wall,
+            problems: Vec::new(),
+            waiting: None,
+            waiting_reason: DELETION_PENDING,
+            problem_reason: ERROR,
+        }
     }
 
     fn known(&self) -> Vec<GeneratorCountEntry> {
@@ -67,11 +95,26 @@ impl<'a> SetReport<'a> {
         empty.map(|it| it.generator.clone()).collect()
     }
 
-    /// Records that the run is waiting for an approval with the ID `approval`.
-    pub(super) fn require_approval(&mut self, why: String, approval: String) {
-        let name = &self.key.name;
+    /// Returns whether the last run stopped all changes for the approval with this ID. A hub before 0.3.0 did that for
+    /// deletions too, and its upgrade must not deploy those changes.
+    pub(super) fn has_stopped_all_for(&self, approval: &str) -> bool {
+        let has = |kind, reason: &str| stored_condition(&self.old, kind).is_some_and(|it| it.reason == reason);
+        self.annotation(WITHHELD_ANNOTATION) == approval && has(ERROR, PLAN_PROBLEM) && has(UP_TO_DATE, ERROR)
+    }
+
+    /// Returns the failure of the whole run that a hub before 0.3.0 has stored for this error of one Application.
+    pub(super) fn earlier_failure(&self, error: &GenerateError) -> Option<GenerateError> {
+        let whole = error.of_template()?;
+        let stored = stored_condition(&self.old, "ParametersGenerated")?;
+        (stored.status == "False" && stored.message == whole.to_string()).then_some(whole)
+    }
+
+    /// Records that deletions, or all changes, are waiting for an approval with the ID `approval`.
+    pub(super) fn require_approval(&mut self, why: String, approval: String, stops_all: bool) {
+        let (name, stopped) = (&self.key.name, if stops_all { "changes" } else { "is deleted" });
+        self.problem_reason = if stops_all { ERROR } else { DELETION_PENDING };
         self.problems.push(format!(
-            "ApprovalRequired: {why}. No Application of this ApplicationSet changes until you run `windlass \
+            "ApprovalRequired: {why}. No Application of this ApplicationSet {stopped} until you run `windlass \
              appset approve {name}` (which sets the annotation windlass.io/approved: {approval}), you raise \
              windlass.io/deletion-budget, or the generators return a different result"
         ));
@@ -130,8 +173,8 @@ impl<'a> SetReport<'a> {
         if !self.problems.is_empty() {
             for condition in conditions.as_array_mut().into_iter().flatten() {
                 let (status, reason) = match json::text(condition, &["type"]) {
-                    "ErrorOccurred" => ("True", "ApplicationGenerationError"),
-                    "ResourcesUpToDate" => ("False", "ErrorOccurred"),
+                    ERROR => ("True", PLAN_PROBLEM),
+                    UP_TO_DATE => ("False", self.problem_reason),
                     _ => continue,
                 };
                 let mut message = self.problems.join("; ");
@@ -146,7 +189,7 @@ impl<'a> SetReport<'a> {
             }
         }
         let mut all = conditions.as_array_mut().into_iter().flatten();
-        let current = all.find(|condition| json::text(condition, &["type"]) == "ResourcesUpToDate");
+        let current = all.find(|condition| json::text(condition, &["type"]) == UP_TO_DATE);
         if let Some((condition, waiting)) = current.zip(self.waiting.as_ref()) {
             if json::text(condition, &["status"]) == "False" {
                 let message = format!("{}; {waiting}", json::text(condition, &["message"]));

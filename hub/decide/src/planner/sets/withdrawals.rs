@@ -1,6 +1,10 @@
 //! Splits the deletions and moves of a generator run into Raft log entries, and checks whether they need an approval.
 
+use std::collections::BTreeSet;
+
+use serde_json::Value;
 use windlass_formats::json;
+use windlass_generate::GeneratedApplication;
 use windlass_hub_core::{
     command::{Command, Withdrawal},
     deletion_safeguard,
@@ -8,7 +12,7 @@ use windlass_hub_core::{
 };
 use windlass_model::{
     ids::{Digest, NamespacedName},
-    resource::APPROVED_ANNOTATION,
+    resource::{APPROVED_ANNOTATION, Kind},
 };
 
 /// The maximum number of deletions and moves per log entry.
@@ -63,6 +67,24 @@ impl<'a> Withdrawals<'a> {
     /// Returns the ID that a user must approve.
     pub(super) fn approval(&self) -> String {
         deletion_safeguard::approval(&self.digests)
+    }
+
+    /// Returns whether the `generated` Applications are independent of these changes. A move or an empty generator may be a
+    /// mistake that affects them too, and a renamed Application would deploy beside its predecessor.
+    pub(super) fn are_only_deletions(&self, generated: &[GeneratedApplication]) -> bool {
+        let deploys = |spec: &Value| ["source", "sources", "destination"].map(|it| spec.get(it).map(Value::to_string));
+        let stored = |change: &Withdrawal| {
+            let key = ObjectKey::new(Kind::Application, self.key.name.namespace.as_str(), change.name.as_str());
+            Some(deploys(&self.state.object(&key)?.spec()?))
+        };
+        let changes = || self.parts.iter().flatten();
+        let deleted: BTreeSet<_> = changes().filter_map(stored).collect();
+        let is_new = |one: &&GeneratedApplication| {
+            self.state.object(&ObjectKey::new(Kind::Application, one.namespace.as_str(), one.name.as_str())).is_none()
+        };
+        self.emptied.is_empty()
+            && changes().all(|change| change.body.is_none())
+            && (deleted.is_empty() || generated.iter().filter(is_new).all(|one| !deleted.contains(&deploys(&one.spec))))
     }
 
     /// Returns the reason why the run is blocked, or `None` if it may proceed. `made` is the number of Applications

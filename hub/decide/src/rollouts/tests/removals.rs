@@ -251,7 +251,7 @@ fn a_released_deletion_still_needs_the_budget() {
     site.generate(&["a", "b"]);
     site.decide("approve");
     site.generate(&["a", "b"]);
-    assert!(site.is_living("d") && site.up_to_date() == "False ErrorOccurred");
+    assert!(site.is_living("d") && site.up_to_date() == "False DeletionPending");
 }
 
 #[test]

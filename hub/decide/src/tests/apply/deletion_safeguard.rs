@@ -149,7 +149,7 @@ impl Fleet {
 }
 
 #[test]
-fn a_run_beyond_the_budget_changes_nothing_until_it_is_approved() {
+fn a_run_beyond_the_budget_deletes_nothing_until_it_is_approved() {
     let mut fleet = Fleet::new(20, json!({}));
     let all = names(20);
     fleet.generate(&all[..17]);
@@ -174,6 +174,41 @@ fn a_run_beyond_the_budget_changes_nothing_until_it_is_approved() {
     assert_eq!((fleet.annotation(WITHHELD_ANNOTATION), fleet.annotation(APPROVED_ANNOTATION)), Default::default());
     // Approved deletions do not use the budget.
     assert_eq!(fleet.hub.state.withdrawn_by(SET), 0);
+}
+
+#[test]
+fn deletions_that_await_an_approval_stop_other_changes_only_if_an_older_hub_has_stopped_them() {
+    for is_upgraded in [false, true] {
+        let mut fleet = Fleet::new(4, json!({}));
+        fleet.generate(&names(2));
+        if is_upgraded {
+            let body = fleet.set().to_string().replace("DeletionPending", "ErrorOccurred");
+            let write = Write::Replace { key: set_key(), part: Part::Status, body, sealed: None };
+            fleet.apply_as_hub(Command::Write { writes: vec![write] }).unwrap();
+        }
+        let labels = BTreeMap::from([("release".to_owned(), "v2".to_owned())]);
+        let generated = ["app-00", "app-01", "new"].map(|name| GeneratedApplication {
+            labels: labels.clone(),
+            ..made(name, if name == "new" { "other" } else { "shop" })
+        });
+        // The second run sees the status that the first one has written.
+        let plans = [(); 2].map(|()| {
+            let plan = fleet.plan(&generated, &[]);
+            let result = (plan.is_applied, plan.writes.len());
+            fleet.carry_out(plan);
+            result
+        });
+        assert_eq!(plans, if is_upgraded { [(false, 0); 2] } else { [(true, 3), (true, 0)] });
+        assert_eq!(fleet.living().len(), if is_upgraded { 4 } else { 5 });
+        assert_ne!(fleet.annotation(WITHHELD_ANNOTATION), "");
+    }
+}
+
+#[test]
+fn a_renamed_application_waits_for_the_deletion_of_its_predecessor() {
+    let mut fleet = Fleet::new(4, json!({}));
+    fleet.generate(&["app-00", "app-01", "renamed-02", "renamed-03"].map(str::to_owned));
+    assert_eq!(fleet.living(), names(4));
 }
 
 #[test]
