@@ -8,6 +8,7 @@ mod cgroup;
 mod command;
 mod conflicting_fields;
 pub(crate) mod decryption;
+mod deletions;
 mod dependencies;
 mod interest;
 mod last_statuses;

@@ -147,6 +147,9 @@ pub struct ApplicationRules {
     /// disappear from this Application may have moved to that one.
     #[serde(rename = "unreadBeside", skip_serializing_if = "String::is_empty")]
     pub unknown_sibling: String,
+    /// Whether the hub decides if prunes wait for `unknown_sibling`. A hub before 0.3.0 leaves that to the agent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub hub_awaits_sibling: bool,
     /// The time at which a user approved deletions that require confirmation. For an Application that is being deleted,
     /// it is set only if the approval came after the deletion request.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -196,6 +199,9 @@ pub struct ApplicationRules {
     /// is pruned meanwhile.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_pending_prune: bool,
+    /// Whether the change that removed resources also broke a related Application. Nothing is pruned meanwhile.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_delayed_prune: bool,
     /// Whether `keeps_data` is set only for agents that lack `has_pending_prune`. [`ClusterRules::of`] clears both.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_data_in_older_agents: bool,
@@ -415,6 +421,8 @@ impl ClusterRules {
             skips_in_older_agents: false,
             keeps_data: rules.keeps_data && !rules.keeps_data_in_older_agents,
             keeps_data_in_older_agents: false,
+            has_pending_prune: rules.has_pending_prune
+                || (!rules.unknown_sibling.is_empty() && !rules.hub_awaits_sibling),
             observes: self.observes,
             argo_cd_namespace: self.argo_cd_namespace.clone(),
             frozen_owners: Arc::clone(&self.frozen_owners),
@@ -490,6 +498,16 @@ mod tests {
     }
 
     #[test]
+    fn data_waits_for_a_broken_sibling_that_an_older_hub_leaves_to_the_agent() {
+        for hub_awaits_sibling in [false, true] {
+            let (uid, unknown_sibling) = ("u".to_owned(), "argocd/broken".to_owned());
+            let own = ApplicationRules { uid, unknown_sibling, hub_awaits_sibling, ..ApplicationRules::default() };
+            let rules = ClusterRules { applications: [("argocd/shop".to_owned(), own)].into(), ..Default::default() };
+            assert_eq!(rules.of(&NamespacedName::new("argocd", "shop"), "u").has_pending_prune, !hub_awaits_sibling);
+        }
+    }
+
+    #[test]
     fn empty_rules_encode_to_the_default_document() {
         assert_eq!(ClusterRules::default().document().unwrap(), RulesDocument::default());
     }
@@ -533,6 +551,8 @@ mod tests {
             user_rollback: Some(bundle),
             keeps_data: true,
             has_pending_prune: true,
+            has_delayed_prune: true,
+            hub_awaits_sibling: true,
             keeps_data_in_older_agents: true,
             approved_release: (!is_deleting).then(|| Box::new(ApprovedRelease { bundle, approval: approval() })),
             deletion_origin: is_deleting.then(|| Box::new(origin)),

@@ -291,6 +291,10 @@ pub enum FailureReason {
     NotYet,
     /// The deletion must wait for a rollout, which can take days. Only the hub's own API returns this.
     Postponed,
+    /// The prune has a [`crate::neighbours::Blocker`]. The caller reports its end with [`crate::Reconciler::unblock_prune`].
+    Blocked,
+    /// The prune would destroy objects that no Application manages, so a user must approve it.
+    Unapproved,
     /// The API server does not serve the kind (404 on the path, "no matches for kind").
     NoMatch,
     /// The object or its namespace does not exist.

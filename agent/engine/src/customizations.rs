@@ -11,7 +11,10 @@ use windlass_formats::{
     glob::{self, Dialect},
     json, yaml,
 };
-use windlass_model::manifest;
+use windlass_model::{
+    data_kinds::{DataKinds, STATELESS_KINDS_SETTING},
+    manifest,
+};
 
 /// The default value of `application.instanceLabelKey`.
 const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
@@ -25,6 +28,7 @@ pub struct Customizations {
     /// The entries of `resource.inclusions`. If there are any, all other kinds are excluded.
     included: Vec<Filter>,
     instance_label: Option<String>,
+    data_kinds: DataKinds,
     problems: Vec<String>,
     /// Whether `resource.exclusions` or `resource.inclusions` is invalid, so that the excluded kinds are unknown.
     is_undecided: bool,
@@ -67,6 +71,10 @@ impl Customizations {
                 "resource.exclusions" => filters(text).map(|filters| read.excluded = filters),
                 "resource.inclusions" => filters(text).map(|filters| read.included = filters),
                 PREFIX => read.parse_combined_key(text),
+                STATELESS_KINDS_SETTING => {
+                    read.data_kinds = DataKinds::all_custom();
+                    DataKinds::parse(text).map(|kinds| read.data_kinds = kinds).map_err(|error| error.to_string())
+                }
                 _ => match key.strip_prefix(PREFIX).and_then(|rest| rest.strip_prefix('.')) {
                     Some(rest) => read.parse_per_kind_key(rest, text),
                     None => Ok(()),
@@ -98,6 +106,12 @@ impl Customizations {
     pub fn exclusion_error(&self) -> Option<&str> {
         let problem = self.problems.iter().find(|problem| problem.contains("clusions: "));
         problem.filter(|_| self.is_undecided).map(String::as_str)
+    }
+
+    /// Returns the kinds that may contain data.
+    #[must_use]
+    pub const fn data_kinds(&self) -> &DataKinds {
+        &self.data_kinds
     }
 
     /// Returns whether a kind is excluded, so that its resources are neither applied nor watched.

@@ -1,7 +1,11 @@
 //! Decides whether a resource may be deleted, based on its sync options and on the safeguard against pruning many
 //! resources at once.
 
-use windlass_model::resource::DELETION_APPROVED_ANNOTATION;
+use std::collections::BTreeSet;
+
+use windlass_model::{
+    data_kinds::is_claim, ids::NamespacedName, manifest::ResourceKey, resource::DELETION_APPROVED_ANNOTATION,
+};
 
 use crate::{metadata::Metadata, options::SyncOptions, settings::Settings, tracking};
 
@@ -62,10 +66,31 @@ pub fn is_last(live: &impl Metadata, sync: &SyncOptions) -> bool {
     sync.is(live, "PruneLast", "true")
 }
 
-/// Returns whether pruning `pruned` of `managed` resources in one sync requires approval.
+/// Returns whether pruning `pruned` of `managed` resources in one sync requires approval. With a claim among them, the
+/// minimum count does not apply.
 #[must_use]
-pub const fn is_over_budget(settings: &Settings, pruned: usize, managed: usize) -> bool {
-    pruned > settings.prune_budget && pruned.saturating_mul(100) > managed.saturating_mul(settings.prune_percent)
+pub fn is_over_budget(settings: &Settings, pruned: &BTreeSet<ResourceKey>, managed: usize) -> bool {
+    (pruned.len() > settings.prune_budget || pruned.iter().any(is_claim))
+        && pruned.len().saturating_mul(100) > managed.saturating_mul(settings.prune_percent)
+}
+
+/// Returns the key of a generated ConfigMap or Secret without Kustomize's hash suffix, or `None` for any other resource.
+#[must_use]
+pub fn generated_stem(key: &ResourceKey) -> Option<(&str, &str, &str)> {
+    let (stem, suffix) = key.name.rsplit_once('-')?;
+    let is_hash = suffix.len() == 10 && suffix.chars().all(|it| "2456789bcdfghkmt".contains(it));
+    let is_generated = is_hash && key.group.is_empty() && matches!(key.kind.as_str(), "ConfigMap" | "Secret");
+    is_generated.then_some((key.kind.as_str(), key.namespace.as_str(), stem))
+}
+
+/// Returns the command that prunes a resource of an Application without waiting.
+#[must_use]
+pub fn approval_command(application: &NamespacedName, key: &ResourceKey) -> String {
+    let ResourceKey { group, kind, namespace, name } = key;
+    let slash = if namespace.is_empty() { "" } else { "/" };
+    format!(
+        "windlass app sync {application} --prune --approve-prune --resource {group}:{kind}:{namespace}{slash}{name}"
+    )
 }
 
 fn is_approved(live: &impl Metadata) -> bool {
@@ -105,9 +130,12 @@ mod tests {
     #[test]
     fn approval_is_required_only_above_both_count_and_percentage() {
         let settings = Settings::default();
-        assert!(!is_over_budget(&settings, 5, 5));
-        assert!(is_over_budget(&settings, 6, 6));
-        assert!(!is_over_budget(&settings, 6, 12));
-        assert!(is_over_budget(&settings, 7, 13));
+        let is_over = |kind: &str, pruned: usize, managed| {
+            let key = |name: usize| ResourceKey { kind: kind.into(), name: name.to_string(), ..ResourceKey::default() };
+            is_over_budget(&settings, &(0..pruned).map(key).collect(), managed)
+        };
+        assert!(!is_over("Service", 5, 5) && is_over("Service", 6, 6));
+        assert!(!is_over("Service", 6, 12) && is_over("Service", 7, 13));
+        assert!(!is_over("PersistentVolumeClaim", 1, 2) && is_over("PersistentVolumeClaim", 2, 3));
     }
 }

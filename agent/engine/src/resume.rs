@@ -71,6 +71,19 @@ pub struct ResumePoint {
     /// The resources whose pruning was postponed because the rollout could still be rolled back.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub spared: BTreeSet<ResourceKey>,
+    /// The resources whose automatic prune a sync has left out, and that are pruned once the cause has ended.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub waiting_prunes: BTreeSet<ResourceKey>,
+    /// The resources of a large prune. It still needs an approval once its sync has created other resources.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub large_prune: BTreeSet<ResourceKey>,
+    /// The prune approval that a sync of selected resources has left in the assignment. It covers no other resource.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partial_approval: Option<String>,
+    /// The resources that a Windlass version before 0.3.0 had yet to prune. Only a user prunes them. It is `None` until
+    /// the cluster has been read for a resume point of such a version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_since_upgrade: Option<BTreeSet<ResourceKey>>,
     /// The prunes that wait for a rollout, sorted by key. The hub reads them as [`windlass_model::postponed::PostponedPrunes`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub postponed_prunes: Vec<PostponedPrune>,

@@ -29,7 +29,7 @@
 //! | `job_checks` | `JobChecks` | the Jobs that a rollout step runs as checks |
 //! | `health_history` | `HealthHistory` | the worst health since the last report |
 //! | `decide` | `Decisions` | when an operation starts or stops, and why none does |
-//! | `pruning` | `PruneGuard` | the resources that an automatic sync may prune |
+//! | `pruning` | `PruneGuard` | the resources that a sync keeps, and the prunes that wait |
 //! | `operation` | `Operations` | the running operation with its tasks, and the results of finished ones |
 //! | `deletion` | `Deletion` | the deletion of the Application |
 //! | `site_rollback`, `site_checks` | `SiteRollbacks` | rollbacks that the agent of an air-gapped cluster decides |
@@ -42,6 +42,7 @@
 //! | `rollback` | the changes that a rollback undoes |
 //! | `namespace`, `placement` | the destination namespace, and releases that change it or its metadata |
 //! | `postponed` | prunes of an app-of-apps parent that wait for a rollout |
+//! | `large_prune` | the prunes that need an approval |
 //! | `hub_restore` | resources with data after the hub is restored from a backup |
 //! | `lost_takeovers` | resources that a rollout may have taken over before the checkpoint was lost |
 //! | `baseline_health` | resources that were already unhealthy before a rollout |
@@ -83,6 +84,7 @@ mod health_history;
 mod hub_restore;
 mod inputs;
 mod job_checks;
+mod large_prune;
 mod live_cache;
 mod live_objects;
 mod lost_takeovers;

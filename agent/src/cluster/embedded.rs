@@ -408,7 +408,11 @@ fn selected(object: &Value, selector: &str) -> bool {
 fn translate(failure: Failure) -> ClusterError {
     let (code, reason) = match failure.reason {
         FailureReason::Invalid => (422, "Invalid"),
-        FailureReason::Rejected | FailureReason::NotYet | FailureReason::Postponed => (403, "Forbidden"),
+        FailureReason::Rejected
+        | FailureReason::NotYet
+        | FailureReason::Postponed
+        | FailureReason::Blocked
+        | FailureReason::Unapproved => (403, "Forbidden"),
         FailureReason::Internal | FailureReason::Disk => (500, "InternalError"),
         FailureReason::NoMatch | FailureReason::NotFound => (404, "NotFound"),
         FailureReason::AlreadyExists => (409, "AlreadyExists"),

@@ -61,6 +61,8 @@ pub(super) struct Slot {
     pub(super) report_took: Millis,
     /// The time of this assignment's entry in the executor's timer queue.
     pub(super) wakes_at: Option<Millis>,
+    /// The time at which the blockers of its prunes are checked again.
+    pub(super) review_at: Option<Millis>,
     /// The time of the next periodic full comparison.
     resync_at: Millis,
     resync: Millis,
@@ -121,6 +123,7 @@ impl Slot {
             reported_at: Millis(0),
             report_took: Millis(0),
             wakes_at: None,
+            review_at: None,
             resync_at: now.plus(resync).plus(Millis(spread)),
             resync,
             outdated_until: None,
@@ -231,7 +234,7 @@ impl Slot {
     /// Returns the time of this assignment's earliest timer.
     pub(super) fn next_wake(&self) -> Option<Millis> {
         let timers = [self.reconciler.poll_timeout(), self.report_at, Some(self.resync_at), self.encrypted.retry_at];
-        timers.into_iter().flatten().chain(self.references.check_at).min()
+        timers.into_iter().flatten().chain(self.references.check_at).chain(self.review_at).min()
     }
 }
 

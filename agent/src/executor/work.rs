@@ -5,9 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use serde_json::Value;
 use tokio::time::sleep;
 use windlass_engine::{
-    Action, ActionId, Apply, Failure, FailureReason, GroupKind, Outcome, Packed, Work,
-    hook::finalizer_removal_patch,
-    neighbours::{DeletingApplication, MoveCheck, Neighbour, UnknownManifestsReason, are_siblings, check_moved},
+    Action, ActionId, Apply, Failure, FailureReason, GroupKind, Outcome, Packed, Work, hook::finalizer_removal_patch,
     tracking::untracking_patch,
 };
 use windlass_formats::time::Millis;
@@ -16,6 +14,7 @@ use windlass_protocol::rules::SyncIdentity;
 
 use super::{
     Executor, Key, TaskResult,
+    deletions::RequestedDeletion,
     perform::{self, Performer},
     secret_references::has_references,
     watches::PendingRead,
@@ -37,6 +36,7 @@ impl Executor {
                 self.dirty.insert(key.clone());
             }
             self.check_sources(key, now);
+            self.review_blocked_prunes(key, now);
         }
         let dirty = std::mem::take(&mut self.dirty);
         self.scripts.scheduler.begin_round();
@@ -56,6 +56,7 @@ impl Executor {
                 self.begin(key, action);
             }
             self.end_turn(key, now);
+            self.schedule_review(key, now);
             self.report_job_results(key, now);
         }
         self.wake_dependants();
@@ -149,21 +150,8 @@ impl Executor {
             Work::Persist(point) => self.persist(key, id, *point),
             Work::Apply(apply) => self.start_apply(key, id, acting, apply.pack()),
             Work::Delete { key: object, version, uid, propagation, cause } => {
-                let leaver = self.leaver(key, &object);
-                // An object that this Application deletes in order to recreate it, such as a hook, is not moving to
-                // another Application.
-                let is_own = self.slots.get(key).is_some_and(|slot| !slot.ending && slot.reconciler.has_own(&object));
-                let wanted = if is_own { MoveCheck::No } else { self.is_wanted_elsewhere(key, leaver, &object) };
-                if wanted == MoveCheck::Yes {
-                    tracing::info!(application = %key.0, %object, "not deleting the resource, because another Application needs it");
-                    self.untrack(key, id, performer, object, uid);
-                } else if let Some(failure) = wanted.failure(leaver) {
-                    self.finish_later(key, id, Outcome::Failed(failure));
-                } else {
-                    let deleted =
-                        async move { acting.remove(&object, version.as_deref(), uid, propagation, &cause).await };
-                    self.perform(key, id, deleted);
-                }
+                let request = RequestedDeletion { object, version, uid, propagation, cause };
+                self.start_deletion((key, id), (performer, acting), request);
             }
             Work::Untrack { key: object, uid } => self.untrack(key, id, performer, object, uid),
             Work::LetGo { key: object, uid } => {
@@ -203,80 +191,26 @@ impl Executor {
         }
     }
 
-    /// Returns whether another Application in this cluster has `object` in its manifests, or has an object that would
-    /// be deleted with it.
-    fn is_wanted_elsewhere(&self, key: &Key, leaver: DeletingApplication, object: &ResourceKey) -> MoveCheck {
-        let goes_with = self.deleted_with(object);
-        let is_such = |other: &ResourceKey| other == object || goes_with(other);
-        if let Some((name, _)) = self.downloading.iter().find(|(_, other)| other.may_want(&is_such)) {
-            return MoveCheck::Unknown(format!(
-                "the resource may have moved to Application {name}, whose manifests are still downloading"
-            ));
-        }
-        let beside = self.slots.get(key).map(|slot| slot.failed_sibling.as_str()).unwrap_or_default();
-        let others = self.slots.iter().filter(|(other, slot)| *other != key && !slot.ending);
-        let neighbours = others.map(|(other, slot)| Neighbour {
-            name: &other.0,
-            is_near: slot.reconciler.assignment().namespace == object.namespace
-                || slot.reconciler.desires(&|other| other.namespace == object.namespace) == Some(true),
-            is_sibling: are_siblings(beside, &other.0.to_string(), &slot.failed_sibling),
-            wants: slot.reconciler.desires(&is_such),
-            unknown_reason: self.unknown_state_reason(other),
-        });
-        // A new Application whose assignment has arrived is already included in `neighbours`.
-        let has_arrived =
-            |name: &str| self.slots.iter().any(|(other, slot)| !slot.ending && other.0.to_string() == name);
-        let newcomers = self.rules.newcomers_for(object).filter(|(name, _)| !has_arrived(name));
-        check_moved(object, leaver, neighbours, newcomers)
-    }
-
-    fn leaver(&self, key: &Key, object: &ResourceKey) -> DeletingApplication {
-        let (slot, now) = (self.slots.get(key), self.clock.now());
-        DeletingApplication {
-            unchanged_for: slot.map(|slot| now.since(slot.assigned_at)).unwrap_or_default(),
-            deleting_for: slot.and_then(|slot| slot.ending_since).map(|since| now.since(since)),
-            is_requested: slot.is_some_and(|slot| slot.reconciler.is_deletion_requested()),
-            is_approved: slot.is_some_and(|slot| slot.reconciler.has_prune_approval()),
-            deletes_claims: slot.is_some_and(|slot| slot.reconciler.deletes_claims(object)),
-        }
-    }
-
-    /// Returns the reason why an Application's current manifests are unknown, or `None` if they are known.
-    fn unknown_state_reason(&self, other: &Key) -> Option<UnknownManifestsReason> {
-        let rules = self.rules.of(&other.0, &other.1);
-        let assignment = self.slots.get(other)?.reconciler.assignment();
-        if assignment.target.is_none() && assignment.released.is_none() {
-            Some(UnknownManifestsReason::NeverRead)
-        } else if rules.has_render_failure {
-            Some(UnknownManifestsReason::Unreadable)
-        } else if rules.skip_reconcile {
-            Some(UnknownManifestsReason::LeftAlone)
-        } else {
-            (self.clock.now() < self.slots.get(other)?.outdated_until?).then_some(UnknownManifestsReason::Resumed)
-        }
-    }
-
-    /// Returns a predicate for the objects that are deleted together with `object`: the contents of a Namespace, or the
-    /// instances of a CRD.
-    fn deleted_with(&self, object: &ResourceKey) -> impl Fn(&ResourceKey) -> bool {
-        let is_namespace = object.kind == "Namespace" && object.group.is_empty();
-        let defined = (object.kind == "CustomResourceDefinition").then(|| object.name.split_once('.')).flatten();
-        let defined = defined.and_then(|(plural, group)| self.discovery.as_ref()?.kind_of(group, plural));
-        let name = object.name.clone();
-        move |other: &ResourceKey| {
-            (is_namespace && other.namespace == name)
-                || defined.as_ref().is_some_and(|kind| *kind == GroupKind::of(other))
-        }
-    }
-
-    fn untrack(&mut self, key: &Key, id: ActionId, performer: Performer, object: ResourceKey, uid: Option<String>) {
+    pub(super) fn untrack(
+        &mut self,
+        key: &Key,
+        id: ActionId,
+        performer: Performer,
+        object: ResourceKey,
+        uid: Option<String>,
+    ) {
         let Some(slot) = self.slots.get(key) else { return };
         let name = slot.reconciler.assignment().tracking_name.clone();
         let patch = move |live: &Value| untracking_patch(live, &name);
         self.perform(key, id, async move { performer.patch(&object, uid.as_deref(), patch).await });
     }
 
-    fn perform(&mut self, key: &Key, action: ActionId, work: impl Future<Output = Outcome<Packed>> + Send + 'static) {
+    pub(super) fn perform(
+        &mut self,
+        key: &Key,
+        action: ActionId,
+        work: impl Future<Output = Outcome<Packed>> + Send + 'static,
+    ) {
         let key = key.clone();
         self.tasks.spawn(async move { TaskResult::Outcome { key, action, outcome: work.await } });
     }
@@ -344,7 +278,7 @@ impl Executor {
 
     /// Delivers an outcome through the executor's loop, so that a reconciler is never re-entered while it is being
     /// polled.
-    fn finish_later(&mut self, key: &Key, id: ActionId, outcome: Outcome<Packed>) {
+    pub(super) fn finish_later(&mut self, key: &Key, id: ActionId, outcome: Outcome<Packed>) {
         self.perform(key, id, std::future::ready(outcome));
     }
 }

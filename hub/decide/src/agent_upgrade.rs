@@ -276,5 +276,13 @@ pub(crate) fn conditions(
         );
         found.push(Condition::new(conditions::AGENT_VERSION_WARNING, message));
     }
+    let flags = state.object(&ObjectKey::application(application)).map(|it| it.status_flags()).unwrap_or_default();
+    if (flags.has_pending_prune || flags.has_delayed_prune) && rules::older_agents::predates_prune_approvals(object) {
+        let message = format!(
+            "The agent of cluster {name} is older than 0.3.0, so a prune that waits can fail its sync, and --approve-prune \
+             does not end the wait. Upgrade the agent."
+        );
+        found.push(Condition::new(conditions::AGENT_VERSION_WARNING, message));
+    }
     found
 }

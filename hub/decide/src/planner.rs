@@ -8,6 +8,7 @@
 //! - [`sets`] turns ApplicationSets into Applications, and [`regeneration`] decides when.
 //! - [`Renders`] contains the committed results, with their [`inputs`], for the rollout controller.
 //! - [`receivers`] decides what the deletion of data waits for, because the data may have moved.
+//! - [`breakages`] decides the same for resources without data.
 //! - [`joins`] prepares the Applications of newly added clusters as of an earlier rollout.
 //! - [`cluster_secrets`] creates Clusters from Argo CD's cluster Secrets.
 //! - [`owners`] collects objects whose owners are gone, and finishes deletions.
@@ -18,6 +19,7 @@
 mod admission;
 mod application_index;
 mod applications;
+pub mod breakages;
 mod cluster_cache;
 pub mod cluster_secrets;
 mod cluster_values;

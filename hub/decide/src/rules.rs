@@ -43,6 +43,7 @@ use windlass_hub_core::{
 };
 use windlass_model::{
     application,
+    data_kinds::{DataKinds, STATELESS_KINDS_SETTING},
     ids::{NamespacedName, StateRevision},
     manifest,
     permitted::Permitted,
@@ -63,7 +64,8 @@ use crate::secret_mirror::MirrorSource;
 use crate::windows;
 
 /// The `argocd-cm` keys and key prefixes that are sent to agents.
-const SETTINGS: [&str; 7] = [
+const SETTINGS: [&str; 8] = [
+    STATELESS_KINDS_SETTING,
     "resource.customizations",
     "resource.compareoptions",
     "resource.exclusions",
@@ -280,7 +282,13 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
             let says = |object: &ObjectRecord| {
                 let flags = object.status_flags();
                 let is_refused = verification::is_refused(object);
-                (has_comparison_error(object), is_refused, flags.is_sync_unknown, flags.has_pending_prune)
+                (
+                    has_comparison_error(object),
+                    is_refused,
+                    flags.is_sync_unknown,
+                    flags.has_pending_prune,
+                    flags.has_delayed_prune,
+                )
             };
             let turns = change.previous.as_deref().is_some_and(|before| {
                 says(before) != says(&change.object)
@@ -371,7 +379,8 @@ impl<'a> RulesBuilder<'a> {
             ReleaseCheck::Verified(bundle) => rules.verified_release = Some(bundle),
             ReleaseCheck::Blocked => rules.unverified = true,
         }
-        rules.has_pending_prune = record.status_flags().has_pending_prune;
+        let flags = record.status_flags();
+        (rules.has_pending_prune, rules.has_delayed_prune) = (flags.has_pending_prune, flags.has_delayed_prune);
         origins::add(self.state, name, record, &mut rules);
         if self.has_windows {
             let read = || windows::project_spec(self.state, record.project());
@@ -520,6 +529,14 @@ fn clusters_of(state: &State, application: &NamespacedName) -> BTreeSet<String> 
     let part = state.parent(application).and_then(|record| record.part.as_ref()).map(|part| &part.cluster);
     let ends = state.clusters_deleting(application);
     assigned.into_iter().chain(part).chain(ends.map(|(uid, _)| uid)).cloned().collect()
+}
+
+/// Returns the kinds that may contain data. With an invalid setting, those are all custom kinds, as in the agents.
+#[must_use]
+pub fn data_kinds(state: &State) -> DataKinds {
+    let Some(settings) = state.object(&settings_key(state)) else { return DataKinds::default() };
+    DataKinds::parse(json::text(&settings.value(), &["data", STATELESS_KINDS_SETTING]))
+        .unwrap_or_else(|_| DataKinds::all_custom())
 }
 
 fn settings_key(state: &State) -> ObjectKey {

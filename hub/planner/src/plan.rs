@@ -12,6 +12,7 @@ mod batches;
 mod claims;
 mod cluster_secrets;
 mod data_moves;
+mod delayed_prunes;
 mod groups;
 mod joining;
 mod proposals;
@@ -114,6 +115,7 @@ pub struct Planner {
     /// retried until the next round of the review.
     unrendered: BTreeMap<NamespacedName, String>,
     pending_prunes: BTreeMap<NamespacedName, data_moves::PendingPrune>,
+    delayed_prunes: delayed_prunes::DelayedPrunes,
     removals: WantedRemovals,
     reviews: Reviews,
     published: Sender<Renders>,
@@ -164,6 +166,7 @@ impl Planner {
             awaiting_room: BTreeMap::new(),
             unrendered: BTreeMap::new(),
             pending_prunes: BTreeMap::new(),
+            delayed_prunes: delayed_prunes::DelayedPrunes::default(),
             removals: WantedRemovals::default(),
             reviews: Reviews::new(),
             published: Sender::default(),
@@ -282,6 +285,7 @@ impl Planner {
         self.cluster_secrets.clear();
         self.unrendered.clear();
         self.pending_prunes.clear();
+        self.delayed_prunes = delayed_prunes::DelayedPrunes::default();
         self.background = Background::default();
         self.awaiting_room.clear();
         self.reviews = Reviews::new();
@@ -323,6 +327,7 @@ impl Planner {
         self.tracker.renders.note_unfinished_sets(!self.background.unfinished_sets.is_empty());
         self.collect_reviews();
         self.plan_applications(&repositories).await;
+        self.review_delayed_prunes(&repositories);
         self.publish();
         self.report_backlog().await;
         let changed = changed.of(Kind::Application).map(|names| names.cloned().collect());

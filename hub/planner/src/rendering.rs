@@ -47,7 +47,6 @@ use windlass_rollout::Input;
 use windlass_source::{RemoteVersion, Remotes};
 use windlass_store::blobs::BlobLease;
 
-pub(crate) use self::plugin_jobs::Purpose;
 pub(crate) use self::unreviewed::{Captured, ChangedBranch, PlanRenderer, is_within_project};
 pub use self::{
     build_environment::EnvironmentBuilder,
@@ -62,6 +61,7 @@ use self::{
     timeouts::{CancelOnDrop, Interruption, Postponement, RenderTimeouts},
     work::{Attempt, SourceInput, UnstoredBundle, Work, cache_key},
 };
+pub(crate) use self::{plugin_jobs::Purpose, removed_data::RemovedKinds};
 use crate::metrics::{PlannerMetrics, RenderResult};
 
 /// The memory of a string in a collection, in addition to its characters.
@@ -86,7 +86,7 @@ pub struct Renderer {
     /// The files that each Application's last render read, by the digest of its UID.
     reads: Arc<Mutex<Memo<unreviewed::KnownReads>>>,
     /// The results of [`Self::removes_data`], by the old and the new bundle.
-    removed_data: Arc<Mutex<BTreeMap<(Digest, Digest), bool>>>,
+    removed_data: Arc<Mutex<BTreeMap<(Digest, Digest), RemovedKinds>>>,
     /// The metrics of renders for plans, which are not exported.
     unreported: Arc<PlannerMetrics>,
     /// Set only for a render of a plan.

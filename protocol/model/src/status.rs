@@ -182,8 +182,10 @@ pub enum PruneSkipReason {
     IncompleteBundle,
     /// The sync would prune more resources than the deletion safeguard allows without approval.
     NeedsApproval,
-    /// The resource may contain data, and may have moved to an Application whose manifests are not known yet.
+    /// The resource may have moved to an Application whose manifests are not known yet.
     MayHaveMoved,
+    /// The condition `PruneBlocked` gives the reason.
+    Blocked,
     /// The Application was frozen during the sync.
     Frozen,
     /// An app-of-apps parent prunes the resource after the sync, once its deletion is allowed.

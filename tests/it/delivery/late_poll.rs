@@ -51,15 +51,17 @@ pub(super) async fn check(fleet: &Fleet) -> Result<()> {
     same(&after, "/metadata/uid", before.pointer("/metadata/uid").cloned().unwrap_or_default())
 }
 
-/// Checks that data stays for a receiver that fails to render, and has another repository and destination namespace.
+/// Checks that data stays for a receiver that fails to render, and has another repository but the same namespace.
 pub(super) async fn check_failing_receiver(fleet: &Fleet) -> Result<()> {
     let (giver, taker) = (fleet.repository("far-giver")?, fleet.repository("far-taker")?);
     let claim = CLAIM.replace("giver", "far-giver");
     giver.write("claim.yaml", &claim)?;
     for (name, repository) in [("far-giver", &giver), ("far-taker", &taker)] {
-        repository.write("map.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: map}\n")?;
+        repository.write("map.yaml", &format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}}}\n"))?;
         let commit = repository.commit_and_push("first")?;
-        fleet.hub.apply(&fleet.application(name, repository, ".", automated(true, true))?).await?;
+        let mut application = fleet.application(name, repository, ".", automated(true, true))?;
+        application["spec"]["destination"]["namespace"] = json!("far-giver");
+        fleet.hub.apply(&application).await?;
         fleet.hub.settled(name, &commit).await?;
     }
     let look = &fleet.first()?.look;

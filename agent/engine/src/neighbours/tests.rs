@@ -1,172 +1,90 @@
-//! Tests of when a deletion waits because the resource may have moved to another Application.
+//! Tests of when the other Applications and resources of a cluster stop a deletion.
 
-use super::*;
+use super::{UnknownManifestsReason::*, *};
 
 const MINUTE: Millis = Millis::from_secs(60);
-const ASKED: DeletingApplication = DeletingApplication {
-    unchanged_for: MINUTE,
-    deleting_for: None,
-    is_requested: true,
-    is_approved: false,
-    deletes_claims: false,
-};
-const UNASKED: DeletingApplication = DeletingApplication { is_requested: false, ..ASKED };
 
-fn ending(seconds: u64) -> DeletingApplication {
-    DeletingApplication { deleting_for: Some(Millis::from_secs(seconds)), ..ASKED }
+fn pruning(deletes_data: bool) -> DeletingApplication {
+    DeletingApplication { unchanged_for: MINUTE, deleting_for: None, deletes_data }
 }
 
-fn object(group: &str, kind: &str) -> ResourceKey {
-    let [group, kind, namespace, name] = [group, kind, "shop", "ledger"].map(str::to_owned);
-    ResourceKey { group, kind, namespace, name }
+fn deleting(deletes_data: bool) -> DeletingApplication {
+    DeletingApplication { deleting_for: Some(MINUTE), ..pruning(deletes_data) }
 }
 
-fn judged(
-    object: &ResourceKey,
-    leaver: DeletingApplication,
-    wants: Option<bool>,
-    ignorance: Option<UnknownManifestsReason>,
-) -> MoveCheck {
+fn object(namespace: &str) -> ResourceKey {
+    ResourceKey { namespace: namespace.to_owned(), name: "ledger".to_owned(), ..ResourceKey::default() }
+}
+
+fn unrelated(name: &NamespacedName) -> Neighbour<'_> {
+    Neighbour { name, is_near: false, is_sibling: false, wants: Some(false), keeps: None, unknown_reason: None }
+}
+
+fn beside(owner: DeletingApplication, neighbours: &[Neighbour<'_>]) -> Result<Disposal, Blocker> {
+    may_delete(&object("shop"), owner, neighbours.iter().copied(), std::iter::empty())
+}
+
+#[test]
+fn a_resource_in_other_manifests_is_not_deleted() {
     let name = NamespacedName::new("argocd", "other");
-    let others = [Neighbour { name: &name, is_near: true, is_sibling: false, wants, unknown_reason: ignorance }];
-    check_moved(object, leaver, others.into_iter(), std::iter::empty())
-}
-
-#[test]
-fn a_resource_in_another_application_is_not_deleted() {
-    let claim = object("", "PersistentVolumeClaim");
-    for leaver in [ASKED, UNASKED, ending(60)] {
-        assert_eq!(judged(&claim, leaver, Some(true), Some(UnknownManifestsReason::LeftAlone)), MoveCheck::Yes);
-        assert_eq!(judged(&claim, leaver, Some(false), None), MoveCheck::No);
-        let unread = judged(&claim, leaver, None, None).failure(leaver).unwrap();
-        assert_eq!(unread.reason, FailureReason::NotYet);
+    let with = |wants| Neighbour { wants, ..unrelated(&name) };
+    for owner in [pruning(true), pruning(false), deleting(true), deleting(false)] {
+        assert_eq!(beside(owner, &[with(None), with(Some(true))]), Ok(Disposal::Untrack));
+        assert_eq!(beside(owner, &[with(None), with(Some(false))]), Err(Blocker::Loading(name.clone())));
+        assert_eq!(beside(owner, &[with(Some(false))]), Ok(Disposal::Delete));
     }
 }
 
 #[test]
-fn unknown_manifests_block_deletion_depending_on_its_cause() {
-    let reason = |object: &ResourceKey, leaver: DeletingApplication| {
-        judged(object, leaver, Some(false), Some(UnknownManifestsReason::LeftAlone))
-            .failure(leaver)
-            .map(|failure| failure.reason)
-    };
-    let (claim, oven) = (object("", "PersistentVolumeClaim"), object("kitchen.example", "Oven"));
-    let (map, lease) = (object("", "ConfigMap"), object("coordination.k8s.io", "Lease"));
-    for kept in [&claim, &oven] {
-        assert_eq!(reason(kept, ASKED), Some(FailureReason::Rejected));
-    }
-    for kept in [&claim, &oven, &map, &lease] {
-        assert_eq!(reason(kept, UNASKED), Some(FailureReason::NotYet));
-        assert_eq!(reason(kept, ending(60)), None);
-    }
-    assert_eq!((reason(&map, ASKED), reason(&lease, ASKED)), (None, None));
-    let broken =
-        |object: &ResourceKey| judged(object, ending(60), Some(false), Some(UnknownManifestsReason::Unreadable));
-    assert!(matches!(broken(&claim), MoveCheck::Perhaps(_)), "the Application's directory may have been renamed");
-    assert_eq!(broken(&map), MoveCheck::No);
-    let never = judged(&map, ending(60), Some(false), Some(UnknownManifestsReason::NeverRead));
-    assert_eq!(never.failure(ending(60)).unwrap().reason, FailureReason::NotYet, "the deletion is retried");
-}
-
-#[test]
-fn approve_prune_overrides_an_application_that_was_never_rendered() {
-    let approved = DeletingApplication { is_approved: true, ..ASKED };
-    let judged = |kind: &str, leaver: DeletingApplication| {
-        judged(&object("", kind), leaver, Some(false), Some(UnknownManifestsReason::NeverRead))
-    };
-    let MoveCheck::Perhaps(message) = judged("ConfigMap", ASKED) else { panic!("the deletion must be blocked") };
-    assert!(message.contains("argocd/other") && message.contains("--approve-prune"), "{message}");
-    assert_eq!(judged("ConfigMap", approved), MoveCheck::No);
-    assert!(
-        matches!(judged("PersistentVolumeClaim", approved), MoveCheck::Perhaps(_)),
-        "the approval does not apply to data"
-    );
-}
-
-#[test]
-fn a_broken_application_in_another_repository_and_namespace_blocks_nothing() {
+fn unknown_manifests_stop_only_the_deletion_of_a_related_application() {
     let name = NamespacedName::new("argocd", "other");
-    for (is_sibling, why) in [
-        (false, UnknownManifestsReason::NeverRead),
-        (false, UnknownManifestsReason::Unreadable),
-        (true, UnknownManifestsReason::Unreadable),
+    for (is_near, is_sibling, reason, stops_data, stops_others) in [
+        (false, false, NeverRendered, false, false),
+        (false, true, NeverRendered, true, false),
+        (true, false, NeverRendered, true, true),
+        (true, false, RenderFailure, true, false),
+        (false, true, Resumed, true, false),
     ] {
-        let far = Neighbour { name: &name, is_near: false, is_sibling, wants: Some(false), unknown_reason: Some(why) };
-        let claim = check_moved(&object("", "PersistentVolumeClaim"), UNASKED, [far].into_iter(), std::iter::empty());
-        assert_eq!(claim != MoveCheck::No, is_sibling, "{why:?}");
-    }
-}
-
-#[test]
-fn a_broken_application_in_the_same_repository_blocks_pruning() {
-    let name = NamespacedName::new("argocd", "other");
-    let judge = |group: &str, kind: &str, leaver: DeletingApplication, why: UnknownManifestsReason| {
-        let sibling =
-            Neighbour { name: &name, is_near: false, is_sibling: true, wants: Some(false), unknown_reason: Some(why) };
-        let object = ResourceKey { namespace: String::new(), ..object(group, kind) };
-        check_moved(&object, leaver, [sibling].into_iter(), std::iter::empty())
-    };
-    let (role, crd) =
-        (("rbac.authorization.k8s.io", "ClusterRole"), ("apiextensions.k8s.io", "CustomResourceDefinition"));
-    for (group, kind) in [("", "Namespace"), ("", "PersistentVolume"), crd] {
-        for leaver in [UNASKED, ASKED] {
-            assert!(
-                matches!(judge(group, kind, leaver, UnknownManifestsReason::Unreadable), MoveCheck::Perhaps(_)),
-                "{kind}"
-            );
-            assert!(
-                matches!(judge(group, kind, leaver, UnknownManifestsReason::LeftAlone), MoveCheck::Perhaps(_)),
-                "{kind}"
-            );
+        let other = [Neighbour { is_near, is_sibling, unknown_reason: Some(reason), ..unrelated(&name) }];
+        for (is_data, is_stopped) in [(true, stops_data), (false, stops_others)] {
+            let expected = is_stopped.then(|| Blocker::UnknownManifests(name.clone(), reason));
+            assert_eq!(beside(deleting(is_data), &other).err(), expected, "{other:?}");
+            assert_eq!(beside(pruning(is_data), &other), Ok(Disposal::Delete), "the hub decides that");
         }
-        assert!(
-            matches!(judge(group, kind, ending(60), UnknownManifestsReason::Unreadable), MoveCheck::Perhaps(_)),
-            "{kind}"
-        );
     }
-    let (group, kind) = role;
-    assert!(matches!(judge(group, kind, UNASKED, UnknownManifestsReason::Unreadable), MoveCheck::Perhaps(_)));
-    assert_eq!(
-        judge(group, kind, ASKED, UnknownManifestsReason::Unreadable),
-        MoveCheck::No,
-        "a ClusterRole can be restored from Git"
-    );
-    assert_eq!(
-        judge(group, kind, UNASKED, UnknownManifestsReason::LeftAlone),
-        MoveCheck::No,
-        "an Application may stay skipped indefinitely"
-    );
 }
 
 #[test]
-fn deletion_waits_for_new_applications() {
-    let claim = object("", "PersistentVolumeClaim");
-    let judge = |leaver: DeletingApplication, newcomers: &[(&str, &str)]| {
-        check_moved(&claim, leaver, std::iter::empty(), newcomers.iter().copied())
-    };
-    assert!(matches!(judge(ending(1), &[]), MoveCheck::Unknown(_)), "a new Application may still be created");
-    assert_eq!(judge(ending(3), &[]), MoveCheck::No);
-    assert_eq!(
-        judge(ending(3), &[("argocd/web", "web")]),
-        MoveCheck::No,
-        "the new Application deploys to another namespace"
-    );
-    let named = judge(ending(300), &[("argocd/web", "web"), ("argocd/renamed", "shop")]);
-    assert!(matches!(named, MoveCheck::Unknown(why) if why.contains("argocd/renamed")));
-    assert!(matches!(judge(ASKED, &[("argocd/renamed", "shop")]), MoveCheck::Unknown(_)), "a claim may contain data");
+fn no_deletion_takes_a_kept_resource_with_it() {
+    let (name, kept) = (NamespacedName::new("argocd", "other"), object("shop"));
+    let other = [Neighbour { keeps: Some(&kept), ..unrelated(&name) }];
+    let blocker = beside(pruning(true), &other).unwrap_err();
+    assert_eq!(blocker, Blocker::KeptResource(name.clone(), kept.clone().into()));
+    assert_eq!(beside(deleting(true), &other), Err(blocker.clone()));
+    assert_eq!(blocker.failure(true).reason, FailureReason::Blocked);
+    assert_eq!(blocker.failure(false).reason, FailureReason::NotYet);
 }
 
 #[test]
-fn pruning_data_waits_for_applications_from_the_same_commit() {
-    let early = |leaver: DeletingApplication| DeletingApplication { unchanged_for: Millis::from_secs(4), ..leaver };
-    let judge = |kind: &str, leaver: DeletingApplication| {
-        check_moved(&object("", kind), leaver, std::iter::empty(), std::iter::empty())
+fn a_deletion_waits_for_new_applications_of_its_namespace() {
+    let with = |owner, newcomers: &[(&str, &str)]| {
+        may_delete(&object("shop"), owner, std::iter::empty(), newcomers.iter().copied())
     };
-    for leaver in [ASKED, UNASKED] {
-        assert!(matches!(judge("PersistentVolumeClaim", early(leaver)), MoveCheck::Unknown(_)));
-        assert_eq!(judge("PersistentVolumeClaim", leaver), MoveCheck::No);
-        assert_eq!(judge("ConfigMap", early(leaver)), MoveCheck::No, "a ConfigMap can be restored from Git");
-    }
+    let (web, renamed) = (("argocd/web", "web"), ("argocd/renamed", "shop"));
+    assert_eq!(with(deleting(false), &[web]), Ok(Disposal::Delete));
+    assert_eq!(with(deleting(false), &[web, renamed]), Err(Blocker::NewApplication(renamed.0.to_owned())));
+    assert_eq!(with(pruning(true), &[renamed]), Ok(Disposal::Delete));
+}
+
+#[test]
+fn the_other_changes_of_a_commit_get_a_moment_to_arrive() {
+    let after = |seconds, owner| DeletingApplication { unchanged_for: Millis::from_secs(seconds), ..owner };
+    assert_eq!(beside(after(4, pruning(true)), &[]), Err(Blocker::Grace));
+    assert_eq!(beside(after(4, pruning(false)), &[]), Ok(Disposal::Delete));
+    assert_eq!(beside(after(0, pruning(false)), &[]), Err(Blocker::Grace));
+    let just_deleted = DeletingApplication { deleting_for: Some(Millis(1_000)), ..deleting(false) };
+    assert_eq!(beside(just_deleted, &[]), Err(Blocker::Grace));
+    assert_eq!(Blocker::Grace.failure(true), Failure::new(FailureReason::NotYet, ""));
 }
 
 #[test]
@@ -175,14 +93,4 @@ fn several_broken_applications_of_one_repository_are_siblings() {
     // The hub sends `first` to every other Application of the repository, and `second` to `first`.
     assert!(are_siblings(first, first, second) && are_siblings(first, second, first));
     assert!(!are_siblings(first, alone, "") && !are_siblings("", second, ""));
-}
-
-#[test]
-fn a_stateful_set_that_deletes_its_claims_waits_like_a_claim() {
-    let stateful_set = object("apps", "StatefulSet");
-    for deletes_claims in [false, true] {
-        let leaver = DeletingApplication { unchanged_for: Millis::from_secs(4), deletes_claims, ..UNASKED };
-        let check = check_moved(&stateful_set, leaver, std::iter::empty(), std::iter::empty());
-        assert_eq!(check != MoveCheck::No, deletes_claims);
-    }
 }

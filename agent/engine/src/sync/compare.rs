@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use windlass_model::manifest::ResourceKey;
+use windlass_model::{data_kinds::may_own_data, manifest::ResourceKey};
 
 use super::{
     baselines::Baselines,
@@ -18,7 +18,6 @@ use crate::{
     applied::Fingerprint,
     customizations::Customizations,
     discovery::GroupKind,
-    neighbours::may_own_data,
     scope::{ResolvedBundle, ResolvedManifest, SharedKey},
     tracking::Owner,
 };

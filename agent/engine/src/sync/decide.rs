@@ -114,6 +114,7 @@ impl Decider<'_> {
         super::job_checks::note_first_deployment(view_of!(self), self.record);
         rollback::update(view_of!(self), self.record);
         super::postponed::update(view_of!(self), self.record);
+        self.pruning.update(view_of!(self), self.record);
         self.pruning.record_spared(view_of!(self), self.record, self.schedule, now);
         self.decide_requested(now);
         self.drop_short_heal();

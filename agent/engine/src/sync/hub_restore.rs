@@ -10,11 +10,10 @@
 //! An agent without a checkpoint may have no history to show to a reverted hub, so it protects the resources that the
 //! hub has never heard of. It cannot tell a lost checkpoint from a new Application, so every record starts that way.
 
-use windlass_model::{ids::Epoch, manifest::ResourceKey};
+use windlass_model::{data_kinds::may_own_data, ids::Epoch, manifest::ResourceKey};
 use windlass_protocol::rules::LastReportedStatus;
 
 use super::{live_cache::LiveCache, record::Record, view::View};
-use crate::neighbours::may_own_data;
 
 /// Records the epoch of the current assignment. If it has changed, the resources that may contain data are protected.
 pub(super) fn note_epoch(cache: &LiveCache, record: &mut Record, epoch: Epoch) {
@@ -65,7 +64,7 @@ pub(super) fn update(view: View<'_>, record: &mut Record) {
 }
 
 /// Returns whether a resource is protected from automatic pruning because of a restore.
-pub(super) fn is_kept(cache: &LiveCache, record: &Record, key: &ResourceKey) -> bool {
+pub(super) fn is_kept(view: View<'_>, record: &Record, key: &ResourceKey) -> bool {
     let is_unknown = record.known_to_hub.as_ref().is_some_and(|known| !known.contains(key));
-    (is_unknown || record.kept_after_restore.contains(key)) && cache.may_contain_data(key)
+    (is_unknown || record.kept_after_restore.contains(key)) && view.may_contain_data(key)
 }

@@ -138,6 +138,11 @@ impl Inputs {
         SyncOptions::new(self.assignment.policy.sync_options.iter().chain(requested))
     }
 
+    /// Returns whether the Application has automated pruning.
+    pub(super) fn prunes_automatically(&self) -> bool {
+        self.assignment.policy.automated.is_some_and(|automated| automated.prune)
+    }
+
     /// Returns whether a user has approved pruning for this bundle with `--approve-prune`.
     pub(super) fn is_prune_approved(&self, bundle: &BundleRef) -> bool {
         self.assignment.policy.prune_approval.as_deref() == Some(&*bundle.digest.to_string())

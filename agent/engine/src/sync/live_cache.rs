@@ -26,7 +26,6 @@ use crate::{
     health::{self, HealthSource},
     hook::{self, Role},
     metadata::Metadata as _,
-    neighbours::may_hold_data,
     packed::Packed,
     resume::{InventoryItem, InventoryMap, SavedInventory},
     retries,
@@ -114,11 +113,6 @@ impl LiveCache {
     /// Returns the inventory as a resume point stores it.
     pub(super) fn to_saved(&self) -> SavedInventory {
         self.inventory.to_saved()
-    }
-
-    /// Returns whether deleting the resource may delete data.
-    pub(super) fn may_contain_data(&self, key: &ResourceKey) -> bool {
-        may_hold_data(key) || self.get(key).is_some_and(|live| live.facts.deletes_claims)
     }
 
     pub(super) fn set_argo_cd_namespace(&mut self, namespace: Option<String>) {

@@ -96,7 +96,7 @@ pub(super) struct Runner<'a> {
     pub(super) inputs: &'a Inputs,
     pub(super) bundles: &'a Bundles,
     pub(super) pods: &'a PodChecks,
-    pub(super) pruning: &'a PruneGuard,
+    pub(super) pruning: &'a mut PruneGuard,
     pub(super) operations: &'a mut Operations,
     pub(super) record: &'a mut Record,
     pub(super) cache: &'a mut LiveCache,

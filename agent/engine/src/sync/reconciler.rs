@@ -396,9 +396,9 @@ impl Reconciler {
     }
 
     const fn reporter(&self) -> Reporter<'_> {
-        let Self { record, schedule, history, decisions, operations, deletion, site, .. } = self;
+        let Self { record, schedule, history, decisions, pruning, operations, deletion, site, .. } = self;
         let (view, deletion) = (view_of!(self), deletion.as_ref());
-        Reporter { view, record, schedule, history, decisions, operations, deletion, site }
+        Reporter { view, record, schedule, history, decisions, pruning, operations, deletion, site }
     }
 }
 

@@ -46,9 +46,9 @@ impl Record {
     /// Returns a record that continues from `point`, or an empty one for the Application with this UID.
     pub(super) fn new(point: Option<ResumePoint>, uid: &str) -> Self {
         let is_blank = point.is_none();
-        let known_to_hub = Some(BTreeSet::new());
-        let point =
-            point.unwrap_or_else(|| ResumePoint { uid: uid.to_owned(), known_to_hub, ..ResumePoint::default() });
+        let (known_to_hub, kept_since_upgrade) = (Some(BTreeSet::new()), Some(BTreeSet::new()));
+        let blank = || ResumePoint { uid: uid.to_owned(), known_to_hub, kept_since_upgrade, ..ResumePoint::default() };
+        let point = point.unwrap_or_else(blank);
         Self { point, is_changed: false, has_unsaved_operation: false, retry_at: Millis(0), disk_error: None, is_blank }
     }
 

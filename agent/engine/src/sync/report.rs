@@ -22,6 +22,7 @@ use super::{
     lost_takeovers, namespace,
     operation::{self, Operations},
     placement,
+    pruning::PruneGuard,
     record::Record,
     remarks, rollback,
     schedule::Schedule,
@@ -52,6 +53,7 @@ pub(super) struct Reporter<'a> {
     pub(super) schedule: &'a Schedule,
     pub(super) history: &'a HealthHistory,
     pub(super) decisions: &'a Decisions,
+    pub(super) pruning: &'a PruneGuard,
     pub(super) operations: &'a Operations,
     pub(super) deletion: Option<&'a Deletion>,
     pub(super) site: &'a SiteRollbacks,
@@ -77,6 +79,9 @@ impl Reporter<'_> {
             conditions.push(Condition::new(conditions::SYNC_PENDING, reason));
         }
         conditions.extend(site_rollback::condition(self.view.inputs, self.record, self.sync_progress()));
+        if self.deletion.is_none() {
+            conditions.extend(self.pruning.conditions(self.view.inputs, self.record));
+        }
         conditions.sort();
         conditions.dedup();
         StatusView {

@@ -80,7 +80,7 @@ pub(super) fn undoes(view: View<'_>, record: &Record, bundle: Digest, key: &Reso
     };
     let undo = record.undo.as_ref().filter(|undo| undo.is_undone_by(bundle, &view.inputs.assignment.namespace));
     undo.is_some_and(|undo| undo.created.contains(key))
-        && !view.cache.may_contain_data(key)
+        && !view.may_contain_data(key)
         && !view.cache.is_of_argo_cd(key)
         && view.cache.object(key).is_some_and(is_free)
 }

@@ -39,6 +39,12 @@ macro_rules! view_of {
 pub(super) use view_of;
 
 impl View<'_> {
+    /// Returns whether deleting the resource may delete data.
+    pub(super) fn may_contain_data(self, key: &ResourceKey) -> bool {
+        self.inputs.environment.customizations.data_kinds().contains(key)
+            || self.cache.get(key).is_some_and(|live| live.facts.deletes_claims)
+    }
+
     /// Returns the worst health of the released bundle's resources, or `None` while any is unknown. A target bundle
     /// that awaits its rollout step or was rolled back does not affect health.
     pub(super) fn health(self) -> Option<HealthStatus> {

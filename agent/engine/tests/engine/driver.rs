@@ -46,6 +46,10 @@ pub(crate) struct Driver {
     pub(crate) pods: Vec<Arc<Value>>,
     /// Whether deletions are postponed, as the hub does for an app-of-apps parent.
     pub(crate) postpones: bool,
+    /// Whether a user approves the large prunes of every release.
+    approves_prunes: bool,
+    /// The reason for which the deletion of the object with this name is refused.
+    pub(crate) refuses: Option<(&'static str, FailureReason)>,
     /// The prefix of the names whose writes get no response until [`Self::time_out`] is called.
     pub(crate) hangs: Option<&'static str>,
     hanging: Vec<windlass_engine::ActionId>,
@@ -105,6 +109,8 @@ impl Driver {
             admission: None,
             pods: Vec::new(),
             postpones: false,
+            approves_prunes: false,
+            refuses: None,
             hangs: None,
             hanging: Vec::new(),
             loaded: Some(BTreeMap::new()),
@@ -112,11 +118,19 @@ impl Driver {
         }
     }
 
+    /// Approves the prunes of all releases, for a test whose Application is so small that its claim is a large prune.
+    pub(crate) fn approving_prunes(self) -> Self {
+        Self { approves_prunes: true, ..self }
+    }
+
     /// Makes these manifests the target and the released bundle.
     pub(crate) fn release(&mut self, manifests: &[Value]) -> Digest {
         let digest = Digest::of(Value::from(manifests.to_vec()).to_string().as_bytes());
         self.bundles.insert(digest, manifests.to_vec());
         let bundle = BundleRef { digest, revision: digest.short() };
+        if self.approves_prunes {
+            self.assignment.policy.prune_approval = Some(digest.to_string());
+        }
         self.assignment.target = Some(bundle.clone());
         self.assignment.released = Some(bundle);
         self.assignment.ordinal = self.assignment.ordinal.next();
@@ -290,6 +304,9 @@ impl Driver {
             (Work::Pods { .. }, _) if !self.pods.is_empty() => Outcome::Observed(self.pods.clone()),
             (Work::Delete { .. }, _) if self.postpones => {
                 Outcome::Failed(Failure::new(FailureReason::Postponed, "gated"))
+            }
+            (Work::Delete { key, .. }, _) if let Some((_, reason)) = self.refuses.filter(|it| it.0 == key.name) => {
+                Outcome::Failed(Failure::new(reason, "it is needed"))
             }
             (work, _) => self.cluster.perform(work),
         };

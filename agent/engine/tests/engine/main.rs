@@ -38,3 +38,4 @@ mod site_rollback;
 mod slow_scripts;
 mod time_of_day;
 mod timeouts;
+mod waiting_prunes;

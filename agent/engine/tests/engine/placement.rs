@@ -18,7 +18,7 @@ const NO_SELF_HEAL: Automated = Automated { self_heal: false, ..ALL };
 
 /// Returns a driver whose Application runs these manifests in the namespace `one`.
 fn deployed(automated: Option<Automated>, manifests: &[Value]) -> Driver {
-    let mut driver = Driver::new(automated);
+    let mut driver = Driver::new(automated).approving_prunes();
     driver.assignment.namespace = "one".to_owned();
     driver.assignment.policy.sync_options = vec!["CreateNamespace=true".to_owned()];
     driver.roll_out(manifests);

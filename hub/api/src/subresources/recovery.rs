@@ -17,10 +17,7 @@ use windlass_decide::{
         SelectionError, would_prune,
     },
 };
-use windlass_engine::{
-    hook::{self, Role},
-    neighbours::may_hold_data,
-};
+use windlass_engine::hook::{self, Role};
 use windlass_hub_core::{
     ObjectKey, State, app_of_apps,
     command::ENVELOPE_OBJECTS_MAX,
@@ -135,7 +132,7 @@ impl ApiServer {
             let state = &view.state;
             let keys = selection.select(state, |key, record| view.may_read(key, record)).map_err(selection_error)?;
             let applications = Repositories::new(state, &sealer).applications(state);
-            let mut reviewer = Reviewer::new(Arc::clone(state), applications, may_hold_data);
+            let mut reviewer = Reviewer::new(Arc::clone(state), applications);
             reviewer.compare_rules(&keys, calendar::moment(state));
             let owners = reviewer.owners_of(&keys);
             Ok((keys, owners, reviewer))

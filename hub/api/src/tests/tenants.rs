@@ -6,6 +6,7 @@ mod freezes;
 mod isolation;
 mod notifications;
 mod parents;
+mod prunes;
 mod records;
 mod recovery;
 mod visibility;

@@ -65,6 +65,8 @@ pub struct StatusFlags {
     pub has_invalid_spec: bool,
     /// Whether a condition has the type `PrunePending`.
     pub has_pending_prune: bool,
+    /// Whether a condition has the type `PruneDelayed`.
+    pub has_delayed_prune: bool,
     /// Whether a condition has the type `RenderingChanged`.
     pub has_changed_rendering: bool,
     /// Whether `sync.status` is `Unknown`.
@@ -76,7 +78,8 @@ pub struct StatusFlags {
 impl StatusFlags {
     pub(super) fn of(application: &ObjectRecord) -> Self {
         let (unknown, terminating) = (SyncStatus::Unknown.as_str(), OperationPhase::Terminating.as_str());
-        let markers = ["Error\"", conditions::PRUNE_PENDING, conditions::RENDERING_CHANGED, unknown, terminating];
+        let (pending, delayed) = (conditions::PRUNE_PENDING, conditions::PRUNE_DELAYED);
+        let markers = ["Error\"", pending, delayed, conditions::RENDERING_CHANGED, unknown, terminating];
         let is_unusual = |status: &&str| markers.iter().any(|text| status.contains(text));
         let Some(status) = application.any_status_text().filter(is_unusual).map(members) else {
             return Self::default();
@@ -88,7 +91,8 @@ impl StatusFlags {
             has_error: types.iter().any(|name| name.ends_with("Error")),
             has_comparison_error: types.iter().any(|name| name == conditions::COMPARISON_ERROR),
             has_invalid_spec: types.iter().any(|name| name == conditions::INVALID_SPEC_ERROR),
-            has_pending_prune: types.iter().any(|name| name == conditions::PRUNE_PENDING),
+            has_pending_prune: types.iter().any(|name| name == pending),
+            has_delayed_prune: types.iter().any(|name| name == delayed),
             has_changed_rendering: types.iter().any(|name| name == conditions::RENDERING_CHANGED),
             is_sync_unknown: string_at(field("sync"), &["status"]).as_deref() == Some(unknown),
             is_terminating: string_at(field("operationState"), &["phase"]).as_deref() == Some(terminating),

@@ -14,9 +14,10 @@ use windlass_hub_core::{
 };
 use windlass_model::{
     application,
+    data_kinds::may_own_data,
     ids::NamespacedName,
     manifest::ResourceKey,
-    resource::{DELETION_APPROVED_ANNOTATION, OVERRIDE_OPTION, REFRESH_ANNOTATION},
+    resource::{APPROVE_PRUNE_OPTION, DELETION_APPROVED_ANNOTATION, OVERRIDE_OPTION, REFRESH_ANNOTATION},
 };
 
 use super::{
@@ -94,6 +95,21 @@ impl Authorizer<'_> {
 
     /// Returns the permission to start the operation in `new`, or to terminate the current one if `new` has none.
     pub(super) fn on_operation(&self, key: &ObjectKey, old: &Value, new: &Value) -> Permission {
+        let sync = json::at(new, &["operation", "sync"]).unwrap_or(&Value::Null);
+        let approves = items(sync.get("syncOptions")).any(|option| option == APPROVE_PRUNE_OPTION)
+            && sync.get("dryRun") != Some(&Value::Bool(true));
+        let named = items(sync.get("resources")).filter(|_| approves).map(|resource| {
+            let [group, kind, namespace, name] =
+                ["group", "kind", "namespace", "name"].map(|it| json::text(resource, &[it]).to_owned());
+            ResourceKey { group, kind, namespace, name }
+        });
+        named.filter(may_own_data).fold(self.on_sync_request(key, old, new), |all, resource| {
+            let why = "the sync deletes the resource even if it may have moved, or contains other objects";
+            all.and(self.on_deployed(Verb::Delete, &key.name, &resource).because(why))
+        })
+    }
+
+    fn on_sync_request(&self, key: &ObjectKey, old: &Value, new: &Value) -> Permission {
         // The operation runs in the project that the Application has after the write.
         let after = if new.is_null() { old } else { new };
         let need =

@@ -3,8 +3,9 @@
 //! A resource reaches a cluster through one of its Applications, or through an Application that a parent or an
 //! ApplicationSet has yet to create or change. Each of these is a [`Receiver`] until the hub knows its newest manifests.
 //!
-//! Invariant: data waits for every receiver whose project may deploy it, however long that takes. Any other receiver holds
-//! it only if its author could deploy it, so that no tenant can stop another's prunes.
+//! Invariant: data waits for every related receiver whose project or author may deploy it, however long that takes. A
+//! receiver is related if it reads the data's repository or targets its namespace. An unrelated receiver delays the data
+//! only while it is being evaluated, so that no broken Application and no tenant stops the prunes of all others.
 
 mod inputs;
 
@@ -40,7 +41,7 @@ use super::Applications;
 const FOREIGN_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// The location of data that is about to be deleted, and the repository of its manifest.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     /// The UID of the Cluster.
     pub cluster: String,
@@ -54,6 +55,34 @@ pub struct Place {
     pub has_data: bool,
     /// The resources with data, which may be outside the destination namespace. `None` if they cannot be read.
     pub resources: Option<BTreeSet<ResourceKey>>,
+    /// Whether the data's Application is deleted, as opposed to pruning the data.
+    pub is_deleted: bool,
+    /// Whether the wait began under an earlier leader. Unrelated receivers then count too, as they did before 0.3.0, so
+    /// that an upgrade releases nothing.
+    pub is_inherited: bool,
+    /// The UIDs of the ApplicationSets and parents that have a related Application.
+    pub related_owners: BTreeSet<String>,
+}
+
+impl Place {
+    /// Finds the [`Self::related_owners`] among the owners of the cluster's Applications.
+    pub fn find_related_owners(&mut self, state: &State) {
+        for (name, known) in state.assignments_of(&self.cluster) {
+            let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
+            if self.has_namespace(&known.namespace) || record.repository_identities().contains(&self.repository) {
+                let parent = record.parent(state.control_namespace()).map(ObjectKey::application);
+                let parent = parent.and_then(|parent| Some(state.object(&parent)?.uid.clone()));
+                self.related_owners.extend(record.owners.iter().cloned().chain(parent));
+            }
+        }
+    }
+
+    /// Returns whether some of the data is in this namespace, or is that Namespace.
+    fn has_namespace(&self, namespace: &str) -> bool {
+        let is_in =
+            |key: &ResourceKey| key.namespace == namespace || (key.kind == "Namespace" && key.name == namespace);
+        !namespace.is_empty() && (self.namespace == namespace || self.resources.iter().flatten().any(is_in))
+    }
 }
 
 /// The clusters to which a receiver can deploy.
@@ -74,7 +103,8 @@ pub enum Delay {
     Evaluating,
     /// It cannot be read or rendered, or is paused. Only a user or an outside service can end that.
     Stopped,
-    /// Its newest commit cannot be rendered. Its agent knows that, and keeps the resources of its project's repositories.
+    /// Its newest commit cannot be rendered. Its agent knows that, and keeps the data of deleted Applications that
+    /// have its project and repository.
     Unrendered,
     /// This parent has yet to create or change it.
     UnsyncedBy(NamespacedName),
@@ -92,6 +122,8 @@ pub struct Receiver {
 /// The places from which a receiver can take resources.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claim {
+    /// The receiver's UID, or empty if it does not exist yet.
+    pub uid: String,
     /// The identities of its repositories.
     pub repositories: Vec<String>,
     /// The destination namespace, or empty if it is unknown.
@@ -151,6 +183,7 @@ impl Claim {
 
     /// Records the author of `record` and of its ApplicationSet, and the repositories that it shares with their parents.
     pub fn add_owners(&mut self, state: &State, record: &ObjectRecord) {
+        self.uid.clone_from(&record.uid);
         let is_owner = |set: &&Arc<ObjectRecord>| record.owners.contains(&set.uid);
         let sets = (!record.owners.is_empty()).then(|| state.objects(Kind::ApplicationSet, None).map(|(_, set)| set));
         let sets: Vec<&ObjectRecord> = sets.into_iter().flatten().filter(is_owner).map(Arc::as_ref).collect();
@@ -177,11 +210,12 @@ impl Claim {
     }
 
     /// Returns whether one change can move a resource from `place` to the receiver.
-    fn is_related(&self, applications: &Applications, place: &Place) -> bool {
+    pub(super) fn is_related(&self, applications: &Applications, place: &Place) -> bool {
         // The same commit may create the project.
         let lacks_project = || self.projects.iter().all(|project| applications.project(project).is_none());
-        let is_near = (!self.namespace.is_empty() && self.namespace == place.namespace)
-            || self.repositories.contains(&place.repository);
+        let is_near = place.has_namespace(&self.namespace)
+            || self.repositories.contains(&place.repository)
+            || place.related_owners.contains(&self.uid);
         let is_meant = || self.readable.contains(&place.repository) || (is_near && lacks_project());
         (is_near && self.may_take(applications, place)) || (self.may_be_permitted(place) && is_meant())
     }
@@ -268,12 +302,15 @@ impl Receiver {
         };
         let is_kept_by_agent = self.delay == Delay::Unrendered
             && (!place.has_data
-                || (self.claim.projects == [place.project.as_str()]
+                || (place.is_deleted
+                    && self.claim.projects == [place.project.as_str()]
                     && self.claim.repositories.contains(&place.repository)));
         if is_kept_by_agent {
             return None;
         }
-        if self.claim.is_related(applications, place) || (place.has_data && self.claim.may_take(applications, place)) {
+        // An evaluation ends by itself, and may show that the receiver reads the repository, for example as a remote base.
+        let counts_anyway = place.has_data && (place.is_inherited || self.delay == Delay::Evaluating);
+        if self.claim.is_related(applications, place) || (counts_anyway && self.claim.may_take(applications, place)) {
             return Some(event);
         }
         // Its evaluation may show that it can read the repository.
@@ -346,6 +383,8 @@ pub fn unsynced_children(
             claim.repositories.extend_from_slice(own.repository_identities());
         }
         claim.add_parent(state, parent);
+        // A commit to the parent's repository declares the child.
+        claim.repositories.extend_from_slice(own.repository_identities());
         if key.kind == Kind::Application && reach == Reach::AnyCluster {
             claim.extend_to_children(state, project);
         }

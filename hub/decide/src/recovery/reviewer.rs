@@ -11,7 +11,9 @@ use windlass_hub_core::{
     deletion_safeguard::changes_placement,
     holds::{AgentReport, Hold},
 };
-use windlass_model::{ids::Digest, manifest::ResourceKey, resource::Kind, status::ResourceStatus, windows::Moment};
+use windlass_model::{
+    data_kinds::DataKinds, ids::Digest, manifest::ResourceKey, resource::Kind, status::ResourceStatus, windows::Moment,
+};
 use windlass_protocol::message::{AssignmentPolicy, BundleRef};
 use windlass_rollout::{Placement, SyncRules, Version};
 
@@ -24,7 +26,7 @@ use crate::{
     planner::{Applications, PreparedApplication},
     removal_gate::deletes_resources,
     rollouts::{DiffBuilder, PendingChange, changed_resources, rule_states},
-    rules::access::masked_annotations,
+    rules::{access::masked_annotations, data_kinds, older_agents::may_have_older_agent},
 };
 
 /// The changes of an owner by object, or the reason why they are unknown.
@@ -64,7 +66,7 @@ pub struct Reviewer {
     applications: Applications,
     hierarchy: Hierarchy,
     masked: Vec<String>,
-    may_hold_data: fn(&ResourceKey) -> bool,
+    data_kinds: DataKinds,
     owners: BTreeMap<ObjectKey, OwnerChanges>,
     /// The Applications whose agents would get other rules.
     other_rules: BTreeSet<ObjectKey>,
@@ -75,20 +77,10 @@ pub struct Reviewer {
 
 impl Reviewer {
     #[must_use]
-    pub fn new(state: Arc<State>, applications: Applications, may_hold_data: fn(&ResourceKey) -> bool) -> Self {
-        let (hierarchy, masked) = (Hierarchy::of(&state), masked_annotations(&state));
+    pub fn new(state: Arc<State>, applications: Applications) -> Self {
+        let (hierarchy, masked, data_kinds) = (Hierarchy::of(&state), masked_annotations(&state), data_kinds(&state));
         let (owners, items, diffs) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
-        Self {
-            state,
-            applications,
-            hierarchy,
-            masked,
-            may_hold_data,
-            owners,
-            other_rules: BTreeSet::new(),
-            items,
-            diffs,
-        }
+        Self { state, applications, hierarchy, masked, data_kinds, owners, other_rules: BTreeSet::new(), items, diffs }
     }
 
     /// Returns the ApplicationSets and parents among and above `keys`. Record their changes before you add an object.
@@ -134,7 +126,7 @@ impl Reviewer {
             Manifests { running: Ok(mut running), target: Ok(target), live } => {
                 // The agent keeps those with data until a user prunes them.
                 let mut pruned = agents::leftovers(&live, running.iter().chain(&target));
-                pruned.retain(|it| prunes(record) && !(self.may_hold_data)(&ResourceKey::of(it)));
+                pruned.retain(|it| prunes(record) && !self.data_kinds.contains(&ResourceKey::of(it)));
                 running.append(&mut pruned);
                 (running, target)
             }
@@ -145,10 +137,10 @@ impl Reviewer {
             after.extend(change.after.clone());
         }
         let is_leaving = prunes(record) && leaves_namespace(&change);
-        let leaves_data = is_leaving && before.iter().any(|it| (self.may_hold_data)(&ResourceKey::of(it)));
+        let leaves_data = is_leaving && before.iter().any(|it| self.data_kinds.contains(&ResourceKey::of(it)));
         let resources = changed_resources(before, after, &self.masked);
         let prunes_data =
-            prunes(record) && resources.iter().any(|it| it.states.after.is_null() && (self.may_hold_data)(&it.key));
+            prunes(record) && resources.iter().any(|it| it.states.after.is_null() && self.data_kinds.contains(&it.key));
         let is_moved = change.from.as_ref().is_some_and(|from| from.placement != change.to.placement);
         let has_diff = !resources.is_empty() || is_moved || has_other_policy;
         let effects = [
@@ -162,8 +154,10 @@ impl Reviewer {
         let effect = effects
             .chain(written.iter().map(|it| effect_of(it)))
             .fold(ResumeEffect::of(&resources, prunes(record)), Ord::min);
-        // The agent's protection of leftover data does not pass to another Application of the same name.
-        let is_unprotected = unknown.is_some() || hold.running().is_some_and(|running| running.uid != hold.uid);
+        // An older agent does not keep leftover data for another Application of the same name.
+        let is_replaced = hold.running().is_some_and(|running| running.uid != hold.uid);
+        let has_older_agent = || state.on_agent(&key.name).is_none_or(|it| may_have_older_agent(&state, &it.cluster));
+        let is_unprotected = unknown.is_some() || (is_replaced && has_older_agent());
         let has_unknown_deletions = is_unprotected && (key.kind == Kind::ApplicationSet || prunes(record));
         let warning = if has_other_rules { agents::OTHER_RULES } else { "" };
         let mut item = HeldItem { has_unknown_deletions, warning, ..item(&state, key, hold, effect) };

@@ -7,7 +7,9 @@ mod signatures;
 use std::collections::BTreeMap;
 
 use windlass_formats::json;
-use windlass_hub_core::{ObjectKey, State, cluster_modes::observe::ObservedCluster, state::AssignmentRecord};
+use windlass_hub_core::{
+    ObjectKey, ObjectRecord, State, cluster_modes::observe::ObservedCluster, state::AssignmentRecord,
+};
 use windlass_model::{ids::NamespacedName, resource::Kind};
 use windlass_protocol::{
     agent_feature::VERIFIED_RELEASES_FACT,
@@ -30,6 +32,12 @@ pub fn may_have_older_agent(state: &State, cluster: &str) -> bool {
     // A kit has the hub's version.
     let has_joined = record.key.is_some() && state.pending_kit(cluster).is_none();
     (has_joined || has_fact("agentVersion")) && !has_fact(VERIFIED_RELEASES_FACT)
+}
+
+/// Returns whether the agent of this Cluster is from before 0.3.0.
+pub(crate) fn predates_prune_approvals(cluster: &ObjectRecord) -> bool {
+    let value = cluster.value();
+    ["0.1.", "0.2."].iter().any(|release| json::text(&value, &["status", "facts", "agentVersion"]).starts_with(release))
 }
 
 /// Makes agents that lack observe mode skip every Application of an observed cluster.

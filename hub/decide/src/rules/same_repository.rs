@@ -48,6 +48,7 @@ pub(super) fn link_unreadable_applications(
         });
         if let Some((_, other)) = candidates.map(|(candidate, _)| *candidate).min() {
             rules.unknown_sibling.clone_from(other);
+            rules.hub_awaits_sibling = true;
         }
     }
 }

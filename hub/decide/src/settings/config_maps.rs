@@ -10,6 +10,7 @@ use windlass_hub_core::{
     audit::{POLICY_CONFIG_MAP, RETENTION_SETTING},
 };
 use windlass_model::{
+    data_kinds::{DataKinds, STATELESS_KINDS_SETTING},
     manifest,
     resource::{DELETION_BUDGET_SETTING, SETTINGS_CONFIG_MAP, UNDELETE_HOLD_SETTING},
 };
@@ -87,6 +88,7 @@ pub(super) const KEYS: &[(&str, &[&str])] = &[
     (RETENTION_SETTING, &[]),
     (ROUTING_SETTING, &["references", "prefix"]),
     (SKIP_ARGO_CD_SETTING, BOOLEANS),
+    (STATELESS_KINDS_SETTING, &[]),
     (TRUSTED_PROJECTS, &[]),
     (UNDELETE_HOLD_SETTING, &[]),
     (UNTRUSTED_PROJECTS, &[]),
@@ -204,6 +206,12 @@ fn check_setting(key: &str, value: &str) -> Vec<SettingWarning> {
         let message = format!(
             "{subject} has no effect: each project must have whole numbers for applications, clusters or storedBytes"
         );
+        return vec![SettingWarning::unsupported(&[], message)];
+    }
+    if key == STATELESS_KINDS_SETTING
+        && let Err(error) = DataKinds::parse(value)
+    {
+        let message = format!("{subject} is invalid, so all custom kinds count as data: {error}");
         return vec![SettingWarning::unsupported(&[], message)];
     }
     if key == GLOBAL_PROJECTS && GlobalProjects::parse(value).is_none() {

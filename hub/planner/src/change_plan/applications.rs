@@ -14,6 +14,7 @@ use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, applications::is_skipped, command::TargetChange};
 use windlass_model::{
     application_status::ApplicationStatus,
+    data_kinds::DataKinds,
     ids::{Digest, NamespacedName},
     job_checks,
     resource::IN_CLUSTER_NAME,
@@ -46,6 +47,7 @@ pub(super) struct Comparison {
     pub(super) is_denied: bool,
     /// The namespace of the Argo CD whose components the agent never deletes.
     pub(super) argo_cd_namespace: Option<String>,
+    pub(super) data_kinds: DataKinds,
 }
 
 impl Comparison {
@@ -227,6 +229,7 @@ impl PlanRun {
             unpruned: unpruned.unwrap_or_default(),
             before: self.stored_manifests(from.as_deref()).await?,
             after: Vec::new(),
+            data_kinds: windlass_decide::rules::data_kinds(draft),
             argo_cd_namespace: from.as_ref().and_then(|it| argo_cd::spared_namespace(draft, &it.placement.cluster)),
             from,
             to: None,
@@ -281,6 +284,7 @@ impl PlanRun {
         };
         let is_denied = change.conditions.iter().any(|condition| condition.kind == conditions::SYNC_ERROR);
         let comparison = Comparison {
+            data_kinds: windlass_decide::rules::data_kinds(live),
             argo_cd_namespace: argo_cd::spared_namespace(live, &to.placement.cluster),
             from,
             to: Some(to),

@@ -6,7 +6,6 @@ use serde_json::Value;
 use windlass_decide::change_plan::{ChangedResource, Finding, ProblemType, ResourceAction};
 use windlass_engine::{
     hook::{self, Role},
-    neighbours::may_hold_data,
     options::SyncOptions,
     prune::{self, DeletionPermission},
 };
@@ -14,6 +13,7 @@ use windlass_formats::json;
 use windlass_hub_core::app_of_apps;
 use windlass_model::{
     argo_cd::{Component, is_controller},
+    data_kinds::DataKinds,
     manifest::{self, ResourceKey, Scope},
     resource::{Kind, RESOURCES_FINALIZER},
 };
@@ -77,7 +77,7 @@ pub(super) fn changes(comparison: &Comparison) -> Vec<ChangedResource> {
     let describe = |key: &ResourceKey, object: &Value, action| ChangedResource {
         key: key.clone(),
         action,
-        may_hold_data: contains_data(key, object),
+        may_hold_data: contains_data(&comparison.data_kinds, key, object),
     };
     let applied = after.iter().filter_map(|(key, object)| match before.get(key).filter(|_| !is_moved) {
         None => Some(describe(key, object, ResourceAction::Create)),
@@ -86,7 +86,9 @@ pub(super) fn changes(comparison: &Comparison) -> Vec<ChangedResource> {
     let spared = spared(comparison, &before);
     let removed = before.iter().filter(|(key, _)| is_moved || !after.contains_key(*key)).map(|(key, object)| {
         // Resources on the previous cluster are left unmanaged.
-        let is_kept = is_moved || spared.contains(key);
+        let is_needed =
+            key.group.is_empty() && key.kind == "Namespace" && after.keys().any(|it| it.namespace == key.name);
+        let is_kept = is_moved || is_needed || spared.contains(key);
         describe(key, object, if is_kept { ResourceAction::Keep } else { removal(comparison, object, &options) })
     });
     applied.chain(removed).collect()
@@ -145,12 +147,12 @@ pub(super) fn cascades(application: &Value) -> bool {
     manifest::finalizers(application).iter().any(|name| name.starts_with(RESOURCES_FINALIZER))
 }
 
-fn contains_data(key: &ResourceKey, object: &Value) -> bool {
+fn contains_data(kinds: &DataKinds, key: &ResourceKey, object: &Value) -> bool {
     match Kind::of(manifest::api_version(object), manifest::kind(object)) {
         Some(Kind::Application) => cascades(object),
         Some(Kind::AppProject | Kind::RolloutPolicy) => false,
         _ => {
-            may_hold_data(key)
+            kinds.contains(key)
                 || json::text(object, &["spec", "persistentVolumeClaimRetentionPolicy", "whenDeleted"]) == "Delete"
         }
     }

@@ -25,13 +25,13 @@ use windlass_store::blobs::BlobLease;
 
 use super::{
     Planner,
-    data_moves::removes_data,
+    data_moves::removed_kinds,
     groups::GROUP,
     proposals,
     tracked_refs::{Polled, snapshot},
     turns::lock,
 };
-use crate::rendering::{self, NotRendered, OpenedSource, Purpose, Renderer, Rendering, SourceRef};
+use crate::rendering::{self, NotRendered, OpenedSource, Purpose, RemovedKinds, Renderer, Rendering, SourceRef};
 
 /// The time within which all pollers of a repository are expected to have read a shared reference listing.
 const SHARED_WITHIN: Duration = Duration::from_millis(150);
@@ -40,16 +40,16 @@ pub(super) struct PlanResult {
     pub(super) outcome: PlanOutcome<Polled>,
     pub(super) lease: Option<BlobLease>,
     pub(super) rerendered: Option<Rerendered>,
-    /// Whether the new target lacks a resource with data that the current one has.
-    pub(super) removes_data: bool,
+    /// The kinds of the resources that the current target has and the new one lacks, or `None` if they are unknown.
+    pub(super) removed: Option<RemovedKinds>,
     /// The room whose lack has made the Application fail.
     pub(super) awaited_room: Option<Room>,
 }
 
 impl PlanResult {
     /// Returns the result for an outcome without new manifests.
-    const fn unrendered(outcome: PlanOutcome<Polled>) -> Self {
-        Self { outcome, lease: None, rerendered: None, removes_data: false, awaited_room: None }
+    fn unrendered(outcome: PlanOutcome<Polled>) -> Self {
+        Self { outcome, lease: None, rerendered: None, removed: Some(RemovedKinds::default()), awaited_room: None }
     }
 }
 
@@ -366,7 +366,7 @@ impl RenderJob {
         renderer.note_reads(&self.record, &rendering);
         let rerendered = self.compare_versions(&rendering, &opened, renderer).await;
         let deployed = self.deployed.as_ref().map(|bundle| bundle.digest);
-        let removes_data = removes_data(renderer, deployed, rendering.observed.bundle.digest).await;
+        let removed = removed_kinds(renderer, deployed, rendering.observed.bundle.digest).await;
         let read = rendering.read.as_ref().map(|read| read.paths().collect());
         let attempt = RenderAttempt::Rendered { observed: rendering.observed, read, files: &rendering.inputs };
         let mut outcome = self.finish(attempt).outcome;
@@ -374,7 +374,7 @@ impl RenderJob {
         if !rendering.is_volatile {
             outcome.mark_stable();
         }
-        PlanResult { outcome, lease: rendering.lease, rerendered, removes_data, awaited_room: None }
+        PlanResult { outcome, lease: rendering.lease, rerendered, removed, awaited_room: None }
     }
 
     fn finish(self, attempt: RenderAttempt<'_>) -> PlanResult {

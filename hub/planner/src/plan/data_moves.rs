@@ -4,22 +4,29 @@
 //! resource with data is committed together with the condition `PrunePending`, which stays until then. An
 //! ApplicationSet postpones its deletion of Applications instead.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{cell::LazyCell, collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
-use windlass_decide::planner::receivers::Awaited;
-use windlass_engine::neighbours::may_own_data;
+use windlass_decide::{
+    planner::{Renders, receivers::Awaited},
+    rules::data_kinds,
+};
+use windlass_engine::prune::approval_command;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, command::TargetChange};
 use windlass_hub_state::repositories::Repositories;
 use windlass_model::{
     ids::{Digest, NamespacedName},
+    manifest::ResourceKey,
     resource::Kind,
     status::{Condition, SyncStatus, conditions},
 };
 use windlass_protocol::message::AssignmentPolicy;
 
-use super::{Planner, receivers::ReceiverSearch};
-use crate::rendering::Renderer;
+use super::{
+    Planner,
+    receivers::{ReceiverSearch, WaitStart},
+};
+use crate::rendering::{RemovedKinds, Renderer};
 
 /// The wait after which the condition names a receiver. Most waits end sooner, and each new message costs a write.
 const NAMED_AFTER: Duration = Duration::from_secs(2);
@@ -31,8 +38,7 @@ const STORED_WITHIN: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct PendingPrune {
     uid: String,
-    /// The time at which the newest removal was found.
-    found: Instant,
+    start: WaitStart,
     /// The Application's newest rendered bundle. Planning it again with the same namespace does not restart the wait.
     bundle: Option<Digest>,
     /// The destination namespace of that bundle.
@@ -43,12 +49,14 @@ pub(super) struct PendingPrune {
     earlier_bundle: Option<Digest>,
     /// `None` once the wait has ended.
     awaited: Option<Awaited>,
+    /// One of the resources that wait, for the command in the condition.
+    example: Option<ResourceKey>,
 }
 
-/// Returns whether the bundle `old` has a resource that may contain data, and `new` lacks it. Returns true if in doubt.
-pub(super) async fn removes_data(renderer: &Renderer, old: Option<Digest>, new: Digest) -> bool {
-    let Some(old) = old.filter(|old| *old != new) else { return false };
-    renderer.removes_data(old, new).await.unwrap_or(true)
+/// Returns the kinds of the resources that the bundle `old` has and `new` lacks, or `None` if in doubt.
+pub(super) async fn removed_kinds(renderer: &Renderer, old: Option<Digest>, new: Digest) -> Option<RemovedKinds> {
+    let Some(old) = old.filter(|old| *old != new) else { return Some(RemovedKinds::default()) };
+    renderer.removed_kinds(old, new).await
 }
 
 /// Returns whether one of these Applications may have data. Returns true if in doubt.
@@ -61,7 +69,8 @@ pub(super) async fn have_data(renderer: &Renderer, state: &State, applications: 
     let bundles: BTreeSet<Digest> =
         assignments.flat_map(|known| known.released.iter().chain(&known.target)).map(|it| it.digest).collect();
     let indexes = renderer.indexes(bundles.into_iter().collect()).await;
-    indexes.is_none_or(|all| all.iter().any(|index| index.iter().any(|resource| may_own_data(&resource.key))))
+    let kinds = data_kinds(state);
+    indexes.is_none_or(|all| all.iter().any(|index| index.iter().any(|resource| kinds.may_own(&resource.key))))
 }
 
 /// Returns whether a change lets an agent prune data although it removes no manifest: it selects another namespace, or turns
@@ -78,6 +87,16 @@ pub(super) async fn exposes_data(renderer: &Renderer, state: &State, change: &Ta
         && !prunes(&known.policy)
         && known.receipt.as_ref().is_some_and(|receipt| receipt.sync == SyncStatus::OutOfSync)
         && !prunes(&state.requested_policy(name, known))
+}
+
+/// Returns whether an agent has synced the bundle of a wait, and reports no difference. A user has then pruned the data.
+fn is_synced(state: &State, name: &NamespacedName, pending: &PendingPrune) -> bool {
+    let known = state.assignment(name).filter(|known| known.cluster != app_of_apps::CLUSTER);
+    let report = known
+        .filter(|known| known.namespace == pending.namespace)
+        .and_then(|known| known.receipt.as_ref().filter(|it| it.ordinal == known.ordinal && pending.bundle.is_some()));
+    report
+        .is_some_and(|it| it.sync == SyncStatus::Synced && it.target == pending.bundle && it.applied == pending.bundle)
 }
 
 /// Returns the children that a parent deletes by syncing its target. Returns all of them if the target cannot be read.
@@ -115,6 +134,12 @@ pub(super) fn with_descendants(state: &State, mut open: Vec<ObjectKey>) -> BTree
     removed
 }
 
+/// Returns a test for the objects that Git no longer contains. Its first call finds them.
+pub(super) fn dropped_test(state: &State, renders: &Renders) -> impl Fn(&ObjectKey) -> bool {
+    let dropped = LazyCell::new(move || with_descendants(state, renders.abandoned(state)));
+    move |key: &ObjectKey| dropped.contains(key)
+}
+
 /// Returns the Applications and ApplicationSets that an Application manages.
 fn children_of(state: &State, parent: &NamespacedName) -> Vec<ObjectKey> {
     if state.assignment(parent).is_none_or(|known| known.cluster != app_of_apps::CLUSTER) {
@@ -148,15 +173,18 @@ impl Planner {
             // With the condition, the current target already lacks data.
             let target = assignment.and_then(|it| Some(it.target.as_ref()?.digest));
             let replaced = target.filter(|it| Some(*it) != bundle && !record.status_flags().has_pending_prune);
+            let is_inherited = waiting
+                .map_or_else(|| known.is_none() && record.status_flags().has_pending_prune, |it| it.start.is_inherited);
             let pending = PendingPrune {
                 uid: record.uid.clone(),
-                found: found_at,
+                start: WaitStart { found: found_at, is_inherited },
                 bundle,
                 namespace: change.namespace.clone(),
                 earlier_namespace: earlier.cloned().unwrap_or_default(),
                 earlier_bundle: replaced.filter(|_| waiting.is_none()),
                 // The receivers are searched only once this pass has committed its targets, which may add some.
                 awaited: Some(Awaited::Others),
+                example: None,
             };
             self.pending_prunes.insert(name.clone(), pending);
         }
@@ -168,9 +196,23 @@ impl Planner {
             pending.awaited.take_if(|_| is_reverted);
         }
         if let Some(awaited) = &pending.awaited {
-            let message = format!("Resources that may contain data are not pruned until {awaited}");
+            let mut message = format!("Resources that may contain data are not pruned until {awaited}");
+            if let Some(resource) = &pending.example {
+                message = format!("{message}. To prune one anyway, run `{}`", approval_command(name, resource));
+            }
             change.conditions.push(Condition::new(conditions::PRUNE_PENDING, message));
         }
+    }
+
+    /// Makes the next pass plan the Applications whose condition `PruneDelayed` is outdated.
+    pub(super) fn review_delayed_prunes(&mut self, repositories: &Repositories) {
+        if !self.delayed_prunes.has_removals() {
+            return;
+        }
+        let (state, read) = (self.replica.state(), |state: &State| repositories.applications(state));
+        let (applications, _) = self.cluster_cache.applications(&state, repositories.version, read);
+        let outdated = self.delayed_prunes.review((&state, &applications), dropped_test(&state, &self.tracker.renders));
+        self.plan_again(outdated);
     }
 
     /// Makes the next pass plan the Applications whose condition `PrunePending` is outdated.
@@ -183,7 +225,7 @@ impl Planner {
         let mut search = ReceiverSearch::new(self, &state, repositories);
         let is_stored = |name: &NamespacedName, pending: &PendingPrune| {
             let target = state.assignment(name).and_then(|known| Some(known.target.as_ref()?.digest));
-            pending.bundle.is_none() || target == pending.bundle || pending.found.elapsed() > STORED_WITHIN
+            pending.bundle.is_none() || target == pending.bundle || pending.start.found.elapsed() > STORED_WITHIN
         };
         all.retain(|name, pending| {
             let record = state.object(&ObjectKey::application(name));
@@ -199,13 +241,24 @@ impl Planner {
             if pending.awaited.is_none() || !is_stored(name, pending) {
                 continue;
             }
-            let mut givers = with_descendants(&state, removed_children(&renderer, &state, name).await);
-            let bare = if have_data(&renderer, &state, &givers).await { BTreeSet::new() } else { givers.clone() };
-            givers.insert(ObjectKey::application(name));
-            let awaited = search.awaited(&givers, &bare, Some((name, &pending.earlier_namespace)), pending.found).await;
-            let is_news = awaited.is_none() || pending.found.elapsed() >= NAMED_AFTER;
-            if is_news && awaited != pending.awaited {
-                pending.awaited = awaited;
+            let mut previous_owners = with_descendants(&state, removed_children(&renderer, &state, name).await);
+            let bare = if have_data(&renderer, &state, &previous_owners).await {
+                BTreeSet::new()
+            } else {
+                previous_owners.clone()
+            };
+            previous_owners.insert(ObjectKey::application(name));
+            let is_pruned = is_synced(&state, name, pending)
+                && search.reported_data(name, true).await.is_some_and(|left| left.is_empty());
+            let pruning = Some((name, pending.earlier_namespace.as_str()));
+            let awaited =
+                if is_pruned { None } else { search.awaited(&previous_owners, &bare, pruning, pending.start).await };
+            let is_news = awaited.is_none() || pending.start.found.elapsed() >= NAMED_AFTER;
+            let is_named = is_news && awaited.as_ref().is_some_and(|it| *it != Awaited::Others);
+            let left = if is_named { search.reported_data(name, true).await } else { None };
+            let example = left.and_then(|mut left| left.pop_first());
+            if is_news && (&awaited, &example) != (&pending.awaited, &pending.example) {
+                (pending.awaited, pending.example) = (awaited, example);
                 outdated.push(name.clone());
             }
         }

@@ -17,10 +17,14 @@ use windlass_decide::{
 };
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, command::TargetChange};
 use windlass_hub_state::{clock::time_of_day, repositories::Repositories};
-use windlass_model::{ids::NamespacedName, manifest::ResourceKey};
+use windlass_model::{data_kinds::DataKinds, ids::NamespacedName, manifest::ResourceKey};
 
 use super::{
-    Planner, applications::PlanResult, data_moves::exposes_data, proposals::Proposals, tracked_refs::Polled,
+    Planner,
+    applications::PlanResult,
+    data_moves::{dropped_test, exposes_data},
+    proposals::Proposals,
+    tracked_refs::Polled,
     turns::next_look,
 };
 
@@ -42,6 +46,9 @@ pub(super) struct GroupCommit {
     outcomes: Vec<(PlanOutcome<Polled>, Option<Room>)>,
     /// The results that may have to wait for work in the background.
     removing: Vec<(PlanResult, Removal)>,
+    /// The other results that remove resources. They are staged last, when the failures of the group are known.
+    pruning: Vec<PlanResult>,
+    data_kinds: DataKinds,
     started_at: Instant,
     /// The number of the pass that has read the commits.
     pass: u64,
@@ -51,7 +58,18 @@ impl GroupCommit {
     pub(super) fn new(planner: &Planner, state: &Arc<State>, pass: u64) -> Self {
         let proposals = || Proposals::new(&planner.replica, &planner.renderer, Arc::clone(state));
         let (state, outcomes, removing, started_at) = (Arc::clone(state), Vec::new(), Vec::new(), Instant::now());
-        Self { state, proposals: proposals(), failures: proposals(), outcomes, removing, started_at, pass }
+        let data_kinds = windlass_decide::rules::data_kinds(&state);
+        Self {
+            state,
+            proposals: proposals(),
+            failures: proposals(),
+            outcomes,
+            removing,
+            pruning: Vec::new(),
+            data_kinds,
+            started_at,
+            pass,
+        }
     }
 }
 
@@ -180,7 +198,11 @@ impl Planner {
         } else {
             self.background.backlog.keep_waiting(ObjectKey::application(&result.outcome.name));
         }
-        self.stage_result(commit, result).await;
+        if result.removed.as_ref().is_none_or(|kinds| !kinds.is_empty()) {
+            commit.pruning.push(result);
+        } else {
+            self.stage_result(commit, result).await;
+        }
     }
 
     /// Returns the resources that a change removes from the target, if there are any.
@@ -200,17 +222,38 @@ impl Planner {
     }
 
     async fn stage_result(&mut self, commit: &mut GroupCommit, result: PlanResult) {
-        let PlanResult { mut outcome, lease, rerendered, removes_data, awaited_room } = result;
+        let PlanResult { mut outcome, lease, rerendered, removed, awaited_room } = result;
         commit.proposals.add_rerendered(rerendered);
         if self.tracker.is_paused(&outcome.name) {
             commit.proposals.keep(lease);
         } else if let Some((mut change, found)) = outcome.change.take() {
-            let removes_data = removes_data || exposes_data(&self.renderer, &commit.state, &change).await;
+            self.delayed_prunes.note((&commit.state, &outcome.record), (&mut change, &found), commit.pass);
+            let removes_data = removed.is_none_or(|kinds| kinds.iter().any(|kind| commit.data_kinds.may_own(kind)))
+                || exposes_data(&self.renderer, &commit.state, &change).await;
             self.postpone_data_pruning((&commit.state, &outcome.record), &mut change, removes_data, commit.started_at);
             let to = if change.target.is_some() { &mut commit.proposals } else { &mut commit.failures };
             to.add(&outcome.record, change, &found, lease).await;
         }
         commit.outcomes.push((outcome, awaited_room));
+    }
+
+    /// Records the results that remove resources without data. Data has its own search for receivers.
+    fn note_removals(&mut self, commit: &GroupCommit, applications: &Applications, results: &[PlanResult]) {
+        let is_dropped = dropped_test(&commit.state, &self.tracker.renders);
+        for PlanResult { outcome, removed, .. } in results {
+            let is_only_data =
+                removed.as_ref().is_some_and(|all| all.iter().all(|kind| commit.data_kinds.contains(kind)));
+            if let Some((change, found)) =
+                outcome.change.as_ref().filter(|_| !is_only_data && !self.tracker.is_paused(&outcome.name))
+            {
+                self.delayed_prunes.note_removal(
+                    (&commit.state, applications),
+                    (change, found),
+                    commit.pass,
+                    &is_dropped,
+                );
+            }
+        }
     }
 
     /// Proposes the changes of a group. Returns whether all were committed.
@@ -223,10 +266,11 @@ impl Planner {
         let removing = std::mem::take(&mut commit.removing);
         let removals = removing.iter().map(|(it, removal)| (it.outcome.name.clone(), removal.clone())).collect();
         let held = self.background.backlog.hold(&commit.state, applications, removals);
-        for (result, _) in removing {
-            if !held.contains(&result.outcome.name) {
-                self.stage_result(&mut commit, result).await;
-            }
+        let mut pruning = std::mem::take(&mut commit.pruning);
+        pruning.extend(removing.into_iter().map(|(result, _)| result).filter(|it| !held.contains(&it.outcome.name)));
+        self.note_removals(&commit, applications, &pruning);
+        for result in pruning {
+            self.stage_result(&mut commit, result).await;
         }
         drop(commit.state);
         let others = match commit.failures.finish().await {

@@ -13,12 +13,12 @@ use windlass_decide::planner::{
     references::{RefSnapshot, SourceTypes as _},
     tracker::{RemoteInput, Tracker},
 };
-use windlass_engine::neighbours::may_own_data;
 use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, applications::is_skipped};
 use windlass_hub_state::repositories::Repositories;
 use windlass_model::{
-    application::project_or_default, ids::NamespacedName, manifest::ResourceKey, resource::Kind, status::ResourceStatus,
+    application::project_or_default, data_kinds::DataKinds, ids::NamespacedName, manifest::ResourceKey, resource::Kind,
+    status::ResourceStatus,
 };
 use windlass_source::{CommitId, Sources};
 
@@ -31,10 +31,20 @@ use super::{
 };
 use crate::{generator_trees, rendering::Renderer};
 
+/// The start of a wait for receivers.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WaitStart {
+    /// The time at which this leader found the newest removal.
+    pub(super) found: Instant,
+    /// Whether an earlier leader was already waiting; see [`Place::is_inherited`].
+    pub(super) is_inherited: bool,
+}
+
 /// A search in one snapshot of the state. It remembers its results, because many removals share a time and a cluster.
 pub(super) struct ReceiverSearch<'a> {
     state: &'a State,
     applications: Arc<Applications>,
+    pub(super) kinds: DataKinds,
     repositories: &'a Repositories,
     sources: &'a Sources,
     renderer: &'a Renderer,
@@ -59,6 +69,7 @@ impl<'a> ReceiverSearch<'a> {
         Self {
             state,
             applications,
+            kinds: windlass_decide::rules::data_kinds(state),
             repositories,
             sources,
             renderer,
@@ -72,42 +83,52 @@ impl<'a> ReceiverSearch<'a> {
         }
     }
 
-    /// Returns the event that the data of `givers` waits for. The givers in `bare` have no data. All are deleted,
+    /// Returns the event that the data of `previous_owners` waits for. The owners in `bare` have no data. All are deleted,
     /// except the Application in `pruning`, whose data may also be in the namespace beside it. Only polls that started at or after `found` count.
     pub(super) async fn awaited(
         &mut self,
-        givers: &BTreeSet<ObjectKey>,
+        previous_owners: &BTreeSet<ObjectKey>,
         bare: &BTreeSet<ObjectKey>,
         pruning: Option<(&NamespacedName, &str)>,
-        found: Instant,
+        WaitStart { found, is_inherited }: WaitStart,
     ) -> Option<Awaited> {
         let (state, earlier_namespace) = (self.state, pruning.map_or("", |(_, namespace)| namespace));
-        let places = |giver: &ObjectKey| places_of(state, giver, !bare.contains(giver), earlier_namespace);
-        let awaited = self.awaited_in(givers.iter().flat_map(places).collect(), givers, found).await;
+        let stays = |previous_owner: &ObjectKey| pruning.is_some_and(|(name, _)| *name == previous_owner.name);
+        let places = |previous_owner: &ObjectKey| {
+            let (all, is_deleted) = (
+                places_of(state, previous_owner, !bare.contains(previous_owner), earlier_namespace),
+                !stays(previous_owner),
+            );
+            all.into_iter().map(move |place| Place { is_deleted, is_inherited, ..place })
+        };
+        let awaited = self.awaited_in(previous_owners.iter().flat_map(places).collect(), previous_owners, found).await;
         let has_receivers = self.found.iter().any(|((_, since), all)| *since == found && !all.is_empty());
         if !has_receivers || awaited.as_ref().is_some_and(|it| *it != Awaited::Others) {
             return awaited;
         }
         // The destination namespaces usually decide, so the status reports are read only now.
         let mut exact = BTreeSet::new();
-        for giver in givers {
-            let stays = pruning.is_some_and(|(name, _)| *name == giver.name);
-            for place in places(giver).into_iter().filter(|place| place.has_data) {
-                exact.insert(Place { resources: self.reported_data(&giver.name, stays).await, ..place });
+        for previous_owner in previous_owners {
+            for place in places(previous_owner).filter(|place| place.has_data) {
+                let mut place =
+                    Place { resources: self.reported_data(&previous_owner.name, stays(previous_owner)).await, ..place };
+                place.find_related_owners(state);
+                exact.insert(place);
             }
         }
-        self.awaited_in(exact, givers, found).await.into_iter().chain(awaited).min()
+        self.awaited_in(exact, previous_owners, found).await.into_iter().chain(awaited).min()
     }
 
     async fn awaited_in(
         &mut self,
         places: BTreeSet<Place>,
-        givers: &BTreeSet<ObjectKey>,
+        previous_owners: &BTreeSet<ObjectKey>,
         found: Instant,
     ) -> Option<Awaited> {
         let (applications, waited) = (Arc::clone(&self.applications), found.elapsed());
         // A parent can move the data of one child to another.
-        let may_receive = |it: &&Receiver| matches!(it.delay, Delay::UnsyncedBy(_)) || !givers.contains(&it.key);
+        let may_receive =
+            |it: &&Receiver| matches!(it.delay, Delay::UnsyncedBy(_)) || !previous_owners.contains(&it.key);
         let mut awaited = None;
         for place in places {
             for reach in [Reach::AnyCluster, Reach::Cluster(place.cluster.clone())] {
@@ -120,7 +141,7 @@ impl<'a> ReceiverSearch<'a> {
 
     /// Returns the resources with data in an Application's last status report, or `None` if that cannot be read. If the
     /// Application `stays`, those of its target are left out.
-    async fn reported_data(&self, name: &NamespacedName, stays: bool) -> Option<BTreeSet<ResourceKey>> {
+    pub(super) async fn reported_data(&self, name: &NamespacedName, stays: bool) -> Option<BTreeSet<ResourceKey>> {
         let digest = self.state.on_agent(name).and_then(|known| known.receipt.as_ref()?.detail);
         let Some(digest) = digest else { return Some(BTreeSet::new()) };
         let detail = self.renderer.reported_detail(digest).await?;
@@ -133,7 +154,12 @@ impl<'a> ReceiverSearch<'a> {
             kept.contains(key) || kept.contains(&ResourceKey { namespace: String::new(), ..key.clone() })
         };
         Some(
-            detail.resources.iter().map(ResourceStatus::key).filter(|key| may_own_data(key) && !is_kept(key)).collect(),
+            detail
+                .resources
+                .iter()
+                .map(ResourceStatus::key)
+                .filter(|key| self.kinds.may_own(key) && !is_kept(key))
+                .collect(),
         )
     }
 
@@ -214,6 +240,11 @@ impl<'a> ReceiverSearch<'a> {
         let spec = record.spec().unwrap_or_default();
         let mut claim = Claim::of_spec(project_of(&spec), &spec);
         read.into_iter().for_each(|(origin, _)| claim.add_readable(&origin.url));
+        for remote in tracker.remotes(name) {
+            if let RemoteInput::Reference((origin, _), _) = remote {
+                claim.add_repository(&origin.url);
+            }
+        }
         claim.add_owners(state, record);
         if *reach == Reach::AnyCluster {
             claim.extend_to_children(state, project_of(&spec));
@@ -323,11 +354,20 @@ const fn creator(key: ObjectKey, delay: Delay, claim: Claim) -> Receiver {
 }
 
 /// Returns each cluster of an Application, paired with each of its repositories and namespaces.
-fn places_of(state: &State, giver: &ObjectKey, has_data: bool, earlier_namespace: &str) -> Vec<Place> {
-    let Some(record) = state.object(giver).filter(|_| giver.kind == Kind::Application) else { return Vec::new() };
+pub(super) fn places_of(
+    state: &State,
+    previous_owner: &ObjectKey,
+    has_data: bool,
+    earlier_namespace: &str,
+) -> Vec<Place> {
+    let Some(record) = state.object(previous_owner).filter(|_| previous_owner.kind == Kind::Application) else {
+        return Vec::new();
+    };
     let mut places = Vec::new();
     // A parent can have objects in the hub and resources in a cluster.
-    for known in state.assignment(&giver.name).map(Arc::as_ref).into_iter().chain(state.on_agent(&giver.name)) {
+    for known in
+        state.assignment(&previous_owner.name).map(Arc::as_ref).into_iter().chain(state.on_agent(&previous_owner.name))
+    {
         let namespace = if known.cluster == app_of_apps::CLUSTER { "" } else { known.namespace.as_str() };
         places.extend(record.repository_identities().iter().map(|repository| Place {
             cluster: known.cluster.clone(),
@@ -336,6 +376,7 @@ fn places_of(state: &State, giver: &ObjectKey, has_data: bool, earlier_namespace
             project: project_or_default(record.project()).to_owned(),
             has_data: has_data && known.cluster != app_of_apps::CLUSTER,
             resources: Some(BTreeSet::new()),
+            ..Place::default()
         }));
     }
     let moved = places.iter().filter(|place| !place.namespace.is_empty() && !earlier_namespace.is_empty());

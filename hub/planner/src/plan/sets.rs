@@ -16,7 +16,7 @@ use windlass_decide::{
         receivers::{Awaited, Delay},
         references::SourceTypes as _,
         regeneration::{SetInputs, SharedInputs},
-        sets::{Moves, capacity},
+        sets::{self, Moves, capacity},
         turns::{Throttling, project_of_set},
     },
     quotas,
@@ -39,7 +39,7 @@ use self::runs::{RunContext, SetRun};
 use super::{
     Planner,
     data_moves::{have_data, with_descendants},
-    receivers::ReceiverSearch,
+    receivers::{ReceiverSearch, WaitStart},
     tracked_refs::{Polled, snapshot},
     watch::{RefKey, Watches},
 };
@@ -77,8 +77,8 @@ pub(super) struct SetCache {
     taken: Vec<ObjectKey>,
     /// The moves of the current pass, if they involve this ApplicationSet.
     moves: Arc<Moves>,
-    /// The Applications that the last run wanted to delete, and the time at which a run first found them.
-    deleting: Option<(Vec<ObjectKey>, Instant)>,
+    /// The Applications that the last run wanted to delete, and the start of their wait.
+    deleting: Option<(Vec<ObjectKey>, WaitStart)>,
     /// The UID and generation of the ApplicationSet in the last run, and its outcome.
     last_run: Option<(String, u64, SetOutcome)>,
     /// Whether the last run generated an invalid Application, which was not written.
@@ -333,22 +333,26 @@ impl Planner {
             }
         }
         let (state, earlier) = (self.replica.state(), cache.deleting.take());
-        let mut givers = with_descendants(&state, removed.clone());
-        if removed.is_empty() || !have_data(&self.renderer, &state, &givers).await {
+        let mut previous_owners = with_descendants(&state, removed.clone());
+        if removed.is_empty() || !have_data(&self.renderer, &state, &previous_owners).await {
             return None;
         }
-        let known = earlier.as_ref().filter(|(known, _)| *known == removed).map(|(_, found)| *found);
-        let found = known.unwrap_or_else(Instant::now);
-        givers.insert(set.clone());
+        let known = earlier.as_ref().filter(|(known, _)| *known == removed).map(|(_, start)| *start);
+        let was_waiting = || state.object(set).is_some_and(|set| sets::has_pending_deletion(set));
+        let start = known.unwrap_or_else(|| WaitStart {
+            found: Instant::now(),
+            is_inherited: cache.last_run.is_none() && was_waiting(),
+        });
+        previous_owners.insert(set.clone());
         let mut search = ReceiverSearch::new(self, &state, repositories);
-        let awaited = search.awaited(&givers, &BTreeSet::new(), None, found).await;
+        let awaited = search.awaited(&previous_owners, &BTreeSet::new(), None, start).await;
         let outdated = search.outdated;
         self.plan_again(outdated);
         let awaited = awaited.or_else(|| (known.is_none() && changes_others).then_some(Awaited::Others))?;
-        if found.elapsed() < EAGER_WAIT_MAX {
+        if start.found.elapsed() < EAGER_WAIT_MAX {
             self.watches.schedule_pass();
         }
-        cache.deleting = Some((removed, found));
+        cache.deleting = Some((removed, start));
         Some(awaited)
     }
 

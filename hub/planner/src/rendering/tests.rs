@@ -181,7 +181,8 @@ fn removed_data_is_looked_for_once_for_each_readable_change() {
         rendering.observed.bundle.digest
     };
     let (claim, service) = (render("PersistentVolumeClaim"), render("Service"));
-    let removes_data = |old, new| hub.runtime.block_on(hub.renderer.removes_data(old, new));
+    let removed = |old, new| hub.runtime.block_on(hub.renderer.removed_kinds(old, new));
+    let removes_data = |old, new| Some(removed(old, new)?.iter().any(windlass_model::data_kinds::may_own_data));
     for _ in 0..2 {
         assert_eq!([removes_data(claim, service), removes_data(service, claim)], [Some(true), Some(false)]);
         assert_eq!(removes_data(Digest::of(b"missing"), service), None);

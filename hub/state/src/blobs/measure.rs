@@ -16,7 +16,7 @@ use super::Bundles;
 /// The maximum number of remembered bundle sizes: two for each Application of the largest supported fleet.
 const SIZES_CACHED_MAX: usize = 200_000;
 /// The types of conditions that are read from status reports. They become label values, so an agent cannot add others.
-const REPORTED_CONDITIONS: [&str; 17] = [
+const REPORTED_CONDITIONS: [&str; 18] = [
     conditions::AGENT_VERSION_WARNING,
     conditions::COMPARISON_ERROR,
     conditions::DELETION_ERROR,
@@ -24,6 +24,7 @@ const REPORTED_CONDITIONS: [&str; 17] = [
     conditions::EXCLUDED_RESOURCE_WARNING,
     conditions::INVALID_SPEC_ERROR,
     conditions::ORPHANED_RESOURCE_WARNING,
+    conditions::PRUNE_BLOCKED,
     conditions::PRUNE_PENDING,
     conditions::REPEATED_RESOURCE_WARNING,
     conditions::ROLLED_BACK_AT_SITE,

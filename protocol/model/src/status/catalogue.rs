@@ -102,10 +102,22 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
         next_step: "List them with `windlass app resources NAME --orphaned`.",
     },
     CatalogueEntry {
+        name: conditions::PRUNE_BLOCKED,
+        meaning: "The agent [keeps a resource](pruning.md#prunes-that-wait) that Git no longer contains, such as a \
+                  Namespace with other claims.",
+        next_step: "Follow the message, which names the resource and the cause.",
+    },
+    CatalogueEntry {
+        name: conditions::PRUNE_DELAYED,
+        meaning: "No resource is pruned for up to an hour, because the same change [broke a related \
+                  Application](pruning.md#moves-to-a-broken-application).",
+        next_step: "Fix that Application, or run `windlass app sync NAME --prune --approve-prune`.",
+    },
+    CatalogueEntry {
         name: conditions::PRUNE_PENDING,
         meaning: "Resources that may contain data are not pruned yet, because they may have [moved to another \
-                  Application](sync.md#resources-that-move-between-applications).",
-        next_step: "Wait. If the condition stays, sync the parent in the message, or fix the object that it names.",
+                  Application](pruning.md#moves-to-a-broken-application).",
+        next_step: "Wait. If the condition stays, fix the object that it names, or run the command in the message.",
     },
     CatalogueEntry {
         name: conditions::QUARANTINED,

@@ -31,6 +31,10 @@ pub const INVALID_SPEC_ERROR: &str = "InvalidSpecError";
 pub const OBSERVE_MODE: &str = "ObserveMode";
 /// The destination namespace has resources that belong to no Application.
 pub const ORPHANED_RESOURCE_WARNING: &str = "OrphanedResourceWarning";
+/// Windlass only: the agent has finished a sync without a prune that would destroy other resources, or that must wait.
+pub const PRUNE_BLOCKED: &str = "PruneBlocked";
+/// Windlass only: no resource is pruned yet, because the change that removed it also broke a related Application.
+pub const PRUNE_DELAYED: &str = "PruneDelayed";
 /// Windlass only: resources with data are not pruned yet, because they may have moved to an Application that the hub has
 /// not evaluated at the same commit.
 pub const PRUNE_PENDING: &str = "PrunePending";

@@ -11,7 +11,7 @@ steps:
   - {get: configmap/there, path: .data.a, is: "1"}
 - commit: second
 - expect:
-  - {get: application/moved-to-broken, path: .status.operationState.message, contains: moved-to-broken-there}
+  - {get: application/moved-to-broken, path: '.status.conditions[?(@.type=="PruneDelayed")].message', contains: moved-to-broken-there}
 - lasting:
     seconds: 6
     expect:

@@ -18,6 +18,12 @@ steps:
 - expect:
   - {get: application/renamed-misspelt, path: '.status.conditions[?(@.type=="PrunePending")].type', is: ""}
 - commit: third
+# The rename replaces all resources, among them a claim.
+- operation: Succeeded
+- expect:
+  - {get: application/renamed-misspelt, path: '.status.conditions[?(@.type=="SyncError")].message', contains: --approve-prune}
+  - {get: persistentvolumeclaim/ledger, path: .metadata.uid, is: $claim}
+- windlass: [app, sync, renamed-misspelt, --approve-prune, --async]
 - expect:
   - {get: deployment/checkout, is: ""}
   - {get: persistentvolumeclaim/ledger, is: ""}

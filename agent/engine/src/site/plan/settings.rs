@@ -63,7 +63,10 @@ pub(super) fn policy_changes(old: &Assignment, new: &Assignment) -> Vec<String> 
 pub(super) fn application_changes(old: Option<&ApplicationRules>, new: &ApplicationRules) -> Vec<String> {
     let was_paused = old.is_some_and(|old| old.skip_reconcile);
     let postpones_prunes = |rules: &ApplicationRules| {
-        rules.has_render_failure || rules.has_pending_prune || !rules.unknown_sibling.is_empty()
+        rules.has_render_failure
+            || rules.has_pending_prune
+            || rules.has_delayed_prune
+            || !rules.unknown_sibling.is_empty()
     };
     let windows = |rules: &ApplicationRules| rules.windows.as_ref().map(|schedule| schedule.definitions.clone());
     let changes = [

@@ -17,8 +17,9 @@ use crate::{
     sync::{
         compare::{Comparison, Difference, ResourceComparison},
         dependencies,
+        large_prune::LargePrune,
         live_cache::CacheLookup,
-        namespace, observe, placement, pruning, rollback,
+        namespace, observe, placement, rollback,
         view::view_of,
     },
     tracking::Owner,
@@ -61,18 +62,15 @@ impl Decider<'_> {
         } else {
             BTreeSet::new()
         };
-        let withheld =
-            automated.prune.then(|| pruning::unapproved_prune(view_of!(self), comparison, &released)).flatten();
+        let large = automated.prune.then(|| LargePrune::unapproved(view_of!(self), self.record, &released));
         if comparison.placed.items.is_empty() && !prunable.is_empty() && !automated.allow_empty {
             let text = format!("Skipping sync attempt to {}: auto-sync will wipe out all resources", released.revision);
             self.decisions.guard = Some(Condition::new(conditions::SYNC_ERROR, text));
             return;
         }
-        if let Some((count, managed)) = withheld {
+        if let Some(size) = large.filter(|it| !it.resources.is_empty()).map(|it| it.size()) {
             let name = &self.inputs.assignment.application.name;
-            let text = format!(
-                "Pruning {count} of {managed} objects at once needs an approval: `windlass app sync {name} --approve-prune`"
-            );
+            let text = format!("Pruning {size} at once needs an approval: `windlass app sync {name} --approve-prune`");
             self.decisions.guard = Some(Condition::new(conditions::SYNC_ERROR, text));
         }
         let attempt = self.record.attempt.as_ref().filter(|attempt| self.inputs.is_current_attempt(attempt, &released));
@@ -101,13 +99,11 @@ impl Decider<'_> {
             self.begin(Cause::Heal(vec![namespace]), released, now);
             return;
         }
-        if succeeded
-            && !self.inputs.is_on_hold
-            && !self.inputs.rules.observes
-            && self.inputs.rules.freeze.is_none()
-            && self.pruning.is_grace_over(self.inputs)
-        {
-            return self.prune_spared(&prunable, released, now);
+        let is_stopped = self.inputs.is_on_hold || self.inputs.rules.observes || self.inputs.rules.freeze.is_some();
+        let has_due_prune =
+            self.pruning.is_grace_over(self.inputs) || !self.record.waiting_prunes.is_disjoint(&prunable);
+        if succeeded && !is_stopped && has_due_prune {
+            return self.prune_later(&prunable, released, now);
         }
         self.decide_heal(released, &prunable, succeeded, now);
     }
@@ -185,9 +181,13 @@ impl Decider<'_> {
                 || self.record.attempt.as_ref().is_some_and(has_failed))
     }
 
-    /// Prunes the resources that were kept for a rollback that is no longer possible.
-    fn prune_spared(&mut self, prunable: &BTreeSet<ResourceKey>, released: BundleRef, now: Millis) {
-        let keys = self.pruning.take_spared(self.record, prunable);
+    /// Prunes the resources that an earlier sync has kept for a cause that has ended.
+    fn prune_later(&mut self, prunable: &BTreeSet<ResourceKey>, released: BundleRef, now: Millis) {
+        let waited = self.record.edit().waiting_prunes.extract_if(.., |key| prunable.contains(key));
+        let mut keys: Vec<ResourceKey> = waited.collect();
+        if self.pruning.is_grace_over(self.inputs) {
+            keys.extend(self.pruning.take_spared(self.record, prunable));
+        }
         if !keys.is_empty() {
             self.begin(Cause::Heal(keys), released, now);
         }

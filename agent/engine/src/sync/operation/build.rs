@@ -3,11 +3,7 @@
 use std::collections::BTreeSet;
 
 use windlass_formats::time::Millis;
-use windlass_model::{
-    manifest::ResourceKey,
-    resource::{APPLY_ONLY_OPTION, APPROVE_PRUNE_OPTION},
-    status::OperationPhase,
-};
+use windlass_model::{manifest::ResourceKey, resource::APPLY_ONLY_OPTION, status::OperationPhase};
 use windlass_protocol::message::{BundleRef, Operation as RequestedOperation};
 
 use super::{
@@ -21,7 +17,7 @@ use crate::{
     sync::{
         baseline_health,
         compare::Comparison,
-        hub_restore, lost_takeovers,
+        large_prune::{LargePrune, approves_prune},
         namespace::{self, NewNamespace},
         observe, placement,
         record::is_full_sync,
@@ -70,6 +66,7 @@ impl Runner<'_> {
                 "would run (dry run)".clone_into(&mut task.message);
             });
         } else {
+            LargePrune::note(view_of!(self), self.record, &running.bundle);
             self.note_undo(digest, &tasks);
             baseline_health::note_unhealthy_before_sync(view_of!(self), self.record, digest);
             let changed =
@@ -90,9 +87,7 @@ impl Runner<'_> {
         let number = running.sequence.to_string();
         let name = if running.run.is_empty() { &number } else { &running.run };
         let run = format!("{}/{name}/{}", self.record.uid, running.retries);
-        let policy = &self.inputs.assignment.policy;
-        let options = self.inputs.sync_options(self.record);
-        let automatic_prune = policy.automated.is_some_and(|it| it.prune);
+        let (options, automatic_prune) = (self.inputs.sync_options(self.record), self.inputs.prunes_automatically());
         let (only, prune, requested): (BTreeSet<ResourceKey>, bool, Option<&RequestedOperation>) = match &running.cause
         {
             Cause::Requested(requested) => {
@@ -114,6 +109,8 @@ impl Runner<'_> {
         };
         let namespace = self.inputs.creates_namespace().then(|| NewNamespace::of(&self.inputs.assignment));
         let is_pruned_by_user = requested.is_some_and(|requested| requested.prune) && !is_of_release(&running.cause);
+        let is_approved =
+            crate::sync::site_request::is_prune_approved(self.record) || requested.is_some_and(has_own_approval);
         let planner = TaskPlanner {
             comparison,
             cache: self.cache,
@@ -121,11 +118,7 @@ impl Runner<'_> {
             settings: &self.inputs.environment.settings,
             ignore: self.bundles.ignore_rules(),
             prune,
-            spares: &|key| {
-                !is_pruned_by_user && self.pruning.is_protected_from_pruning(view_of!(self), self.record, key)
-            },
-            predates_restore: &|key| !is_pruned_by_user && hub_restore::is_kept(self.cache, self.record, key),
-            may_be_adopted: &|key| !is_pruned_by_user && lost_takeovers::is_kept(self.record, key),
+            keeps: &|key| self.pruning.keep_reason(view_of!(self), self.record, key).filter(|_| !is_pruned_by_user),
             undoes: &|key| {
                 is_of_release(&running.cause)
                     && rollback::undoes(view_of!(self), self.record, running.bundle.digest, key)
@@ -135,9 +128,11 @@ impl Runner<'_> {
             requested: requested.filter(|_| !operation.resumed),
             is_manual: requested.is_some() && !is_of_release(&running.cause),
             changes: &running.changes,
-            approved: self.inputs.is_prune_approved(&running.bundle)
-                || crate::sync::site_request::is_prune_approved(self.record)
-                || requested.is_some_and(previews_approval),
+            unapproved: if is_approved {
+                LargePrune::default()
+            } else {
+                LargePrune::unapproved(view_of!(self), self.record, &running.bundle)
+            },
             prunes_last: running.prunes_last,
             hooks: self.hooks_of(running),
             run: &run,
@@ -258,7 +253,7 @@ fn restore_hook_results(tasks: &mut [Task], running: &RunningPoint) {
     }
 }
 
-/// Returns whether an operation is the dry run of an approved prune. The hub stores no approval for it.
-fn previews_approval(requested: &RequestedOperation) -> bool {
-    requested.dry_run && requested.sync_options.iter().any(|option| option == APPROVE_PRUNE_OPTION)
+/// Returns whether an operation has an approval for itself alone, because it is a dry run or selects resources.
+fn has_own_approval(requested: &RequestedOperation) -> bool {
+    (requested.dry_run || !requested.resources.is_empty()) && approves_prune(requested)
 }

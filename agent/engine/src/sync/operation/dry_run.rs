@@ -214,6 +214,8 @@ impl Runner<'_> {
             FailureReason::Rejected
             | FailureReason::NotYet
             | FailureReason::Postponed
+            | FailureReason::Blocked
+            | FailureReason::Unapproved
             | FailureReason::NoMatch
             | FailureReason::NotFound
             | FailureReason::Forbidden

@@ -1,6 +1,7 @@
 //! Applies the outcomes of an operation's actions to its tasks and to the live object cache.
 
 use windlass_formats::time::Millis;
+use windlass_model::data_kinds::is_container;
 
 use super::{
     RESOURCE_RETRIES_MAX, Runner,
@@ -52,7 +53,8 @@ impl Runner<'_> {
             }
             Outcome::Applied(object) if task.is_prune() => {
                 task.state = TaskState::Done;
-                if self.record.adopted.contains(&*task.key) { UNTRACKED_MESSAGE } else { MOVED_MESSAGE }
+                let kept = if is_container(&task.key) { NEEDED_MESSAGE } else { MOVED_MESSAGE };
+                if self.record.adopted.contains(&*task.key) { UNTRACKED_MESSAGE } else { kept }
                     .clone_into(&mut task.message);
                 self.cache.drop_from_inventory(&task.key);
                 self.cache.insert(object, &self.inputs.assessment(&*self.operations));
@@ -136,6 +138,7 @@ impl Runner<'_> {
             }
             FailureReason::TimedOut => self.settle_timeout(task, failure.message),
             FailureReason::Postponed if task.is_prune() => self.postpone_prune(task, &failure.message),
+            FailureReason::Blocked | FailureReason::Unapproved => self.settle_blocked_prune(task, failure, now),
             FailureReason::NotYet if !dry_run => {
                 self.wait_behind(task, wave_after_others(task, self.operations.tasks()), &failure.message, now);
             }
@@ -266,3 +269,6 @@ fn is_unknown_field(message: &str) -> bool {
 /// The prune result for a pre-existing resource that an unverified revision had taken over.
 const UNTRACKED_MESSAGE: &str = "the resource is no longer managed, but was not pruned, because it existed before this Application took it \
          over";
+/// The prune result for a Namespace or CRD that has moved, or whose contents are still in Git.
+const NEEDED_MESSAGE: &str =
+    "not pruned: the resource now belongs to another Application, or resources in Git still need it";

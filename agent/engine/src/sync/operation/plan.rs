@@ -16,8 +16,10 @@ use crate::{
     settings::Settings,
     sync::{
         compare::{Comparison, Remark, ResourceComparison, UnknownReason},
+        large_prune::LargePrune,
         live_cache::{CacheLookup, LiveCache},
         namespace::{self, NewNamespace},
+        pruning::KeepReason,
     },
     tracking::{self, Owner},
 };
@@ -40,12 +42,8 @@ pub(super) struct TaskPlanner<'a> {
     pub(super) ignore: &'a IgnoreRules,
     /// Whether resources that are no longer in Git are pruned.
     pub(super) prune: bool,
-    /// Returns whether a resource is kept despite `prune`; see [`crate::sync::pruning::PruneGuard`].
-    pub(super) spares: &'a dyn Fn(&ResourceKey) -> bool,
-    /// Returns whether a resource is kept despite `prune`, because the hub was restored from a backup.
-    pub(super) predates_restore: &'a dyn Fn(&ResourceKey) -> bool,
-    /// Returns whether a resource is kept despite `prune`; see [`crate::sync::lost_takeovers`].
-    pub(super) may_be_adopted: &'a dyn Fn(&ResourceKey) -> bool,
+    /// Returns why a resource is kept despite `prune`; see [`crate::sync::pruning::PruneGuard`].
+    pub(super) keeps: &'a dyn Fn(&ResourceKey) -> Option<KeepReason>,
     /// Returns whether a rollback deletes a resource even without `prune` or approval; see
     /// [`crate::sync::rollback::undoes`].
     pub(super) undoes: &'a dyn Fn(&ResourceKey) -> bool,
@@ -59,8 +57,8 @@ pub(super) struct TaskPlanner<'a> {
     pub(super) is_manual: bool,
     /// The resources that earlier attempts of this operation changed or tried to change.
     pub(super) changes: &'a BTreeSet<ResourceKey>,
-    /// Whether a user approved pruning many resources for this bundle.
-    pub(super) approved: bool,
+    /// The resources whose prune lacks an approval.
+    pub(super) unapproved: LargePrune,
     /// Whether pruning is postponed until all resources are applied.
     pub(super) prunes_last: bool,
     pub(super) hooks: Hooks,

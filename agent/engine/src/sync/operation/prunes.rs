@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_formats::time::Millis;
-use windlass_model::{manifest::ResourceKey, postponed::PostponedPrune, status::PruneSkipReason};
+use windlass_model::{
+    data_kinds::is_container, manifest::ResourceKey, postponed::PostponedPrune, status::PruneSkipReason,
+};
 
 use super::{
     Operation, Runner,
@@ -15,24 +17,26 @@ use super::{
     task::{Task, TaskState, TaskWork, is_application},
 };
 use crate::{
-    action::{Propagation, Work},
+    action::{Failure, FailureReason, Propagation, Work},
     metadata::Metadata as _,
     order::{self, Phase},
     packed::Packed,
     prune::{self, DeletionPermission},
     resume::Cause,
-    sync::{deletion_cause, freeze},
+    sync::{
+        deletion_cause, freeze,
+        pruning::{self, PENDING},
+        view::view_of,
+    },
     tracking,
 };
 
 /// The prune result for a resource that has moved to another Application.
 pub(super) const MOVED_MESSAGE: &str = "not pruned: the resource now belongs to another Application";
 
-/// The message of a prune that waits for the hub.
-const PENDING_MESSAGE: &str = "the resource may have moved to another Application; see the condition PrunePending";
-/// The longest time for which a sync waits for the hub. It then finishes without the prune, because a parent may create
-/// the receiving Application only after this sync. It outlasts the hub's wait for unrelated Applications.
-const PENDING_WAIT_MAX: Millis = Millis::from_secs(30);
+/// The longest time for which a sync waits for a prune. It then finishes without it, because a parent may create the
+/// receiving Application only after this sync. It outlasts the hub's wait for unrelated Applications.
+const PRUNE_WAIT_MAX: Millis = Millis::from_secs(30);
 
 impl TaskPlanner<'_> {
     /// Returns a task for each resource that is no longer in the bundle. The task is skipped if a safeguard applies.
@@ -40,9 +44,15 @@ impl TaskPlanner<'_> {
     pub(super) fn prunes(&self, others: &[Task]) -> Vec<Task> {
         let orphans = self.cache.orphans(self.comparison);
         let orphans: Vec<_> = orphans.filter(|(key, _)| self.includes(key)).collect();
-        let (count, managed) = (orphans.len(), self.cache.ours().count());
-        let over = prune::is_over_budget(self.settings, count, managed) && !self.approved;
-        let needs_approval = format!("pruning {count} of {managed} objects at once needs --approve-prune");
+        let mut large = self.unapproved.clone();
+        large.resources.retain(|key| self.includes(key));
+        if self.is_manual
+            && self.only.is_some()
+            && !prune::is_over_budget(self.settings, &large.resources, large.managed)
+        {
+            large.resources.clear();
+        }
+        let needs_approval = format!("pruning {} at once needs --approve-prune", large.size());
         let mirrored = mirror(orphans.iter().map(|(_, live)| order::wave(&live.object)));
         let applied = others.iter().filter(|task| task.phase == Phase::Sync).map(|task| task.wave);
         // This wave follows every other task of the Sync phase, including other prunes.
@@ -57,33 +67,23 @@ impl TaskPlanner<'_> {
             };
             let (_, version) = live.object.group_version();
             let mut task = Task::new(key.clone().into(), version.into(), Phase::Sync, wave, TaskWork::Prune);
+            if is_container(key) {
+                // A Namespace or CRD stays until the prunes of its contents have been issued.
+                task.rank = usize::MAX;
+            }
             let verdict = prune::prune_permission(&live.object, self.options);
             let (reason, why) = match verdict {
                 _ if self.adopted.contains(key) && self.comparison.placed.complete => (None, ""),
                 DeletionPermission::Kept => (Some(PruneSkipReason::Protected), "no prune"),
                 _ if (self.undoes)(key) && self.comparison.placed.complete => (None, ""),
                 _ if !self.prune => (Some(PruneSkipReason::NotRequested), "requires pruning"),
-                _ if (self.predates_restore)(key) => (
-                    Some(PruneSkipReason::KeptAfterRestore),
-                    "not pruned: the hub was restored or has no record of this resource, so the manifests may be \
-                         older than it; sync with --prune to delete it",
-                ),
-                _ if (self.may_be_adopted)(key) => (
-                    Some(PruneSkipReason::MayBeTakenOver),
-                    "not pruned: the agent lost its checkpoint during a rollout, which may have taken over this \
-                     resource; sync with --prune to delete it",
-                ),
-                _ if (self.spares)(key) => (
-                    Some(PruneSkipReason::KeptForRollback),
-                    "not pruned: this resource is not in the revision being synced, but the latest commit contains \
-                     it, or a rollback may need it; sync with --prune to delete it",
-                ),
+                _ if let Some((reason, why)) = (self.keeps)(key) => (Some(reason), why),
                 _ if !self.comparison.placed.complete => (
                     Some(PruneSkipReason::IncompleteBundle),
                     "not pruned: a manifest or the resource exclusions in argocd-cm are invalid, so the \
                      Application's manifest bundle is incomplete and may lack resources that are still in Git",
                 ),
-                _ if over => (Some(PruneSkipReason::NeedsApproval), needs_approval.as_str()),
+                _ if large.resources.contains(key) => (Some(PruneSkipReason::NeedsApproval), needs_approval.as_str()),
                 DeletionPermission::NeedsConfirmation | DeletionPermission::Allowed => (None, ""),
             };
             if reason.is_some() {
@@ -97,27 +97,47 @@ impl TaskPlanner<'_> {
 }
 
 impl Runner<'_> {
-    /// Delays the task at `index` if it prunes data that may have moved to an Application whose manifests have not
-    /// arrived. Skips the task if that takes long; an automated Application then prunes the resource later.
-    pub(super) fn await_data_move(&mut self, operation: &mut Operation, index: usize, now: Millis) {
-        let is_due = |task: &&Task| task.is_prune() && self.cache.may_contain_data(&task.key) && task.not_before <= now;
-        let Some(task) = operation.tasks().get(index).filter(is_due).filter(|_| !self.record.is_dry_run()) else {
+    /// Delays or skips the task at `index` if it prunes a resource that may have moved to an Application whose manifests
+    /// have not arrived.
+    pub(super) fn await_move(&mut self, operation: &mut Operation, index: usize, now: Millis) {
+        let is_due = |task: &&Task| task.is_prune() && task.not_before <= now && !self.record.is_dry_run();
+        let Some(task) = operation.tasks().get(index).filter(is_due) else { return };
+        if pruning::is_approved_by_user(view_of!(self), self.record, &task.key) {
             return;
-        };
-        let last_wave = self.inputs.rules.has_pending_prune.then(|| wave_after_others(task, operation.tasks()));
+        }
+        let wait = pruning::hub_wait(view_of!(self), &task.key);
+        let wait = wait.map(|wait| (wait, wave_after_others(task, operation.tasks())));
         let Some(task) = operation.task_mut(index) else { return };
-        if last_wave.is_some() && task.waiting_since.is_some_and(|since| now.since(since) >= PENDING_WAIT_MAX) {
-            (task.state, task.skip_reason) = (TaskState::Skipped, Some(PruneSkipReason::MayHaveMoved));
-            task.message = format!("ignored (not pruned: {PENDING_MESSAGE})");
-            if self.inputs.assignment.policy.automated.is_some_and(|automated| automated.prune) {
-                self.record.edit().spared.insert(ResourceKey::clone(&task.key));
+        if let Some((wait @ (reason, message), last_wave)) = wait {
+            // Only the search for the receivers of data is likely to end soon.
+            if wait == PENDING && !has_waited_long(task, now) {
+                self.wait_behind(task, last_wave, message, now);
+                task.awaits_data_move = true;
+            } else {
+                let command = prune::approval_command(&self.inputs.assignment.application, &task.key);
+                self.prune_later(task, reason, &format!("{message}, or run `{command}`"));
             }
-        } else if let Some(last_wave) = last_wave {
-            self.wait_behind(task, last_wave, PENDING_MESSAGE, now);
-            task.awaits_data_move = true;
         } else if let Some(until) = self.pruning.moves_known_at().filter(|until| now < *until) {
             (task.not_before, task.waiting_since) = (until, None);
             task.message.clear();
+        }
+    }
+
+    /// Handles a prune that the caller has refused. The sync waits a while for a blocker that can end by itself.
+    pub(super) fn settle_blocked_prune(&mut self, task: &mut Task, failure: Failure, now: Millis) {
+        if failure.reason == FailureReason::Blocked && !has_waited_long(task, now) {
+            return self.wait_behind(task, wave_after_others(task, self.operations.tasks()), &failure.message, now);
+        }
+        self.prune_later(task, PruneSkipReason::Blocked, &failure.message);
+        self.pruning.block(ResourceKey::clone(&task.key), failure);
+    }
+
+    /// Lets the sync finish without a prune. An Application with automated pruning repeats it when the cause has ended.
+    fn prune_later(&mut self, task: &mut Task, reason: PruneSkipReason, message: &str) {
+        (task.state, task.skip_reason) = (TaskState::Skipped, Some(reason));
+        task.message = format!("ignored (not pruned: {message})");
+        if self.inputs.prunes_automatically() {
+            self.record.edit().waiting_prunes.insert(ResourceKey::clone(&task.key));
         }
     }
 
@@ -160,7 +180,7 @@ impl Runner<'_> {
         if freeze::blocks_prunes(self.inputs, self.record) {
             (task.state, task.skip_reason) = (TaskState::Skipped, Some(PruneSkipReason::Frozen));
             (task.needs_confirmation, task.message) = (false, format!("ignored (not pruned: {})", freeze::FROZEN));
-            if self.inputs.assignment.policy.automated.is_some_and(|automated| automated.prune) {
+            if self.inputs.prunes_automatically() {
                 self.record.edit().spared.insert(ResourceKey::clone(&task.key));
             }
             return None;
@@ -232,6 +252,10 @@ impl Runner<'_> {
         let started_at = self.inputs.time.offset.revert(self.record.running.as_ref()?.started_at);
         Some(*self.operations.began_at.get_or_insert_with(|| started_at.min(now)))
     }
+}
+
+fn has_waited_long(task: &Task, now: Millis) -> bool {
+    task.waiting_since.is_some_and(|since| now.since(since) >= PRUNE_WAIT_MAX)
 }
 
 /// Moves all prune tasks after the last wave of the Sync phase.

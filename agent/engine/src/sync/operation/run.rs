@@ -245,7 +245,7 @@ impl Runner<'_> {
         }
         let (mut changed, mut waits) = (false, None);
         for index in pending {
-            self.await_data_move(operation, index, now);
+            self.await_move(operation, index, now);
             let Some(task) = operation.task_mut(index) else { continue };
             if !task.message.is_empty() {
                 waits = Some(format!("waiting for {}: {}", task.key, task.message));

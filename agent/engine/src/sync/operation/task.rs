@@ -22,7 +22,7 @@ pub(super) struct Task {
     pub(super) version: Arc<str>,
     pub(super) phase: Phase,
     pub(super) wave: i64,
-    /// The position of the kind in the apply order, cached because every step compares all tasks by it.
+    /// The position of the kind in the order of a wave, cached because every step compares all tasks by it.
     pub(super) rank: usize,
     pub(super) work: TaskWork,
     pub(super) state: TaskState,

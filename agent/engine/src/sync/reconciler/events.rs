@@ -216,6 +216,11 @@ impl Reconciler {
         self.history.note_resource(view_of!(self), &mut self.record, &key);
     }
 
+    /// Records that the blocker of one of the [`Self::blocked_prunes`] has ended.
+    pub fn unblock_prune(&mut self, key: &ResourceKey) {
+        self.pruning.unblock(key);
+    }
+
     /// Lists all observed kinds again, so that every resource is compared with fresh data.
     pub fn handle_refresh(&mut self) {
         self.cache.forget(None);

@@ -12,12 +12,14 @@ use windlass_protocol::message::Assignment;
 
 use super::Reconciler;
 use crate::{
-    resume::{Cause, ResumePoint},
+    hook::{self, Role},
+    packed::Packed,
+    resume::ResumePoint,
     status::StatusView,
     sync::{
         dependencies::{self, DependencyStatus, DependencyStatuses},
         managed::{self, ManagedObject},
-        postponed,
+        postponed, pruning,
         site_rollback::{self, SiteRollbackView},
         view::view_of,
     },
@@ -115,14 +117,31 @@ impl Reconciler {
             || rules.observes
             || rules.freeze.is_some()
             || rules.has_render_failure;
-        let may_have_moved = rules.has_pending_prune;
+        let may_have_moved = rules.has_pending_prune || rules.has_delayed_prune;
         !is_denied && !is_stopped && !may_have_moved && postponed::is_wanted(view_of!(self), prune) == Some(true)
     }
 
-    /// Returns whether a resource is a StatefulSet that deletes its claims with it.
+    /// Returns whether deleting a resource may destroy data.
     #[must_use]
-    pub fn deletes_claims(&self, key: &ResourceKey) -> bool {
-        self.cache.get(key).is_some_and(|live| live.facts.deletes_claims)
+    pub fn may_contain_data(&self, key: &ResourceKey) -> bool {
+        view_of!(self).may_contain_data(key)
+    }
+
+    /// Returns the resources whose prune the caller has refused with [`crate::FailureReason::Blocked`].
+    pub fn blocked_prunes(&self) -> impl Iterator<Item = &ResourceKey> {
+        self.pruning.blocked()
+    }
+
+    /// Returns a resource of this Application that matches `is_such`, exists, and is not being deleted. Hooks and the
+    /// objects of controllers are left out, because no user prunes them.
+    pub fn find_resource(&self, is_such: &dyn Fn(&ResourceKey) -> bool) -> Option<&ResourceKey> {
+        let mut found = self.cache.ours().filter(|(key, _)| is_such(key)).map(|(key, live)| (key, &live.object));
+        let stays = |object: &Packed| {
+            hook::role(object) == Role::Resource
+                && !tracking::is_terminating(object)
+                && !tracking::is_controlled(object)
+        };
+        found.find(|(_, object)| stays(object)).map(|(key, _)| key)
     }
 
     /// Returns whether the Application itself is being deleted.
@@ -143,19 +162,10 @@ impl Reconciler {
         !self.operations.unreported().is_empty() && self.record.is_saved(&self.schedule)
     }
 
-    /// Returns whether the current deletions come from a requested sync or from deleting the Application, as opposed to
-    /// an automatic sync.
+    /// Returns whether a user has approved the prune of this resource in the running sync.
     #[must_use]
-    pub fn is_deletion_requested(&self) -> bool {
-        self.record.is_deleting()
-            || self.record.running.as_ref().is_some_and(|running| matches!(running.cause, Cause::Requested(_)))
-    }
-
-    /// Returns whether a user has approved pruning for the released bundle.
-    #[must_use]
-    pub fn has_prune_approval(&self) -> bool {
-        self.inputs.assignment.released.as_ref().is_some_and(|released| self.inputs.is_prune_approved(released))
-            || crate::sync::site_request::is_prune_approved(&self.record)
+    pub fn has_prune_approval(&self, key: &ResourceKey) -> bool {
+        pruning::is_approved_by_user(view_of!(self), &self.record, key)
     }
 
     /// Returns the digests of the bundles whose manifests are required and have not been supplied yet.

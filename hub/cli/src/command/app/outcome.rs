@@ -182,6 +182,7 @@ fn check_results<'a>(
                     PruneSkipReason::NeedsApproval
                         | PruneSkipReason::Cancelled
                         | PruneSkipReason::MayHaveMoved
+                        | PruneSkipReason::Blocked
                         | PruneSkipReason::Frozen
                 )
             })
@@ -267,8 +268,14 @@ fn pending_prune_message(app: &Value, again: &str) -> Option<String> {
         () if reasons.contains(&PruneSkipReason::MayHaveMoved) => {
             let name = view::qualified(app);
             format!(
-                "were not pruned because they may have moved to another Application: run `windlass app get {name}`, \
-                 and sync again once the condition PrunePending has ended"
+                "were not pruned because they may have moved to another Application: run `windlass app get {name}` \
+                 to see the cause and the next step"
+            )
+        }
+        () if reasons.contains(&PruneSkipReason::Blocked) => {
+            format!(
+                "were not pruned: run `windlass app get {}`, and see the condition PruneBlocked",
+                view::qualified(app)
             )
         }
         () if reasons.contains(&PruneSkipReason::Frozen) => {

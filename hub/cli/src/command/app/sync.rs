@@ -43,10 +43,11 @@ pub(crate) struct Sync {
     /// Delete resources that are no longer in Git
     #[arg(long)]
     prune: bool,
-    /// Approve pruning more than half of the Application's resources
+    /// Approve a large prune, or one that waits
     ///
-    /// Pruning more than half of the resources, and more than 5, requires this approval. It applies only to the
-    /// revision that the Application currently shows.
+    /// Pruning more than half of the resources requires this approval if they are more than 5 or include a claim. It
+    /// applies only to the revision that the Application currently shows. To end the wait of a resource with data, also
+    /// name it with --resource.
     #[arg(long)]
     approve_prune: bool,
     /// Deploy the revision even if a rollout has rolled it back, or a dependency is not ready

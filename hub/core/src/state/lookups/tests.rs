@@ -108,6 +108,7 @@ fn assert_lookups(record: &ObjectRecord) {
         has_comparison_error: status.conditions().any(|condition| condition.kind() == "ComparisonError"),
         has_invalid_spec: status.conditions().any(|condition| condition.kind() == "InvalidSpecError"),
         has_pending_prune: status.conditions().any(|condition| condition.kind() == "PrunePending"),
+        has_delayed_prune: status.conditions().any(|condition| condition.kind() == "PruneDelayed"),
         has_changed_rendering: status.conditions().any(|condition| condition.kind() == "RenderingChanged"),
         is_sync_unknown: status.sync().status_text() == "Unknown",
         is_terminating: status.operation_state().phase() == Some(OperationPhase::Terminating),

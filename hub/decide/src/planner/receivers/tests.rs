@@ -13,7 +13,15 @@ const LONG: Duration = Duration::from_secs(3_600);
 fn place() -> Place {
     let (cluster, repository) = (CLUSTER.to_owned(), RepositoryUrl::new(SHOP).identity());
     let (namespace, project) = ("shop".to_owned(), "default".to_owned());
-    Place { cluster, repository, namespace, project, has_data: true, resources: Some(BTreeSet::new()) }
+    Place {
+        cluster,
+        repository,
+        namespace,
+        project,
+        has_data: true,
+        resources: Some(BTreeSet::new()),
+        ..Place::default()
+    }
 }
 
 fn child(repository: &str, path: &str, cluster: &str, namespace: &str) -> Value {
@@ -126,7 +134,8 @@ fn delays() -> impl Strategy<Value = Delay> {
 
 proptest! {
     #[test]
-    fn an_unrelated_receiver_holds_data_for_long_exactly_if_it_may_deploy_there(
+    fn an_unrelated_receiver_delays_data_only_while_it_is_evaluated_or_after_an_upgrade(
+        is_inherited in any::<bool>(),
         cluster in proptest::sample::select(vec!["*", "east", "west"]),
         namespace in proptest::sample::select(vec!["*", "shop", "tenant", "!shop"]),
         project in proptest::sample::select(vec!["tenant", "default"]),
@@ -134,11 +143,12 @@ proptest! {
         hours in 1..1_000_u64,
     ) {
         let applications = with_tenant(&json!([{"name": cluster, "namespace": namespace}]));
+        let counts = is_inherited || delay == Delay::Evaluating;
         let receiver = receiver((project, OWN, "tenant"), delay);
         let waited = Duration::from_secs(hours * 3_600);
-        let awaited = receiver.awaited_in(&applications, &place(), waited);
+        let awaited = receiver.awaited_in(&applications, &Place { is_inherited, ..place() }, waited);
         let may_deploy = project == "default" || (cluster != "west" && matches!(namespace, "*" | "shop"));
-        prop_assert_eq!(awaited.is_some(), may_deploy);
+        prop_assert_eq!(awaited.is_some(), may_deploy && counts);
         prop_assert_eq!(receiver.awaited_in(&applications, &Place { has_data: false, ..place() }, waited), None);
     }
 
@@ -158,7 +168,7 @@ proptest! {
 
 proptest! {
     #[test]
-    fn data_outside_the_destination_namespace_waits_for_whoever_may_deploy_it(
+    fn data_outside_the_destination_namespace_waits_for_a_related_receiver_that_may_deploy_it(
         (kind, namespace, is_permitted) in proptest::sample::select(vec![
             ("PersistentVolume", "", true),
             ("Namespace", "", false),
@@ -171,7 +181,7 @@ proptest! {
         let applications = with_tenant(&json!([{"name": cluster, "namespace": "tenant"}]));
         let key = ResourceKey { group: String::new(), kind: kind.into(), namespace: namespace.into(), name: "a".into() };
         let holds = |resources: Option<BTreeSet<ResourceKey>>| {
-            let receiver = receiver(("tenant", OWN, "tenant"), delay.clone());
+            let receiver = receiver(("tenant", SHOP, "tenant"), delay.clone());
             receiver.awaited_in(&applications, &Place { resources, ..place() }, LONG).is_some()
         };
         prop_assert_eq!(holds(Some(BTreeSet::from([key]))), is_permitted && cluster == "east");
@@ -247,11 +257,37 @@ fn a_destination_from_a_generator_has_the_authority_of_its_inputs() {
 }
 
 #[test]
-fn only_a_failing_application_of_the_same_project_and_repository_is_left_to_the_agent() {
+fn only_a_deletion_beside_a_failing_application_of_the_same_project_and_repository_is_left_to_the_agent() {
     let applications = with_tenant(&json!([{"name": "east", "namespace": "shop"}]));
-    let holds = |project: &str, url: &str| {
-        receiver((project, url, "shop"), Delay::Unrendered).awaited_in(&applications, &place(), LONG).is_some()
+    let waits = |project: &str, url: &str, is_deleted| {
+        let place = Place { is_deleted, ..place() };
+        receiver((project, url, "shop"), Delay::Unrendered).awaited_in(&applications, &place, LONG).is_some()
     };
-    assert!(!holds("default", SHOP));
-    assert!(holds("default", OWN) && holds("tenant", SHOP));
+    assert!(!waits("default", SHOP, true) && waits("default", SHOP, false));
+    assert!(waits("default", OWN, true) && waits("tenant", SHOP, true));
+}
+
+#[test]
+fn a_failing_owner_of_another_repository_counts_only_with_a_related_application() {
+    let applications = with_tenant(&json!([]));
+    let mut set = Receiver { reach: Reach::AnyCluster, ..receiver(("default", OWN, "{{name}}"), Delay::Stopped) };
+    set.claim.uid = "set-uid".to_owned();
+    let waits = |owner: &str| {
+        let place = Place { related_owners: [owner.to_owned()].into(), ..place() };
+        set.awaited_in(&applications, &place, LONG).is_some()
+    };
+    assert!(waits("set-uid") && !waits("other-uid"));
+}
+
+#[test]
+fn a_receiver_is_related_to_data_in_the_namespace_that_it_targets() {
+    let applications = with_tenant(&json!([]));
+    let waits = |kind: &str, namespace: &str, name: &str| {
+        let key =
+            ResourceKey { group: String::new(), kind: kind.into(), namespace: namespace.into(), name: name.into() };
+        let place = Place { resources: Some([key].into()), ..place() };
+        receiver(("default", OWN, "blog"), Delay::Stopped).awaited_in(&applications, &place, LONG).is_some()
+    };
+    assert!(waits("PersistentVolumeClaim", "blog", "data") && waits("Namespace", "", "blog"));
+    assert!(!waits("PersistentVolumeClaim", "third", "blog"));
 }

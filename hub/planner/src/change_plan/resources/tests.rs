@@ -50,6 +50,7 @@ fn comparison(before: &[Value], after: &[Value]) -> Comparison {
         cascades: true,
         is_denied: false,
         argo_cd_namespace: None,
+        data_kinds: DataKinds::default(),
     }
 }
 

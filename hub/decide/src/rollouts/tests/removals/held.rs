@@ -73,7 +73,7 @@ impl Site {
     ) -> RecoveryReview {
         let keys = HeldSelection::default().select(self.state(), |_, _| true).unwrap();
         let (state, applications) = (Arc::new(self.state().clone()), Applications::new(self.state()));
-        let mut reviewer = Reviewer::new(state, applications, windlass_engine::neighbours::may_hold_data);
+        let mut reviewer = Reviewer::new(state, applications);
         reviewer.owners_of(&keys).into_iter().for_each(|owner| reviewer.record_owner(owner, changes.clone()));
         keys.iter().for_each(|key| reviewer.add(key, manifests(&key.name.name), |_| true));
         reviewer.finish()
@@ -212,7 +212,7 @@ fn a_review_shows_what_a_lost_edit_has_kept_the_agent_from_doing() {
     // The agent has rules that the hub lacks, and has not applied its release.
     site.report_running("b", "v1");
     let (state, keys) = (Arc::new(site.state().clone()), [key("a"), key("b")]);
-    let mut reviewer = Reviewer::new(Arc::clone(&state), Applications::new(&state), |_| false);
+    let mut reviewer = Reviewer::new(Arc::clone(&state), Applications::new(&state));
     reviewer.compare_rules(&keys, Moment { calendar: &Hours, now: site.hub.clock });
     for key in &keys {
         let left =

@@ -1,0 +1,189 @@
+//! Tests of the prunes that a sync leaves out, and of the ways in which their wait ends.
+
+use serde_json::Value;
+use windlass_engine::FailureReason;
+use windlass_formats::time::Millis;
+use windlass_model::{
+    manifest::ResourceKey,
+    resource::APPROVE_PRUNE_OPTION,
+    status::{OperationPhase, SyncStatus, conditions},
+};
+use windlass_protocol::{message::Automated, rules::ApplicationRules};
+
+use crate::{driver::*, rollback::claim};
+
+const MINUTE: Millis = Millis(60_000);
+const HOUR: Millis = Millis(3_600_000);
+
+fn synced(automated: Automated, manifests: &[Value]) -> Driver {
+    let mut driver = Driver::new(Some(automated));
+    driver.release(manifests);
+    driver.run(MINUTE);
+    driver.writes();
+    driver
+}
+
+fn deletions(driver: &mut Driver) -> Vec<String> {
+    driver
+        .writes()
+        .iter()
+        .filter_map(|line| Some(line.strip_prefix("delete ")?.rsplit('/').next()?.to_owned()))
+        .collect()
+}
+
+fn messages(driver: &Driver, kind: &str) -> Vec<String> {
+    driver.status().conditions.into_iter().filter(|it| it.kind == kind).map(|it| it.message).collect()
+}
+
+fn key(kind: &str, name: &str) -> ResourceKey {
+    ResourceKey { group: String::new(), kind: kind.into(), namespace: "default".into(), name: name.into() }
+}
+
+fn approve(driver: &mut Driver, resources: Vec<ResourceKey>) {
+    driver.assignment.policy.prune_approval = driver.assignment.released.as_ref().map(|it| it.digest.to_string());
+    driver.sync(|operation| {
+        (operation.prune, operation.resources) = (true, resources);
+        operation.sync_options.push(APPROVE_PRUNE_OPTION.to_owned());
+    });
+    driver.run(MINUTE);
+}
+
+fn configs(prefix: &str, count: usize) -> Vec<Value> {
+    (0..count).map(|number| config(&format!("{prefix}{number}"), "1")).collect()
+}
+
+#[test]
+fn a_blocked_prune_fails_nothing_and_happens_when_its_cause_has_ended() {
+    for self_heal in [false, true] {
+        let mut driver = synced(Automated { self_heal, ..ALL }, &[config("a", "1"), config("old", "1")]);
+        driver.refuses = Some(("old", FailureReason::Blocked));
+        driver.release(&[config("a", "2"), hook("done", "PostSync", "ok")]);
+        driver.run(Millis(120_000));
+        assert_eq!(driver.phase().0, OperationPhase::Succeeded);
+        assert!(driver.live("Job", "done").is_some());
+        assert_eq!(messages(&driver, conditions::PRUNE_BLOCKED).len(), 1);
+        let sequence = driver.reconciler.resume_point().sequence;
+        driver.run(HOUR);
+        assert_eq!(driver.reconciler.resume_point().sequence, sequence, "no operation repeats the prune");
+        driver.restart();
+        driver.run(MINUTE);
+        assert_eq!(Vec::from_iter(driver.reconciler.blocked_prunes()), [&key("ConfigMap", "old")]);
+        driver.refuses = None;
+        driver.reconciler.unblock_prune(&key("ConfigMap", "old"));
+        driver.run(MINUTE);
+        assert!(driver.live("ConfigMap", "old").is_none());
+        assert_eq!((driver.status().sync, driver.status().conditions), (SyncStatus::Synced, Vec::new()));
+    }
+}
+
+#[test]
+fn an_unapproved_prune_prints_its_command_until_git_has_the_resource_again() {
+    let mut driver = synced(ALL, &[config("a", "1"), config("old", "1")]);
+    driver.refuses = Some(("old", FailureReason::Unapproved));
+    driver.release(&[config("a", "1")]);
+    driver.run(MINUTE);
+    let shown = messages(&driver, conditions::PRUNE_BLOCKED).join("");
+    assert!(shown.contains("--prune --approve-prune --resource :ConfigMap:default/old"), "{shown}");
+    assert_eq!(driver.reconciler.blocked_prunes().count(), 0);
+    driver.release(&[config("a", "2"), config("old", "1")]);
+    driver.run(MINUTE);
+    assert_eq!(driver.status().conditions, []);
+}
+
+#[test]
+fn a_delayed_prune_does_not_delay_its_sync() {
+    let mut driver = synced(Automated { self_heal: false, ..ALL }, &[config("a", "1"), config("old", "1")]);
+    driver.reconciler.handle_rules(ApplicationRules { has_delayed_prune: true, ..ApplicationRules::default() });
+    driver.release(&[config("a", "2")]);
+    driver.run(Millis(1_000));
+    assert_eq!(driver.phase().0, OperationPhase::Succeeded);
+    driver.run(HOUR);
+    assert_eq!(driver.writes(), ["apply ConfigMap default/a"]);
+    driver.reconciler.handle_rules(ApplicationRules::default());
+    driver.run(MINUTE);
+    assert_eq!(deletions(&mut driver), ["old"]);
+}
+
+#[test]
+fn an_approval_ends_the_wait_of_data_only_if_it_names_the_resource() {
+    let kept = configs("kept", 3);
+    let mut driver = synced(ALL, &[kept.clone(), vec![config("old", "1"), claim("data", "1Gi")]].concat());
+    let rules = ApplicationRules { has_pending_prune: true, has_delayed_prune: true, ..ApplicationRules::default() };
+    driver.reconciler.handle_rules(rules);
+    driver.release(&kept);
+    driver.run(MINUTE);
+    assert!(deletions(&mut driver).is_empty());
+    approve(&mut driver, Vec::new());
+    assert_eq!(deletions(&mut driver), ["old"]);
+    approve(&mut driver, vec![key("PersistentVolumeClaim", "data")]);
+    assert_eq!(deletions(&mut driver), ["data"]);
+}
+
+#[test]
+fn a_new_prefix_needs_an_approval_that_stops_no_later_prune() {
+    let mut driver = synced(ALL, &configs("old", 7));
+    driver.release(&configs("new", 7));
+    driver.run(MINUTE);
+    driver.restart();
+    driver.run(HOUR);
+    assert!(deletions(&mut driver).is_empty());
+    assert_eq!(messages(&driver, conditions::SYNC_ERROR).len(), 1);
+    let digest = driver.release(&configs("new", 6));
+    driver.run(MINUTE);
+    assert_eq!(deletions(&mut driver), ["new6"]);
+    driver.assignment.policy.prune_approval = Some(digest.to_string());
+    driver.assign();
+    driver.run(MINUTE);
+    assert_eq!(deletions(&mut driver).len(), 7);
+}
+
+#[test]
+fn approving_one_resource_does_not_approve_the_rest_of_a_large_prune() {
+    let mut driver = synced(ALL, &configs("old", 8));
+    driver.release(&configs("old", 1));
+    driver.run(MINUTE);
+    approve(&mut driver, vec![key("ConfigMap", "old1")]);
+    driver.sync(|_| {});
+    driver.run(HOUR);
+    assert_eq!(deletions(&mut driver), ["old1"]);
+    approve(&mut driver, Vec::new());
+    assert_eq!(deletions(&mut driver).len(), 6);
+}
+
+#[test]
+fn replaced_generated_resources_need_no_approval() {
+    let generated = |hash: &str| Vec::from_iter((0..7).map(|number| config(&format!("map{number}-{hash}"), "1")));
+    let mut driver = synced(ALL, &generated("5k8hd2b6fm"));
+    driver.release(&generated("t7c94gmk2d"));
+    driver.run(MINUTE);
+    assert_eq!(deletions(&mut driver).len(), 7);
+}
+
+#[test]
+fn a_claim_needs_an_approval_if_most_of_a_small_application_would_go() {
+    let mut driver = synced(ALL, &[claim("data", "1Gi"), config("a", "1"), config("b", "1")]);
+    driver.release(&[config("a", "1")]);
+    driver.run(HOUR);
+    assert!(deletions(&mut driver).is_empty());
+}
+
+#[test]
+fn an_upgrade_releases_no_prune_that_was_waiting() {
+    let mut driver = synced(ALL, &[configs("kept", 2), vec![config("old", "1")]].concat());
+    driver.refuses = Some(("old", FailureReason::Blocked));
+    driver.release(&configs("kept", 2));
+    driver.run(MINUTE);
+    let stored = driver.disk.as_mut().unwrap();
+    (stored.kept_since_upgrade, stored.waiting_prunes) = (None, Default::default());
+    driver.refuses = None;
+    driver.restart();
+    driver.run(HOUR);
+    assert_eq!(messages(&driver, conditions::PRUNE_BLOCKED).len(), 1);
+    driver.release(&configs("kept", 1));
+    driver.run(MINUTE);
+    assert!(driver.live("ConfigMap", "old").is_some() && driver.live("ConfigMap", "kept1").is_none());
+    driver.sync(|operation| operation.prune = true);
+    driver.run(MINUTE);
+    assert!(driver.live("ConfigMap", "old").is_none());
+    assert_eq!(driver.status().conditions, []);
+}

@@ -1,0 +1,181 @@
+//! Collects the cluster's facts for [`may_delete`], and carries out or refuses the deletions that the reconcilers request.
+
+use windlass_engine::{
+    ActionId, Failure, FailureReason, GroupKind, Outcome, Packed, Propagation,
+    neighbours::{Blocker, DeletingApplication, Disposal, Neighbour, UnknownManifestsReason, are_siblings, may_delete},
+    tracking,
+};
+use windlass_formats::time::Millis;
+use windlass_model::{
+    data_kinds::is_container,
+    deletion_cause::{DeletionCause, DeletionReason},
+    manifest::ResourceKey,
+};
+
+use super::{
+    Executor, Key,
+    perform::{Performer, failure},
+    slot::Slot,
+};
+use crate::cluster::{ClusterError, ClusterPort, Freshness};
+
+/// The interval at which the blocker of a prune is checked again. Each check reads the keys of all manifests.
+const REVIEW_INTERVAL: Millis = Millis::from_secs(5);
+
+/// A reconciler's request to delete one object.
+pub(super) struct RequestedDeletion {
+    pub(super) object: ResourceKey,
+    pub(super) version: Option<String>,
+    pub(super) uid: Option<String>,
+    pub(super) propagation: Propagation,
+    pub(super) cause: Box<DeletionCause>,
+}
+
+/// The objects that Kubernetes deletes together with a Namespace or CRD.
+enum Contents {
+    OfNamespace(String),
+    OfKind(GroupKind),
+}
+
+impl Contents {
+    fn include(&self, key: &ResourceKey) -> bool {
+        match self {
+            Self::OfNamespace(namespace) => key.namespace == *namespace,
+            Self::OfKind(kind) => *kind == GroupKind::of(key),
+        }
+    }
+}
+
+/// Fails if a Namespace has a claim, or a CRD has an object, that is not being deleted.
+async fn check_empty(port: &dyn ClusterPort, container: &ResourceKey) -> Result<(), Failure> {
+    let defined = container.name.split_once('.').filter(|_| !container.group.is_empty());
+    let (plural, group) = defined.unwrap_or(("persistentvolumeclaims", ""));
+    let (namespace, freshness) =
+        if defined.is_some() { ("", Freshness::Fresh) } else { (&*container.name, Freshness::Cached) };
+    let counted = async {
+        // The agent has not discovered a kind of which no Application has resources.
+        let discovery = port.discovery(freshness).await?;
+        let Some(kind) = discovery.kind_of(group, plural) else { return Ok(0) };
+        let reduce = |object: Packed| object.without_content();
+        let objects = port.list_packed(discovery.find(group, &kind.kind, None)?, namespace, "", reduce).await?;
+        Ok::<_, ClusterError>(objects.iter().filter(|object| !tracking::is_terminating(*object)).count())
+    };
+    let message = match counted.await {
+        Ok(0) => return Ok(()),
+        // The objects are not named, because they may be another tenant's.
+        Ok(count) => format!("the last sync found other {plural} ({count}) that would be deleted with it"),
+        Err(error) if error.is_not_found() => return Ok(()),
+        Err(error) => match failure(&error) {
+            outage if outage.reason == FailureReason::Unavailable => return Err(outage),
+            _ => format!("failed to check whether its deletion would also delete {plural}: {error}"),
+        },
+    };
+    Err(Failure::new(FailureReason::Unapproved, message))
+}
+
+impl Executor {
+    /// Starts a deletion, unless the cluster's other resources forbid it. `acting` has the identity that writes.
+    pub(super) fn start_deletion(
+        &mut self,
+        (key, id): (&Key, ActionId),
+        (performer, acting): (Performer, Performer),
+        request: RequestedDeletion,
+    ) {
+        let RequestedDeletion { object, version, uid, propagation, cause } = request;
+        let Some(slot) = self.slots.get(key) else { return };
+        let is_prune = matches!(cause.reason, DeletionReason::Prune | DeletionReason::Rollback);
+        // An object that this Application deletes in order to recreate it, such as a hook, is not moving to another one.
+        let is_own = !slot.ending && slot.reconciler.has_own(&object);
+        let must_be_empty = is_prune && is_container(&object) && !slot.reconciler.has_prune_approval(&object);
+        match if is_own { Ok(Disposal::Delete) } else { self.disposal(key, slot, &object) } {
+            Err(blocker) => self.finish_later(key, id, Outcome::Failed(blocker.failure(is_prune))),
+            Ok(Disposal::Untrack) => {
+                tracing::info!(application = %key.0, %object, "not deleting the resource, because manifests in Git need it");
+                self.untrack(key, id, performer, object, uid);
+            }
+            Ok(Disposal::Delete) => self.perform(key, id, async move {
+                if must_be_empty && let Err(failure) = check_empty(&*performer.port, &object).await {
+                    return Outcome::Failed(failure);
+                }
+                acting.remove(&object, version.as_deref(), uid, propagation, &cause).await
+            }),
+        }
+    }
+
+    /// Tells a reconciler which of its blocked prunes may continue, if that check is due.
+    pub(super) fn review_blocked_prunes(&mut self, key: &Key, now: Millis) {
+        let Some(slot) = self.slots.get(key).filter(|slot| slot.review_at.is_some_and(|at| at <= now)) else { return };
+        let free = slot.reconciler.blocked_prunes().filter(|object| self.disposal(key, slot, object).is_ok());
+        let free: Vec<ResourceKey> = free.cloned().collect();
+        let Some(slot) = self.slots.get_mut(key) else { return };
+        free.iter().for_each(|object| slot.reconciler.unblock_prune(object));
+        slot.review_at = None;
+        // The poll schedules the next check.
+        self.dirty.insert(key.clone());
+    }
+
+    /// Schedules [`Self::review_blocked_prunes`] if a reconciler has a blocked prune.
+    pub(super) fn schedule_review(&mut self, key: &Key, now: Millis) {
+        if let Some(slot) = self.slots.get_mut(key).filter(|slot| slot.reconciler.blocked_prunes().next().is_some()) {
+            slot.review_at.get_or_insert_with(|| now.plus(REVIEW_INTERVAL));
+        }
+    }
+
+    fn disposal(&self, key: &Key, own: &Slot, object: &ResourceKey) -> Result<Disposal, Blocker> {
+        let (contents, now) = (self.contents(object), self.clock.now());
+        let is_inside = |other: &ResourceKey| contents.as_ref().is_some_and(|contents| contents.include(other));
+        let is_affected = |other: &ResourceKey| other == object || is_inside(other);
+        if let Some((name, _)) = self.downloading.iter().find(|(_, other)| other.may_want(&is_affected)) {
+            return Err(Blocker::Downloading(name.clone()));
+        }
+        // The Application's own resources need their Namespace and CRD too.
+        let slots = self.slots.iter().filter(|(other, slot)| !slot.ending && (*other != key || contents.is_some()));
+        let neighbours = slots.map(|(other, slot)| Neighbour {
+            name: &other.0,
+            is_near: slot.reconciler.assignment().namespace == object.namespace
+                || slot.reconciler.desires(&|other| other.namespace == object.namespace) == Some(true),
+            is_sibling: are_siblings(&own.failed_sibling, &other.0.to_string(), &slot.failed_sibling),
+            wants: if other == key {
+                slot.reconciler.desires(&is_inside)
+            } else {
+                slot.reconciler.desires(&is_affected)
+            },
+            keeps: contents.as_ref().and_then(|_| slot.reconciler.find_resource(&is_inside)),
+            unknown_reason: self.unknown_reason(other, slot),
+        });
+        // A new Application whose assignment has arrived is already included in `neighbours`.
+        let has_arrived =
+            |name: &str| self.slots.iter().any(|(other, slot)| !slot.ending && other.0.to_string() == name);
+        let newcomers = self.rules.newcomers_for(object).filter(|(name, _)| !has_arrived(name));
+        let owner = DeletingApplication {
+            unchanged_for: now.since(own.assigned_at),
+            deleting_for: own.ending_since.map(|since| now.since(since)),
+            deletes_data: own.reconciler.may_contain_data(object),
+        };
+        may_delete(object, owner, neighbours, newcomers)
+    }
+
+    /// Returns why an Application's current manifests are unknown. A paused Application stops no deletion.
+    fn unknown_reason(&self, key: &Key, slot: &Slot) -> Option<UnknownManifestsReason> {
+        let (rules, assignment) = (self.rules.of(&key.0, &key.1), slot.reconciler.assignment());
+        if assignment.target.is_none() && assignment.released.is_none() {
+            Some(UnknownManifestsReason::NeverRendered)
+        } else if rules.has_render_failure {
+            Some(UnknownManifestsReason::RenderFailure)
+        } else {
+            let is_resumed = !rules.skip_reconcile && self.clock.now() < slot.outdated_until?;
+            is_resumed.then_some(UnknownManifestsReason::Resumed)
+        }
+    }
+
+    fn contents(&self, object: &ResourceKey) -> Option<Contents> {
+        if !is_container(object) {
+            return None;
+        }
+        if object.group.is_empty() {
+            return Some(Contents::OfNamespace(object.name.clone()));
+        }
+        let (plural, group) = object.name.split_once('.')?;
+        self.discovery.as_ref()?.kind_of(group, plural).map(Contents::OfKind)
+    }
+}

@@ -1,0 +1,3 @@
+apiVersion: containers.example.com/v1
+kind: Vault
+metadata: {name: manual}
