@@ -1,5 +1,6 @@
 //! The only function that deletes an object in the cluster. A test in `tests/it/tidy` enforces this.
 
+use windlass_engine::may_delete::DeletePermit;
 use windlass_model::{deletion_cause::DeletionCause, ids::NamespacedName};
 
 use crate::cluster::{ClusterError, ClusterPort, DeleteOptions, Deletion, Target};
@@ -16,6 +17,7 @@ pub(crate) struct DeleteRequest<'a> {
 /// Logs the cause and sends the request. The log comes first, because a request without a response may have succeeded.
 pub(crate) async fn delete_resource(
     port: &dyn ClusterPort,
+    _: DeletePermit,
     request: DeleteRequest<'_>,
 ) -> Result<Deletion, ClusterError> {
     let DeleteRequest { application, target, options, cause } = request;

@@ -141,6 +141,7 @@ declare namespace Api {
     sync?: RevisionFields & { status: string };
     health?: Health;
     conditions?: ApplicationCondition[];
+    blockers?: Blocker[];
     dependencies?: { namespace: string; name: string; state?: string; message?: string }[];
     operationState?: OperationState;
     history?: HistoryEntry[];
@@ -152,6 +153,17 @@ declare namespace Api {
   interface Health {
     status?: string;
     message?: string;
+  }
+
+  interface Blocker {
+    reason: string;
+    message: string;
+    error?: boolean;
+    resources?: ResourceKey[];
+    since?: string;
+    ends: string;
+    until?: string;
+    command?: string;
   }
 
   interface ApplicationCondition {

@@ -507,6 +507,9 @@ pub struct Detail {
     pub sync_started_at: String,
     /// The entries of `status.conditions` that the agent detected.
     pub conditions: Vec<windlass_model::status::Condition>,
+    /// The entries of `status.blockers` that the agent detected. Agents before 0.3.0 report only conditions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub blockers: Vec<windlass_model::status::blocker::Blocker>,
     /// The images of the live resources, for `status.summary.images`. Older agents omit it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub images: Option<Vec<String>>,

@@ -18,6 +18,7 @@ mod argo_import;
 mod argo_settings;
 mod argocd_cli;
 mod backup;
+mod blockers;
 mod cases;
 mod charts;
 mod checks;

@@ -1,5 +1,6 @@
-//! Generates the manual's references for kinds and conditions from the code, and tests that the pages are current.
+//! Generates the manual's references for kinds, conditions and blockers from the code, and tests that the pages are current.
 
+mod blockers;
 mod conditions;
 mod kinds;
 
@@ -20,6 +21,12 @@ fn the_kinds_reference_is_current() -> Result<()> {
 fn the_conditions_reference_is_current() -> Result<()> {
     let origin = "protocol/model/src/status/catalogue.rs and tests/it/reference/conditions.rs";
     check_page("conditions.md", origin, &conditions::blocks())
+}
+
+#[test]
+fn the_blockers_reference_is_current() -> Result<()> {
+    let origin = "protocol/model/src/status/blocker/reason.rs, agent/engine/src/may_delete.rs and tests/it/reference/blockers.rs";
+    check_page("blockers.md", origin, &blockers::blocks())
 }
 
 /// Returns whether the user asked for generated documentation to be rewritten instead of only checked.

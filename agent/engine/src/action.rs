@@ -8,9 +8,13 @@ use std::{fmt, sync::Arc};
 
 use serde_json::Value;
 use windlass_formats::time::Millis;
-use windlass_model::{deletion_cause::DeletionCause, manifest::ResourceKey};
+use windlass_model::{
+    deletion_cause::DeletionCause,
+    manifest::ResourceKey,
+    status::blocker::{Blocker, Reason},
+};
 
-use crate::{discovery::GroupKind, metadata::Metadata, packed::Packed, resume::ResumePoint};
+use crate::{discovery::GroupKind, may_delete::DeletePermit, metadata::Metadata, packed::Packed, resume::ResumePoint};
 
 /// The ID of an action, unique within one [`crate::Reconciler`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,6 +69,8 @@ pub enum Work {
         propagation: Propagation,
         /// The caller must log the cause.
         cause: Box<DeletionCause>,
+        /// A caller that knows other Applications must [confirm](DeletePermit::confirm) the permit with those facts.
+        permit: DeletePermit,
     },
     /// Removes the tracking annotation, owner label and hook finalizer from an object if its UID matches. Respond with
     /// [`Outcome::Applied`] or [`Outcome::Gone`].
@@ -261,13 +267,28 @@ pub struct Failure {
     pub message: String,
     /// The delay that the API server requested with `Retry-After`, or zero.
     pub pause: Millis,
+    /// The safeguard that has refused a deletion.
+    pub blocker: Option<Box<Blocker>>,
 }
 
 impl Failure {
     /// Returns a failure without a retry delay.
     #[must_use]
     pub fn new(reason: FailureReason, message: impl Into<String>) -> Self {
-        Self { reason, message: message.into(), pause: Millis(0) }
+        Self { reason, message: message.into(), pause: Millis(0), blocker: None }
+    }
+
+    /// Returns the refusal of a deletion. A sync can finish without a prune, while any other deletion is retried. So is
+    /// a delay that is too short for a message.
+    #[must_use]
+    pub fn blocked(blockers: Vec<Blocker>, permit: DeletePermit) -> Self {
+        let blocker = blockers.into_iter().next().unwrap_or_default();
+        let reason = match blocker.reason {
+            _ if !permit.is_for_prune() || blocker.message.is_empty() => FailureReason::NotYet,
+            Reason::ForeignContents => FailureReason::Unapproved,
+            _ => FailureReason::Blocked,
+        };
+        Self { blocker: Some(Box::new(blocker.clone())), ..Self::new(reason, blocker.message) }
     }
 
     /// Sets the retry delay that the API server requested.
@@ -291,7 +312,7 @@ pub enum FailureReason {
     NotYet,
     /// The deletion must wait for a rollout, which can take days. Only the hub's own API returns this.
     Postponed,
-    /// The prune has a [`crate::neighbours::Blocker`]. The caller reports its end with [`crate::Reconciler::unblock_prune`].
+    /// The prune has a [`crate::neighbours::Obstacle`]. The caller reports its end with [`crate::Reconciler::unblock_prune`].
     Blocked,
     /// The prune would destroy objects that no Application manages, so a user must approve it.
     Unapproved,

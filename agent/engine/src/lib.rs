@@ -27,13 +27,12 @@
 //! | which Application tracks an object | `tracking.rs` |
 //! | which fields are taken over from other managers | `takeover.rs` |
 //! | which settings apply to a kind | `customizations.rs` |
-//! | whether an object is pruned | `sync/operation/prunes.rs`, which combines all rules and limits |
+//! | whether an object is pruned or deleted | `may_delete.rs`, from the facts that the next three files supply |
 //! | whether an object's own options allow pruning | `prune.rs` |
 //! | whether an object moved to another Application | `neighbours.rs` |
+//! | whether a rollback or a restore needs an object | `sync/pruning.rs` |
 //! | whether an air-gapped site rolls back, and to which version | `sync/site_rollback.rs` |
 //! | what an import changes at such a site | `site/plan.rs` |
-//! | whether a rollback must keep an object | `sync/pruning.rs` |
-//! | whether an object is deleted with its Application | `prune.rs` |
 //! | whether an object is healthy | `health.rs`; the checks for custom resources are tables in `health/rules` |
 //! | when drift is self-healed again | `drift.rs` |
 //! | how manifests and live objects are kept in memory | `packed.rs` |
@@ -49,6 +48,7 @@ pub mod drift;
 pub mod extension;
 pub mod health;
 pub mod hook;
+pub mod may_delete;
 pub mod metadata;
 pub mod neighbours;
 pub mod normalize;

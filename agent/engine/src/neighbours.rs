@@ -1,12 +1,15 @@
-//! Decides whether the other resources and Applications of a cluster allow the deletion of a resource.
+//! Finds the other resources and Applications of a cluster that need a resource, as facts for [`crate::may_delete`].
 //!
 //! A moved resource must not be deleted and recreated, and a Namespace or CRD must not take other resources with it.
 //! Whether a prune waits for an Application with unknown manifests is the hub's decision, which arrives in the rules.
 
 use windlass_formats::time::Millis;
-use windlass_model::{ids::NamespacedName, manifest::ResourceKey};
-
-use crate::action::{Failure, FailureReason};
+use windlass_model::{
+    ids::NamespacedName,
+    manifest::ResourceKey,
+    resource::Kind,
+    status::blocker::{Blocker, Reason},
+};
 
 /// The delay before a deleted Application's resources are deleted. Renaming an Application deletes one and creates
 /// another, in either order.
@@ -68,7 +71,7 @@ pub enum Disposal {
 
 /// The reason why a resource cannot be deleted yet.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Blocker {
+pub enum Obstacle {
     /// The other changes of the same commit may still arrive. This short delay is not worth a message.
     #[error("")]
     Grace,
@@ -86,12 +89,20 @@ pub enum Blocker {
     KeptResource(NamespacedName, Box<ResourceKey>),
 }
 
-impl Blocker {
-    /// Returns the outcome for the request. A sync can finish without a prune, while any other deletion is retried.
-    #[must_use]
-    pub fn failure(&self, is_prune: bool) -> Failure {
-        let is_lasting = is_prune && *self != Self::Grace;
-        Failure::new(if is_lasting { FailureReason::Blocked } else { FailureReason::NotYet }, self.to_string())
+impl Obstacle {
+    pub(crate) const fn is_content(&self) -> bool {
+        matches!(self, Self::KeptResource(..))
+    }
+
+    pub(crate) fn blocker(&self, reason: Reason) -> Blocker {
+        let blocker = Blocker::new(reason, self.to_string());
+        match self {
+            Self::Loading(name)
+            | Self::Downloading(name)
+            | Self::UnknownManifests(name, _)
+            | Self::KeptResource(name, _) => blocker.caused_by(Kind::Application.info().name, name),
+            Self::Grace | Self::NewApplication(_) => blocker,
+        }
     }
 }
 
@@ -110,46 +121,46 @@ pub fn are_siblings(sibling: &str, other: &str, others_sibling: &str) -> bool {
 ///
 /// # Errors
 /// Returns the first reason why the resource must stay as it is for now.
-pub fn may_delete<'a>(
+pub fn inspect<'a>(
     object: &ResourceKey,
     owner: DeletingApplication,
     neighbours: impl Iterator<Item = Neighbour<'a>>,
     mut newcomers: impl Iterator<Item = (&'a str, &'a str)>,
-) -> Result<Disposal, Blocker> {
+) -> Result<Disposal, Obstacle> {
     let (waited, grace) = match owner.deleting_for {
         Some(deleting_for) => (deleting_for, RENAME_GRACE),
         None => (owner.unchanged_for, if owner.deletes_data { DATA_MOVE_GRACE } else { MOVE_GRACE }),
     };
     if waited < grace {
-        return Err(Blocker::Grace);
+        return Err(Obstacle::Grace);
     }
     let is_near = |namespace: &str| object.namespace.is_empty() || namespace == object.namespace;
     if let Some((name, _)) = newcomers.find(|(_, namespace)| owner.deleting_for.is_some() && is_near(namespace)) {
-        return Err(Blocker::NewApplication(name.to_owned()));
+        return Err(Obstacle::NewApplication(name.to_owned()));
     }
-    let mut blocker = None;
+    let mut obstacle = None;
     for other in neighbours {
         match other.wants {
             Some(true) => return Ok(Disposal::Untrack),
-            None => blocker = Some(Blocker::Loading(other.name.clone())),
-            Some(false) => blocker = blocker.or_else(|| other.blocker(object, owner)),
+            None => obstacle = Some(Obstacle::Loading(other.name.clone())),
+            Some(false) => obstacle = obstacle.or_else(|| other.obstacle(object, owner)),
         }
     }
-    blocker.map_or(Ok(Disposal::Delete), Err)
+    obstacle.map_or(Ok(Disposal::Delete), Err)
 }
 
 impl Neighbour<'_> {
     /// Returns why `object` must stay, although the known manifests of this Application do not need it.
-    fn blocker(&self, object: &ResourceKey, owner: DeletingApplication) -> Option<Blocker> {
+    fn obstacle(&self, object: &ResourceKey, owner: DeletingApplication) -> Option<Obstacle> {
         if owner.deleting_for.is_none() || self.keeps.is_some() {
-            return self.keeps.map(|kept| Blocker::KeptResource(self.name.clone(), Box::new(kept.clone())));
+            return self.keeps.map(|kept| Obstacle::KeptResource(self.name.clone(), Box::new(kept.clone())));
         }
         // The hub searches no receiver for a user's deletion. The Application's directory may have been renamed, which
         // moves all its resources to an Application that has never rendered.
         let (reason, is_near) = (self.unknown_reason?, self.is_near && !object.namespace.is_empty());
         let may_receive = (owner.deletes_data && (is_near || self.is_sibling))
             || (is_near && reason == UnknownManifestsReason::NeverRendered);
-        may_receive.then(|| Blocker::UnknownManifests(self.name.clone(), reason))
+        may_receive.then(|| Obstacle::UnknownManifests(self.name.clone(), reason))
     }
 }
 

@@ -1,24 +1,11 @@
-//! Decides whether a resource may be deleted, based on its sync options and on the safeguard against pruning many
-//! resources at once.
+//! Reads the sync options that protect a resource from deletion, and measures the size of a prune.
 
 use std::collections::BTreeSet;
 
-use windlass_model::{
-    data_kinds::is_claim, ids::NamespacedName, manifest::ResourceKey, resource::DELETION_APPROVED_ANNOTATION,
-};
+use windlass_model::{data_kinds::is_claim, manifest::ResourceKey, resource::DELETION_APPROVED_ANNOTATION};
 
-use crate::{metadata::Metadata, options::SyncOptions, settings::Settings, tracking};
-
-/// Whether a resource may be pruned or deleted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DeletionPermission {
-    /// The resource may be deleted.
-    Allowed,
-    /// The resource must be kept, for example because of `Prune=false` or because another object controls it.
-    Kept,
-    /// The resource has `Prune=confirm` or `Delete=confirm`, and no user has confirmed the deletion.
-    NeedsConfirmation,
-}
+pub use crate::may_delete::DeletionPermission;
+use crate::{may_delete::DeleteFacts, metadata::Metadata, options::SyncOptions, settings::Settings, tracking};
 
 /// Returns whether a resource that is no longer in Git may be pruned, according to its own and the sync's options.
 #[must_use]
@@ -83,14 +70,36 @@ pub fn generated_stem(key: &ResourceKey) -> Option<(&str, &str, &str)> {
     is_generated.then_some((key.kind.as_str(), key.namespace.as_str(), stem))
 }
 
-/// Returns the command that prunes a resource of an Application without waiting.
-#[must_use]
-pub fn approval_command(application: &NamespacedName, key: &ResourceKey) -> String {
-    let ResourceKey { group, kind, namespace, name } = key;
-    let slash = if namespace.is_empty() { "" } else { "/" };
-    format!(
-        "windlass app sync {application} --prune --approve-prune --resource {group}:{kind}:{namespace}{slash}{name}"
-    )
+/// The facts about a prune that follow from the keys of the manifests alone, for a preview without access to the cluster.
+#[derive(Debug)]
+pub struct PruneForecast<'a> {
+    /// The namespaces in which the new manifests have resources.
+    namespaces: BTreeSet<&'a str>,
+    large: BTreeSet<ResourceKey>,
+}
+
+impl<'a> PruneForecast<'a> {
+    /// Measures the prune of `removed`, of `managed` resources in all, against the default limits.
+    #[must_use]
+    pub fn new<'k>(
+        removed: impl Iterator<Item = &'k ResourceKey>,
+        desired: impl Iterator<Item = &'a ResourceKey> + Clone,
+        managed: usize,
+    ) -> Self {
+        let generated: BTreeSet<_> = desired.clone().filter_map(generated_stem).collect();
+        let (replaced, mut large): (BTreeSet<_>, BTreeSet<_>) =
+            removed.cloned().partition(|key| generated_stem(key).is_some_and(|stem| generated.contains(&stem)));
+        if !is_over_budget(&Settings::default(), &large, managed.saturating_sub(replaced.len())) {
+            large.clear();
+        }
+        Self { namespaces: desired.map(|key| key.namespace.as_str()).collect(), large }
+    }
+
+    #[must_use]
+    pub fn facts(&self, key: &ResourceKey) -> DeleteFacts {
+        let is_needed = key.group.is_empty() && key.kind == "Namespace" && self.namespaces.contains(key.name.as_str());
+        DeleteFacts { is_needed, is_in_large_prune: self.large.contains(key), ..DeleteFacts::default() }
+    }
 }
 
 fn is_approved(live: &impl Metadata) -> bool {

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{Digest, NamespacedName, Ordinal},
-    status::{Condition, DRY_RUN, HealthStatus, ResourceStatus, SyncStatus, conditions},
+    status::{Condition, DRY_RUN, HealthStatus, ResourceStatus, SyncStatus, blocker::Blocker, conditions},
 };
 use windlass_protocol::message::{
     Assignment, AssignmentReceipt, OperationReport, RECEIPT_MESSAGE_MAX, Receipt, ReleaseHealth, SyncResultResource,
@@ -55,6 +55,8 @@ pub struct StatusView {
     pub sync_result: ResourceList<SyncResultResource>,
     /// The Application's warnings and errors, sorted.
     pub conditions: Vec<Condition>,
+    /// The reasons why a sync or a prune waits. Errors are only in `conditions`.
+    pub blockers: Vec<Blocker>,
     /// The container images of the live resources, sorted.
     pub images: Vec<String>,
     /// The progress of the Application's deletion, or `None` if it is not being deleted.
@@ -94,6 +96,7 @@ impl StatusView {
             resources: ResourceList::default(),
             sync_result: ResourceList::default(),
             conditions: vec![Condition::new(conditions::COMPARISON_ERROR, reason)],
+            blockers: Vec::new(),
             images: Vec::new(),
             end: None,
         }
@@ -151,6 +154,9 @@ impl StatusView {
             write_field(&mut json, r#","syncStartedAt":"#, &operation.started_at.rfc3339())?;
         }
         write_field(&mut json, r#","conditions":"#, &self.conditions)?;
+        if !self.blockers.is_empty() {
+            write_field(&mut json, r#","blockers":"#, &self.blockers)?;
+        }
         write_field(&mut json, r#","images":"#, &self.images)?;
         json.push(b'}');
         Ok(json)

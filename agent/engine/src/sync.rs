@@ -43,6 +43,7 @@
 //! | `namespace`, `placement` | the destination namespace, and releases that change it or its metadata |
 //! | `postponed` | prunes of an app-of-apps parent that wait for a rollout |
 //! | `large_prune` | the prunes that need an approval |
+//! | `prune_blockers` | the explanation of the prunes that wait |
 //! | `hub_restore` | resources with data after the hub is restored from a backup |
 //! | `lost_takeovers` | resources that a rollout may have taken over before the checkpoint was lost |
 //! | `baseline_health` | resources that were already unhealthy before a rollout |
@@ -56,11 +57,12 @@
 //!
 //! # Paths that delete
 //!
-//! No other function returns a request that deletes an object, or that ends its tracking. Each delete request has a cause.
+//! No other function returns a request that deletes an object, or that ends its tracking. Each delete request has a cause,
+//! and a permit from [`crate::may_delete`].
 //!
 //! | object | module | decided by | requested by |
 //! |---|---|---|---|
-//! | a resource that is no longer in Git | `operation::prunes` | `TaskPlanner::prunes`, with `PruneGuard` | `issue_prune` |
+//! | a resource that is no longer in Git | `operation::prunes` | the facts of `PruneGuard` | `issue_prune` |
 //! | a resource of a deleted Application | `deletion` | `next_removal` | `removal_request` |
 //! | a hook of an earlier run | `operation::hooks` | the hook's delete policy | `issue_hook` |
 //! | a finished or interrupted hook | `operation::hooks` | the hook's delete policy | `clean_up_hooks` |
@@ -96,6 +98,7 @@ mod placement;
 mod pod_list;
 mod pods;
 mod postponed;
+mod prune_blockers;
 mod pruning;
 mod reconciler;
 mod record;

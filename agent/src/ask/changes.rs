@@ -1,7 +1,7 @@
 //! Patches or deletes a single object for `windlass app patch-resource` and `windlass app delete-resource`.
 
 use serde_json::{Value, json};
-use windlass_engine::Propagation;
+use windlass_engine::{Propagation, may_delete::DeletePermit};
 use windlass_formats::json;
 use windlass_model::{
     deletion_cause::{DeletionCause, DeletionOrigin, DeletionReason},
@@ -64,9 +64,13 @@ impl RequestHandler {
                 let user = subject.strip_prefix("user:").unwrap_or(subject).to_owned();
                 let origin = DeletionOrigin { user, ..DeletionOrigin::default() };
                 let cause = &DeletionCause::new(DeletionReason::UserRequest, origin);
-                delete_resource(&*self.port, DeleteRequest { application, target: &target, options, cause })
-                    .await
-                    .map(drop)
+                delete_resource(
+                    &*self.port,
+                    DeletePermit::EXPLICIT,
+                    DeleteRequest { application, target: &target, options, cause },
+                )
+                .await
+                .map(drop)
             }
             ObjectChange::Merge { patch } => {
                 self.port.write(&target, Write::Merge(&bound(patch)?), options).await.map(drop)

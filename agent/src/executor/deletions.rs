@@ -1,16 +1,13 @@
-//! Collects the cluster's facts for [`may_delete`], and carries out or refuses the deletions that the reconcilers request.
+//! Collects the cluster's facts for [`windlass_engine::may_delete`], and carries out or refuses the deletions that the reconcilers request.
 
 use windlass_engine::{
     ActionId, Failure, FailureReason, GroupKind, Outcome, Packed, Propagation,
-    neighbours::{Blocker, DeletingApplication, Disposal, Neighbour, UnknownManifestsReason, are_siblings, may_delete},
+    may_delete::{DeleteFacts, DeletePermit},
+    neighbours::{self, DeletingApplication, Disposal, Neighbour, Obstacle, UnknownManifestsReason, are_siblings},
     tracking,
 };
 use windlass_formats::time::Millis;
-use windlass_model::{
-    data_kinds::is_container,
-    deletion_cause::{DeletionCause, DeletionReason},
-    manifest::ResourceKey,
-};
+use windlass_model::{data_kinds::is_container, deletion_cause::DeletionCause, manifest::ResourceKey};
 
 use super::{
     Executor, Key,
@@ -29,6 +26,7 @@ pub(super) struct RequestedDeletion {
     pub(super) uid: Option<String>,
     pub(super) propagation: Propagation,
     pub(super) cause: Box<DeletionCause>,
+    pub(super) permit: DeletePermit,
 }
 
 /// The objects that Kubernetes deletes together with a Namespace or CRD.
@@ -46,8 +44,8 @@ impl Contents {
     }
 }
 
-/// Fails if a Namespace has a claim, or a CRD has an object, that is not being deleted.
-async fn check_empty(port: &dyn ClusterPort, container: &ResourceKey) -> Result<(), Failure> {
+/// Describes the claims of a Namespace, or the objects of a CRD, that are not being deleted.
+async fn foreign_contents(port: &dyn ClusterPort, container: &ResourceKey) -> Result<Option<String>, Failure> {
     let defined = container.name.split_once('.').filter(|_| !container.group.is_empty());
     let (plural, group) = defined.unwrap_or(("persistentvolumeclaims", ""));
     let (namespace, freshness) =
@@ -61,16 +59,18 @@ async fn check_empty(port: &dyn ClusterPort, container: &ResourceKey) -> Result<
         Ok::<_, ClusterError>(objects.iter().filter(|object| !tracking::is_terminating(*object)).count())
     };
     let message = match counted.await {
-        Ok(0) => return Ok(()),
+        Ok(0) => return Ok(None),
         // The objects are not named, because they may be another tenant's.
-        Ok(count) => format!("the last sync found other {plural} ({count}) that would be deleted with it"),
-        Err(error) if error.is_not_found() => return Ok(()),
+        Ok(count) => format!(
+            "the last sync found other {plural} ({count}) that would be deleted with it. Delete those and sync with --prune"
+        ),
+        Err(error) if error.is_not_found() => return Ok(None),
         Err(error) => match failure(&error) {
             outage if outage.reason == FailureReason::Unavailable => return Err(outage),
             _ => format!("failed to check whether its deletion would also delete {plural}: {error}"),
         },
     };
-    Err(Failure::new(FailureReason::Unapproved, message))
+    Ok(Some(message))
 }
 
 impl Executor {
@@ -81,23 +81,35 @@ impl Executor {
         (performer, acting): (Performer, Performer),
         request: RequestedDeletion,
     ) {
-        let RequestedDeletion { object, version, uid, propagation, cause } = request;
+        let RequestedDeletion { object, version, uid, propagation, cause, permit } = request;
         let Some(slot) = self.slots.get(key) else { return };
-        let is_prune = matches!(cause.reason, DeletionReason::Prune | DeletionReason::Rollback);
         // An object that this Application deletes in order to recreate it, such as a hook, is not moving to another one.
         let is_own = !slot.ending && slot.reconciler.has_own(&object);
-        let must_be_empty = is_prune && is_container(&object) && !slot.reconciler.has_prune_approval(&object);
-        match if is_own { Ok(Disposal::Delete) } else { self.disposal(key, slot, &object) } {
-            Err(blocker) => self.finish_later(key, id, Outcome::Failed(blocker.failure(is_prune))),
+        let found = if is_own { Ok(Disposal::Delete) } else { self.disposal(key, slot, &object) };
+        let mut facts = DeleteFacts {
+            is_data: slot.reconciler.may_contain_data(&object),
+            is_needed: found == Ok(Disposal::Untrack),
+            neighbour: found.err(),
+            ..DeleteFacts::default()
+        };
+        let refuse = move |blockers| Outcome::Failed(Failure::blocked(blockers, permit));
+        match permit.confirm(&facts).map(DeletePermit::disposal) {
+            Err(blockers) => self.finish_later(key, id, refuse(blockers)),
             Ok(Disposal::Untrack) => {
                 tracing::info!(application = %key.0, %object, "not deleting the resource, because manifests in Git need it");
                 self.untrack(key, id, performer, object, uid);
             }
             Ok(Disposal::Delete) => self.perform(key, id, async move {
-                if must_be_empty && let Err(failure) = check_empty(&*performer.port, &object).await {
-                    return Outcome::Failed(failure);
+                if permit.is_for_prune() && is_container(&object) {
+                    facts.foreign_contents = match foreign_contents(&*performer.port, &object).await {
+                        Ok(contents) => contents,
+                        Err(outage) => return Outcome::Failed(outage),
+                    };
                 }
-                acting.remove(&object, version.as_deref(), uid, propagation, &cause).await
+                match permit.confirm(&facts) {
+                    Ok(permit) => acting.remove(&object, version.as_deref(), uid, propagation, (&cause, permit)).await,
+                    Err(blockers) => refuse(blockers),
+                }
             }),
         }
     }
@@ -121,12 +133,12 @@ impl Executor {
         }
     }
 
-    fn disposal(&self, key: &Key, own: &Slot, object: &ResourceKey) -> Result<Disposal, Blocker> {
+    fn disposal(&self, key: &Key, own: &Slot, object: &ResourceKey) -> Result<Disposal, Obstacle> {
         let (contents, now) = (self.contents(object), self.clock.now());
         let is_inside = |other: &ResourceKey| contents.as_ref().is_some_and(|contents| contents.include(other));
         let is_affected = |other: &ResourceKey| other == object || is_inside(other);
         if let Some((name, _)) = self.downloading.iter().find(|(_, other)| other.may_want(&is_affected)) {
-            return Err(Blocker::Downloading(name.clone()));
+            return Err(Obstacle::Downloading(name.clone()));
         }
         // The Application's own resources need their Namespace and CRD too.
         let slots = self.slots.iter().filter(|(other, slot)| !slot.ending && (*other != key || contents.is_some()));
@@ -152,7 +164,7 @@ impl Executor {
             deleting_for: own.ending_since.map(|since| now.since(since)),
             deletes_data: own.reconciler.may_contain_data(object),
         };
-        may_delete(object, owner, neighbours, newcomers)
+        neighbours::inspect(object, owner, neighbours, newcomers)
     }
 
     /// Returns why an Application's current manifests are unknown. A paused Application stops no deletion.

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use windlass_engine::{
     Apply, ApplyMode, DryRun, Failure, FailureReason, Metadata as _, Outcome, Packed, Propagation, action::Validation,
-    diff, takeover::takeover,
+    diff, may_delete::DeletePermit, takeover::takeover,
 };
 use windlass_formats::{json, time::Millis};
 use windlass_model::{
@@ -318,8 +318,12 @@ impl Performer {
             if asked.as_ref() != Some(&uid) {
                 let options =
                     DeleteOptions { propagation: Propagation::Foreground, uid: Some(uid.clone()), at_once: false };
-                delete_resource(&*self.port, DeleteRequest { application: &self.application, target, options, cause })
-                    .await?;
+                delete_resource(
+                    &*self.port,
+                    DeletePermit::EXPLICIT,
+                    DeleteRequest { application: &self.application, target, options, cause },
+                )
+                .await?;
                 asked = Some(uid);
             }
             if Instant::now() >= deadline {
@@ -336,11 +340,16 @@ impl Performer {
         version: Option<&str>,
         uid: Option<String>,
         propagation: Propagation,
-        cause: &DeletionCause,
+        (cause, permit): (&DeletionCause, DeletePermit),
     ) -> Outcome<Packed> {
         let deleted = async {
             let (target, options) = (&self.target(key, version)?, DeleteOptions { propagation, uid, at_once: false });
-            delete_resource(&*self.port, DeleteRequest { application: &self.application, target, options, cause }).await
+            delete_resource(
+                &*self.port,
+                permit,
+                DeleteRequest { application: &self.application, target, options, cause },
+            )
+            .await
         };
         match deleted.await {
             Ok(Deletion::Accepted) => Outcome::Deleting,

@@ -149,8 +149,8 @@ impl Executor {
             Work::RefreshKinds => self.discover(Freshness::Fresh, Some((key.clone(), id)), Duration::ZERO),
             Work::Persist(point) => self.persist(key, id, *point),
             Work::Apply(apply) => self.start_apply(key, id, acting, apply.pack()),
-            Work::Delete { key: object, version, uid, propagation, cause } => {
-                let request = RequestedDeletion { object, version, uid, propagation, cause };
+            Work::Delete { key: object, version, uid, propagation, cause, permit } => {
+                let request = RequestedDeletion { object, version, uid, propagation, cause, permit };
                 self.start_deletion((key, id), (performer, acting), request);
             }
             Work::Untrack { key: object, uid } => self.untrack(key, id, performer, object, uid),

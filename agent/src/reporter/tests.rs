@@ -26,6 +26,7 @@ fn view(health: HealthStatus) -> StatusView {
         resources: Default::default(),
         sync_result: Default::default(),
         conditions: Vec::new(),
+        blockers: Vec::new(),
         images: Vec::new(),
         end: None,
     }

@@ -7,6 +7,7 @@ mod clusters;
 mod commits;
 mod deliveries;
 mod freezes;
+mod kiosk;
 mod outages;
 mod policies;
 mod recovery;
@@ -91,11 +92,13 @@ impl Kind {
         INCIDENTS.into_iter().flatten().any(|kind| kind.name == self.name)
     }
 
-    /// Returns whether one episode can have both kinds. The promises about the air-gapped site assume that the hubs
-    /// keep their state, accept every change and freeze nothing.
+    /// Returns whether one episode can have both kinds. The promises about the air-gapped site and the kiosk assume
+    /// that the hubs keep their state, accept every change and freeze nothing.
     pub(crate) fn goes_with(&self, other: &Self) -> bool {
         let disturbs = |kind: &Self| DISTURBANCES.into_iter().flatten().any(|it| it.name == kind.name);
-        [(self, other), (other, self)].into_iter().all(|(one, two)| one.need != Some(Need::Plant) || !disturbs(two))
+        [(self, other), (other, self)]
+            .into_iter()
+            .all(|(one, two)| !matches!(one.need, Some(Need::Plant | Need::Kiosk)) || !disturbs(two))
     }
 }
 
@@ -105,7 +108,7 @@ const INCIDENTS: [&[Kind]; 5] = [recovery::KINDS, freezes::KINDS, outages::KINDS
 pub(crate) fn kinds() -> impl Iterator<Item = &'static Kind> {
     [commits::KINDS, specs::KINDS, rollouts::KINDS, applications::KINDS, policies::KINDS, clusters::KINDS]
         .into_iter()
-        .chain([cluster_values::KINDS])
+        .chain([cluster_values::KINDS, kiosk::KINDS])
         .chain(INCIDENTS)
         .flatten()
 }

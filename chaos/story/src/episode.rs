@@ -19,6 +19,7 @@ use crate::{
     promises::{OBLIGATION_DEADLINE, PROMISES, Promise, Record, Timing, Violation, is_converged},
     script::Script,
     teams::Teams,
+    untidy::Kiosk,
     world::World,
 };
 
@@ -89,6 +90,9 @@ fn install(world: &mut World, script: &Script, random: &mut Random) -> Result<()
     }
     if script.needs(Need::Plant) {
         world.plant = Some(Plant::start(world)?);
+    }
+    if script.needs(Need::Kiosk) {
+        world.kiosk = Some(Kiosk::start(world)?);
     }
     if script.needs(Need::Snapshot) {
         actions::take_snapshot(world)?;

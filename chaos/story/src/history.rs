@@ -142,6 +142,14 @@ pub(crate) enum Request {
     Delivery {
         is_overdue: bool,
     },
+    /// A wait for an ordinary change of the kiosk.
+    Progress {
+        is_overdue: bool,
+    },
+    /// A wait for the kiosk's blocker, or for the effect of its command.
+    Unblock {
+        is_overdue: bool,
+    },
     /// A read of the value that an Application has deployed to the named cluster.
     ClusterValue(String),
     /// A command that deploys nothing.

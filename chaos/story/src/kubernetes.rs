@@ -103,6 +103,15 @@ impl Kubernetes {
         lists.iter().flat_map(|list| crate::views::items(list, "/items")).cloned().collect()
     }
 
+    /// Returns the ConfigMaps and claims of a namespace.
+    pub(crate) fn objects_in(&self, namespace: &str) -> Vec<Value> {
+        let lists = ["configmaps", "persistentvolumeclaims"].map(|plural| {
+            self.store()
+                .list(&Key { plural: plural.to_owned(), namespace: namespace.to_owned(), name: String::new() }, "")
+        });
+        lists.iter().flat_map(|list| crate::views::items(list, "/items")).cloned().collect()
+    }
+
     /// Creates a Secret, as an installer does.
     pub(crate) fn install_secret(&self, secret: &Value) {
         let [namespace, name] =

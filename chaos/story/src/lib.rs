@@ -27,6 +27,7 @@ mod script;
 mod site;
 mod team_setup;
 mod teams;
+mod untidy;
 mod views;
 mod worker;
 mod world;

@@ -71,6 +71,7 @@ impl Manifests {
             ("database/database.yaml".to_owned(), deployment("database", &blueprint.database, 1)),
             ("hub/notes.txt".to_owned(), json!("The parent deploys this directory.")),
             ("notes.txt".to_owned(), json!(blueprint.notes)),
+            crate::untidy::typo(),
         ];
         let templates = [
             ("web", Some(deployment("web", &blueprint.web, blueprint.replicas))),
@@ -284,7 +285,7 @@ fn worker(pod: &PodSpec) -> Value {
     merged(deployment("worker", "", 1), &json!({"spec": {"template": {"spec": pod.0}}}))
 }
 
-fn claim(name: &str) -> Value {
+pub(crate) fn claim(name: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name},
         "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}})
 }

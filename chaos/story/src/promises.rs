@@ -7,6 +7,7 @@ mod advice;
 mod app_rollback;
 mod approval;
 mod blame;
+mod blockers;
 mod canary;
 mod cancelled_deletion;
 mod checks;
@@ -34,6 +35,7 @@ mod pauses;
 mod plan;
 #[cfg(test)]
 mod plant_example;
+mod progress;
 mod quarantine;
 mod restore;
 mod review;
@@ -111,6 +113,8 @@ pub(crate) const PROMISES: &[Promise] = &[
     advice::PROMISE,
     cluster_values::PROMISE,
     commands::PROMISE,
+    progress::PROMISE,
+    blockers::PROMISE,
     convergence::PROMISE,
 ];
 

@@ -25,7 +25,17 @@ const DISTANCE: usize = 5;
 const THEMES: [&[&str]; 4] = [
     &["rollback", "rollback", "other-edit", "old-version", "helm-value", "sync-window", "sync-window"],
     &["broken-image", "add-tenant", "add-tenant", "pause-cluster", "observe-cluster"],
-    &["remove-file", "prune-switch", "remove-tenant", "disconnect", "pause", "move-volume", "move-application"],
+    &[
+        "remove-file",
+        "prune-switch",
+        "remove-tenant",
+        "disconnect",
+        "pause",
+        "move-volume",
+        "move-application",
+        "ordinary-change",
+        "waiting-prune",
+    ],
     &[],
 ];
 /// The themes with incidents, which replace the theme of every third episode. Their number has no divisor in common
@@ -113,7 +123,7 @@ impl Scripts {
             let mut chosen = Vec::from_iter(self.chosen.iter().filter_map(|name| named(name)));
             let first = chosen.get(self.episodes % chosen.len().max(1)).copied();
             chosen.retain(|kind| first.is_none_or(|first| first.goes_with(kind)));
-            let of_plant = chosen.iter().copied().find(|kind| kind.need == Some(Need::Plant));
+            let of_plant = chosen.iter().copied().find(|kind| matches!(kind.need, Some(Need::Plant | Need::Kiosk)));
             chosen.retain(|kind| of_plant.is_none_or(|it| it.goes_with(kind)));
             return chosen;
         }

@@ -34,6 +34,8 @@ pub(crate) struct ApplicationView {
     pub(crate) deployed_side: Option<String>,
     pub(crate) waits_for_dependency: bool,
     pub(crate) conditions: Vec<String>,
+    /// The reasons of the blockers.
+    pub(crate) blockers: Vec<String>,
 }
 
 impl ApplicationView {
@@ -59,6 +61,7 @@ impl ApplicationView {
                 .iter()
                 .any(|it| text(it, "/state") == "Waiting"),
             conditions: items(object, "/status/conditions").iter().map(condition).collect(),
+            blockers: items(object, "/status/blockers").iter().map(|it| text(it, "/reason").to_owned()).collect(),
         }
     }
 }

@@ -26,6 +26,7 @@ use crate::{
     repository::Repository,
     site::{Launcher, Site},
     teams::Teams,
+    untidy::{self, Kiosk},
     views::{ApplicationView, RolloutView, items, text},
 };
 
@@ -45,6 +46,7 @@ pub(crate) enum Need {
     Clocks,
     Teams,
     Plant,
+    Kiosk,
 }
 
 /// A backup or a snapshot of the hubs.
@@ -67,6 +69,7 @@ pub(crate) struct World {
     pub(crate) sites: BTreeMap<String, Site>,
     pub(crate) teams: Option<Teams>,
     pub(crate) plant: Option<Plant>,
+    pub(crate) kiosk: Option<Kiosk>,
     pub(crate) hub: Hub,
     pub(crate) machines: Machines,
     pub(crate) runtime: Runtime,
@@ -112,6 +115,7 @@ impl World {
             sites: BTreeMap::new(),
             teams: None,
             plant: None,
+            kiosk: None,
             hub: runtime.block_on(Hub::start(&options.programs, &directory, &machines, options.hubs))?,
             machines,
             runtime,
@@ -137,6 +141,7 @@ impl World {
         world.apply(&world.manifests.project(&world.project))?;
         world.publish(first, "the first version")?;
         world.manifests.platform().iter().try_for_each(|object| world.apply(object))?;
+        untidy::fill_attic(&world)?;
         Ok(world)
     }
 
@@ -367,7 +372,8 @@ impl World {
             self.recorder.record(Event::Rollout(name, view));
         }
         for (name, view) in changes(&self.history.applications(now), &applications, str::to_owned, |it| {
-            (text(it, "/metadata/name") != PLANT).then(|| ApplicationView::of(it))
+            let name = text(it, "/metadata/name");
+            (name != PLANT && !untidy::is_bystander(name)).then(|| ApplicationView::of(it))
         }) {
             self.recorder.record(Event::Application(name, view));
         }

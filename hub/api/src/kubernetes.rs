@@ -3,6 +3,7 @@
 pub(crate) mod admission;
 pub(crate) mod app_of_apps;
 pub(crate) mod apply;
+mod blockers;
 pub(crate) mod columns;
 pub(crate) mod commit;
 pub(crate) mod decisions;

@@ -62,6 +62,7 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
     "views/applications.js",
     "views/audit.js",
     "views/banner.js",
+    "views/blockers.js",
     "views/cluster.js",
     "views/commit.js",
     "views/dependencies.js",

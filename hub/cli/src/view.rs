@@ -1,5 +1,6 @@
 //! Formats Applications for the terminal in the same layout as the `argocd` CLI.
 
+mod blockers;
 mod result;
 
 use std::collections::BTreeMap;
@@ -14,7 +15,10 @@ use windlass_model::{
     sources,
 };
 
-pub(crate) use self::result::operation_rows;
+pub(crate) use self::{
+    blockers::{WAITING_COLUMNS, blockers, other_conditions, waiting_row},
+    result::operation_rows,
+};
 use crate::output::{Output, Table, clean};
 
 /// Returns an object's name as `NAMESPACE/NAME`.
@@ -95,7 +99,7 @@ pub(crate) fn conditions_summary(object: &Value) -> String {
 pub(crate) const APP_COLUMNS: &[&str] =
     &["NAME", "CLUSTER", "NAMESPACE", "PROJECT", "STATUS", "HEALTH", "SYNCPOLICY", "CONDITIONS"];
 /// The columns that `app list -o wide` adds.
-pub(crate) const APP_COLUMNS_WIDE: &[&str] = &["REPO", "PATH", "TARGET", "REVISION"];
+pub(crate) const APP_COLUMNS_WIDE: &[&str] = &["REPO", "PATH", "TARGET", "REVISION", "WAITING"];
 
 /// Returns an Application's row for `app list`, including the wide columns.
 pub(crate) fn app_row(app: &Value) -> Vec<String> {
@@ -120,6 +124,7 @@ pub(crate) fn app_row(app: &Value) -> Vec<String> {
         if path.is_empty() { source("chart") } else { path },
         source("targetRevision"),
         short(revision).to_owned(),
+        blockers::summary(app),
     ]
 }
 
@@ -163,9 +168,13 @@ pub(crate) fn summary(output: &mut Output, app: &Value) -> Result<()> {
     source_lines(output, spec)?;
     output.field("Sync Policy", Policy::of(spec).long())?;
     output.field("Sync Status", &sync_line(app))?;
-    let message = ApplicationStatus::of(app).health().message();
-    let health = health(app);
-    output.field("Health Status", &if message.is_empty() { health.to_owned() } else { format!("{health} ({message})") })
+    output.field("Health Status", &health_line(app))
+}
+
+/// Returns the health status with its message.
+pub(crate) fn health_line(app: &Value) -> String {
+    let (health, message) = (health(app), ApplicationStatus::of(app).health().message());
+    if message.is_empty() { health.to_owned() } else { format!("{health} ({message})") }
 }
 
 /// Prints the `Source:` or `Sources:` section of a spec.
@@ -196,7 +205,7 @@ pub(crate) fn source_lines(output: &mut Output, spec: &Value) -> Result<()> {
 }
 
 /// Returns the sync status with the target and resolved revisions, such as `Synced to main (abcdef1)`.
-fn sync_line(app: &Value) -> String {
+pub(crate) fn sync_line(app: &Value) -> String {
     let empty = Value::Null;
     let status = sync_status(app);
     let spec = app.get("spec").unwrap_or(&empty);

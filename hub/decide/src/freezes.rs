@@ -9,7 +9,11 @@ use windlass_hub_core::{ObjectKey, State, app_of_apps, freeze::FrozenApplication
 use windlass_model::{
     ids::NamespacedName,
     resource::Kind,
-    status::{Condition, conditions},
+    status::{
+        Condition,
+        blocker::{Blocker, Reason},
+        conditions,
+    },
 };
 use windlass_protocol::rules::FREEZE_FACT;
 
@@ -150,8 +154,8 @@ pub(crate) fn has_started_release(record: &AssignmentRecord) -> bool {
         .is_some_and(|it| it.applied == Some(released) || it.operation.as_ref().is_some_and(|it| it.bundle == released))
 }
 
-/// Returns the `Frozen` condition of a frozen Application.
-pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<Condition> {
+/// Returns the blocker of a frozen Application.
+pub(crate) fn blocker(state: &State, application: &NamespacedName) -> Option<Blocker> {
     let frozen = state.frozen(application)?;
     let mut message = state.freeze_message(application);
     if state.is_deletion_frozen(application) {
@@ -160,8 +164,10 @@ pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<C
     if let Some(agent) = holding_site(state, application).or_else(|| unconfirmed_agent(state, frozen)) {
         message = format!("{message}. {}", agent.message());
     }
-    let last_transition_time = state.freezes_of(application).map(|(_, freeze)| freeze.at).min().map(Millis::rfc3339);
-    Some(Condition { last_transition_time, ..Condition::new(conditions::FROZEN, message) })
+    let (ids, freezes): (Vec<&str>, Vec<_>) = state.freezes_of(application).map(|(id, it)| (id.as_str(), it)).unzip();
+    let ends: Option<Vec<Millis>> = freezes.iter().map(|freeze| freeze.until).collect();
+    let blocker = Blocker::new(Reason::Frozen, message).ended_by(format!("windlass unfreeze {}", ids.join(" ")));
+    Some(blocker.since(freezes.iter().map(|freeze| freeze.at).min()).until(ends.into_iter().flatten().max()))
 }
 
 /// Returns whether an Application is a parent that is rolled back, by a rollout or by a user.

@@ -58,6 +58,7 @@ pub mod projects;
 pub mod quotas;
 pub mod recovery;
 pub mod removal_gate;
+pub mod report_facts;
 pub mod rollouts;
 pub mod rules;
 pub mod secret_mirror;

@@ -29,7 +29,7 @@ mod wanted_removals;
 
 pub(crate) use self::{
     agents::{add_agent_rules, has_no_attributed_failure, site_rules},
-    applications::condition,
+    applications::blocker,
     controller::Preview,
     diff::diff_identity,
     explain::explain,
@@ -39,7 +39,7 @@ pub(crate) use self::{
     rule_limits::oversized_rules_message,
 };
 pub use self::{
-    applications::{is_tracked_at, sync_rejection},
+    applications::{ChangeGroup, is_tracked_at, step_of, sync_rejection},
     controller::{Controller, JoinWork, Work},
     diff::{DiffBuilder, DiffGroup, DiffMember, ResourceDiff, RolloutDiff, States, changed_resources, rule_states},
     outlook::Outlook,

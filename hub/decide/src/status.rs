@@ -1,5 +1,6 @@
 //! The parts of a status that are computed when it is read, and never stored.
 
+pub mod blockers;
 mod computed;
 pub mod derived;
 pub(crate) mod misconfiguration;
@@ -7,7 +8,6 @@ mod rolling;
 
 use serde_json::{Value, json};
 use windlass_formats::{json, time::Millis};
-use windlass_hub_core::status::RECONCILE_SKIPPED;
 use windlass_hub_core::{
     feature::Feature,
     gating::obstacle_of_set,
@@ -19,18 +19,24 @@ use windlass_model::{
     application,
     application_status::{ApplicationStatus, ApplicationStatusMut},
     ids::NamespacedName,
-    resource::{Kind, SKIP_RECONCILE_ANNOTATION},
-    status::{Condition, UNFINISHED, conditions},
+    resource::Kind,
+    status::{
+        UNFINISHED,
+        blocker::{Blocker, Reason},
+    },
 };
 
-pub use self::{computed::ComputedConditions, rolling::RollingView};
+pub use self::{
+    computed::{ComputedConditions, Findings},
+    rolling::RollingView,
+};
 
 /// The maximum number of Applications in an ApplicationSet's `status.resources`, as in Argo CD.
 const SET_RESOURCES_MAX: usize = 5_000;
 
 /// Adds the conditions that are computed on every read, such as `Quarantined`, to an Application's stored conditions.
-/// Also removes the stored reasons, which are not part of the API.
-pub fn add_computed_conditions(value: &mut Value, standing: &StatusInputs<'_>, now: Millis) {
+/// Also removes the stored reasons, which are not part of the API. Returns the blockers behind the new conditions.
+pub fn add_computed_conditions(value: &mut Value, standing: &StatusInputs<'_>, now: Millis) -> Vec<Blocker> {
     ApplicationStatusMut::of(value).remove_condition_reasons();
     windlass_hub_core::status::agent_features::hide(value);
     let synced = standing.assignment.and_then(|record| Some(record.receipt.as_ref()?.operation.as_ref()?.bundle));
@@ -43,13 +49,9 @@ pub fn add_computed_conditions(value: &mut Value, standing: &StatusInputs<'_>, n
     if let Some(until) = standing.stored.and_then(|(state, name)| state.unverified_sources_until(name, status)) {
         ApplicationStatusMut::of(value).set_unverified_sources_until(&until.rfc3339());
     }
-    let mut computed = standing.conditions(now);
+    let mut computed = standing.findings(now);
     if application::is_skipped(value) {
-        let message = format!(
-            "{SKIP_RECONCILE_ANNOTATION} is set, so this Application is not compared, synced, self-healed or \
-             deleted, and its status is not updated"
-        );
-        computed.push(Condition::new(RECONCILE_SKIPPED, message));
+        computed.conditions.extend(blockers::of_pause().condition());
     }
     let status = ApplicationStatus::of(value);
     let tried = status.operation_state().sync_result().revision();
@@ -60,15 +62,16 @@ pub fn add_computed_conditions(value: &mut Value, standing: &StatusInputs<'_>, n
     {
         // The report does not show the cause. Older clients recognize the condition by the start of its message.
         let message = format!("{UNFINISHED}, was rolled back, or none has run: sync revision {revision}");
-        computed.push(Condition::new(conditions::SYNC_ERROR, message));
+        computed.block(Blocker::new(Reason::SyncFailed, message));
     }
-    let agent_pending = standing.agent_pending().map(|condition| json!(condition));
-    if !computed.is_empty() || agent_pending.is_some() {
+    let agent_pending = standing.agent_pending();
+    if !computed.conditions.is_empty() || agent_pending.is_some() {
         // `AgentPending` comes last, because errors in the source or the spec are more urgent.
-        let stored = status.conditions_json().iter().cloned().chain(agent_pending);
-        let conditions = computed.iter().map(|condition| json!(condition)).chain(stored).collect();
+        let stored = status.conditions_json().iter().cloned().chain(agent_pending.iter().map(|it| json!(it)));
+        let conditions = computed.conditions.iter().map(|condition| json!(condition)).chain(stored).collect();
         ApplicationStatusMut::of(value).set_conditions(conditions);
     }
+    computed.blockers
 }
 
 /// Returns whether an Application's target is quarantined because it failed a check. A check runs only after a

@@ -9,7 +9,7 @@ use std::{
 };
 
 use serde_json::json;
-use windlass_decide::status::ComputedConditions as _;
+use windlass_decide::{report_facts::ReportFacts, status::ComputedConditions as _};
 use windlass_hub_core::{
     Command,
     command::{ReachabilityChange, SessionChange},
@@ -157,18 +157,24 @@ fn conditions_are_counted_by_type() {
 /// Asserts that the counted conditions are those of a full evaluation. Returns their number, and the number of
 /// Applications that were evaluated.
 fn check_conditions(state: &State) -> (usize, usize) {
-    let compute = |name: &NamespacedName, uid: &str| state.status_inputs(name, uid).condition_types(fleet::SCRAPE_TIME);
+    let compute = |name: &NamespacedName, uid: &str| state.status_inputs(name, uid).brief_findings(fleet::SCRAPE_TIME);
     let mut evaluated = 0;
-    let counts = waiting::count_conditions(state, &windlass_decide::quotas::Unmeasured, |name, uid| {
+    let counts = waiting::count(state, &windlass_decide::quotas::Unmeasured, |name, uid| {
         evaluated += 1;
         compute(name, uid)
     });
     let mut expected = 0;
     for (key, record) in state.objects(Kind::Application, None) {
         let stored = ApplicationFields::of(record).unwrap().conditions(record).iter().cloned();
-        expected += compute(&key.name, &record.uid).into_iter().chain(stored).collect::<BTreeSet<_>>().len();
+        expected += compute(&key.name, &record.uid)
+            .conditions
+            .into_iter()
+            .map(|it| it.kind)
+            .chain(stored)
+            .collect::<BTreeSet<_>>()
+            .len();
     }
-    assert_eq!(usize::try_from(counts.values().sum::<u64>()).unwrap(), expected);
+    assert_eq!(usize::try_from(counts.conditions.values().sum::<u64>()).unwrap(), expected);
     (expected, evaluated)
 }
 
@@ -205,8 +211,11 @@ impl windlass_decide::quotas::StoredContent for SharedResources {
         String::new()
     }
 
-    fn reported_conditions(&self, details: &BTreeSet<Digest>) -> BTreeMap<Digest, Vec<&'static str>> {
-        details.get(&Digest::of(b"shop")).map(|detail| (*detail, vec!["SharedResourceWarning"])).into_iter().collect()
+    fn reports(&self, details: &BTreeSet<Digest>) -> BTreeMap<Digest, Arc<ReportFacts>> {
+        let reasons = vec![windlass_model::status::blocker::Reason::SyncWindow];
+        let facts =
+            Arc::new(ReportFacts { conditions: vec!["SharedResourceWarning"], reasons, ..ReportFacts::default() });
+        details.get(&Digest::of(b"shop")).map(|detail| (*detail, facts)).into_iter().collect()
     }
 }
 
@@ -226,4 +235,5 @@ fn the_conditions_that_agents_report_are_counted() {
     let exporter = Arc::new(SharedResources(fleet.state));
     windlass_metrics::encode(&exporter, Some((Instant::now(), SyncHistory::default())), &mut text).unwrap();
     assert_eq!(sum(&text, "windlass_application_conditions", r#"type="SharedResourceWarning""#), 2);
+    assert_eq!(sum(&text, "windlass_application_blockers", r#"reason="SyncWindow""#), 2);
 }

@@ -6,7 +6,13 @@ use std::{
 };
 
 use windlass_decide::{
-    quotas::StoredContent, rollouts::RolloutView, status::ComputedConditions as _, step_coverage::unordered_sets,
+    quotas::StoredContent,
+    rollouts::RolloutView,
+    status::{
+        ComputedConditions as _, Findings,
+        blockers::{self, Owners, SetBlockers},
+    },
+    step_coverage::unordered_sets,
 };
 use windlass_formats::time::Millis;
 use windlass_hub_core::State;
@@ -14,60 +20,78 @@ use windlass_metrics::Exposition;
 use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::Kind,
+    status::blocker::{Blocker, Reason},
 };
 
 use crate::fields::ApplicationFields;
 
-/// Returns the number of Applications by project and type of condition. `compute` returns the computed conditions of one.
+/// The numbers of Applications by project.
+#[derive(Debug, Default)]
+pub(crate) struct Counts<'a> {
+    pub(crate) conditions: BTreeMap<(&'a str, String), u64>,
+    pub(crate) blockers: BTreeMap<(&'a str, Reason), u64>,
+}
+
+/// Counts the conditions and blockers. `compute` returns the computed ones of one Application.
 ///
 /// A change of those raises the resource version. An Application without any is therefore skipped until that has happened
 /// or is due.
-pub(crate) fn count_conditions<'a>(
+pub(crate) fn count<'a>(
     state: &'a State,
     content: &dyn StoredContent,
-    mut compute: impl FnMut(&NamespacedName, &str) -> Vec<String>,
-) -> BTreeMap<(&'a str, String), u64> {
+    mut compute: impl FnMut(&NamespacedName, &str) -> Findings,
+) -> Counts<'a> {
     let applications = state.objects(Kind::Application, None);
     let details: BTreeSet<Digest> =
         applications.filter_map(|(key, record)| detail_of(state, &key.name, &record.uid)).collect();
-    let reported = content.reported_conditions(&details);
-    let mut counts: BTreeMap<(&str, String), u64> = BTreeMap::new();
+    let (reported, sets) = (content.reports(&details), SetBlockers::default());
+    let (owners, mut counts) = (Owners::new(state, content, &sets), Counts::default());
     let unannounced = state.unannounced_applications();
     for (key, record) in state.objects(Kind::Application, None) {
         let Some(fields) = ApplicationFields::of(record) else { continue };
         let is_announced = unannounced.as_ref().is_some_and(|names| !names.contains(&key.name));
         // A restore holds all Applications at once, and the state of a deletion depends on the time.
         let is_settled = is_announced && !record.deleting && !state.is_withheld(&key.name);
-        let mut kinds: BTreeSet<String> = BTreeSet::new();
-        if !(is_settled && fields.is_unconditional(record)) {
-            kinds.extend(compute(&key.name, &record.uid));
-            if is_settled && kinds.is_empty() {
-                fields.mark_unconditional(record);
-            }
+        let is_skipped = is_settled && fields.is_unconditional(record);
+        let mut found = if is_skipped { Findings::default() } else { compute(&key.name, &record.uid) };
+        if is_settled && found.conditions.is_empty() {
+            fields.mark_unconditional(record);
         }
+        let of_agent = Some(&reported).filter(|all| !all.is_empty());
+        let of_agent = of_agent.and_then(|all| all.get(&detail_of(state, &key.name, &record.uid)?));
+        let mut kinds: BTreeSet<String> = found.conditions.into_iter().map(|condition| condition.kind).collect();
         kinds.extend(fields.conditions(record).iter().cloned());
-        if !reported.is_empty() {
-            let of_agent = detail_of(state, &key.name, &record.uid).and_then(|detail| reported.get(&detail));
-            kinds.extend(of_agent.into_iter().flatten().map(|kind| (*kind).to_owned()));
-        }
+        kinds.extend(of_agent.iter().flat_map(|facts| &facts.conditions).map(|kind| (*kind).to_owned()));
         for kind in kinds {
-            *counts.entry((&*fields.project, kind)).or_default() += 1;
+            *counts.conditions.entry((&*fields.project, kind)).or_default() += 1;
+        }
+        if !fields.conditions(record).is_empty() {
+            found.blockers.extend(blockers::stored(&record.value()));
+        }
+        let of_agent = of_agent.iter().flat_map(|facts| &facts.reasons).map(|reason| Blocker::of(*reason)).collect();
+        let all = blockers::collect(&owners, (key, record), found.blockers, of_agent);
+        for reason in all.iter().map(|blocker| blocker.reason).collect::<BTreeSet<_>>() {
+            *counts.blockers.entry((&*fields.project, reason)).or_default() += 1;
         }
     }
     counts
 }
 
-/// Writes the number of Applications with each type of condition.
+/// Writes the number of Applications with each type of condition and each reason of a blocker.
 pub(crate) fn write_conditions(
     out: &mut Exposition<'_>,
     state: &State,
     content: &dyn StoredContent,
     now: Millis,
 ) -> fmt::Result {
-    let counts = count_conditions(state, content, |name, uid| state.status_inputs(name, uid).condition_types(now));
+    let counts = count(state, content, |name, uid| state.status_inputs(name, uid).brief_findings(now));
     let mut samples = out.gauges("windlass_application_conditions", "The number of Applications with a condition.")?;
-    for ((project, kind), count) in counts {
+    for ((project, kind), count) in counts.conditions {
         samples.add(&[("project", project), ("type", kind.as_str())], count)?;
+    }
+    let mut samples = out.gauges("windlass_application_blockers", "The number of Applications with a blocker.")?;
+    for ((project, reason), count) in counts.blockers {
+        samples.add(&[("project", project), ("reason", reason.as_str())], count)?;
     }
     Ok(())
 }

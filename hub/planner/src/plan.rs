@@ -13,6 +13,7 @@ mod claims;
 mod cluster_secrets;
 mod data_moves;
 mod delayed_prunes;
+mod earlier_steps;
 mod groups;
 mod joining;
 mod proposals;

@@ -161,7 +161,7 @@ pub struct Facts {
     pub is_held: bool,
     /// Whether a sync window of the project forbids syncs now.
     pub is_denied: bool,
-    /// Whether the sync is waiting for a user's confirmation or for the rollouts of child Applications.
+    /// Whether the sync is waiting for a user's confirmation, for a blocked prune, or for the rollouts of child Applications.
     pub is_waiting: bool,
     /// Set if the cluster is air-gapped. `report` is then as old as the site's last report file.
     pub site: Option<SiteFacts>,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use windlass_airgap::export::ExportPreview;
 use windlass_decide::rules::{CommonRules, reported_resources::last_reports};
-use windlass_engine::site::plan::{ImportEffects, SiteSnapshot, SiteTrust, bundles_to_apply, extraneous_resources};
+use windlass_engine::site::plan::{ImportEffects, SiteSnapshot, SiteTrust, bundles_to_apply, prune_preview};
 use windlass_hub_api::BackendError;
 use windlass_hub_core::{
     ObjectKey,
@@ -185,8 +185,8 @@ fn prune_line(
     live: BTreeSet<ResourceKey>,
     bundles: &[BTreeSet<ResourceKey>],
 ) -> Option<String> {
-    let prunable = extraneous_resources(live, &assignment.namespace, bundles);
-    let mut names: Vec<String> = prunable.iter().take(NAMED_PRUNES_MAX).map(ToString::to_string).collect();
+    let prunable = prune_preview(live, &assignment.namespace, bundles);
+    let mut names: Vec<String> = prunable.iter().take(NAMED_PRUNES_MAX).cloned().collect();
     names.extend(Some(prunable.len() - names.len()).filter(|more| *more > 0).map(|more| format!("{more} more")));
     (!names.is_empty())
         .then(|| format!("{}: a sync that prunes may delete {}", assignment.application, names.join(", ")))

@@ -6,9 +6,10 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use windlass_decide::status::RollingView;
+use windlass_decide::status::{RollingView, blockers};
 use windlass_engine::{
     Apply, DryRun, Failure, FailureReason, GroupKind, Kinds, Outcome, Propagation, ResumePoint, Scope,
+    may_delete::DeletePermit,
 };
 use windlass_formats::json as fields;
 use windlass_hub_api::ApiServer;
@@ -24,6 +25,7 @@ use windlass_model::{
     ids::{Incarnation, NamespacedName},
     manifest::{OWNER_LABEL, ResourceKey},
     resource::{KINDS, Kind},
+    status::SyncStatus,
 };
 
 use super::part;
@@ -103,7 +105,12 @@ pub(super) fn live(sealer: &Sealer, state: &State, key: &ObjectKey) -> Option<Li
             let health = app_of_apps::readiness(state, &key.name, record);
             let own = ApplicationStatus::of(&object).health();
             is_unready = own.status() != Some(health.status);
-            if is_unready || own.message() != health.message {
+            let is_outdated = is_unready || own.message() != health.message;
+            let is_unknown = is_outdated || ApplicationStatus::of(&object).sync().status() != Some(SyncStatus::Synced);
+            if is_unknown && blockers::is_stalled(state, &key.name, record) {
+                // The prunes of other children wait until this one has a sync status.
+                ApplicationStatusMut::of(&mut object).set_sync_status(SyncStatus::OutOfSync);
+            } else if is_outdated {
                 // The stored sync status describes an older spec.
                 ApplicationStatusMut::of(&mut object).remove_sync();
             }
@@ -163,7 +170,7 @@ impl HubApiAdapter {
         key: &ResourceKey,
         uid: Option<&str>,
         propagation: Propagation,
-        cause: &DeletionCause,
+        (cause, _): (&DeletionCause, DeletePermit),
     ) -> Outcome {
         // A sync and a postponed prune can both request a deletion before the reconciler sees its result.
         let state = self.replica.state();

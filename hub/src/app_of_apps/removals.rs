@@ -7,6 +7,7 @@ use windlass_decide::removal_gate::{Dependents, RemovalGate, waiting_message};
 use windlass_engine::{
     Failure, FailureReason, Outcome, Propagation, Reconciler,
     hook::{self, Role},
+    may_delete::DeletePermit,
 };
 use windlass_formats::time::Millis;
 use windlass_hub_core::{ObjectKey, State};
@@ -103,27 +104,31 @@ pub(super) async fn resume_prunes(port: &HubApiAdapter, parent: &Reconciler, now
         for (prune, key) in approved {
             match key.and_then(|key| gate.obstacle(&key, prune.into())) {
                 Some(obstacle) => waiting.push(obstacle),
-                None if parent.may_resume_prune(prune, now) => due.push(prune),
-                None => {}
+                None => due.extend(parent.permit_postponed_prune(prune, now).map(|permit| (prune, permit))),
             }
         }
     }
     let mut message =
         unapproved.or_else(|| waiting.first().map(|first| waiting_message(&state, first, waiting.len() - 1)));
-    for prune in due {
-        if let Outcome::Failed(failure) = carry_out(port, &state, parent, prune).await {
+    for (prune, permit) in due {
+        if let Outcome::Failed(failure) = carry_out(port, &state, parent, (prune, permit)).await {
             message = Some(format!("failed to prune {}: {}", prune.key, failure.message));
         }
     }
     message.map(|message| Condition::new(conditions::DELETION_PENDING, message))
 }
 
-async fn carry_out(port: &HubApiAdapter, state: &State, parent: &Reconciler, prune: &PostponedPrune) -> Outcome {
+async fn carry_out(
+    port: &HubApiAdapter,
+    state: &State,
+    parent: &Reconciler,
+    (prune, permit): (&PostponedPrune, DeletePermit),
+) -> Outcome {
     let propagation = if prune.keeps_dependents { Propagation::Orphan } else { Propagation::Foreground };
     let unknown = || DeletionCause::new(DeletionReason::Prune, DeletionOrigin::default());
     let mut cause = prune.cause.as_deref().cloned().unwrap_or_else(unknown);
     let child = port::object_key(&prune.key).ok();
     let approval = child.and_then(|key| RemovalGate::new(state).approval(&key, prune.into()));
     cause.origin.approval = approval.or(cause.origin.approval);
-    port.delete(&parent.assignment().application, &prune.key, Some(&prune.uid), propagation, &cause).await
+    port.delete(&parent.assignment().application, &prune.key, Some(&prune.uid), propagation, (&cause, permit)).await
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use windlass_engine::{
     DeletionProgress, Environment, Failure, FailureReason, GroupKind, LiveChange, Outcome, Propagation, Reconciler,
-    ResumePoint, Work, hook::finalizer_removal_patch, prepare::owner_label, sync::TimeOfDay,
+    ResumePoint, Work, hook::finalizer_removal_patch, may_delete::DeletePermit, prepare::owner_label, sync::TimeOfDay,
     tracking::untracking_patch,
 };
 use windlass_formats::time::Millis;
@@ -224,7 +224,7 @@ impl ParentSync {
         port: &HubApiAdapter,
         (key, uid): (&ResourceKey, Option<&str>),
         propagation: Propagation,
-        cause: &DeletionCause,
+        (cause, permit): (&DeletionCause, DeletePermit),
     ) -> Outcome {
         let (state, application) = (port.replica.state(), self.reconciler.assignment().application.clone());
         let object = match port::object_key(key) {
@@ -242,7 +242,7 @@ impl ParentSync {
         }
         match removals::refusal(&state, &self.reconciler, (&object, encloses), propagation, cause.reason) {
             Some(failure) => Outcome::Failed(failure),
-            None => port.delete(&application, key, uid, propagation, cause).await,
+            None => port.delete(&application, key, uid, propagation, (cause, permit)).await,
         }
     }
 
@@ -380,8 +380,8 @@ impl ParentSync {
                 }
                 (outcome, _) => outcome,
             },
-            Work::Delete { key, uid, propagation, cause, .. } => {
-                self.delete(port, (&key, uid.as_deref()), propagation, &cause).await
+            Work::Delete { key, uid, propagation, cause, permit, .. } => {
+                self.delete(port, (&key, uid.as_deref()), propagation, (&cause, permit)).await
             }
             Work::Untrack { key, uid } => {
                 let name = self.reconciler.assignment().tracking_name.clone();

@@ -54,6 +54,7 @@ use std::{
 use bytes::Bytes;
 use serde_json::Value;
 use tokio::sync::{Notify, Semaphore, watch};
+use windlass_decide::report_facts::ReportFacts;
 use windlass_hub_core::State;
 use windlass_model::{
     ids::Digest,
@@ -144,8 +145,10 @@ struct SharedBundleState {
     repair_needed: Notify,
     /// The total size of the manifests of the bundles that a quota has counted.
     sizes: Mutex<BTreeMap<Digest, usize>>,
-    /// The types of the conditions in each detailed status report of the last scrape.
-    reported_conditions: Mutex<BTreeMap<Digest, Vec<&'static str>>>,
+    /// The summary of each detailed status report of the last scrape.
+    report_facts: Mutex<BTreeMap<Digest, Arc<ReportFacts>>>,
+    /// The summaries of the recently read reports of parents.
+    parent_facts: Mutex<BTreeMap<Digest, Arc<ReportFacts>>>,
 }
 
 /// Size limits for a bundle, the rendered manifests of one Application.
@@ -213,7 +216,8 @@ impl Bundles {
             unfetched: Mutex::default(),
             repair_needed: Notify::new(),
             sizes: Mutex::default(),
-            reported_conditions: Mutex::default(),
+            report_facts: Mutex::default(),
+            parent_facts: Mutex::default(),
         };
         Self { blobs, sealer, indexes: Arc::default(), limits, shared: Arc::new(shared) }
     }

@@ -29,6 +29,7 @@ import { asArray, displayPhaseOf, phaseOf, sourcesOf } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 import { formatMessage, shortenShas } from "../lib/words.js";
 import { clusterLink } from "./application-table.js";
+import { blockers } from "./blockers.js";
 import { commits } from "./commit.js";
 import { dependencies } from "./dependencies.js";
 import { history, initiator } from "./history.js";
@@ -40,41 +41,6 @@ import { events } from "./resource.js";
 import { rolloutsOf } from "./rollouts.js";
 import { syncPolicy } from "./spec-edit.js";
 import { tree } from "./tree.js";
-
-/** The title and the suggested next step for each condition type. @type {Record<string, [title: string, advice: string] | undefined>} */
-const CONDITIONS = {
-  AgentPending: ["No agent has joined the cluster yet", ""],
-  AgentUpgradeRequired: ["The agent must be upgraded", ""],
-  AgentVersionWarning: ["The agent's version lacks a safety feature", ""],
-  ComparisonError: [
-    "The desired state cannot be compared with the cluster",
-    "Deployed resources are not affected. Fix the source, its credentials or the agent, as the message describes.",
-  ],
-  InvalidSpecError: ["The spec is invalid or not permitted by the project", "Edit the Application, or edit its project under Settings."],
-  StatusOutdated: ["The status is from the last contact with the site", ""],
-  SyncError: ["A sync failed", "The Operation tab shows which resource failed. Push a fix, or sync again."],
-  DeletionError: ["The deletion is blocked", ""],
-  DependencyError: ["The dependencies cannot be met", ""],
-  Quarantined: [
-    "The latest revision was rolled back",
-    "It will not be synced automatically. Fix or revert the commit or edit that failed.",
-  ],
-  RenderingChanged: ["An upgrade of Windlass changed the manifests", "Review the change with the CLI, then sync."],
-  RolloutPending: ["A change is waiting to be rolled out", ""],
-  DeletionPending: ["A deletion is waiting for its rollout", ""],
-  SyncPending: ["A sync is waiting to start", ""],
-  SharedResourceWarning: ["A resource is also managed by another Application", "Remove the resource from one of the Applications."],
-  RepeatedResourceWarning: ["A resource is defined more than once", "Remove the duplicates from Git."],
-  ExcludedResourceWarning: ["A resource is excluded by the settings", "Remove it from Git, or from resource.exclusions in argocd-cm."],
-  SecretReferenceWarning: ["A Secret keeps its last value", "Restore the source, or remove the reference."],
-  SettingsWarning: ["A setting has no effect", "Correct it under Settings."],
-  SourceWarning: ["The source was rendered with a warning", ""],
-  UnsupportedWarning: ["A setting of this Application has no effect", ""],
-  UnverifiedSignature: ["A revision has not passed the signature verification", "Deployed resources are not affected."],
-  Frozen: ["The Application is frozen", "A sync or deletion needs the permission override."],
-  ObserveMode: ["The cluster is in observe mode", ""],
-  ReconcileSkipped: ["Reconciliation is paused", ""],
-};
 
 /** @extends {View<ObjectName>} */
 class Application extends View {
@@ -94,7 +60,7 @@ class Application extends View {
           disconnectedNotice(app),
           syncNotice(app, fullApp),
           deletionConfirmation(this, app, fullApp),
-          conditions(fullApp),
+          blockers(fullApp, shownReasons(app)),
           dependencies(fullApp),
         ),
         tabs("tab", {
@@ -149,24 +115,12 @@ function overview(app, fullApp, links) {
   ]);
 }
 
-/** Renders the parts of a message that are in backticks as code. @param {string} text */
-const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
-
-/**
- * Renders one notice per condition type, errors first. Further messages of the same type are collapsed.
- * @param {Api.Application} fullApp
- */
-function conditions(fullApp) {
-  const types = [...Map.groupBy(asArray(fullApp.status?.conditions), ({ type = "" }) => type)];
-  types.sort(([a], [b]) => Number(b.endsWith("Error")) - Number(a.endsWith("Error")));
-  return types.map(([type, all]) => {
-    const [title, advice] = CONDITIONS[type] ?? [type, ""];
-    const tone = type.endsWith("Error") ? "bad" : type.endsWith("Pending") ? "busy" : type === "StatusOutdated" ? "idle" : "warn";
-    const [first, ...rest] = all.map(({ message = "" }) => h("p", {}, withCode(formatMessage(message))));
-    const more = rest.length > 0 && h("details", {}, h("summary", {}, `${rest.length} more`), rest);
-    return notice(tone, title, [first, more, h("p.dim", {}, advice)]);
-  });
-}
+/** Returns the reasons of the blockers that the notices below show, with their buttons. @param {ApplicationRow} app */
+const shownReasons = (app) => [
+  ...(disconnectedNotice(app) ? ["AgentDisconnected"] : []),
+  ...(app.activity === "Syncing" ? ["SyncRunning", "Confirmation"] : []),
+  ...(app.activity === "SyncFailed" ? ["SyncFailed"] : []),
+];
 
 /**
  * Renders a warning if the agent is disconnected. The Application keeps its last reported status until the hub marks it Unknown.

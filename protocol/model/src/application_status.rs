@@ -20,7 +20,7 @@ pub use self::{
 };
 use crate::{
     older_peers::{self, ConditionCause},
-    status::{ComparisonReason, Condition, HealthStatus, SyncStatus, conditions},
+    status::{ComparisonReason, Condition, HealthStatus, SyncStatus, blocker::Blocker, conditions},
 };
 
 /// The field of a stored condition with the code of its [`ComparisonReason`].
@@ -107,6 +107,12 @@ impl<'a> ApplicationStatus<'a> {
     #[must_use]
     pub fn parse_conditions(self) -> Vec<Condition> {
         self.conditions_json().iter().map(Condition::deserialize).collect::<Result<_, _>>().unwrap_or_default()
+    }
+
+    /// Returns the entries of `status.blockers`, which the hub adds when it serves an Application.
+    #[must_use]
+    pub fn blockers(self) -> Vec<Blocker> {
+        self.0.get("blockers").items().iter().filter_map(|blocker| Blocker::deserialize(blocker).ok()).collect()
     }
 
     /// Returns the time up to which history entries may name another source than the one that they deployed.

@@ -6,8 +6,8 @@
 use crate::{
     permitted::NotPermitted,
     status::{
-        CONSENT_AWAITED, ComparisonReason, DRY_RUN, HOOK_AWAITED, HOOK_STUCK, PruneSkipReason, UNFINISHED, UNREAD,
-        UNVERIFIED, conditions,
+        CONSENT_AWAITED, ComparisonReason, DRY_RUN, HOOK_AWAITED, HOOK_STUCK, PRUNE_AWAITED, PruneSkipReason,
+        UNFINISHED, UNREAD, UNVERIFIED, conditions,
     },
 };
 
@@ -32,6 +32,13 @@ impl OperationWait {
         let hook = if message.contains(HOOK_STUCK) { Self::StuckHook } else { Self::Hook };
         message.contains(HOOK_AWAITED).then_some(hook)
     }
+}
+
+/// Returns whether a running operation with this message waits for a blocked prune. `OperationReport` is a released
+/// bincode type.
+#[must_use]
+pub fn awaits_prune(message: &str) -> bool {
+    message.contains(PRUNE_AWAITED)
 }
 
 /// A cause of an operation's failure. One message can report several, because it lists the errors of all resources.

@@ -1,5 +1,6 @@
 //! Argo CD's status types: sync status, health, operation phase and per-resource status.
 
+pub mod blocker;
 pub mod catalogue;
 pub mod conditions;
 
@@ -35,6 +36,10 @@ pub const LEASE_WARNING: &str = "leaseWarning";
 pub const HOOK_AWAITED: &str = "waiting for completion of hook";
 /// Argo CD's operation message for a sync that is waiting for a user to confirm a prune. [`crate::older_peers`] reads it.
 pub const CONSENT_AWAITED: &str = "Waiting for pruning confirmation of";
+
+/// The phrase in the operation message of a sync whose write conflicts with a resource that waits to be pruned.
+/// [`crate::older_peers`] reads it.
+pub const PRUNE_AWAITED: &str = "needs the prune of";
 
 /// The marker in the operation message of a dry run. [`crate::older_peers`] reads it.
 pub const DRY_RUN: &str = "(dry run)";

@@ -20,8 +20,8 @@ fn unrelated(name: &NamespacedName) -> Neighbour<'_> {
     Neighbour { name, is_near: false, is_sibling: false, wants: Some(false), keeps: None, unknown_reason: None }
 }
 
-fn beside(owner: DeletingApplication, neighbours: &[Neighbour<'_>]) -> Result<Disposal, Blocker> {
-    may_delete(&object("shop"), owner, neighbours.iter().copied(), std::iter::empty())
+fn beside(owner: DeletingApplication, neighbours: &[Neighbour<'_>]) -> Result<Disposal, Obstacle> {
+    inspect(&object("shop"), owner, neighbours.iter().copied(), std::iter::empty())
 }
 
 #[test]
@@ -30,7 +30,7 @@ fn a_resource_in_other_manifests_is_not_deleted() {
     let with = |wants| Neighbour { wants, ..unrelated(&name) };
     for owner in [pruning(true), pruning(false), deleting(true), deleting(false)] {
         assert_eq!(beside(owner, &[with(None), with(Some(true))]), Ok(Disposal::Untrack));
-        assert_eq!(beside(owner, &[with(None), with(Some(false))]), Err(Blocker::Loading(name.clone())));
+        assert_eq!(beside(owner, &[with(None), with(Some(false))]), Err(Obstacle::Loading(name.clone())));
         assert_eq!(beside(owner, &[with(Some(false))]), Ok(Disposal::Delete));
     }
 }
@@ -47,7 +47,7 @@ fn unknown_manifests_stop_only_the_deletion_of_a_related_application() {
     ] {
         let other = [Neighbour { is_near, is_sibling, unknown_reason: Some(reason), ..unrelated(&name) }];
         for (is_data, is_stopped) in [(true, stops_data), (false, stops_others)] {
-            let expected = is_stopped.then(|| Blocker::UnknownManifests(name.clone(), reason));
+            let expected = is_stopped.then(|| Obstacle::UnknownManifests(name.clone(), reason));
             assert_eq!(beside(deleting(is_data), &other).err(), expected, "{other:?}");
             assert_eq!(beside(pruning(is_data), &other), Ok(Disposal::Delete), "the hub decides that");
         }
@@ -58,33 +58,30 @@ fn unknown_manifests_stop_only_the_deletion_of_a_related_application() {
 fn no_deletion_takes_a_kept_resource_with_it() {
     let (name, kept) = (NamespacedName::new("argocd", "other"), object("shop"));
     let other = [Neighbour { keeps: Some(&kept), ..unrelated(&name) }];
-    let blocker = beside(pruning(true), &other).unwrap_err();
-    assert_eq!(blocker, Blocker::KeptResource(name.clone(), kept.clone().into()));
-    assert_eq!(beside(deleting(true), &other), Err(blocker.clone()));
-    assert_eq!(blocker.failure(true).reason, FailureReason::Blocked);
-    assert_eq!(blocker.failure(false).reason, FailureReason::NotYet);
+    let obstacle = beside(pruning(true), &other).unwrap_err();
+    assert_eq!(obstacle, Obstacle::KeptResource(name.clone(), kept.clone().into()));
+    assert_eq!(beside(deleting(true), &other), Err(obstacle));
 }
 
 #[test]
 fn a_deletion_waits_for_new_applications_of_its_namespace() {
     let with = |owner, newcomers: &[(&str, &str)]| {
-        may_delete(&object("shop"), owner, std::iter::empty(), newcomers.iter().copied())
+        inspect(&object("shop"), owner, std::iter::empty(), newcomers.iter().copied())
     };
     let (web, renamed) = (("argocd/web", "web"), ("argocd/renamed", "shop"));
     assert_eq!(with(deleting(false), &[web]), Ok(Disposal::Delete));
-    assert_eq!(with(deleting(false), &[web, renamed]), Err(Blocker::NewApplication(renamed.0.to_owned())));
+    assert_eq!(with(deleting(false), &[web, renamed]), Err(Obstacle::NewApplication(renamed.0.to_owned())));
     assert_eq!(with(pruning(true), &[renamed]), Ok(Disposal::Delete));
 }
 
 #[test]
 fn the_other_changes_of_a_commit_get_a_moment_to_arrive() {
     let after = |seconds, owner| DeletingApplication { unchanged_for: Millis::from_secs(seconds), ..owner };
-    assert_eq!(beside(after(4, pruning(true)), &[]), Err(Blocker::Grace));
+    assert_eq!(beside(after(4, pruning(true)), &[]), Err(Obstacle::Grace));
     assert_eq!(beside(after(4, pruning(false)), &[]), Ok(Disposal::Delete));
-    assert_eq!(beside(after(0, pruning(false)), &[]), Err(Blocker::Grace));
+    assert_eq!(beside(after(0, pruning(false)), &[]), Err(Obstacle::Grace));
     let just_deleted = DeletingApplication { deleting_for: Some(Millis(1_000)), ..deleting(false) };
-    assert_eq!(beside(just_deleted, &[]), Err(Blocker::Grace));
-    assert_eq!(Blocker::Grace.failure(true), Failure::new(FailureReason::NotYet, ""));
+    assert_eq!(beside(just_deleted, &[]), Err(Obstacle::Grace));
 }
 
 #[test]

@@ -15,7 +15,7 @@ use windlass_protocol::{
     rules::{ApplicationRules, ClusterRules, FreezeRules},
 };
 
-pub use self::prunes::extraneous_resources;
+pub use self::prunes::prune_preview;
 use super::SiteReleases;
 use crate::ResumePoint;
 

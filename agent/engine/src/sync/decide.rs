@@ -8,7 +8,12 @@ mod observe_mode;
 use std::{collections::BTreeSet, sync::Arc};
 
 use windlass_formats::time::Millis;
-use windlass_model::{ids::Digest, manifest::ResourceKey, resource::BY_STEP_OPTION, status::Condition};
+use windlass_model::{
+    ids::Digest,
+    manifest::ResourceKey,
+    resource::BY_STEP_OPTION,
+    status::blocker::{Blocker, Reason},
+};
 use windlass_protocol::message::BundleRef;
 
 use self::observe_mode::WOULD_SYNC;
@@ -46,9 +51,10 @@ pub(super) struct Decisions {
     settled: BTreeSet<SharedKey>,
     /// The bundle for which `settled` was computed.
     settled_with: Option<Digest>,
-    /// The condition of a safeguard that prevents an automatic sync or its prunes.
-    guard: Option<Condition>,
-    blocked_reason: Option<String>,
+    /// The safeguard that prevents an automatic sync or its prunes.
+    guard: Option<Blocker>,
+    /// The reason why no sync starts.
+    wait: Option<Blocker>,
 }
 
 /// The parts that a decision reads and changes.
@@ -65,14 +71,18 @@ pub(super) struct Decider<'a> {
 }
 
 impl Decisions {
-    /// Returns the condition of a safeguard that prevents an automatic sync or its prunes.
-    pub(super) const fn safeguard(&self) -> Option<&Condition> {
+    /// Returns the safeguard that prevents an automatic sync or its prunes.
+    pub(super) const fn safeguard(&self) -> Option<&Blocker> {
         self.guard.as_ref()
     }
 
     /// Returns the reason why a sync is blocked, such as a sync window.
+    pub(super) const fn wait(&self) -> Option<&Blocker> {
+        self.wait.as_ref()
+    }
+
     pub(super) fn blocked_reason(&self) -> Option<&str> {
-        self.blocked_reason.as_deref()
+        self.wait.as_ref().map(|wait| wait.message.as_str())
     }
 
     /// Returns whether a resource has been in sync with the released bundle.
@@ -106,8 +116,16 @@ impl Decisions {
 impl Decider<'_> {
     /// Starts a requested, automatic or self-heal operation if one is due, or supersedes the running one.
     pub(super) fn decide(&mut self, now: Millis) {
-        self.decisions.guard = None;
-        self.decisions.blocked_reason = None;
+        let earlier = [self.decisions.guard.take(), self.decisions.wait.take()];
+        self.start_due(now);
+        for (blocker, earlier) in [&mut self.decisions.guard, &mut self.decisions.wait].into_iter().zip(earlier) {
+            let Some(blocker) = blocker else { continue };
+            let since = earlier.filter(|it| it.reason == blocker.reason).and_then(|it| it.since);
+            blocker.since = since.or_else(|| Some(self.inputs.time.offset.apply(now).rfc3339()));
+        }
+    }
+
+    fn start_due(&mut self, now: Millis) {
         self.operations.clear_successor();
         hub_restore::update(view_of!(self), self.record);
         super::lost_takeovers::update(view_of!(self), self.record);
@@ -126,7 +144,7 @@ impl Decider<'_> {
         }
         if self.inputs.assignment.policy.automated.is_some() && !self.inputs.rules.is_in_undelete_period {
             if self.is_blocked_by_window(self.has_unattempted_release(), now) {
-                self.decisions.blocked_reason = self.inputs.window_message(now);
+                self.decisions.wait = self.inputs.window_blocker(now);
             } else if self.is_blocked_by_signatures() {
                 self.heal_kept(now);
             } else if !self.is_blocked_by_hold(self.has_unattempted_release()) {
@@ -163,11 +181,9 @@ impl Decider<'_> {
     fn is_blocked_by_signatures(&mut self) -> bool {
         let is_blocked = self.inputs.is_release_unverified(self.record);
         if is_blocked {
-            self.decisions.blocked_reason = Some(
-                "nothing new is applied until the revision passes the signature verification that the project \
-                 requires"
-                    .to_owned(),
-            );
+            let message =
+                "nothing new is applied until the revision passes the signature verification that the project requires";
+            self.decisions.wait = Some(Blocker::new(Reason::UnverifiedSignature, message));
         }
         is_blocked
     }
@@ -197,20 +213,20 @@ impl Decider<'_> {
             return;
         }
         if let Some(obstacle) = dependencies::request_obstacle(view_of!(self), self.record, &requested) {
-            self.decisions.blocked_reason = Some(obstacle);
+            self.decisions.wait = Some(obstacle);
             return;
         }
         let is_by_step = requested.sync_options.iter().any(|option| option == BY_STEP_OPTION);
         let Some(running) = &self.record.running else {
             if is_by_step && self.is_blocked_by_window(true, now) {
-                self.decisions.blocked_reason = self.inputs.window_message(now);
+                self.decisions.wait = self.inputs.window_blocker(now);
                 return;
             }
             // A hub names the target in a request for an air-gapped site, which does not make that request a rollback.
             let is_pinned =
                 self.inputs.rules.site.is_some() && !is_by_step && requested.bundle == self.inputs.assignment.target;
             if self.inputs.is_request_unverified(self.record, &requested) {
-                self.decisions.blocked_reason = Some(UNVERIFIED_REQUEST.to_owned());
+                self.decisions.wait = Some(Blocker::new(Reason::UnverifiedSignature, UNVERIFIED_REQUEST));
                 return;
             }
             if (requested.bundle.is_none() || is_pinned) && self.is_blocked_by_signatures() {
@@ -264,7 +280,7 @@ impl Decider<'_> {
         else {
             return is_healing && self.bundles.is_release_undecryptable(self.inputs);
         };
-        self.decisions.blocked_reason = Some(obstacle);
+        self.decisions.wait = Some(obstacle);
         true
     }
 
@@ -296,7 +312,7 @@ impl Decider<'_> {
     /// Starts an operation, unless observe mode forbids it.
     pub(super) fn begin(&mut self, cause: Cause, bundle: BundleRef, now: Millis) {
         if self.inputs.rules.observes && !matches!(cause, Cause::Requested(_)) {
-            self.decisions.blocked_reason = Some(WOULD_SYNC.to_owned());
+            self.decisions.wait = Some(Blocker::new(Reason::ObserveMode, WOULD_SYNC));
             return;
         }
         match &cause {

@@ -10,7 +10,10 @@ use std::{
 };
 
 use windlass_formats::time::Millis;
-use windlass_model::manifest::ResourceKey;
+use windlass_model::{
+    manifest::ResourceKey,
+    status::blocker::{Blocker, Reason},
+};
 use windlass_protocol::message::Cascade;
 
 use super::{
@@ -28,6 +31,7 @@ use super::{
 use crate::{
     action::{Action, FailureReason, Outcome, Propagation, Work},
     discovery::{GroupKind, Scope},
+    may_delete::{Consent, DeleteAction, DeleteFacts, DeletePermit, may_delete},
     metadata::Metadata as _,
     options::SyncOptions,
     order::{self, Phase},
@@ -254,15 +258,32 @@ impl Deleter<'_> {
         if self.deletion.cascade == Cascade::Orphan {
             return;
         }
-        let options = SyncOptions::new(&self.inputs.assignment.policy.sync_options);
-        let customizations = &self.inputs.environment.customizations;
-        let kept = self.cache.ours().filter(|(key, live)| {
-            prune::delete_permission(&live.object, &options) == DeletionPermission::Kept
-                || customizations.excludes(&key.group, &key.kind)
-                || !self.is_permitted(key)
-                || self.cache.is_of_argo_cd(key)
-        });
+        let kept = self.cache.ours().filter(|(key, live)| self.has_blocker(key, &live.object, Reason::Protected));
         self.deletion.kept = kept.map(|(key, _)| key.clone()).collect();
+    }
+
+    fn decide(&self, key: &ResourceKey, live: &Packed) -> Result<DeletePermit, Vec<Blocker>> {
+        let is_unmanaged = self.inputs.environment.customizations.excludes(&key.group, &key.kind)
+            || !self.is_permitted(key)
+            || self.cache.is_of_argo_cd(key);
+        let option =
+            match prune::delete_permission(live, &SyncOptions::new(&self.inputs.assignment.policy.sync_options)) {
+                _ if is_unmanaged => DeletionPermission::Kept,
+                DeletionPermission::NeedsConfirmation if self.inputs.rules.deletion_approved.is_some() => {
+                    DeletionPermission::Allowed
+                }
+                option => option,
+            };
+        let is_frozen = super::freeze::blocks_deletion(self.inputs, self.record);
+        may_delete(
+            &DeleteFacts { option, is_frozen, ..DeleteFacts::default() },
+            DeleteAction::Cascade,
+            Consent::default(),
+        )
+    }
+
+    fn has_blocker(&self, key: &ResourceKey, live: &Packed, reason: Reason) -> bool {
+        self.decide(key, live).is_err_and(|blockers| blockers.iter().any(|blocker| blocker.reason == reason))
     }
 
     /// Returns whether the project currently permits the resource. Resources that it forbids are not deleted.
@@ -290,19 +311,18 @@ impl Deleter<'_> {
         }
         let (_, version) = live.group_version();
         let cause = deletion_cause::of_cascade(self.inputs, self.record, live);
-        Some(Work::Delete { key: key.clone(), version: Some(version.to_owned()), uid: Some(uid), propagation, cause })
+        let (version, permit) = (Some(version.to_owned()), self.decide(key, live).ok()?);
+        Some(Work::Delete { key: key.clone(), version, uid: Some(uid), propagation, cause, permit })
     }
 
     /// Returns a blocked state if a resource has `Delete=confirm` and neither it nor the Application has a
     /// confirmation. As in Argo CD, nothing is deleted until then.
     fn unconfirmed(&self) -> Option<DeletionProgress> {
-        if self.deletion.cascade == Cascade::Orphan || self.inputs.rules.deletion_approved.is_some() {
+        if self.deletion.cascade == Cascade::Orphan {
             return None;
         }
-        let options = SyncOptions::new(&self.inputs.assignment.policy.sync_options);
-        let needs_confirmation =
-            |live: &Packed| prune::delete_permission(live, &options) == DeletionPermission::NeedsConfirmation;
-        let mut unconfirmed = self.cache.ours().filter(|(_, live)| needs_confirmation(&live.object));
+        let mut unconfirmed =
+            self.cache.ours().filter(|(key, live)| self.has_blocker(key, &live.object, Reason::Confirmation));
         let (first, _) = unconfirmed.next()?;
         let more = match unconfirmed.count() {
             0 => String::new(),

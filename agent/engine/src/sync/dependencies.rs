@@ -10,7 +10,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::{BY_STEP_OPTION, OVERRIDE_OPTION},
-    status::HealthStatus,
+    status::{
+        HealthStatus,
+        blocker::{Blocker, Reason},
+    },
 };
 use windlass_protocol::{
     dependencies::{LogPosition, TargetPeriod, satisfies},
@@ -122,7 +125,7 @@ fn is_update(view: View<'_>, record: &Record, bundle: Digest) -> bool {
 }
 
 /// Returns why a sync of `bundle` must wait.
-fn sync_obstacle(view: View<'_>, record: &Record, bundle: Digest) -> Option<String> {
+fn sync_obstacle(view: View<'_>, record: &Record, bundle: Digest) -> Option<Blocker> {
     // A frozen Application starts only what the hub has permitted.
     if view.inputs.rules.freeze.is_none()
         && !view.inputs.rules.frozen_owners.is_empty()
@@ -132,24 +135,26 @@ fn sync_obstacle(view: View<'_>, record: &Record, bundle: Digest) -> Option<Stri
         return Some(obstacle);
     }
     let rules = view.inputs.dependant_rules().filter(|_| is_update(view, record, bundle))?;
+    let command = format!("windlass app sync {} --override", view.inputs.assignment.application);
+    let wait = |message: String| Some(Blocker::new(Reason::Dependency, message).ended_by(command));
     if !rules.blocked.is_empty() {
-        return Some(format!("waiting for dependencies: {}", rules.blocked));
+        return wait(format!("waiting for dependencies: {}", rules.blocked));
     }
     let Some(position) = rules.position_of(bundle) else {
-        return Some("waiting for the hub to render the dependencies at the same commit".to_owned());
+        return wait("waiting for the hub to render the dependencies at the same commit".to_owned());
     };
     let obstacles = rules.requires.iter().filter_map(|name| {
         let absent = || Some("has not arrived on the cluster".to_owned());
         let why = view.inputs.dependencies.get(name).map_or_else(absent, |status| status.obstacle(position))?;
         Some(format!("{name} {why}"))
     });
-    listed(obstacles).map(|list| format!("waiting for dependencies: {list}"))
+    wait(format!("waiting for dependencies: {}", listed(obstacles)?))
 }
 
 /// Returns why the first automated sync of the released bundle must wait.
-pub(super) fn release_obstacle(view: View<'_>, record: &Record) -> Option<String> {
+pub(super) fn release_obstacle(view: View<'_>, record: &Record) -> Option<Blocker> {
     if freeze::blocks_release(view.inputs, record) {
-        return Some(freeze::FROZEN.to_owned());
+        return Some(Blocker::new(Reason::Frozen, freeze::FROZEN));
     }
     let released = view.inputs.assignment.released.as_ref()?.digest;
     let is_attempted = record.attempt.as_ref().is_some_and(|attempt| attempt.digest == released);
@@ -157,9 +162,9 @@ pub(super) fn release_obstacle(view: View<'_>, record: &Record) -> Option<String
 }
 
 /// Returns why a requested sync must wait.
-pub(super) fn request_obstacle(view: View<'_>, record: &Record, requested: &RequestedOperation) -> Option<String> {
+pub(super) fn request_obstacle(view: View<'_>, record: &Record, requested: &RequestedOperation) -> Option<Blocker> {
     if freeze::blocks_request(view.inputs, requested) {
-        return Some(freeze::FROZEN.to_owned());
+        return Some(Blocker::new(Reason::Frozen, freeze::FROZEN));
     }
     let has = |wanted: &str| requested.sync_options.iter().any(|option| option == wanted);
     let bundle = requested.bundle.as_ref().or(view.inputs.assignment.released.as_ref())?.digest;

@@ -3,7 +3,10 @@
 //! Self-heal continues, and so does a sync that has started. The hub releases only rollbacks and permitted syncs during
 //! a freeze, so anything that is newer than the counters in the rules may run.
 
-use windlass_model::ids::Digest;
+use windlass_model::{
+    ids::Digest,
+    status::blocker::{Blocker, Reason},
+};
 use windlass_protocol::message::{BundleRef, Cascade, Operation as RequestedOperation};
 
 use super::{compare::ResourceComparison, inputs::Inputs, record::Record, view::View};
@@ -31,11 +34,12 @@ pub(super) fn blocks_request(inputs: &Inputs, requested: &RequestedOperation) ->
 }
 
 /// Returns why a sync of `bundle` must wait, if it would take over a resource of a frozen Application.
-pub(super) fn takeover_obstacle(view: View<'_>, bundle: Digest) -> Option<String> {
+pub(super) fn takeover_obstacle(view: View<'_>, bundle: Digest) -> Option<Blocker> {
     view.bundles.comparison(bundle)?.unsynced().find_map(|(key, verdict)| match verdict {
-        ResourceComparison::Shared(owner) if view.inputs.rules.frozen_owners.contains(owner) => {
-            Some(format!("{key} is part of the frozen Application {owner}; see `windlass freeze list`"))
-        }
+        ResourceComparison::Shared(owner) if view.inputs.rules.frozen_owners.contains(owner) => Some(Blocker::new(
+            Reason::Frozen,
+            format!("{key} is part of the frozen Application {owner}; see `windlass freeze list`"),
+        )),
         _ => None,
     })
 }

@@ -3,7 +3,12 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use windlass_formats::{json, time::Millis};
-use windlass_model::{ids::Digest, manifest::ResourceKey, windows::BlockedPeriod};
+use windlass_model::{
+    ids::Digest,
+    manifest::ResourceKey,
+    status::blocker::{Blocker, Reason},
+    windows::BlockedPeriod,
+};
 use windlass_protocol::{
     dependencies::DependencyRules,
     message::{Assignment, BundleRef, Operation as RequestedOperation},
@@ -202,8 +207,9 @@ impl Inputs {
         self.assignment.released.as_ref().is_some_and(|released| self.rules.user_rollback == Some(released.digest))
     }
 
-    /// Returns the message for a sync that a window blocks.
-    pub(super) fn window_message(&self, now: Millis) -> Option<String> {
-        self.rules.windows.as_ref().map(|windows| windows.blocked_message(self.time.offset.apply(now)))
+    /// Returns the blocker of a sync that a window blocks.
+    pub(super) fn window_blocker(&self, now: Millis) -> Option<Blocker> {
+        let (windows, now) = (self.rules.windows.as_ref()?, self.time.offset.apply(now));
+        Some(Blocker::new(Reason::SyncWindow, windows.blocked_message(now)).until(windows.opens_at(now)))
     }
 }

@@ -36,6 +36,7 @@ use super::{
 use crate::{
     action::{Action, Failure, FailureReason, Outcome, Propagation, Work},
     discovery::GroupKind,
+    may_delete::DeletePermit,
     metadata::Metadata as _,
     packed::Packed,
     resume::JobRun,
@@ -331,7 +332,14 @@ fn request_for_live_job(
     if requested.is_none() && is_obsolete {
         let may_delete = write_obstacle(inputs).is_none() && inputs.assignment.policy.permitted.check_key(&key).is_ok();
         let cause = Box::new(DeletionCause::new(DeletionReason::HookCleanup, DeletionOrigin::default()));
-        let work = Work::Delete { key, version: None, uid: Some(uid), propagation: Propagation::Background, cause };
+        let work = Work::Delete {
+            key,
+            version: None,
+            uid: Some(uid),
+            propagation: Propagation::Background,
+            cause,
+            permit: DeletePermit::EXPLICIT,
+        };
         return may_delete.then_some((work, JobRequest::Delete));
     }
     let request = match job::end(live) {

@@ -1,4 +1,4 @@
-//! Decides which resources a sync keeps although they are no longer in Git, and which of them it prunes later.
+//! Supplies the facts about the resources that Git no longer contains, and remembers the prunes that wait.
 //!
 //! Invariant: a prune that must wait fails nothing. The sync finishes without it, and an Application with automated
 //! pruning prunes the resource once the cause has ended.
@@ -11,7 +11,7 @@ use std::{
 use windlass_formats::time::Millis;
 use windlass_model::{
     manifest::ResourceKey,
-    status::{Condition, PruneSkipReason, conditions},
+    status::blocker::{Blocker, Ending, Reason},
 };
 use windlass_protocol::message::BundleRef;
 
@@ -20,51 +20,21 @@ use super::{
     hub_restore,
     inputs::Inputs,
     large_prune::{LargePrune, approves_prune},
-    lost_takeovers, observe,
+    lost_takeovers, observe, prune_blockers,
     record::Record,
     rollback,
     schedule::Schedule,
     view::View,
 };
 use crate::{
-    action::{Failure, FailureReason},
+    may_delete::{Consent, DeleteAction, DeleteFacts, may_delete},
     neighbours::DATA_MOVE_GRACE,
     options::SyncOptions,
-    prune::{self, DeletionPermission, approval_command},
+    prune::{self, DeletionPermission},
     resume::Cause,
     tracking,
 };
 
-/// The reason why a sync keeps a resource, and the message for its result.
-pub(super) type KeepReason = (PruneSkipReason, &'static str);
-
-const AFTER_RESTORE: KeepReason = (
-    PruneSkipReason::KeptAfterRestore,
-    "not pruned: the hub was restored or has no record of this resource, so the manifests may be older than it; sync \
-     with --prune to delete it",
-);
-const TAKEN_OVER: KeepReason = (
-    PruneSkipReason::MayBeTakenOver,
-    "not pruned: the agent lost its checkpoint during a rollout, which may have taken over this resource; sync with \
-     --prune to delete it",
-);
-const FOR_ROLLBACK: KeepReason = (
-    PruneSkipReason::KeptForRollback,
-    "not pruned: this resource is not in the revision being synced, but the latest commit contains it, or a rollback \
-     may need it; sync with --prune to delete it",
-);
-const BLOCKED: KeepReason = (PruneSkipReason::Blocked, "not pruned: see the condition PruneBlocked");
-pub(super) const PENDING: KeepReason = (
-    PruneSkipReason::MayHaveMoved,
-    "the resource may have moved to another Application; see the condition PrunePending",
-);
-const DELAYED: KeepReason = (
-    PruneSkipReason::MayHaveMoved,
-    "the resource may have moved to another Application; see the condition PruneDelayed",
-);
-
-/// The maximum number of `PruneBlocked` conditions. The results of the sync list every resource.
-const CONDITIONS_MAX: usize = 5;
 /// The delay before resources that were kept for a rollback are pruned, once a rollback is no longer possible. A new
 /// bundle that needs them again may arrive slightly later.
 const GRACE: Millis = Millis(30_000);
@@ -78,7 +48,9 @@ pub(super) struct PruneGuard {
     had_hub_wait: bool,
     moves_known_at: Option<Millis>,
     /// The prunes that the caller has refused.
-    blocked: BTreeMap<ResourceKey, Failure>,
+    blocked: BTreeMap<ResourceKey, Blocker>,
+    /// The blockers of all prunes, from the last time that no operation was running.
+    blockers: Vec<Blocker>,
 }
 
 impl PruneGuard {
@@ -99,7 +71,8 @@ impl PruneGuard {
     /// Forgets the resources that are gone or back in Git, and protects the prunes that an upgrade would release.
     pub(super) fn update(&mut self, view: View<'_>, record: &mut Record) {
         LargePrune::note_approval(view.inputs, record);
-        let Some(released) = &view.inputs.assignment.released else { return };
+        let assignment = &view.inputs.assignment;
+        let Some(released) = assignment.released.as_ref().or(assignment.target.as_ref()) else { return };
         let Some(comparison) = view.bundles.comparison(released.digest) else { return };
         if record.kept_since_upgrade.is_none() && observe::is_ready(view, record, released.digest) {
             let was_due = view.inputs.prunes_automatically() && record.has_begun(released.digest);
@@ -112,14 +85,44 @@ impl PruneGuard {
             view.cache.inventory().contains_key(key) && !comparison.desires(key) && !is_gone
         };
         self.blocked.retain(|key, _| is_left(key));
+        self.blockers.retain(|blocker| blocker.resources.iter().any(is_left));
         record.update(|point| {
             let lists = [&mut point.waiting_prunes, &mut point.large_prune].into_iter();
             let forget = |keys: &mut BTreeSet<ResourceKey>| keys.extract_if(.., |key| !is_left(key)).count();
             lists.chain(&mut point.kept_since_upgrade).map(forget).sum::<usize>() > 0
         });
+        if record.running.is_none() {
+            let is_shown = |key: &ResourceKey| !view.cache.object(key).is_some_and(prune::ignores_extraneous);
+            let found = self.decide_all(view, record, comparison, released).filter(|(key, _)| is_shown(key));
+            self.blockers = prune_blockers::group(view, found, &self.blockers);
+        }
     }
 
-    /// Returns the resources that an automatic sync would prune.
+    /// Returns the blockers of an automatic prune for each resource that `bundle` lacks.
+    fn decide_all<'a>(
+        &'a self,
+        view: View<'a>,
+        record: &'a Record,
+        comparison: &'a Comparison,
+        bundle: &BundleRef,
+    ) -> impl Iterator<Item = (&'a ResourceKey, Vec<Blocker>)> + use<'a> {
+        let options = SyncOptions::new(&view.inputs.assignment.policy.sync_options);
+        let large = LargePrune::unapproved(view, record, bundle).resources;
+        let orphans = view.cache.orphans(comparison).filter(|(_, live)| !tracking::is_terminating(&live.object));
+        orphans.map(move |(key, _)| {
+            let facts = DeleteFacts {
+                is_prune_disabled: !view.inputs.prunes_automatically(),
+                is_bundle_incomplete: !comparison.placed.complete,
+                is_in_large_prune: large.contains(key),
+                ..self.facts(view, record, key, &options)
+            };
+            let mut blockers = may_delete(&facts, DeleteAction::Prune, Consent::default()).err().unwrap_or_default();
+            blockers.extend(self.blocked.get(key).cloned());
+            (key, blockers)
+        })
+    }
+
+    /// Returns the resources that an automatic sync would try to prune.
     pub(super) fn prunable(
         &self,
         view: View<'_>,
@@ -127,33 +130,32 @@ impl PruneGuard {
         comparison: &Comparison,
         bundle: &BundleRef,
     ) -> BTreeSet<ResourceKey> {
-        if !comparison.placed.complete {
-            return BTreeSet::new();
-        }
-        let options = SyncOptions::new(&view.inputs.assignment.policy.sync_options);
-        let unapproved = LargePrune::unapproved(view, record, bundle).resources;
-        let allowed = view.cache.orphans(comparison).filter(|(key, live)| {
-            // Resources with `Prune=confirm` are included, because the operation waits for the confirmation.
-            prune::prune_permission(&live.object, &options) != DeletionPermission::Kept
-                && !tracking::is_terminating(&live.object)
-                && !unapproved.contains(*key)
-                && self.keep_reason(view, record, key).is_none()
+        let allowed = self.decide_all(view, record, comparison, bundle).filter(|(key, blockers)| {
+            blockers.iter().all(|blocker| is_tried(record, key, blocker.reason))
                 && record.postponed_prunes.binary_search_by(|prune| prune.key.cmp(key)).is_err()
         });
         allowed.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Returns why only a user's `sync --prune` may try to prune a resource, if that is so.
-    pub(super) fn keep_reason(&self, view: View<'_>, record: &Record, key: &ResourceKey) -> Option<KeepReason> {
-        let is_blocked =
-            self.blocked.contains_key(key) || record.kept_since_upgrade.as_ref().is_some_and(|it| it.contains(key));
-        match () {
-            () if hub_restore::is_kept(view, record, key) => Some(AFTER_RESTORE),
-            () if lost_takeovers::is_kept(record, key) => Some(TAKEN_OVER),
-            () if self.is_kept_for_rollback(view, record, key) => Some(FOR_ROLLBACK),
-            () if is_blocked => Some(BLOCKED),
-            // The first sync tries the prune, because most waits of the hub end within a second.
-            () => hub_wait(view, key).filter(|_| record.waiting_prunes.contains(key)),
+    /// Returns the facts about a resource that depend on no bundle and no operation.
+    pub(super) fn facts(
+        &self,
+        view: View<'_>,
+        record: &Record,
+        key: &ResourceKey,
+        options: &SyncOptions,
+    ) -> DeleteFacts {
+        let option = view.cache.object(key).map(|live| prune::prune_permission(live, options)).unwrap_or_default();
+        DeleteFacts {
+            is_data: view.may_contain_data(key),
+            option: if view.cache.is_of_argo_cd(key) { DeletionPermission::Kept } else { option },
+            is_kept_after_restore: hub_restore::is_kept(view, record, key),
+            may_be_taken_over: lost_takeovers::is_kept(record, key),
+            is_kept_for_rollback: self.is_kept_for_rollback(view, record, key),
+            is_kept_since_upgrade: record.kept_since_upgrade.as_ref().is_some_and(|kept| kept.contains(key)),
+            has_unknown_receiver: view.inputs.rules.has_pending_prune,
+            has_broken_receiver: view.inputs.rules.has_delayed_prune,
+            ..DeleteFacts::default()
         }
     }
 
@@ -170,35 +172,26 @@ impl PruneGuard {
     }
 
     /// Records that the caller has refused a prune.
-    pub(super) fn block(&mut self, key: ResourceKey, failure: Failure) {
-        self.blocked.insert(key, failure);
+    pub(super) fn block(&mut self, key: ResourceKey, blocker: Blocker) {
+        self.blocked.insert(key, blocker);
     }
 
-    /// Returns the resources whose blocker can end without a user.
+    /// Returns the caller's last refusal of a prune.
+    pub(super) fn refusal(&self, key: &ResourceKey) -> Option<&Blocker> {
+        self.blocked.get(key)
+    }
+
+    /// Returns the resources whose refusal can end without a user.
     pub(super) fn blocked(&self) -> impl Iterator<Item = &ResourceKey> {
-        self.blocked.iter().filter(|(_, failure)| failure.reason == FailureReason::Blocked).map(|(key, _)| key)
+        self.blocked.iter().filter(|(_, blocker)| blocker.ends != Ending::Manually).map(|(key, _)| key)
     }
 
     pub(super) fn unblock(&mut self, key: &ResourceKey) {
         self.blocked.remove(key);
     }
 
-    /// Returns a condition for each of the first prunes that wait for a reason of the agent's own.
-    pub(super) fn conditions(&self, inputs: &Inputs, record: &Record) -> Vec<Condition> {
-        let sync = format!("windlass app sync {} --prune", inputs.assignment.application);
-        let blocked = self.blocked.iter().map(|(key, Failure { reason, message, .. })| match reason {
-            FailureReason::Unapproved => {
-                let approve = approval_command(&inputs.assignment.application, key);
-                format!("{key} is not pruned: {message}. Delete those and run `{sync}`, or run `{approve}`")
-            }
-            _ if inputs.prunes_automatically() => format!("{key} is not pruned yet: {message}"),
-            _ => format!("{key} is not pruned: {message}. Afterwards, run `{sync}`"),
-        });
-        let upgraded = record.kept_since_upgrade.iter().flatten().map(|key| {
-            format!("{key} is not pruned, because its prune was waiting when Windlass was upgraded: run `{sync}`")
-        });
-        let messages = blocked.chain(upgraded).take(CONDITIONS_MAX);
-        messages.map(|message| Condition::new(conditions::PRUNE_BLOCKED, message)).collect()
+    pub(super) fn blockers(&self) -> &[Blocker] {
+        &self.blockers
     }
 
     /// Returns whether the resources that were kept for a rollback or a freeze may now be pruned.
@@ -235,20 +228,28 @@ impl PruneGuard {
     }
 }
 
-/// Returns why the hub makes the prune of a resource wait, if it does.
-pub(super) fn hub_wait(view: View<'_>, key: &ResourceKey) -> Option<KeepReason> {
-    let rules = &view.inputs.rules;
-    let pending = (rules.has_pending_prune && view.may_contain_data(key)).then_some(PENDING);
-    pending.or_else(|| rules.has_delayed_prune.then_some(DELAYED))
+/// Returns whether a sync plans a prune despite this reason, and decides when the prune is due. It waits for a
+/// confirmation, and the first sync also for the hub, because most of its waits end within a second.
+pub(super) fn is_tried(record: &Record, key: &ResourceKey, reason: Reason) -> bool {
+    reason == Reason::Confirmation || (is_hub_wait(reason) && !record.waiting_prunes.contains(key))
 }
 
-/// Returns whether a user has requested the running sync with `--approve-prune`. Pipelines pass that flag with every
-/// sync, so it covers data only if the request names the resource.
-pub(super) fn is_approved_by_user(view: View<'_>, record: &Record, key: &ResourceKey) -> bool {
-    let Some(Cause::Requested(requested)) = record.running.as_ref().map(|running| &running.cause) else { return false };
+pub(super) const fn is_hub_wait(reason: Reason) -> bool {
+    matches!(reason, Reason::UnknownReceiver | Reason::BrokenReceiver)
+}
+
+/// Returns the consent that the running operation has for the prune of a resource.
+pub(super) fn consent(record: &Record, key: &ResourceKey) -> Consent {
+    let Some(cause @ Cause::Requested(requested)) = record.running.as_ref().map(|running| &running.cause) else {
+        return Consent::default();
+    };
     let is_named = |named: &ResourceKey| {
         (&named.group, &named.kind, &named.name) == (&key.group, &key.kind, &key.name)
             && (named.namespace.is_empty() || named.namespace == key.namespace)
     };
-    approves_prune(requested) && (!view.may_contain_data(key) || requested.resources.iter().any(is_named))
+    Consent {
+        prunes: requested.prune && !rollback::is_of_release(cause),
+        approves: approves_prune(requested),
+        names: requested.resources.iter().any(is_named),
+    }
 }

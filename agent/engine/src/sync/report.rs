@@ -7,7 +7,7 @@ use windlass_model::{
     resource::SKIP_RECONCILE_ANNOTATION,
     secret_references::REFERENCES_ANNOTATION,
     secrets,
-    status::{Condition, HealthStatus, OperationPhase, ResourceStatus, SyncStatus, conditions},
+    status::{Condition, HealthStatus, OperationPhase, ResourceStatus, SyncStatus, blocker::Blocker, conditions},
 };
 use windlass_protocol::message::{OperationReport, SyncResultResource};
 
@@ -73,15 +73,12 @@ impl Reporter<'_> {
         let current = self.view.health();
         let health = current.unwrap_or(HealthStatus::Unknown);
         let mut conditions = self.conditions(comparison);
-        if let Some(reason) =
-            self.decisions.blocked_reason().filter(|_| sync == SyncStatus::OutOfSync || self.view.inputs.rules.observes)
-        {
-            conditions.push(Condition::new(conditions::SYNC_PENDING, reason));
-        }
+        let wait = self.decisions.wait().filter(|_| sync == SyncStatus::OutOfSync || self.view.inputs.rules.observes);
+        conditions.extend(wait.map(|wait| Condition::new(conditions::SYNC_PENDING, &wait.message)));
         conditions.extend(site_rollback::condition(self.view.inputs, self.record, self.sync_progress()));
-        if self.deletion.is_none() {
-            conditions.extend(self.pruning.conditions(self.view.inputs, self.record));
-        }
+        let blockers = self.blockers(wait);
+        let of_prunes = blockers.iter().filter(|it| it.reason.condition() == Some(conditions::PRUNE_BLOCKED));
+        conditions.extend(of_prunes.map(|blocker| Condition::new(conditions::PRUNE_BLOCKED, blocker.describe())));
         conditions.sort();
         conditions.dedup();
         StatusView {
@@ -101,6 +98,7 @@ impl Reporter<'_> {
             resources: ResourceList::new(resources),
             sync_result: ResourceList::new(results),
             conditions,
+            blockers,
             images: self.images(),
             end: self.deletion.map(|deletion| match deletion.progress() {
                 DeletionProgress::Pending(_) | DeletionProgress::Failing(_)
@@ -125,6 +123,19 @@ impl Reporter<'_> {
                 DeletionProgress::Done => DeletionProgress::Done,
             }),
         }
+    }
+
+    /// Returns the blockers of the next sync and of the prunes.
+    fn blockers(&self, wait: Option<&Blocker>) -> Vec<Blocker> {
+        let mut blockers = if self.view.inputs.rules.observes { Vec::new() } else { self.pruning.blockers().to_vec() };
+        if let Some(guard) = self.decisions.safeguard() {
+            match blockers.iter_mut().find(|it| it.reason == guard.reason) {
+                Some(same) => same.message.clone_from(&guard.message),
+                None => blockers.push(guard.clone()),
+            }
+        }
+        blockers.extend(wait.cloned());
+        if self.deletion.is_some() { Vec::new() } else { blockers }
     }
 
     /// Returns the progress of the sync, for rollbacks at the site.
@@ -331,7 +342,8 @@ impl Reporter<'_> {
     }
 
     fn conditions(&self, comparison: Option<&Comparison>) -> Vec<Condition> {
-        let mut conditions: Vec<Condition> = self.decisions.safeguard().into_iter().cloned().collect();
+        let guard = self.decisions.safeguard().map(|guard| Condition::new(conditions::SYNC_ERROR, &guard.message));
+        let mut conditions = Vec::from_iter(guard);
         for digest in self.view.bundles.needed(self.view.inputs, self.record) {
             if let Some(error) = self.view.bundles.load_error(digest) {
                 conditions.push(Condition::new(conditions::COMPARISON_ERROR, error));

@@ -105,7 +105,7 @@ impl Schedule {
         now: Millis,
     ) -> Option<Purpose> {
         let purpose = self.in_flight.remove(&action)?;
-        if let Outcome::Failed(Failure { reason: FailureReason::Unavailable, message, pause }) = outcome {
+        if let Outcome::Failed(Failure { reason: FailureReason::Unavailable, message, pause, .. }) = outcome {
             self.note_unavailable(settings, message, *pause, now);
         } else if purpose != Purpose::Persist {
             self.unavailable = Unavailable::default();

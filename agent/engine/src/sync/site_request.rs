@@ -134,7 +134,7 @@ pub(super) fn refusal(
         return Some(refusal);
     }
     let closed = rules.windows.as_ref().and_then(|windows| windows.at(inputs.time.offset.apply(now)));
-    let window = closed.filter(|closed| !closed.by_hand).and_then(|_| inputs.window_message(now));
+    let window = closed.filter(|closed| !closed.by_hand).and_then(|_| inputs.window_blocker(now));
     let obstacle = window.or_else(|| dependencies::request_obstacle(view, record, &operation(prune, approve_prune)));
-    obstacle.map(SiteRefusal::Blocked)
+    obstacle.map(|blocker| SiteRefusal::Blocked(blocker.message))
 }

@@ -50,6 +50,8 @@ pub(crate) struct Driver {
     approves_prunes: bool,
     /// The reason for which the deletion of the object with this name is refused.
     pub(crate) refuses: Option<(&'static str, FailureReason)>,
+    /// The name of an object that is rejected while the ConfigMap with the second name exists.
+    pub(crate) conflicts: Option<(&'static str, &'static str)>,
     /// The prefix of the names whose writes get no response until [`Self::time_out`] is called.
     pub(crate) hangs: Option<&'static str>,
     hanging: Vec<windlass_engine::ActionId>,
@@ -111,6 +113,7 @@ impl Driver {
             postpones: false,
             approves_prunes: false,
             refuses: None,
+            conflicts: None,
             hangs: None,
             hanging: Vec::new(),
             loaded: Some(BTreeMap::new()),
@@ -302,6 +305,13 @@ impl Driver {
                 self.cluster.perform(&Work::Apply(apply))
             }
             (Work::Pods { .. }, _) if !self.pods.is_empty() => Outcome::Observed(self.pods.clone()),
+            (Work::Apply(apply), _)
+                if self
+                    .conflicts
+                    .is_some_and(|(new, old)| apply.key.name == new && self.live("ConfigMap", old).is_some()) =>
+            {
+                Outcome::Failed(Failure::new(FailureReason::Rejected, "the host is already defined"))
+            }
             (Work::Delete { .. }, _) if self.postpones => {
                 Outcome::Failed(Failure::new(FailureReason::Postponed, "gated"))
             }

@@ -35,7 +35,7 @@ fn prune_child(driver: &mut Driver, bundle: Option<BundleRef>) {
 /// Returns the reason in the sync's result, and whether the hub would prune once the gate opens.
 fn outcome(driver: &Driver) -> (Option<PruneSkipReason>, bool) {
     let mut prunes = driver.reconciler.postponed_prunes().iter();
-    let is_due = prunes.any(|prune| driver.reconciler.may_resume_prune(prune, driver.now));
+    let is_due = prunes.any(|prune| driver.reconciler.permit_postponed_prune(prune, driver.now).is_some());
     (driver.status().sync_result.iter().find_map(|result| result.skip_reason), is_due)
 }
 

@@ -134,6 +134,7 @@ proptest! {
                 sync_result: expected.sync_result.to_vec(),
                 sync_started_at: expected.operation.as_ref().map(|it| it.started_at.rfc3339()).unwrap_or_default(),
                 conditions: expected.conditions.clone(),
+                blockers: expected.blockers.clone(),
                 images: Some(expected.images.clone()),
             };
             let json = String::from_utf8(status.detail_json().unwrap()).unwrap();

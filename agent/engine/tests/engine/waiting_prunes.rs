@@ -6,7 +6,7 @@ use windlass_formats::time::Millis;
 use windlass_model::{
     manifest::ResourceKey,
     resource::APPROVE_PRUNE_OPTION,
-    status::{OperationPhase, SyncStatus, conditions},
+    status::{OperationPhase, SyncStatus, blocker::Reason, conditions},
 };
 use windlass_protocol::{message::Automated, rules::ApplicationRules};
 
@@ -186,4 +186,49 @@ fn an_upgrade_releases_no_prune_that_was_waiting() {
     driver.run(MINUTE);
     assert!(driver.live("ConfigMap", "old").is_none());
     assert_eq!(driver.status().conditions, []);
+}
+
+#[test]
+fn each_cause_is_one_blocker_whose_command_ends_it() {
+    let kept = configs("kept", 6);
+    let mut driver = synced(ALL, &[kept.clone(), configs("old", 2), vec![claim("data", "1Gi")]].concat());
+    let rules = ApplicationRules { has_pending_prune: true, has_delayed_prune: true, ..ApplicationRules::default() };
+    driver.reconciler.handle_rules(rules);
+    driver.release(&kept);
+    driver.run(MINUTE);
+    let blockers = driver.status().blockers;
+    let found = Vec::from_iter(blockers.iter().map(|it| (it.reason, it.resources.len())));
+    assert_eq!(found, [(Reason::BrokenReceiver, 3), (Reason::UnknownReceiver, 1)]);
+    let command = blockers[1].command.as_deref().unwrap();
+    assert!(command.ends_with("--prune --approve-prune --resource :PersistentVolumeClaim:default/data"), "{command}");
+    driver.run(HOUR);
+    assert_eq!(driver.status().blockers, blockers, "the start of the wait stays");
+    approve(&mut driver, blockers[0].resources.clone());
+    assert_eq!((driver.status().sync, driver.status().blockers), (SyncStatus::Synced, Vec::new()));
+}
+
+#[test]
+fn a_dry_run_shows_a_prune_that_waits() {
+    let mut driver = synced(ALL, &[config("a", "1"), config("old", "1")]);
+    driver.reconciler.handle_rules(ApplicationRules { has_delayed_prune: true, ..ApplicationRules::default() });
+    driver.release(&[config("a", "1")]);
+    driver.run(MINUTE);
+    driver.sync(|operation| (operation.prune, operation.dry_run) = (true, true));
+    driver.run(MINUTE);
+    let results = driver.status().sync_result.to_vec();
+    assert_eq!(results.iter().find(|it| it.name == "old").unwrap().status, "PruneSkipped");
+}
+
+#[test]
+fn a_write_that_needs_a_waiting_prune_waits_with_it() {
+    let mut driver = synced(ALL, &[config("a", "1"), config("old", "1")]);
+    driver.reconciler.handle_rules(ApplicationRules { has_delayed_prune: true, ..ApplicationRules::default() });
+    driver.conflicts = Some(("new", "old"));
+    driver.release(&[config("a", "1"), config("new", "1")]);
+    driver.run(Millis(600_000));
+    let (phase, message) = driver.phase();
+    assert!(phase == OperationPhase::Running && windlass_model::older_peers::awaits_prune(&message), "{message}");
+    driver.reconciler.handle_rules(ApplicationRules::default());
+    driver.run(MINUTE);
+    assert_eq!((driver.phase().0, driver.status().sync), (OperationPhase::Succeeded, SyncStatus::Synced));
 }

@@ -11,7 +11,7 @@ use anyhow::{Context as _, bail};
 use tokio::time::timeout;
 use windlass_engine::{
     Metadata as _,
-    site::plan::{ImportEffects, bundles_to_apply, extraneous_resources},
+    site::plan::{ImportEffects, bundles_to_apply, prune_preview},
     tracking,
 };
 use windlass_model::manifest::ResourceKey;
@@ -102,7 +102,7 @@ pub(super) fn describe(
         // An unreadable bundle is not applied.
         let bundles = bundles_to_apply(assignment).into_iter().filter_map(|it| resources(disk, Some(it), limits).ok());
         let bundles: Vec<BTreeSet<ResourceKey>> = bundles.map(|bundle| bundle.into_keys().collect()).collect();
-        let prunable = extraneous_resources(live, &assignment.namespace, &bundles);
+        let prunable = prune_preview(live, &assignment.namespace, &bundles);
         let lines: Vec<String> = prunable.iter().map(|key| format!("  {key}\n")).collect();
         let application = &assignment.application;
         (!lines.is_empty()).then(|| format!("\n{application}: a sync that prunes may delete:\n{}", lines.concat()))

@@ -5,6 +5,7 @@ use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 use windlass_decide::{
     access::check_hub_object,
+    report_facts::reported_blockers,
     rules::redaction::{self, Corrections},
 };
 use windlass_formats::json::{self, RawFragment};
@@ -19,7 +20,7 @@ use windlass_model::{
     },
     ids::NamespacedName,
     resource::{KINDS, Kind},
-    status::{Condition, ResourceStatus, SyncStatus},
+    status::{Condition, ResourceStatus, SyncStatus, blocker::Blocker},
 };
 use windlass_protocol::message;
 
@@ -33,6 +34,7 @@ pub(crate) struct Detail<'a> {
     sync_result: Option<&'a RawValue>,
     sync_started_at: String,
     conditions: Vec<Value>,
+    blockers: Vec<Blocker>,
     images: Option<Vec<String>>,
 }
 
@@ -55,6 +57,11 @@ impl<'a> Detail<'a> {
     /// Returns the images of the live resources, or `None` if the agent is too old to report them.
     pub(crate) fn images(&self) -> Option<&[String]> {
         self.images.as_deref()
+    }
+
+    pub(super) fn blockers(&self) -> Vec<Blocker> {
+        let conditions = self.conditions.iter().filter_map(|condition| Condition::deserialize(condition).ok());
+        reported_blockers(self.blockers.clone(), &Vec::from_iter(conditions))
     }
 
     /// Returns the report's resource lists, each with its path in the Application.

@@ -50,7 +50,7 @@ impl EncodedEvents {
         kept.texts.get(&text_key(presentation, key.kind.info(), record)).cloned()
     }
 
-    /// Returns the encoding of an object, and caches it for other watches unless it is a Secret or may be incomplete.
+    /// Returns the encoding of an object, and caches it for other watches unless it is a Secret, may be incomplete or depends on the caller.
     pub(crate) fn make(
         &self,
         presentation: &Presentation,
@@ -63,7 +63,7 @@ impl EncodedEvents {
         }
         // The copy has no spare capacity, which the limit would not count.
         let text = Bytes::copy_from_slice(presentation.object(view, key, record, Header::Absent)?.as_bytes());
-        if key.kind != Kind::Secret && !view.has_missed_details() {
+        if key.kind != Kind::Secret && !view.is_unshareable() {
             let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
             kept.bytes += text.len();
             if let Some(old) = kept.texts.insert(text_key(presentation, key.kind.info(), record), text.clone()) {

@@ -16,7 +16,12 @@ use serde_json::{Map, Value, json};
 use windlass_decide::{
     access::{Authorizer, Permission, Rights, Verb, without_password},
     rules::{access::masked_annotations, redaction::Corrections},
-    settings, status, wording,
+    settings,
+    status::{
+        self,
+        blockers::{Owners, SetBlockers},
+    },
+    wording,
 };
 use windlass_formats::json;
 use windlass_hub_core::{
@@ -30,9 +35,13 @@ use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::{Kind, SECRET_TYPE_LABEL},
     secrets,
+    status::blocker::Blocker,
 };
 
-use super::detail::{Detail, filter_report, unavailable_report};
+use super::{
+    blockers,
+    detail::{Detail, filter_report, unavailable_report},
+};
 use crate::server::{backend::Backend, error::ApiError};
 
 /// The room that is reserved for the computed fields of an object.
@@ -49,12 +58,13 @@ pub(crate) struct View {
     pub(crate) backend: Arc<dyn Backend>,
     /// The changes that are blocked from rolling out, by the Rollout whose status shows them. Computed once per list.
     held: Arc<OnceLock<BTreeMap<NamespacedName, BlockedCommit>>>,
+    sets: Arc<SetBlockers>,
     /// The names of the annotations whose values are masked. Read once per list.
     masked: Arc<OnceLock<Vec<String>>>,
     /// Whether the hubs have no majority to confirm the state. If so, Clusters are shown with `status.stale`.
     is_stale: bool,
-    /// Whether an Application was shown without its detailed status report.
-    has_missed_details: Arc<AtomicBool>,
+    /// Whether an Application was shown without its detailed status report, or with names that depend on the caller.
+    is_unshareable: Arc<AtomicBool>,
 }
 
 impl fmt::Debug for View {
@@ -65,12 +75,12 @@ impl fmt::Debug for View {
 
 impl View {
     pub(crate) fn new(state: Arc<State>, rights: Arc<Rights>, sealer: Arc<Sealer>, backend: Arc<dyn Backend>) -> Self {
-        let (held, masked, has_missed_details) = Default::default();
-        Self { state, rights, sealer, backend, held, masked, is_stale: false, has_missed_details }
+        let (held, sets, masked, is_unshareable) = Default::default();
+        Self { state, rights, sealer, backend, held, sets, masked, is_stale: false, is_unshareable }
     }
 
-    pub(super) fn has_missed_details(&self) -> bool {
-        self.has_missed_details.load(Ordering::Relaxed)
+    pub(super) fn is_unshareable(&self) -> bool {
+        self.is_unshareable.load(Ordering::Relaxed)
     }
 
     /// Returns the view, marked as stale or not.
@@ -195,7 +205,12 @@ impl View {
                 }
             }
             Kind::Application => {
-                complete_status(&mut value, &self.state, key, record, detail, corrections);
+                let owners = Owners::new(&self.state, self.backend.stored_content(), &self.sets);
+                let found = complete_status(&mut value, &owners, (key, record), detail, corrections);
+                let may_read = |key: &ObjectKey| {
+                    self.rights.are_unlimited() || self.state.object(key).is_some_and(|it| self.may_read(key, it))
+                };
+                self.is_unshareable.fetch_or(blockers::write(&mut value, key, found, may_read), Ordering::Relaxed);
                 // Without a majority, the state shows nothing about the time after its last entry.
                 let now = if self.is_stale { self.state.meta().wall } else { time_of_day(&self.state) };
                 windlass_hub_core::status::reconciled_at::advance(&mut value, &self.state, (&key.name, record), now);
@@ -255,7 +270,7 @@ impl View {
     pub(super) fn detail(&self, key: &ObjectKey, record: &ObjectRecord) -> Option<(String, Corrections)> {
         let read = |digest: &Digest| {
             let text = self.backend.detail(digest);
-            self.has_missed_details.fetch_or(text.is_none(), Ordering::Relaxed);
+            self.is_unshareable.fetch_or(text.is_none(), Ordering::Relaxed);
             text
         };
         read_detail(&self.state, read, key, record)
@@ -277,23 +292,29 @@ fn detail_of(state: &State, key: &ObjectKey, record: &ObjectRecord) -> Option<Di
     assignment.receipt.as_ref()?.detail.filter(|_| !state.has_details_of_replaced_agent(&key.name))
 }
 
-/// Adds the agent's detailed report and the computed conditions to the stored status of an Application.
+/// Adds the agent's detailed report and the computed conditions to the stored status of an Application. Returns its
+/// blockers.
 fn complete_status(
     value: &mut Value,
-    state: &State,
-    key: &ObjectKey,
-    record: &ObjectRecord,
+    owners: &Owners<'_>,
+    (key, record): (&ObjectKey, &ObjectRecord),
     detail: &Detail<'_>,
     corrections: Option<&Corrections>,
-) {
+) -> Vec<Blocker> {
+    let (state, stored) = (owners.state, status::blockers::stored(value));
     if let Some(corrections) = corrections {
         corrections.apply(value);
     }
     detail.merge(value);
-    status::add_computed_conditions(value, &state.status_inputs(&key.name, &record.uid), time_of_day(state));
+    let mut of_hub =
+        status::add_computed_conditions(value, &state.status_inputs(&key.name, &record.uid), time_of_day(state));
+    of_hub.extend(stored);
     status::derived::complete_application(value, state.control_namespace());
     windlass_hub_core::dependencies::add_to_status(value, state, &key.name);
     show_refusal_as_reconciled(value);
+    let mut found = blockers::complete(value, owners, (key, record), (of_hub, detail.blockers()));
+    corrections.into_iter().for_each(|corrections| corrections.redact(&mut found));
+    found
 }
 
 /// Advances `reconciledAt` to the end of an operation with the phase Error. The `argocd` CLI waits for that time, and no
@@ -316,7 +337,9 @@ fn show_refusal_as_reconciled(application: &mut Value) {
 pub fn application_with_status(state: &State, backend: &dyn Backend, key: &ObjectKey, record: &ObjectRecord) -> Value {
     let (detail, corrections) = read_detail(state, |digest| backend.detail(digest), key, record).unzip();
     let (detail, mut value) = (Detail::read(detail.as_deref()), record.value());
-    complete_status(&mut value, state, key, record, &detail, corrections.as_ref());
+    let sets = SetBlockers::default();
+    let owners = Owners::new(state, backend.stored_content(), &sets);
+    complete_status(&mut value, &owners, (key, record), &detail, corrections.as_ref());
     detail.fill(&mut value);
     wording::translate_status(key.kind, &mut value);
     value
@@ -324,6 +347,7 @@ pub fn application_with_status(state: &State, backend: &dyn Backend, key: &Objec
 
 /// Removes the status fields that are computed on read, so that they are not stored.
 pub(crate) fn drop_detail(value: &mut Value) {
+    json::remove(value, &["status", "blockers"]);
     json::remove(value, &["status", "resourcesCount"]);
     json::remove(value, &["status", "resources"]);
     json::remove(value, &["status", "applicationStatus"]);

@@ -8,6 +8,7 @@ mod create;
 mod delete;
 pub(super) mod dependencies;
 pub(super) mod diff;
+mod explain;
 mod get;
 mod history;
 mod local;
@@ -59,6 +60,8 @@ pub(crate) enum App {
     List(ListApps),
     /// Show an Application's status and resources
     Get(get::Get),
+    /// Show why an Application lacks a change, and how each wait ends
+    Explain(explain::Explain),
     /// Create an Application from flags or manifest files
     Create(Box<create::Create>),
     /// Change fields of an Application's spec
@@ -137,6 +140,16 @@ pub(crate) struct ListApps {
     /// List only Applications with a condition of one of these types, such as UnappliedEdits (comma-separated)
     #[arg(long, value_name = "TYPE", value_delimiter = ',')]
     condition: Vec<String>,
+    /// List only Applications with a blocker, and show its reasons
+    #[arg(long)]
+    waiting: bool,
+    /// List only Applications with one of these sync statuses (comma-separated)
+    #[arg(long, value_name = "STATUS", value_delimiter = ',', ignore_case = true, value_parser = ["Synced", "OutOfSync", "Unknown"])]
+    sync_status: Vec<String>,
+    /// List only Applications with one of these health statuses (comma-separated)
+    #[arg(long, value_name = "STATUS", value_delimiter = ',', ignore_case = true,
+        value_parser = ["Healthy", "Progressing", "Suspended", "Degraded", "Missing", "Unknown"])]
+    health: Vec<String>,
 }
 
 /// The Applications that a command acts on, given by name, label selector or project.
@@ -157,6 +170,7 @@ pub(crate) async fn run(client: &Client, command: App, output: &mut Output) -> R
     match command {
         App::List(options) => list_apps(client, options, output).await,
         App::Get(options) => get::get(client, options, output).await,
+        App::Explain(options) => explain::run(client, options, output).await,
         App::Create(options) => create::run(client, *options, output).await,
         App::Set(options) => set::set(client, *options, output).await,
         App::Unset(options) => set::unset(client, options, output).await,
@@ -202,6 +216,10 @@ async fn list_apps(client: &Client, options: ListApps, output: &mut Output) -> R
         output.print_message(format!(
             "Warning: {silence}: the status of {count} listed Application(s) may be out of date"
         ));
+    }
+    if options.waiting {
+        let columns = Columns { narrow: view::WAITING_COLUMNS, wide: &["NEXT STEP"] };
+        return list::print(output, options.options.output, &columns, apps, view::qualified, view::waiting_row);
     }
     let columns = Columns { narrow: view::APP_COLUMNS, wide: view::APP_COLUMNS_WIDE };
     list::print(output, options.options.output, &columns, apps, view::qualified, view::app_row)
@@ -249,7 +267,13 @@ impl ListApps {
             names.iter().any(|name| written.contains(&name.as_str()))
         };
         let mut conditions = ApplicationStatus::of(app).conditions();
+        let is_among = |wanted: &[String], status: &str| {
+            wanted.is_empty() || wanted.iter().any(|it| it.eq_ignore_ascii_case(status))
+        };
         in_projects(&self.project, app)
+            && is_among(&self.sync_status, view::sync_status(app))
+            && is_among(&self.health, view::health(app))
+            && (!self.waiting || !ApplicationStatus::of(app).blockers().is_empty())
             && (self.condition.is_empty()
                 || conditions.any(|it| self.condition.iter().any(|wanted| wanted == it.kind())))
             && source("repoURL", &self.repo)

@@ -69,6 +69,8 @@ pub struct StatusFlags {
     pub has_delayed_prune: bool,
     /// Whether a condition has the type `RenderingChanged`.
     pub has_changed_rendering: bool,
+    /// Whether the status of an ApplicationSet has `outdatedApplications`.
+    pub has_outdated_applications: bool,
     /// Whether `sync.status` is `Unknown`.
     pub is_sync_unknown: bool,
     /// Whether `operationState.phase` is `Terminating`.
@@ -79,7 +81,8 @@ impl StatusFlags {
     pub(super) fn of(application: &ObjectRecord) -> Self {
         let (unknown, terminating) = (SyncStatus::Unknown.as_str(), OperationPhase::Terminating.as_str());
         let (pending, delayed) = (conditions::PRUNE_PENDING, conditions::PRUNE_DELAYED);
-        let markers = ["Error\"", pending, delayed, conditions::RENDERING_CHANGED, unknown, terminating];
+        let outdated = "outdatedApplications";
+        let markers = ["Error\"", pending, delayed, conditions::RENDERING_CHANGED, unknown, terminating, outdated];
         let is_unusual = |status: &&str| markers.iter().any(|text| status.contains(text));
         let Some(status) = application.any_status_text().filter(is_unusual).map(members) else {
             return Self::default();
@@ -94,6 +97,7 @@ impl StatusFlags {
             has_pending_prune: types.iter().any(|name| name == pending),
             has_delayed_prune: types.iter().any(|name| name == delayed),
             has_changed_rendering: types.iter().any(|name| name == conditions::RENDERING_CHANGED),
+            has_outdated_applications: status.contains_key(outdated),
             is_sync_unknown: string_at(field("sync"), &["status"]).as_deref() == Some(unknown),
             is_terminating: string_at(field("operationState"), &["phase"]).as_deref() == Some(terminating),
         }

@@ -104,7 +104,9 @@ impl Breakages {
     }
 }
 
-fn is_broken(state: &State, name: &NamespacedName, record: &ObjectRecord) -> bool {
+/// Returns whether an Application cannot be read or rendered, or is refused.
+#[must_use]
+pub fn is_broken(state: &State, name: &NamespacedName, record: &ObjectRecord) -> bool {
     let flags = record.status_flags();
     state.status_inputs(name, &record.uid).is_failing() || flags.has_comparison_error || flags.has_invalid_spec
 }

@@ -32,6 +32,7 @@ use windlass_model::{
     repository_url::RepositoryUrl,
     resource::{ApplicationSetSpec, ApplicationSource, ApplicationSpec, Destination, Kind, parse},
     sources,
+    status::blocker::{Blocker, Reason},
 };
 
 use super::Applications;
@@ -265,8 +266,26 @@ pub enum Awaited {
     },
     Repair(ObjectKey),
     Evaluation(ObjectKey),
+    /// The same prune in this Application of an earlier rollout step.
+    EarlierStep(NamespacedName),
     /// The evaluation of objects that are not named, because they may belong to another tenant.
     Others,
+}
+
+impl Awaited {
+    /// Returns the blocker of a wait. `what` names the resources that are not pruned.
+    #[must_use]
+    pub fn blocker(&self, what: &str) -> Blocker {
+        let reason = if matches!(self, Self::EarlierStep(_)) { Reason::EarlierStep } else { Reason::UnknownReceiver };
+        let blocker = Blocker::new(reason, format!("{what} are not pruned until {self}"));
+        match self {
+            Self::Sync { parent: name, .. } | Self::EarlierStep(name) => {
+                blocker.caused_by(Kind::Application.info().name, name)
+            }
+            Self::Repair(key) | Self::Evaluation(key) => blocker.caused_by(key.kind.info().name, &key.name),
+            Self::Others => blocker,
+        }
+    }
 }
 
 impl fmt::Display for Awaited {
@@ -281,6 +300,7 @@ impl fmt::Display for Awaited {
             Self::Evaluation(key) => {
                 write!(f, "the hub has evaluated the newest commit for {key}, to which the resources may have moved")
             }
+            Self::EarlierStep(name) => write!(f, "Application {name} in an earlier rollout step has pruned them"),
             Self::Others => f.write_str("the hub has checked whether the resources have moved to another Application"),
         }
     }

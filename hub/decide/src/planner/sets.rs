@@ -127,6 +127,7 @@ fn plan_behind(
     let Ok(generated) = result else { return SetPlan { report: report.writes(run), ..SetPlan::default() } };
     if let Some(denial) = Parameters::of(state).set_denial(&key.name.namespace) {
         report.problems.push(denial);
+        report.is_stopped = true;
         return SetPlan { report: report.writes(run), ..SetPlan::default() };
     }
     if let Some(error) = run.refused.iter().find_map(|error| report.earlier_failure(error)) {
@@ -150,13 +151,9 @@ fn plan_behind(
         obstacle.map(|obstacle| obstacles.push(obstacle)).is_none()
     });
     report.waiting = obstacles.first().map(|first| waiting_message(state, first, obstacles.len() - 1));
+    let moved: Vec<String> = withdrawn.iter().filter(|it| it.body.is_some()).map(|it| it.name.clone()).collect();
     let withdrawals = Withdrawals::new(state, key, set, withdrawn, report.emptied(counts));
-    report.problems = difference.problems;
-    if report.problems.len() > PROBLEMS_MAX {
-        let more = report.problems.len() - PROBLEMS_MAX;
-        report.problems.truncate(PROBLEMS_MAX);
-        report.problems.push(format!("and {more} more"));
-    }
+    report.problems = shortened(difference.problems);
     let mut plan = SetPlan { first: wanted, settled: difference.settled, dropped: Some(dropped), ..SetPlan::default() };
     plan.first.extend(undeletions);
     plan.written = difference.written;
@@ -174,9 +171,18 @@ fn plan_behind(
     }
     if plan.is_applied {
         plan.writes = difference.writes;
+    } else {
+        report.note_outdated(&difference.writes, moved);
     }
     plan.report = report.writes(run);
     plan
+}
+
+fn shortened(mut problems: Vec<String>) -> Vec<String> {
+    let more = problems.len().saturating_sub(PROBLEMS_MAX);
+    problems.truncate(PROBLEMS_MAX);
+    problems.extend((more > 0).then(|| format!("and {more} more")));
+    problems
 }
 
 /// Returns the commands that cancel the deletions of Applications that are generated again.

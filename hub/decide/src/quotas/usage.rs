@@ -3,6 +3,7 @@
 use std::{
     cell::OnceCell,
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
 };
 
 use serde_json::Value;
@@ -11,7 +12,7 @@ use windlass_hub_core::state::{ObjectKey, ObjectRecord, State};
 use windlass_model::{application::project_or_default, ids::Digest, resource::Kind};
 
 use super::{Amounts, Quotas, add};
-use crate::projects::matches_namespace;
+use crate::{projects::matches_namespace, report_facts::ReportFacts};
 
 pub(super) const COUNTED_KINDS: [Kind; 6] =
     [Kind::Application, Kind::ApplicationSet, Kind::Cluster, Kind::ConfigMap, Kind::RolloutPolicy, Kind::Secret];
@@ -26,9 +27,14 @@ pub trait StoredContent: Send + Sync {
     /// Returns the encrypted field `project` of a Secret, or an empty string.
     fn secret_project(&self, secret: &ObjectRecord) -> String;
 
-    /// Returns the types of the conditions in agents' detailed status reports, for each report that has any.
-    fn reported_conditions(&self, _details: &BTreeSet<Digest>) -> BTreeMap<Digest, Vec<&'static str>> {
+    /// Returns the summaries of agents' detailed status reports, for each report that has a condition or a blocker.
+    fn reports(&self, _details: &BTreeSet<Digest>) -> BTreeMap<Digest, Arc<ReportFacts>> {
         BTreeMap::new()
+    }
+
+    /// Returns the summary of a parent's detailed status report, or `None` if this hub lacks the report.
+    fn report_facts(&self, _detail: &Digest) -> Option<Arc<ReportFacts>> {
+        None
     }
 }
 

@@ -6,8 +6,8 @@ use windlass_hub_core::{
 };
 use windlass_model::{
     ids::NamespacedName,
-    resource::{APPROVE_PRUNE_OPTION, Decision, OVERRIDE_OPTION},
-    status::{Condition, conditions},
+    resource::{APPROVE_PRUNE_OPTION, Decision, Kind, OVERRIDE_OPTION, ROLLOUT_POLICY_ANNOTATION},
+    status::blocker::{Blocker, Reason},
 };
 use windlass_protocol::message::Operation;
 use windlass_rollout::{
@@ -88,19 +88,19 @@ fn dry_run_rejection(application: &NamespacedName, track: &Track, target: &Versi
     ))
 }
 
-/// Returns the `DeletionPending`, `Quarantined` or `RolloutPending` condition of an Application that does not run its target.
-pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<Condition> {
+/// Returns the blocker of an Application that does not run its target, or whose deletion waits for a rollout.
+pub(crate) fn blocker(state: &State, application: &NamespacedName) -> Option<Blocker> {
     let (id, scope, track) = state.ledger().track(application)?;
     // An Application that is being deleted gets no further change, and a manual sync of it is refused.
     let is_deleting = state.object(&ObjectKey::application(application)).is_some_and(|object| object.deleting);
     if let Some(removal) = track.extension.removal.as_ref().filter(|_| !is_deleting) {
-        return Some(super::removals::condition(state, (id, scope), application, removal));
+        return Some(super::removals::blocker(state, (id, scope), application, removal));
     }
     let target = track.pending().filter(|_| !is_deleting)?;
     let revision = &target.bundle.revision;
     let Some(block) = track.block else {
         let why = why_waiting(state, (id, scope, track), application, target);
-        return Some(Condition::new(conditions::ROLLOUT_PENDING, format!("commit {revision} {why}")));
+        return Some(Blocker { message: format!("commit {revision} {}", why.message), ..why });
     };
     let view = RolloutView::new(state, id, scope, block.rollout)?;
     let (fix, sync) = match block.cause {
@@ -116,10 +116,27 @@ pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<C
     let may_retry = view.is_listed() && scope.pause().is_none() && !is_rolling_back;
     let retry = if may_retry { format!(" or run `{}`", view.command(Decision::Retry)) } else { String::new() };
     let why = quarantine_reason(&view, revision, block.cause);
-    Some(Condition::new(
-        conditions::QUARANTINED,
-        format!("Not synced automatically: {why}. {fix}. To deploy this revision anyway, {sync}{retry}"),
-    ))
+    let message = format!("Not synced automatically: {why}. {fix}. To deploy this revision anyway, {sync}{retry}");
+    Some(view.blocker(Reason::Quarantined, message).ended_by(format!("windlass app sync {application} --override")))
+}
+
+impl RolloutView<'_> {
+    /// Returns a blocker that this rollout causes.
+    pub(super) fn blocker(&self, reason: Reason, message: String) -> Blocker {
+        Blocker::new(reason, message).caused_by(Kind::Rollout.info().name, self.name)
+    }
+
+    /// Returns the blocker of an Application that waits for `step`. `what` continues a sentence about its change.
+    pub(super) fn step_blocker(&self, reasons: [Reason; 2], step: usize, what: &str) -> Blocker {
+        let [automatic, manual] = reasons;
+        let approve = self.command(Decision::Approve);
+        match &self.rollout.wait {
+            Wait::Approval if step == self.rollout.step => {
+                self.blocker(manual, format!("{what}, which waits for an approval: run `{approve}`")).ended_by(approve)
+            }
+            _ => self.blocker(automatic, format!("{what}: run `windlass rollout explain {}` for details", self.name)),
+        }
+    }
 }
 
 pub(super) fn quarantine_reason(view: &RolloutView<'_>, revision: &str, cause: BlockCause) -> String {
@@ -144,77 +161,98 @@ pub(super) fn quarantine_reason(view: &RolloutView<'_>, revision: &str, cause: B
     }
 }
 
-/// Returns why a target has not been deployed yet. The text continues a sentence that starts with "commit X".
-pub(super) fn why_waiting(
+/// Returns why a target has not been deployed yet. The message continues a sentence that starts with "commit X".
+fn why_waiting(
     state: &State,
     (id, scope, track): (&ScopeId, &Scope, &Track),
     application: &NamespacedName,
     target: &Version,
-) -> String {
+) -> Blocker {
     if let Some((view, pause)) =
         scope.pause().and_then(|(rollout, it)| Some((RolloutView::new(state, id, scope, rollout)?, it)))
     {
-        return format!(
-            "is blocked, because {} has paused the Application's rollouts: run `{}`",
-            pause.by,
-            view.command(Decision::Resume)
-        );
+        let resume = view.command(Decision::Resume);
+        let message = format!("is blocked, because {} has paused the Application's rollouts: run `{resume}`", pause.by);
+        return view.blocker(Reason::RolloutDecision, message).ended_by(resume);
     }
     if let Some(view) =
         scope.rollout_before_values(application, track).and_then(|it| RolloutView::new(state, id, scope, it))
     {
-        return format!(
-            "has new cluster values, which get a rollout of their own when rollout {} has ended",
-            view.name
-        );
+        let message =
+            format!("has new cluster values, which get a rollout of their own when rollout {} has ended", view.name);
+        return view.blocker(Reason::RolloutStep, message);
     }
-    let view = RolloutView::new(state, id, scope, track.last);
+    let (view, sync) = (RolloutView::new(state, id, scope, track.last), format!("windlass app sync {application}"));
     let member = scope.member(track.last, application).filter(|member| member.deploys(target));
     match view.zip(member) {
         Some((view, member)) if member.state == MemberState::Deferred && view.rollout.offers(member.step) => {
-            "will be deployed when the cluster is reachable and the rollout step's maxUpdate allows another \
-                 update"
-                .to_owned()
+            let message =
+                "will be deployed when the cluster is reachable and the rollout step's maxUpdate allows another update";
+            view.blocker(Reason::RolloutStep, message.to_owned())
         }
-        Some((_, member)) if member.state == MemberState::Skipped => {
-            format!("was skipped for this Application: run `windlass app sync {application}` to deploy it")
+        Some((view, member)) if member.state == MemberState::Skipped => {
+            let message = format!("was skipped for this Application: run `{sync}` to deploy it");
+            view.blocker(Reason::RolloutDecision, message).ended_by(sync)
         }
         Some((view, member))
             if view.rollout.is_open() && matches!(member.state, MemberState::Waiting | MemberState::Deferred) =>
         {
-            let hint = match &view.rollout.wait {
-                Wait::Approval if member.step == view.rollout.step => {
-                    format!(", which waits for an approval: run `{}`", view.command(Decision::Approve))
-                }
-                Wait::ManualSync if member.step == view.rollout.step => format!(
-                    ", which does not update Applications automatically (maxUpdate: 0): run `windlass app sync {application}`"
-                ),
-                _ => format!(": run `windlass rollout explain {}` for details", view.name),
-            };
-            format!("waits for its step in rollout {}{hint}", view.name)
+            let what = format!("waits for its step in rollout {}", view.name);
+            if view.rollout.wait == Wait::ManualSync && member.step == view.rollout.step {
+                let message =
+                    format!("{what}, which does not update Applications automatically (maxUpdate: 0): run `{sync}`");
+                return view.blocker(Reason::RolloutDecision, message).ended_by(sync);
+            }
+            view.step_blocker([Reason::RolloutStep, Reason::RolloutDecision], member.step, &what)
         }
-        _ => obstacle(state, scope, application),
+        _ => obstacle(state, scope, application, sync),
     }
 }
 
-/// Returns why no rollout has started for an Application.
-fn obstacle(state: &State, scope: &Scope, application: &NamespacedName) -> String {
+/// Returns why no rollout has started for an Application. `sync` is the command that syncs it.
+fn obstacle(state: &State, scope: &Scope, application: &NamespacedName, sync: String) -> Blocker {
     let labels = state.object(&ObjectKey::application(application)).map(|record| &*record.labels);
     let policies = PolicyIndex::of(state);
     match policies.policy_for(state, application) {
-        Ok(_) if policies.of_application(state, application).is_none() => {
-            "is blocked, because the AppProject or ApplicationSet that named the RolloutPolicy no longer \
-                 exists"
-                .to_owned()
-        }
-        Err(why) => format!("is blocked: {why}"),
-        Ok(policy) if labels.is_some_and(|labels| !policy.has_step_for(labels)) => format!(
-            "is not deployed automatically, because no step of spec.strategy.rollingSync matches the Application: run \
-             `windlass app sync {application}` to deploy it"
+        Ok(_) if policies.of_application(state, application).is_none() => Blocker::new(
+            Reason::RolloutDecision,
+            "is blocked, because the AppProject or ApplicationSet that named the RolloutPolicy no longer exists",
         ),
-        Ok(_) if scope.header().gathering_since.is_some() => {
-            "waits until the other Applications of its rollout are rendered".to_owned()
+        Err(why) => Blocker::new(Reason::RolloutDecision, format!("is blocked: {why}")),
+        Ok(policy) if labels.is_some_and(|labels| !policy.has_step_for(labels)) => {
+            let message = format!(
+                "is not deployed automatically, because no step of spec.strategy.rollingSync matches the Application: run \
+                 `{sync}` to deploy it"
+            );
+            Blocker::new(Reason::RolloutDecision, message).ended_by(sync)
         }
-        Ok(_) => "waits for its rollout to begin".to_owned(),
+        Ok(_) if scope.header().gathering_since.is_some() => {
+            Blocker::new(Reason::RolloutStep, "waits until the other Applications of its rollout are rendered")
+        }
+        Ok(_) => Blocker::new(Reason::RolloutStep, "waits for its rollout to begin"),
     }
+}
+
+/// The Applications that one policy orders, and the revision of their change.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ChangeGroup {
+    /// The project, if it names the policy.
+    project: Option<String>,
+    scope: Option<ScopeId>,
+    revision: String,
+}
+
+/// Returns the group of an Application's newest change, and its step once a rollout has the change.
+#[must_use]
+pub fn step_of(state: &State, application: &NamespacedName) -> Option<(ChangeGroup, Option<usize>)> {
+    let (id, scope, track) = state.ledger().track(application)?;
+    let target = state.assignment(application)?.target.as_ref()?;
+    let project = state.object(&ObjectKey::application(application))?.project();
+    let has_policy = state
+        .object(&state.control_key(Kind::AppProject, project))
+        .is_some_and(|it| it.has_annotation(ROLLOUT_POLICY_ANNOTATION));
+    let (project, owner) = (has_policy.then(|| project.to_owned()), (!has_policy).then(|| id.clone()));
+    let member = scope.member(track.last, application);
+    let member = member.filter(|it| it.version.as_ref().is_some_and(|version| version.bundle.digest == target.digest));
+    Some((ChangeGroup { project, scope: owner, revision: target.revision.clone() }, member.map(|member| member.step)))
 }

@@ -12,7 +12,7 @@ use windlass_rollout::{Action, DEGRADED_MAX, Member, MemberState, Outcome, Rules
 
 use super::{
     RolloutView,
-    applications::{condition, quarantine_reason},
+    applications::{blocker, quarantine_reason},
     fleet::check_progress,
     jobs,
     messages::{failing_check, reported},
@@ -268,7 +268,7 @@ fn outsiders<'a>(view: &'a RolloutView<'a>) -> impl Iterator<Item = MemberReport
         step: String::new(),
         state: MemberProgress::Waiting,
         stuck: false,
-        wait: Wait::new(condition(view.state, name).map(|condition| condition.message).unwrap_or_default()),
+        wait: Wait::new(blocker(view.state, name).map(|condition| condition.message).unwrap_or_default()),
     })
 }
 

@@ -237,7 +237,7 @@ impl Surroundings<'_> {
             is_governed: entry.owner.is_some(),
             is_held: record.is_none() || is_pinned || entry.has_rollback_request,
             is_denied: self.has_windows && !is_quiet && self.is_denied(name, object, denied) && !may_roll_back(),
-            is_waiting: !is_quiet && record.is_some_and(|record| awaits_consent(record) || awaits_children(record)),
+            is_waiting: !is_quiet && record.is_some_and(|it| awaits_user_or_prune(object, it) || awaits_children(it)),
             site: record.and_then(|record| site_facts(state, name, record)),
             render,
         }
@@ -344,6 +344,14 @@ pub(super) fn observation<'a>(state: &'a State, application: &NamespacedName) ->
 
 fn observation_of<'a>(state: &'a State, name: &NamespacedName, record: &AssignmentRecord) -> Option<&'a Observation> {
     state.observation(name).filter(|it| it.ordinal == record.ordinal)
+}
+
+/// Returns whether a sync cannot continue before a user's confirmation, or before a prune that the hub delays.
+fn awaits_user_or_prune(object: &ObjectRecord, record: &AssignmentRecord) -> bool {
+    let (flags, operation) = (object.status_flags(), record.receipt.as_ref().and_then(|it| it.operation.as_ref()));
+    let awaits_prune =
+        operation.is_some_and(|it| !it.phase.is_final() && windlass_model::older_peers::awaits_prune(&it.message));
+    awaits_consent(record) || (awaits_prune && (flags.has_pending_prune || flags.has_delayed_prune))
 }
 
 fn report(record: &AssignmentRecord, observation: Option<&Observation>) -> Report {

@@ -14,7 +14,10 @@ use windlass_hub_core::{
 use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::Kind,
-    status::{Condition, SyncStatus, conditions},
+    status::{
+        SyncStatus,
+        blocker::{Blocker, Reason},
+    },
     windows::{Calendar, Moment},
 };
 use windlass_protocol::{history::RunningApplication, rules::ClusterRules};
@@ -110,13 +113,14 @@ impl HeldApplication<'_> {
     }
 }
 
-/// Returns the `Held` condition of an Application whose assignment is kept from its agent.
-pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<Condition> {
+/// Returns the blocker of an Application whose assignment is kept from its agent.
+pub(crate) fn blocker(state: &State, application: &NamespacedName) -> Option<Blocker> {
     let Some(hold) = state.application_hold(application) else {
-        return state.is_withheld(application).then(|| Condition::new(conditions::HELD, UNRELEASED));
+        return state.is_withheld(application).then(|| Blocker::new(Reason::Held, UNRELEASED));
     };
     let message = format!("{}. {}", state.hold_message(application)?, obstacle(state, application, hold));
-    Some(Condition { last_transition_time: Some(hold.since.rfc3339()), ..Condition::new(conditions::HELD, message) })
+    let command = format!("windlass recovery resume {application}");
+    Some(Blocker::new(Reason::Held, message).since(Some(hold.since)).ended_by(command))
 }
 
 /// Returns the reason why a held Application has not continued.

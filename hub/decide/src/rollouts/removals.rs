@@ -7,9 +7,9 @@ use windlass_hub_core::{
 use windlass_model::{
     ids::NamespacedName,
     resource::Decision,
-    status::{Condition, conditions},
+    status::blocker::{Blocker, Ending, Reason},
 };
-use windlass_rollout::{Member, MemberState, Removal, Scope, ScopeId, Wait as Reason};
+use windlass_rollout::{Member, MemberState, Removal, Scope, ScopeId};
 
 use super::{RolloutView, messages::some};
 use crate::explain::{MemberProgress, MemberReport};
@@ -18,13 +18,14 @@ use crate::explain::{MemberProgress, MemberReport};
 pub(super) const COUNTED: [MemberProgress; 4] =
     [MemberProgress::Waiting, MemberProgress::Progressing, MemberProgress::Deleted, MemberProgress::NotUpdated];
 
-/// Returns the `DeletionPending` condition of an Application that waits for its deletion.
-pub(super) fn condition(
+/// Returns the blocker of an Application that waits for its deletion.
+pub(super) fn blocker(
     state: &State,
     (id, scope): (&ScopeId, &Scope),
     application: &NamespacedName,
     removal: &Removal,
-) -> Condition {
+) -> Blocker {
+    const PENDING: Reason = Reason::DeletionPending;
     let view = |rollout| RolloutView::new(state, id, scope, rollout);
     let paused = scope.pause().and_then(|(rollout, pause)| Some((view(rollout)?, pause)));
     let waiting = scope.rollouts_removing(application).next_back().and_then(view);
@@ -35,35 +36,39 @@ pub(super) fn condition(
         String::new()
     };
     let why = if let Some((view, pause)) = paused {
-        format!("is blocked, because {} has paused the rollouts: run `{}`", pause.by, view.command(Decision::Resume))
+        let resume = view.command(Decision::Resume);
+        view.blocker(PENDING, format!("is blocked, because {} has paused the rollouts: run `{resume}`", pause.by))
+            .ended_by(resume)
     } else if let Some(release) = &removal.release {
-        format!("was released by rollout {}, and {NOT_BEGUN}", release.rollout)
+        Blocker::new(PENDING, format!("was released by rollout {}, and {NOT_BEGUN}", release.rollout))
     } else if let Some(view) = removal.stopped_by.and_then(view) {
         let retry = view.command(Decision::Retry);
-        format!("is blocked, because rollout {} was aborted or rolled back: run `{retry}`", view.name)
+        let message = format!("is blocked, because rollout {} was aborted or rolled back: run `{retry}`", view.name);
+        view.blocker(PENDING, message).ended_by(retry)
     } else if let Some(view) = waiting {
         let step = scope.removal(view.id, application).map_or(0, |member| member.step);
-        let hint = if view.rollout.wait == Reason::Approval && view.rollout.step == step {
-            format!(", which waits for an approval: run `{}`", view.command(Decision::Approve))
-        } else {
-            format!(": run `windlass rollout explain {}` for details", view.name)
-        };
-        format!("waits for step {} of rollout {}{hint}", view.step_name(step), view.name)
+        view.step_blocker(
+            [PENDING; 2],
+            step,
+            &format!("waits for step {} of rollout {}", view.step_name(step), view.name),
+        )
     } else {
         let policies = PolicyIndex::of(state);
-        match policies.policy_for(state, application) {
+        let message = match policies.policy_for(state, application) {
             Err(why) => format!("is blocked: {why}"),
             Ok(_) if policies.of_application(state, application).is_none() => {
                 "is blocked, because the AppProject that named the RolloutPolicy no longer exists".to_owned()
             }
             Ok(_) => "waits for its rollout to begin".to_owned(),
-        }
+        };
+        Blocker::new(PENDING, message)
     };
     let cause = if removal.revision.is_empty() { "An edit".to_owned() } else { format!("Commit {}", removal.revision) };
     let message = format!(
-        "{cause} removed this Application. Its deletion {why}. To keep the Application, revert that change{shortcut}"
+        "{cause} removed this Application. Its deletion {}. To keep the Application, revert that change{shortcut}",
+        why.message
     );
-    Condition::new(conditions::DELETION_PENDING, message)
+    Blocker { message, ends: if why.command.is_some() { Ending::Manually } else { why.ends }, ..why }
 }
 
 /// The reasons for which a released deletion has not begun. The text continues "the deletion".

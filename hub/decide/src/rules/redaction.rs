@@ -7,7 +7,7 @@ use serde_json::Value;
 use windlass_model::{
     application_status::{ApplicationStatus, ApplicationStatusMut},
     secrets,
-    status::{Health, HealthStatus, ResourceStatus, SyncStatus, conditions},
+    status::{Health, HealthStatus, ResourceStatus, SyncStatus, blocker::Blocker, conditions},
 };
 use windlass_protocol::message::Detail;
 
@@ -76,6 +76,13 @@ fn redact_secrets(detail: &mut Detail) -> bool {
 }
 
 impl Corrections {
+    /// Applies the same redactions to blockers, which can quote the message of an operation.
+    pub fn redact(&self, blockers: &mut [Blocker]) {
+        for blocker in blockers.iter_mut().filter(|_| self.has_redactions) {
+            blocker.message = secrets::redact(&blocker.message, &[]);
+        }
+    }
+
     /// Applies the same redactions to the Application's status, which summarizes the detailed report.
     pub fn apply(&self, application: &mut Value) {
         if let Some(health) = &self.health {

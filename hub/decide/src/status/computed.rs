@@ -1,4 +1,4 @@
-//! The conditions of an Application that follow from the current state.
+//! The blockers and conditions of an Application that follow from the current state.
 
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{
@@ -10,62 +10,85 @@ use windlass_hub_core::{
 use windlass_model::{
     application_status::ApplicationStatus,
     ids::NamespacedName,
-    status::{Condition, conditions},
+    status::{
+        Condition,
+        blocker::{Blocker, Reason},
+        conditions,
+    },
 };
 use windlass_rollout::Sources;
 
+use super::blockers::of_cluster;
 use crate::agent_upgrade;
+
+/// The blockers and conditions that the hub computes on read, without those of the planner and the agent.
+#[derive(Debug, Default)]
+pub struct Findings {
+    pub blockers: Vec<Blocker>,
+    pub conditions: Vec<Condition>,
+}
+
+impl Findings {
+    /// Adds a blocker, and the condition that is derived from it.
+    pub(super) fn block(&mut self, blocker: Blocker) {
+        self.conditions.extend(blocker.condition());
+        self.blockers.push(blocker);
+    }
+
+    fn block_all(&mut self, blockers: impl IntoIterator<Item = Blocker>) {
+        blockers.into_iter().for_each(|blocker| self.block(blocker));
+    }
+
+    /// Adds conditions, and a blocker for each whose type blocks.
+    fn note(&mut self, conditions: impl IntoIterator<Item = Condition>) {
+        for condition in conditions {
+            self.blockers.extend(Blocker::from_condition(&condition));
+            self.conditions.push(condition);
+        }
+    }
+}
 
 /// Computes the conditions that an Application shows in addition to the stored ones.
 pub trait ComputedConditions {
-    /// Returns the conditions that the hub computes on read. They do not include the planner's or the agent's
-    /// conditions.
     #[must_use]
-    fn conditions(&self, now: Millis) -> Vec<Condition>;
+    fn findings(&self, now: Millis) -> Findings;
 
-    /// Returns the types of the same conditions, without the explanation that is too slow for a whole fleet.
+    /// Returns the same findings without the explanation that is too slow for a whole fleet.
     #[must_use]
-    fn condition_types(&self, now: Millis) -> Vec<String>;
+    fn brief_findings(&self, now: Millis) -> Findings;
 }
 
 impl ComputedConditions for StatusInputs<'_> {
-    fn conditions(&self, now: Millis) -> Vec<Condition> {
+    fn findings(&self, now: Millis) -> Findings {
         compute(self, now, State::why_waiting)
     }
 
-    fn condition_types(&self, now: Millis) -> Vec<String> {
-        compute(self, now, |_, _| String::new()).into_iter().map(|condition| condition.kind).collect()
+    fn brief_findings(&self, now: Millis) -> Findings {
+        compute(self, now, |_, _| String::new())
     }
 }
 
 /// `why_waiting` explains a waiting commit that no rollout tracks, which can read all ApplicationSets.
-fn compute(
-    inputs: &StatusInputs<'_>,
-    now: Millis,
-    why_waiting: fn(&State, &NamespacedName) -> String,
-) -> Vec<Condition> {
-    let mut conditions = Vec::new();
-    if let (Some(since), Some(silence)) = (inputs.unreachable_since, inputs.unreachable_message()) {
-        let message = format!("{silence}, {}", age(now.since(since)));
-        let last_transition_time = Some(since.rfc3339());
-        // Argo CD uses the same condition type for an unreachable cluster.
-        conditions.push(Condition { last_transition_time, ..Condition::new(conditions::COMPARISON_ERROR, message) });
-    }
-    conditions.extend(age_condition(inputs, now));
-    if let Some(held) = inputs.quarantine {
-        let is_legacy = inputs.stored.is_some_and(|(state, _)| state.has_legacy_rollouts());
-        let message = held
-            .legacy_message(inputs.may_retry)
-            .filter(|_| is_legacy)
-            .unwrap_or_else(|| rollback_message(inputs, held, is_legacy));
-        let last_transition_time = Some(held.at.rfc3339());
-        conditions.push(Condition { last_transition_time, ..Condition::new(conditions::QUARANTINED, message) });
-    }
-    if let (Some((state, application)), Some(target)) =
-        (inputs.waiting, inputs.assignment.and_then(|record| record.target.as_ref()))
+fn compute(inputs: &StatusInputs<'_>, now: Millis, why_waiting: fn(&State, &NamespacedName) -> String) -> Findings {
+    let mut found = Findings::default();
+    if let (Some(since), Some(silence), Some(cluster)) =
+        (inputs.unreachable_since, inputs.unreachable_message(), inputs.cluster)
     {
+        let message = format!("{silence}, {}", age(now.since(since)));
+        found.block(of_cluster(Reason::AgentDisconnected, message, &cluster.name).since(Some(since)));
+    }
+    found.note(age_condition(inputs, now));
+    let Some((state, application)) = inputs.stored else { return found };
+    if let Some(held) = inputs.quarantine {
+        let is_legacy = state.has_legacy_rollouts();
+        let message = held.legacy_message(inputs.may_retry).filter(|_| is_legacy);
+        let message = message.unwrap_or_else(|| rollback_message(inputs, held, is_legacy));
+        let blocker = Blocker::new(Reason::Quarantined, message).since(Some(held.at));
+        found.block(blocker.ended_by(format!("windlass app sync {application} --override")));
+    }
+    if let Some(target) = inputs.waiting.and(inputs.assignment).and_then(|record| record.target.as_ref()) {
         if inputs.is_rerendered {
-            conditions.push(rendering_changed(application, &target.revision));
+            found.block(rendering_changed(application, &target.revision));
         } else if state.restraint(application).is_none()
             && inputs.track.is_none_or(|track| track.pending().is_none() && !track.is_leaving())
         {
@@ -74,29 +97,24 @@ fn compute(
             } else {
                 why_waiting(state, application)
             };
-            conditions.push(Condition::new(conditions::ROLLOUT_PENDING, format!("commit {} {why}", target.revision)));
+            found.block(Blocker::new(Reason::RolloutStep, format!("commit {} {why}", target.revision)));
         }
     }
-    let held = inputs.stored.and_then(|(state, application)| crate::rollouts::holds::condition(state, application));
-    if let Some((state, application)) = inputs
-        .stored
-        .filter(|(state, application)| state.application_hold(application).is_none())
-        .filter(|_| inputs.track.is_some_and(|it| it.is_leaving() || inputs.quarantine.is_none()))
+    if state.application_hold(application).is_none()
+        && inputs.track.is_some_and(|it| it.is_leaving() || inputs.quarantine.is_none())
     {
-        conditions.extend(crate::rollouts::condition(state, application));
+        found.block_all(crate::rollouts::blocker(state, application));
     }
-    conditions.extend(held);
-    if let Some((state, application)) = inputs.stored {
-        conditions.extend(crate::projects::verification::condition(state, application));
-        conditions.extend(crate::freezes::condition(state, application));
-        conditions.extend(crate::freezes::rollback_condition(state, application));
-        conditions.extend(crate::deletions::condition(state, application));
-        conditions.extend(agent_upgrade::conditions(state, application, inputs.cluster));
-        conditions.extend(windlass_hub_core::dependencies::condition(state, application));
-        conditions.extend(state.notification_conditions(application));
-    }
-    conditions.extend(values_condition(inputs));
-    conditions
+    found.block_all(crate::rollouts::holds::blocker(state, application));
+    found.note(crate::projects::verification::condition(state, application));
+    found.block_all(crate::freezes::blocker(state, application));
+    found.note(crate::freezes::rollback_condition(state, application));
+    found.note(crate::deletions::condition(state, application));
+    found.note(agent_upgrade::conditions(state, application, inputs.cluster));
+    found.note(windlass_hub_core::dependencies::condition(state, application));
+    found.note(state.notification_conditions(application));
+    found.block_all(values_blocker(inputs));
+    found
 }
 
 /// Returns the message of the `Quarantined` condition after a user's rollback.
@@ -139,13 +157,13 @@ fn is_value_rollback(inputs: &StatusInputs<'_>) -> bool {
     is_same_commit && old.zip(new).is_some_and(|(old, new)| old != new)
 }
 
-/// Returns the condition of an Application whose release is withheld because of its cluster values.
-fn values_condition(inputs: &StatusInputs<'_>) -> Option<Condition> {
+/// Returns the blocker of a release whose cluster values the agent does not report.
+fn values_blocker(inputs: &StatusInputs<'_>) -> Option<Blocker> {
     let ((state, name), record) = inputs.stored.zip(inputs.assignment)?;
     let message = "The release is withheld, because it has cluster values that the cluster's agent does not report. Check \
                    the ConfigMap windlass-values, or sync manually to deploy the current values";
     crate::planner::awaits_agent_values(state, name, record)
-        .then(|| Condition::new(conditions::ROLLOUT_PENDING, message.to_owned()))
+        .then(|| Blocker::new(Reason::RolloutDecision, message).ended_by(format!("windlass app sync {name}")))
 }
 
 /// Returns the age of the status while the Application's cluster is between two scheduled connections, or
@@ -169,13 +187,13 @@ fn age_condition(inputs: &StatusInputs<'_>, now: Millis) -> Option<Condition> {
     Some(Condition { last_transition_time, ..Condition::new(conditions::STATUS_OUTDATED, message) })
 }
 
-fn rendering_changed(application: &NamespacedName, revision: &str) -> Condition {
+fn rendering_changed(application: &NamespacedName, revision: &str) -> Blocker {
     let message = format!(
         "since the upgrade, Windlass renders commit {revision} differently, to match Argo CD. The new manifests are not deployed \
          automatically: review them with `windlass app diff {application}`, then run `windlass app sync {application}` or commit a \
          change to them"
     );
-    Condition::new(conditions::RENDERING_CHANGED, message)
+    Blocker::new(Reason::RenderingChanged, message)
 }
 
 /// Formats a duration in one unit, such as `90 s`, `4 min` or `3 days`.

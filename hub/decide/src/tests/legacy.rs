@@ -237,7 +237,7 @@ impl Hub {
     }
 
     fn condition(&self, name: &str, kind: &str) -> Option<String> {
-        let said = self.state.status_inputs(&app(name), name).conditions(Millis(0));
+        let said = self.state.status_inputs(&app(name), name).findings(Millis(0)).conditions;
         said.into_iter().find(|condition| condition.kind == kind).map(|condition| condition.message)
     }
 }

@@ -6,8 +6,9 @@ use serde_json::Value;
 use windlass_decide::change_plan::{ChangedResource, Finding, ProblemType, ResourceAction};
 use windlass_engine::{
     hook::{self, Role},
+    may_delete::{Consent, DeleteAction, DeleteFacts, may_delete},
     options::SyncOptions,
-    prune::{self, DeletionPermission},
+    prune::{self, DeletionPermission, PruneForecast},
 };
 use windlass_formats::json;
 use windlass_hub_core::app_of_apps;
@@ -16,6 +17,7 @@ use windlass_model::{
     data_kinds::DataKinds,
     manifest::{self, ResourceKey, Scope},
     resource::{Kind, RESOURCES_FINALIZER},
+    status::blocker::Reason,
 };
 use windlass_rollout::Version;
 
@@ -84,12 +86,22 @@ pub(super) fn changes(comparison: &Comparison) -> Vec<ChangedResource> {
         Some(old) => (old != object).then(|| describe(key, object, update(key, old, object, &options))),
     });
     let spared = spared(comparison, &before);
-    let removed = before.iter().filter(|(key, _)| is_moved || !after.contains_key(*key)).map(|(key, object)| {
+    let removed: Resources<'_> = before
+        .iter()
+        .filter(|(key, _)| is_moved || !after.contains_key(*key))
+        .map(|(key, it)| (key.clone(), *it))
+        .collect();
+    let candidates =
+        removed.iter().filter(|(_, it)| prune::prune_permission(**it, &options) != DeletionPermission::Kept);
+    let forecast = PruneForecast::new(candidates.map(|(key, _)| key), after.keys(), before.len());
+    let removed = removed.iter().map(|(key, object)| {
         // Resources on the previous cluster are left unmanaged.
-        let is_needed =
-            key.group.is_empty() && key.kind == "Namespace" && after.keys().any(|it| it.namespace == key.name);
-        let is_kept = is_moved || is_needed || spared.contains(key);
-        describe(key, object, if is_kept { ResourceAction::Keep } else { removal(comparison, object, &options) })
+        let is_kept = is_moved || spared.contains(key);
+        describe(
+            key,
+            object,
+            if is_kept { ResourceAction::Keep } else { removal(comparison, forecast.facts(key), object, &options) },
+        )
     });
     applied.chain(removed).collect()
 }
@@ -124,21 +136,21 @@ fn update(key: &ResourceKey, old: &Value, new: &Value, options: &SyncOptions) ->
     }
 }
 
-fn removal(comparison: &Comparison, object: &Value, options: &SyncOptions) -> ResourceAction {
-    let (permission, is_automatic) = match comparison.to {
+fn removal(comparison: &Comparison, facts: DeleteFacts, object: &Value, options: &SyncOptions) -> ResourceAction {
+    let automated = comparison.policy.automated.as_ref();
+    let prunes = automated.is_some_and(|it| it.prune && (it.allow_empty || !comparison.after.is_empty()));
+    let (action, option) = match comparison.to {
         None if !comparison.cascades => return ResourceAction::Keep,
-        None => (prune::delete_permission(object, options), true),
-        Some(_) => {
-            let automated = comparison.policy.automated.as_ref();
-            let prunes = automated.is_some_and(|it| it.prune && (it.allow_empty || !comparison.after.is_empty()));
-            (prune::prune_permission(object, options), prunes)
-        }
+        None => (DeleteAction::Cascade, prune::delete_permission(object, options)),
+        Some(_) => (DeleteAction::Prune, prune::prune_permission(object, options)),
     };
-    match permission {
-        DeletionPermission::Kept => ResourceAction::Keep,
-        _ if !is_automatic => ResourceAction::DeleteWhenPruned,
-        DeletionPermission::NeedsConfirmation => ResourceAction::DeleteAfterConfirmation,
-        DeletionPermission::Allowed => ResourceAction::Delete,
+    let facts = DeleteFacts { option, is_prune_disabled: !prunes, ..facts };
+    match may_delete(&facts, action, Consent::default()).map_err(|all| all.first().map(|first| first.reason)) {
+        _ if facts.is_needed => ResourceAction::Keep,
+        Ok(_) => ResourceAction::Delete,
+        Err(Some(Reason::Protected)) => ResourceAction::Keep,
+        Err(Some(Reason::PruneDisabled)) => ResourceAction::DeleteWhenPruned,
+        Err(_) => ResourceAction::DeleteAfterConfirmation,
     }
 }
 

@@ -4,26 +4,29 @@
 //! resource with data is committed together with the condition `PrunePending`, which stays until then. An
 //! ApplicationSet postpones its deletion of Applications instead.
 
-use std::{cell::LazyCell, collections::BTreeSet, time::Duration};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 use windlass_decide::{
     planner::{Renders, receivers::Awaited},
     rules::data_kinds,
 };
-use windlass_engine::prune::approval_command;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, command::TargetChange};
 use windlass_hub_state::repositories::Repositories;
 use windlass_model::{
     ids::{Digest, NamespacedName},
-    manifest::ResourceKey,
     resource::Kind,
-    status::{Condition, SyncStatus, conditions},
+    status::{SyncStatus, conditions},
 };
 use windlass_protocol::message::AssignmentPolicy;
 
 use super::{
     Planner,
+    earlier_steps::{EarlierStep, WaitingSteps, has_pruned},
     receivers::{ReceiverSearch, WaitStart},
 };
 use crate::rendering::{RemovedKinds, Renderer};
@@ -49,8 +52,8 @@ pub(super) struct PendingPrune {
     earlier_bundle: Option<Digest>,
     /// `None` once the wait has ended.
     awaited: Option<Awaited>,
-    /// One of the resources that wait, for the command in the condition.
-    example: Option<ResourceKey>,
+    /// The Application of an earlier rollout step in which the same prune waits.
+    earlier: Option<EarlierStep>,
 }
 
 /// Returns the kinds of the resources that the bundle `old` has and `new` lacks, or `None` if in doubt.
@@ -97,6 +100,19 @@ fn is_synced(state: &State, name: &NamespacedName, pending: &PendingPrune) -> bo
         .and_then(|known| known.receipt.as_ref().filter(|it| it.ordinal == known.ordinal && pending.bundle.is_some()));
     report
         .is_some_and(|it| it.sync == SyncStatus::Synced && it.target == pending.bundle && it.applied == pending.bundle)
+}
+
+/// Updates the waits for earlier rollout steps, and returns the Applications for which they have changed.
+fn follow_earlier_steps(state: &State, all: &mut BTreeMap<NamespacedName, PendingPrune>) -> Vec<NamespacedName> {
+    let waiting = all.iter().filter(|(_, it)| matches!(it.awaited, Some(Awaited::Repair(_) | Awaited::Sync { .. })));
+    let steps = WaitingSteps::of(state, waiting.map(|(name, _)| name.clone()).collect());
+    let mut outdated = Vec::new();
+    for (name, pending) in all {
+        let before = pending.earlier.as_ref().map(|earlier| earlier.name.clone());
+        pending.earlier = steps.review(state, name, pending.earlier.take()).filter(|_| !has_pruned(state, name));
+        outdated.extend((pending.earlier.as_ref().map(|it| &it.name) != before.as_ref()).then(|| name.clone()));
+    }
+    outdated
 }
 
 /// Returns the children that a parent deletes by syncing its target. Returns all of them if the target cannot be read.
@@ -184,7 +200,7 @@ impl Planner {
                 earlier_bundle: replaced.filter(|_| waiting.is_none()),
                 // The receivers are searched only once this pass has committed its targets, which may add some.
                 awaited: Some(Awaited::Others),
-                example: None,
+                earlier: None,
             };
             self.pending_prunes.insert(name.clone(), pending);
         }
@@ -195,13 +211,10 @@ impl Planner {
             let is_reverted = bundle == pending.earlier_bundle && pending.namespace == pending.earlier_namespace;
             pending.awaited.take_if(|_| is_reverted);
         }
-        if let Some(awaited) = &pending.awaited {
-            let mut message = format!("Resources that may contain data are not pruned until {awaited}");
-            if let Some(resource) = &pending.example {
-                message = format!("{message}. To prune one anyway, run `{}`", approval_command(name, resource));
-            }
-            change.conditions.push(Condition::new(conditions::PRUNE_PENDING, message));
-        }
+        let earlier = pending.earlier.as_ref().map(|earlier| Awaited::EarlierStep(earlier.name.clone()));
+        let blocker =
+            pending.awaited.as_ref().or(earlier.as_ref()).map(|it| it.blocker("Resources that may contain data"));
+        change.conditions.extend(blocker.map(|blocker| blocker.to_stored(conditions::PRUNE_PENDING)));
     }
 
     /// Makes the next pass plan the Applications whose condition `PruneDelayed` is outdated.
@@ -211,7 +224,11 @@ impl Planner {
         }
         let (state, read) = (self.replica.state(), |state: &State| repositories.applications(state));
         let (applications, _) = self.cluster_cache.applications(&state, repositories.version, read);
-        let outdated = self.delayed_prunes.review((&state, &applications), dropped_test(&state, &self.tracker.renders));
+        let (outdated, awaits_rollout) =
+            self.delayed_prunes.review((&state, &applications), dropped_test(&state, &self.tracker.renders));
+        if awaits_rollout {
+            self.watches.schedule_pass();
+        }
         self.plan_again(outdated);
     }
 
@@ -234,7 +251,9 @@ impl Planner {
                 let is_moving = pending.bundle.is_some()
                     && state.assignment(name).is_some_and(|known| known.namespace != pending.namespace);
                 let is_waiting = pending.awaited.is_some() || record.status_flags().has_pending_prune;
-                is_waiting || is_moving || !is_stored(name, pending)
+                // An earlier step may yet turn out to wait.
+                let is_recent = pending.start.found.elapsed() < STORED_WITHIN;
+                is_waiting || is_moving || is_recent || !is_stored(name, pending)
             })
         });
         for (name, pending) in &mut all {
@@ -254,15 +273,13 @@ impl Planner {
             let awaited =
                 if is_pruned { None } else { search.awaited(&previous_owners, &bare, pruning, pending.start).await };
             let is_news = awaited.is_none() || pending.start.found.elapsed() >= NAMED_AFTER;
-            let is_named = is_news && awaited.as_ref().is_some_and(|it| *it != Awaited::Others);
-            let left = if is_named { search.reported_data(name, true).await } else { None };
-            let example = left.and_then(|mut left| left.pop_first());
-            if is_news && (&awaited, &example) != (&pending.awaited, &pending.example) {
-                (pending.awaited, pending.example) = (awaited, example);
+            if is_news && awaited != pending.awaited {
+                pending.awaited = awaited;
                 outdated.push(name.clone());
             }
         }
         outdated.extend(search.outdated);
+        outdated.extend(follow_earlier_steps(&state, &mut all));
         self.pending_prunes = all;
         self.plan_again(outdated);
     }

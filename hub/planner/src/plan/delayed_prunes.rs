@@ -1,22 +1,35 @@
 //! Gives an Application the condition `PruneDelayed` while the change that removed some of its resources has also
 //! [broken](windlass_decide::planner::breakages) a related Application.
 //!
-//! An ordinary removal gets no condition and causes no write. A new leader ends the delays of its predecessor.
+//! An ordinary removal gets no condition and causes no write. The condition carries its blocker, from which a new leader
+//! continues the wait.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
-use windlass_decide::planner::{
-    Applications, SourceResolution,
-    breakages::{Breakages, DELAY_MAX, Evaluation},
+use windlass_decide::{
+    planner::{
+        Applications, SourceResolution,
+        breakages::{Breakages, DELAY_MAX, Evaluation, is_broken},
+        receivers::Awaited,
+    },
+    status::blockers,
 };
+use windlass_formats::time::Millis;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, command::TargetChange};
 use windlass_model::{
     ids::NamespacedName,
-    status::{Condition, SyncStatus, conditions},
+    resource::Kind,
+    status::{
+        blocker::{Blocker, Reason},
+        conditions,
+    },
 };
 
-use super::receivers::places_of;
+use super::{
+    earlier_steps::{EarlierStep, WaitingSteps, has_pruned},
+    receivers::places_of,
+};
 
 /// The time for which a removal without a receiver is remembered. Its resources have usually been pruned by then.
 const REMEMBERED_FOR: Duration = Duration::from_secs(60);
@@ -32,13 +45,46 @@ pub(super) struct DelayedPrunes {
 #[derive(Debug)]
 struct RecentRemoval {
     uid: String,
-    evaluation: Evaluation,
+    /// `None` if an earlier leader found the removal.
+    evaluation: Option<Evaluation>,
     found: Instant,
+    /// The wall-clock time at which every wait ends.
+    until: Millis,
     /// The broken Application that the prunes wait for.
     receiver: Option<NamespacedName>,
+    earlier: Option<EarlierStep>,
 }
 
 impl RecentRemoval {
+    /// Returns the wait that an earlier leader has stored.
+    fn inherit(record: &ObjectRecord) -> Option<Self> {
+        let is_delay =
+            |it: &Blocker| matches!(it.reason, Reason::BrokenReceiver | Reason::EarlierStep) && it.until.is_some();
+        let stored = blockers::stored(&record.value()).into_iter().find(is_delay)?;
+        let cause = stored.object.map(|object| NamespacedName::new(object.namespace, object.name));
+        let is_of_step = stored.reason == Reason::EarlierStep;
+        Some(Self {
+            uid: record.uid.clone(),
+            evaluation: None,
+            found: Instant::now(),
+            until: Millis::parse_rfc3339(&stored.until?)?,
+            receiver: cause.clone().filter(|_| !is_of_step),
+            earlier: cause.filter(|_| is_of_step).map(EarlierStep::new),
+        })
+    }
+
+    fn blocker(&self) -> Option<Blocker> {
+        let broken = self.receiver.as_ref().map(|receiver| {
+            let message = format!(
+                "No resource is pruned for up to an hour, because the change that removed it also broke Application \
+                 {receiver}, to which it may have moved. Fix that Application"
+            );
+            Blocker::new(Reason::BrokenReceiver, message).caused_by(Kind::Application.info().name, receiver)
+        });
+        let earlier = || Some(Awaited::EarlierStep(self.earlier.as_ref()?.name.clone()).blocker("Resources"));
+        Some(broken.or_else(earlier)?.until(Some(self.until)))
+    }
+
     /// Returns the first Application that `name` must wait for. `is_dropped` tells whether Git no longer contains one.
     fn find_receiver(
         &self,
@@ -47,10 +93,14 @@ impl RecentRemoval {
         name: &NamespacedName,
         is_dropped: impl Fn(&ObjectKey) -> bool,
     ) -> Option<NamespacedName> {
-        state.assignment(name).filter(|known| breakages.has_candidate(&known.cluster, &self.evaluation))?;
+        let Some(evaluation) = &self.evaluation else {
+            let key = ObjectKey::application(self.receiver.as_ref()?);
+            let record = state.object(&key).filter(|record| !record.deleting && !is_dropped(&key))?;
+            return is_broken(state, &key.name, record).then_some(key.name);
+        };
+        state.assignment(name).filter(|known| breakages.has_candidate(&known.cluster, evaluation))?;
         let places = places_of(state, &ObjectKey::application(name), false, "");
-        let mut broken =
-            places.iter().flat_map(|place| breakages.receivers((state, applications), place, &self.evaluation));
+        let mut broken = places.iter().flat_map(|place| breakages.receivers((state, applications), place, evaluation));
         broken.find(|other| *other != name && !is_dropped(&ObjectKey::application(other))).cloned()
     }
 }
@@ -66,11 +116,12 @@ impl DelayedPrunes {
         is_dropped: impl Fn(&ObjectKey) -> bool,
     ) {
         let (name, uid) = (&change.application, change.uid.clone());
-        if self.removals.get(name).is_some_and(|known| known.uid == uid && known.receiver.is_some()) {
+        if self.removals.get(name).is_some_and(|known| known.uid == uid && known.blocker().is_some()) {
             return;
         }
-        let evaluation = Evaluation::of(context.0, change, found, pass);
-        let removal = RecentRemoval { uid, evaluation, found: Instant::now(), receiver: None };
+        let evaluation = Some(Evaluation::of(context.0, change, found, pass));
+        let until = context.0.meta().wall.plus(Millis::from_secs(DELAY_MAX.as_secs()));
+        let removal = RecentRemoval { uid, evaluation, found: Instant::now(), until, receiver: None, earlier: None };
         let receiver = removal.find_receiver(context, &self.breakages, name, is_dropped);
         self.removals.insert(name.clone(), RecentRemoval { receiver, ..removal });
     }
@@ -85,42 +136,40 @@ impl DelayedPrunes {
     ) {
         self.breakages.note((state, record), change, found, pass);
         let name = &change.application;
-        if let Some(receiver) =
-            self.removals.get(name).filter(|it| it.uid == record.uid).and_then(|it| it.receiver.as_ref())
-        {
-            let message = format!(
-                "No resource is pruned for up to an hour, because the change that removed it also broke Application \
-                 {receiver}, to which it may have moved. Fix that Application, or run `windlass app sync {name} --prune \
-                 --approve-prune`"
-            );
-            change.conditions.push(Condition::new(conditions::PRUNE_DELAYED, message));
+        if record.status_flags().has_delayed_prune && !self.removals.contains_key(name) {
+            self.removals.extend(RecentRemoval::inherit(record).map(|removal| (name.clone(), removal)));
         }
+        let blocker = self.removals.get(name).filter(|it| it.uid == record.uid).and_then(RecentRemoval::blocker);
+        change.conditions.extend(blocker.map(|blocker| blocker.to_stored(conditions::PRUNE_DELAYED)));
     }
 
-    /// Returns the Applications whose condition is outdated.
+    /// Returns the Applications whose condition is outdated, and whether a rollout that begins soon may change more.
     pub(super) fn review(
         &mut self,
         (state, applications): (&State, &Applications),
         is_dropped: impl Fn(&ObjectKey) -> bool,
-    ) -> Vec<NamespacedName> {
+    ) -> (Vec<NamespacedName>, bool) {
         self.breakages.forget_deleted(state);
-        let mut outdated = Vec::new();
+        let waiting = self.removals.iter().filter(|(_, removal)| removal.receiver.is_some());
+        let steps = WaitingSteps::of(state, waiting.map(|(name, _)| name.clone()).collect());
+        let (mut outdated, mut may_follow) = (Vec::new(), false);
         self.removals.retain(|name, removal| {
-            let Some(known) = state.assignment(name).filter(|known| known.uid == removal.uid) else { return false };
-            let target = known.target.as_ref().map(|target| target.digest);
-            let is_pruned =
-                known.receipt.as_ref().is_some_and(|it| it.target == target && it.sync == SyncStatus::Synced);
-            let limit = if removal.receiver.is_some() { DELAY_MAX } else { REMEMBERED_FOR };
-            let is_over = is_pruned || removal.found.elapsed() >= limit;
+            let record = state.object(&ObjectKey::application(name)).filter(|record| record.uid == removal.uid);
+            let Some(record) = record else { return false };
+            let (before, age) = (removal.blocker(), removal.found.elapsed());
+            let limit = if before.is_some() { DELAY_MAX } else { REMEMBERED_FOR };
+            let is_over = has_pruned(state, name) || age >= limit || state.meta().wall >= removal.until;
             let find = || removal.find_receiver((state, applications), &self.breakages, name, &is_dropped);
-            let receiver = (!is_over).then(find).flatten();
-            if receiver != removal.receiver {
+            removal.receiver = (!is_over).then(find).flatten();
+            removal.earlier = (!is_over).then(|| steps.review(state, name, removal.earlier.take())).flatten();
+            may_follow |= !is_over && age < REMEMBERED_FOR && removal.receiver.is_none();
+            if removal.blocker() != before {
                 outdated.push(name.clone());
-                removal.receiver = receiver;
             }
-            !is_over
+            // Without the entry, the stored condition would be inherited again.
+            !is_over || record.status_flags().has_delayed_prune
         });
-        outdated
+        (outdated, may_follow && steps.has_unknown_step)
     }
 
     pub(super) fn has_removals(&self) -> bool {

@@ -38,11 +38,26 @@ impl Pass<'_> {
                 self.edit_track(&name, |track| track.extension.removal = Some(removal));
             }
         }
+        self.cancel_installations();
         for event in self.events.clone() {
             let EventKind::Requested(action, _) = event.kind else { continue };
             self.apply_to_removals(event.rollout, action);
         }
         self.follow_rollouts();
+    }
+
+    /// Takes the Applications out of their rollouts that Git has dropped and that run nothing. After a restore, such
+    /// an Application may be one that was deleted since the backup.
+    fn cancel_installations(&mut self) {
+        let scope = self.scope.clone();
+        for (name, _) in scope.tracks().filter(|(_, track)| track.is_leaving() && track.running().is_none()) {
+            for (id, _) in scope.rollouts() {
+                let state = scope.member(id, name).map(|member| member.state);
+                if matches!(state, Some(MemberState::Waiting | MemberState::Deferred)) {
+                    self.set_state(id, name, MemberState::Superseded);
+                }
+            }
+        }
     }
 
     fn apply_to_removals(&mut self, id: RolloutId, action: Action) {

@@ -1,9 +1,12 @@
 //! Joins the status of a parent's objects on the hub with the agent's report on its part.
 
 use windlass_decide::rules::older_agents::may_have_older_agent;
-use windlass_engine::{Reconciler, StatusView, health};
+use windlass_engine::{Reconciler, StatusView, health, may_delete::Override};
 use windlass_hub_core::{State, app_of_apps::WaveState, state::AssignmentRecord};
-use windlass_model::status::{Condition, HealthStatus, OperationPhase, SyncStatus, conditions};
+use windlass_model::{
+    manifest::ResourceKey,
+    status::{Condition, HealthStatus, OperationPhase, SyncStatus, blocker::Blocker, conditions},
+};
 use windlass_protocol::message::{Assignment, AssignmentReceipt, Detail, OperationReport};
 
 use super::{
@@ -62,6 +65,23 @@ fn merge_report(view: &mut StatusView, part: &AssignmentRecord, wave: WaveState<
         // The agent's last report may still describe an earlier bundle.
         view.sync = windlass_hub_core::status::sync_status(part);
     }
+}
+
+/// Adds the agent's blockers and conditions. A parent's sync cannot select the agent's resources, so an approval by name
+/// becomes a deletion.
+fn merge_blockers(view: &mut StatusView, mut blockers: Vec<Blocker>, mut conditions: Vec<Condition>) {
+    for blocker in blockers.iter_mut().filter(|it| Override::of(it.reason) == Override::Approval) {
+        let Some(ResourceKey { group, kind, namespace, name }) = blocker.resources.first() else { continue };
+        let flags = [("group", group), ("kind", kind), ("resource-namespace", namespace), ("resource-name", name)];
+        let flags =
+            flags.iter().filter(|(_, value)| !value.is_empty()).map(|(flag, value)| format!(" --{flag} {value}"));
+        let shown = blocker.describe();
+        blocker.command =
+            Some(format!("windlass app delete-resource {}{}", view.application, String::from_iter(flags)));
+        conditions.iter_mut().filter(|it| it.message == shown).for_each(|it| it.message = blocker.describe());
+    }
+    view.blockers.extend(blockers);
+    view.conditions.extend(conditions);
 }
 
 /// Corrects a status that only counts the waves that were not sent as missing. `receipt` is the agent's comparison of them.
@@ -125,6 +145,9 @@ impl AgentWaves {
         let Some((part, wave)) = part else { return };
         merge_report(view, part, wave);
         view.resources.retain(|line| !is_part(&line.key()));
+        view.blockers.retain_mut(|blocker| {
+            blocker.resources.extract_if(.., |key| is_part(key)).count() == 0 || !blocker.resources.is_empty()
+        });
         view.sync_result.retain(|line| line.group != GROUP || line.kind != KIND);
         let Some(receipt) = part.receipt.clone() else { return };
         let share = view.target.and_then(|whole| Some(self.last_wave(&whole)?.bundle));
@@ -139,7 +162,7 @@ impl AgentWaves {
         view.resources.sort_by_key(|line| (line.key(), line.status == SyncStatus::Synced));
         view.resources.dedup_by_key(|line| line.key());
         view.sync_result.extend(detail.sync_result.into_iter().filter(|_| !is_dry));
-        view.conditions.extend(detail.conditions);
+        merge_blockers(view, detail.blockers, detail.conditions);
         view.conditions.sort();
         view.conditions.dedup();
         view.images.extend(detail.images.unwrap_or_default());

@@ -306,7 +306,7 @@ fn a_tenant_has_its_own_services_only_with_self_service() {
     let has_warning = |hub: &Hub| {
         let key = ObjectKey::new(Kind::Application, "team", "shop");
         let inputs = hub.state.status_inputs(&key.name, &hub.state.object(&key).unwrap().uid);
-        inputs.conditions(WALL).iter().any(|condition| condition.kind == NOTIFICATION_WARNING)
+        inputs.findings(WALL).conditions.iter().any(|condition| condition.kind == NOTIFICATION_WARNING)
     };
     assert!(hub.queued().is_empty() && has_warning(&hub));
 

@@ -2,10 +2,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::PoisonError,
+    sync::{Arc, PoisonError},
 };
 
-use windlass_decide::{quotas::StoredContent, settings};
+use windlass_decide::{quotas::StoredContent, report_facts::ReportFacts, settings};
 use windlass_hub_core::ObjectRecord;
 use windlass_model::{ids::Digest, status::conditions};
 use windlass_protocol::message::Detail;
@@ -15,6 +15,8 @@ use super::Bundles;
 
 /// The maximum number of remembered bundle sizes: two for each Application of the largest supported fleet.
 const SIZES_CACHED_MAX: usize = 200_000;
+/// The maximum number of remembered reports of parents. Only a parent with an unsynced commit needs one.
+const PARENTS_CACHED_MAX: usize = 256;
 /// The types of conditions that are read from status reports. They become label values, so an agent cannot add others.
 const REPORTED_CONDITIONS: [&str; 18] = [
     conditions::AGENT_VERSION_WARNING,
@@ -38,16 +40,14 @@ const REPORTED_CONDITIONS: [&str; 18] = [
 ];
 
 impl Bundles {
-    /// Returns the types of the conditions in a detailed status report, or `None` if this hub lacks the report.
-    fn read_conditions(&self, detail: &Digest) -> Option<Vec<&'static str>> {
+    /// Summarizes a detailed status report, or returns `None` if this hub lacks it. Most reports have no condition and no
+    /// blocker, and are parsed only `with_children`.
+    fn read_facts(&self, detail: &Digest, with_children: bool) -> Option<Arc<ReportFacts>> {
         let content = self.cached_detail(detail).or_else(|| self.read(&BlobDigest(detail.0)).ok().flatten())?;
         let text = String::from_utf8_lossy(&content);
-        // Most reports have no condition, and need not be parsed.
-        if text.contains(r#""conditions":[]"#) {
-            return Some(Vec::new());
-        }
-        let reported = serde_json::from_str::<Detail>(&text).unwrap_or_default().conditions;
-        Some(REPORTED_CONDITIONS.into_iter().filter(|kind| reported.iter().any(|it| it.kind == *kind)).collect())
+        let is_needed = with_children || !text.contains(r#""conditions":[],"images""#);
+        let parsed = is_needed.then(|| serde_json::from_str::<Detail>(&text).ok()).flatten();
+        Some(Arc::new(ReportFacts::of(parsed.unwrap_or_default(), &REPORTED_CONDITIONS)))
     }
 }
 
@@ -75,12 +75,27 @@ impl StoredContent for Bundles {
         project.unwrap_or_default().trim().to_owned()
     }
 
-    fn reported_conditions(&self, details: &BTreeSet<Digest>) -> BTreeMap<Digest, Vec<&'static str>> {
-        let mut known = self.shared.reported_conditions.lock().unwrap_or_else(PoisonError::into_inner);
+    fn reports(&self, details: &BTreeSet<Digest>) -> BTreeMap<Digest, Arc<ReportFacts>> {
+        let mut known = self.shared.report_facts.lock().unwrap_or_else(PoisonError::into_inner);
         let mut earlier = std::mem::take(&mut *known);
         for detail in details {
-            known.extend(earlier.remove(detail).or_else(|| self.read_conditions(detail)).map(|kinds| (*detail, kinds)));
+            known.extend(
+                earlier.remove(detail).or_else(|| self.read_facts(detail, false)).map(|facts| (*detail, facts)),
+            );
         }
-        known.iter().filter(|(_, kinds)| !kinds.is_empty()).map(|(detail, kinds)| (*detail, kinds.clone())).collect()
+        let notable = known.iter().filter(|(_, facts)| !facts.conditions.is_empty() || !facts.reasons.is_empty());
+        notable.map(|(detail, facts)| (*detail, Arc::clone(facts))).collect()
+    }
+
+    fn report_facts(&self, detail: &Digest) -> Option<Arc<ReportFacts>> {
+        let mut known = self.shared.parent_facts.lock().unwrap_or_else(PoisonError::into_inner);
+        if !known.contains_key(detail) {
+            let facts = self.read_facts(detail, true)?;
+            if known.len() >= PARENTS_CACHED_MAX {
+                known.clear();
+            }
+            known.insert(*detail, facts);
+        }
+        known.get(detail).cloned()
     }
 }

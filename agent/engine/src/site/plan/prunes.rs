@@ -4,9 +4,28 @@ use std::collections::BTreeSet;
 
 use windlass_model::manifest::ResourceKey;
 
-/// Returns those of an Application's `live` resources that one of its `bundles` for the destination `namespace` lacks.
+use crate::{
+    may_delete::{Consent, DeleteAction, may_delete},
+    neighbours::Disposal,
+    prune::PruneForecast,
+};
+
+/// Returns a line for each of an Application's `live` resources that a sync of its `bundles` for the destination
+/// `namespace` may prune, with the safeguard that applies.
 #[must_use]
-pub fn extraneous_resources(
+pub fn prune_preview(live: BTreeSet<ResourceKey>, namespace: &str, bundles: &[BTreeSet<ResourceKey>]) -> Vec<String> {
+    let (managed, removed) = (live.len(), extraneous_resources(live, namespace, bundles));
+    // An earlier bundle may lack the resources that need a Namespace.
+    let desired = bundles.iter().flatten().filter(|key| bundles.iter().all(|other| other.contains(*key)));
+    let forecast = PruneForecast::new(removed.iter(), desired, managed);
+    let line = |key: &ResourceKey| match may_delete(&forecast.facts(key), DeleteAction::Prune, Consent::default()) {
+        Ok(permit) => (permit.disposal() == Disposal::Delete).then(|| key.to_string()),
+        Err(_) => Some(format!("{key} (only with --approve-prune)")),
+    };
+    removed.iter().filter_map(line).collect()
+}
+
+fn extraneous_resources(
     mut live: BTreeSet<ResourceKey>,
     namespace: &str,
     bundles: &[BTreeSet<ResourceKey>],

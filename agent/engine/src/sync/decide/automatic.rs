@@ -6,12 +6,16 @@ use windlass_formats::time::Millis;
 use windlass_model::{
     manifest::ResourceKey,
     secret_references::REFERENCES_ANNOTATION,
-    status::{Condition, OperationPhase, conditions},
+    status::{
+        OperationPhase,
+        blocker::{Blocker, Reason},
+    },
 };
 use windlass_protocol::message::{BundleRef, OperationReport};
 
 use super::Decider;
 use crate::{
+    may_delete::Override,
     metadata::Metadata as _,
     resume::{Attempt, Cause, StopReason},
     sync::{
@@ -29,7 +33,7 @@ impl Decider<'_> {
     /// Starts an automated sync, or only self-heal if the released bundle must wait or cannot be decrypted.
     pub(super) fn decide_after_dependencies(&mut self, now: Millis) {
         match dependencies::release_obstacle(view_of!(self), self.record) {
-            Some(obstacle) => self.decisions.blocked_reason = Some(obstacle),
+            Some(obstacle) => self.decisions.wait = Some(obstacle),
             None if self.bundles.is_release_undecryptable(self.inputs) => {}
             None => return self.decide_automatic(now),
         }
@@ -65,13 +69,14 @@ impl Decider<'_> {
         let large = automated.prune.then(|| LargePrune::unapproved(view_of!(self), self.record, &released));
         if comparison.placed.items.is_empty() && !prunable.is_empty() && !automated.allow_empty {
             let text = format!("Skipping sync attempt to {}: auto-sync will wipe out all resources", released.revision);
-            self.decisions.guard = Some(Condition::new(conditions::SYNC_ERROR, text));
+            let command = Override::Prune.command(&self.inputs.assignment.application, &[]);
+            self.decisions.guard = Some(Blocker { command, ..Blocker::new(Reason::EmptyManifests, text) });
             return;
         }
         if let Some(size) = large.filter(|it| !it.resources.is_empty()).map(|it| it.size()) {
             let name = &self.inputs.assignment.application.name;
             let text = format!("Pruning {size} at once needs an approval: `windlass app sync {name} --approve-prune`");
-            self.decisions.guard = Some(Condition::new(conditions::SYNC_ERROR, text));
+            self.decisions.guard = Some(Blocker::new(Reason::LargePrune, text));
         }
         let attempt = self.record.attempt.as_ref().filter(|attempt| self.inputs.is_current_attempt(attempt, &released));
         let Some(attempt) = attempt else {

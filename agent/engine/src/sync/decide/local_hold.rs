@@ -4,6 +4,8 @@
 //! was already synced. A running operation finishes, because a half-applied release is worse than either release.
 //! A deletion does not proceed.
 
+use windlass_model::status::blocker::{Blocker, Reason};
+
 use super::Decider;
 
 /// The reason that a sync or a deletion shows while it waits.
@@ -15,7 +17,7 @@ impl Decider<'_> {
     pub(super) fn is_blocked_by_hold(&mut self, is_update: bool) -> bool {
         let is_blocked = self.inputs.is_on_hold && is_update;
         if is_blocked {
-            self.decisions.blocked_reason = Some(ON_HOLD.to_owned());
+            self.decisions.wait = Some(Blocker::new(Reason::LocalHold, ON_HOLD).ended_by("windlass-agent resume"));
         }
         is_blocked
     }

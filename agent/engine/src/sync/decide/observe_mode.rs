@@ -5,7 +5,13 @@
 //! completes without touching a resource. Only an automated sync can start afterwards, and a condition announces it.
 
 use windlass_formats::time::Millis;
-use windlass_model::{resource::BY_STEP_OPTION, status::OperationPhase};
+use windlass_model::{
+    resource::BY_STEP_OPTION,
+    status::{
+        OperationPhase,
+        blocker::{Blocker, Reason},
+    },
+};
 
 use super::Decider;
 use crate::{
@@ -21,7 +27,7 @@ const ALREADY_SYNCED: &str = "nothing was applied: the cluster is in observe mod
 impl Decider<'_> {
     /// Advances the Application by one step that changes no resource.
     pub(in crate::sync) fn step_observed(&mut self, now: Millis) -> OperationStep {
-        (self.decisions.guard, self.decisions.blocked_reason) = (None, None);
+        (self.decisions.guard, self.decisions.wait) = (None, None);
         if self.operations.is_running() {
             return self.abandon_operation(now);
         }
@@ -71,7 +77,7 @@ impl Decider<'_> {
                 .comparison(bundle.digest)
                 .is_some_and(|comparison| comparison.placed.complete && comparison.is_synced());
         if is_by_step && !is_synced {
-            self.decisions.blocked_reason = Some(WOULD_SYNC.to_owned());
+            self.decisions.wait = Some(Blocker::new(Reason::ObserveMode, WOULD_SYNC));
             return false;
         }
         self.begin(Cause::Requested(Box::new(requested)), bundle, now);

@@ -13,6 +13,7 @@ use super::{
     task::{Task, TaskState, TaskWork},
 };
 use crate::{
+    may_delete::DeleteFacts,
     resume::{Cause, RunningPoint},
     sync::{
         baseline_health,
@@ -108,7 +109,6 @@ impl Runner<'_> {
             Cause::End(phase) => return Some(plan::hooks(comparison, &run, |of| of == *phase)),
         };
         let namespace = self.inputs.creates_namespace().then(|| NewNamespace::of(&self.inputs.assignment));
-        let is_pruned_by_user = requested.is_some_and(|requested| requested.prune) && !is_of_release(&running.cause);
         let is_approved =
             crate::sync::site_request::is_prune_approved(self.record) || requested.is_some_and(has_own_approval);
         let planner = TaskPlanner {
@@ -117,13 +117,16 @@ impl Runner<'_> {
             options: &options,
             settings: &self.inputs.environment.settings,
             ignore: self.bundles.ignore_rules(),
-            prune,
-            keeps: &|key| self.pruning.keep_reason(view_of!(self), self.record, key).filter(|_| !is_pruned_by_user),
-            undoes: &|key| {
-                is_of_release(&running.cause)
-                    && rollback::undoes(view_of!(self), self.record, running.bundle.digest, key)
+            keeps: &|key, is_in_large_prune| {
+                let (is_prune_disabled, is_bundle_incomplete) = (!prune, !comparison.placed.complete);
+                let planned = DeleteFacts {
+                    is_prune_disabled,
+                    is_bundle_incomplete,
+                    is_in_large_prune,
+                    ..DeleteFacts::default()
+                };
+                self.planned_blocker(key, &planned)
             },
-            adopted: &self.record.adopted,
             only: Some(&only).filter(|only| !only.is_empty()),
             requested: requested.filter(|_| !operation.resumed),
             is_manual: requested.is_some() && !is_of_release(&running.cause),

@@ -226,7 +226,7 @@ impl Runner<'_> {
 
 /// Returns whether an error says that another object already uses a value, such as a port or an Ingress host. Pruning
 /// that object first may resolve it, which is not certain for a quota.
-fn is_allocation_conflict(message: &str) -> bool {
+pub(super) fn is_allocation_conflict(message: &str) -> bool {
     message.contains("already")
 }
 

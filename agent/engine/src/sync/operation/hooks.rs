@@ -15,6 +15,7 @@ use crate::{
     extension::Extension,
     health::{self, HealthSource},
     hook,
+    may_delete::DeletePermit,
     metadata::Metadata as _,
     order::Phase,
     packed::Packed,
@@ -65,6 +66,7 @@ impl Runner<'_> {
             uid: Some(uid),
             propagation: Propagation::Background,
             cause,
+            permit: DeletePermit::EXPLICIT,
         })
     }
 
@@ -131,7 +133,7 @@ impl Runner<'_> {
                 task.state = TaskState::Done;
             } else if !ends {
                 evaluate_resource(task, live);
-            } else if !is_application(&task.key) || is_settled(live) {
+            } else if !is_application(&task.key) || !task.changes || is_settled(live) {
                 task.state = TaskState::Done;
             }
         }
@@ -172,6 +174,7 @@ impl Runner<'_> {
                 uid: Some(tracking::uid(live).to_owned()),
                 propagation: Propagation::Background,
                 cause: deletion_cause::new(self.inputs, self.record, DeletionReason::HookCleanup),
+                permit: DeletePermit::EXPLICIT,
             };
             task.note_request(&work);
             return Some(OperationStep::Act(self.schedule.start(work, purpose)));
@@ -317,14 +320,15 @@ fn ends_but_for_applications(operation: &Operation, stage: Stage) -> bool {
     later.peek().is_some() && !has_hooks && later.all(|task| task.is_prune() && is_application(&task.key))
 }
 
-/// Returns whether a child Application or ApplicationSet has been reconciled with its current spec. Until then, it may
-/// not have taken over the resources of the Applications to prune. The hub reports no sync status before that.
+/// Returns whether a child Application or ApplicationSet has been reconciled with its current spec, or cannot be. Until
+/// then, it may not have taken over the resources of the Applications to prune. The hub reports no sync status before that.
 fn is_settled(live: &Live) -> bool {
     let object = live.object.parse_fields(&["status"]);
     if live.object.kind() == "ApplicationSet" {
         let conditions = json::at(&object, &["status", "conditions"]).and_then(Value::as_array);
         return conditions.into_iter().flatten().any(|condition| {
-            json::text(condition, &["type"]) == "ResourcesUpToDate" && json::text(condition, &["status"]) == "True"
+            matches!(json::text(condition, &["type"]), "ResourcesUpToDate" | "ErrorOccurred")
+                && json::text(condition, &["status"]) == "True"
         });
     }
     matches!(json::text(&object, &["status", "sync", "status"]), "Synced" | "OutOfSync")

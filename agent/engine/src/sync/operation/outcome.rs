@@ -78,6 +78,7 @@ impl Runner<'_> {
                     "pruned".clone_into(&mut task.message);
                 }
             }
+            Outcome::Failed(failure) if !dry_run && self.await_prune(&mut task, &failure, now) => {}
             Outcome::Failed(failure) => self.settle_failed(&mut task, failure, dry_run, now),
             Outcome::Done | Outcome::Observed(_) => {
                 task.state = TaskState::Failed;

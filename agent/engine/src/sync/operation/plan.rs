@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use windlass_model::{manifest::ResourceKey, resource::FROM_WAVE_OPTION};
+use windlass_model::{manifest::ResourceKey, resource::FROM_WAVE_OPTION, status::blocker::Blocker};
 use windlass_protocol::message::Operation as RequestedOperation;
 
 use super::task::{Stage, Task, TaskState, TaskWork};
@@ -19,7 +19,6 @@ use crate::{
         large_prune::LargePrune,
         live_cache::{CacheLookup, LiveCache},
         namespace::{self, NewNamespace},
-        pruning::KeepReason,
     },
     tracking::{self, Owner},
 };
@@ -40,15 +39,8 @@ pub(super) struct TaskPlanner<'a> {
     pub(super) options: &'a SyncOptions,
     pub(super) settings: &'a Settings,
     pub(super) ignore: &'a IgnoreRules,
-    /// Whether resources that are no longer in Git are pruned.
-    pub(super) prune: bool,
-    /// Returns why a resource is kept despite `prune`; see [`crate::sync::pruning::PruneGuard`].
-    pub(super) keeps: &'a dyn Fn(&ResourceKey) -> Option<KeepReason>,
-    /// Returns whether a rollback deletes a resource even without `prune` or approval; see
-    /// [`crate::sync::rollback::undoes`].
-    pub(super) undoes: &'a dyn Fn(&ResourceKey) -> bool,
-    /// The pre-existing resources that are untracked instead of deleted, regardless of `prune`.
-    pub(super) adopted: &'a BTreeSet<ResourceKey>,
+    /// Returns the first blocker of a prune, given whether the resource is part of an unapproved large prune.
+    pub(super) keeps: &'a dyn Fn(&ResourceKey, bool) -> Option<Blocker>,
     /// The resources of a partial sync, which runs no hooks. `None` selects all resources.
     pub(super) only: Option<&'a BTreeSet<ResourceKey>>,
     /// The requested operation, if this is its first attempt.

@@ -1,33 +1,36 @@
 //! Prunes the resources that are no longer in Git: plans a task for each, and issues its deletion.
 //!
-//! A resource is deleted only if [`TaskPlanner::prunes`] has not skipped its task, and [`Runner::issue_prune`] finds that
-//! the Application still owns it and that no confirmation is missing.
+//! [`may_delete`] decides each prune when it is planned, and again when it is due.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_formats::time::Millis;
 use windlass_model::{
-    data_kinds::is_container, manifest::ResourceKey, postponed::PostponedPrune, status::PruneSkipReason,
+    data_kinds::is_container,
+    manifest::ResourceKey,
+    postponed::PostponedPrune,
+    status::{
+        PRUNE_AWAITED, PruneSkipReason,
+        blocker::{Blocker, Reason},
+    },
 };
 
 use super::{
     Operation, Runner,
+    dry_run::is_allocation_conflict,
     outcome::wave_after_others,
     plan::TaskPlanner,
     task::{Task, TaskState, TaskWork, is_application},
 };
 use crate::{
     action::{Failure, FailureReason, Propagation, Work},
+    may_delete::{DeleteAction, DeleteFacts, DeletePermit, may_delete},
     metadata::Metadata as _,
+    neighbours::Disposal,
     order::{self, Phase},
-    packed::Packed,
     prune::{self, DeletionPermission},
     resume::Cause,
-    sync::{
-        deletion_cause, freeze,
-        pruning::{self, PENDING},
-        view::view_of,
-    },
+    sync::{deletion_cause, freeze, prune_blockers, pruning, rollback, view::view_of},
     tracking,
 };
 
@@ -37,6 +40,11 @@ pub(super) const MOVED_MESSAGE: &str = "not pruned: the resource now belongs to 
 /// The longest time for which a sync waits for a prune. It then finishes without it, because a parent may create the
 /// receiving Application only after this sync. It outlasts the hub's wait for unrelated Applications.
 const PRUNE_WAIT_MAX: Millis = Millis::from_secs(30);
+
+/// The interval at which a write that conflicts with a waiting prune is tried again.
+const CONFLICT_RETRY: Millis = Millis::from_secs(5);
+const PENDING: &str = "the resource may have moved to another Application; see the condition PrunePending";
+const DELAYED: &str = "the resource may have moved to another Application; see the condition PruneDelayed";
 
 impl TaskPlanner<'_> {
     /// Returns a task for each resource that is no longer in the bundle. The task is skipped if a safeguard applies.
@@ -52,7 +60,6 @@ impl TaskPlanner<'_> {
         {
             large.resources.clear();
         }
-        let needs_approval = format!("pruning {} at once needs --approve-prune", large.size());
         let mirrored = mirror(orphans.iter().map(|(_, live)| order::wave(&live.object)));
         let applied = others.iter().filter(|task| task.phase == Phase::Sync).map(|task| task.wave);
         // This wave follows every other task of the Sync phase, including other prunes.
@@ -71,24 +78,11 @@ impl TaskPlanner<'_> {
                 // A Namespace or CRD stays until the prunes of its contents have been issued.
                 task.rank = usize::MAX;
             }
-            let verdict = prune::prune_permission(&live.object, self.options);
-            let (reason, why) = match verdict {
-                _ if self.adopted.contains(key) && self.comparison.placed.complete => (None, ""),
-                DeletionPermission::Kept => (Some(PruneSkipReason::Protected), "no prune"),
-                _ if (self.undoes)(key) && self.comparison.placed.complete => (None, ""),
-                _ if !self.prune => (Some(PruneSkipReason::NotRequested), "requires pruning"),
-                _ if let Some((reason, why)) = (self.keeps)(key) => (Some(reason), why),
-                _ if !self.comparison.placed.complete => (
-                    Some(PruneSkipReason::IncompleteBundle),
-                    "not pruned: a manifest or the resource exclusions in argocd-cm are invalid, so the \
-                     Application's manifest bundle is incomplete and may lack resources that are still in Git",
-                ),
-                _ if large.resources.contains(key) => (Some(PruneSkipReason::NeedsApproval), needs_approval.as_str()),
-                DeletionPermission::NeedsConfirmation | DeletionPermission::Allowed => (None, ""),
-            };
-            if reason.is_some() {
-                // Released CLIs read these messages instead of the reason.
-                (task.state, task.skip_reason, task.message) = (TaskState::Skipped, reason, format!("ignored ({why})"));
+            if let Some(blocker) = (self.keeps)(key, large.resources.contains(key)) {
+                skip(&mut task, &blocker);
+                if blocker.reason == Reason::LargePrune {
+                    task.message = format!("ignored (pruning {} at once needs --approve-prune)", large.size());
+                }
             }
             tasks.push(task);
         }
@@ -96,26 +90,88 @@ impl TaskPlanner<'_> {
     }
 }
 
+/// Lets the sync finish without a prune. Released CLIs read the messages instead of the reason.
+fn skip(task: &mut Task, blocker: &Blocker) {
+    let plain = |reason, text: &str| (reason, text.to_owned());
+    let kept = |reason, text: &str| (reason, format!("not pruned: {text}"));
+    let manual = |reason| (reason, format!("not pruned: {}; sync with --prune to delete it", blocker.message));
+    let (reason, mut text) = match blocker.reason {
+        Reason::Protected => plain(PruneSkipReason::Protected, "no prune"),
+        Reason::PruneDisabled => plain(PruneSkipReason::NotRequested, "requires pruning"),
+        Reason::KeptAfterRestore => manual(PruneSkipReason::KeptAfterRestore),
+        Reason::MayBeTakenOver => manual(PruneSkipReason::MayBeTakenOver),
+        Reason::KeptForRollback => manual(PruneSkipReason::KeptForRollback),
+        Reason::IncompleteBundle => {
+            kept(PruneSkipReason::IncompleteBundle, &format!("the bundle is incomplete: {}", blocker.message))
+        }
+        Reason::LargePrune => kept(PruneSkipReason::NeedsApproval, &blocker.message),
+        Reason::Frozen => kept(PruneSkipReason::Frozen, freeze::FROZEN),
+        Reason::UnknownReceiver => kept(PruneSkipReason::MayHaveMoved, PENDING),
+        Reason::BrokenReceiver => kept(PruneSkipReason::MayHaveMoved, DELAYED),
+        _ => kept(PruneSkipReason::Blocked, &blocker.message),
+    };
+    text.extend(blocker.command.as_ref().map(|command| format!(", or run `{command}`")));
+    (task.state, task.skip_reason) = (TaskState::Skipped, Some(reason));
+    (task.needs_confirmation, task.message) = (false, format!("ignored ({text})"));
+}
+
 impl Runner<'_> {
+    /// Decides the prune of a resource in the running operation. `given` has the facts about its bundle and its request.
+    fn decide_prune(&self, key: &ResourceKey, given: &DeleteFacts) -> Result<DeletePermit, Vec<Blocker>> {
+        let (view, running) = (view_of!(self), self.record.running.as_ref());
+        let mut facts = DeleteFacts {
+            is_prune_disabled: given.is_prune_disabled,
+            is_bundle_incomplete: given.is_bundle_incomplete,
+            is_in_large_prune: given.is_in_large_prune,
+            is_frozen: given.is_frozen,
+            is_needed: self.record.adopted.contains(key),
+            ..self.pruning.facts(view, self.record, key, &self.inputs.sync_options(self.record))
+        };
+        let is_confirmed = facts.option == DeletionPermission::NeedsConfirmation && self.has_confirmation();
+        // The options of a resource that is only untracked protect nothing.
+        if is_confirmed || (facts.is_needed && !self.cache.is_of_argo_cd(key)) {
+            facts.option = DeletionPermission::Allowed;
+        }
+        let is_undone = running.is_some_and(|it| {
+            rollback::is_of_release(&it.cause) && rollback::undoes(view, self.record, it.bundle.digest, key)
+        });
+        let action = if facts.is_needed || is_undone { DeleteAction::Undo } else { DeleteAction::Prune };
+        may_delete(&facts, action, pruning::consent(self.record, key)).map_err(|mut blockers| {
+            for blocker in blockers.iter_mut().filter(|it| pruning::is_hub_wait(it.reason)) {
+                blocker.command = prune_blockers::command(view, blocker.reason, std::slice::from_ref(key));
+            }
+            blockers
+        })
+    }
+
+    /// Returns the blocker because of which the running operation does not try a prune.
+    pub(super) fn planned_blocker(&self, key: &ResourceKey, given: &DeleteFacts) -> Option<Blocker> {
+        let (is_manual, is_dry_run) = (pruning::consent(self.record, key).prunes, self.record.is_dry_run());
+        let is_tried = |blocker: &Blocker| match pruning::is_hub_wait(blocker.reason) {
+            true if is_dry_run || is_manual => !is_dry_run,
+            true | false => pruning::is_tried(self.record, key, blocker.reason),
+        };
+        let blockers = self.decide_prune(key, given).err().unwrap_or_default();
+        let refusal = self.pruning.refusal(key).filter(|_| !is_manual).cloned();
+        blockers.into_iter().find(|blocker| !is_tried(blocker)).or(refusal)
+    }
+
     /// Delays or skips the task at `index` if it prunes a resource that may have moved to an Application whose manifests
     /// have not arrived.
     pub(super) fn await_move(&mut self, operation: &mut Operation, index: usize, now: Millis) {
         let is_due = |task: &&Task| task.is_prune() && task.not_before <= now && !self.record.is_dry_run();
         let Some(task) = operation.tasks().get(index).filter(is_due) else { return };
-        if pruning::is_approved_by_user(view_of!(self), self.record, &task.key) {
-            return;
-        }
-        let wait = pruning::hub_wait(view_of!(self), &task.key);
+        let blockers = self.decide_prune(&task.key, &DeleteFacts::default()).err().unwrap_or_default();
+        let wait = blockers.into_iter().find(|blocker| pruning::is_hub_wait(blocker.reason));
         let wait = wait.map(|wait| (wait, wave_after_others(task, operation.tasks())));
         let Some(task) = operation.task_mut(index) else { return };
-        if let Some((wait @ (reason, message), last_wave)) = wait {
+        if let Some((blocker, last_wave)) = wait {
             // Only the search for the receivers of data is likely to end soon.
-            if wait == PENDING && !has_waited_long(task, now) {
-                self.wait_behind(task, last_wave, message, now);
+            if blocker.reason == Reason::UnknownReceiver && !has_waited_long(task, now) {
+                self.wait_behind(task, last_wave, PENDING, now);
                 task.awaits_data_move = true;
             } else {
-                let command = prune::approval_command(&self.inputs.assignment.application, &task.key);
-                self.prune_later(task, reason, &format!("{message}, or run `{command}`"));
+                self.prune_later(task, &blocker);
             }
         } else if let Some(until) = self.pruning.moves_known_at().filter(|until| now < *until) {
             (task.not_before, task.waiting_since) = (until, None);
@@ -125,20 +181,43 @@ impl Runner<'_> {
 
     /// Handles a prune that the caller has refused. The sync waits a while for a blocker that can end by itself.
     pub(super) fn settle_blocked_prune(&mut self, task: &mut Task, failure: Failure, now: Millis) {
-        if failure.reason == FailureReason::Blocked && !has_waited_long(task, now) {
+        let can_end = failure.reason == FailureReason::Blocked;
+        if can_end && !has_waited_long(task, now) {
             return self.wait_behind(task, wave_after_others(task, self.operations.tasks()), &failure.message, now);
         }
-        self.prune_later(task, PruneSkipReason::Blocked, &failure.message);
-        self.pruning.block(ResourceKey::clone(&task.key), failure);
+        let reason = if can_end { Reason::ReceiverLoading } else { Reason::ForeignContents };
+        let blocker = failure.blocker.map_or_else(|| Blocker::new(reason, failure.message), |blocker| *blocker);
+        self.prune_later(task, &blocker);
+        self.pruning.block(ResourceKey::clone(&task.key), blocker);
     }
 
     /// Lets the sync finish without a prune. An Application with automated pruning repeats it when the cause has ended.
-    fn prune_later(&mut self, task: &mut Task, reason: PruneSkipReason, message: &str) {
-        (task.state, task.skip_reason) = (TaskState::Skipped, Some(reason));
-        task.message = format!("ignored (not pruned: {message})");
+    fn prune_later(&mut self, task: &mut Task, blocker: &Blocker) {
+        skip(task, blocker);
         if self.inputs.prunes_automatically() {
             self.record.edit().waiting_prunes.insert(ResourceKey::clone(&task.key));
         }
+    }
+
+    /// Makes a write wait if a resource of its kind has a value that it needs, such as a port or a host, and waits to be
+    /// pruned. Returns whether it does.
+    pub(super) fn await_prune(&mut self, task: &mut Task, failure: &Failure, now: Millis) -> bool {
+        let is_conflict = matches!(failure.reason, FailureReason::Invalid | FailureReason::Rejected)
+            && is_allocation_conflict(&failure.message);
+        let is_waiting = |other: &&Task| {
+            is_conflict && other.key.kind == task.key.kind && other.skip_reason == Some(PruneSkipReason::MayHaveMoved)
+        };
+        let Some(key) = self.operations.tasks().iter().find(is_waiting).map(|other| other.key.clone()) else {
+            return false;
+        };
+        task.message = format!("{PRUNE_AWAITED} {key}: {}", failure.message);
+        (task.state, task.not_before) = (TaskState::Pending, now.plus(CONFLICT_RETRY));
+        let blockers = self.decide_prune(&key, &DeleteFacts::default()).err().unwrap_or_default();
+        if let Some(operation) = &mut self.operations.current {
+            // The new tasks include the prune.
+            operation.is_outdated |= !blockers.iter().any(|blocker| pruning::is_hub_wait(blocker.reason));
+        }
+        true
     }
 
     /// Clears the messages that refer to a pending prune once it has ended. Their tasks may be in a later wave by now.
@@ -171,29 +250,19 @@ impl Runner<'_> {
             return None;
         };
         let uid = Some(tracking::uid(&live.object).to_owned());
-        // The rule can arrive after the task was planned.
-        if self.cache.is_of_argo_cd(&task.key) {
-            (task.state, task.skip_reason) = (TaskState::Skipped, Some(PruneSkipReason::Protected));
-            (task.needs_confirmation, task.message) = (false, "ignored (no prune)".to_owned());
-            return None;
-        }
-        if freeze::blocks_prunes(self.inputs, self.record) {
-            (task.state, task.skip_reason) = (TaskState::Skipped, Some(PruneSkipReason::Frozen));
-            (task.needs_confirmation, task.message) = (false, format!("ignored (not pruned: {})", freeze::FROZEN));
-            if self.inputs.prunes_automatically() {
-                self.record.edit().spared.insert(ResourceKey::clone(&task.key));
+        let given =
+            DeleteFacts { is_frozen: freeze::blocks_prunes(self.inputs, self.record), ..DeleteFacts::default() };
+        let permit = match self.decide_prune(&task.key, &given) {
+            Ok(permit) => permit,
+            Err(blockers) => {
+                self.refuse_prune(task, blockers.first()?);
+                return None;
             }
-            return None;
-        }
-        if self.record.adopted.contains(&*task.key) {
+        };
+        task.needs_confirmation = false;
+        if permit.disposal() == Disposal::Untrack {
             return Some(Work::Untrack { key: ResourceKey::clone(&task.key), uid });
         }
-        if !self.may_prune(&live.object) {
-            task.needs_confirmation = true;
-            "needs confirmation".clone_into(&mut task.message);
-            return None;
-        }
-        task.needs_confirmation = false;
         let propagation = match self.inputs.sync_options(self.record).value_for(&live.object, "PrunePropagationPolicy")
         {
             Some("background") => Propagation::Background,
@@ -207,7 +276,20 @@ impl Runner<'_> {
             uid,
             propagation,
             cause,
+            permit,
         })
+    }
+
+    /// Handles the blocker of a prune that is due. Its cause may have begun after the task was planned.
+    fn refuse_prune(&mut self, task: &mut Task, blocker: &Blocker) {
+        if blocker.reason == Reason::Confirmation {
+            (task.needs_confirmation, task.message) = (true, "needs confirmation".to_owned());
+        } else if blocker.reason == Reason::Frozen && self.inputs.prunes_automatically() {
+            skip(task, blocker);
+            self.record.edit().spared.insert(ResourceKey::clone(&task.key));
+        } else {
+            self.prune_later(task, blocker);
+        }
     }
 
     /// Records a prune that must wait for a rollout, and lets the operation continue without it.
@@ -236,15 +318,12 @@ impl Runner<'_> {
         }
     }
 
-    /// Returns whether the resource needs no confirmation to be pruned, or a user has confirmed since the operation
-    /// started.
-    fn may_prune(&self, live: &Packed) -> bool {
-        let before = self.record.running.as_ref().and_then(|running| running.consent_before);
-        let agreed = self.inputs.rules.deletion_approved.is_some_and(|approved| Some(approved) != before);
-        agreed
-            || self.record.running.as_ref().is_some_and(|running| running.confirmed_at_site.is_some())
-            || prune::prune_permission(live, &self.inputs.sync_options(self.record))
-                != DeletionPermission::NeedsConfirmation
+    /// Returns whether a user has confirmed the prunes since the operation started.
+    fn has_confirmation(&self) -> bool {
+        self.record.running.as_ref().is_some_and(|running| {
+            running.confirmed_at_site.is_some()
+                || self.inputs.rules.deletion_approved.is_some_and(|approved| Some(approved) != running.consent_before)
+        })
     }
 
     /// Returns the monotonic time at which the running operation began. After a restart, only its time of day is known.

@@ -13,13 +13,14 @@ use windlass_protocol::message::Assignment;
 use super::Reconciler;
 use crate::{
     hook::{self, Role},
+    may_delete::{Consent, DeleteAction, DeleteFacts, DeletePermit, may_delete},
     packed::Packed,
     resume::ResumePoint,
     status::StatusView,
     sync::{
         dependencies::{self, DependencyStatus, DependencyStatuses},
         managed::{self, ManagedObject},
-        postponed, pruning,
+        postponed,
         site_rollback::{self, SiteRollbackView},
         view::view_of,
     },
@@ -107,18 +108,24 @@ impl Reconciler {
         &self.record.postponed_prunes
     }
 
-    /// Returns whether the caller may carry out a postponed prune now, as far as this Application is concerned.
+    /// Returns the permit for a postponed prune, if this Application lets the caller carry it out now.
     #[must_use]
-    pub fn may_resume_prune(&self, prune: &PostponedPrune, now: Millis) -> bool {
+    pub fn permit_postponed_prune(&self, prune: &PostponedPrune, now: Millis) -> Option<DeletePermit> {
         let (rules, time) = (&self.inputs.rules, self.inputs.time.offset.apply(now));
         let is_denied = rules.windows.as_ref().is_some_and(|windows| windows.at(time).is_some());
-        let is_stopped = rules.skip_reconcile
-            || rules.is_in_undelete_period
-            || rules.observes
-            || rules.freeze.is_some()
-            || rules.has_render_failure;
-        let may_have_moved = rules.has_pending_prune || rules.has_delayed_prune;
-        !is_denied && !is_stopped && !may_have_moved && postponed::is_wanted(view_of!(self), prune) == Some(true)
+        let is_stopped = rules.skip_reconcile || rules.is_in_undelete_period || rules.observes;
+        if is_denied || is_stopped || postponed::is_wanted(view_of!(self), prune) != Some(true) {
+            return None;
+        }
+        let facts = DeleteFacts {
+            is_data: true,
+            is_bundle_incomplete: rules.has_render_failure,
+            is_frozen: rules.freeze.is_some(),
+            has_unknown_receiver: rules.has_pending_prune,
+            has_broken_receiver: rules.has_delayed_prune,
+            ..DeleteFacts::default()
+        };
+        may_delete(&facts, DeleteAction::Prune, Consent::default()).ok()
     }
 
     /// Returns whether deleting a resource may destroy data.
@@ -160,12 +167,6 @@ impl Reconciler {
     #[must_use]
     pub fn has_finished_request(&self) -> bool {
         !self.operations.unreported().is_empty() && self.record.is_saved(&self.schedule)
-    }
-
-    /// Returns whether a user has approved the prune of this resource in the running sync.
-    #[must_use]
-    pub fn has_prune_approval(&self, key: &ResourceKey) -> bool {
-        pruning::is_approved_by_user(view_of!(self), &self.record, key)
     }
 
     /// Returns the digests of the bundles whose manifests are required and have not been supplied yet.

@@ -9,7 +9,7 @@ use windlass_formats::json;
 use windlass_model::{
     application_status::ApplicationStatus,
     resource::{Kind, REFRESH_ANNOTATION},
-    status::conditions::AGENT_PENDING,
+    status::{blocker::Reason, conditions::AGENT_PENDING},
 };
 
 use super::{
@@ -87,7 +87,7 @@ pub(super) async fn get(client: &Client, options: Get, output: &mut Output) -> R
         Some(GetFormat::Name) => return output.line(view::qualified(&app)),
         Some(GetFormat::Wide | GetFormat::Tree | GetFormat::TreeDetailed) | None => {}
     }
-    // The table of conditions shows `AgentPending`, so a hint would repeat it.
+    // A blocker shows `AgentPending`, so a hint would repeat it.
     if !ApplicationStatus::of(&app).conditions().any(|condition| condition.kind() == AGENT_PENDING) {
         for hint in missing_agent_hints(client, vec![&app]).await {
             output.print_message(format!("Warning: {hint}"));
@@ -99,10 +99,13 @@ pub(super) async fn get(client: &Client, options: Get, output: &mut Output) -> R
     }
     view::summary(output, &app)?;
     super::dependencies::print(output, &app)?;
-    view::conditions(output, &app)?;
+    view::blockers(output, &app)?;
+    let others = view::other_conditions(&app)
+        .map(|it| json!({"type": it.kind(), "message": it.message(), "lastTransitionTime": it.last_transition_time()}));
+    view::conditions(output, &json!({"status": {"conditions": Vec::from_iter(others)}}))?;
     if options.show_operation {
         view::operation(output, &app)?;
-    } else {
+    } else if ApplicationStatus::of(&app).blockers().iter().all(|it| it.reason != Reason::SyncRunning) {
         view::running_operation(output, &app)?;
     }
     if options.show_params {

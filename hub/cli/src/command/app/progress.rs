@@ -7,8 +7,8 @@ use tokio::time::Instant;
 use windlass_formats::json;
 use windlass_hub_core::notifications::NOTIFICATION_WARNING;
 use windlass_model::{
-    application_status::{ApplicationStatus, ConditionView},
-    status::conditions,
+    application_status::ApplicationStatus,
+    status::{blocker::Reason, conditions},
 };
 
 use super::now;
@@ -29,9 +29,18 @@ const HARMLESS_CONDITIONS: [&str; 8] = [
     NOTIFICATION_WARNING,
 ];
 
-/// Returns the conditions that may explain why an Application is not reaching the awaited state.
-pub(super) fn obstacles(app: &Value) -> impl Iterator<Item = ConditionView<'_>> {
-    ApplicationStatus::of(app).conditions().filter(|condition| !HARMLESS_CONDITIONS.contains(&condition.kind()))
+/// Returns the name and the message of each blocker or condition that may keep an Application from the awaited state.
+pub(super) fn obstacles(app: &Value) -> Vec<(String, String)> {
+    // The operation's own message is printed anyway.
+    let blockers = ApplicationStatus::of(app).blockers().into_iter().filter(|it| it.reason != Reason::SyncRunning);
+    let blockers = blockers.map(|blocker| {
+        let message = blocker.describe();
+        let command =
+            blocker.command.filter(|_| !message.contains('`')).map(|command| format!(" (next step: `{command}`)"));
+        (blocker.reason.as_str().to_owned(), message + &command.unwrap_or_default())
+    });
+    let others = view::other_conditions(app).filter(|condition| !HARMLESS_CONDITIONS.contains(&condition.kind()));
+    blockers.chain(others.map(|it| (it.kind().to_owned(), it.message().to_owned()))).collect()
 }
 
 /// The progress printer, which writes one line to stderr for each change of a resource.
@@ -77,10 +86,10 @@ impl Progress {
     /// Prints each lasting blocking condition once, such as a disconnected agent, so that a wait without a timeout does
     /// not hang silently.
     fn report_blocking_conditions(&mut self, app: &Value, name: &str, output: &mut Output) {
-        let standing: BTreeMap<&str, &str> = obstacles(app).map(|it| (it.kind(), it.message())).collect();
-        self.blocked_since.retain(|(of, kind), _| of != name || standing.contains_key(kind.as_str()));
+        let standing = BTreeMap::from_iter(obstacles(app));
+        self.blocked_since.retain(|(of, kind), _| of != name || standing.contains_key(kind));
         for (kind, message) in standing {
-            let place = (name.to_owned(), kind.to_owned());
+            let place = (name.to_owned(), kind);
             let since = self.blocked_since.entry(place).or_insert_with(|| Some(Instant::now()));
             if since.is_some_and(|since| since.elapsed() >= REPORT_DELAY) {
                 *since = None;
@@ -114,7 +123,7 @@ mod tests {
     fn every_condition_is_an_obstacle_unless_it_is_known_to_be_harmless() {
         let types = ["InvalidSpecError", "OrphanedResourceWarning", "ObserveMode", "FromANewerHub"];
         let app = json!({"status": {"conditions": types.map(|kind| json!({"type": kind}))}});
-        let found: Vec<&str> = obstacles(&app).map(ConditionView::kind).collect();
+        let found = Vec::from_iter(obstacles(&app).into_iter().map(|(kind, _)| kind));
         assert_eq!(found, ["InvalidSpecError", "ObserveMode", "FromANewerHub"]);
     }
 

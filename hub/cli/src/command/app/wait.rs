@@ -17,7 +17,7 @@ use windlass_model::{
     application_status::{ApplicationStatus, ConditionView, HealthView},
     older_peers::ConditionCause,
     resource::{Kind, REFRESH_ANNOTATION, SKIP_RECONCILE_ANNOTATION},
-    status::{SyncStatus, conditions},
+    status::{SyncStatus, blocker::Reason, conditions},
 };
 
 use super::{
@@ -104,6 +104,10 @@ impl States {
     /// Returns whether the Application, or each resource that `filters` selects, is in the awaited state.
     fn are_reached(self, app: &Value, filters: &[ResourceFilter]) -> bool {
         if self.delete || (self.operation && is_operating(app)) {
+            return false;
+        }
+        // Synced compares the cluster with the Application's spec, which can itself be behind Git.
+        if self.sync && ApplicationStatus::of(app).blockers().iter().any(|it| it.reason == Reason::OwnerPending) {
             return false;
         }
         if filters.is_empty() {
@@ -281,14 +285,14 @@ pub(super) fn is_refreshing(app: &Value) -> bool {
     json::at(app, &["metadata", "annotations", REFRESH_ANNOTATION]).is_some()
 }
 
-/// Returns a warning for each `SourceWarning` condition. An Application whose manifests were ignored is still Synced and
-/// Healthy, so the command would otherwise succeed silently.
+/// Returns a warning for each `SourceWarning` condition and for a failing owner. An Application whose manifests were
+/// ignored, or whose spec may be outdated, is still Synced and Healthy, so the command would otherwise succeed silently.
 fn source_warnings(app: &Value) -> Vec<String> {
-    ApplicationStatus::of(app)
-        .conditions()
-        .filter(|condition| condition.kind() == conditions::SOURCE_WARNING)
-        .map(|condition| format!("Warning: {}: {}", view::qualified(app), clean(condition.message())))
-        .collect()
+    let status = ApplicationStatus::of(app);
+    let ignored = status.conditions().filter(|condition| condition.kind() == conditions::SOURCE_WARNING);
+    let owners = status.blockers().into_iter().filter(|it| it.reason == Reason::OwnerFailing).map(|it| it.message);
+    let messages = ignored.map(|condition| condition.message().to_owned()).chain(owners);
+    messages.map(|message| format!("Warning: {}: {}", view::qualified(app), clean(&message))).collect()
 }
 
 /// Prints the final state of the Applications, as summaries or in the given format, and their source warnings on
@@ -443,7 +447,7 @@ fn timed_out(
                     phase => (phase, operation.message()),
                 };
                 let said = if said.is_empty() { String::new() } else { format!(": {said}") };
-                let errors: String = obstacles(app).map(|it| format!("\n    {}", it.message())).collect();
+                let errors: String = obstacles(app).iter().map(|(_, message)| format!("\n    {message}")).collect();
                 format!(
                     "sync {}, health {}, operation {phase}{said}{errors}",
                     view::sync_status(app),

@@ -110,6 +110,7 @@ fn assert_lookups(record: &ObjectRecord) {
         has_pending_prune: status.conditions().any(|condition| condition.kind() == "PrunePending"),
         has_delayed_prune: status.conditions().any(|condition| condition.kind() == "PruneDelayed"),
         has_changed_rendering: status.conditions().any(|condition| condition.kind() == "RenderingChanged"),
+        has_outdated_applications: object["status"].get("outdatedApplications").is_some(),
         is_sync_unknown: status.sync().status_text() == "Unknown",
         is_terminating: status.operation_state().phase() == Some(OperationPhase::Terminating),
     };

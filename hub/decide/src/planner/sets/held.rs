@@ -39,6 +39,7 @@ impl Difference {
         run: &GeneratorRun,
     ) -> SetPlan {
         report.hold();
+        report.note_outdated(&self.writes, []);
         SetPlan {
             first: undeletions,
             report: report.writes(run),

@@ -1,6 +1,8 @@
 //! Records the result of a generator run on the ApplicationSet: Argo CD's conditions, the pending approval and each
 //! generator's result count.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use windlass_formats::{json, time::Millis};
@@ -14,6 +16,10 @@ use windlass_model::{
     status::conditions::{DELETION_PENDING, HELD},
 };
 
+use crate::status::blockers::OUTDATED_APPLICATIONS;
+
+/// The maximum number of names in [`OUTDATED_APPLICATIONS`], which keeps the status small enough to store.
+const OUTDATED_MAX: usize = 2_000;
 const ERROR: &str = "ErrorOccurred";
 const UP_TO_DATE: &str = "ResourcesUpToDate";
 /// The reason of [`ERROR`] for a problem of the plan, as opposed to one of the generators.
@@ -39,6 +45,10 @@ pub(super) struct SetReport<'a> {
     new: Value,
     wall: Millis,
     pub(super) problems: Vec<String>,
+    /// The Applications whose update does not happen.
+    outdated: BTreeSet<String>,
+    /// Whether the run changes no Application, and cannot tell which ones it would change.
+    pub(super) is_stopped: bool,
     /// The message about deletions that wait for a rollout.
     pub(super) waiting: Option<String>,
     /// The reason of the condition that shows `waiting`.
@@ -65,6 +75,8 @@ impl<'a> SetReport<'a> {
             old,
             wall,
             problems: Vec::new(),
+            outdated: BTreeSet::new(),
+            is_stopped: false,
             waiting: None,
             waiting_reason: DELETION_PENDING,
             problem_reason: ERROR,
@@ -121,6 +133,15 @@ impl<'a> SetReport<'a> {
         self.annotate(WITHHELD_ANNOTATION, Some(approval));
     }
 
+    /// Records that these writes and moves do not happen.
+    pub(super) fn note_outdated(&mut self, writes: &[Write], moves: impl IntoIterator<Item = String>) {
+        let updated = writes.iter().filter_map(|write| match write {
+            Write::Replace { key, .. } => Some(key.name.name.clone()),
+            _ => None,
+        });
+        self.outdated.extend(updated.chain(moves));
+    }
+
     /// Records that the run waits for a resume. An approval from before the hold is removed.
     pub(super) fn hold(&mut self) {
         let message = "the ApplicationSet is held after a restore, and would change its Applications or waits for \
@@ -159,10 +180,15 @@ impl<'a> SetReport<'a> {
             |value: &Value| json::at(value, &["metadata", "annotations"]).cloned().unwrap_or_else(|| json!({}));
         let main = (annotations(&old) != annotations(&new)).then_some((Part::Main, new.to_string()));
         let conditions = self.conditions(run);
-        let status = (json::at(&old, &["status", "conditions"]) != Some(&conditions)).then(|| {
-            json::set(&mut self.new, &["status", "conditions"], conditions);
-            (Part::Status, self.new.to_string())
-        });
+        json::set(&mut self.new, &["status", "conditions"], conditions);
+        self.outdated.extend(run.refused.iter().filter_map(GenerateError::application).map(str::to_owned));
+        let is_unknown = self.is_stopped || run.result.is_err() || self.outdated.len() > OUTDATED_MAX;
+        match (is_unknown, self.outdated.is_empty()) {
+            (true, _) => json::set(&mut self.new, &["status", OUTDATED_APPLICATIONS], json!([])),
+            (false, false) => json::set(&mut self.new, &["status", OUTDATED_APPLICATIONS], json!(self.outdated)),
+            (false, true) => drop(json::remove(&mut self.new, &["status", OUTDATED_APPLICATIONS])),
+        }
+        let status = (old.get("status") != self.new.get("status")).then(|| (Part::Status, self.new.to_string()));
         let write = |(part, body)| Write::Replace { key: self.key.clone(), part, body, sealed: None };
         main.into_iter().chain(status).map(write).collect()
     }

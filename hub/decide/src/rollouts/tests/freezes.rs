@@ -329,7 +329,7 @@ fn only_a_user_deletes_a_frozen_application() {
     site.propose_as("application:argocd/root", Write::Delete { key: key("b") }).unwrap_err();
     site.delete(Kind::ApplicationSet, "fleet");
     assert_eq!(owners::collect(site.state()), []);
-    assert!(freezes::condition(site.state(), &app("b")).unwrap().message.contains("Its deletion waits"));
+    assert!(freezes::blocker(site.state(), &app("b")).unwrap().message.contains("Its deletion waits"));
     let view = freezes::views(site.state(), |_| true).remove(0);
     assert_eq!(view.deletion_count, view.application_count);
     site.delete(Kind::Application, "b");

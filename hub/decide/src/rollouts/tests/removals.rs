@@ -155,6 +155,19 @@ fn a_tenant_that_is_removed_during_a_pause_stays_until_its_step_is_approved() {
 }
 
 #[test]
+fn an_application_that_git_drops_before_its_step_is_not_installed() {
+    let mut site = unlimited(STATE_VERSION);
+    site.add("e");
+    site.commit("v2");
+    site.work(20);
+    site.generate(&["a", "b", "c", "d"]);
+    assert!(site.is_living("e") && site.content("e") == "-");
+    site.decide("approve");
+    site.work(60);
+    assert_eq!(site.runs(), "v2 v2 v2 v2 -");
+}
+
+#[test]
 fn the_prune_of_a_set_names_the_approval_of_its_applications() {
     let mut site = unlimited(STATE_VERSION);
     site.generate(&WITHOUT_D);

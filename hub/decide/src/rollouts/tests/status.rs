@@ -211,7 +211,7 @@ fn an_application_that_is_being_deleted_is_not_advised_to_sync() {
     let mut site = after_a_failure();
     site.edit(Kind::Application, "a", |value| value["metadata"]["finalizers"] = json!(["example.com/keep"]));
     site.delete(Kind::Application, "a");
-    assert_eq!(crate::rollouts::condition(site.state(), &app("a")), None);
+    assert_eq!(crate::rollouts::blocker(site.state(), &app("a")), None);
 }
 
 #[test]

@@ -59,7 +59,7 @@ impl Site {
 
     /// Returns the message of a condition, or an empty string if the Application does not have it.
     pub(crate) fn condition(&self, name: &str, kind: &str) -> String {
-        let conditions = self.state().status_inputs(&app(name), name).conditions(self.hub.clock);
+        let conditions = self.state().status_inputs(&app(name), name).findings(self.hub.clock).conditions;
         conditions.into_iter().find(|condition| condition.kind == kind).map(|it| it.message).unwrap_or_default()
     }
 

@@ -54,7 +54,7 @@ fn report_missing(hub: &mut Hub, missing: &[AgentFeature]) {
 }
 
 fn upgrade_messages(hub: &Hub, name: &str) -> Vec<String> {
-    let conditions = hub.state.status_inputs(&NamespacedName::new("argocd", name), name).conditions(Millis(0));
+    let conditions = hub.state.status_inputs(&NamespacedName::new("argocd", name), name).findings(Millis(0)).conditions;
     let conditions = conditions.into_iter().filter(|it| json!(it)["type"] == "AgentUpgradeRequired");
     conditions.map(|it| it.message).collect()
 }

@@ -53,7 +53,8 @@ fn only_a_changed_warning_raises_the_resource_version() {
     let mut store = |serial, record| {
         let before = hub.state.meta().revision;
         hub.apply(Command::Notifications { serial, writes: vec![NotificationWrite::Subject(shop(), record)] }).unwrap();
-        let conditions = hub.state.status_inputs(&NamespacedName::new("argocd", "shop"), "u1").conditions(Millis(0));
+        let conditions =
+            hub.state.status_inputs(&NamespacedName::new("argocd", "shop"), "u1").findings(Millis(0)).conditions;
         (hub.state.meta().revision > before, conditions.iter().any(|it| it.kind == NOTIFICATION_WARNING))
     };
     let quiet = SubjectRecord { uid: "u1".to_owned(), keys: [("k".to_owned(), 1)].into(), ..Default::default() };

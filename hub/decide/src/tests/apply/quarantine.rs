@@ -19,7 +19,7 @@ impl Hub {
 
     fn quarantined(&self) -> Option<String> {
         let name = NamespacedName::new("argocd", "web");
-        let said = self.state.status_inputs(&name, "u1").conditions(Millis(0));
+        let said = self.state.status_inputs(&name, "u1").findings(Millis(0)).conditions;
         said.into_iter().find(|condition| condition.kind == "Quarantined").map(|condition| condition.message)
     }
 }

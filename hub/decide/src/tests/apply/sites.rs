@@ -43,7 +43,7 @@ fn a_scheduled_cluster_is_disconnected_only_after_a_missed_connection() {
         assert_eq!(phase_at(&mut hub, &mut monitor, due - 1), "Scheduled");
         assert_eq!((hub.status("/sync/status"), hub.status("/health/status")), (json!("Synced"), json!("Healthy")));
         let name = NamespacedName::new("argocd", "web");
-        let conditions = hub.state.status_inputs(&name, "u1").conditions(Millis::from_secs(3_400));
+        let conditions = hub.state.status_inputs(&name, "u1").findings(Millis::from_secs(3_400)).conditions;
         assert_eq!(conditions[0].kind, "StatusOutdated");
         assert!(
             conditions[0].message.starts_with("the status is 40 min old: cluster east connects "),
@@ -56,7 +56,7 @@ fn a_scheduled_cluster_is_disconnected_only_after_a_missed_connection() {
 
         hub.connect(1);
         assert_eq!(phase_at(&mut hub, &mut monitor, due + 1), "Connected");
-        assert!(hub.state.status_inputs(&name, "u1").conditions(hub.clock).is_empty());
+        assert!(hub.state.status_inputs(&name, "u1").findings(hub.clock).conditions.is_empty());
         hub.disconnect(1);
         assert_eq!(phase_at(&mut hub, &mut monitor, due + 1_000), "Scheduled");
     }

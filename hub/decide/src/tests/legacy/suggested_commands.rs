@@ -42,7 +42,7 @@ impl Hub {
             all.members.iter().for_each(|member| note(&member.wait));
         }
         for (key, record) in self.state.objects(Kind::Application, None) {
-            for condition in self.state.status_inputs(&key.name, &record.uid).conditions(self.clock) {
+            for condition in self.state.status_inputs(&key.name, &record.uid).findings(self.clock).conditions {
                 // Conditions quote commands in backticks.
                 let commands = condition.message.split('`').skip(1).step_by(2);
                 let commands = commands.filter(|quoted| quoted.starts_with("windlass "));

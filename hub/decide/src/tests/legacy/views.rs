@@ -9,7 +9,7 @@ use crate::{explain::explain, rules::CommonRules, status};
 pub(super) fn view(state: &State, now: Millis, query: &str) -> Vec<String> {
     match query.split_once(' ').unwrap_or((query, "")) {
         ("conditions", name) => {
-            let conditions = state.status_inputs(&app(name), name).conditions(Millis(0));
+            let conditions = state.status_inputs(&app(name), name).findings(Millis(0)).conditions;
             conditions.iter().map(|condition| format!("{}: {}", condition.kind, condition.message)).collect()
         }
         ("explanation", name) => {

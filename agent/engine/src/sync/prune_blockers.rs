@@ -1,0 +1,53 @@
+//! Explains the resources that stay in the cluster although Git no longer contains them, with one blocker for each cause.
+
+use windlass_model::{
+    manifest::ResourceKey,
+    status::blocker::{Blocker, RESOURCES_MAX, Reason},
+};
+
+use super::view::View;
+use crate::may_delete::Override;
+
+/// The maximum number of blockers. Only waits for different Applications make more than one of a reason.
+const BLOCKERS_MAX: usize = 16;
+
+/// Merges the blockers of single resources, and adds the commands. A cause keeps the start that it has in `earlier`.
+pub(super) fn group<'a>(
+    view: View<'_>,
+    found: impl Iterator<Item = (&'a ResourceKey, Vec<Blocker>)>,
+    earlier: &[Blocker],
+) -> Vec<Blocker> {
+    let is_same = |one: &Blocker, other: &Blocker| (one.reason, &one.message) == (other.reason, &other.message);
+    let mut groups: Vec<Blocker> = Vec::new();
+    for (key, mut blockers) in found {
+        if blockers.first().is_some_and(|first| first.reason == Reason::Protected) {
+            blockers.truncate(1);
+        }
+        // Only a running sync can be confirmed, and the hub shows that from its message.
+        for blocker in blockers.into_iter().filter(|it| it.reason != Reason::Confirmation) {
+            let count = groups.len();
+            match groups.iter_mut().find(|group| is_same(group, &blocker)) {
+                Some(group) => group.resources.extend((group.resources.len() < RESOURCES_MAX).then(|| key.clone())),
+                None if count < BLOCKERS_MAX => groups.push(Blocker { resources: vec![key.clone()], ..blocker }),
+                None => {}
+            }
+        }
+    }
+    let now = view.inputs.time.offset.apply(view.inputs.polled_at).rfc3339();
+    for group in &mut groups {
+        let known = earlier.iter().find(|known| is_same(known, group));
+        group.since = known.map_or_else(|| Some(now.clone()), |known| known.since.clone());
+        group.command = command(view, group.reason, &group.resources);
+    }
+    groups
+}
+
+/// Returns the command that overrides `reason` for these resources.
+pub(super) fn command(view: View<'_>, reason: Reason, resources: &[ResourceKey]) -> Option<String> {
+    // A request that names resources prunes no others, so it names all of them or none.
+    let named = resources.iter().filter(|_| resources.iter().any(|key| view.may_contain_data(key)));
+    let named = named.map(|ResourceKey { group, kind, namespace, name }| {
+        format!("{group}:{kind}:{namespace}{}{name}", if namespace.is_empty() { "" } else { "/" })
+    });
+    Override::of(reason).command(&view.inputs.assignment.application, &Vec::from_iter(named))
+}

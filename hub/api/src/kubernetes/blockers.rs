@@ -1,0 +1,96 @@
+//! Adds `status.blockers` to an Application, without the names of the objects that the caller may not read.
+
+use serde_json::{Value, json};
+use windlass_decide::{
+    status::blockers::{self, Owners},
+    wording,
+};
+use windlass_formats::json;
+use windlass_hub_core::{ObjectKey, ObjectRecord};
+use windlass_model::{
+    application_status::{ApplicationStatus, ApplicationStatusMut},
+    resource::Kind,
+    status::{
+        Condition,
+        blocker::{Blocker, BlockingObject, Reason},
+    },
+};
+
+/// The kinds whose names are hidden. An Application's own spec names its Cluster.
+const HIDDEN_KINDS: [Kind; 3] = [Kind::Application, Kind::ApplicationSet, Kind::Rollout];
+
+/// Returns all blockers, and gives the conditions that only carry one their text.
+pub(super) fn complete(
+    value: &mut Value,
+    owners: &Owners<'_>,
+    object: (&ObjectKey, &ObjectRecord),
+    (of_hub, of_agent): (Vec<Blocker>, Vec<Blocker>),
+) -> Vec<Blocker> {
+    let mut all = blockers::collect(owners, object, of_hub, of_agent);
+    for blocker in &mut all {
+        blocker.message = wording::translate(&blocker.message).into_owned();
+    }
+    let flags = object.1.status_flags();
+    if flags.has_pending_prune || flags.has_delayed_prune {
+        let mut conditions = ApplicationStatus::of(value).parse_conditions();
+        for condition in &mut conditions {
+            let carried = Blocker::from_condition(condition).filter(|it| it.reason.stops_only_prunes());
+            let shown = carried.and_then(|carried| all.iter().find(|it| it.message == carried.message));
+            if let Some(shown) = shown {
+                condition.message = shown.describe();
+            }
+        }
+        set_conditions(value, &conditions);
+    }
+    all
+}
+
+fn set_conditions(value: &mut Value, conditions: &[Condition]) {
+    ApplicationStatusMut::of(value).set_conditions(conditions.iter().map(|it| json!(it)).collect());
+}
+
+/// Returns the objects that a blocker names. The progress of a deletion is only text, in which a kind precedes each name.
+fn named_objects(blocker: &Blocker) -> Vec<BlockingObject> {
+    let mut objects = Vec::from_iter(blocker.object.clone());
+    if matches!(blocker.reason, Reason::DeletionBlocked | Reason::DeletionPending | Reason::UnknownReceiver) {
+        let words = || blocker.message.split(' ');
+        objects.extend(words().zip(words().skip(1)).filter_map(|(kind, name)| {
+            let (namespace, name) = name.trim_end_matches([',', ';', ':', '.']).split_once('/')?;
+            Some(BlockingObject { kind: kind.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() })
+        }));
+    }
+    objects
+}
+
+/// Writes the blockers. Returns whether they name another object, so that the result depends on `may_read`.
+pub(super) fn write(
+    value: &mut Value,
+    own: &ObjectKey,
+    mut all: Vec<Blocker>,
+    may_read: impl Fn(&ObjectKey) -> bool,
+) -> bool {
+    let key_of = |object: &BlockingObject| {
+        let kind = HIDDEN_KINDS.into_iter().find(|kind| kind.info().name == object.kind)?;
+        Some(ObjectKey::new(kind, object.namespace.as_str(), object.name.as_str())).filter(|key| key != own)
+    };
+    let named: Vec<_> = all.iter().flat_map(named_objects).filter_map(|it| Some((key_of(&it)?, it))).collect();
+    // A Rollout can have the name of its Application, which the caller knows.
+    for (_, hidden) in named.iter().filter(|(key, _)| key.name != own.name && !may_read(key)) {
+        for blocker in &mut all {
+            blocker.message = hidden.hide_in(&blocker.message);
+            blocker.object.take_if(|object| object == hidden);
+            blocker.command.take_if(|command| hidden.hide_in(command) != *command);
+        }
+        let mut conditions = ApplicationStatus::of(value).parse_conditions();
+        conditions.iter_mut().for_each(|condition| condition.message = hidden.hide_in(&condition.message));
+        if !conditions.is_empty() {
+            set_conditions(value, &conditions);
+        }
+    }
+    if all.is_empty() {
+        json::remove(value, &["status", "blockers"]);
+    } else {
+        json::set(value, &["status", "blockers"], json!(all));
+    }
+    !named.is_empty()
+}

@@ -1,0 +1,72 @@
+//! Formats the blockers of an Application.
+
+use anyhow::Result;
+use serde_json::Value;
+use windlass_model::{
+    application_status::{ApplicationStatus, ConditionView},
+    status::blocker::{Blocker, Ending},
+};
+
+use crate::output::Output;
+
+/// Prints one paragraph for each blocker.
+pub(crate) fn blockers(output: &mut Output, app: &Value) -> Result<()> {
+    for blocker in ApplicationStatus::of(app).blockers() {
+        output.line("")?;
+        output.field(if blocker.error { "Error" } else { "Waiting" }, blocker.reason.as_str())?;
+        output.field("  Message", &blocker.message)?;
+        let resources = blocker.resources.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let ends = match (blocker.ends, &blocker.until) {
+            (Ending::AtTime, Some(until)) => format!("at {until} at the latest"),
+            (Ending::Automatically | Ending::AtTime, _) => "automatically, when the cause has ended".to_owned(),
+            (Ending::Manually, _) if blocker.command.is_some() => String::new(),
+            (Ending::Manually, _) => "when you resolve the cause".to_owned(),
+        };
+        let fields = [
+            ("  Resources", resources),
+            (
+                "  Caused by",
+                blocker.object.map(|it| format!("{} {}", it.kind, it.qualified_name())).unwrap_or_default(),
+            ),
+            ("  Since", blocker.since.unwrap_or_default()),
+            ("  Ends", ends),
+            (
+                if blocker.ends == Ending::Manually { "  Next step" } else { "  To override" },
+                blocker.command.unwrap_or_default(),
+            ),
+        ];
+        fields.iter().filter(|(_, text)| !text.is_empty()).try_for_each(|(name, text)| output.field(name, text))?;
+    }
+    Ok(())
+}
+
+/// The columns of `app list --waiting`.
+pub(crate) const WAITING_COLUMNS: &[&str] = &["NAME", "STATUS", "HEALTH", "WAITING", "SINCE"];
+
+/// Returns an Application's row for `app list --waiting`, including the wide column.
+pub(crate) fn waiting_row(app: &Value) -> Vec<String> {
+    let blockers = ApplicationStatus::of(app).blockers();
+    let since = blockers.iter().filter_map(|blocker| blocker.since.clone()).min().unwrap_or_default();
+    let command = blockers.into_iter().find_map(|blocker| blocker.command).unwrap_or_default();
+    let (sync, health) = (super::sync_status(app).to_owned(), super::health(app).to_owned());
+    vec![super::qualified(app), sync, health, summary(app), since, command]
+}
+
+/// Returns the reasons for the column WAITING, or `<none>`.
+pub(super) fn summary(app: &Value) -> String {
+    let mut reasons: Vec<&str> = ApplicationStatus::of(app).blockers().iter().map(|it| it.reason.as_str()).collect();
+    reasons.dedup();
+    if reasons.is_empty() { "<none>".to_owned() } else { reasons.join(",") }
+}
+
+/// Returns the conditions whose cause no blocker shows.
+pub(crate) fn other_conditions(app: &Value) -> impl Iterator<Item = ConditionView<'_>> {
+    let blockers = ApplicationStatus::of(app).blockers();
+    let shows = |blocker: &Blocker, condition: &ConditionView<'_>| {
+        condition.message().contains(&blocker.message)
+            || blocker.reason.condition() == Some(condition.kind())
+            // The agent's view of a freeze, a signature or observe mode repeats the hub's.
+            || condition.kind() == windlass_model::status::conditions::SYNC_PENDING
+    };
+    ApplicationStatus::of(app).conditions().filter(move |it| !blockers.iter().any(|blocker| shows(blocker, it)))
+}

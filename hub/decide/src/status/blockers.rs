@@ -1,0 +1,190 @@
+//! Collects all reasons why an Application lacks a change, for `status.blockers` and for the metrics.
+//!
+//! Invariant: an Application that stays OutOfSync has a blocker. The hub computes some on read, the planner stores others
+//! as conditions, and the agent reports the rest.
+
+mod owners;
+
+use serde_json::Value;
+use windlass_hub_core::{
+    ObjectKey, ObjectRecord, State,
+    cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
+    state::AssignmentRecord,
+    status_inputs::StatusInputs,
+};
+use windlass_model::{
+    application_status::ApplicationStatus,
+    ids::NamespacedName,
+    older_peers::OperationWait,
+    resource::{Kind, SKIP_RECONCILE_ANNOTATION},
+    status::{
+        OperationPhase, SyncStatus,
+        blocker::{Blocker, Reason},
+    },
+};
+
+pub use self::owners::{OUTDATED_APPLICATIONS, Owners, SetBlockers};
+
+/// Returns a blocker that the Cluster with this name causes.
+pub(crate) fn of_cluster(reason: Reason, message: impl Into<String>, cluster: &str) -> Blocker {
+    Blocker::new(reason, message).caused_by(Kind::Cluster.info().name, &NamespacedName::new("", cluster))
+}
+
+/// Returns whether an Application will not be synced until a user or an outside service acts.
+#[must_use]
+pub fn is_stalled(state: &State, name: &NamespacedName, record: &ObjectRecord) -> bool {
+    let inputs = state.status_inputs(name, &record.uid);
+    record.status_flags().has_error
+        || record.has_failed_operation()
+        || inputs.cluster.is_some_and(|cluster| cluster.session.is_none())
+        || !of_modes(state, name, record).is_empty()
+}
+
+fn is_paused(record: &ObjectRecord) -> bool {
+    record.has_annotation(SKIP_RECONCILE_ANNOTATION) && windlass_model::application::is_skipped(&record.value())
+}
+
+/// Returns the blockers among the conditions of a stored Application.
+#[must_use]
+pub fn stored(application: &Value) -> Vec<Blocker> {
+    ApplicationStatus::of(application).parse_conditions().iter().filter_map(Blocker::from_condition).collect()
+}
+
+/// Returns all blockers of an Application, in the order of their reasons. `of_hub` are the computed and the stored ones.
+#[must_use]
+pub fn collect(
+    owners: &Owners<'_>,
+    (key, record): (&ObjectKey, &ObjectRecord),
+    of_hub: Vec<Blocker>,
+    of_agent: Vec<Blocker>,
+) -> Vec<Blocker> {
+    let (state, name) = (owners.state, &key.name);
+    let inputs = state.status_inputs(name, &record.uid);
+    let mut blockers = of_hub;
+    blockers.extend(of_modes(state, name, record));
+    let pending = inputs.agent_pending().zip(inputs.cluster);
+    blockers.extend(pending.map(|(it, cluster)| of_cluster(Reason::AgentPending, it.message, &cluster.name)));
+    blockers.extend(owners.blocker(key, record));
+    merge_reported(&mut blockers, of_agent);
+    if let Some(assignment) = inputs.assignment {
+        blockers.extend(of_operation(name, assignment));
+        add_sync_wait(&mut blockers, (state, name), &inputs, assignment);
+    }
+    for blocker in blockers.iter_mut().filter(|it| it.command.is_none()) {
+        blocker.command = usual_command(blocker.reason, name);
+    }
+    blockers.sort_by_key(|blocker| blocker.reason);
+    blockers
+}
+
+/// Adds the agent's blockers, except those whose cause the hub has already described.
+fn merge_reported(blockers: &mut Vec<Blocker>, reported: Vec<Blocker>) {
+    let of_hub = blockers.len();
+    for blocker in reported {
+        // Only the hub knows the Application that a prune waits for, and only the agent knows the resources.
+        let is_same = |own: &&mut Blocker| match own.reason {
+            Reason::ComparisonFailed | Reason::InvalidSpec => own.message == blocker.message,
+            Reason::EarlierStep => matches!(blocker.reason, Reason::UnknownReceiver | Reason::BrokenReceiver),
+            Reason::InvalidDependency => blocker.reason == Reason::Dependency,
+            reason => reason == blocker.reason,
+        };
+        match blockers.iter_mut().take(of_hub).find(is_same) {
+            Some(own) if !blocker.resources.is_empty() => {
+                (own.resources, own.command) = (blocker.resources, blocker.command)
+            }
+            Some(_) => {}
+            None => blockers.push(blocker),
+        }
+    }
+}
+
+/// Returns the blocker of an Application with the annotation `skip-reconcile`.
+pub(super) fn of_pause() -> Blocker {
+    let message = format!(
+        "{SKIP_RECONCILE_ANNOTATION} is set, so this Application is not compared, synced, self-healed or deleted, and its \
+         status is not updated"
+    );
+    Blocker::new(Reason::Paused, message)
+}
+
+/// Returns the blockers of a pause and of observe mode.
+fn of_modes(state: &State, name: &NamespacedName, record: &ObjectRecord) -> Vec<Blocker> {
+    let paused = PausedCluster::of_application(state, name).map(|cluster| {
+        let command = format!("windlass cluster set {} --remove-annotation {SKIP_RECONCILE_ANNOTATION}", cluster.name);
+        of_cluster(Reason::Paused, cluster.message(), cluster.name).ended_by(command)
+    });
+    let observed = ObservedCluster::of_application(state, name).map(|cluster| {
+        let command = format!("windlass migrate cutover {}", cluster.name);
+        of_cluster(Reason::ObserveMode, cluster.message(), cluster.name).ended_by(command)
+    });
+    is_paused(record).then(of_pause).into_iter().chain(paused).chain(observed).collect()
+}
+
+fn of_operation(name: &NamespacedName, assignment: &AssignmentRecord) -> Option<Blocker> {
+    let operation = assignment.receipt.as_ref()?.operation.as_ref().filter(|it| it.phase == OperationPhase::Running)?;
+    let blocker = match OperationWait::from_message(&operation.message) {
+        Some(OperationWait::PruneConfirmation) => Blocker::new(Reason::Confirmation, &operation.message)
+            .ended_by(format!("windlass app confirm-deletion {name}")),
+        Some(OperationWait::Hook | OperationWait::StuckHook) | None if operation.message.is_empty() => {
+            Blocker::of(Reason::SyncRunning)
+        }
+        Some(OperationWait::Hook | OperationWait::StuckHook) | None => {
+            Blocker::new(Reason::SyncRunning, &operation.message)
+        }
+    };
+    Some(blocker.since(Some(operation.started_at)))
+}
+
+/// Explains an Application that is OutOfSync, or has a requested sync, although no safeguard stops it.
+fn add_sync_wait(
+    blockers: &mut Vec<Blocker>,
+    (state, name): (&State, &NamespacedName),
+    inputs: &StatusInputs<'_>,
+    assignment: &AssignmentRecord,
+) {
+    let (is_out_of_sync, is_requested) = (inputs.sync() == SyncStatus::OutOfSync, assignment.operation.is_some());
+    let has = |reason: Reason| blockers.iter().any(|it| it.reason == reason);
+    let target = assignment.target.as_ref().map(|bundle| bundle.digest);
+    let receipt = assignment.receipt.as_ref().filter(|receipt| receipt.target == target);
+    let is_applied = receipt.is_some_and(|receipt| receipt.applied == target);
+    let offline = inputs.cluster.filter(|cluster| cluster.session.is_none()).map(|cluster| cluster.name.as_str());
+    let is_explained = has(Reason::AgentPending) || has(Reason::AgentDisconnected);
+    let is_air_gapped = state.on_agent(name).is_some_and(|it| state.offline_site(&it.cluster).is_some());
+    let has_cause = blockers.iter().any(|it| !it.reason.stops_only_prunes());
+    let sync = format!("windlass app sync {name}");
+    let found = match (offline, assignment.policy.automated) {
+        _ if !is_out_of_sync && !is_requested => None,
+        (Some(cluster), _) if !is_explained && (is_requested || !is_applied) && is_air_gapped => {
+            let export = format!("windlass airgap export --cluster {cluster} -o .");
+            Some(of_cluster(Reason::ExportNeeded, Reason::ExportNeeded.summary(), cluster).ended_by(export))
+        }
+        (Some(cluster), _) if !is_explained && (is_requested || !is_applied) => Some(of_cluster(
+            Reason::AgentDisconnected,
+            format!("the agent of cluster {cluster} is not connected"),
+            cluster,
+        )),
+        _ if is_requested || has_cause || receipt.is_none() || has(Reason::PruneDisabled) => None,
+        (_, None) if !is_applied => Some(Blocker::of(Reason::ManualSync).ended_by(sync)),
+        (_, Some(_)) if !is_applied => None,
+        _ if !blockers.is_empty() => None,
+        (_, Some(automated)) if automated.self_heal => {
+            let message = format!("self-heal has not removed a difference yet: see `windlass app diff {name}`");
+            Some(Blocker::new(Reason::Drift, message))
+        }
+        (_, Some(_) | None) => Some(Blocker::of(Reason::Drift).ended_by(sync)),
+    };
+    blockers.extend(found);
+}
+
+/// Returns the command for a reason whose command needs only the Application's name.
+fn usual_command(reason: Reason, name: &NamespacedName) -> Option<String> {
+    match reason {
+        Reason::SyncFailed | Reason::RenderingChanged | Reason::UnappliedEdits => {
+            Some(format!("windlass app sync {name}"))
+        }
+        Reason::Paused => Some(format!(
+            r#"windlass app patch {name} --type merge --patch '{{"metadata":{{"annotations":{{"{SKIP_RECONCILE_ANNOTATION}":null}}}}}}'"#
+        )),
+        _ => None,
+    }
+}

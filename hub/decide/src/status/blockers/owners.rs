@@ -1,0 +1,106 @@
+//! Finds the Applications that lack a change because their ApplicationSet or parent has not made it.
+
+use std::{collections::BTreeMap, fmt, sync::OnceLock};
+
+use serde_json::Value;
+use windlass_formats::json;
+use windlass_hub_core::{ObjectKey, ObjectRecord, State};
+use windlass_model::{
+    resource::{Kind, WITHHELD_ANNOTATION},
+    status::{
+        SyncStatus,
+        blocker::{Blocker, Reason},
+    },
+};
+
+use crate::quotas::StoredContent;
+
+/// The field of an ApplicationSet's status with the sorted names of the Applications that it may not update. An empty list
+/// means that it cannot tell which they are.
+pub const OUTDATED_APPLICATIONS: &str = "outdatedApplications";
+
+/// The blockers that the ApplicationSets of one state cause, by UID, each with the names that it applies to. No name means
+/// all. Use one value for a whole list, so that each ApplicationSet is read once.
+#[derive(Debug, Default)]
+pub struct SetBlockers(OnceLock<BTreeMap<String, (Blocker, Vec<String>)>>);
+
+/// The ApplicationSets and parents in one state.
+pub struct Owners<'a> {
+    pub state: &'a State,
+    content: &'a dyn StoredContent,
+    sets: &'a SetBlockers,
+}
+
+impl fmt::Debug for Owners<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Owners").finish_non_exhaustive()
+    }
+}
+
+impl<'a> Owners<'a> {
+    #[must_use]
+    pub const fn new(state: &'a State, content: &'a dyn StoredContent, sets: &'a SetBlockers) -> Self {
+        Self { state, content, sets }
+    }
+
+    pub(super) fn blocker(&self, key: &ObjectKey, record: &ObjectRecord) -> Option<Blocker> {
+        let of_set = record.owners.iter().find_map(|uid| {
+            let (blocker, names) = self.sets.0.get_or_init(|| self.read_sets()).get(uid.as_str())?;
+            (names.is_empty() || names.binary_search(&key.name.name).is_ok()).then(|| blocker.clone())
+        });
+        of_set.or_else(|| self.of_parent(key, record)).filter(|_| !record.deleting)
+    }
+
+    fn read_sets(&self) -> BTreeMap<String, (Blocker, Vec<String>)> {
+        let sets = self.state.objects(Kind::ApplicationSet, None).filter_map(|(key, set)| {
+            let own = set.status_flags().has_outdated_applications.then(|| of_set(key, &set.value()));
+            // A new spec of the ApplicationSet need not change each of its Applications.
+            let inherited =
+                || Some((Blocker { reason: Reason::OwnerFailing, ..self.of_parent(key, set)? }, Vec::new()));
+            own.or_else(inherited).map(|found| (set.uid.clone(), found))
+        });
+        sets.collect()
+    }
+
+    fn of_parent(&self, key: &ObjectKey, record: &ObjectRecord) -> Option<Blocker> {
+        let name = record.parent(self.state.control_namespace())?;
+        let parent = self.state.object(&ObjectKey::application(name)).filter(|_| *name != key.name)?;
+        let (inputs, kind) = (self.state.status_inputs(name, &parent.uid), Kind::Application.info().name);
+        if inputs.is_failing() {
+            let message = format!("the parent {name} cannot be rendered, so Git may have a change of {key}");
+            return Some(Blocker::new(Reason::OwnerFailing, message).caused_by(kind, name));
+        }
+        let assignment = inputs.assignment.filter(|_| inputs.sync() == SyncStatus::OutOfSync)?;
+        let target = assignment.target.as_ref()?;
+        // Once the parent has synced its target, a difference is an edit of the child.
+        let receipt = assignment.receipt.as_ref().filter(|it| it.applied != Some(target.digest))?;
+        self.content.report_facts(&receipt.detail?).filter(|facts| facts.outdated_children.contains(key))?;
+        let message = format!(
+            "the parent {name} has not applied the change of {key} in revision {}: see `windlass app explain {name}`",
+            target.revision
+        );
+        let command = assignment.policy.automated.is_none().then(|| format!("windlass app sync {name}"));
+        Some(Blocker { command, ..Blocker::new(Reason::OwnerPending, message).caused_by(kind, name) })
+    }
+}
+
+/// Returns the blocker of an ApplicationSet with [`OUTDATED_APPLICATIONS`]. The message leaves out the set's errors,
+/// which can name the objects of other tenants.
+fn of_set(key: &ObjectKey, set: &Value) -> (Blocker, Vec<String>) {
+    let items = |field| json::at(set, &["status", field]).and_then(Value::as_array).into_iter().flatten();
+    let names: Vec<String> = items(OUTDATED_APPLICATIONS).filter_map(Value::as_str).map(str::to_owned).collect();
+    let (reason, problem) = if names.is_empty() {
+        (Reason::OwnerFailing, "does not update its Applications, so Git may have a change of this one")
+    } else {
+        (Reason::OwnerPending, "has not updated this Application")
+    };
+    let (name, kind) = (&key.name, key.kind.info().name);
+    let needs_approval = json::at(set, &["metadata", "annotations", WITHHELD_ANNOTATION]).is_some();
+    let condition = items("conditions").find(|it| json::text(it, &["type"]) == "ResourcesUpToDate");
+    let blocker = Blocker {
+        command: needs_approval.then(|| format!("windlass appset approve {name}")),
+        since: condition.map(|it| json::text(it, &["lastTransitionTime"]).to_owned()),
+        ..Blocker::new(reason, format!("{key} {problem}: see `windlass appset get {name}`")).caused_by(kind, name)
+    };
+    (blocker, names)
+}

@@ -1,0 +1,80 @@
+//! Makes later rollout steps postpone a prune that waits in an earlier step.
+//!
+//! For example, a commit removes a Service, and staging keeps it for a broken Application. Staging then passes without
+//! having tested the removal, so production keeps the Service until staging has pruned it.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use tokio::time::Instant;
+use windlass_decide::rollouts::{ChangeGroup, step_of};
+use windlass_hub_core::State;
+use windlass_model::{ids::NamespacedName, status::SyncStatus};
+
+/// The time that an Application gets for its prune once its wait has ended. It may stay OutOfSync for other reasons.
+const PRUNE_TIME: Duration = Duration::from_secs(60);
+
+/// The Application of an earlier step that a prune waits for.
+#[derive(Clone, Debug)]
+pub(super) struct EarlierStep {
+    pub(super) name: NamespacedName,
+    /// The last time at which that Application's own prune was waiting.
+    seen_at: Instant,
+}
+
+impl EarlierStep {
+    pub(super) fn new(name: NamespacedName) -> Self {
+        Self { name, seen_at: Instant::now() }
+    }
+}
+
+/// The Applications whose prunes wait for a receiver.
+#[derive(Debug, Default)]
+pub(super) struct WaitingSteps {
+    names: Vec<NamespacedName>,
+    /// The earliest step of each change, with one of its Applications.
+    earliest: BTreeMap<ChangeGroup, (usize, NamespacedName)>,
+    /// Whether the rollout of one of them has yet to begin.
+    pub(super) has_unknown_step: bool,
+}
+
+impl WaitingSteps {
+    pub(super) fn of(state: &State, mut names: Vec<NamespacedName>) -> Self {
+        names.sort();
+        let mut found = Self::default();
+        for (name, (group, step)) in names.iter().filter_map(|name| Some((name, step_of(state, name)?))) {
+            found.has_unknown_step |= step.is_none();
+            if let Some(step) = step.filter(|step| found.earliest.get(&group).is_none_or(|(known, _)| step < known)) {
+                found.earliest.insert(group, (step, name.clone()));
+            }
+        }
+        Self { names, ..found }
+    }
+
+    /// Returns the Application that `name` waits for. `known` is the previous result.
+    pub(super) fn review(
+        &self,
+        state: &State,
+        name: &NamespacedName,
+        known: Option<EarlierStep>,
+    ) -> Option<EarlierStep> {
+        if let Some(known) = known {
+            if self.names.binary_search(&known.name).is_ok() {
+                return Some(EarlierStep::new(known.name));
+            }
+            if known.seen_at.elapsed() < PRUNE_TIME && !has_pruned(state, &known.name) {
+                return Some(known);
+            }
+        }
+        let (group, step) = Some(name).filter(|_| !self.earliest.is_empty()).and_then(|name| step_of(state, name))?;
+        let (earliest, other) = self.earliest.get(&group)?;
+        (*earliest < step?).then(|| EarlierStep::new(other.clone()))
+    }
+}
+
+/// Returns whether an Application is gone, or its agent reports no difference from its target.
+pub(super) fn has_pruned(state: &State, name: &NamespacedName) -> bool {
+    state.assignment(name).is_none_or(|known| {
+        let target = known.target.as_ref().map(|target| target.digest);
+        known.receipt.as_ref().is_some_and(|it| it.target == target && it.sync == SyncStatus::Synced)
+    })
+}

@@ -1,0 +1,100 @@
+// The notices for an Application's blockers and conditions, with one notice for each cause.
+
+import { h } from "../lib/dom.js";
+import { notice, time } from "../lib/parts.js";
+import { asArray } from "../lib/status.js";
+import { formatMessage } from "../lib/words.js";
+
+/** The title for a blocker's reason or a condition's type. Others show their name. @type {Record<string, string | undefined>} */
+const TITLES = {
+  AgentPending: "No agent has joined the cluster yet",
+  AgentTooOld: "The agent must be upgraded",
+  AgentVersionWarning: "The agent's version lacks a safety feature",
+  ComparisonFailed: "The desired state cannot be compared with the cluster",
+  InvalidSpec: "The spec is invalid or not permitted by the project",
+  StatusOutdated: "The status is from the last contact with the site",
+  SyncFailed: "A sync failed",
+  DeletionBlocked: "The deletion is waiting",
+  InvalidDependency: "The dependencies cannot be met",
+  Quarantined: "The latest revision was rolled back",
+  RenderingChanged: "An upgrade of Windlass changed the manifests",
+  RolloutStep: "A change is waiting to be rolled out",
+  RolloutDecision: "A change is waiting to be rolled out",
+  DeletionPending: "A deletion is waiting for its rollout",
+  SyncPending: "A sync is waiting to start",
+  SyncWindow: "A sync is waiting to start",
+  Dependency: "A sync is waiting to start",
+  LocalHold: "A sync is waiting to start",
+  ManualSync: "A change is waiting for a manual sync",
+  Drift: "Live resources differ from Git",
+  OwnerPending: "The Application's spec is behind Git",
+  OwnerFailing: "The Application's spec may be behind Git",
+  SharedResourceWarning: "A resource is also managed by another Application",
+  RepeatedResourceWarning: "A resource is defined more than once",
+  ExcludedResourceWarning: "A resource is excluded by the settings",
+  SecretReferenceWarning: "A Secret keeps its last value",
+  SettingsWarning: "A setting has no effect",
+  SourceWarning: "The source was rendered with a warning",
+  UnsupportedWarning: "A setting of this Application has no effect",
+  UnverifiedSignature: "A revision has not passed the signature verification",
+  Frozen: "The Application is frozen",
+  ObserveMode: "The cluster is in observe mode",
+  Paused: "Reconciliation is paused",
+};
+
+/** The suggested next step where no command ends the problem. @type {Record<string, string | undefined>} */
+const ADVICE = {
+  ComparisonFailed: "Deployed resources are not affected. Fix the source, its credentials or the agent, as the message describes.",
+  InvalidSpec: "Edit the Application, or edit its project under Settings.",
+  SyncFailed: "The Operation tab shows which resource failed. Push a fix, or sync again.",
+  SharedResourceWarning: "Remove the resource from one of the Applications.",
+  RepeatedResourceWarning: "Remove the duplicates from Git.",
+  ExcludedResourceWarning: "Remove it from Git, or from resource.exclusions in argocd-cm.",
+  SecretReferenceWarning: "Restore the source, or remove the reference.",
+  SettingsWarning: "Correct it under Settings.",
+  UnverifiedSignature: "Deployed resources are not affected.",
+};
+
+/** Renders the parts of a message that are in backticks as code. @param {string} text */
+const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
+
+/** Renders the first message, and collapses the others. @param {{message?: string}[]} all */
+function messages(all) {
+  const [first, ...rest] = all.map(({ message = "" }) => h("p", {}, withCode(formatMessage(message))));
+  return [first, rest.length > 0 && h("details", {}, h("summary", {}, `${rest.length} more`), rest)];
+}
+
+/** @param {string} reason @param {Api.Blocker[]} all */
+function blockerNotice(reason, all) {
+  const { error, ends, since, until, command, resources = [] } = /** @type {Api.Blocker} */ (all[0]);
+  const names = resources.map(({ kind, name }) => `${kind} ${name}`).join(", ");
+  const isManual = ends === "Manually";
+  return notice(error ? "bad" : isManual ? "warn" : "busy", TITLES[reason] ?? (names ? "Resources are not pruned" : reason), [
+    messages(all),
+    names && h("p", {}, names),
+    since && h("p.dim", {}, "Began ", time(since), until && `, and ends on ${new Date(until).toLocaleString()} at the latest`),
+    command && h("p", {}, isManual ? "Next step: " : "To override: ", h("code", {}, command)),
+    h("p.dim", {}, ADVICE[reason]),
+  ]);
+}
+
+/**
+ * Renders the blockers, and then the conditions that none of them explains.
+ * @param {Api.Application} fullApp @param {string[]} shown the reasons for which the page has a notice of its own
+ */
+export function blockers({ status }, shown) {
+  const all = asArray(status?.blockers);
+  /** @param {Api.ApplicationCondition} condition */
+  const isExplained = ({ type, message = "" }) => all.some((it) => type === "SyncPending" || message.includes(it.message));
+  const reasons = Map.groupBy(all, ({ reason }) => reason);
+  const others = Map.groupBy(
+    asArray(status?.conditions).filter((condition) => !isExplained(condition)),
+    ({ type = "" }) => type,
+  );
+  return [
+    [...reasons].map(([reason, same]) => !shown.includes(reason) && blockerNotice(reason, same)),
+    [...others].map(([type, same]) =>
+      notice(type === "StatusOutdated" ? "idle" : "warn", TITLES[type] ?? type, [messages(same), h("p.dim", {}, ADVICE[type])]),
+    ),
+  ];
+}

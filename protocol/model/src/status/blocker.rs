@@ -1,0 +1,188 @@
+//! A reason why an Application lacks a change, with the way in which the wait ends.
+//!
+//! Agents send blockers as JSON in their detailed reports, and the hub serves all of them as `status.blockers`. The
+//! conditions of waits are derived from them.
+
+mod reason;
+
+use serde::{Deserialize, Serialize};
+use windlass_formats::time::Millis;
+
+pub use self::reason::Reason;
+use super::Condition;
+use crate::{ids::NamespacedName, manifest::ResourceKey};
+
+/// The maximum number of resources that one blocker lists, which keeps its command short enough to paste.
+pub const RESOURCES_MAX: usize = 20;
+/// The text that replaces the name of an object that the reader may not see.
+const HIDDEN: &str = "(name hidden)";
+
+/// An entry of an Application's `status.blockers`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Blocker {
+    pub reason: Reason,
+    pub message: String,
+    /// Whether something has failed, as opposed to an intended wait.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub error: bool,
+    /// The object of the hub that causes the wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub object: Option<BlockingObject>,
+    /// The first [`RESOURCES_MAX`] resources whose prune waits.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub resources: Vec<ResourceKey>,
+    /// The start of the wait in RFC 3339 format, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<String>,
+    pub ends: Ending,
+    /// The time of [`Ending::AtTime`] in RFC 3339 format.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
+    /// The command that ends the wait. It may override a safeguard.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+}
+
+/// The way in which a wait ends if no user runs its command.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Ending {
+    /// The wait ends together with its cause.
+    Automatically,
+    /// The wait ends at [`Blocker::until`] at the latest.
+    AtTime,
+    /// A user must act.
+    #[default]
+    #[serde(other)]
+    Manually,
+}
+
+/// The kind and name of the object that causes a [`Blocker`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BlockingObject {
+    pub kind: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub namespace: String,
+    pub name: String,
+}
+
+impl BlockingObject {
+    /// Returns `NAMESPACE/NAME`, or only the name of an object without a namespace.
+    #[must_use]
+    pub fn qualified_name(&self) -> String {
+        if self.namespace.is_empty() { self.name.clone() } else { format!("{}/{}", self.namespace, self.name) }
+    }
+
+    /// Returns `text` without the name of this object. Longer names that start with it stay.
+    #[must_use]
+    pub fn hide_in(&self, text: &str) -> String {
+        let (name, is_separator) = (self.qualified_name(), |it: char| !it.is_alphanumeric() && !"-./".contains(it));
+        let hide = |word: &str| {
+            let bare = word.trim_end_matches(|it| is_separator(it) || it == '.');
+            if bare == name { word.replacen(bare, HIDDEN, 1) } else { word.to_owned() }
+        };
+        text.split_inclusive(is_separator).map(hide).collect()
+    }
+}
+
+impl Blocker {
+    #[must_use]
+    pub fn new(reason: Reason, message: impl Into<String>) -> Self {
+        Self { reason, message: message.into(), error: reason.is_error(), ends: reason.ending(), ..Self::default() }
+    }
+
+    /// Returns a blocker whose message is the summary of its reason.
+    #[must_use]
+    pub fn of(reason: Reason) -> Self {
+        Self::new(reason, reason.summary())
+    }
+
+    #[must_use]
+    pub fn caused_by(self, kind: &str, name: &NamespacedName) -> Self {
+        let object =
+            BlockingObject { kind: kind.to_owned(), namespace: name.namespace.clone(), name: name.name.clone() };
+        Self { object: Some(object), ..self }
+    }
+
+    #[must_use]
+    pub fn since(self, time: Option<Millis>) -> Self {
+        Self { since: time.map(Millis::rfc3339), ..self }
+    }
+
+    #[must_use]
+    pub fn until(self, time: Option<Millis>) -> Self {
+        Self { ends: time.map_or(self.ends, |_| Ending::AtTime), until: time.map(Millis::rfc3339), ..self }
+    }
+
+    #[must_use]
+    pub fn ended_by(self, command: impl Into<String>) -> Self {
+        Self { command: Some(command.into()), ..self }
+    }
+
+    /// Returns the message with the waiting resources, and with the command of a prune.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        let Some((first, others)) = self.resources.split_first() else { return self.message.clone() };
+        let others = if others.is_empty() { "" } else { " and others" };
+        let command = self.command.as_ref().filter(|_| !self.message.contains('`'));
+        let command = command.map(|command| format!(". To prune now, run `{command}`")).unwrap_or_default();
+        format!("{first}{others}: {}{command}", self.message)
+    }
+
+    /// Returns the condition that shows this blocker, if its reason has one.
+    #[must_use]
+    pub fn condition(&self) -> Option<Condition> {
+        let condition = Condition::new(self.reason.condition()?, self.describe());
+        Some(Condition { last_transition_time: self.since.clone(), ..condition })
+    }
+
+    /// Returns a condition that carries this blocker. The replicated state can store only conditions.
+    #[must_use]
+    pub fn to_stored(&self, kind: &str) -> Condition {
+        Condition::new(kind, serde_json::to_string(self).unwrap_or_default())
+    }
+
+    /// Returns the blocker that a condition carries or stands for, or `None` for a condition that blocks nothing.
+    #[must_use]
+    pub fn from_condition(condition: &Condition) -> Option<Self> {
+        let reason = Reason::of_condition(&condition.kind)?;
+        // The message of any other type can start with text from a repository.
+        let carried = matches!(reason, Reason::UnknownReceiver | Reason::BrokenReceiver)
+            .then(|| serde_json::from_str::<Self>(&condition.message).ok());
+        let blocker = carried.flatten().unwrap_or_else(|| Self::new(reason, condition.message.clone()));
+        Some(Self { since: condition.last_transition_time.clone(), ..blocker })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::conditions, *};
+
+    #[test]
+    fn a_stored_blocker_is_read_back_and_plain_text_is_its_message() {
+        let blog = NamespacedName::new("argocd", "blog");
+        let blocker = Blocker::of(Reason::EarlierStep).caused_by("Application", &blog).until(Some(Millis(1_000)));
+        assert_eq!(Blocker::from_condition(&blocker.to_stored(conditions::PRUNE_DELAYED)), Some(blocker.clone()));
+        let released = Condition::new(conditions::PRUNE_PENDING, "text");
+        assert_eq!(Blocker::from_condition(&released), Some(Blocker::new(Reason::UnknownReceiver, "text")));
+        let forged = Blocker::from_condition(&blocker.to_stored(conditions::COMPARISON_ERROR));
+        assert_eq!(forged.map(|it| it.reason), Some(Reason::ComparisonFailed));
+        assert_eq!(Blocker::from_condition(&Condition::new(conditions::SOURCE_WARNING, "text")), None);
+    }
+
+    #[test]
+    fn the_blocker_of_a_newer_version_can_be_read() {
+        let blocker: Blocker = serde_json::from_str(r#"{"reason":"Later","ends":"Soon","message":"m","x":1}"#).unwrap();
+        assert_eq!(blocker, Blocker::new(Reason::Unknown, "m"));
+    }
+
+    #[test]
+    fn only_the_whole_name_is_hidden() {
+        let shop = BlockingObject { kind: "Application".into(), namespace: "argocd".into(), name: "shop".into() };
+        assert_eq!(
+            shop.hide_in("argocd/shop, `sync argocd/shop-east`, argocd/shop.x and argocd/shop."),
+            "(name hidden), `sync argocd/shop-east`, argocd/shop.x and (name hidden)."
+        );
+    }
+}

@@ -1,0 +1,131 @@
+//! The table of all reasons for which an Application waits. The manual's table is generated from it.
+
+use serde::{Deserialize, Serialize};
+
+use super::Ending;
+use crate::status::conditions::*;
+
+/// The three kinds of rows: a wait that ends automatically, a wait for a user, and a failure.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Class {
+    Wait,
+    User,
+    Error,
+}
+
+macro_rules! reasons {
+    ($($name:ident, $class:ident, $condition:expr, $summary:literal;)*) => {
+        /// The reason of a [`super::Blocker`].
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        pub enum Reason {
+            $(#[doc = $summary] $name,)*
+            /// A reason that a newer Windlass version added.
+            #[default]
+            #[serde(other)]
+            Unknown,
+        }
+
+        impl Reason {
+            /// All known reasons, in the order in which blockers are listed.
+            pub const ALL: &[Self] = &[$(Self::$name),*];
+
+            const fn row(self) -> (&'static str, Class, &'static str, &'static str) {
+                match self {
+                    $(Self::$name => (stringify!($name), Class::$class, $condition, $summary),)*
+                    Self::Unknown => ("Unknown", Class::User, "", ""),
+                }
+            }
+        }
+    };
+}
+
+// A condition without a blocker, as from an older agent, gets the first reason that has its type.
+reasons! {
+    InvalidSpec, Error, INVALID_SPEC_ERROR, "the spec is invalid, or the project does not permit it";
+    ComparisonFailed, Error, COMPARISON_ERROR, "the source or the cluster cannot be read, or the manifests cannot be rendered";
+    UnverifiedSignature, Error, UNVERIFIED_SIGNATURE, "the revision has not passed the project's signature verification";
+    InvalidDependency, Error, DEPENDENCY_ERROR, "a dependency is invalid or missing, or forms a cycle";
+    SyncFailed, Error, SYNC_ERROR, "the last sync of the revision has not succeeded";
+    Quarantined, User, QUARANTINED, "the revision was rolled back, or its rollout was aborted";
+    RolledBackAtSite, User, ROLLED_BACK_AT_SITE, "the agent of an air-gapped cluster has rolled back the revision";
+    Paused, User, "ReconcileSkipped", "the Application or its Cluster has the annotation skip-reconcile";
+    Held, User, HELD, "the hub was restored, and the Application waits for a review";
+    Frozen, User, FROZEN, "a user has frozen the Application";
+    ObserveMode, User, OBSERVE_MODE, "the Cluster is in observe mode";
+    AgentPending, Wait, AGENT_PENDING, "no agent has joined the cluster yet";
+    AgentDisconnected, Wait, COMPARISON_ERROR, "the cluster's agent is not connected";
+    ExportNeeded, User, "", "the cluster is air-gapped, so the change needs an export and then a report";
+    AgentTooOld, User, AGENT_UPGRADE_REQUIRED, "the agent lacks a feature that the Application needs";
+    OwnerPending, User, "", "Git has a change of this Application that its ApplicationSet or parent has not made";
+    OwnerFailing, Wait, "", "the ApplicationSet or parent fails, so Git may have a change of this Application";
+    Throttled, Wait, THROTTLED, "the hub renders the project's changes in the background";
+    RenderingChanged, User, RENDERING_CHANGED, "a Windlass upgrade has changed the rendered manifests";
+    UnappliedEdits, User, UNAPPLIED_EDITS, "resources lack edits from before an upgrade or a cutover";
+    RolloutStep, Wait, ROLLOUT_PENDING, "the revision waits for its rollout step";
+    RolloutDecision, User, ROLLOUT_PENDING, "the rollout waits for an approval, a resume, a manual sync or a valid policy";
+    SyncPending, Wait, SYNC_PENDING, "the agent cannot start the sync yet";
+    SyncWindow, Wait, SYNC_PENDING, "a sync window blocks the sync";
+    Dependency, Wait, SYNC_PENDING, "a dependency is not synced and healthy yet";
+    LocalHold, User, SYNC_PENDING, "a user at the site has put updates on hold";
+    EmptyManifests, User, SYNC_ERROR, "an automated sync would delete all resources";
+    ManualSync, User, "", "automated sync is off";
+    SyncRunning, Wait, "", "a sync is running";
+    Drift, User, "", "live resources differ from the synced revision";
+    DeletionBlocked, Wait, DELETION_ERROR, "the deletion of the Application is waiting or is being retried";
+    DeletionNotSent, Wait, DELETION_NOT_SENT, "the deletion has not reached the cluster";
+    DeletionPending, Wait, DELETION_PENDING, "the deletion waits for its rollout step";
+    Protected, User, "", "an option such as Prune=false, another controller or a setting keeps the resource";
+    PruneDisabled, User, "", "Git no longer contains the resource, and automated pruning is off";
+    KeptAfterRestore, User, "", "the hub was restored or has no record of the data, so the manifests may be older than it";
+    MayBeTakenOver, User, "", "the agent lost its checkpoint during a rollout that may have taken over the resource";
+    KeptForRollback, Wait, "", "a rollback or the newest commit needs the data";
+    KeptSinceUpgrade, User, PRUNE_BLOCKED, "the prune was waiting when Windlass was upgraded";
+    IncompleteBundle, Error, "", "a manifest or the resource exclusions are invalid, so Git may still contain the resource";
+    LargePrune, User, SYNC_ERROR, "the sync would prune most of the Application's resources";
+    UnknownReceiver, Wait, PRUNE_PENDING, "the data may have moved to an Application whose manifests are unknown";
+    BrokenReceiver, Wait, PRUNE_DELAYED, "the change that removed the resource also broke a related Application";
+    EarlierStep, Wait, PRUNE_DELAYED, "the same prune waits in an earlier rollout step";
+    Confirmation, User, "", "the resource has the option Prune=confirm or Delete=confirm";
+    ReceiverLoading, Wait, PRUNE_BLOCKED, "the agent does not have the manifests of another Application yet";
+    KeptContents, Wait, PRUNE_BLOCKED, "the Namespace or CRD has a resource that an Application has not pruned";
+    ForeignContents, User, PRUNE_BLOCKED, "the Namespace has other claims, or the CRD has other objects";
+}
+
+impl Reason {
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        self.row().0
+    }
+
+    /// Returns a clause that describes the reason without any name.
+    #[must_use]
+    pub const fn summary(self) -> &'static str {
+        self.row().3
+    }
+
+    /// Returns the type of the condition that shows the reason, if there is one.
+    #[must_use]
+    pub fn condition(self) -> Option<&'static str> {
+        Some(self.row().2).filter(|kind| !kind.is_empty())
+    }
+
+    #[must_use]
+    pub fn is_error(self) -> bool {
+        self.row().1 == Class::Error
+    }
+
+    #[must_use]
+    pub fn ending(self) -> Ending {
+        if self.row().1 == Class::Wait { Ending::Automatically } else { Ending::Manually }
+    }
+
+    /// Returns whether the reason stops only prunes.
+    #[must_use]
+    pub fn stops_only_prunes(self) -> bool {
+        self >= Self::Protected && self != Self::Unknown
+    }
+
+    pub(super) fn of_condition(kind: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|reason| reason.condition() == Some(kind))
+    }
+}
