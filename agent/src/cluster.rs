@@ -359,7 +359,7 @@ pub enum ClusterError {
         kind: String,
     },
     /// The connection to the API server failed or was interrupted.
-    #[error("the API server cannot be reached: {0}")]
+    #[error("{phrase}: {0}", phrase = windlass_model::status::API_SERVER_UNREACHABLE)]
     Unreachable(String),
     /// The API server did not respond within this many seconds.
     #[error("the API server did not respond within {0} s")]

@@ -1,7 +1,9 @@
-//! The built-in resource actions (`restart`, `scale` and others) that Argo CD provides for standard Kubernetes kinds.
+//! The built-in resource actions (`restart`, `scale` and others) that Argo CD provides.
 //!
 //! Most actions are merge patches with a UID precondition. As in Argo CD, self-heal may revert an action such as
 //! `scale`.
+
+mod operators;
 
 use serde_json::{Value, json};
 use windlass_formats::{json, time::Millis};
@@ -18,10 +20,10 @@ const JOB_NAME_MAX: usize = 52;
 /// The write that performs a resource action.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ActionWrite {
-    /// A merge patch for the resource.
+    /// A merge patch for the resource. Its `status` may belong to a subresource.
     Patch(Value),
-    /// A Job to create from a CronJob's template.
-    Job(Value),
+    /// An object to create from the resource's template.
+    Create(Value),
 }
 
 /// Returns the built-in actions for a resource, and whether each is currently disabled.
@@ -46,7 +48,13 @@ pub fn available_actions(key: &ResourceKey, live: &Value) -> Vec<ActionOffer> {
             let over = !json::text(live, &["status", "completionTime"]).is_empty();
             vec![offer("resume", !suspended || over), offer("suspend", suspended || over)]
         }
-        _ => Vec::new(),
+        _ => {
+            let actions = operators::actions(key, live).into_iter().map(|(name, disabled)| match name {
+                "paused-replicas" => ActionOffer { name: name.to_owned(), disabled, ..scale() },
+                _ => offer(name, disabled),
+            });
+            actions.collect()
+        }
     }
 }
 
@@ -61,20 +69,24 @@ pub fn plan_action(
     parameters: &[(String, String)],
     now: Millis,
 ) -> Result<ActionWrite, String> {
-    let spec = match action {
-        "restart" => json!({"template": {"metadata": {"annotations": {RESTARTED_AT: now.rfc3339()}}}}),
-        "pause" => json!({"paused": true}),
+    let Some(offer) = available_actions(key, live).into_iter().find(|offer| offer.name == action) else {
+        return Err(format!("{key} has no action {action:?}"));
+    };
+    let replicas = if offer.params.is_empty() { 0 } else { replicas(parameters)? };
+    let mut patch = match action {
+        "create-job" => return Ok(ActionWrite::Create(job_from_cron_job(key, live, now))),
+        "create-workflow" => return Ok(ActionWrite::Create(operators::workflow(key, live, now))),
+        _ if !matches!(key.group.as_str(), "apps" | "batch") => operators::patch(key, live, action, replicas, now),
+        "restart" => json!({"spec": {"template": {"metadata": {"annotations": {RESTARTED_AT: now.rfc3339()}}}}}),
+        "scale" => json!({"spec": {"replicas": replicas}}),
+        "pause" => json!({"spec": {"paused": true}}),
         // Kubernetes omits `paused` when it is false.
-        "resume" if key.kind == "Deployment" => json!({"paused": null}),
-        "resume" => json!({"suspend": false}),
-        "suspend" => json!({"suspend": true}),
-        "scale" => json!({"replicas": replicas(parameters)?}),
-        "create-job" => return Ok(ActionWrite::Job(job_from_cron_job(key, live, now))),
-        _ => return Err(format!("{key} has no action {action:?}")),
+        _ if key.kind == "Deployment" => json!({"spec": {"paused": null}}),
+        _ => json!({"spec": {"suspend": action == "suspend"}}),
     };
     // The UID prevents patching a different object that has since been created with the same name.
-    let uid = json::text(live, &["metadata", "uid"]);
-    Ok(ActionWrite::Patch(json!({"metadata": {"uid": uid}, "spec": spec})))
+    json::set(&mut patch, &["metadata", "uid"], json::text(live, &["metadata", "uid"]).into());
+    Ok(ActionWrite::Patch(patch))
 }
 
 fn replicas(parameters: &[(String, String)]) -> Result<u64, String> {
@@ -149,6 +161,39 @@ mod tests {
         );
         assert!(deed("scale", &[]).unwrap_err().contains("replicas"));
         assert!(deed("explode", &[]).unwrap_err().contains("explode"));
+    }
+
+    #[test]
+    fn a_paused_canary_can_be_resumed_skipped_promoted_or_aborted() {
+        let live = json!({
+            "metadata": {"uid": "u", "generation": 2},
+            "spec": {"strategy": {"canary": {"steps": [{"setWeight": 20}, {"pause": {}}]}}},
+            "status": {
+                "observedGeneration": "2", "currentStepIndex": 1, "currentPodHash": "new", "stableRS": "old",
+                "pauseConditions": [{"reason": "CanaryPauseStep"}],
+            },
+        });
+        let rollout = key("argoproj.io", "Rollout");
+        let disabled = available_actions(&rollout, &live).into_iter().filter(|offer| offer.disabled);
+        assert_eq!(disabled.map(|offer| offer.name).collect::<Vec<_>>(), ["retry"]);
+        for (action, status) in [
+            ("resume", json!({"pauseConditions": null})),
+            ("skip-current-step", json!({"pauseConditions": null, "currentStepIndex": 2})),
+            ("promote-full", json!({"promoteFull": true})),
+            ("abort", json!({"abort": true})),
+        ] {
+            let expected = ActionWrite::Patch(json!({"metadata": {"uid": "u"}, "status": status}));
+            assert_eq!(plan_action(&rollout, &live, action, &[], Millis(0)), Ok(expected));
+        }
+    }
+
+    #[test]
+    fn a_scaler_is_paused_at_a_replica_count() {
+        let (scaler, live) = (key("keda.sh", "ScaledObject"), json!({"metadata": {"uid": "u"}}));
+        let two = [("replicas".to_owned(), "2".to_owned())];
+        let expected = json!({"metadata": {"uid": "u", "annotations": {"autoscaling.keda.sh/paused-replicas": "2"}}});
+        assert_eq!(plan_action(&scaler, &live, "paused-replicas", &two, Millis(0)), Ok(ActionWrite::Patch(expected)));
+        assert!(plan_action(&scaler, &live, "restart", &[], Millis(0)).unwrap_err().contains("has no action"));
     }
 
     #[test]

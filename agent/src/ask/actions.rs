@@ -1,14 +1,11 @@
 //! Lists and runs the resource actions of an object, both built-in and user-defined.
 
 use windlass_engine::resource_actions::{ActionWrite, plan_action};
-use windlass_model::manifest::{self, ResourceKey};
+use windlass_model::manifest::ResourceKey;
 use windlass_protocol::ask::{ActionOffer, AskError, AskFailure};
 
-use super::{ManagedObjects, RequestHandler, failure, redacted};
-use crate::{
-    clock,
-    cluster::{Write, WriteOptions},
-};
+use super::{ManagedObjects, RequestHandler, redacted};
+use crate::clock;
 
 impl RequestHandler {
     pub(super) async fn offers(&self, view: &ManagedObjects, key: &ResourceKey) -> Result<Vec<ActionOffer>, AskError> {
@@ -38,20 +35,10 @@ impl RequestHandler {
             let done = self.run(key, live.clone(), script.clone(), parameters).await;
             return done.map_err(|error| redacted(error, key, &[&live]));
         }
-        let (mut target, deed) =
-            (self.target(key, None).await?, plan_action(key, &live, action, parameters, clock::wall()));
-        let deed = deed.map_err(invalid)?;
-        let options = WriteOptions { dry_run: false, strict: false };
-        let written = match &deed {
-            ActionWrite::Patch(patch) => self.port.write(&target, Write::Merge(patch), options).await,
-            ActionWrite::Job(job) => {
-                let job_key =
-                    ResourceKey { kind: "Job".to_owned(), name: manifest::name(job).to_owned(), ..key.clone() };
-                target = self.target(&job_key, None).await?;
-                self.port.write(&target, Write::Create(job), options).await
-            }
-        };
-        written.map(drop).map_err(|error| failure(&error))
+        match plan_action(key, &live, action, parameters, clock::wall()).map_err(invalid)? {
+            ActionWrite::Patch(patch) => self.patch(key, &live, patch).await,
+            ActionWrite::Create(object) => self.create(key, &object).await,
+        }
     }
 }
 

@@ -44,7 +44,9 @@ impl RequestHandler {
         for change in changes {
             match change {
                 Change::Create(object) => self.create(key, &object).await?,
-                Change::Patch(object) if ResourceKey::of(&object) == *key => self.patch(key, &live, &object).await?,
+                Change::Patch(object) if ResourceKey::of(&object) == *key => {
+                    self.patch(key, &live, merge_patch(&live, &object)).await?
+                }
                 // The user was authorized to change only the object that the action runs on.
                 Change::Patch(object) => {
                     let message = format!(
@@ -60,7 +62,7 @@ impl RequestHandler {
 
     /// Creates an object for an action. It must be in the same namespace as `beside`, the object that the action runs
     /// on.
-    async fn create(&self, beside: &ResourceKey, object: &Value) -> Result<(), AskError> {
+    pub(super) async fn create(&self, beside: &ResourceKey, object: &Value) -> Result<(), AskError> {
         let key = ResourceKey::of(object);
         if key.namespace != beside.namespace {
             let message = format!(
@@ -73,9 +75,8 @@ impl RequestHandler {
         self.port.write(&target, Write::Create(object), WRITE_OPTIONS).await.map(drop).map_err(|error| failure(&error))
     }
 
-    /// Patches the fields in which `object` differs from `live`. Writes `status` first if it is a subresource.
-    async fn patch(&self, key: &ResourceKey, live: &Value, object: &Value) -> Result<(), AskError> {
-        let mut patch = merge_patch(live, object);
+    /// Sends a merge patch for `live`. Writes `status` first if it is a subresource.
+    pub(super) async fn patch(&self, key: &ResourceKey, live: &Value, mut patch: Value) -> Result<(), AskError> {
         let target = self.target(key, None).await?;
         let uid = json::text(live, &["metadata", "uid"]);
         if let Some(status) = patch.get("status").cloned() {

@@ -60,9 +60,11 @@ impl World {
         let mut controller = node.rollouts.controller.take().unwrap_or_else(|| Controller::new(&state));
         let next = Cell::new(u128::from_le_bytes(self.time.random.bytes16()));
         let new_uid = || uuid_v4(next.replace(next.get().wrapping_add(1)).to_le_bytes());
-        let Work { commands, comparisons, joins } =
+        let Work { commands, comparisons, joins, questions } =
             controller.pass(&state, &node.planner.tracker.renders, &NoCalendar, &new_uid);
-        let has_answers = !comparisons.is_empty() || !joins.is_empty();
+        let has_answers = !comparisons.is_empty() || !joins.is_empty() || !questions.is_empty();
+        // The simulated faults are all in changed resources.
+        questions.into_iter().for_each(|question| controller.answered(question, true));
         // The controller decides nothing until it knows the comparisons.
         if comparisons.is_empty() {
             let verdict = self.invariants.checks.decided(&state, applied, commands.iter().flatten());

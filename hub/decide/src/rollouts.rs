@@ -6,6 +6,7 @@
 mod advice;
 mod agents;
 mod applications;
+mod causes;
 mod controller;
 mod dependencies;
 mod diff;
@@ -40,6 +41,7 @@ pub(crate) use self::{
 };
 pub use self::{
     applications::{ChangeGroup, is_tracked_at, step_of, sync_rejection},
+    causes::HealthQuestion,
     controller::{Controller, JoinWork, Work},
     diff::{DiffBuilder, DiffGroup, DiffMember, ResourceDiff, RolloutDiff, States, changed_resources, rule_states},
     outlook::Outlook,

@@ -26,6 +26,7 @@ pub struct Member {
     pub state: MemberState,
     /// The start of the current state, or `None` while its deadline is suspended.
     pub since: Option<Millis>,
+    /// The time since which the Application is Degraded. For a verified member, the time since which it is Progressing.
     pub degraded_since: Option<Millis>,
     /// Whether the Application is updated before the others of its step, because an earlier change failed on it.
     pub is_first: bool,
@@ -197,6 +198,16 @@ impl Member {
     /// Returns whether the Application's failure counts against `maxFailures`.
     pub fn has_counted_failure(&self) -> bool {
         self.failure.as_ref().is_some_and(|failure| failure.counted_in.is_some())
+    }
+
+    /// Returns whether the Application has the version and is not healthy with it at the moment, but has not failed.
+    #[must_use]
+    pub const fn is_in_progress(&self) -> bool {
+        match self.state {
+            MemberState::Updating => true,
+            MemberState::Verified => self.degraded_since.is_some(),
+            _ => false,
+        }
     }
 
     /// Returns whether a step with `take` has drawn the Application from a later step.

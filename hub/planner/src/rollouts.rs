@@ -13,7 +13,7 @@ use tokio::{sync::watch::Receiver, task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 use windlass_decide::{
     planner::Renders,
-    rollouts::{Controller, JoinWork, Work},
+    rollouts::{Controller, HealthQuestion, JoinWork, Work},
     timers::awaits_time,
 };
 use windlass_hub_core::{
@@ -82,17 +82,21 @@ impl RolloutLoop {
                 let work = controller.pass(&state, &renders, &CronCalendar, &|| replica.new_uid().unwrap_or_default());
                 (controller, work, began.elapsed())
             });
-            let Ok((back, Work { commands, comparisons, joins }, took)) = pass.await else {
+            let Ok((back, Work { commands, comparisons, joins, questions }, took)) = pass.await else {
                 return tracing::error!("the rollout controller ended abnormally; restarting it");
             };
             controller = back;
             for work in joins.into_iter().filter(|work| joining.insert((work.set.clone(), work.rollout))) {
                 rendering.spawn(render(self.joins.clone(), work));
             }
-            let delay =
-                if comparisons.is_empty() { (!commands.is_empty()).then_some(RETRY) } else { Some(Duration::ZERO) };
+            let is_complete = comparisons.is_empty() && questions.is_empty();
+            let delay = if is_complete { (!commands.is_empty()).then_some(RETRY) } else { Some(Duration::ZERO) };
             stream::iter(commands).for_each_concurrent(SCOPES_IN_FLIGHT, |it| propose(&self.replica, it)).await;
             self.compare(&mut controller, comparisons).await;
+            let renderer = self.renderer.clone();
+            let answers = stream::iter(questions).map(move |question| answer(renderer.clone(), question));
+            let answers: Vec<_> = answers.buffer_unordered(COMPARISONS_IN_FLIGHT).collect().await;
+            answers.into_iter().for_each(|(question, is_changed)| controller.answered(question, is_changed));
             pace.rest(took, || wakeup.changed_at()).await;
             let deadline = delay.map(|delay| Instant::now() + delay);
             tokio::select! {
@@ -151,6 +155,16 @@ async fn compare_fields(renderer: Renderer, comparison: Comparison) -> (Comparis
     }
     let result = tokio::task::spawn_blocking(move || Controller::compare_manifests(&comparison, &manifests)).await;
     (comparison, result.unwrap_or(Repetition::All))
+}
+
+/// Answers a question about unhealthy resources. The release is blamed if the report or a bundle cannot be read.
+async fn answer(renderer: Renderer, question: HealthQuestion) -> (HealthQuestion, bool) {
+    let bundles = renderer.indexes(vec![question.good, question.released]).await;
+    let is_changed = match (bundles.as_deref(), renderer.reported_detail(question.detail).await) {
+        (Some([good, released]), Some(detail)) => question.answer(good, released, &detail.resources),
+        _ => true,
+    };
+    (question, is_changed)
 }
 
 async fn render(joins: JoinRenderer, work: JoinWork) -> Joined {

@@ -88,6 +88,12 @@ pub trait Fleet {
     /// Returns a fingerprint of the unhealthy resource and its reason, which is equal on clusters that fail alike.
     fn symptom(&self, application: &NamespacedName) -> Option<String>;
 
+    /// Returns whether an Application's current release has changed a resource that makes it unhealthy, compared with
+    /// the bundle `good`. Returns `None` until that is known.
+    fn has_changed_unhealthy_resource(&self, _application: &NamespacedName, _good: Digest) -> Option<bool> {
+        Some(true)
+    }
+
     /// Returns the result of a comparison, or `None` if it has not been made yet.
     fn repetition(&self, comparison: &Comparison) -> Option<Repetition>;
 
@@ -163,6 +169,8 @@ pub struct Facts {
     pub is_denied: bool,
     /// Whether the sync is waiting for a user's confirmation, for a blocked prune, or for the rollouts of child Applications.
     pub is_waiting: bool,
+    /// Whether the agent has applied its release, and has lost its API server since. The release may be the cause.
+    pub is_lost_after_apply: bool,
     /// Set if the cluster is air-gapped. `report` is then as old as the site's last report file.
     pub site: Option<SiteFacts>,
     /// Set if the Application is frozen or held. `link` is then [`Link::Paused`].
@@ -212,9 +220,10 @@ pub struct SiteFacts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Link {
     Connected,
-    /// The agent has no session, but its heartbeat timeout has not expired.
+    /// The agent has no session or cannot reach its API server, but not for long yet.
     Disconnected,
-    /// The agent's heartbeat timeout has expired, or a local hold or a connection schedule keeps the change from it.
+    /// The agent's heartbeat timeout has expired, its API server is down, or a local hold or a connection schedule keeps
+    /// the change from it.
     Lost,
     /// A user has stopped the reconciliation of the Application or its cluster. The Application is still rendered.
     Paused,
@@ -233,7 +242,7 @@ pub struct Report {
     pub health: HealthStatus,
     /// The health without all resources that were already unhealthy before the release.
     pub new_health: HealthStatus,
-    /// The time of the last report that showed a health problem, however brief.
+    /// The time of the last report that showed a worse health than Progressing, however brief.
     pub interrupted_at: Millis,
 }
 

@@ -54,7 +54,7 @@ const STATE_LABELS = {
 const DECISIONS = {
   approve: [
     "Approve",
-    "override",
+    "approve",
     "The step that is waiting for approval will be allowed to start. The approval does not apply to newer commits.",
     "primary",
   ],
@@ -193,7 +193,7 @@ function decisions(found, explanation) {
   return Object.entries(DECISIONS).map(([decision, [label, permission, effect, look]]) => {
     const decide = async () => {
       // The next step may have started while the dialog was open. The user's decision must not apply to that step.
-      const now = permission === "override" && (await api.subresource("GET", "rollouts", found, "explanation")).status;
+      const now = permission !== "rollback" && (await api.subresource("GET", "rollouts", found, "explanation")).status;
       if (now && currentStep(now)?.name !== step?.name)
         throw new Error("The rollout moved to another step after this dialog was opened. Review it again.");
       if (now && decision === "skip" && leftOut(now) !== leftOut(explanation))

@@ -6,8 +6,8 @@
 use crate::{
     permitted::NotPermitted,
     status::{
-        CONSENT_AWAITED, ComparisonReason, DRY_RUN, HOOK_AWAITED, HOOK_STUCK, PRUNE_AWAITED, PruneSkipReason,
-        UNFINISHED, UNREAD, UNVERIFIED, conditions,
+        API_SERVER_UNREACHABLE, CONSENT_AWAITED, ComparisonReason, DRY_RUN, HOOK_AWAITED, HOOK_STUCK, PRUNE_AWAITED,
+        PruneSkipReason, UNFINISHED, UNREAD, UNVERIFIED, conditions,
     },
 };
 
@@ -39,6 +39,13 @@ impl OperationWait {
 #[must_use]
 pub fn awaits_prune(message: &str) -> bool {
     message.contains(PRUNE_AWAITED)
+}
+
+/// Returns whether a running operation with this message cannot reach the API server. An error that the server returns
+/// does not count, because the release may have caused it, for example with a broken webhook.
+#[must_use]
+pub fn awaits_api_server(message: &str) -> bool {
+    message.contains(API_SERVER_UNREACHABLE)
 }
 
 /// A cause of an operation's failure. One message can report several, because it lists the errors of all resources.

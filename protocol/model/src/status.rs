@@ -40,6 +40,8 @@ pub const CONSENT_AWAITED: &str = "Waiting for pruning confirmation of";
 /// The phrase in the operation message of a sync whose write conflicts with a resource that waits to be pruned.
 /// [`crate::older_peers`] reads it.
 pub const PRUNE_AWAITED: &str = "needs the prune of";
+/// The phrase in the error of a request that did not reach the API server.
+pub const API_SERVER_UNREACHABLE: &str = "the API server cannot be reached";
 
 /// The marker in the operation message of a dry run. [`crate::older_peers`] reads it.
 pub const DRY_RUN: &str = "(dry run)";

@@ -62,13 +62,15 @@ struct Attempts {
     retry_at: Millis,
     /// The reason why the Job could not be created, or why its Pod has not started.
     problem: String,
+    /// Whether the Job's Pod has started without a sidecar, so that the Job ends with its test.
+    ends_by_itself: bool,
 }
 
 /// A request about one Job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum JobRequest {
     Create,
-    /// Lists the Pods of a Job that has not started.
+    /// Lists the Pods of a Job that has not started, or that a sidecar may keep from ending.
     Pods,
     /// Lists the Pods of a failed Job, which show whether it ever ran.
     LastPods,
@@ -192,7 +194,8 @@ impl JobChecks {
                     let is_obsolete = is_replaced(&record.job_runs, run)
                         || expires_at.is_some_and(|at| at <= now)
                         || (run.release != release && job::end(&live.object).is_none());
-                    request_for_live_job(view.inputs, (run, &live.object), job, is_obsolete)
+                    let is_watched = !self.attempts.get(&run.job).is_some_and(|it| it.ends_by_itself);
+                    request_for_live_job(view.inputs, (run, &live.object), job, (is_obsolete, is_watched))
                 }
                 CacheLookup::Absent if !run.is_created && start_obstacle(view, record, history).is_none() => job
                     .filter(|job| job.template.denied.is_none())
@@ -239,7 +242,12 @@ impl JobChecks {
                 let has_started_pod = pods.iter().any(|pod| job::has_started(pod));
                 run.has_started |= has_started_pod;
                 attempts.problem = job::pod_problem(pods).unwrap_or_default();
-                if request == JobRequest::LastPods
+                let live = cache.object(key).map(|job| job.parse_fields(&["spec"])).unwrap_or_default();
+                attempts.ends_by_itself = has_started_pod && !pods.iter().any(|pod| job::has_sidecar(&live, pod));
+                if let Some(outcome) = pods.iter().find_map(|pod| job::outcome_beside_sidecar(&live, pod)) {
+                    let cause = if outcome == JobOutcome::Failed { attempts.problem.clone() } else { String::new() };
+                    run.end.get_or_insert((outcome, cause));
+                } else if request == JobRequest::LastPods
                     && let Some(JobEnd::Failed { is_timeout, message }) = cache.object(key).and_then(job::end)
                 {
                     // Kubernetes deletes the Pods of a Job that reaches its deadline, and keeps those that have failed.
@@ -326,7 +334,7 @@ fn request_for_live_job(
     inputs: &Inputs,
     (run, live): (&JobRun, &Packed),
     requested: Option<&RequestedJob<'_>>,
-    is_obsolete: bool,
+    (is_obsolete, is_watched): (bool, bool),
 ) -> Option<(Work, JobRequest)> {
     let (key, uid) = (ResourceKey::clone(&run.job), live.uid().to_owned());
     if requested.is_none() && is_obsolete {
@@ -344,7 +352,7 @@ fn request_for_live_job(
     }
     let request = match job::end(live) {
         Some(JobEnd::Failed { .. }) if run.end.is_none() => JobRequest::LastPods,
-        None if requested.is_some() && !run.has_started => JobRequest::Pods,
+        None if requested.is_some() && is_watched && run.end.is_none() => JobRequest::Pods,
         Some(JobEnd::Failed { .. } | JobEnd::Complete) | None => return None,
     };
     Some((Work::Pods { owner: key, uid, selector: String::new() }, request))

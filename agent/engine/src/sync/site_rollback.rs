@@ -266,7 +266,8 @@ impl SiteRollbacks {
         let timers = &mut self.timers;
         for (since, applies) in [
             (&mut timers.healthy_since, is_healthy),
-            (&mut timers.unhealthy_since, !is_healthy),
+            // No deadline runs while a workload is paused by its own strategy.
+            (&mut timers.unhealthy_since, !is_healthy && health != HealthStatus::Suspended),
             (&mut timers.degraded_since, new_health == HealthStatus::Degraded),
         ] {
             *since = applies.then(|| since.unwrap_or(now));

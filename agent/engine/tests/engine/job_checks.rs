@@ -251,3 +251,18 @@ fn a_job_keeps_its_failed_pod() {
     let (_, job) = driver.cluster.iter().find(|(key, _)| key.kind == "Job").unwrap();
     assert_eq!(job["spec"]["template"]["spec"]["restartPolicy"], "Never");
 }
+
+#[test]
+fn a_check_ends_with_its_own_containers_while_a_sidecar_runs() {
+    for (code, expected) in [(0, JobOutcome::Succeeded), (1, JobOutcome::Failed)] {
+        let mut driver = released("ok:1", "missing:1");
+        let mut outcome_in = |state: Value| {
+            let containers = json!([{"name": "proxy", "state": {"running": {}}}, {"name": "main", "state": state}]);
+            let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "status": {"containerStatuses": containers}});
+            driver.pods = vec![pod.into()];
+            outcome(&mut driver, "first")
+        };
+        assert_eq!(outcome_in(json!({"running": {}})), Some(JobOutcome::Running));
+        assert_eq!(outcome_in(json!({"terminated": {"exitCode": code}})), Some(expected));
+    }
+}

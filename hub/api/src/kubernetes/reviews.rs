@@ -38,7 +38,7 @@ const VERBS: [(&str, Method); 8] = [
     ("deletecollection", Method::DELETE),
 ];
 /// The additional verbs of Applications and Rollouts, which have no HTTP method.
-const OPERATIONS: [&str; 3] = ["sync", "rollback", "override"];
+const OPERATIONS: [&str; 4] = ["sync", "rollback", "override", "approve"];
 /// The reviews that every account may create, as in the Kubernetes role `system:basic-user`.
 const OWN_REVIEWS: [(&str, &[&str]); 2] = [
     ("authorization.k8s.io", &["selfsubjectaccessreviews", "selfsubjectrulesreviews"]),
@@ -142,6 +142,12 @@ impl ReviewSubject<'_> {
                 Kind::Application if action == "rollback" => {
                     Some(self.objects.on_rollback(Some(&named).filter(|_| !name.is_empty()), place))
                 }
+                Kind::Application if action == "approve" => None,
+                Kind::Rollout if action == "approve" && name.is_empty() => Some(somewhere.or(Permission::Somewhere(
+                    Resource::Applications,
+                    "override",
+                    place.map(str::to_owned),
+                ))),
                 Kind::Application | Kind::Rollout if name.is_empty() => Some(somewhere),
                 Kind::Application if action == "sync" => Some(somewhere.and(self.objects.on_sync(&named))),
                 Kind::Application => {

@@ -127,6 +127,29 @@ async fn rolling_back_a_step_needs_the_rollback_permission_on_every_member() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_action_approve_allows_approvals_and_no_other_decision() {
+    const SETTINGS: &str = "/api/v1/namespaces/argocd/configmaps";
+    let hub = Hub::with_rollout().await;
+    hub.create(SETTINGS, &json!({"metadata": {"name": "argocd-rbac-cm"}})).await;
+    for (lines, text, code) in [
+        (["get, */*, allow", "approve, */*, allow"], "approve", 200),
+        (["get, */*, allow", "override, */*, allow"], "approve", 200),
+        (["get, */*, allow", "approve, */*, allow"], "promote", 403),
+        (["get, */*, allow", "approve, default/east, allow"], "approve", 403),
+        (["*, */*, allow", "override, */*, deny"], "approve", 403),
+    ] {
+        let policy = lines.map(|line| format!("p, guest, applications, {line}")).join("\n");
+        let settings = json!({"data": {"policy.csv": policy}});
+        assert_eq!(hub.merge(&format!("{SETTINGS}/argocd-rbac-cm"), &settings).await.code, 200);
+        let request = Request::patch(format!("{ROLLOUT}?dryRun=All"))
+            .header(header::AUTHORIZATION, "Bearer guest-token")
+            .header(header::CONTENT_TYPE, "application/merge-patch+json");
+        let answer = read(hub.send(request.body(Body::from(decision(text).to_string())).unwrap()).await).await;
+        assert_eq!(answer.code, code, "{lines:?} {text}: {answer:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_response_shows_the_rollout_after_the_decision() {
     let answer = Hub::with_rollout().await.approve(None, "Progressing").await;
     assert_eq!((answer.code, &answer.body["status"]["phase"]), (200, &json!("Progressing")), "{answer:?}");

@@ -155,3 +155,11 @@ impl super::Policy {
         if self.switches.rollback_is_apart { own } else { own.or(by_sync) }
     }
 }
+
+/// Returns the permission to approve a rollout step for an Application. A wildcard grants `approve`, so a policy that
+/// denies `override` must deny it too.
+pub(super) fn on_approval(object: &str) -> Permission {
+    let need = |action| Need::new(Resource::Applications, action, object.to_owned());
+    Permission::Need(need("override"))
+        .or(Permission::Need(need("approve")).and(Permission::NotDenied(need("override"))))
+}

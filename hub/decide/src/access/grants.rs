@@ -230,11 +230,11 @@ impl Delegate {
     }
 }
 
-/// Returns the grant that gives a parent an RBAC permission. None gives `override`, which bypasses rollout policies.
+/// Returns the grant that gives a parent an RBAC permission. None lets it pass the gates of a rollout policy.
 pub(super) fn grant_for(need: &Need) -> Option<ProjectGrant> {
     let project = || need.resource.project_of(&need.object).map(str::to_owned);
     match (need.resource, need.action.as_str()) {
-        (_, "override") => None,
+        (_, "override" | "approve") => None,
         (Resource::Applications | Resource::ApplicationSets, _) => project().map(ProjectGrant::Project),
         (Resource::Projects, _) => project().map(ProjectGrant::ChildProject),
         (Resource::Namespaces, "get") => Some(ProjectGrant::Namespace(need.object.clone())),

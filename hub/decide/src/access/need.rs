@@ -72,8 +72,8 @@ impl Resource {
     pub const fn actions(self) -> &'static [&'static str] {
         match self {
             Self::Applications => &[
-                "get", "create", "update", "delete", "sync", "rollback", "override", "plan", "action/", "update/",
-                "delete/",
+                "get", "create", "update", "delete", "sync", "rollback", "override", "approve", "plan", "action/",
+                "update/", "delete/",
             ],
             Self::Accounts | Self::Hubs => &["get", "update"],
             Self::Audit | Self::Logs => &["get"],

@@ -393,11 +393,13 @@ fn on_members<'a>(
     let members: Vec<_> = members.collect();
     let are_others = label.is_some_and(|label| label != projects_label(members.iter().map(|(project, _)| *project)));
     if members.is_empty() || are_others {
-        return Permission::Everywhere(Resource::Applications, action);
+        return Permission::Everywhere(Resource::Applications, if action == "approve" { "override" } else { action });
     }
-    let each = members.iter().map(|(project, name)| {
-        Permission::to(Resource::Applications, action, qualified(control_namespace, project, name))
-    });
+    let each =
+        members.iter().map(|(project, name)| qualified(control_namespace, project, name)).map(|object| match action {
+            "approve" => super::applications::on_approval(&object),
+            _ => Permission::to(Resource::Applications, action, object),
+        });
     Permission::All(each.collect())
 }
 

@@ -162,7 +162,7 @@ impl Rights {
             || self.given.delegate.as_ref().is_some_and(|delegate| delegate.allows(need))
     }
 
-    /// Answers a `can-i` query. Unlike [`Self::allow`], it considers that `sync` can imply `rollback`, and that most
+    /// Answers a `can-i` query. Unlike [`Self::allow`], it considers that one action can imply another, and that most
     /// actions on an Application also need `get`.
     #[must_use]
     pub fn can_perform(&self, need: &Need) -> bool {
@@ -173,6 +173,9 @@ impl Rights {
             }
             (Resource::Applications, _) if need.action == "rollback" => {
                 to("get") && self.have(&self.policy.on_rollback(&need.object))
+            }
+            (Resource::Applications, _) if need.action == "approve" => {
+                to("get") && self.have(&super::applications::on_approval(&need.object))
             }
             (Resource::Applications, None) if !matches!(need.action.as_str(), "sync" | "override" | "plan") => {
                 self.allow(need)

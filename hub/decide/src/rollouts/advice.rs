@@ -143,6 +143,11 @@ impl<'a> RolloutView<'a> {
                 if awaits_consent(record) {
                     return Some(unconfirmed_prune(name));
                 }
+                if let Some(why) = self.stall(name, member) {
+                    return Some(
+                        Wait::new(format!("{name}: {why}")).or(format!("windlass app get {name}"), "shows details"),
+                    );
+                }
                 let is_parent = record.cluster == app_of_apps::CLUSTER;
                 let mut children = is_parent.then(|| app_of_apps::awaited_children(self.state, name))?;
                 children.find_map(|child| self.obstacle_of(child, examined))

@@ -31,6 +31,7 @@ pub(super) use self::applications::ApplicationEntry;
 use self::applications::GatedApplications;
 pub(crate) use self::preview::Preview;
 use super::{
+    causes::HealthQuestion,
     fleet::{HubFleet, Surroundings},
     holds, objects,
     orders::{Orders, ScopeMembers},
@@ -43,6 +44,8 @@ use crate::{
 
 /// The maximum number of remembered comparisons of bundles. Beyond that, those that are still needed are made again.
 const REPETITIONS_MAX: usize = 500_000;
+/// The same limit for the answers about unhealthy resources.
+const ANSWERS_MAX: usize = 100_000;
 
 /// The caches of one leader. Losing them changes no decision.
 #[derive(Debug)]
@@ -60,6 +63,7 @@ pub struct Controller {
 pub(super) struct Memory {
     pub(super) led_since: Millis,
     pub(super) repetitions: BTreeMap<Comparison, Repetition>,
+    pub(super) answers: BTreeMap<HealthQuestion, bool>,
     /// The renders of new Applications, by their UID and the rollout whose recipe was used.
     pub(super) joins: BTreeMap<(String, RolloutId), JoinRender>,
     pub(super) removals: WantedRemovals,
@@ -74,6 +78,8 @@ pub struct Work {
     pub comparisons: Vec<Comparison>,
     /// The renders to answer with [`Controller::joined`].
     pub joins: Vec<JoinWork>,
+    /// The questions to answer with [`Controller::answered`].
+    pub questions: Vec<HealthQuestion>,
 }
 
 /// New Applications that must be rendered from the recipe of one rollout.
@@ -93,6 +99,7 @@ impl Controller {
         let memory = Memory {
             led_since: state.meta().now,
             repetitions: BTreeMap::new(),
+            answers: BTreeMap::new(),
             joins: BTreeMap::new(),
             removals: WantedRemovals::default(),
         };
@@ -150,6 +157,7 @@ impl Controller {
             let awaits_values = |name: &NamespacedName| windlass_rollout::Fleet::awaits_values(&fleet, name);
             is_joining |= !joins.is_empty() || scope.tracks().any(|(name, it)| it.is_joining && !awaits_values(name));
             work.comparisons.extend(comparisons);
+            work.questions.extend(fleet.questions.take());
             work.joins.extend(self.join_work((id, &scope), joins));
             let transition = match transition {
                 Some(transition) if !state.has(Feature::LedgerExtensions) => transition.positional(&scope),
@@ -237,6 +245,14 @@ impl Controller {
             self.memory.repetitions.clear();
         }
         self.memory.repetitions.insert(comparison, repetition);
+    }
+
+    /// Records whether a release has changed a resource that is unhealthy.
+    pub fn answered(&mut self, question: HealthQuestion, is_changed: bool) {
+        if self.memory.answers.len() >= ANSWERS_MAX {
+            self.memory.answers.clear();
+        }
+        self.memory.answers.insert(question, is_changed);
     }
 
     /// Returns the bundles whose resources [`Self::compared`] needs.

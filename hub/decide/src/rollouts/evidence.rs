@@ -2,17 +2,20 @@
 
 use std::fmt;
 
+use windlass_formats::time::Millis;
 use windlass_hub_core::{
     applications::is_skipped,
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
     restraint::Restraint,
     state::{ObjectKey, State, Wait},
 };
-use windlass_model::{ids::NamespacedName, resource::SKIP_RECONCILE_ANNOTATION};
-use windlass_rollout::{IdleReason, Member, MemberState};
+use windlass_model::{ids::NamespacedName, resource::SKIP_RECONCILE_ANNOTATION, status::HealthStatus};
+use windlass_rollout::{DEGRADED_MAX, IdleReason, Member, MemberState};
 
 use super::{
     RolloutView,
+    causes::Outage,
+    fleet::observation,
     messages::{reported, some},
 };
 use crate::{agent_upgrade, projects::verification};
@@ -27,6 +30,8 @@ pub(super) enum Inaction<'a> {
     ObservedCluster(&'a str),
     /// The Application is frozen or held.
     Restrained(&'a State, &'a NamespacedName),
+    /// The agent is connected, but cannot reach its API server.
+    Outage,
     /// The agent is connected and has the version, but has not started a sync.
     Unstarted,
 }
@@ -41,6 +46,7 @@ impl fmt::Display for Inaction<'_> {
                 write!(f, "cluster {name} is in observe mode, so another tool deploys to it")
             }
             Self::Restrained(state, name) => f.write_str(&state.restraint_message(name).unwrap_or_default()),
+            Self::Outage => f.write_str("the API server of its cluster cannot be reached"),
             Self::Unstarted => f.write_str("the agent has not started the sync"),
         }
     }
@@ -103,7 +109,9 @@ impl<'a> RolloutView<'a> {
         };
         match member.state {
             _ if !may_be_inactive(member.state) => None,
-            MemberState::Deferred => self.mode(name).or_else(|| is_unstarted().then_some(Inaction::Unstarted)),
+            MemberState::Deferred => {
+                self.mode(name).or_else(|| self.outage(name)).or_else(|| is_unstarted().then_some(Inaction::Unstarted))
+            }
             _ => self.mode(name).filter(|_| self.is_paused(name)),
         }
     }
@@ -122,8 +130,32 @@ impl<'a> RolloutView<'a> {
             | Inaction::PausedApplication
             | Inaction::PausedCluster(_)
             | Inaction::Restrained(..)
+            | Inaction::Outage
             | Inaction::ObservedCluster(_) => inaction.to_string(),
         }
+    }
+
+    fn outage(&self, name: &NamespacedName) -> Option<Inaction<'a>> {
+        Outage::of(self.state, self.state.assignment(name)?).map(|_| Inaction::Outage)
+    }
+
+    /// Returns why an updated member can neither pass nor fail at the moment.
+    pub(super) fn stall(&self, name: &NamespacedName, member: &Member) -> Option<String> {
+        let record = self.state.assignment(name).filter(|_| member.state == MemberState::Updating)?;
+        let release = observation(self.state, name).and_then(|it| it.release.as_ref());
+        let health = release.map_or(record.receipt.as_ref()?.health, |release| release.health);
+        let has_lasted = |since: Option<Millis>, limit| since.is_some_and(|it| it.plus(limit) <= self.state.meta().now);
+        let is_overdue = has_lasted(member.degraded_since, DEGRADED_MAX)
+            || has_lasted(member.since, self.rollout.rules(member.step)?.deadline);
+        let why = match health {
+            _ if let Some(outage) = self.outage(name) => return Some(outage.to_string()),
+            HealthStatus::Suspended if member.since.is_none() => "a workload is paused, so no deadline runs",
+            _ if is_overdue && member.step < self.rollout.step && !member.is_late && self.pause().is_none() => {
+                "the unhealthy resource is not part of the change, so nothing is rolled back"
+            }
+            _ => return None,
+        };
+        Some(format!("{why} ({})", reported(self.state, name)))
     }
 
     /// Returns why a member that is not deferred says nothing about the change, if that is the case.
@@ -132,6 +164,7 @@ impl<'a> RolloutView<'a> {
             MemberState::Failed if member.has_earlier_failure() => {
                 Some(format!("already failed before the change: {}", self.failure(member)))
             }
+            MemberState::Updating if let Some(reason) = self.stall(name, member) => Some(reason),
             MemberState::Updating => self.mode(name).filter(|mode| !self.is_only_frozen(*mode)).map(|mode| {
                 format!("{mode}; the Application is left out unless it is healthy with the change by the deadline")
             }),
@@ -190,6 +223,7 @@ impl<'a> RolloutView<'a> {
                 )
             }
             Inaction::Restrained(..) => format!("run `windlass recovery review {name}`"),
+            Inaction::Outage => format!("restore the API server of the cluster that {name} deploys to"),
             Inaction::Unstarted if agent_upgrade::release_block(self.state, name).is_some() => {
                 format!("upgrade the agent that deploys {name}")
             }

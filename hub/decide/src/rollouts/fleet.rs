@@ -1,7 +1,7 @@
 //! Answers the questions of the rollout rules from the hub's state and the planner's renders.
 
 use std::{
-    cell::OnceCell,
+    cell::{OnceCell, RefCell},
     collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hash as _, Hasher as _},
     sync::Arc,
@@ -35,6 +35,7 @@ use windlass_rollout::{
 };
 
 use super::{
+    causes::{HealthQuestion, Outage},
     controller::{ApplicationEntry, Memory},
     dependencies::is_overridden,
     messages,
@@ -71,6 +72,8 @@ pub(super) struct HubFleet<'a> {
     is_consistent: OnceCell<bool>,
     /// Whether the tracks have the gates for the current [`Self::selection_hash`].
     pub(super) are_gates_recorded: bool,
+    /// The questions that a rule has asked, and whose answers are not known.
+    pub(super) questions: RefCell<BTreeSet<HealthQuestion>>,
 }
 
 impl<'a> HubFleet<'a> {
@@ -87,7 +90,8 @@ impl<'a> HubFleet<'a> {
             let track = tracks.seek(name).map(|it| &**it).or_else(|| ledger.track(name).map(|(.., track)| track));
             ((*name).clone(), hub.facts(name, entry, track, &mut denied))
         });
-        Self { hub, scope, applications: facts.collect(), is_consistent: OnceCell::new(), are_gates_recorded: false }
+        let (applications, is_consistent, questions) = (facts.collect(), OnceCell::new(), RefCell::default());
+        Self { hub, scope, applications, is_consistent, are_gates_recorded: false, questions }
     }
 
     /// Returns the fleet as it will be once the planner has committed its results, and rendered nothing else.
@@ -166,30 +170,7 @@ impl Surroundings<'_> {
         let (state, object) = (self.state, &*entry.object);
         let assignment = state.assignment(name).map(|record| &**record);
         let record = assignment.filter(|record| record.uid == object.uid);
-
-        let mut render = match self.renders.render(name, object) {
-            Render::Done(version) if self.is_oversized(name, &version, track) => Render::Failed,
-            Render::Done(version) => with_migrated_inputs(Render::Done(self.storable(version)), track),
-            other => other,
-        };
-        // After a pause has ended, the assignment is outdated until the planner has stored a result again.
-        let is_unstored = self.renders.is_unstored(name);
-        if object.deleting {
-            // The planner skips the Application, as it does a paused one.
-            render = Render::Failed;
-        } else if let Some(record) = record.filter(|record| state.is_target_deferred(name, record)) {
-            let target = record.target.as_ref().map(|bundle| bundle.digest);
-            let is_changed = is_unstored && !matches!(&render, Render::Done(it) if Some(it.bundle.digest) == target);
-            // Manifests that only an upgrade has changed are not a change.
-            let released = || Some(Version::new(record.released.clone()?, placement(record)));
-            let known = track.and_then(|track| track.target.clone()).or_else(|| released().map(Arc::new));
-            let known = known.map(|known| restricted_by_spec(state, name, known));
-            render = known.filter(|_| !is_changed).map_or(Render::Failed, Render::Done);
-        } else if !is_unstored
-            && record.zip(track).is_some_and(|(record, track)| may_undo_manual_rollback(&render, record, track))
-        {
-            render = Render::Pending;
-        }
+        let (render, is_unstored) = (self.render(name, object, record, track), self.renders.is_unstored(name));
         let target = if let Render::Done(version) = &render { Some(version) } else { None };
         let mut link = record.map_or(Link::Disconnected, |record| self.link(&record.cluster));
         // An Application must be able to move away from a cluster that is gone for good.
@@ -215,6 +196,12 @@ impl Surroundings<'_> {
         {
             link = Link::Lost;
         }
+        let outage = record.filter(|_| !is_moving).and_then(|record| Outage::of(state, record));
+        link = match (outage, link) {
+            (Some(Outage::Lasting), Link::Connected | Link::Disconnected) => Link::Lost,
+            (Some(Outage::Brief), Link::Connected) => Link::Disconnected,
+            _ => link,
+        };
         let restrained = restrained(state, name, link);
         // The deadline of a user's rollback runs during a window that allows it.
         let may_roll_back = || {
@@ -238,8 +225,44 @@ impl Surroundings<'_> {
             is_held: record.is_none() || is_pinned || entry.has_rollback_request,
             is_denied: self.has_windows && !is_quiet && self.is_denied(name, object, denied) && !may_roll_back(),
             is_waiting: !is_quiet && record.is_some_and(|it| awaits_user_or_prune(object, it) || awaits_children(it)),
+            is_lost_after_apply: outage == Some(Outage::Lasting) && record.is_some_and(has_applied),
             site: record.and_then(|record| site_facts(state, name, record)),
             render,
+        }
+    }
+
+    fn render(
+        &self,
+        name: &NamespacedName,
+        object: &ObjectRecord,
+        record: Option<&AssignmentRecord>,
+        track: Option<&Track>,
+    ) -> Render {
+        let state = self.state;
+        let render = match self.renders.render(name, object) {
+            Render::Done(version) if self.is_oversized(name, &version, track) => Render::Failed,
+            Render::Done(version) => with_migrated_inputs(Render::Done(self.storable(version)), track),
+            other => other,
+        };
+        // After a pause has ended, the assignment is outdated until the planner has stored a result again.
+        let is_unstored = self.renders.is_unstored(name);
+        if object.deleting {
+            // The planner skips the Application, as it does a paused one.
+            Render::Failed
+        } else if let Some(record) = record.filter(|record| state.is_target_deferred(name, record)) {
+            let target = record.target.as_ref().map(|bundle| bundle.digest);
+            let is_changed = is_unstored && !matches!(&render, Render::Done(it) if Some(it.bundle.digest) == target);
+            // Manifests that only an upgrade has changed are not a change.
+            let released = || Some(Version::new(record.released.clone()?, placement(record)));
+            let known = track.and_then(|track| track.target.clone()).or_else(|| released().map(Arc::new));
+            let known = known.map(|known| restricted_by_spec(state, name, known));
+            known.filter(|_| !is_changed).map_or(Render::Failed, Render::Done)
+        } else if !is_unstored
+            && record.zip(track).is_some_and(|(record, track)| may_undo_manual_rollback(&render, record, track))
+        {
+            Render::Pending
+        } else {
+            render
         }
     }
 
@@ -354,6 +377,11 @@ fn awaits_user_or_prune(object: &ObjectRecord, record: &AssignmentRecord) -> boo
     awaits_consent(record) || (awaits_prune && (flags.has_pending_prune || flags.has_delayed_prune))
 }
 
+fn has_applied(record: &AssignmentRecord) -> bool {
+    let applied = record.receipt.as_ref().and_then(|receipt| receipt.applied);
+    record.released.as_ref().is_some_and(|bundle| Some(bundle.digest) == applied)
+}
+
 fn report(record: &AssignmentRecord, observation: Option<&Observation>) -> Report {
     let Some(receipt) = record.receipt.as_ref().filter(|it| it.ordinal == record.ordinal) else { return Report::NONE };
     let released = record.released.as_ref().map(|bundle| bundle.digest);
@@ -363,15 +391,18 @@ fn report(record: &AssignmentRecord, observation: Option<&Observation>) -> Repor
     // The sync status describes the target. An unreadable target says nothing about another released bundle.
     let is_compared = receipt.sync != SyncStatus::Unknown
         || (record.target.as_ref().map(|bundle| bundle.digest) != released && receipt.health != HealthStatus::Unknown);
+    let worst = release.map_or(receipt.worst_health, |release| release.worst_health);
     Report {
         // OutOfSync is acceptable: there may be a newer target, or resources that were removed from Git but not pruned.
-        is_applied: released.is_some() && receipt.applied == released && is_compared,
+        is_applied: has_applied(record) && is_compared,
         has_synced: is_pending
             || receipt.operation.as_ref().is_some_and(|operation| Some(operation.bundle) == released),
         has_sync_failed: !is_pending && has_sync_failed(receipt, released),
         health: release.map_or(receipt.health, |release| release.health),
         new_health: release.map_or(receipt.health, |release| release.new_health),
-        interrupted_at: observation.map(|observation| observation.interrupted_at).unwrap_or_default(),
+        interrupted_at: observation
+            .filter(|_| worst > HealthStatus::Progressing)
+            .map_or(Millis(0), |it| it.interrupted_at),
     }
 }
 
@@ -525,6 +556,17 @@ impl Fleet for HubFleet<'_> {
         // Counts and Pod names differ between clusters.
         let words = message.split_whitespace().filter(|word| !word.bytes().any(|byte| byte.is_ascii_digit()));
         Some(words.collect::<Vec<_>>().join(" ")).filter(|symptom| !symptom.is_empty())
+    }
+
+    fn has_changed_unhealthy_resource(&self, application: &NamespacedName, good: Digest) -> Option<bool> {
+        let question = self.hub.state.assignment(application).and_then(|record| {
+            let (released, detail) = (record.released.as_ref()?.digest, record.receipt.as_ref()?.detail?);
+            Some(HealthQuestion { good, released, detail, health: self.applications.get(application)?.report.health })
+        });
+        let Some(question) = question else { return Some(true) };
+        let answer = self.hub.memory.answers.get(&question).copied();
+        self.questions.borrow_mut().extend(answer.is_none().then_some(question));
+        answer
     }
 
     fn repetition(&self, comparison: &Comparison) -> Option<Repetition> {

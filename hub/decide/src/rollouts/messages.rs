@@ -184,7 +184,6 @@ impl RolloutView<'_> {
 
     fn wait_of_step(&self) -> Wait {
         let step = format!("step {}", self.rollout.step_name());
-        let unhealthy = || self.some(|it| matches!(it.state, MemberState::Updating) && !it.is_late);
         let or_skip = |why: String| self.offer(Wait::new(why), Decision::Skip, "continues the rollout anyway");
         match &self.rollout.wait {
             Reason::Approval => self.offer(Wait::new(format!("{step} waits for an approval")), Decision::Approve, ""),
@@ -201,17 +200,7 @@ impl RolloutView<'_> {
             Reason::Peer | Reason::PeerStopped => self.peer_wait(&step),
             Reason::Dependency => self.stopped_by_dependency(&step),
             Reason::Updating if let Some(wait) = self.awaiting_dependencies(&step) => wait,
-            Reason::EarlierStep | Reason::Updating => match unhealthy() {
-                Some(names) => {
-                    let wait = self.offer(
-                        Wait::new(format!("{step} waits for {names} to be healthy")),
-                        Decision::Rollback,
-                        "rolls back all updated Applications now",
-                    );
-                    self.offer(wait, Decision::Skip, "continues without the Applications that are not healthy yet")
-                }
-                None => Wait::new(format!("{step} is updating its Applications")),
-            },
+            Reason::EarlierStep | Reason::Updating => self.health_wait(&step),
             Reason::Reports | Reason::ReportsOverdue => self.reports_wait(&step),
             Reason::ManualSync => self.manual_sync(&step),
             Reason::Soak(end) => {
@@ -249,6 +238,18 @@ impl RolloutView<'_> {
                 or_skip(format!("{}{}", unverified_reason(&step, unverified), self.unverified_hint()))
             }
         }
+    }
+
+    fn health_wait(&self, step: &str) -> Wait {
+        if let Some(names) = self.some(|it| it.state == MemberState::Updating && !it.is_late) {
+            let wait = Wait::new(format!("{step} waits for {names} to be healthy"));
+            let wait = self.offer(wait, Decision::Rollback, "rolls back all updated Applications now");
+            return self.offer(wait, Decision::Skip, "continues without the Applications that are not healthy yet");
+        }
+        Wait::new(match self.members().find(|(_, it)| it.is_in_progress() && !it.is_late) {
+            Some((name, _)) => format!("{step} waits for {name} to be healthy again; the soak does not restart"),
+            None => format!("{step} is updating its Applications"),
+        })
     }
 
     fn busy(&self, step: &str, other: windlass_rollout::RolloutId) -> Wait {

@@ -23,6 +23,7 @@ mod status;
 mod transitions;
 mod undeletion;
 mod users;
+mod verdicts;
 mod views;
 mod visible_changes;
 

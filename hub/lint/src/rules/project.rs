@@ -322,7 +322,7 @@ fn action(
     all: &[Result<Policy<'_>, String>],
 ) -> Option<Finding> {
     let Policy { action, resource, object, effect } = *policy;
-    let known = ["get", "create", "update", "delete", "sync", "override", "rollback", "plan", "*"];
+    let known = ["get", "create", "update", "delete", "sync", "override", "rollback", "approve", "plan", "*"];
     let prefixes = ["action/", "update/", "delete/"];
     if known.contains(&action) || prefixes.iter().any(|prefix| action.starts_with(prefix)) {
         return None;

@@ -1,14 +1,14 @@
 //! Decides whether an Application's failure is evidence against a change.
 //!
 //! Invariant: a member fails only if its agent has attempted the version, and an Application that was already failing is
-//! evidence only against the inputs that it was failing with.
+//! evidence only against the inputs that it was failing with. After its step, only the changed resources are evidence.
 
 use std::collections::BTreeSet;
 
 use windlass_model::{ids::NamespacedName, status::HealthStatus};
 
-use super::Pass;
-use crate::{Facts, Input, Inputs, Member, MemberState, RolloutId};
+use super::{Pass, observe::Observed};
+use crate::{Facts, Input, Inputs, Link, Member, MemberState, RolloutId};
 
 impl Facts {
     /// Returns whether the agent has tried to deploy the current release. In observe mode, it never does.
@@ -29,6 +29,29 @@ impl Pass<'_> {
             Some(site) => Some(site.reported_at) < member.since,
             None => !facts.has_attempted() && !facts.report.is_healthy(),
         }
+    }
+
+    /// Returns whether a member's cluster has lost its API server with the change, which others have yet to get.
+    pub(super) fn may_have_broken_cluster(&self, it: Observed<'_>) -> bool {
+        let Observed { id, rollout, member, facts, .. } = it;
+        facts.is_lost_after_apply
+            && facts.link != Link::Paused
+            && member.state != MemberState::Failed
+            && !member.is_late
+            && rollout.is_open()
+            && self.scope.members(id).any(|(_, other)| other.state == MemberState::Waiting)
+    }
+
+    /// Returns whether a member's bad health is known to be evidence against the change.
+    pub(super) fn is_caused_by_change(&self, it: Observed<'_>) -> bool {
+        let Observed { rollout, name, member, .. } = it;
+        let has_passed = member.step < rollout.step && !member.is_late;
+        let good = self.scope.track(name).zip(member.version.as_deref()).and_then(|(track, version)| {
+            track.healthy_before(version).filter(|good| has_passed && good.version.placement == version.placement)
+        });
+        good.is_none_or(|good| {
+            self.fleet.has_changed_unhealthy_resource(name, good.version.bundle.digest) == Some(true)
+        })
     }
 
     /// Records what a member is failing with before it gets its version.

@@ -88,7 +88,9 @@ impl Pass<'_> {
         self.note_override(id, name, member);
         let is_decided = member.state == MemberState::Failed
             || (member.state == MemberState::Verified && member.step < rollout.step && !member.is_late);
-        if facts.link == Link::Paused || (facts.link == Link::Lost && rules.skips_unreachable) {
+        if self.may_have_broken_cluster(it) {
+            self.note_progress(it, MemberState::Updating, (None, None));
+        } else if facts.link == Link::Paused || (facts.link == Link::Lost && rules.skips_unreachable) {
             // The last report of an unreachable cluster is no evidence for or against the change.
             if !is_decided {
                 self.set_state(id, name, MemberState::Deferred);
@@ -141,7 +143,9 @@ impl Pass<'_> {
             MemberState::Verified if checks == Some(CheckState::Failed) && !facts.is_observed => {
                 self.fail(it, FailureReason::Check);
             }
-            MemberState::Verified if member.since.is_some_and(|since| since >= facts.report.interrupted_at) => {}
+            MemberState::Verified if member.since.is_some_and(|since| since >= facts.report.interrupted_at) => {
+                self.note_progress(it, MemberState::Verified, (member.since, None));
+            }
             _ => self.mark_verified(it),
         }
     }
@@ -170,25 +174,43 @@ impl Pass<'_> {
         let is_delayed = self.fleet.dependency_state(name).delays_sync();
         let is_suspended = is_delayed
             || facts.is_waiting
+            || (facts.has_attempted() && report.health == HealthStatus::Suspended)
             || (facts.is_denied && !report.is_applied)
             || (!is_connected && !rules.skips_unreachable);
-        let started = member.since.filter(|_| member.state == MemberState::Updating);
+        let is_verified = member.state == MemberState::Verified;
+        let (started, was_degraded) =
+            if is_verified { (member.degraded_since, None) } else { (member.since, member.degraded_since) };
         let since = (!is_suspended).then(|| started.unwrap_or(self.now));
         // An Application that was already unhealthy, or may not sync, shows nothing about an unapplied version.
         let is_degraded = report.new_health == HealthStatus::Degraded
             && (report.is_applied || (!member.was_unhealthy && !facts.is_denied && !is_delayed));
-        let degraded_since = is_degraded.then(|| member.degraded_since.unwrap_or(self.now));
+        let degraded_since = is_degraded.then(|| was_degraded.unwrap_or(self.now));
         let is_overdue = self.is_overdue(it, since);
+        let failure = match is_connected && self.has_expired(degraded_since, DEGRADED_MAX) {
+            true => Some(FailureReason::Degraded),
+            false => is_overdue.then_some(FailureReason::Deadline),
+        };
+        // Scaling or a replaced Pod is no evidence against the version, so the member keeps the time that it has soaked.
+        let is_scaling = is_verified
+            && report.is_applied
+            && report.health == HealthStatus::Progressing
+            && member.since >= Some(report.interrupted_at);
         if is_overdue && !is_connected {
             self.set_state(id, name, MemberState::Deferred);
-        } else if is_connected && self.has_expired(degraded_since, DEGRADED_MAX) {
-            self.fail(it, FailureReason::Degraded);
-        } else if is_overdue {
-            self.fail(it, FailureReason::Deadline);
-        } else if (member.state, member.since, member.degraded_since) != (MemberState::Updating, since, degraded_since)
-        {
-            self.edit_member(id, name, |member| {
-                (member.state, member.since, member.degraded_since) = (MemberState::Updating, since, degraded_since);
+        } else if let Some(reason) = failure.filter(|_| self.is_caused_by_change(it)) {
+            self.fail(it, reason);
+        } else if is_scaling && since.is_some() && failure.is_none() {
+            self.note_progress(it, MemberState::Verified, (member.since, since));
+        } else {
+            self.note_progress(it, MemberState::Updating, (since, degraded_since));
+        }
+    }
+
+    /// Stores a member's state with its `since` and `degraded_since`, if they have changed.
+    fn note_progress(&mut self, it: Observed<'_>, state: MemberState, timers: (Option<Millis>, Option<Millis>)) {
+        if (it.member.state, (it.member.since, it.member.degraded_since)) != (state, timers) {
+            self.edit_member(it.id, it.name, |member| {
+                (member.state, (member.since, member.degraded_since)) = (state, timers)
             });
         }
     }

@@ -2,12 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use windlass_formats::time::Millis;
+
 use super::Pass;
 use crate::{QuarantineScope, RolloutId, Write};
 
 /// The number of finished rollouts that are kept for each scope, in addition to those that are still needed. Rollouts
 /// of cluster values are counted separately, so that no cluster can remove the rollout of a commit.
 pub const FINISHED_MAX: usize = 10;
+/// The time after its last activity at which a rollout is removed, if its scope no longer has an Application.
+const ABANDONED_KEPT: Millis = Millis::from_secs(7 * 24 * 3600);
+/// The time for which a new leader keeps those rollouts, so that an upgrade by itself removes none.
+const ABANDONED_GRACE: Millis = Millis::from_secs(3600);
 
 impl Pass<'_> {
     pub(super) fn forget_finished(&mut self) {
@@ -18,7 +24,9 @@ impl Pass<'_> {
         let excess: BTreeSet<&RolloutId> =
             [values, others].into_iter().flat_map(|ids| ids.into_iter().rev().skip(FINISHED_MAX)).collect();
         let is_hidden = |id: &RolloutId| self.scope.rollout(*id).is_some_and(|rollout| rollout.name.is_none());
-        let old = finished.iter().filter(|id| excess.contains(id) || (is_abandoned && is_hidden(id)));
+        let old = finished
+            .iter()
+            .filter(|id| excess.contains(id) || (is_abandoned && (is_hidden(id) || self.is_stale(**id))));
         // The outcome of a rollout is stored before the rollout is removed.
         let was_finished = |id: &RolloutId| self.before.rollout(*id).is_some_and(|rollout| rollout.is_finished());
         let old: Vec<RolloutId> = old.copied().filter(was_finished).collect();
@@ -40,6 +48,12 @@ impl Pass<'_> {
         for id in old.into_iter().filter(|id| !needed.contains(id)) {
             self.scope.store(&Write::RemoveRollout(id));
         }
+    }
+
+    fn is_stale(&self, id: RolloutId) -> bool {
+        let mut members = self.scope.members(id).chain(self.scope.removals(id));
+        self.fleet.led_since().plus(ABANDONED_GRACE) <= self.now
+            && members.all(|(_, member)| member.since.is_none_or(|since| since.plus(ABANDONED_KEPT) <= self.now))
     }
 
     /// Returns whether an aborted rollout has a member that had no render, and that no later change has reached.

@@ -4,7 +4,7 @@
 //! that its site has measured, and the hub's clock only limits the wait for a report.
 
 use windlass_formats::time::Millis;
-use windlass_model::ids::NamespacedName;
+use windlass_model::{ids::NamespacedName, status::HealthStatus};
 
 use super::{
     Pass,
@@ -46,10 +46,11 @@ impl Pass<'_> {
         }
         // Until the site starts the sync, its measurements describe the previous version.
         let has_started = (report.is_applied || report.has_synced) && !facts.is_waiting;
+        let is_paused = report.health == HealthStatus::Suspended;
         let failures = [
             (report.has_sync_failed, FailureReason::SyncFailed),
             (has_started && site.degraded_for >= DEGRADED_MAX, FailureReason::Degraded),
-            (has_started && site.unhealthy_for >= rules.deadline, FailureReason::Deadline),
+            (has_started && !is_paused && site.unhealthy_for >= rules.deadline, FailureReason::Deadline),
             (report.is_healthy() && checks == CheckState::Failed, FailureReason::Check),
         ];
         if let Some((_, reason)) = failures.into_iter().find(|(has_failed, _)| *has_failed) {

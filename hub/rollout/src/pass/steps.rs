@@ -118,10 +118,7 @@ impl Pass<'_> {
 
     /// Returns the unfinished work that the current step must not start beside.
     fn obstacle(&self, id: RolloutId, rollout: &Rollout) -> Option<Wait> {
-        let has_unhealthy = self
-            .scope
-            .members(id)
-            .any(|(_, it)| it.state == MemberState::Updating && !it.is_late && it.step < rollout.step);
+        let has_unhealthy = self.scope.members(id).any(|(_, member)| stops_later_steps(member, rollout));
         let is_in_way = |(other, running): &(RolloutId, &Arc<Rollout>)| {
             *other != id
                 && running.is_active()
@@ -170,10 +167,11 @@ impl Pass<'_> {
     /// Updates as many members of the current step as `maxUpdate` allows. Returns a wait until all have an outcome.
     fn release_step(&mut self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> Option<Wait> {
         let (mut size, mut updating, mut failed, mut has_led, mut is_leading) = (0, 0, 0, false, false);
-        let tested = self.members_under_test(id, rollout, rules);
+        let (tested, mut is_stopped) = (self.members_under_test(id, rollout, rules), false);
         for (name, member) in self.scope.members(id).filter(|(_, member)| !member.is_late) {
             size += usize::from(member.step == rollout.step);
-            updating += usize::from(member.state == MemberState::Updating);
+            updating += usize::from(member.is_in_progress());
+            is_stopped |= stops_later_steps(member, rollout);
             failed += usize::from(member.state == MemberState::Failed && rollout.is_plain());
             let is_first = member.is_first && member.step == rollout.step;
             has_led |= is_first
@@ -200,7 +198,7 @@ impl Pass<'_> {
                 self.set_state(id, &name, MemberState::Unchanged);
             } else if is_away {
                 self.set_state(id, &name, MemberState::Deferred);
-            } else if has_it || (is_its_turn && updating + failed + tested.len() < most) {
+            } else if has_it || (is_its_turn && !is_stopped && updating + failed + tested.len() < most) {
                 self.release(id, &name, version);
                 is_leading |= member.is_first;
                 updating += 1;
@@ -285,4 +283,9 @@ impl Pass<'_> {
             self.end(id, Outcome::Superseded);
         }
     }
+}
+
+/// Returns whether a member is no longer healthy after its step has passed.
+const fn stops_later_steps(member: &Member, rollout: &Rollout) -> bool {
+    member.is_in_progress() && !member.is_late && member.step < rollout.step
 }

@@ -195,7 +195,8 @@ impl Pass<'_> {
     /// Returns whether a verified member has been healthy for `minReady`.
     pub(super) fn is_ready(&self, rollout: &Rollout, application: &NamespacedName, member: &Member) -> bool {
         let min_ready = rollout.rules(member.step).map(|rules| rules.min_ready).unwrap_or_default();
-        self.site(application).is_some() || member.since.is_some_and(|since| since.plus(min_ready) <= self.now)
+        let has_lasted = member.since.is_some_and(|since| since.plus(min_ready) <= self.now);
+        self.site(application).is_some() || (has_lasted && !member.is_in_progress())
     }
 }
 

@@ -181,6 +181,7 @@ impl World {
                     is_held: false,
                     is_denied: false,
                     is_waiting: false,
+                    is_lost_after_apply: false,
                     restrained: None,
                     site: None,
                 };
@@ -255,7 +256,7 @@ impl World {
             health.chain(outage).max().unwrap_or(HealthStatus::Healthy)
         });
         report.new_health = report.health;
-        if report.health != HealthStatus::Healthy {
+        if report.health > HealthStatus::Progressing {
             report.interrupted_at = now;
         }
         self.application(name).0.live = live;

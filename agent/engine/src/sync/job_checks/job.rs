@@ -168,6 +168,25 @@ pub(super) fn has_started(pod: &Value) -> bool {
             || status_items(pod, "initContainerStatuses").any(|it| exit_code(it).is_some_and(|code| code != 0)))
 }
 
+/// Returns whether a Pod has a container that its Job's template lacks, such as the injected proxy of a service mesh.
+pub(super) fn has_sidecar(job: &Value, pod: &Value) -> bool {
+    status_items(pod, "containerStatuses").any(|container| !is_in_template(job, container))
+}
+
+/// Returns the outcome of a test whose own containers have ended. A sidecar keeps its Pod running, and with it the Job.
+pub(super) fn outcome_beside_sidecar(job: &Value, pod: &Value) -> Option<JobOutcome> {
+    let is_single = json::at(job, &["spec", "completions"]).and_then(Value::as_u64).is_none_or(|count| count <= 1);
+    let own = status_items(pod, "containerStatuses").filter(|container| is_in_template(job, container));
+    let codes: Vec<i64> = own.map(exit_code).collect::<Option<_>>()?;
+    let outcome = if codes.iter().all(|code| *code == 0) { JobOutcome::Succeeded } else { JobOutcome::Failed };
+    (is_single && !codes.is_empty() && has_started(pod) && has_sidecar(job, pod)).then_some(outcome)
+}
+
+fn is_in_template(job: &Value, container: &Value) -> bool {
+    let own = json::at(job, &["spec", "template", "spec", "containers"]).and_then(Value::as_array);
+    own.into_iter().flatten().any(|it| json::text(it, &["name"]) == json::text(container, &["name"]))
+}
+
 /// Returns why a Pod has failed or is waiting. It never quotes a termination message, which can be a part of the log.
 pub(super) fn pod_problem(pods: &[Arc<Value>]) -> Option<String> {
     let describe = |container: &Value| {

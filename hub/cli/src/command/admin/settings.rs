@@ -192,10 +192,10 @@ fn act(trial: &ResourceUnderTest, action: &str, parameters: &[(String, String)],
                 now(),
             );
             vec![match deed.map_err(Failure::usage)? {
-                ActionWrite::Job(job) => Change::Create(job),
+                ActionWrite::Create(object) => Change::Create(object),
                 ActionWrite::Patch(mut patch) => {
-                    // The patch's metadata only ties it to one live object in a cluster.
-                    json::remove(&mut patch, &["metadata"]);
+                    // The UID only ties the patch to one live object in a cluster.
+                    json::remove(&mut patch, &["metadata", "uid"]);
                     let mut changed = trial.object.clone();
                     strategic::merge(&mut changed, &patch)?;
                     Change::Patch(changed)

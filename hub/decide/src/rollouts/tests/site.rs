@@ -19,7 +19,7 @@ use windlass_model::{
     ids::{Digest, Incarnation, NamespacedName, ReceiptSeq},
     manifest::ResourceKey,
     resource::{ApplicationSpec, Kind, ROLLOUT_POLICY_ANNOTATION, RolloutCause},
-    status::{HealthStatus, OperationPhase, SyncStatus},
+    status::{Health, HealthStatus, OperationPhase, ResourceStatus, SyncStatus},
 };
 use windlass_protocol::{
     agent_feature::AgentFeature,
@@ -298,9 +298,9 @@ impl Site {
     /// Lets the leader work until it has nothing more to propose.
     pub(crate) fn run(&mut self) {
         for _ in 0..ROUNDS_MAX {
-            let Work { commands, comparisons, joins } = self.pass();
+            let Work { commands, comparisons, joins, questions } = self.pass();
             let commands: Vec<Command> = commands.into_iter().flatten().chain(self.planner_command()).collect();
-            if commands.is_empty() && comparisons.is_empty() && joins.is_empty() {
+            if commands.is_empty() && comparisons.is_empty() && joins.is_empty() && questions.is_empty() {
                 return;
             }
             commands.into_iter().for_each(|command| drop(self.hub.apply(command).unwrap()));
@@ -314,6 +314,14 @@ impl Site {
                 }
                 let contents: Vec<_> = bundles.into_iter().map(|bundle| self.resources(bundle)).collect();
                 self.controller.compared(comparison, Some(&contents.iter().map(Vec::as_slice).collect::<Vec<_>>()));
+            }
+            for question in questions {
+                // A test names the unhealthy object by its index, in place of a detailed report.
+                let name = (0..9).map(|it| it.to_string()).find(|it| Digest::of(it.as_bytes()) == question.detail);
+                let health = Some(Health::new(question.health, ""));
+                let unhealthy = [ResourceStatus { name: name.unwrap(), health, ..ResourceStatus::default() }];
+                let [good, released] = [question.good, question.released].map(|bundle| self.resources(bundle));
+                self.controller.answered(question, question.answer(&good, &released, &unhealthy));
             }
             for join in joins {
                 let absent = join.applications.keys().map(|name| (name.clone(), JoinRender::Absent)).collect();
