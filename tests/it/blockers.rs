@@ -15,7 +15,7 @@ use crate::fleet::{Fleet, automated, parts};
 fn every_wait_has_a_blocker_and_a_way_out() -> Result<()> {
     scenario(async {
         let mut fleet = Fleet::start(["east"]).await?;
-        parts(vec![("parent", Box::pin(check_parent(&fleet))), ("set", Box::pin(check_set(&fleet)))]).await?;
+        parts(vec![("parent", Box::pin(check_parent(&fleet))), ("set", Box::pin(check_set(&fleet))), ("deletion", Box::pin(check_deletion(&fleet)))]).await?;
         Box::pin(check_steps(&mut fleet)).await
     })
 }
@@ -33,6 +33,15 @@ async fn blocker(fleet: &Fleet, name: &str, reason: Reason) -> Result<Blocker> {
         found.cloned().with_context(|| format!("{name} has {all:?}"))
     };
     find(&fleet.hub.until(name, |application| find(application).map(drop)).await?)
+}
+
+async fn until_blocked(fleet: &Fleet, name: &str, reason: Reason) -> Result<()> {
+    let has_it = |application: &Value| {
+        let all = ApplicationStatus::of(application).blockers();
+        ensure!(all.iter().any(|it| it.reason == reason), "{name} has {all:?}");
+        Ok(())
+    };
+    fleet.hub.until(name, has_it).await.map(drop)
 }
 
 async fn follow(fleet: &Fleet, blocker: &Blocker) -> Result<()> {
@@ -72,6 +81,7 @@ async fn check_parent(fleet: &Fleet) -> Result<()> {
     let (_, listed) =
         fleet.hub.windlass(&["app", "list", "--waiting", "--sync-status", "synced", "-o", "name"]).await?;
     ensure!(listed.contains("argocd/kept") && !listed.contains("argocd/family"), "{listed}");
+    until_blocked(fleet, "gone", Reason::RemovedFromGit).await?;
     follow(fleet, &blocker(fleet, "family", Reason::PruneDisabled).await?).await?;
     fleet.hub.look.until_gone("applications", "argocd", "gone").await?;
     fleet.hub.settled("kept", &second).await?;
@@ -100,7 +110,31 @@ async fn check_set(fleet: &Fleet) -> Result<()> {
     let other = fleet.hub.settled("set-a", &commit).await?;
     ensure!(ApplicationStatus::of(&other).blockers().is_empty(), "{}", other["status"]);
     follow(fleet, &found).await?;
-    fleet.first()?.look.until("configmaps", "set-moved", "one", |_| Ok(())).await.map(drop)
+    fleet.first()?.look.until("configmaps", "set-moved", "one", |_| Ok(())).await?;
+
+    let mut smaller = set("set-moved")?;
+    smaller["spec"]["generators"][0]["list"]["elements"].as_array_mut().context("the list")?.remove(0);
+    fleet.hub.apply(&smaller).await?;
+    blocker(fleet, "set-a", Reason::OwnerPending).await.map(drop)
+}
+
+/// The deletion of an Application keeps its claim beside a broken one, until a user deletes the claim.
+async fn check_deletion(fleet: &Fleet) -> Result<()> {
+    let repository = fleet.repository("deletion")?;
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}, "spec": spec});
+    repository.write("db/claim.json", &claim.to_string())?;
+    let commit = repository.commit_and_push("first")?;
+    for (name, path) in [("db", "db"), ("db-typo", "missing")] {
+        let mut application = fleet.application(name, &repository, path, automated(true, true))?;
+        application["spec"]["destination"]["namespace"] = json!("db");
+        fleet.hub.apply(&application).await?;
+    }
+    fleet.hub.settled("db", &commit).await?;
+    until_blocked(fleet, "db-typo", Reason::ComparisonFailed).await?;
+    ensure!(fleet.hub.windlass(&["app", "delete", "db", "--yes"]).await?.0 == 0);
+    follow(fleet, &blocker(fleet, "db", Reason::DeletionBlocked).await?).await?;
+    fleet.hub.look.until_gone("applications", "argocd", "db").await
 }
 
 /// Production keeps a resource for as long as staging does, also across a restart of the hub.

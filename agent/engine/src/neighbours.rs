@@ -19,6 +19,8 @@ const RENAME_GRACE: Millis = Millis::from_secs(2);
 pub(crate) const DATA_MOVE_GRACE: Millis = Millis::from_secs(5);
 /// The delay before any other prune, in which the assignments and rules of the same commit arrive.
 const MOVE_GRACE: Millis = Millis::from_secs(1);
+/// The longest time for which a deleted Application keeps a resource without data for one that has never rendered.
+const STATELESS_WAIT_MAX: Millis = Millis::from_secs(3600);
 
 /// The state of the Application that is about to delete a resource.
 #[derive(Clone, Copy, Debug)]
@@ -159,7 +161,9 @@ impl Neighbour<'_> {
         // moves all its resources to an Application that has never rendered.
         let (reason, is_near) = (self.unknown_reason?, self.is_near && !object.namespace.is_empty());
         let may_receive = (owner.deletes_data && (is_near || self.is_sibling))
-            || (is_near && reason == UnknownManifestsReason::NeverRendered);
+            || (is_near
+                && reason == UnknownManifestsReason::NeverRendered
+                && owner.deleting_for < Some(STATELESS_WAIT_MAX));
         may_receive.then(|| Obstacle::UnknownManifests(self.name.clone(), reason))
     }
 }

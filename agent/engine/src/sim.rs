@@ -149,7 +149,7 @@ impl SimulatedCluster {
         match apply.mode {
             ApplyMode::ServerSide | ApplyMode::ClientSide => self.apply(&apply.manifest, FIELD_MANAGER, apply.dry_run),
             ApplyMode::Create if exists => {
-                let message = format!("{} {:?} already exists", plural(&apply.key), apply.key.name);
+                let message = format!("{} {:?} already exists", plural(&apply.key.kind), apply.key.name);
                 Err(Failure::new(FailureReason::AlreadyExists, message))
             }
             ApplyMode::Create => self.apply(&apply.manifest, FIELD_MANAGER, apply.dry_run),
@@ -322,7 +322,7 @@ impl SimulatedCluster {
         if crate::tracking::is_terminating(live) && self.store.get(key).is_none() {
             let message = format!(
                 "{} {:?} is forbidden: unable to create new content in namespace {} because it is being terminated",
-                plural(key),
+                plural(&key.kind),
                 key.name,
                 key.namespace
             );
@@ -344,12 +344,13 @@ impl SimulatedCluster {
 
 fn not_found(key: &ResourceKey) -> Failure {
     let group = if key.group.is_empty() { String::new() } else { format!(".{}", key.group) };
-    Failure::new(FailureReason::NotFound, format!("{}{group} {:?} not found", plural(key), key.name))
+    Failure::new(FailureReason::NotFound, format!("{}{group} {:?} not found", plural(&key.kind), key.name))
 }
 
-/// Returns an approximate plural resource name for error messages.
-fn plural(key: &ResourceKey) -> String {
-    let kind = key.kind.to_lowercase();
+/// Returns the plural resource name of a kind by the regular rules of English.
+#[must_use]
+pub fn plural(kind: &str) -> String {
+    let kind = kind.to_lowercase();
     match kind.strip_suffix('y') {
         Some(stem) if !kind.ends_with("ay") => format!("{stem}ies"),
         _ if kind.ends_with('s') => format!("{kind}es"),

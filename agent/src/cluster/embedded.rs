@@ -384,7 +384,7 @@ fn discovery_of(kinds: &Kinds) -> Discovery {
             group: kind.group.clone(),
             version: version.to_owned(),
             kind: kind.kind.clone(),
-            plural: kind.kind.to_lowercase(),
+            plural: windlass_engine::sim::plural(&kind.kind),
             namespaced: scope == Scope::Namespaced,
             watchable: true,
         })

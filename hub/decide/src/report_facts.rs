@@ -20,6 +20,8 @@ pub struct ReportFacts {
     pub reasons: Vec<Reason>,
     /// The Applications and ApplicationSets that differ from the manifests of this parent.
     pub outdated_children: BTreeSet<ObjectKey>,
+    /// Those that its manifests no longer contain.
+    pub removed_children: BTreeSet<ObjectKey>,
 }
 
 impl ReportFacts {
@@ -39,6 +41,7 @@ impl ReportFacts {
                 .filter(|kind| detail.conditions.iter().any(|it| it.kind == *kind))
                 .collect(),
             outdated_children: outdated.filter_map(child).collect(),
+            removed_children: detail.resources.iter().filter(|it| it.requires_pruning).filter_map(child).collect(),
             reasons: reported_blockers(detail.blockers, &detail.conditions).iter().map(|it| it.reason).collect(),
         }
     }

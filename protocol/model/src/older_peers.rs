@@ -4,10 +4,11 @@
 //! field. The phrases therefore cannot be reworded.
 
 use crate::{
+    manifest::ResourceKey,
     permitted::NotPermitted,
     status::{
-        API_SERVER_UNREACHABLE, CONSENT_AWAITED, ComparisonReason, DRY_RUN, HOOK_AWAITED, HOOK_STUCK, PRUNE_AWAITED,
-        PruneSkipReason, UNFINISHED, UNREAD, UNVERIFIED, conditions,
+        API_SERVER_UNREACHABLE, CONSENT_AWAITED, ComparisonReason, DRY_RUN, HOOK_AWAITED, HOOK_STUCK, MAY_HAVE_MOVED,
+        PRUNE_AWAITED, PruneSkipReason, UNFINISHED, UNREAD, UNVERIFIED, conditions,
     },
 };
 
@@ -39,6 +40,16 @@ impl OperationWait {
 #[must_use]
 pub fn awaits_prune(message: &str) -> bool {
     message.contains(PRUNE_AWAITED)
+}
+
+/// Returns the resource for whose receiver a sync or a deletion with this message waits. Both report their progress in
+/// released bincode types.
+#[must_use]
+pub fn awaited_move(message: &str) -> Option<ResourceKey> {
+    let mut words = message.split_once(MAY_HAVE_MOVED)?.0.rsplit(' ');
+    let mut pair = || words.next().map(|word| word.split_once('/').unwrap_or(("", word)));
+    let ((namespace, name), (group, kind)) = (pair()?, pair()?);
+    Some(ResourceKey { group: group.into(), kind: kind.into(), namespace: namespace.into(), name: name.into() })
 }
 
 /// Returns whether a running operation with this message cannot reach the API server. An error that the server returns

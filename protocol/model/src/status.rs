@@ -40,6 +40,8 @@ pub const CONSENT_AWAITED: &str = "Waiting for pruning confirmation of";
 /// The phrase in the operation message of a sync whose write conflicts with a resource that waits to be pruned.
 /// [`crate::older_peers`] reads it.
 pub const PRUNE_AWAITED: &str = "needs the prune of";
+/// The phrase after a resource's key in the message of a sync or a deletion that waits for a receiver of that resource.
+pub const MAY_HAVE_MOVED: &str = ": the resource may have moved to ";
 /// The phrase in the error of a request that did not reach the API server.
 pub const API_SERVER_UNREACHABLE: &str = "the API server cannot be reached";
 

@@ -55,6 +55,16 @@ fn unknown_manifests_stop_only_the_deletion_of_a_related_application() {
 }
 
 #[test]
+fn a_deletion_keeps_only_data_for_more_than_an_hour() {
+    let name = NamespacedName::new("argocd", "other");
+    let other = [Neighbour { is_near: true, unknown_reason: Some(NeverRendered), ..unrelated(&name) }];
+    for is_data in [false, true] {
+        let owner = DeletingApplication { deleting_for: Some(STATELESS_WAIT_MAX), ..deleting(is_data) };
+        assert_eq!(beside(owner, &other).is_err(), is_data);
+    }
+}
+
+#[test]
 fn no_deletion_takes_a_kept_resource_with_it() {
     let (name, kept) = (NamespacedName::new("argocd", "other"), object("shop"));
     let other = [Neighbour { keeps: Some(&kept), ..unrelated(&name) }];

@@ -61,6 +61,10 @@ impl LargePrune {
                 new.insert(key.clone());
             }
         }
+        // The rest of a large prune is an ordinary one, for example after another Application has taken over the claim.
+        if !prune::is_over_budget(&view.inputs.environment.settings, &resources, 0) {
+            new.append(&mut resources);
+        }
         // An approval that nobody gives does not stop the small prunes of later commits.
         if prune::is_over_budget(&view.inputs.environment.settings, &new, managed.saturating_sub(resources.len())) {
             resources.append(&mut new);
@@ -72,6 +76,7 @@ impl LargePrune {
     pub(super) fn size(&self) -> String {
         match (self.resources.len(), self.managed) {
             (count, managed) if count.saturating_mul(2) > managed => format!("{count} of {managed} objects"),
+            (1, _) => "1 object".to_owned(),
             (count, _) => format!("{count} objects"),
         }
     }

@@ -34,10 +34,13 @@ pub(super) fn group<'a>(
         }
     }
     let now = view.inputs.time.offset.apply(view.inputs.polled_at).rfc3339();
+    let needs_approval = groups.iter().any(|group| Override::of(group.reason) == Override::Approval);
     for group in &mut groups {
         let known = earlier.iter().find(|known| is_same(known, group));
         group.since = known.map_or_else(|| Some(now.clone()), |known| known.since.clone());
-        group.command = command(view, group.reason, &group.resources);
+        // A sync with only `--prune` would fail on the other wait.
+        let is_enough = !needs_approval || Override::of(group.reason) != Override::Prune;
+        group.command = command(view, group.reason, &group.resources).filter(|_| is_enough);
     }
     groups
 }

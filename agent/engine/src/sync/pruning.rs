@@ -85,7 +85,7 @@ impl PruneGuard {
             view.cache.inventory().contains_key(key) && !comparison.desires(key) && !is_gone
         };
         self.blocked.retain(|key, _| is_left(key));
-        self.blockers.retain(|blocker| blocker.resources.iter().any(is_left));
+        self.blockers.retain(|blocker| record.running.is_none() || blocker.resources.iter().any(is_left));
         record.update(|point| {
             let lists = [&mut point.waiting_prunes, &mut point.large_prune].into_iter();
             let forget = |keys: &mut BTreeSet<ResourceKey>| keys.extract_if(.., |key| !is_left(key)).count();
@@ -94,7 +94,12 @@ impl PruneGuard {
         if record.running.is_none() {
             let is_shown = |key: &ResourceKey| !view.cache.object(key).is_some_and(prune::ignores_extraneous);
             let found = self.decide_all(view, record, comparison, released).filter(|(key, _)| is_shown(key));
-            self.blockers = prune_blockers::group(view, found, &self.blockers);
+            let pruned = view
+                .cache
+                .orphans(comparison)
+                .filter(|(key, live)| tracking::is_terminating(&live.object) && is_shown(key));
+            let pruned = pruned.map(|(key, _)| (key, vec![Blocker::of(Reason::Terminating)]));
+            self.blockers = prune_blockers::group(view, found.chain(pruned), &self.blockers);
         }
     }
 

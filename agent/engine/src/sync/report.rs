@@ -7,7 +7,11 @@ use windlass_model::{
     resource::SKIP_RECONCILE_ANNOTATION,
     secret_references::REFERENCES_ANNOTATION,
     secrets,
-    status::{Condition, HealthStatus, OperationPhase, ResourceStatus, SyncStatus, blocker::Blocker, conditions},
+    status::{
+        Condition, HealthStatus, OperationPhase, ResourceStatus, SyncStatus,
+        blocker::{Blocker, Ending, Reason},
+        conditions,
+    },
 };
 use windlass_protocol::message::{OperationReport, SyncResultResource};
 
@@ -39,6 +43,9 @@ use crate::{
     status::{DeletionProgress, ListEntry, ResourceEntry as _, ResourceList, StatusView},
     tracking,
 };
+
+/// The maximum number of characters in the blocker of a retried sync, whose message lists the error of each resource.
+const RETRY_MESSAGE_MAX: usize = 2_000;
 
 const UNMANAGED_SECRET: &str = "the Secret exists in the cluster, but this Application does not manage it yet, so it \
      is reported as different";
@@ -135,6 +142,12 @@ impl Reporter<'_> {
             }
         }
         blockers.extend(wait.cloned());
+        // Unlike the operation's message, a blocker is not shortened in the middle.
+        let retried = self.operations.is_retrying(self.record).then(|| self.operation_report()).flatten();
+        blockers.extend(retried.map(|operation| {
+            let message: String = operation.message.chars().take(RETRY_MESSAGE_MAX).collect();
+            Blocker { ends: Ending::Automatically, ..Blocker::new(Reason::SyncRetrying, message) }
+        }));
         if self.deletion.is_some() { Vec::new() } else { blockers }
     }
 

@@ -232,3 +232,24 @@ fn a_write_that_needs_a_waiting_prune_waits_with_it() {
     driver.run(MINUTE);
     assert_eq!((driver.phase().0, driver.status().sync), (OperationPhase::Succeeded, SyncStatus::Synced));
 }
+
+#[test]
+fn the_rest_of_a_large_prune_needs_no_approval() {
+    let mut driver = synced(ALL, &configs("old", 7));
+    driver.release(&configs("new", 7));
+    driver.run(MINUTE);
+    assert_eq!(deletions(&mut driver), [""; 0]);
+    driver.release(&[configs("new", 7), configs("old", 6)].concat());
+    driver.run(MINUTE);
+    assert_eq!(deletions(&mut driver), ["old6"]);
+}
+
+#[test]
+fn a_retried_sync_is_an_error() {
+    let mut driver = synced(ALL, &[config("a", "1")]);
+    driver.refuses = Some(("a", FailureReason::Invalid));
+    driver.release(&[config("a", "2")]);
+    driver.run(Millis(10_000));
+    let blockers = driver.status().blockers;
+    assert!(blockers.iter().any(|it| it.reason == Reason::SyncRetrying && it.error), "{blockers:?}");
+}

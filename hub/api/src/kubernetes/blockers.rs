@@ -28,7 +28,8 @@ pub(super) fn complete(
 ) -> Vec<Blocker> {
     let mut all = blockers::collect(owners, object, of_hub, of_agent);
     for blocker in &mut all {
-        blocker.message = wording::translate(&blocker.message).into_owned();
+        let command = format!("app delete {} ", object.0.name);
+        blocker.message = wording::translate(&blocker.message).replace("app delete NAME ", &command);
     }
     let flags = object.1.status_flags();
     if flags.has_pending_prune || flags.has_delayed_prune {

@@ -151,7 +151,7 @@ fn plan_behind(
         obstacle.map(|obstacle| obstacles.push(obstacle)).is_none()
     });
     report.waiting = obstacles.first().map(|first| waiting_message(state, first, obstacles.len() - 1));
-    let moved: Vec<String> = withdrawn.iter().filter(|it| it.body.is_some()).map(|it| it.name.clone()).collect();
+    let withheld: Vec<String> = withdrawn.iter().map(|it| it.name.clone()).collect();
     let withdrawals = Withdrawals::new(state, key, set, withdrawn, report.emptied(counts));
     report.problems = shortened(difference.problems);
     let mut plan = SetPlan { first: wanted, settled: difference.settled, dropped: Some(dropped), ..SetPlan::default() };
@@ -164,6 +164,7 @@ fn plan_behind(
     plan.is_applied = objection.is_none() || !stops_all;
     if let Some(why) = objection {
         report.require_approval(why, withdrawals.approval(), stops_all);
+        report.note_outdated(if stops_all { &difference.writes } else { &[] }, withheld);
     } else {
         let first = withdrawals.proposals();
         report.accept(counts, first.is_empty());
@@ -171,8 +172,6 @@ fn plan_behind(
     }
     if plan.is_applied {
         plan.writes = difference.writes;
-    } else {
-        report.note_outdated(&difference.writes, moved);
     }
     plan.report = report.writes(run);
     plan

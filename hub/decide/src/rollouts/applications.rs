@@ -130,12 +130,23 @@ impl RolloutView<'_> {
     pub(super) fn step_blocker(&self, reasons: [Reason; 2], step: usize, what: &str) -> Blocker {
         let [automatic, manual] = reasons;
         let approve = self.command(Decision::Approve);
-        match &self.rollout.wait {
-            Wait::Approval if step == self.rollout.step => {
-                self.blocker(manual, format!("{what}, which waits for an approval: run `{approve}`")).ended_by(approve)
+        let current = self.rollout.step_name();
+        let (reason, cause) = match (&self.rollout.stage, &self.rollout.wait) {
+            (Stage::Halted(_), _) => (manual, format!(", which has stopped at step {current}")),
+            (Stage::Undoing(_) | Stage::Ended(_), _) => (automatic, String::new()),
+            (_, Wait::Approval) => {
+                let at = if step == self.rollout.step { String::new() } else { format!(" of step {current}") };
+                let message = format!("{what}, which waits for an approval{at}: run `{approve}`");
+                return self.blocker(manual, message).ended_by(approve);
             }
-            _ => self.blocker(automatic, format!("{what}: run `windlass rollout explain {}` for details", self.name)),
-        }
+            (_, Wait::Window) => (automatic, format!(", which waits for the window of step {current}")),
+            (_, Wait::Soak(end)) => {
+                (automatic, format!(", which watches step {current} until {}", self.wall_at(*end).rfc3339()))
+            }
+            (_, wait) if wait.is_blocked() => (manual, format!(", which is blocked at step {current}")),
+            _ => (automatic, String::new()),
+        };
+        self.blocker(reason, format!("{what}{cause}: run `windlass rollout explain {}` for details", self.name))
     }
 }
 

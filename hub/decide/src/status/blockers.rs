@@ -15,7 +15,8 @@ use windlass_hub_core::{
 use windlass_model::{
     application_status::ApplicationStatus,
     ids::NamespacedName,
-    older_peers::OperationWait,
+    manifest::ResourceKey,
+    older_peers::{self, OperationWait},
     resource::{Kind, SKIP_RECONCILE_ANNOTATION},
     status::{
         OperationPhase, SyncStatus,
@@ -64,14 +65,16 @@ pub fn collect(
     blockers.extend(of_modes(state, name, record));
     let pending = inputs.agent_pending().zip(inputs.cluster);
     blockers.extend(pending.map(|(it, cluster)| of_cluster(Reason::AgentPending, it.message, &cluster.name)));
-    blockers.extend(owners.blocker(key, record));
+    let is_gated = blockers.iter().any(|it| it.reason == Reason::DeletionPending);
+    blockers.extend(owners.blocker(key, record).filter(|it| !is_gated || it.reason != Reason::RemovedFromGit));
     merge_reported(&mut blockers, of_agent);
     if let Some(assignment) = inputs.assignment {
-        blockers.extend(of_operation(name, assignment));
+        let operation = of_operation(name, assignment).filter(|operation| !is_repetition(operation, &blockers));
+        blockers.extend(operation);
         add_sync_wait(&mut blockers, (state, name), &inputs, assignment);
     }
     for blocker in blockers.iter_mut().filter(|it| it.command.is_none()) {
-        blocker.command = usual_command(blocker.reason, name);
+        blocker.command = usual_command(blocker, name);
     }
     blockers.sort_by_key(|blocker| blocker.reason);
     blockers
@@ -79,7 +82,7 @@ pub fn collect(
 
 /// Adds the agent's blockers, except those whose cause the hub has already described.
 fn merge_reported(blockers: &mut Vec<Blocker>, reported: Vec<Blocker>) {
-    let of_hub = blockers.len();
+    let (of_hub, lists_prunes) = (blockers.len(), reported.iter().any(|it| !it.resources.is_empty()));
     for blocker in reported {
         // Only the hub knows the Application that a prune waits for, and only the agent knows the resources.
         let is_same = |own: &&mut Blocker| match own.reason {
@@ -96,6 +99,28 @@ fn merge_reported(blockers: &mut Vec<Blocker>, reported: Vec<Blocker>) {
             None => blockers.push(blocker),
         }
     }
+    // The hub's wait keeps nothing if the agent lists only other reasons for the remaining resources.
+    blockers.retain(|it| !lists_prunes || !awaits_receiver(it) || !it.resources.is_empty());
+}
+
+const fn awaits_receiver(blocker: &Blocker) -> bool {
+    matches!(blocker.reason, Reason::UnknownReceiver | Reason::BrokenReceiver | Reason::EarlierStep)
+}
+
+/// Returns whether the blocker of a running sync has the same cause as one of `others`.
+fn is_repetition(operation: &Blocker, others: &[Blocker]) -> bool {
+    let awaits_move = older_peers::awaited_move(&operation.message).is_some();
+    let is_same = |other: &Blocker| other.reason == Reason::SyncRetrying || (awaits_move && awaits_receiver(other));
+    operation.reason == Reason::SyncRunning && others.iter().any(is_same)
+}
+
+/// Returns the command that deletes a resource of an Application, whatever its prune waits for.
+#[must_use]
+pub fn deletion_command(application: &NamespacedName, resource: &ResourceKey) -> String {
+    let ResourceKey { group, kind, namespace, name } = resource;
+    let flags = [("group", group), ("kind", kind), ("resource-namespace", namespace), ("resource-name", name)];
+    let flags = flags.iter().filter(|(_, value)| !value.is_empty()).map(|(flag, value)| format!(" --{flag} {value}"));
+    format!("windlass app delete-resource {application}{}", String::from_iter(flags))
 }
 
 /// Returns the blocker of an Application with the annotation `skip-reconcile`.
@@ -150,7 +175,7 @@ fn add_sync_wait(
     let offline = inputs.cluster.filter(|cluster| cluster.session.is_none()).map(|cluster| cluster.name.as_str());
     let is_explained = has(Reason::AgentPending) || has(Reason::AgentDisconnected);
     let is_air_gapped = state.on_agent(name).is_some_and(|it| state.offline_site(&it.cluster).is_some());
-    let has_cause = blockers.iter().any(|it| !it.reason.stops_only_prunes());
+    let has_cause = blockers.iter().any(|it| !it.reason.stops_only_prunes() && it.reason != Reason::OwnerFailing);
     let sync = format!("windlass app sync {name}");
     let found = match (offline, assignment.policy.automated) {
         _ if !is_out_of_sync && !is_requested => None,
@@ -176,9 +201,10 @@ fn add_sync_wait(
     blockers.extend(found);
 }
 
-/// Returns the command for a reason whose command needs only the Application's name.
-fn usual_command(reason: Reason, name: &NamespacedName) -> Option<String> {
-    match reason {
+/// Returns the command for a blocker that a condition stands for.
+fn usual_command(blocker: &Blocker, name: &NamespacedName) -> Option<String> {
+    match blocker.reason {
+        Reason::DeletionBlocked => older_peers::awaited_move(&blocker.message).map(|it| deletion_command(name, &it)),
         Reason::SyncFailed | Reason::RenderingChanged | Reason::UnappliedEdits => {
             Some(format!("windlass app sync {name}"))
         }

@@ -3,10 +3,7 @@
 use windlass_decide::rules::older_agents::may_have_older_agent;
 use windlass_engine::{Reconciler, StatusView, health, may_delete::Override};
 use windlass_hub_core::{State, app_of_apps::WaveState, state::AssignmentRecord};
-use windlass_model::{
-    manifest::ResourceKey,
-    status::{Condition, HealthStatus, OperationPhase, SyncStatus, blocker::Blocker, conditions},
-};
+use windlass_model::status::{Condition, HealthStatus, OperationPhase, SyncStatus, blocker::Blocker, conditions};
 use windlass_protocol::message::{Assignment, AssignmentReceipt, Detail, OperationReport};
 
 use super::{
@@ -71,13 +68,9 @@ fn merge_report(view: &mut StatusView, part: &AssignmentRecord, wave: WaveState<
 /// becomes a deletion.
 fn merge_blockers(view: &mut StatusView, mut blockers: Vec<Blocker>, mut conditions: Vec<Condition>) {
     for blocker in blockers.iter_mut().filter(|it| Override::of(it.reason) == Override::Approval) {
-        let Some(ResourceKey { group, kind, namespace, name }) = blocker.resources.first() else { continue };
-        let flags = [("group", group), ("kind", kind), ("resource-namespace", namespace), ("resource-name", name)];
-        let flags =
-            flags.iter().filter(|(_, value)| !value.is_empty()).map(|(flag, value)| format!(" --{flag} {value}"));
+        let Some(resource) = blocker.resources.first() else { continue };
         let shown = blocker.describe();
-        blocker.command =
-            Some(format!("windlass app delete-resource {}{}", view.application, String::from_iter(flags)));
+        blocker.command = Some(windlass_decide::status::blockers::deletion_command(&view.application, resource));
         conditions.iter_mut().filter(|it| it.message == shown).for_each(|it| it.message = blocker.describe());
     }
     view.blockers.extend(blockers);

@@ -82,7 +82,11 @@ impl BlockingObject {
             let bare = word.trim_end_matches(|it| is_separator(it) || it == '.');
             if bare == name { word.replacen(bare, HIDDEN, 1) } else { word.to_owned() }
         };
-        text.split_inclusive(is_separator).map(hide).collect()
+        let hidden: String = text.split_inclusive(is_separator).map(hide).collect();
+        match hidden.rsplit_once(": run `") {
+            Some((cause, command)) if command.contains(HIDDEN) => format!("{cause}: ask an administrator"),
+            _ => hidden,
+        }
     }
 }
 
@@ -184,5 +188,6 @@ mod tests {
             shop.hide_in("argocd/shop, `sync argocd/shop-east`, argocd/shop.x and argocd/shop."),
             "(name hidden), `sync argocd/shop-east`, argocd/shop.x and (name hidden)."
         );
+        assert_eq!(shop.hide_in("it waits: run `sync argocd/shop`"), "it waits: ask an administrator");
     }
 }

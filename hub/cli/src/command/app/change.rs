@@ -50,7 +50,16 @@ pub(crate) struct PatchResource {
 pub(super) async fn delete(client: &Client, options: DeleteResource, output: &mut Output) -> Result<()> {
     let address = app_path(&client.qualified(&options.name));
     let app = client.get(&address).await?;
-    for resource in selected_resources(&options.chosen, &app, options.all)? {
+    // An Application that is being deleted no longer lists its resources.
+    let ResourceSelection { group, kind, resource_name, resource_namespace } = &options.chosen;
+    let named =
+        serde_json::json!({"group": group, "kind": kind, "namespace": resource_namespace, "name": resource_name});
+    let is_unlisted =
+        json::at(&app, &["metadata", "deletionTimestamp"]).is_some() && kind.is_some() && resource_name.is_some();
+    let listed = selected_resources(&options.chosen, &app, options.all);
+    for resource in
+        if is_unlisted && options.chosen.matching_resources(&app).is_empty() { vec![&named] } else { listed? }
+    {
         let (orphan, force) = (options.orphan, options.force);
         let query = format!("{}&orphan={orphan}&force={force}", query(resource, "resourceName"));
         client.delete(&format!("{address}/managedresources?{query}"), &Value::Null).await?;

@@ -40,9 +40,7 @@ impl Renders {
         let objects = state.objects(Kind::Application, None).chain(state.objects(Kind::ApplicationSet, None));
         let by_parents = objects.filter_map(|(key, record)| {
             let parent = ObjectKey::application(record.parent(state.control_namespace())?);
-            // A child that its parent does not prune keeps deploying.
-            let is_pruned = state.assignment(&parent.name)?.policy.automated.is_some_and(|it| it.prune);
-            (is_pruned && !self.children.get(&parent)?.1.contains(key)).then(|| key.clone())
+            (!self.children.get(&parent)?.1.contains(key)).then(|| key.clone())
         });
         let mut all: BTreeSet<ObjectKey> = self.dropped(state).map(|(key, ..)| key).chain(by_parents).collect();
         for (claimed, _) in self.claims() {

@@ -133,13 +133,13 @@ impl<'a> SetReport<'a> {
         self.annotate(WITHHELD_ANNOTATION, Some(approval));
     }
 
-    /// Records that these writes and moves do not happen.
-    pub(super) fn note_outdated(&mut self, writes: &[Write], moves: impl IntoIterator<Item = String>) {
+    /// Records that these writes do not happen, and neither do the moves or deletions of the `withheld` Applications.
+    pub(super) fn note_outdated(&mut self, writes: &[Write], withheld: impl IntoIterator<Item = String>) {
         let updated = writes.iter().filter_map(|write| match write {
             Write::Replace { key, .. } => Some(key.name.name.clone()),
             _ => None,
         });
-        self.outdated.extend(updated.chain(moves));
+        self.outdated.extend(updated.chain(withheld));
     }
 
     /// Records that the run waits for a resume. An approval from before the hold is removed.

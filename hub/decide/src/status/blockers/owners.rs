@@ -4,8 +4,9 @@ use std::{collections::BTreeMap, fmt, sync::OnceLock};
 
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_hub_core::{ObjectKey, ObjectRecord, State};
+use windlass_hub_core::{ObjectKey, ObjectRecord, State, state::AssignmentRecord};
 use windlass_model::{
+    ids::NamespacedName,
     resource::{Kind, WITHHELD_ANNOTATION},
     status::{
         SyncStatus,
@@ -55,8 +56,11 @@ impl<'a> Owners<'a> {
         let sets = self.state.objects(Kind::ApplicationSet, None).filter_map(|(key, set)| {
             let own = set.status_flags().has_outdated_applications.then(|| of_set(key, &set.value()));
             // A new spec of the ApplicationSet need not change each of its Applications.
-            let inherited =
-                || Some((Blocker { reason: Reason::OwnerFailing, ..self.of_parent(key, set)? }, Vec::new()));
+            let inherited = || {
+                let blocker = self.of_parent(key, set)?;
+                let reason = if blocker.reason == Reason::OwnerPending { Reason::OwnerFailing } else { blocker.reason };
+                Some((Blocker { reason, ..blocker }, Vec::new()))
+            };
             own.or_else(inherited).map(|found| (set.uid.clone(), found))
         });
         sets.collect()
@@ -65,22 +69,41 @@ impl<'a> Owners<'a> {
     fn of_parent(&self, key: &ObjectKey, record: &ObjectRecord) -> Option<Blocker> {
         let name = record.parent(self.state.control_namespace())?;
         let parent = self.state.object(&ObjectKey::application(name)).filter(|_| *name != key.name)?;
-        let (inputs, kind) = (self.state.status_inputs(name, &parent.uid), Kind::Application.info().name);
-        if inputs.is_failing() {
-            let message = format!("the parent {name} cannot be rendered, so Git may have a change of {key}");
-            return Some(Blocker::new(Reason::OwnerFailing, message).caused_by(kind, name));
+        let inputs = self.state.status_inputs(name, &parent.uid);
+        let problem = match super::is_paused(parent) {
+            _ if inputs.is_failing() => Some("cannot be rendered"),
+            true => Some("is paused"),
+            false => parent.status_flags().has_error.then_some("has an error"),
+        };
+        let is_known = inputs.sync() == SyncStatus::OutOfSync && !inputs.is_failing();
+        let known = inputs.assignment.filter(|_| is_known).and_then(|it| self.unapplied_change(key, (name, it)));
+        let unknown = || {
+            let message = format!("the parent {name} {}, so Git may have a change of {key}", problem?);
+            Some(Blocker::new(Reason::OwnerFailing, message))
+        };
+        Some(known.or_else(unknown)?.caused_by(Kind::Application.info().name, name))
+    }
+
+    /// Returns the blocker of a child that differs from the target of its parent.
+    fn unapplied_change(
+        &self,
+        key: &ObjectKey,
+        (name, parent): (&NamespacedName, &AssignmentRecord),
+    ) -> Option<Blocker> {
+        let (target, receipt) = parent.target.as_ref().zip(parent.receipt.as_ref())?;
+        let (facts, see) = (self.content.report_facts(&receipt.detail?)?, format!("see `windlass app explain {name}`"));
+        if facts.removed_children.contains(key) {
+            let message = format!("Git no longer contains {key}, and the parent {name} has not pruned it: {see}");
+            return Some(Blocker::new(Reason::RemovedFromGit, message));
         }
-        let assignment = inputs.assignment.filter(|_| inputs.sync() == SyncStatus::OutOfSync)?;
-        let target = assignment.target.as_ref()?;
         // Once the parent has synced its target, a difference is an edit of the child.
-        let receipt = assignment.receipt.as_ref().filter(|it| it.applied != Some(target.digest))?;
-        self.content.report_facts(&receipt.detail?).filter(|facts| facts.outdated_children.contains(key))?;
-        let message = format!(
-            "the parent {name} has not applied the change of {key} in revision {}: see `windlass app explain {name}`",
-            target.revision
-        );
-        let command = assignment.policy.automated.is_none().then(|| format!("windlass app sync {name}"));
-        Some(Blocker { command, ..Blocker::new(Reason::OwnerPending, message).caused_by(kind, name) })
+        (receipt.applied != Some(target.digest) && facts.outdated_children.contains(key)).then(|| {
+            let revision = &target.revision;
+            let message =
+                format!("the parent {name} has not applied the change of {key} in revision {revision}: {see}");
+            let command = parent.policy.automated.is_none().then(|| format!("windlass app sync {name}"));
+            Blocker { command, ..Blocker::new(Reason::OwnerPending, message) }
+        })
     }
 }
 
@@ -92,7 +115,7 @@ fn of_set(key: &ObjectKey, set: &Value) -> (Blocker, Vec<String>) {
     let (reason, problem) = if names.is_empty() {
         (Reason::OwnerFailing, "does not update its Applications, so Git may have a change of this one")
     } else {
-        (Reason::OwnerPending, "has not updated this Application")
+        (Reason::OwnerPending, "has not updated or deleted this Application")
     };
     let (name, kind) = (&key.name, key.kind.info().name);
     let needs_approval = json::at(set, &["metadata", "annotations", WITHHELD_ANNOTATION]).is_some();

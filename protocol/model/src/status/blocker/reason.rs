@@ -46,6 +46,7 @@ reasons! {
     UnverifiedSignature, Error, UNVERIFIED_SIGNATURE, "the revision has not passed the project's signature verification";
     InvalidDependency, Error, DEPENDENCY_ERROR, "a dependency is invalid or missing, or forms a cycle";
     SyncFailed, Error, SYNC_ERROR, "the last sync of the revision has not succeeded";
+    SyncRetrying, Error, "", "an attempt of the running sync has failed, and the sync is retried";
     Quarantined, User, QUARANTINED, "the revision was rolled back, or its rollout was aborted";
     RolledBackAtSite, User, ROLLED_BACK_AT_SITE, "the agent of an air-gapped cluster has rolled back the revision";
     Paused, User, "ReconcileSkipped", "the Application or its Cluster has the annotation skip-reconcile";
@@ -57,7 +58,7 @@ reasons! {
     ExportNeeded, User, "", "the cluster is air-gapped, so the change needs an export and then a report";
     AgentTooOld, User, AGENT_UPGRADE_REQUIRED, "the agent lacks a feature that the Application needs";
     OwnerPending, User, "", "Git has a change of this Application that its ApplicationSet or parent has not made";
-    OwnerFailing, Wait, "", "the ApplicationSet or parent fails, so Git may have a change of this Application";
+    OwnerFailing, Wait, "", "the ApplicationSet or parent fails or is paused, so Git may have a change of this Application";
     Throttled, Wait, THROTTLED, "the hub renders the project's changes in the background";
     RenderingChanged, User, RENDERING_CHANGED, "a Windlass upgrade has changed the rendered manifests";
     UnappliedEdits, User, UNAPPLIED_EDITS, "resources lack edits from before an upgrade or a cutover";
@@ -89,6 +90,8 @@ reasons! {
     ReceiverLoading, Wait, PRUNE_BLOCKED, "the agent does not have the manifests of another Application yet";
     KeptContents, Wait, PRUNE_BLOCKED, "the Namespace or CRD has a resource that an Application has not pruned";
     ForeignContents, User, PRUNE_BLOCKED, "the Namespace has other claims, or the CRD has other objects";
+    Terminating, Wait, "", "the resource was pruned, and waits for its finalizers";
+    RemovedFromGit, User, "", "Git no longer contains this Application, and its parent has not pruned it";
 }
 
 impl Reason {
