@@ -100,5 +100,5 @@ fn describe(block: WriteBlock) -> String {
             checkpoint.0, checkpoint.1, lease.0, lease.1
         ),
     };
-    format!("the agent does not write to the cluster because {reason}")
+    format!("{} because {reason}", windlass_model::status::WRITE_WITHHELD)
 }

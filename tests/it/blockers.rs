@@ -15,7 +15,12 @@ use crate::fleet::{Fleet, automated, parts};
 fn every_wait_has_a_blocker_and_a_way_out() -> Result<()> {
     scenario(async {
         let mut fleet = Fleet::start(["east"]).await?;
-        parts(vec![("parent", Box::pin(check_parent(&fleet))), ("set", Box::pin(check_set(&fleet))), ("deletion", Box::pin(check_deletion(&fleet)))]).await?;
+        parts(vec![
+            ("parent", Box::pin(check_parent(&fleet))),
+            ("set", Box::pin(check_set(&fleet))),
+            ("deletion", Box::pin(check_deletion(&fleet))),
+        ])
+        .await?;
         Box::pin(check_steps(&mut fleet)).await
     })
 }
@@ -58,7 +63,9 @@ async fn check_parent(fleet: &Fleet) -> Result<()> {
         let child = fleet.application(name, &repository, path, automated(true, true))?;
         repository.write(&format!("apps/{name}.json"), &child.to_string())
     };
-    ["one", "two"].into_iter().try_for_each(|directory| write_map(&repository, directory, directory))?;
+    [("one", "one"), ("two", "one"), ("two", "two")]
+        .into_iter()
+        .try_for_each(|(at, name)| write_map(&repository, at, name))?;
     [("kept", "one"), ("gone", "one"), ("typo", "one")]
         .into_iter()
         .try_for_each(|(name, path)| write_child(name, path))?;
@@ -82,7 +89,7 @@ async fn check_parent(fleet: &Fleet) -> Result<()> {
         fleet.hub.windlass(&["app", "list", "--waiting", "--sync-status", "synced", "-o", "name"]).await?;
     ensure!(listed.contains("argocd/kept") && !listed.contains("argocd/family"), "{listed}");
     until_blocked(fleet, "gone", Reason::RemovedFromGit).await?;
-    follow(fleet, &blocker(fleet, "family", Reason::PruneDisabled).await?).await?;
+    follow(fleet, &blocker(fleet, "family", Reason::ManualSync).await?).await?;
     fleet.hub.look.until_gone("applications", "argocd", "gone").await?;
     fleet.hub.settled("kept", &second).await?;
     ensure!(fleet.hub.windlass(&["app", "wait", "kept"]).await?.0 == 0);
@@ -109,7 +116,7 @@ async fn check_set(fleet: &Fleet) -> Result<()> {
     let found = blocker(fleet, "set-b", Reason::OwnerPending).await?;
     let other = fleet.hub.settled("set-a", &commit).await?;
     ensure!(ApplicationStatus::of(&other).blockers().is_empty(), "{}", other["status"]);
-    follow(fleet, &found).await?;
+    follow(fleet, &Blocker { command: found.command.map(|command| command + " --yes"), ..found }).await?;
     fleet.first()?.look.until("configmaps", "set-moved", "one", |_| Ok(())).await?;
 
     let mut smaller = set("set-moved")?;
@@ -121,20 +128,23 @@ async fn check_set(fleet: &Fleet) -> Result<()> {
 /// The deletion of an Application keeps its claim beside a broken one, until a user deletes the claim.
 async fn check_deletion(fleet: &Fleet) -> Result<()> {
     let repository = fleet.repository("deletion")?;
+    let metadata = json!({"name": "data", "finalizers": ["example.com/keep"]});
     let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
-    let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}, "spec": spec});
+    let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": spec});
     repository.write("db/claim.json", &claim.to_string())?;
-    let commit = repository.commit_and_push("first")?;
+    repository.commit_and_push("first")?;
     for (name, path) in [("db", "db"), ("db-typo", "missing")] {
         let mut application = fleet.application(name, &repository, path, automated(true, true))?;
         application["spec"]["destination"]["namespace"] = json!("db");
         fleet.hub.apply(&application).await?;
     }
-    fleet.hub.settled("db", &commit).await?;
+    let look = &fleet.first()?.look;
+    look.until("persistentvolumeclaims", "db", "data", |_| Ok(())).await?;
     until_blocked(fleet, "db-typo", Reason::ComparisonFailed).await?;
     ensure!(fleet.hub.windlass(&["app", "delete", "db", "--yes"]).await?.0 == 0);
     follow(fleet, &blocker(fleet, "db", Reason::DeletionBlocked).await?).await?;
-    fleet.hub.look.until_gone("applications", "argocd", "db").await
+    let is_deleted = |claim: &Value| claim["metadata"].get("deletionTimestamp").map(drop).context("the claim stays");
+    look.until("persistentvolumeclaims", "db", "data", is_deleted).await.map(drop)
 }
 
 /// Production keeps a resource for as long as staging does, also across a restart of the hub.
@@ -150,7 +160,8 @@ async fn check_steps(fleet: &mut Fleet) -> Result<()> {
         "metadata": {"name": "steps", "namespace": "argocd"}, "spec": {"minReady": "0s", "steps": steps}});
     let project = |name: &str, namespace: &str| {
         json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": {"name": name, "namespace": "argocd"},
-            "spec": {"sourceRepos": ["*"], "destinations": [{"name": "*", "server": "*", "namespace": namespace}]}})
+            "spec": {"sourceRepos": ["*"], "destinations": [{"name": "*", "server": "*", "namespace": namespace}],
+                "clusterResourceWhitelist": [{"group": "", "kind": "Namespace"}]}})
     };
     let mut gated = project("shop", "*");
     gated["metadata"]["annotations"] = json!({ROLLOUT_POLICY_ANNOTATION: "steps"});

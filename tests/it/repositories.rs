@@ -187,7 +187,7 @@ async fn signed(desk: &Fixture) -> Result<()> {
     desk.windlass(&format!("gpg rm {ann}"))?.expect_success()?;
     desk.shows("app get signed", "is not in argocd-gpg-keys-cm").await?;
     desk.windlass("proj windows delete default 0 --yes")?.expect_success()?;
-    desk.shows("app get signed", "nothing new is applied").await?;
+    desk.shows("app get signed -o json", "nothing new is applied").await?;
     desk.windlass(&format!("app sync signed --revision {good}"))?.expect_failure(&["is not in argocd-gpg-keys-cm"])?;
     desk.runs("signed", "blue").await?;
     desk.windlass(&format!("proj remove-signature-key default {}", &ann[24..]))?.expect_success()?;

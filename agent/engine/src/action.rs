@@ -14,6 +14,7 @@ use windlass_model::{
     status::blocker::{Blocker, Reason},
 };
 
+pub use crate::options::ApplyMode;
 use crate::{discovery::GroupKind, may_delete::DeletePermit, metadata::Metadata, packed::Packed, resume::ResumePoint};
 
 /// The ID of an action, unique within one [`crate::Reconciler`].
@@ -161,23 +162,6 @@ impl<O> fmt::Debug for Apply<O> {
             .field("dry_run", &self.dry_run)
             .finish_non_exhaustive()
     }
-}
-
-/// The method used to write an object.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ApplyMode {
-    /// Forced server-side apply with the field manager `windlass`.
-    ServerSide,
-    /// A three-way merge with the last-applied annotation, as `kubectl apply` does (`ServerSideApply=false`).
-    ClientSide,
-    /// Creates the object, or replaces it completely if it exists (`Replace=true`).
-    Replace,
-    /// Deletes the object, waits until it is gone, and creates it again. Used for `Replace=true,Force=true`, and for a
-    /// forced change of an immutable field.
-    Recreate(Box<DeletionCause>),
-    /// Creates the object. If it exists, the action fails with [`FailureReason::AlreadyExists`] and the engine reads
-    /// the object.
-    Create,
 }
 
 /// Whether a write is a dry run.

@@ -1,9 +1,28 @@
 //! Sync options from the Application, the operation and the resource. A resource's own options take precedence.
 
-use crate::{action::ApplyMode, metadata::Metadata};
+use windlass_model::deletion_cause::DeletionCause;
+
+use crate::metadata::Metadata;
 
 /// The annotation that contains a resource's own sync options.
 pub const OPTIONS_ANNOTATION: &str = "argocd.argoproj.io/sync-options";
+
+/// The method used to write an object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ApplyMode {
+    /// Forced server-side apply with the field manager `windlass`.
+    ServerSide,
+    /// A three-way merge with the last-applied annotation, as `kubectl apply` does (`ServerSideApply=false`).
+    ClientSide,
+    /// Creates the object, or replaces it completely if it exists (`Replace=true`).
+    Replace,
+    /// Deletes the object, waits until it is gone, and creates it again. Used for `Replace=true,Force=true`, and for a
+    /// forced change of an immutable field.
+    Recreate(Box<DeletionCause>),
+    /// Creates the object. If it exists, the action fails with [`crate::FailureReason::AlreadyExists`] and the engine reads
+    /// the object.
+    Create,
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SyncOptions {

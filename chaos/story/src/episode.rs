@@ -19,8 +19,8 @@ use crate::{
     promises::{OBLIGATION_DEADLINE, PROMISES, Promise, Record, Timing, Violation, is_converged},
     script::Script,
     teams::Teams,
-    untidy::Kiosk,
     world::World,
+    world::untidy::Kiosk,
 };
 
 /// The time that the fleet has to converge, at the start and at the end of an episode.

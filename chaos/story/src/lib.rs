@@ -27,7 +27,6 @@ mod script;
 mod site;
 mod team_setup;
 mod teams;
-mod untidy;
 mod views;
 mod worker;
 mod world;

@@ -15,6 +15,8 @@ use crate::{
     worker::PodSpec,
 };
 
+/// The directory, project and namespace of the broken Applications that nobody repairs.
+pub(crate) const ATTIC: &str = "attic";
 pub(crate) const ARGO: &str = "argoproj.io/v1alpha1";
 const POLICY_ANNOTATION: &str = "windlass.io/rollout-policy";
 const LOCAL_SERVER: &str = "https://kubernetes.default.svc";
@@ -63,6 +65,11 @@ pub(crate) struct Manifests {
     pub(crate) url: String,
 }
 
+/// Returns a kustomization that names a missing file.
+pub(crate) fn typo() -> (String, Value) {
+    (format!("{ATTIC}/kustomization.yaml"), json!({"resources": ["deploymnet.yaml"]}))
+}
+
 impl Manifests {
     /// Returns the content of every file in the repository.
     pub(crate) fn files(&self, blueprint: &Blueprint) -> BTreeMap<String, String> {
@@ -71,7 +78,7 @@ impl Manifests {
             ("database/database.yaml".to_owned(), deployment("database", &blueprint.database, 1)),
             ("hub/notes.txt".to_owned(), json!("The parent deploys this directory.")),
             ("notes.txt".to_owned(), json!(blueprint.notes)),
-            crate::untidy::typo(),
+            typo(),
         ];
         let templates = [
             ("web", Some(deployment("web", &blueprint.web, blueprint.replicas))),

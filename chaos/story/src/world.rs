@@ -1,5 +1,7 @@
 //! The processes, the repository and the declared state of an episode, with the operations that actions are made of.
 
+pub(crate) mod untidy;
+
 use std::{
     collections::BTreeMap,
     path::PathBuf,
@@ -13,6 +15,7 @@ use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 use windlass_test_host::{Programs, START_DEADLINE, Workdir, wait_until};
 
+use self::untidy::Kiosk;
 use crate::{
     Options,
     blueprint::{Blueprint, FIRST_CLUSTERS, Layout},
@@ -26,7 +29,6 @@ use crate::{
     repository::Repository,
     site::{Launcher, Site},
     teams::Teams,
-    untidy::{self, Kiosk},
     views::{ApplicationView, RolloutView, items, text},
 };
 

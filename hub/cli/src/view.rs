@@ -456,12 +456,16 @@ mod tests {
                 "https://git/x",
                 "overlays/eu",
                 "main",
-                "0123456"
+                "0123456",
+                "<none>"
             ]
         );
         assert_eq!(row.len(), APP_COLUMNS.len() + APP_COLUMNS_WIDE.len());
         let bare = app_row(&json!({"metadata": {"namespace": "a", "name": "b"}}));
-        assert_eq!(bare, ["a/b", "", "", "default", "Unknown", "Unknown", "Manual", "<none>", "", "", "", ""]);
+        assert_eq!(
+            bare,
+            ["a/b", "", "", "default", "Unknown", "Unknown", "Manual", "<none>", "", "", "", "", "<none>"]
+        );
     }
 
     #[test]

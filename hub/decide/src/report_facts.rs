@@ -22,6 +22,8 @@ pub struct ReportFacts {
     pub outdated_children: BTreeSet<ObjectKey>,
     /// Those that its manifests no longer contain.
     pub removed_children: BTreeSet<ObjectKey>,
+    /// Whether the Application has a resource that its manifests no longer contain.
+    pub requires_pruning: bool,
 }
 
 impl ReportFacts {
@@ -41,6 +43,7 @@ impl ReportFacts {
                 .filter(|kind| detail.conditions.iter().any(|it| it.kind == *kind))
                 .collect(),
             outdated_children: outdated.filter_map(child).collect(),
+            requires_pruning: detail.resources.iter().any(|it| it.requires_pruning),
             removed_children: detail.resources.iter().filter(|it| it.requires_pruning).filter_map(child).collect(),
             reasons: reported_blockers(detail.blockers, &detail.conditions).iter().map(|it| it.reason).collect(),
         }

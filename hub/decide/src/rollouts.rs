@@ -30,7 +30,7 @@ mod wanted_removals;
 
 pub(crate) use self::{
     agents::{add_agent_rules, has_no_attributed_failure, site_rules},
-    applications::blocker,
+    applications::{add_current_wait, blocker},
     controller::Preview,
     diff::diff_identity,
     explain::explain,

@@ -54,6 +54,12 @@ pub trait Fleet {
     /// Returns the Applications whose deletion must pass the gates, each with the commit that dropped it.
     fn removals(&self) -> BTreeMap<NamespacedName, String>;
 
+    /// Returns whether Git has dropped an Application that is not among [`Self::removals`]. Its deletion can still wait,
+    /// for example for an ApplicationSet's approval.
+    fn is_dropped_without_gates(&self, _application: &NamespacedName) -> bool {
+        false
+    }
+
     /// Returns whether every ApplicationSet and parent that could take a dropped Application over has been evaluated.
     fn knows_claims(&self) -> bool {
         true

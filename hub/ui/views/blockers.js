@@ -88,7 +88,8 @@ function blockerNotice(reason, all) {
 export function blockers({ status }, shown) {
   const all = asArray(status?.blockers);
   /** @param {Api.ApplicationCondition} condition */
-  const isExplained = ({ type, message = "" }) => all.some((it) => type === "SyncPending" || message.includes(it.message));
+  const isExplained = ({ type, message = "" }) =>
+    all.some((it) => type === "SyncPending" || type === "RolloutPending" || message.includes(it.message));
   const reasons = Map.groupBy(all, ({ reason }) => reason);
   const others = Map.groupBy(
     asArray(status?.conditions).filter((condition) => !isExplained(condition)),

@@ -8,7 +8,7 @@ use crate::{
     permitted::NotPermitted,
     status::{
         API_SERVER_UNREACHABLE, CONSENT_AWAITED, ComparisonReason, DRY_RUN, HOOK_AWAITED, HOOK_STUCK, MAY_HAVE_MOVED,
-        PRUNE_AWAITED, PruneSkipReason, UNFINISHED, UNREAD, UNVERIFIED, conditions,
+        PRUNE_AWAITED, PruneSkipReason, UNFINISHED, UNREAD, UNVERIFIED, WRITE_WITHHELD, conditions,
     },
 };
 
@@ -56,7 +56,7 @@ pub fn awaited_move(message: &str) -> Option<ResourceKey> {
 /// does not count, because the release may have caused it, for example with a broken webhook.
 #[must_use]
 pub fn awaits_api_server(message: &str) -> bool {
-    message.contains(API_SERVER_UNREACHABLE)
+    message.contains(API_SERVER_UNREACHABLE) || message.contains(WRITE_WITHHELD)
 }
 
 /// A cause of an operation's failure. One message can report several, because it lists the errors of all resources.

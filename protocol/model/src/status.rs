@@ -44,6 +44,8 @@ pub const PRUNE_AWAITED: &str = "needs the prune of";
 pub const MAY_HAVE_MOVED: &str = ": the resource may have moved to ";
 /// The phrase in the error of a request that did not reach the API server.
 pub const API_SERVER_UNREACHABLE: &str = "the API server cannot be reached";
+/// The phrase in the error of a write that the agent has not sent, for example because it cannot renew its Lease.
+pub const WRITE_WITHHELD: &str = "the agent does not write to the cluster";
 
 /// The marker in the operation message of a dry run. [`crate::older_peers`] reads it.
 pub const DRY_RUN: &str = "(dry run)";

@@ -8,7 +8,10 @@ use windlass_model::{
     resource::APPROVE_PRUNE_OPTION,
     status::{OperationPhase, SyncStatus, blocker::Reason, conditions},
 };
-use windlass_protocol::{message::Automated, rules::ApplicationRules};
+use windlass_protocol::{
+    message::{Automated, RetryPolicy},
+    rules::ApplicationRules,
+};
 
 use crate::{driver::*, rollback::claim};
 
@@ -83,7 +86,7 @@ fn an_unapproved_prune_prints_its_command_until_git_has_the_resource_again() {
     driver.release(&[config("a", "1")]);
     driver.run(MINUTE);
     let shown = messages(&driver, conditions::PRUNE_BLOCKED).join("");
-    assert!(shown.contains("--prune --approve-prune --resource :ConfigMap:default/old"), "{shown}");
+    assert!(shown.contains("`windlass app sync argocd/shop --prune --approve-prune`"), "{shown}");
     assert_eq!(driver.reconciler.blocked_prunes().count(), 0);
     driver.release(&[config("a", "2"), config("old", "1")]);
     driver.run(MINUTE);
@@ -247,8 +250,8 @@ fn the_rest_of_a_large_prune_needs_no_approval() {
 #[test]
 fn a_retried_sync_is_an_error() {
     let mut driver = synced(ALL, &[config("a", "1")]);
-    driver.refuses = Some(("a", FailureReason::Invalid));
-    driver.release(&[config("a", "2")]);
+    driver.assignment.policy.retry = RetryPolicy { limit: 5, ..RetryPolicy::default() };
+    driver.release(&[hook("migrate", "PreSync", "bad"), config("a", "2")]);
     driver.run(Millis(10_000));
     let blockers = driver.status().blockers;
     assert!(blockers.iter().any(|it| it.reason == Reason::SyncRetrying && it.error), "{blockers:?}");

@@ -11,9 +11,9 @@ use crate::{
     history::{Event, Request},
     hub::APPLICATIONS,
     promises::OBLIGATION_DEADLINE,
-    untidy::{KIOSK, Kiosk},
     views::{items, text},
     world::World,
+    world::untidy::{KIOSK, Kiosk},
 };
 
 pub(super) const KINDS: &[Kind] = &[

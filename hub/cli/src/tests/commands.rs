@@ -106,7 +106,7 @@ argocd/b  eu-1     web        shop     OutOfSync  Degraded  Manual      <none>
     assert_eq!(run(&hub, "app list -o name").await.stdout, "argocd/a\nargocd/b\n");
     assert_eq!(run(&hub, "app list -o name --path b").await.stdout, "argocd/b\n");
     assert_eq!(run(&hub, "app list -o name --project other").await.stdout, "");
-    assert!(run(&hub, "app list -o wide").await.stdout.contains("https://git/x  a     main    0123456\n"));
+    assert!(run(&hub, "app list -o wide").await.stdout.contains("https://git/x  a     main    0123456   <none>\n"));
     let list: Value = serde_json::from_str(&run(&hub, "app list -o json").await.stdout).unwrap();
     assert_eq!(list.as_array().map(Vec::len), Some(2));
 }

@@ -22,7 +22,11 @@ pub(crate) fn blockers(output: &mut Output, app: &Value) -> Result<()> {
             (Ending::Manually, _) if blocker.command.is_some() => String::new(),
             (Ending::Manually, _) => "when you resolve the cause".to_owned(),
         };
+        // Scripts search this output for the types of conditions.
+        let is_set = |kind: &&str| ApplicationStatus::of(app).conditions().any(|it| it.kind() == *kind);
+        let condition = blocker.reason.condition().filter(|kind| *kind != blocker.reason.as_str()).filter(is_set);
         let fields = [
+            ("  Condition", condition.unwrap_or_default().to_owned()),
             ("  Resources", resources),
             (
                 "  Caused by",

@@ -7,7 +7,7 @@ use windlass_hub_core::{
 use windlass_model::{
     ids::NamespacedName,
     resource::{APPROVE_PRUNE_OPTION, Decision, Kind, OVERRIDE_OPTION, ROLLOUT_POLICY_ANNOTATION},
-    status::blocker::{Blocker, Reason},
+    status::blocker::{Blocker, Ending, Reason},
 };
 use windlass_protocol::message::Operation;
 use windlass_rollout::{
@@ -15,6 +15,9 @@ use windlass_rollout::{
 };
 
 use super::RolloutView;
+
+/// The text between a wait for a step and the name of the rollout that explains it.
+const DETAILS: &str = ": run `windlass rollout explain ";
 
 /// Returns whether the ledger knows an Application's newest render, or does not need to. A manual sync must wait for
 /// that, because it takes the destination and the quarantine from there.
@@ -130,23 +133,33 @@ impl RolloutView<'_> {
     pub(super) fn step_blocker(&self, reasons: [Reason; 2], step: usize, what: &str) -> Blocker {
         let [automatic, manual] = reasons;
         let approve = self.command(Decision::Approve);
-        let current = self.rollout.step_name();
-        let (reason, cause) = match (&self.rollout.stage, &self.rollout.wait) {
-            (Stage::Halted(_), _) => (manual, format!(", which has stopped at step {current}")),
-            (Stage::Undoing(_) | Stage::Ended(_), _) => (automatic, String::new()),
-            (_, Wait::Approval) => {
-                let at = if step == self.rollout.step { String::new() } else { format!(" of step {current}") };
-                let message = format!("{what}, which waits for an approval{at}: run `{approve}`");
-                return self.blocker(manual, message).ended_by(approve);
-            }
-            (_, Wait::Window) => (automatic, format!(", which waits for the window of step {current}")),
-            (_, Wait::Soak(end)) => {
-                (automatic, format!(", which watches step {current} until {}", self.wall_at(*end).rfc3339()))
-            }
-            (_, wait) if wait.is_blocked() => (manual, format!(", which is blocked at step {current}")),
-            _ => (automatic, String::new()),
-        };
-        self.blocker(reason, format!("{what}{cause}: run `windlass rollout explain {}` for details", self.name))
+        if self.rollout.wait != Wait::Approval {
+            return self.blocker(automatic, format!("{what}{DETAILS}{}` for details", self.name));
+        }
+        let at =
+            if step == self.rollout.step { String::new() } else { format!(" of step {}", self.rollout.step_name()) };
+        self.blocker(manual, format!("{what}, which waits for an approval{at}: run `{approve}`")).ended_by(approve)
+    }
+}
+
+/// Adds the rollout's own wait to the blocker of an Application that waits for its step. The condition lacks it, because
+/// that wait changes without a new resource version of the Application.
+pub(crate) fn add_current_wait(state: &State, blocker: &mut Blocker) {
+    let object =
+        blocker.object.as_ref().filter(|_| blocker.reason == Reason::RolloutStep && blocker.message.contains(DETAILS));
+    let name = object.map(|it| NamespacedName::new(it.namespace.as_str(), it.name.as_str()));
+    let Some(view) = name.and_then(|name| RolloutView::find(state, &name)) else { return };
+    let step = view.rollout.step_name();
+    let is_stopped = matches!(view.rollout.stage, Stage::Halted(_)) || view.rollout.wait.is_blocked();
+    let cause = match view.rollout.wait {
+        _ if is_stopped => format!("has stopped at step {step}"),
+        Wait::Window => format!("waits for the window of step {step}"),
+        Wait::Soak(end) => format!("watches step {step} until {}", view.wall_at(end).rfc3339()),
+        _ => format!("is at step {step}"),
+    };
+    blocker.message = blocker.message.replacen(DETAILS, &format!(", which {cause}{DETAILS}"), 1);
+    if is_stopped {
+        blocker.ends = Ending::Manually;
     }
 }
 

@@ -510,6 +510,10 @@ impl Fleet for HubFleet<'_> {
         own.chain(kept).map(|(name, revision)| (name.clone(), revision.clone())).collect()
     }
 
+    fn is_dropped_without_gates(&self, application: &NamespacedName) -> bool {
+        self.hub.memory.removals.ungated.contains(application)
+    }
+
     fn knows_claims(&self) -> bool {
         !self.hub.memory.removals.lacks_claims
     }

@@ -28,6 +28,8 @@ use crate::{
 pub struct WantedRemovals {
     /// The commit that dropped each Application.
     pub(super) applications: BTreeMap<NamespacedName, String>,
+    /// The dropped Applications whose deletion needs no rollout, for example because they run nothing.
+    pub(super) ungated: BTreeSet<NamespacedName>,
     /// Whether an ApplicationSet or a parent that could claim one of them has not been evaluated yet.
     pub(super) lacks_claims: bool,
     moves: Moves,
@@ -65,15 +67,18 @@ impl WantedRemovals {
         leaving.retain(|key| key.kind == Kind::ApplicationSet && !new_owners.contains_key(key));
         self.moves = Moves { leaving_sets: leaving, ..Moves::default() };
         self.applications.clear();
+        self.ungated.clear();
         for (root, revision, dependents) in roots {
             let mut moved: Vec<(&ObjectKey, &ObjectKey)> = Vec::new();
             let deleted = gate.deleted_with(&root, dependents, |key| {
                 moved.extend(new_owners.get_key_value(key));
                 new_owners.contains_key(key)
             });
-            let gated = deleted.into_iter().filter(|key| key.kind == Kind::Application && gate.is_gated(&key.name));
             if let Some(revision) = revision {
-                self.applications.extend(gated.map(|key| (key.name, revision.to_owned())));
+                let names = deleted.into_iter().filter(|key| key.kind == Kind::Application).map(|key| key.name);
+                let (gated, ungated): (Vec<_>, Vec<_>) = names.partition(|name| gate.is_gated(name));
+                self.applications.extend(gated.into_iter().map(|name| (name, revision.to_owned())));
+                self.ungated.extend(ungated);
             }
             moved.retain(|(key, _)| key.kind == Kind::Application);
             // The old owner may be carrying out a requested deletion at this moment, unless the gate blocks it.

@@ -62,16 +62,22 @@ pub fn collect(
     let (state, name) = (owners.state, &key.name);
     let inputs = state.status_inputs(name, &record.uid);
     let mut blockers = of_hub;
+    blockers.iter_mut().for_each(|blocker| crate::rollouts::add_current_wait(state, blocker));
     blockers.extend(of_modes(state, name, record));
     let pending = inputs.agent_pending().zip(inputs.cluster);
     blockers.extend(pending.map(|(it, cluster)| of_cluster(Reason::AgentPending, it.message, &cluster.name)));
     let is_gated = blockers.iter().any(|it| it.reason == Reason::DeletionPending);
     blockers.extend(owners.blocker(key, record).filter(|it| !is_gated || it.reason != Reason::RemovedFromGit));
     merge_reported(&mut blockers, of_agent);
+    // The poll and the release fail on the same signature.
+    let failure = blockers.iter().find(|it| it.reason == Reason::ComparisonFailed).map(|it| it.message.clone());
+    blockers.retain(|it| {
+        it.reason != Reason::UnverifiedSignature || failure.as_ref().is_none_or(|text| !it.message.ends_with(text))
+    });
     if let Some(assignment) = inputs.assignment {
         let operation = of_operation(name, assignment).filter(|operation| !is_repetition(operation, &blockers));
         blockers.extend(operation);
-        add_sync_wait(&mut blockers, (state, name), &inputs, assignment);
+        add_sync_wait(&mut blockers, (owners, name), &inputs, assignment);
     }
     for blocker in blockers.iter_mut().filter(|it| it.command.is_none()) {
         blocker.command = usual_command(blocker, name);
@@ -163,7 +169,7 @@ fn of_operation(name: &NamespacedName, assignment: &AssignmentRecord) -> Option<
 /// Explains an Application that is OutOfSync, or has a requested sync, although no safeguard stops it.
 fn add_sync_wait(
     blockers: &mut Vec<Blocker>,
-    (state, name): (&State, &NamespacedName),
+    (owners, name): (&Owners<'_>, &NamespacedName),
     inputs: &StatusInputs<'_>,
     assignment: &AssignmentRecord,
 ) {
@@ -174,7 +180,10 @@ fn add_sync_wait(
     let is_applied = receipt.is_some_and(|receipt| receipt.applied == target);
     let offline = inputs.cluster.filter(|cluster| cluster.session.is_none()).map(|cluster| cluster.name.as_str());
     let is_explained = has(Reason::AgentPending) || has(Reason::AgentDisconnected);
-    let is_air_gapped = state.on_agent(name).is_some_and(|it| state.offline_site(&it.cluster).is_some());
+    let is_air_gapped = owners.state.on_agent(name).is_some_and(|it| owners.state.offline_site(&it.cluster).is_some());
+    let prunes =
+        || receipt.and_then(|it| owners.content.report_facts(&it.detail?)).is_some_and(|it| it.requires_pruning);
+    let offers_prune = blockers.iter().any(|it| it.reason == Reason::PruneDisabled && it.command.is_some());
     let has_cause = blockers.iter().any(|it| !it.reason.stops_only_prunes() && it.reason != Reason::OwnerFailing);
     let sync = format!("windlass app sync {name}");
     let found = match (offline, assignment.policy.automated) {
@@ -188,7 +197,11 @@ fn add_sync_wait(
             format!("the agent of cluster {cluster} is not connected"),
             cluster,
         )),
-        _ if is_requested || has_cause || receipt.is_none() || has(Reason::PruneDisabled) => None,
+        _ if is_requested || has_cause || receipt.is_none() || offers_prune => None,
+        (_, None) if !is_applied && prunes() => {
+            let message = "automated sync is off, and Git no longer contains some resources, which the command deletes";
+            Some(Blocker::new(Reason::ManualSync, message).ended_by(sync + " --prune"))
+        }
         (_, None) if !is_applied => Some(Blocker::of(Reason::ManualSync).ended_by(sync)),
         (_, Some(_)) if !is_applied => None,
         _ if !blockers.is_empty() => None,

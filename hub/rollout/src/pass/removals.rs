@@ -11,7 +11,7 @@ use windlass_protocol::message::BundleRef;
 use super::{EventKind, Pass, RENDER_WAIT_MAX};
 use crate::{
     Action, Cause, Member, MemberState, Outcome, Removal, RemovalGates, RemovalRelease, Rollout, RolloutId, Rules,
-    Stage, Step, Version, Wait, Write,
+    Stage, Step, Track, Version, Wait, Write,
 };
 
 /// The Applications that one rollout is going to delete.
@@ -46,11 +46,20 @@ impl Pass<'_> {
         self.follow_rollouts();
     }
 
+    /// Returns whether Git has dropped an Application, so that no new rollout may update or install it.
+    pub(super) fn is_leaving(&self, application: &NamespacedName, track: &Track) -> bool {
+        track.is_leaving() || (track.running().is_none() && self.fleet.is_dropped_without_gates(application))
+    }
+
     /// Takes the Applications out of their rollouts that Git has dropped and that run nothing. After a restore, such
     /// an Application may be one that was deleted since the backup.
     fn cancel_installations(&mut self) {
         let scope = self.scope.clone();
-        for (name, _) in scope.tracks().filter(|(_, track)| track.is_leaving() && track.running().is_none()) {
+        for (name, _) in scope
+            .tracks()
+            .filter(|(name, track)| track.running().is_none() && self.is_leaving(name, track))
+            .collect::<Vec<_>>()
+        {
             for (id, _) in scope.rollouts() {
                 let state = scope.member(id, name).map(|member| member.state);
                 if matches!(state, Some(MemberState::Waiting | MemberState::Deferred)) {

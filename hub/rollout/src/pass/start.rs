@@ -76,7 +76,9 @@ impl<'a> Pass<'a> {
         let (newest, fixed) = (self.scope.header().newest, self.fixed_rollouts());
         let (mut applications, mut members) =
             (Cursor::new(self.fleet.applications()), Cursor::new(self.scope.members(newest)));
-        for (name, track) in self.scope.tracks().filter(|(_, track)| !track.is_joining && !track.is_leaving()) {
+        for (name, track) in
+            self.scope.tracks().filter(|(name, track)| !track.is_joining && !self.is_leaving(name, track))
+        {
             let Some((facts, target)) = applications.seek(name).zip(track.target.as_ref()) else { continue };
             let is_eligible = facts.is_governed && !facts.is_held && matches!(facts.render, Render::Done(_));
             let last = if track.last == newest { members.seek(name) } else { self.scope.member(track.last, name) };
@@ -235,7 +237,7 @@ impl<'a> Pass<'a> {
         names.sort();
         names.dedup();
         names.retain(|name| self.facts(name).is_some_and(|facts| facts.is_governed));
-        names.retain(|name| self.scope.track(name).is_none_or(|track| !track.is_leaving()));
+        names.retain(|name| self.scope.track(name).is_none_or(|track| !self.is_leaving(name, track)));
         let Some(plan) = self.fleet.plan(&names) else { return };
         let id = RolloutId(self.scope.header().newest.0 + 1);
         self.edit_header(|header| header.newest = id);

@@ -26,7 +26,7 @@ use windlass_model::{
 };
 use windlass_protocol::{
     ask::{
-        ActionOffer, AskError, AskFailure, AskRequest, AskScope, LogLine, RequestedApplication, TreeNode,
+        ActionOffer, AskError, AskFailure, AskRequest, AskScope, LogLine, ObjectChange, RequestedApplication, TreeNode,
         involved_object,
     },
     message::Detail,
@@ -54,6 +54,8 @@ const LINES_PER_CHECK: usize = 1_024;
 struct Placement {
     uid: String,
     cluster: String,
+    /// Whether the agent is deleting the Application.
+    is_ending: bool,
     tracking_name: String,
     access: ProjectAccess,
 }
@@ -95,8 +97,14 @@ impl TerminalLink {
 impl Placement {
     fn of(state: &State, application: &NamespacedName) -> Option<Self> {
         let record = state.object(&ObjectKey::application(application))?;
-        let assignment = state.on_agent(application).filter(|assignment| assignment.uid == record.uid)?;
+        let ending = || {
+            let mut endings = state.endings_of(state.ending_cluster(application, &record.uid)?);
+            endings.find(|(name, _)| *name == application).map(|(_, assignment)| assignment)
+        };
+        let assigned = state.on_agent(application).filter(|assignment| assignment.uid == record.uid);
+        let assignment = assigned.or_else(ending)?;
         Some(Self {
+            is_ending: assigned.is_none(),
             uid: record.uid.clone(),
             cluster: assignment.cluster.clone(),
             tracking_name: assignment.assignment(application).tracking_name,
@@ -118,6 +126,11 @@ impl ApiServer {
         let (state, _) = self.read_state(None).await?;
         let application = NamespacedName::new(namespace, name);
         let placement = Placement::of(&state, &application).ok_or_else(|| not_assigned(&state, &application))?;
+        let request = request(RequestedApplication { application: application.clone(), uid: placement.uid.clone() });
+        // Deleting a resource ends the wait of the Application's deletion for it.
+        if placement.is_ending && !matches!(request, AskRequest::Change { change: ObjectChange::Delete { .. }, .. }) {
+            return Err(not_assigned(&state, &application));
+        }
         let detail = state.on_agent(&application).and_then(|assignment| assignment.receipt.as_ref()?.detail);
         // The Application may have moved to another project since the route was authorized.
         let view = self.view_of(api_request, state);
@@ -126,7 +139,6 @@ impl ApiServer {
         ) {
             return Err(ApiError::not_found(&ObjectKey::application(&application)));
         }
-        let request = request(RequestedApplication { application: application.clone(), uid: placement.uid.clone() });
         let reported = self.reported_objects(detail).await?;
         let scope = placement.access.check(&request, &reported);
         let scope = scope.map_err(|denied| failure(AskError::new(AskFailure::Forbidden, denied.to_string())))?;

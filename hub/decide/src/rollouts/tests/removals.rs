@@ -6,7 +6,11 @@ mod steps;
 
 use serde_json::{Value, json};
 use windlass_generate::{GeneratedApplication, GeneratorRun};
-use windlass_hub_core::{Command, Envelope, ObjectKey, STATE_VERSION, app_of_apps, command::TargetChange};
+use windlass_hub_core::{
+    Command, Envelope, ObjectKey, STATE_VERSION, app_of_apps,
+    command::TargetChange,
+    holds::{HoldCommand, Resumption},
+};
 use windlass_model::{
     ids::{Digest, Incarnation},
     manifest::TRACKING_ANNOTATION,
@@ -155,16 +159,31 @@ fn a_tenant_that_is_removed_during_a_pause_stays_until_its_step_is_approved() {
 }
 
 #[test]
-fn an_application_that_git_drops_before_its_step_is_not_installed() {
-    let mut site = unlimited(STATE_VERSION);
-    site.add("e");
-    site.commit("v2");
-    site.work(20);
-    site.generate(&["a", "b", "c", "d"]);
-    assert!(site.is_living("e") && site.content("e") == "-");
-    site.decide("approve");
-    site.work(60);
-    assert_eq!(site.runs(), "v2 v2 v2 v2 -");
+fn an_application_that_was_deleted_since_the_backup_is_not_installed_again() {
+    let mut lost = Site::new(STATE_VERSION, APPROVAL);
+    lost.edit(Kind::ApplicationSet, "fleet", |set| {
+        set["metadata"]["annotations"]["windlass.io/deletion-budget"] = json!("0");
+    });
+    let mut site = super::holds::restore(lost.copy());
+    lost.delete(Kind::Application, "d");
+    super::holds::connect(&mut site, &lost, &["a", "b", "c", "d"]);
+    super::holds::resume(&mut site, &["a", "b", "c", "d"], true);
+    // The rollout of a first installation starts before the ApplicationSet has been evaluated.
+    site.plan();
+    site.run();
+    let installation = site.newest();
+    assert_eq!((site.content("d"), site.phase().as_str()), ("-", "Paused"));
+    let objects =
+        vec![Resumption { object: fleet(), uid: "set".to_owned(), confirms_deletion: true, has_manifests: false }];
+    site.hub.apply(HoldCommand::Resume { objects }.into()).unwrap();
+    for (generated, content) in [(&["a", "b", "c", "d"][..], "v1"), (&WITHOUT_D[..], "-")] {
+        let mut site = site.copy();
+        site.generate(generated);
+        assert!(site.is_living("d"), "the deletion waits for the ApplicationSet's approval");
+        let _ = site.annotate(&installation, "approve");
+        site.run();
+        assert_eq!(site.content("d"), content);
+    }
 }
 
 #[test]

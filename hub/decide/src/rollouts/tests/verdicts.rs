@@ -5,7 +5,7 @@ use windlass_model::{
     status::{
         API_SERVER_ERROR, API_SERVER_UNREACHABLE, HealthStatus,
         HealthStatus::{Progressing, Suspended, Unknown},
-        OperationPhase, SyncStatus,
+        OperationPhase, SyncStatus, WRITE_WITHHELD,
     },
 };
 use windlass_protocol::message::{AssignmentReceipt, Receipt};
@@ -52,7 +52,7 @@ fn a_cluster_without_its_api_server_is_left_out_and_catches_up() {
 
 #[test]
 fn a_sync_that_waits_for_the_api_server_fails_only_if_the_server_answers() {
-    for (error, content) in [(API_SERVER_UNREACHABLE, "v2"), ("failed calling webhook", "v1")] {
+    for (error, content) in [(API_SERVER_UNREACHABLE, "v2"), (WRITE_WITHHELD, "v2"), ("failed calling webhook", "v1")] {
         let mut site = site(CANARY);
         site.commit("v2");
         site.report_with("a", Healthy, |receipt| {
@@ -150,19 +150,4 @@ fn after_its_step_only_a_changed_resource_rolls_back() {
     assert_eq!(recovered.content("b"), "v2+nightly");
     fail(&mut site, "0");
     assert_eq!(site.content("a"), "v1+nightly");
-}
-
-#[test]
-fn the_rollouts_of_a_deleted_owner_expire() {
-    let mut site = site(CANARY);
-    site.commit("v2");
-    site.work(100);
-    ["a", "b", "c", "d"].into_iter().for_each(|name| site.delete(Kind::Application, name));
-    site.delete(Kind::ApplicationSet, "fleet");
-    let count = |site: &Site| site.state().objects(Kind::Rollout, None).count();
-    site.wait(LONG);
-    assert!(count(&site) > 0);
-    (0..7 * 24 * 360).for_each(|_| site.tick());
-    site.run();
-    assert_eq!(count(&site), 0);
 }

@@ -28,7 +28,7 @@ pub struct SetBlockers(OnceLock<BTreeMap<String, (Blocker, Vec<String>)>>);
 /// The ApplicationSets and parents in one state.
 pub struct Owners<'a> {
     pub state: &'a State,
-    content: &'a dyn StoredContent,
+    pub(super) content: &'a dyn StoredContent,
     sets: &'a SetBlockers,
 }
 

@@ -102,3 +102,16 @@ fn an_emergency_does_not_take_an_earlier_deletion_along() {
     hub.expect(urgent, "c0e0 c1e0");
     assert!(hub.has(2) && hub.newest().wait == Wait::Approval);
 }
+
+#[test]
+fn the_rollouts_of_a_scope_without_applications_expire() {
+    let mut hub = staged(defaults(), defaults());
+    hub.push(&[(BASE, None)]);
+    hub.wait(200);
+    hub.world.clusters.iter_mut().for_each(|cluster| cluster.has_left = true);
+    hub.world.generate();
+    for (days, count) in [(6, 1), (2, 0)] {
+        hub.tick(days * 24 * 3600, || true);
+        assert_eq!(hub.scope().rollouts().count(), count);
+    }
+}

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::{
     blueprint::FIRST_CLUSTERS,
     hub::CLUSTERS,
-    manifests::{ARGO, claim, config_map, merged, open_project},
+    manifests::{ARGO, ATTIC, claim, config_map, merged, open_project, typo},
     repository::Repository,
     site::Site,
     teams::object,
@@ -17,17 +17,11 @@ use crate::{
     world::World,
 };
 
-const ATTIC: &str = "attic";
 pub(crate) const KIOSK: &str = "kiosk";
 
 /// Returns whether an Application belongs to the attic or the kiosk, which the promises about the shop ignore.
 pub(crate) fn is_bystander(name: &str) -> bool {
     name.starts_with(ATTIC) || name.starts_with(KIOSK)
-}
-
-/// Returns a kustomization that names a missing file.
-pub(crate) fn typo() -> (String, Value) {
-    (format!("{ATTIC}/kustomization.yaml"), json!({"resources": ["deploymnet.yaml"]}))
 }
 
 fn application(name: &str, project: &str, (url, path): (&str, &str), (cluster, namespace): (&str, &str)) -> Value {
