@@ -62,7 +62,9 @@ impl LargePrune {
             }
         }
         // The rest of a large prune is an ordinary one, for example after another Application has taken over the claim.
-        if !prune::is_over_budget(&view.inputs.environment.settings, &resources, 0) {
+        // That does not apply to data, or to the resources that a user's approval has left out.
+        let is_harmless = record.partial_approval.is_none() && !resources.iter().any(|key| view.may_contain_data(key));
+        if is_harmless && !prune::is_over_budget(&view.inputs.environment.settings, &resources, 0) {
             new.append(&mut resources);
         }
         // An approval that nobody gives does not stop the small prunes of later commits.

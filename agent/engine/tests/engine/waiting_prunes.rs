@@ -142,7 +142,7 @@ fn a_new_prefix_needs_an_approval_that_stops_no_later_prune() {
 
 #[test]
 fn approving_one_resource_does_not_approve_the_rest_of_a_large_prune() {
-    let mut driver = synced(ALL, &configs("old", 8));
+    let mut driver = synced(ALL, &configs("old", 7));
     driver.release(&configs("old", 1));
     driver.run(MINUTE);
     approve(&mut driver, vec![key("ConfigMap", "old1")]);
@@ -150,7 +150,7 @@ fn approving_one_resource_does_not_approve_the_rest_of_a_large_prune() {
     driver.run(HOUR);
     assert_eq!(deletions(&mut driver), ["old1"]);
     approve(&mut driver, Vec::new());
-    assert_eq!(deletions(&mut driver).len(), 6);
+    assert_eq!(deletions(&mut driver).len(), 5);
 }
 
 #[test]
