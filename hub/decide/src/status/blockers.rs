@@ -69,11 +69,6 @@ pub fn collect(
     let is_gated = blockers.iter().any(|it| it.reason == Reason::DeletionPending);
     blockers.extend(owners.blocker(key, record).filter(|it| !is_gated || it.reason != Reason::RemovedFromGit));
     merge_reported(&mut blockers, of_agent);
-    // The poll and the release fail on the same signature.
-    let failure = blockers.iter().find(|it| it.reason == Reason::ComparisonFailed).map(|it| it.message.clone());
-    blockers.retain(|it| {
-        it.reason != Reason::UnverifiedSignature || failure.as_ref().is_none_or(|text| !it.message.ends_with(text))
-    });
     if let Some(assignment) = inputs.assignment {
         let operation = of_operation(name, assignment).filter(|operation| !is_repetition(operation, &blockers));
         blockers.extend(operation);
