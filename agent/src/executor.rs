@@ -218,6 +218,7 @@ enum TaskResult {
     Discovery { answer: Result<Arc<Discovery>, ClusterError>, asked: Option<(Key, ActionId)> },
     Forgotten { key: Key, ok: bool },
     Found { forgotten: Vec<UntrackedDeletion>, found: Result<FoundObjects, ClusterError> },
+    Emptied { key: Key, container: windlass_model::manifest::ResourceKey },
     Pulse(probe::ProbeResult),
     Unowned(Result<orphans::UnownedObjects, ClusterError>),
     Nothing,
@@ -615,6 +616,7 @@ impl Executor {
             TaskResult::Discovery { answer, asked } => self.handle_discovery(answer, asked, now),
             TaskResult::Forgotten { key, ok } => self.handle_forgotten(&key, ok),
             TaskResult::Found { forgotten, found } => self.handle_found(forgotten, found),
+            TaskResult::Emptied { key, container } => self.handle_emptied(key, &container),
             TaskResult::Pulse(pulse) => self.handle_probe(pulse),
             TaskResult::Unowned(unowned) => self.handle_unowned(unowned),
             TaskResult::Nothing => {}

@@ -89,10 +89,20 @@ async fn check_parent(fleet: &Fleet) -> Result<()> {
         fleet.hub.windlass(&["app", "list", "--waiting", "--sync-status", "synced", "-o", "name"]).await?;
     ensure!(listed.contains("argocd/kept") && !listed.contains("argocd/family"), "{listed}");
     until_blocked(fleet, "gone", Reason::RemovedFromGit).await?;
+    ensure!(fleet.hub.windlass(&["app", "wait", "gone", "--timeout", "2"]).await?.0 != 0, "the wait succeeded");
     follow(fleet, &blocker(fleet, "family", Reason::ManualSync).await?).await?;
     fleet.hub.look.until_gone("applications", "argocd", "gone").await?;
     fleet.hub.settled("kept", &second).await?;
     ensure!(fleet.hub.windlass(&["app", "wait", "kept"]).await?.0 == 0);
+
+    write_child("kept", "one")?;
+    repository.write("apps/broken.yaml", "kind: [")?;
+    repository.commit_and_push("third")?;
+    until_blocked(fleet, "kept", Reason::OwnerFailing).await?;
+    ensure!(fleet.hub.windlass(&["app", "wait", "kept", "--timeout", "2"]).await?.0 != 0, "the wait succeeded");
+    ensure!(fleet.hub.windlass(&["app", "wait", "kept", "--health", "--operation"]).await?.0 == 0);
+    repository.remove("apps/broken.yaml")?;
+    repository.commit_and_push("fourth")?;
     Ok(())
 }
 

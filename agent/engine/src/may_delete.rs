@@ -36,6 +36,8 @@ pub struct DeleteFacts {
     pub is_bundle_incomplete: bool,
     /// Whether the resource is part of a large prune that no user has approved.
     pub is_in_large_prune: bool,
+    /// Whether the resource is a claim in a large prune whose sync creates another claim, as after a new `namePrefix`.
+    pub is_replaced_claim: bool,
     pub is_frozen: bool,
     /// Whether the hub makes data wait for an Application with unknown manifests.
     pub has_unknown_receiver: bool,
@@ -119,7 +121,7 @@ const APPROVE_ALL: Override = Override::Command("sync", " --prune --approve-prun
 const CONFIRM: Override = Override::Command("confirm-deletion", "");
 
 /// All safeguards. A sync's result shows the first one that applies.
-pub const RULES: [Rule; 15] = [
+pub const RULES: [Rule; 16] = [
     rule(Reason::Protected, CASCADE, Override::None, |it| it.option == DeletionPermission::Kept),
     rule(Reason::PruneDisabled, &[], Override::Prune, |it| it.is_prune_disabled),
     rule(Reason::KeptAfterRestore, &[], Override::Prune, |it| it.is_kept_after_restore),
@@ -128,6 +130,7 @@ pub const RULES: [Rule; 15] = [
     rule(Reason::KeptSinceUpgrade, &[], Override::Prune, |it| it.is_kept_since_upgrade),
     rule(Reason::IncompleteBundle, UNDO, Override::None, |it| it.is_bundle_incomplete),
     rule(Reason::LargePrune, &[], APPROVE_ALL, |it| it.is_in_large_prune),
+    rule(Reason::ReplacedClaim, &[], Override::Approval, |it| it.is_replaced_claim),
     rule(Reason::Frozen, CASCADE, Override::None, |it| it.is_frozen),
     rule(Reason::UnknownReceiver, UNDO, Override::Approval, |it| it.has_unknown_receiver && it.is_data),
     rule(Reason::BrokenReceiver, UNDO, Override::Approval, |it| it.has_broken_receiver),

@@ -77,6 +77,9 @@ pub struct ResumePoint {
     /// The resources of a large prune. It still needs an approval once its sync has created other resources.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub large_prune: BTreeSet<ResourceKey>,
+    /// The claims of a large prune whose sync has created another claim. An approval must name them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub replaced_claims: BTreeSet<ResourceKey>,
     /// The prune approval that a sync of selected resources has left in the assignment. It covers no other resource.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partial_approval: Option<String>,

@@ -1,5 +1,7 @@
 //! Collects the cluster's facts for [`windlass_engine::may_delete`], and carries out or refuses the deletions that the reconcilers request.
 
+use std::sync::Arc;
+
 use windlass_engine::{
     ActionId, Failure, FailureReason, GroupKind, Outcome, Packed, Propagation,
     may_delete::{DeleteFacts, DeletePermit},
@@ -7,10 +9,12 @@ use windlass_engine::{
     tracking,
 };
 use windlass_formats::time::Millis;
-use windlass_model::{data_kinds::is_container, deletion_cause::DeletionCause, manifest::ResourceKey};
+use windlass_model::{
+    data_kinds::is_container, deletion_cause::DeletionCause, manifest::ResourceKey, status::blocker::Reason,
+};
 
 use super::{
-    Executor, Key,
+    Executor, Key, TaskResult,
     perform::{Performer, failure},
     slot::Slot,
 };
@@ -18,6 +22,8 @@ use crate::cluster::{ClusterError, ClusterPort, Freshness};
 
 /// The interval at which the blocker of a prune is checked again. Each check reads the keys of all manifests.
 const REVIEW_INTERVAL: Millis = Millis::from_secs(5);
+/// The interval at which the contents of a Namespace or CRD are listed again. No watch covers them.
+const CONTENTS_INTERVAL: Millis = Millis::from_secs(30);
 
 /// A reconciler's request to delete one object.
 pub(super) struct RequestedDeletion {
@@ -45,13 +51,15 @@ impl Contents {
 }
 
 /// Describes the claims of a Namespace, or the objects of a CRD, that are not being deleted.
-async fn foreign_contents(port: &dyn ClusterPort, container: &ResourceKey) -> Result<Option<String>, Failure> {
+async fn foreign_contents(
+    port: &dyn ClusterPort,
+    container: &ResourceKey,
+    freshness: Freshness,
+) -> Result<Option<String>, Failure> {
     let defined = container.name.split_once('.').filter(|_| !container.group.is_empty());
     let (plural, group) = defined.unwrap_or(("persistentvolumeclaims", ""));
-    let (namespace, freshness) =
-        if defined.is_some() { ("", Freshness::Fresh) } else { (&*container.name, Freshness::Cached) };
+    let namespace = if defined.is_some() { "" } else { &*container.name };
     let counted = async {
-        // The agent has not discovered a kind of which no Application has resources.
         let discovery = port.discovery(freshness).await?;
         let Some(kind) = discovery.kind_of(group, plural) else { return Ok(0) };
         let reduce = |object: Packed| object.without_content();
@@ -61,9 +69,7 @@ async fn foreign_contents(port: &dyn ClusterPort, container: &ResourceKey) -> Re
     let message = match counted.await {
         Ok(0) => return Ok(None),
         // The objects are not named, because they may be another tenant's.
-        Ok(count) => format!(
-            "the last sync found other {plural} ({count}) that would be deleted with it. Delete those and sync with --prune"
-        ),
+        Ok(_) => format!("its deletion would also delete other {plural}. Delete those first"),
         Err(error) if error.is_not_found() => return Ok(None),
         Err(error) => match failure(&error) {
             outage if outage.reason == FailureReason::Unavailable => return Err(outage),
@@ -101,7 +107,9 @@ impl Executor {
             }
             Ok(Disposal::Delete) => self.perform(key, id, async move {
                 if permit.is_for_prune() && is_container(&object) {
-                    facts.foreign_contents = match foreign_contents(&*performer.port, &object).await {
+                    // The agent has not discovered a kind of which no Application has resources.
+                    let freshness = if object.group.is_empty() { Freshness::Cached } else { Freshness::Fresh };
+                    facts.foreign_contents = match foreign_contents(&*performer.port, &object, freshness).await {
                         Ok(contents) => contents,
                         Err(outage) => return Outcome::Failed(outage),
                     };
@@ -117,13 +125,33 @@ impl Executor {
     /// Tells a reconciler which of its blocked prunes may continue, if that check is due.
     pub(super) fn review_blocked_prunes(&mut self, key: &Key, now: Millis) {
         let Some(slot) = self.slots.get(key).filter(|slot| slot.review_at.is_some_and(|at| at <= now)) else { return };
-        let free = slot.reconciler.blocked_prunes().filter(|object| self.disposal(key, slot, object).is_ok());
-        let free: Vec<ResourceKey> = free.cloned().collect();
+        let free = slot.reconciler.blocked_prunes().filter(|(object, _)| self.disposal(key, slot, object).is_ok());
+        let free: Vec<(ResourceKey, Reason)> = free.map(|(object, reason)| (object.clone(), reason)).collect();
         let Some(slot) = self.slots.get_mut(key) else { return };
-        free.iter().for_each(|object| slot.reconciler.unblock_prune(object));
+        let lists_contents = slot.contents_listed_at.is_none_or(|at| now.since(at) >= CONTENTS_INTERVAL);
+        for (object, reason) in free {
+            if reason != Reason::ForeignContents {
+                slot.reconciler.unblock_prune(&object);
+            } else if lists_contents {
+                slot.contents_listed_at = Some(now);
+                let (key, port) = (key.clone(), Arc::clone(&self.port));
+                self.tasks.spawn(async move {
+                    let is_empty = matches!(foreign_contents(&*port, &object, Freshness::Cached).await, Ok(None));
+                    if is_empty { TaskResult::Emptied { key, container: object } } else { TaskResult::Nothing }
+                });
+            }
+        }
         slot.review_at = None;
         // The poll schedules the next check.
         self.dirty.insert(key.clone());
+    }
+
+    /// Lets the prune of a Namespace or CRD continue whose other contents are gone.
+    pub(super) fn handle_emptied(&mut self, key: Key, container: &ResourceKey) {
+        if let Some(slot) = self.slots.get_mut(&key) {
+            slot.reconciler.unblock_prune(container);
+            self.dirty.insert(key);
+        }
     }
 
     /// Schedules [`Self::review_blocked_prunes`] if a reconciler has a blocked prune.

@@ -63,6 +63,8 @@ pub(super) struct Slot {
     pub(super) wakes_at: Option<Millis>,
     /// The time at which the blockers of its prunes are checked again.
     pub(super) review_at: Option<Millis>,
+    /// The last time that such a check listed the contents of a Namespace or CRD.
+    pub(super) contents_listed_at: Option<Millis>,
     /// The time of the next periodic full comparison.
     resync_at: Millis,
     resync: Millis,
@@ -124,6 +126,7 @@ impl Slot {
             report_took: Millis(0),
             wakes_at: None,
             review_at: None,
+            contents_listed_at: None,
             resync_at: now.plus(resync).plus(Millis(spread)),
             resync,
             outdated_until: None,

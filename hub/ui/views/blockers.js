@@ -29,6 +29,7 @@ const TITLES = {
   Drift: "Live resources differ from Git",
   OwnerPending: "The Application's spec is behind Git",
   OwnerFailing: "The Application's spec may be behind Git",
+  OwnerPaused: "The Application's spec may be behind Git",
   RemovedFromGit: "Git no longer contains the Application",
   SyncRetrying: "The sync has failed and is being retried",
   Terminating: "Pruned resources are still being deleted",

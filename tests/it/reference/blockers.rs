@@ -36,9 +36,9 @@ windlass app list --waiting
 | `ends` | `Automatically` when the cause ends, `AtTime` at `until` at the latest, or `Manually`. |
 | `command` | The command that ends the wait, if there is one. It may override a safeguard. |
 
-An Application can be Synced while its own spec is behind Git, for example until you sync its parent. It then has the blocker `OwnerPending`,
-and `app wait` keeps waiting. If the parent or the ApplicationSet fails, the hub cannot tell whether the spec has changed. The blocker is then
-`OwnerFailing`, and `app wait` only warns."#;
+An Application can be Synced while its own spec is behind Git, for example until you sync its parent. It then has the blocker `OwnerPending`
+or `RemovedFromGit`. If the parent or the ApplicationSet fails, the hub cannot tell whether the spec has changed, and the blocker is
+`OwnerFailing`. `app wait` keeps waiting for all three. To ignore them, run `app wait --health --operation`."#;
 
 pub(super) fn blocks() -> Vec<String> {
     let (prunes, others): (Vec<Reason>, Vec<Reason>) = Reason::ALL.iter().partition(|it| it.stops_only_prunes());

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use windlass_model::{manifest::ResourceKey, resource::APPROVE_PRUNE_OPTION};
+use windlass_model::{data_kinds::is_claim, manifest::ResourceKey, resource::APPROVE_PRUNE_OPTION};
 use windlass_protocol::message::{BundleRef, Operation};
 
 use super::{
@@ -36,7 +36,20 @@ impl LargePrune {
     pub(super) fn unapproved(view: View<'_>, record: &Record, bundle: &BundleRef) -> Self {
         let is_approved = view.inputs.is_prune_approved(bundle)
             && record.partial_approval != view.inputs.assignment.policy.prune_approval;
-        let comparison = view.bundles.comparison(bundle.digest).filter(|_| !is_approved);
+        if is_approved { Self::default() } else { Self::measure(view, record, bundle) }
+    }
+
+    /// Returns the claims that a large prune of `bundle` would replace with empty ones. A pipeline that approves every
+    /// prune must not delete them.
+    pub(super) fn replaced_claims(view: View<'_>, record: &Record, bundle: &BundleRef) -> BTreeSet<ResourceKey> {
+        let is_new = |key: &ResourceKey| is_claim(key) && view.cache.get(key).is_none();
+        let creates_claim = view.bundles.comparison(bundle.digest).is_some_and(|it| it.placed.keys().any(is_new));
+        let large = if creates_claim { Self::measure(view, record, bundle).resources } else { BTreeSet::new() };
+        large.into_iter().filter(is_claim).collect()
+    }
+
+    fn measure(view: View<'_>, record: &Record, bundle: &BundleRef) -> Self {
+        let comparison = view.bundles.comparison(bundle.digest);
         let Some(comparison) = comparison.filter(|it| view.cache.orphans(it).next().is_some()) else {
             return Self::default();
         };
@@ -100,6 +113,10 @@ impl LargePrune {
         let found = Self::unapproved(view, record, bundle).resources;
         if !found.is_subset(&record.large_prune) {
             record.edit().large_prune.extend(found);
+        }
+        let replaced = Self::replaced_claims(view, record, bundle);
+        if !replaced.is_subset(&record.replaced_claims) {
+            record.edit().replaced_claims.extend(replaced);
         }
     }
 }

@@ -11,7 +11,7 @@ use std::{
 use windlass_formats::time::Millis;
 use windlass_model::{
     manifest::ResourceKey,
-    status::blocker::{Blocker, Ending, Reason},
+    status::blocker::{Blocker, Reason},
 };
 use windlass_protocol::message::BundleRef;
 
@@ -87,7 +87,7 @@ impl PruneGuard {
         self.blocked.retain(|key, _| is_left(key));
         self.blockers.retain(|blocker| record.running.is_none() || blocker.resources.iter().any(is_left));
         record.update(|point| {
-            let lists = [&mut point.waiting_prunes, &mut point.large_prune].into_iter();
+            let lists = [&mut point.waiting_prunes, &mut point.large_prune, &mut point.replaced_claims].into_iter();
             let forget = |keys: &mut BTreeSet<ResourceKey>| keys.extract_if(.., |key| !is_left(key)).count();
             lists.chain(&mut point.kept_since_upgrade).map(forget).sum::<usize>() > 0
         });
@@ -158,6 +158,7 @@ impl PruneGuard {
             may_be_taken_over: lost_takeovers::is_kept(record, key),
             is_kept_for_rollback: self.is_kept_for_rollback(view, record, key),
             is_kept_since_upgrade: record.kept_since_upgrade.as_ref().is_some_and(|kept| kept.contains(key)),
+            is_replaced_claim: record.replaced_claims.contains(key),
             has_unknown_receiver: view.inputs.rules.has_pending_prune,
             has_broken_receiver: view.inputs.rules.has_delayed_prune,
             ..DeleteFacts::default()
@@ -186,9 +187,9 @@ impl PruneGuard {
         self.blocked.get(key)
     }
 
-    /// Returns the resources whose refusal can end without a user.
-    pub(super) fn blocked(&self) -> impl Iterator<Item = &ResourceKey> {
-        self.blocked.iter().filter(|(_, blocker)| blocker.ends != Ending::Manually).map(|(key, _)| key)
+    /// Returns the resources whose prune the caller has refused, each with the reason.
+    pub(super) fn blocked(&self) -> impl Iterator<Item = (&ResourceKey, Reason)> {
+        self.blocked.iter().map(|(key, blocker)| (key, blocker.reason))
     }
 
     pub(super) fn unblock(&mut self, key: &ResourceKey) {

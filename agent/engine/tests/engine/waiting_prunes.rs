@@ -70,7 +70,7 @@ fn a_blocked_prune_fails_nothing_and_happens_when_its_cause_has_ended() {
         assert_eq!(driver.reconciler.resume_point().sequence, sequence, "no operation repeats the prune");
         driver.restart();
         driver.run(MINUTE);
-        assert_eq!(Vec::from_iter(driver.reconciler.blocked_prunes()), [&key("ConfigMap", "old")]);
+        assert_eq!(Vec::from_iter(driver.reconciler.blocked_prunes().map(|(key, _)| key)), [&key("ConfigMap", "old")]);
         driver.refuses = None;
         driver.reconciler.unblock_prune(&key("ConfigMap", "old"));
         driver.run(MINUTE);
@@ -87,7 +87,10 @@ fn an_unapproved_prune_prints_its_command_until_git_has_the_resource_again() {
     driver.run(MINUTE);
     let shown = messages(&driver, conditions::PRUNE_BLOCKED).join("");
     assert!(shown.contains("`windlass app sync argocd/shop --prune --approve-prune`"), "{shown}");
-    assert_eq!(driver.reconciler.blocked_prunes().count(), 0);
+    driver.sync(|operation| (operation.prune, operation.dry_run) = (true, true));
+    driver.run(MINUTE);
+    let tried = format!("{:?}", driver.status().operation);
+    assert!(tried.contains("not pruned"), "{tried}");
     driver.release(&[config("a", "2"), config("old", "1")]);
     driver.run(MINUTE);
     assert_eq!(driver.status().conditions, []);
@@ -168,6 +171,28 @@ fn a_claim_needs_an_approval_if_most_of_a_small_application_would_go() {
     driver.release(&[config("a", "1")]);
     driver.run(HOUR);
     assert!(deletions(&mut driver).is_empty());
+    approve(&mut driver, Vec::new());
+    assert_eq!(deletions(&mut driver).len(), 2);
+}
+
+#[test]
+fn an_approval_deletes_a_replaced_claim_only_if_it_names_it() {
+    let manifests = |prefix: &str| [configs(prefix, 2), vec![claim(&format!("{prefix}-data"), "1Gi")]].concat();
+    for is_approved_at_once in [false, true] {
+        let mut driver = synced(ALL, &manifests("old"));
+        driver.release(&manifests("new"));
+        if !is_approved_at_once {
+            driver.run(MINUTE);
+            driver.restart();
+        }
+        approve(&mut driver, Vec::new());
+        driver.run(HOUR);
+        assert_eq!(deletions(&mut driver).len(), 2);
+        let waits = messages(&driver, conditions::PRUNE_BLOCKED);
+        assert!(waits[0].contains("--resource :PersistentVolumeClaim:default/old-data"), "{waits:?}");
+        approve(&mut driver, vec![key("PersistentVolumeClaim", "old-data")]);
+        assert_eq!(deletions(&mut driver), ["old-data"]);
+    }
 }
 
 #[test]

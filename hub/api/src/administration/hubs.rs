@@ -74,7 +74,9 @@ impl ApiServer {
         let replica = &self.context.replica;
         let state = replica.state();
         let mut nodes: BTreeMap<u64, &str> = state.hubs().map(|(node, _)| (node, "joining")).collect();
-        nodes.extend(status.voters.keys().map(|node| (*node, "voter")));
+        // Until a membership change has ended, the earlier voters still need a majority of their own.
+        let votes = |node: &u64| status.quorums.first().is_none_or(|earlier| earlier.contains(node));
+        nodes.extend(status.voters.keys().map(|node| (*node, if votes(node) { "voter" } else { "joining" })));
         nodes.extend(status.learners.keys().map(|node| (*node, "learner")));
         let asking = nodes.keys().filter(|node| **node != status.node).copied();
         let query = |node| async move { (node, membership::api_addresses_of(replica, node).await) };

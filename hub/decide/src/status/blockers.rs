@@ -179,7 +179,8 @@ fn add_sync_wait(
     let prunes =
         || receipt.and_then(|it| owners.content.report_facts(&it.detail?)).is_some_and(|it| it.requires_pruning);
     let offers_prune = blockers.iter().any(|it| it.reason == Reason::PruneDisabled && it.command.is_some());
-    let has_cause = blockers.iter().any(|it| !it.reason.stops_only_prunes() && it.reason != Reason::OwnerFailing);
+    let is_guess = |reason| matches!(reason, Reason::OwnerFailing | Reason::OwnerPaused);
+    let has_cause = blockers.iter().any(|it| !it.reason.stops_only_prunes() && !is_guess(it.reason));
     let sync = format!("windlass app sync {name}");
     let found = match (offline, assignment.policy.automated) {
         _ if !is_out_of_sync && !is_requested => None,

@@ -1,4 +1,7 @@
 title: A pruned Namespace or CRD takes no other resource with it
+# The garbage collector pauses whenever another case adds or removes a CRD.
+applications:
+  containers: {spec: {syncPolicy: {syncOptions: [CreateNamespace=true, PrunePropagationPolicy=background]}}}
 steps:
 - commit: first
 - operation: Succeeded
@@ -21,7 +24,8 @@ steps:
   - {get: namespace/containers-kept, path: .status.phase, is-not: Active}
 - expect:
   - {get: namespace/containers-kept, is: ""}
-- windlass: [app, sync, containers, --prune, --approve-prune, --resource, 'apiextensions.k8s.io:CustomResourceDefinition:vaults.containers.example.com']
+- refused: [app, sync, containers, --prune, --approve-prune]
+- kubectl: [delete, -f, $folder/vault.yaml]
 - expect:
   - {get: customresourcedefinition/vaults.containers.example.com, is: ""}
   - {get: application/containers, path: .status.sync.status, is: Synced}

@@ -111,6 +111,7 @@ impl Runner<'_> {
         let namespace = self.inputs.creates_namespace().then(|| NewNamespace::of(&self.inputs.assignment));
         let is_approved =
             crate::sync::site_request::is_prune_approved(self.record) || requested.is_some_and(has_own_approval);
+        let replaced = LargePrune::replaced_claims(view_of!(self), self.record, &running.bundle);
         let planner = TaskPlanner {
             comparison,
             cache: self.cache,
@@ -123,6 +124,7 @@ impl Runner<'_> {
                     is_prune_disabled,
                     is_bundle_incomplete,
                     is_in_large_prune,
+                    is_replaced_claim: replaced.contains(key),
                     ..DeleteFacts::default()
                 };
                 self.planned_blocker(key, &planned)

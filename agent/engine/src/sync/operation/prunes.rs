@@ -24,13 +24,13 @@ use super::{
 };
 use crate::{
     action::{Failure, FailureReason, Propagation, Work},
-    may_delete::{DeleteAction, DeleteFacts, DeletePermit, may_delete},
+    may_delete::{DeleteAction, DeleteFacts, DeletePermit, Override, may_delete},
     metadata::Metadata as _,
     neighbours::Disposal,
     order::{self, Phase},
     prune::{self, DeletionPermission},
     resume::Cause,
-    sync::{deletion_cause, freeze, prune_blockers, pruning, rollback, view::view_of},
+    sync::{deletion_cause, freeze, prune_blockers, pruning, rollback, site_request, view::view_of},
     tracking,
 };
 
@@ -40,6 +40,8 @@ pub(super) const MOVED_MESSAGE: &str = "not pruned: the resource now belongs to 
 /// The longest time for which a sync waits for a prune. It then finishes without it, because a parent may create the
 /// receiving Application only after this sync. It outlasts the hub's wait for unrelated Applications.
 const PRUNE_WAIT_MAX: Millis = Millis::from_secs(30);
+/// The same limit for a Namespace or CRD with contents. A prune of the same commit removes those within seconds.
+const CONTENTS_WAIT_MAX: Millis = Millis::from_secs(10);
 
 /// The interval at which a write that conflicts with a waiting prune is tried again.
 const CONFLICT_RETRY: Millis = Millis::from_secs(5);
@@ -127,6 +129,9 @@ impl Runner<'_> {
             is_needed: self.record.adopted.contains(key),
             ..self.pruning.facts(view, self.record, key, &self.inputs.sync_options(self.record))
         };
+        // A sync at the site cannot name resources, and no pipeline runs it.
+        facts.is_replaced_claim =
+            (facts.is_replaced_claim || given.is_replaced_claim) && !site_request::is_prune_approved(self.record);
         let is_confirmed = facts.option == DeletionPermission::NeedsConfirmation && self.has_confirmation();
         // The options of a resource that is only untracked protect nothing.
         if is_confirmed || (facts.is_needed && !self.cache.is_of_argo_cd(key)) {
@@ -137,7 +142,7 @@ impl Runner<'_> {
         });
         let action = if facts.is_needed || is_undone { DeleteAction::Undo } else { DeleteAction::Prune };
         may_delete(&facts, action, pruning::consent(self.record, key)).map_err(|mut blockers| {
-            for blocker in blockers.iter_mut().filter(|it| pruning::is_hub_wait(it.reason)) {
+            for blocker in blockers.iter_mut().filter(|it| Override::of(it.reason) == Override::Approval) {
                 blocker.command = prune_blockers::command(view, blocker.reason, std::slice::from_ref(key));
             }
             blockers
@@ -146,13 +151,16 @@ impl Runner<'_> {
 
     /// Returns the blocker because of which the running operation does not try a prune.
     pub(super) fn planned_blocker(&self, key: &ResourceKey, given: &DeleteFacts) -> Option<Blocker> {
-        let (is_manual, is_dry_run) = (pruning::consent(self.record, key).prunes, self.record.is_dry_run());
+        let consent = pruning::consent(self.record, key);
+        let (is_manual, is_dry_run) = (consent.prunes, self.record.is_dry_run());
         let is_tried = |blocker: &Blocker| match pruning::is_hub_wait(blocker.reason) {
             true if is_dry_run || is_manual => !is_dry_run,
             true | false => pruning::is_tried(self.record, key, blocker.reason),
         };
         let blockers = self.decide_prune(key, given).err().unwrap_or_default();
-        let refusal = self.pruning.refusal(key).filter(|_| !is_manual).cloned();
+        // A dry run sends no deletion that the caller could refuse, so it repeats the last refusal.
+        let is_approved = |it: &Blocker| Override::of(it.reason) == Override::Approval && consent.approves(true);
+        let refusal = self.pruning.refusal(key).filter(|it| !is_manual || (is_dry_run && !is_approved(it))).cloned();
         blockers.into_iter().find(|blocker| !is_tried(blocker)).or(refusal)
     }
 
@@ -167,7 +175,7 @@ impl Runner<'_> {
         let Some(task) = operation.task_mut(index) else { return };
         if let Some((blocker, last_wave)) = wait {
             // Only the search for the receivers of data is likely to end soon.
-            if blocker.reason == Reason::UnknownReceiver && !has_waited_long(task, now) {
+            if blocker.reason == Reason::UnknownReceiver && !has_waited(task, PRUNE_WAIT_MAX, now) {
                 self.wait_behind(task, last_wave, PENDING, now);
                 task.awaits_data_move = true;
             } else {
@@ -182,7 +190,8 @@ impl Runner<'_> {
     /// Handles a prune that the caller has refused. The sync waits a while for a blocker that can end by itself.
     pub(super) fn settle_blocked_prune(&mut self, task: &mut Task, failure: Failure, now: Millis) {
         let can_end = failure.reason == FailureReason::Blocked;
-        if can_end && !has_waited_long(task, now) {
+        let has_contents = failure.blocker.as_ref().is_some_and(|it| it.reason == Reason::KeptContents);
+        if can_end && !has_waited(task, if has_contents { CONTENTS_WAIT_MAX } else { PRUNE_WAIT_MAX }, now) {
             return self.wait_behind(task, wave_after_others(task, self.operations.tasks()), &failure.message, now);
         }
         let reason = if can_end { Reason::ReceiverLoading } else { Reason::ForeignContents };
@@ -333,8 +342,8 @@ impl Runner<'_> {
     }
 }
 
-fn has_waited_long(task: &Task, now: Millis) -> bool {
-    task.waiting_since.is_some_and(|since| now.since(since) >= PRUNE_WAIT_MAX)
+fn has_waited(task: &Task, time: Millis, now: Millis) -> bool {
+    task.waiting_since.is_some_and(|since| now.since(since) >= time)
 }
 
 /// Moves all prune tasks after the last wave of the Sync phase.

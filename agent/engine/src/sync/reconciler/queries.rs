@@ -134,8 +134,8 @@ impl Reconciler {
         view_of!(self).may_contain_data(key)
     }
 
-    /// Returns the resources whose prune the caller has refused with [`crate::FailureReason::Blocked`].
-    pub fn blocked_prunes(&self) -> impl Iterator<Item = &ResourceKey> {
+    /// Returns the resources whose prune the caller has refused, each with the reason.
+    pub fn blocked_prunes(&self) -> impl Iterator<Item = (&ResourceKey, windlass_model::status::blocker::Reason)> {
         self.pruning.blocked()
     }
 

@@ -107,7 +107,7 @@ impl States {
             return false;
         }
         // Synced compares the cluster with the Application's spec, which can itself be behind Git.
-        if self.sync && ApplicationStatus::of(app).blockers().iter().any(|it| it.reason == Reason::OwnerPending) {
+        if self.sync && ApplicationStatus::of(app).blockers().iter().any(|it| it.reason.outdates_spec()) {
             return false;
         }
         if filters.is_empty() {
@@ -285,12 +285,12 @@ pub(super) fn is_refreshing(app: &Value) -> bool {
     json::at(app, &["metadata", "annotations", REFRESH_ANNOTATION]).is_some()
 }
 
-/// Returns a warning for each `SourceWarning` condition and for a failing owner. An Application whose manifests were
+/// Returns a warning for each `SourceWarning` condition and for a paused parent. An Application whose manifests were
 /// ignored, or whose spec may be outdated, is still Synced and Healthy, so the command would otherwise succeed silently.
 fn source_warnings(app: &Value) -> Vec<String> {
     let status = ApplicationStatus::of(app);
     let ignored = status.conditions().filter(|condition| condition.kind() == conditions::SOURCE_WARNING);
-    let owners = status.blockers().into_iter().filter(|it| it.reason == Reason::OwnerFailing).map(|it| it.message);
+    let owners = status.blockers().into_iter().filter(|it| it.reason == Reason::OwnerPaused).map(|it| it.message);
     let messages = ignored.map(|condition| condition.message().to_owned()).chain(owners);
     messages.map(|message| format!("Warning: {}: {}", view::qualified(app), clean(&message))).collect()
 }

@@ -70,16 +70,20 @@ impl<'a> Owners<'a> {
         let name = record.parent(self.state.control_namespace())?;
         let parent = self.state.object(&ObjectKey::application(name)).filter(|_| *name != key.name)?;
         let inputs = self.state.status_inputs(name, &parent.uid);
-        let problem = match super::is_paused(parent) {
-            _ if inputs.is_failing() => Some("cannot be rendered"),
-            true => Some("is paused"),
-            false => parent.status_flags().has_error.then_some("has an error"),
+        // A parent whose sync has failed still knows which of its children are behind.
+        let is_unread =
+            inputs.is_failing() || (parent.status_flags().has_error && inputs.sync() == SyncStatus::Unknown);
+        let problem = if super::is_paused(parent) {
+            Some((Reason::OwnerPaused, "is paused"))
+        } else {
+            is_unread.then_some((Reason::OwnerFailing, "cannot be rendered"))
         };
         let is_known = inputs.sync() == SyncStatus::OutOfSync && !inputs.is_failing();
         let known = inputs.assignment.filter(|_| is_known).and_then(|it| self.unapplied_change(key, (name, it)));
         let unknown = || {
-            let message = format!("the parent {name} {}, so Git may have a change of {key}", problem?);
-            Some(Blocker::new(Reason::OwnerFailing, message))
+            let (reason, problem) = problem?;
+            let see = format!("see `windlass app explain {name}`");
+            Some(Blocker::new(reason, format!("the parent {name} {problem}, so Git may have a change of {key}: {see}")))
         };
         Some(known.or_else(unknown)?.caused_by(Kind::Application.info().name, name))
     }

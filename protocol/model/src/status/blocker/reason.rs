@@ -58,7 +58,8 @@ reasons! {
     ExportNeeded, User, "", "the cluster is air-gapped, so the change needs an export and then a report";
     AgentTooOld, User, AGENT_UPGRADE_REQUIRED, "the agent lacks a feature that the Application needs";
     OwnerPending, User, "", "Git has a change of this Application that its ApplicationSet or parent has not made";
-    OwnerFailing, Wait, "", "the ApplicationSet or parent fails or is paused, so Git may have a change of this Application";
+    OwnerFailing, Wait, "", "the ApplicationSet or parent fails, so Git may have a change of this Application";
+    OwnerPaused, Wait, "", "the parent is paused, so Git may have a change of this Application";
     Throttled, Wait, THROTTLED, "the hub renders the project's changes in the background";
     RenderingChanged, User, RENDERING_CHANGED, "a Windlass upgrade has changed the rendered manifests";
     UnappliedEdits, User, UNAPPLIED_EDITS, "resources lack edits from before an upgrade or a cutover";
@@ -83,13 +84,14 @@ reasons! {
     KeptSinceUpgrade, User, PRUNE_BLOCKED, "the prune was waiting when Windlass was upgraded";
     IncompleteBundle, Error, "", "a manifest or the resource exclusions are invalid, so Git may still contain the resource";
     LargePrune, User, SYNC_ERROR, "the sync would prune most of the Application's resources";
+    ReplacedClaim, User, PRUNE_BLOCKED, "the claim is part of a large prune, and the sync has created an empty claim in its place";
     UnknownReceiver, Wait, PRUNE_PENDING, "the data may have moved to an Application whose manifests are unknown";
     BrokenReceiver, Wait, PRUNE_DELAYED, "the change that removed the resource also broke a related Application";
     EarlierStep, Wait, PRUNE_DELAYED, "the same prune waits in an earlier rollout step";
     Confirmation, User, "", "the resource has the option Prune=confirm or Delete=confirm";
     ReceiverLoading, Wait, PRUNE_BLOCKED, "the agent does not have the manifests of another Application yet";
     KeptContents, Wait, PRUNE_BLOCKED, "the Namespace or CRD has a resource that an Application has not pruned";
-    ForeignContents, User, PRUNE_BLOCKED, "the Namespace has other claims, or the CRD has other objects";
+    ForeignContents, Wait, PRUNE_BLOCKED, "the Namespace has other claims, or the CRD has other objects";
     Terminating, Wait, "", "the resource was pruned, and waits for its finalizers";
     RemovedFromGit, User, "", "Git no longer contains this Application, and its parent has not pruned it";
 }
@@ -126,6 +128,12 @@ impl Reason {
     #[must_use]
     pub fn stops_only_prunes(self) -> bool {
         self >= Self::Protected && self != Self::Unknown
+    }
+
+    /// Returns whether the Application's spec is behind Git, or may be against the user's intention.
+    #[must_use]
+    pub const fn outdates_spec(self) -> bool {
+        matches!(self, Self::OwnerPending | Self::OwnerFailing | Self::RemovedFromGit)
     }
 
     pub(super) fn of_condition(kind: &str) -> Option<Self> {
