@@ -13,6 +13,7 @@ use windlass_hub_api::TrustedProxies;
 use windlass_hub_planner::{
     Planner,
     change_plan::ChangePlanner,
+    collect_garbage,
     previews::Previews,
     providers::{CurrentState, Providers},
     rendering::{EnvironmentBuilder, RenderCacheCopier, RenderCacheFile, Renderer},
@@ -342,6 +343,8 @@ impl Components {
         tasks.spawn(self.planner.repair_renderer(self.bundles.clone()).run(shutdown.clone()));
         let copier = RenderCacheCopier::new(self.backend.renderer.clone());
         tasks.spawn(copier.follow(self.replica.clone(), shutdown.clone()));
+        let deployed = self.planner.deployed_bundles();
+        tasks.spawn(deployed.clone().record(self.replica.clone(), config.data.clone(), shutdown.clone()));
         let renders = RenderCacheFile::new(self.backend.renderer.clone(), config.data.join("git/render-cache"));
         tasks.spawn(renders.keep_during(Box::pin(self.planner.run(shutdown.clone()))));
         tasks.spawn(windlass_hub_planner::resolve_dependencies(self.replica.clone(), shutdown.clone()));
@@ -359,7 +362,7 @@ impl Components {
             shutdown.clone(),
         ));
         tasks.spawn(windlass_hub_planner::repair_blobs(self.bundles.clone(), shutdown.clone()));
-        tasks.spawn(windlass_hub_planner::collect_garbage(self.replica.clone(), self.bundles, shutdown.clone()));
+        tasks.spawn(collect_garbage(self.replica.clone(), self.bundles, deployed, shutdown.clone()));
         tasks.spawn(windlass_hub_api::accounts::sweep(
             self.replica.clone(),
             Arc::clone(&self.sealer),

@@ -73,3 +73,11 @@ fn a_tenant_gets_only_the_secrets_that_allow_it_in_a_story() -> Result<()> {
     ensure!(play_story(1, &["trespass-by-reference"], Duration::ZERO)?.played.contains("trespass-by-reference"));
     Ok(())
 }
+
+#[test]
+fn good_releases_and_fixes_arrive_in_a_story() -> Result<()> {
+    let kinds = ["autoscaler", "flaky-cronjob", "api-server-outage", "paused-canary", "partial-fix"];
+    let played = play_story(1, &kinds, Duration::ZERO)?.played;
+    ensure!(kinds.iter().all(|kind| played.contains(kind)), "the episode played only {played:?}");
+    Ok(())
+}

@@ -329,7 +329,7 @@ fn plan_operations(state: &State, renders: &Renders, now: Millis) -> Vec<(Comman
             let moment = Moment { calendar: &NoCalendar, now };
             let command = match requests::admit(state, (&application, &record), operation, moment) {
                 Ok(asked) => {
-                    let operation = operations::operation(&asked, None);
+                    let operation = operations::operation(&asked.0, None);
                     match rollouts::sync_rejection(state, &application, &operation) {
                         Some(message) => Command::RefuseOperation { application, uid, message },
                         None => Command::Operate { application, uid, operation },

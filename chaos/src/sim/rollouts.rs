@@ -72,14 +72,10 @@ impl World {
         }
         for comparison in comparisons {
             let contents: Vec<_> = Controller::bundles(&comparison).into_iter().map(|it| self.resources(it)).collect();
-            if comparison.is_by_field {
-                let parse = |digest| serde_json::from_slice(self.blobs.get(&digest)?).ok();
-                let manifests: Vec<Vec<serde_json::Value>> =
-                    contents.iter().map(|all| all.iter().filter_map(|it| parse(it.digest)).collect()).collect();
-                controller.remember(comparison, Controller::compare_manifests(&comparison, &manifests));
-                continue;
-            }
-            controller.compared(comparison, Some(&contents.iter().map(Vec::as_slice).collect::<Vec<_>>()));
+            let parse = |digest| serde_json::from_slice(self.blobs.get(&digest)?).ok();
+            let manifests: Vec<Vec<serde_json::Value>> =
+                contents.iter().map(|all| all.iter().filter_map(|it| parse(it.digest)).collect()).collect();
+            controller.remember(comparison, Controller::compare_manifests(&comparison, &manifests));
         }
         for work in joins {
             controller.joined(&work, self.render_joins(&state, &work));

@@ -2,6 +2,7 @@
 
 mod air_gap;
 mod applications;
+mod bakery;
 mod cluster_values;
 mod clusters;
 mod commits;
@@ -92,13 +93,13 @@ impl Kind {
         INCIDENTS.into_iter().flatten().any(|kind| kind.name == self.name)
     }
 
-    /// Returns whether one episode can have both kinds. The promises about the air-gapped site and the kiosk assume
+    /// Returns whether one episode can have both kinds. The promises about the air-gapped site, the kiosk and the bakery assume
     /// that the hubs keep their state, accept every change and freeze nothing.
     pub(crate) fn goes_with(&self, other: &Self) -> bool {
         let disturbs = |kind: &Self| DISTURBANCES.into_iter().flatten().any(|it| it.name == kind.name);
         [(self, other), (other, self)]
             .into_iter()
-            .all(|(one, two)| !matches!(one.need, Some(Need::Plant | Need::Kiosk)) || !disturbs(two))
+            .all(|(one, two)| !matches!(one.need, Some(Need::Plant | Need::Kiosk | Need::Bakery)) || !disturbs(two))
     }
 }
 
@@ -108,7 +109,7 @@ const INCIDENTS: [&[Kind]; 5] = [recovery::KINDS, freezes::KINDS, outages::KINDS
 pub(crate) fn kinds() -> impl Iterator<Item = &'static Kind> {
     [commits::KINDS, specs::KINDS, rollouts::KINDS, applications::KINDS, policies::KINDS, clusters::KINDS]
         .into_iter()
-        .chain([cluster_values::KINDS, kiosk::KINDS])
+        .chain([cluster_values::KINDS, kiosk::KINDS, bakery::KINDS])
         .chain(INCIDENTS)
         .flatten()
 }

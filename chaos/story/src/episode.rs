@@ -20,7 +20,7 @@ use crate::{
     script::Script,
     teams::Teams,
     world::World,
-    world::untidy::Kiosk,
+    world::{bakery::Bakery, untidy::Kiosk},
 };
 
 /// The time that the fleet has to converge, at the start and at the end of an episode.
@@ -93,6 +93,9 @@ fn install(world: &mut World, script: &Script, random: &mut Random) -> Result<()
     }
     if script.needs(Need::Kiosk) {
         world.kiosk = Some(Kiosk::start(world)?);
+    }
+    if script.needs(Need::Bakery) {
+        world.bakery = Some(Bakery::start(world)?);
     }
     if script.needs(Need::Snapshot) {
         actions::take_snapshot(world)?;

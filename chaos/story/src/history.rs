@@ -142,6 +142,10 @@ pub(crate) enum Request {
     Delivery {
         is_overdue: bool,
     },
+    /// A wait for a release of the bakery.
+    Arrival {
+        is_overdue: bool,
+    },
     /// A wait for an ordinary change of the kiosk.
     Progress {
         is_overdue: bool,

@@ -23,7 +23,7 @@ use axum::{
 };
 use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
-use tokio::{net::TcpListener, time::sleep};
+use tokio::{net::TcpListener, sync::watch, time::sleep};
 
 use self::store::{Key, Refusal, Store, Write};
 use crate::history::Recorder;
@@ -34,7 +34,7 @@ const START_DELAY: Duration = Duration::from_millis(300);
 const WATCH_SECONDS: u64 = 300;
 
 /// The served resources: the API group, the plural name and the kind.
-const RESOURCES: [(&str, &str, &str); 10] = [
+const RESOURCES: [(&str, &str, &str); 11] = [
     ("", "namespaces", "Namespace"),
     ("", "configmaps", "ConfigMap"),
     ("", "persistentvolumeclaims", "PersistentVolumeClaim"),
@@ -44,6 +44,7 @@ const RESOURCES: [(&str, &str, &str); 10] = [
     ("apps", "deployments", "Deployment"),
     ("apps", "replicasets", "ReplicaSet"),
     ("batch", "jobs", "Job"),
+    ("batch", "cronjobs", "CronJob"),
     ("coordination.k8s.io", "leases", "Lease"),
 ];
 
@@ -54,13 +55,18 @@ type Parameters = BTreeMap<String, String>;
 pub(crate) struct Kubernetes {
     address: SocketAddr,
     store: Arc<Mutex<Store>>,
+    is_down: watch::Sender<bool>,
 }
 
 impl Kubernetes {
     /// Starts a server that runs until the runtime is dropped.
     pub(crate) async fn start(name: &str, recorder: Recorder) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await.context("failed to listen for a simulated cluster")?;
-        let cluster = Self { address: listener.local_addr()?, store: Arc::new(Mutex::new(Store::new(name, recorder))) };
+        let cluster = Self {
+            address: listener.local_addr()?,
+            store: Arc::new(Mutex::new(Store::new(name, recorder))),
+            is_down: watch::Sender::new(false),
+        };
         let router = Router::new().fallback(respond).with_state(cluster.clone());
         tokio::spawn(async move { axum::serve(listener, router).await });
         Ok(cluster)
@@ -84,6 +90,17 @@ impl Kubernetes {
         let is_found = self.store().write(&key, Write::Patch, &json!({"spec": {"replicas": replicas}}), false).is_ok();
         self.clone().run_controller(key).await;
         is_found
+    }
+
+    /// Makes the server end its watches and refuse all requests, or ends that outage.
+    pub(crate) fn set_down(&self, is_down: bool) {
+        self.is_down.send_replace(is_down);
+    }
+
+    /// Patches an object as another controller does, and returns the result.
+    pub(crate) fn patch(&self, [plural, namespace, name]: [&str; 3], patch: &Value) -> Value {
+        let key = Key { plural: plural.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() };
+        self.store().write(&key, Write::Patch, patch, false).unwrap_or_default()
     }
 
     /// Writes the ConfigMap whose keys the agent publishes.
@@ -142,14 +159,15 @@ impl Kubernetes {
     fn watch(self, collection: Key, parameters: &Parameters) -> Response {
         let number = |name: &str| parameters.get(name).and_then(|text| text.parse::<u64>().ok());
         let selector = parameters.get("labelSelector").cloned().unwrap_or_default();
-        let changed = self.store().subscribe();
+        let (changed, mut is_down) = (self.store().subscribe(), self.is_down.subscribe());
         let start = (self, collection, selector, changed, number("resourceVersion").unwrap_or_default());
         let lines = stream::unfold(start, async |(cluster, collection, selector, mut changed, mut version)| {
             changed.wait_for(|newest| *newest > version).await.ok()?;
             let lines = cluster.store().changes(&collection, &selector, &mut version);
             Some((lines, (cluster, collection, selector, changed, version)))
         });
-        let end = sleep(Duration::from_secs(number("timeoutSeconds").unwrap_or(WATCH_SECONDS)));
+        let lifetime = Duration::from_secs(number("timeoutSeconds").unwrap_or(WATCH_SECONDS));
+        let end = tokio::time::timeout(lifetime, async move { is_down.wait_for(|is_down| *is_down).await.is_ok() });
         let lines = lines.filter(|lines| std::future::ready(!lines.is_empty())).take_until(end);
         Body::from_stream(lines.map(Ok::<_, Infallible>)).into_response()
     }
@@ -163,6 +181,9 @@ async fn respond(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
+    if *cluster.is_down.borrow() {
+        return StatusCode::SERVICE_UNAVAILABLE.into_response();
+    }
     if let Some(document) = discovery(uri.path()) {
         return Json(document).into_response();
     }

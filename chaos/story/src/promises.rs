@@ -6,6 +6,7 @@
 mod advice;
 mod app_rollback;
 mod approval;
+mod arrival;
 mod blame;
 mod blockers;
 mod canary;
@@ -114,6 +115,7 @@ pub(crate) const PROMISES: &[Promise] = &[
     cluster_values::PROMISE,
     commands::PROMISE,
     progress::PROMISE,
+    arrival::PROMISE,
     blockers::PROMISE,
     convergence::PROMISE,
 ];

@@ -123,7 +123,8 @@ impl Scripts {
             let mut chosen = Vec::from_iter(self.chosen.iter().filter_map(|name| named(name)));
             let first = chosen.get(self.episodes % chosen.len().max(1)).copied();
             chosen.retain(|kind| first.is_none_or(|first| first.goes_with(kind)));
-            let of_plant = chosen.iter().copied().find(|kind| matches!(kind.need, Some(Need::Plant | Need::Kiosk)));
+            let of_plant =
+                chosen.iter().copied().find(|kind| matches!(kind.need, Some(Need::Plant | Need::Kiosk | Need::Bakery)));
             chosen.retain(|kind| of_plant.is_none_or(|it| it.goes_with(kind)));
             return chosen;
         }

@@ -1,5 +1,6 @@
 //! The processes, the repository and the declared state of an episode, with the operations that actions are made of.
 
+pub(crate) mod bakery;
 pub(crate) mod untidy;
 
 use std::{
@@ -49,6 +50,7 @@ pub(crate) enum Need {
     Teams,
     Plant,
     Kiosk,
+    Bakery,
 }
 
 /// A backup or a snapshot of the hubs.
@@ -72,6 +74,7 @@ pub(crate) struct World {
     pub(crate) teams: Option<Teams>,
     pub(crate) plant: Option<Plant>,
     pub(crate) kiosk: Option<Kiosk>,
+    pub(crate) bakery: Option<bakery::Bakery>,
     pub(crate) hub: Hub,
     pub(crate) machines: Machines,
     pub(crate) runtime: Runtime,
@@ -118,6 +121,7 @@ impl World {
             teams: None,
             plant: None,
             kiosk: None,
+            bakery: None,
             hub: runtime.block_on(Hub::start(&options.programs, &directory, &machines, options.hubs))?,
             machines,
             runtime,
@@ -368,9 +372,12 @@ impl World {
     pub(crate) fn observe(&mut self) -> Result<()> {
         let list = |path| self.runtime.block_on(self.hub.get(path)).with_context(|| self.hub.log_tails());
         let (rollouts, applications, now) = (list(ROLLOUTS)?, list(APPLICATIONS)?, self.history.now());
-        for (name, view) in
-            changes(&self.history.rollouts(now), &rollouts, |name| self.history.rollout_key(name), RolloutView::of)
-        {
+        for (name, view) in changes(
+            &self.history.rollouts(now),
+            &rollouts,
+            |name| self.history.rollout_key(name),
+            |it| RolloutView::of(it).filter(|_| !untidy::is_bystander(text(it, "/metadata/name"))),
+        ) {
             self.recorder.record(Event::Rollout(name, view));
         }
         for (name, view) in changes(&self.history.applications(now), &applications, str::to_owned, |it| {

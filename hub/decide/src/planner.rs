@@ -23,6 +23,7 @@ pub mod breakages;
 mod cluster_cache;
 pub mod cluster_secrets;
 mod cluster_values;
+pub mod deployments;
 mod generated;
 pub mod inputs;
 pub mod joins;
@@ -36,7 +37,6 @@ pub mod receivers;
 pub mod references;
 pub mod regeneration;
 mod renders;
-mod repeats;
 pub mod requests;
 mod rerendering;
 mod restored_release;
@@ -48,6 +48,7 @@ pub mod tracker;
 mod tried;
 pub mod turns;
 
+pub(crate) use self::cluster_values::{awaits_agent_values, has_new_or_missing_values};
 pub use self::{
     admission::{Admission, AdmissionResult, resource_denial},
     application_index::ApplicationIndex,
@@ -72,9 +73,5 @@ pub use self::{
     revision_sweep::RevisionSweep,
     routes::{ApplicationRoutes, Rerouted},
     tried::{SourceResolution, refreshed_revision, tried},
-};
-pub(crate) use self::{
-    cluster_values::{awaits_agent_values, has_new_or_missing_values},
-    repeats::{keeps_any_field, repeats},
 };
 pub use crate::legacy::{Comparison, begin, comparisons};

@@ -15,6 +15,8 @@ mod explain;
 mod fleet;
 pub(crate) mod holds;
 mod jobs;
+mod kept_changes;
+mod kept_fields;
 mod messages;
 mod objects;
 mod orders;

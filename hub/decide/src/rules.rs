@@ -15,6 +15,7 @@ mod modes;
 pub mod older_agents;
 mod origins;
 mod orphans;
+mod query_variables;
 pub mod redaction;
 pub mod reported_resources;
 mod same_repository;
@@ -458,7 +459,9 @@ fn applications(
             said.project.clone_from(&project);
             projects.insert(project, permitted);
         }
-        if let Some((asked, questions)) = requested_checks(state, name) {
+        if let Some((asked, questions)) =
+            requested_checks(state, name).map(|it| query_variables::expand(state, name, it))
+        {
             let is_known = checks.contains_key(&asked.questions);
             let bytes = questions.iter().map(|question| question.query.len() + question.path.len()).sum::<usize>();
             // A check that does not fit is not sent, so its soak does not progress.

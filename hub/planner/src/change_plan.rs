@@ -40,7 +40,7 @@ use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::Kind,
 };
-use windlass_rollout::{Comparison, Repetition};
+use windlass_rollout::{Comparison, KeptFields};
 use windlass_source::Sources;
 
 use self::{hierarchy::Followed, readable::ReadableInputs, revisions::ProposedChange};
@@ -120,7 +120,7 @@ struct RolloutInputs {
     stage: PlanState,
     renders: Renders,
     changed: BTreeSet<NamespacedName>,
-    repetitions: BTreeMap<Comparison, Repetition>,
+    repetitions: BTreeMap<Comparison, KeptFields>,
 }
 
 /// The files that an evaluation reads.
@@ -277,7 +277,7 @@ impl PlanRun {
         &self,
         comparison: Comparison,
         candidates: &BTreeMap<Digest, Vec<Value>>,
-    ) -> Result<Option<Repetition>, PlanError> {
+    ) -> Result<Option<KeptFields>, PlanError> {
         let mut manifests = Vec::new();
         for bundle in Controller::bundles(&comparison) {
             let found = match candidates.get(&bundle) {

@@ -6,11 +6,18 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use windlass_hub_state::{blobs::Bundles, replica::Replica};
 
+use crate::deployed::DeployedBundles;
+
 /// The interval between two blob garbage collections.
 const PERIOD: Duration = Duration::from_secs(600);
 
 /// Periodically deletes unreferenced blobs from this hub's disk, until shutdown.
-pub async fn collect_garbage(replica: Replica, bundles: Bundles, shutdown: CancellationToken) {
+pub async fn collect_garbage(
+    replica: Replica,
+    bundles: Bundles,
+    deployed: DeployedBundles,
+    shutdown: CancellationToken,
+) {
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return,
@@ -20,8 +27,8 @@ pub async fn collect_garbage(replica: Replica, bundles: Bundles, shutdown: Cance
         if replica.raft().status().borrow().leader.is_none() {
             continue;
         }
-        let (state, bundles) = (replica.state(), bundles.clone());
-        match tokio::task::spawn_blocking(move || bundles.collect(&state)).await {
+        let (state, bundles, deployed) = (replica.state(), bundles.clone(), deployed.clone());
+        match tokio::task::spawn_blocking(move || bundles.collect_except(&state, &deployed.digests())).await {
             Ok(Ok(collected)) => tracing::debug!(
                 blobs = collected.blobs_removed,
                 packs = collected.packs_removed,

@@ -53,6 +53,7 @@ pub mod change_plan;
 mod collect;
 mod connectivity;
 mod dependencies;
+mod deployed;
 mod events;
 pub mod generator_trees;
 mod joins;
@@ -73,6 +74,7 @@ pub use self::{
     collect::collect_garbage,
     connectivity::monitor_agents,
     dependencies::resolve_dependencies,
+    deployed::DeployedBundles,
     events::write_events,
     joins::JoinRenderer,
     owners::collect_owned,

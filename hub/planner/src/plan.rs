@@ -65,6 +65,7 @@ use self::{
     turns::Background,
     watch::{RefKey, Watches},
 };
+use crate::deployed::DeployedBundles;
 use crate::{JoinRenderer, providers::Providers, rendering::Renderer};
 
 /// The delay before a pass, so that API writes in quick succession share one pass.
@@ -88,6 +89,7 @@ pub struct Planner {
     sources: Sources,
     providers: Providers,
     renderer: Renderer,
+    deployed: DeployedBundles,
     sealer: Arc<Sealer>,
     /// The secret from which random template values are derived. `None` unless this hub is the leader.
     secret: Option<[u8; 32]>,
@@ -129,6 +131,12 @@ impl std::fmt::Debug for Planner {
 }
 
 impl Planner {
+    /// Returns the record of deployments from which this planner rolls back.
+    #[must_use]
+    pub fn deployed_bundles(&self) -> DeployedBundles {
+        self.deployed.clone()
+    }
+
     /// Creates a planner. `period` is the interval between passes when no change triggers one. `git_wait` is how long a
     /// sync or refresh waits for an unreachable repository.
     #[must_use]
@@ -146,6 +154,7 @@ impl Planner {
             replica,
             sources,
             providers,
+            deployed: DeployedBundles::new(renderer.stored_content().clone()),
             renderer,
             sealer,
             secret: None,

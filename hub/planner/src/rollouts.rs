@@ -26,7 +26,7 @@ use windlass_hub_state::{
     wake::{FALLBACK, Input, Wakeup},
 };
 use windlass_model::ids::NamespacedName;
-use windlass_rollout::{Comparison, Repetition};
+use windlass_rollout::{Comparison, KeptFields};
 
 use self::pace::{PassPace, REST_MIN};
 use crate::{joins::JoinRenderer, rendering::Renderer};
@@ -115,17 +115,11 @@ impl RolloutLoop {
     }
 
     async fn compare(&self, controller: &mut Controller, comparisons: Vec<Comparison>) {
-        let (by_field, by_object): (Vec<_>, Vec<_>) = comparisons.into_iter().partition(|it| it.is_by_field);
         let renderer = self.renderer.clone();
         let compare = move |comparison| compare_fields(renderer.clone(), comparison);
         let results: Vec<_> =
-            stream::iter(by_field).map(compare).buffer_unordered(COMPARISONS_IN_FLIGHT).collect().await;
+            stream::iter(comparisons).map(compare).buffer_unordered(COMPARISONS_IN_FLIGHT).collect().await;
         results.into_iter().for_each(|(comparison, result)| controller.remember(comparison, result));
-        for comparison in by_object {
-            let found = self.renderer.indexes(Controller::bundles(&comparison)).await;
-            let contents: Option<Vec<_>> = found.as_ref().map(|all| all.iter().map(|it| it.as_slice()).collect());
-            controller.compared(comparison, contents.as_deref());
-        }
     }
 
     /// Waits until something has changed that a pass reads, or until `deadline`.
@@ -145,7 +139,7 @@ impl RolloutLoop {
     }
 }
 
-async fn compare_fields(renderer: Renderer, comparison: Comparison) -> (Comparison, Repetition) {
+async fn compare_fields(renderer: Renderer, comparison: Comparison) -> (Comparison, KeptFields) {
     let mut manifests = Vec::new();
     for bundle in Controller::bundles(&comparison) {
         match renderer.manifests(&bundle).await {
@@ -154,7 +148,7 @@ async fn compare_fields(renderer: Renderer, comparison: Comparison) -> (Comparis
         }
     }
     let result = tokio::task::spawn_blocking(move || Controller::compare_manifests(&comparison, &manifests)).await;
-    (comparison, result.unwrap_or(Repetition::All))
+    (comparison, result.unwrap_or_else(|_| KeptFields::unknown()))
 }
 
 /// Answers a question about unhealthy resources. The release is blamed if the report or a bundle cannot be read.

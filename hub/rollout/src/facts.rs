@@ -6,7 +6,7 @@ use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{Digest, NamespacedName, Ordinal},
     resource::StepWindow,
-    status::HealthStatus,
+    status::{HealthStatus, blocker::Reason},
 };
 use windlass_protocol::checks::JobResult;
 
@@ -193,6 +193,11 @@ pub enum Restrained {
 }
 
 impl Facts {
+    /// Returns the reason of a freeze or a hold.
+    pub(crate) fn restraint(&self) -> Option<Reason> {
+        self.restrained.map(|it| if it == Restrained::Held { Reason::Held } else { Reason::Frozen })
+    }
+
     /// Returns the connection over which the current release is watched. A frozen Application that has deployed the
     /// release is watched like any other, so that its failure is rolled back.
     pub(crate) fn watched_link(&self) -> Link {
@@ -269,16 +274,20 @@ impl Report {
     }
 }
 
-/// The question of whether `candidate` still has the object changes that led from `good` to `failed`.
+/// The question of which fields `candidate` keeps of the change from `good` to `failed`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Comparison {
     pub good: Option<Digest>,
     pub failed: Digest,
     pub candidate: Digest,
-    /// Whether the sync or a Job check failed. A changed hook or Job may then be the fix, even if the failed change did not touch it.
-    pub has_sync_failed: bool,
-    /// Whether to compare fields instead of objects. A single field that is kept then counts as [`Repetition::All`].
-    pub is_by_field: bool,
+}
+
+impl Comparison {
+    /// Returns the question, unless the change or the candidate has the manifests of `good`.
+    pub(crate) fn of(good: Option<crate::VersionKey>, failed: &Version, candidate: &Version) -> Option<Self> {
+        let (good, failed, candidate) = (good.map(|it| it.bundle), failed.bundle.digest, candidate.bundle.digest);
+        (good != Some(failed) && good != Some(candidate)).then_some(Self { good, failed, candidate })
+    }
 }
 
 /// The amount of a failed change that a newer version leaves as it was.

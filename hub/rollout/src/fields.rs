@@ -4,27 +4,75 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
+use crate::Repetition;
+
 /// The field that identifies an item in most lists of Kubernetes.
 const ITEM_KEY: &str = "name";
 
-/// Returns whether `candidate` keeps any difference between `good` and `bad`: a value that `bad` has set, or the absence
-/// of a value that `bad` has removed.
+/// The part of a change that a later version keeps.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeptFields {
+    /// The paths of the kept fields, without their values.
+    pub paths: Vec<String>,
+    /// Whether another field of the change is not kept.
+    pub is_partial: bool,
+}
+
+impl KeptFields {
+    /// Returns the result for manifests that cannot be read. They count as keeping the whole change.
+    #[must_use]
+    pub fn unknown() -> Self {
+        Self { paths: vec!["manifests that the hub cannot read".to_owned()], is_partial: false }
+    }
+
+    #[must_use]
+    pub const fn repetition(&self) -> Repetition {
+        match (self.paths.is_empty(), self.is_partial) {
+            (true, _) => Repetition::Nothing,
+            (false, true) => Repetition::Part,
+            (false, false) => Repetition::All,
+        }
+    }
+}
+
+/// Returns the differences between `good` and `bad` that `candidate` keeps: the values that `bad` has set, and the absence
+/// of those that `bad` has removed.
 ///
 /// List items are matched by name. Items without a name, and the lines of a string, are matched by value, so that an
 /// insertion does not hide a value that is kept.
 #[must_use]
-pub fn keeps_change(good: &Value, bad: &Value, candidate: &Value) -> bool {
+pub fn kept_fields(good: &Value, bad: &Value, candidate: &Value) -> KeptFields {
     let [good, bad, candidate] = [good, bad, candidate].map(flatten);
     let paths: BTreeSet<&Path<'_>> = good.keys().chain(bad.keys()).collect();
     let none = Values::new();
-    paths.into_iter().any(|path| {
+    let changed = paths.into_iter().filter_map(|path| {
         let [good, bad, candidate] = [&good, &bad, &candidate].map(|fields| fields.get(path).unwrap_or(&none));
-        if bad.is_empty() && !path.contains(&Segment::Any) {
-            return candidate.is_empty();
-        }
+        let is_removed = bad.is_empty() && !path.contains(&Segment::Any);
+        let is_kept = if is_removed { candidate.is_empty() } else { keeps_values(good, bad, candidate) };
         // The fields of an object are compared on their own.
-        !bad.contains_key(&Atom::Fields) && keeps_values(good, bad, candidate)
-    })
+        (good != bad && !bad.contains_key(&Atom::Fields)).then_some((path, is_kept))
+    });
+    let changed: Vec<(&Path<'_>, bool)> = changed.collect();
+    let mut found = KeptFields::default();
+    for (index, (path, is_kept)) in changed.iter().enumerate() {
+        // A list stands for its order only if none of its items has changed.
+        let mut below = changed.iter().skip(index + 1).take_while(|(other, _)| other.starts_with(path));
+        if *is_kept {
+            found.paths.extend((!below.any(|(_, is_kept)| *is_kept)).then(|| describe(path)));
+        } else {
+            found.is_partial |= below.next().is_none();
+        }
+    }
+    found
+}
+
+fn describe(path: &Path<'_>) -> String {
+    let segments = path.iter().map(|segment| match segment {
+        Segment::Field(field) => format!(".{field}"),
+        Segment::Named(name) => format!("[{name}]"),
+        Segment::Any => "[]".to_owned(),
+    });
+    String::from_iter(segments).trim_start_matches('.').to_owned()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

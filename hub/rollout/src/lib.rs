@@ -23,21 +23,23 @@
 //! |---|---|
 //! | what is released, verified, rolled back or quarantined | the rollout rules (`.github/ROLLOUTS.md`) |
 //! | which step of another ApplicationSet a step waits for | `order.rs` |
-//! | whether a version keeps part of a change that a user rolled back | `fields.rs` |
+//! | which fields a version keeps of a change that was rolled back | `fields.rs` |
 
 mod facts;
 mod fields;
 mod order;
 mod pass;
+mod track_state;
 
 pub use windlass_ledger::*;
 
 pub use self::{
     facts::{Comparison, Facts, Fleet, Link, Repetition, Report, Restrained, SiteFacts},
-    fields::keeps_change,
+    fields::{KeptFields, kept_fields},
     order::{Order, Peer, PeerApplication, Precedence},
     pass::{
-        DEGRADED_MAX, Decided, Event, EventKind, FINISHED_MAX, JoinRequest, RENDER_WAIT_MAX, Transition, WAITING_MAX,
-        decide, preview,
+        DEGRADED_MAX, Decided, Event, EventKind, FINISHED_MAX, JoinRequest, KeptChange, RENDER_WAIT_MAX, Transition,
+        WAITING_MAX, decide, preview,
     },
+    track_state::final_block,
 };

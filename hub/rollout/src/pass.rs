@@ -3,6 +3,7 @@
 //!
 //! The evaluation depends only on the ledger and the current facts, so a missed event or a new leader changes nothing.
 
+mod attempts;
 mod blame;
 mod canaries;
 mod catch_up;
@@ -38,12 +39,17 @@ use std::{
 };
 
 use windlass_formats::time::Millis;
-use windlass_model::ids::NamespacedName;
+use windlass_model::{
+    ids::NamespacedName,
+    status::blocker::{Reason, ReleaseAction, ReleasePermit, may_release},
+};
 
-pub use self::{observe::DEGRADED_MAX, retention::FINISHED_MAX, start::RENDER_WAIT_MAX, start::WAITING_MAX};
+pub use self::{
+    attempts::KeptChange, observe::DEGRADED_MAX, retention::FINISHED_MAX, start::RENDER_WAIT_MAX, start::WAITING_MAX,
+};
 use crate::{
     Action, Comparison, Deploy, Entry, Facts, Fleet, Member, MemberState, Outcome, Report, Rollout, RolloutId, Scope,
-    ScopeHeader, Stage, Track, Version, Write,
+    ScopeHeader, Stage, Track, Version, Wait, Write,
 };
 
 /// The result of evaluating a scope.
@@ -70,6 +76,8 @@ pub struct Transition {
     pub serial: u64,
     pub writes: Vec<Write>,
     pub events: Vec<Event>,
+    /// The members for whose sake each rollout waits for an approval.
+    pub kept_changes: BTreeMap<RolloutId, Vec<KeptChange>>,
     /// The scope after the writes.
     pub scope: Scope,
 }
@@ -177,10 +185,12 @@ impl<'a> Pass<'a> {
         self.observe_members();
         self.record_job_results();
         self.handle_requests();
+        self.withdraw_approvals();
         self.update_removals();
         if self.scope.pause().is_none() {
             self.undo_reverted();
             self.handle_failures();
+            self.withdraw_approvals();
             self.finish_late_members();
             self.withhold_members();
             self.enrol_joiners();
@@ -198,10 +208,13 @@ impl<'a> Pass<'a> {
     }
 
     fn finish(self) -> Decided {
+        let waiting = self.scope.rollouts().filter(|(_, it)| it.stage == Stage::Waiting && it.wait == Wait::Approval);
+        let kept_changes = waiting.map(|(id, rollout)| (id, self.unapproved_members(id, rollout))).collect();
         let comparisons = self.comparisons.take();
         let writes = if comparisons.is_empty() { self.writes() } else { Vec::new() };
         let Self { before, scope, events, joins, .. } = self;
-        let transition = (!writes.is_empty()).then(|| Transition { serial: before.serial(), writes, events, scope });
+        let transition =
+            (!writes.is_empty()).then(|| Transition { serial: before.serial(), writes, events, kept_changes, scope });
         Decided { transition, comparisons, joins }
     }
 
@@ -321,9 +334,20 @@ impl<'a> Pass<'a> {
         self.enter(id, Stage::Ended(outcome));
     }
 
+    /// Returns the permit to give an Application a version. `waits` are the reasons of its step.
+    fn permit(
+        &self,
+        application: &NamespacedName,
+        action: ReleaseAction,
+        waits: &[Option<Reason>],
+    ) -> Option<ReleasePermit> {
+        let restraint = self.facts(application).and_then(Facts::restraint);
+        may_release(waits.iter().copied().flatten().chain(restraint), action).ok()
+    }
+
     /// Gives a member the rollout's version. This is the only way in which an Application moves forward under a
     /// policy.
-    fn release(&mut self, id: RolloutId, application: &NamespacedName, version: &Arc<Version>) {
+    fn release(&mut self, id: RolloutId, application: &NamespacedName, version: &Arc<Version>, _: ReleasePermit) {
         let is_new = self.scope.track(application).is_some_and(|track| !track.runs(version));
         let running = self.scope.track(application).and_then(|track| track.running());
         // An agent does not repeat a failed sync of the same manifests, even if new sync rules would fix it.

@@ -29,6 +29,9 @@ const SHOWN_MAX: usize = 100;
 const ERROR_CHARS_MAX: usize = 1_000;
 /// How long a backup may take, with its retries, before it is overdue.
 const OVERDUE_AFTER: Millis = Millis::from_secs(3_600);
+/// The key with the node ID of the hub whose directory has the only copy of the last backup. Once that hub is removed, a
+/// new backup is due.
+const ONLY_HUB: &str = "lastNode";
 /// The keys that describe the failures since the last complete backup.
 const FAILURE_KEYS: [&str; 9] = [
     "attempts",
@@ -64,8 +67,9 @@ impl ScheduleStatus {
         let value = record.value();
         let text = |name: &str| json::at(&value, &["data", name]).and_then(Value::as_str).unwrap_or_default();
         let past = |name: &str| if_past(Millis::parse_rfc3339(text(name))?, now);
+        let is_lost = text(ONLY_HUB).parse().is_ok_and(|node| state.hub(node).is_none());
         Self {
-            last: past("lastSuccess"),
+            last: past("lastSuccess").filter(|_| !is_lost),
             last_incomplete: past("lastIncomplete"),
             attempts: text("attempts").parse().unwrap_or_default(),
             next_attempt: past("lastFailure").and_then(|_| Millis::parse_rfc3339(text("nextAttempt"))),
@@ -131,6 +135,12 @@ impl StatusUpdate {
             ("nextAttempt", next.rfc3339()),
             ("lastMissing", String::new()),
         ]))
+    }
+
+    /// Records the hub that has the only copy of a complete backup.
+    pub(super) fn only_on(mut self, node: Option<u64>) -> Self {
+        self.0.insert(ONLY_HUB, node.map(|node| node.to_string()).unwrap_or_default());
+        self
     }
 
     /// Records the copies of a complete backup that did not reach every destination.

@@ -140,7 +140,10 @@ impl Backups {
             tracing::warn!(%error, undeleted = pruned.undeleted.len(), "failed to delete old backups; the next backup tries again");
         }
         let made = retention::names_to_track(status.made, keep, &name, &pruned);
+        let (replica, has_one_copy) = (&self.source.replica, self.settings.s3.is_none());
+        let node = Some(replica.raft().identity().node).filter(|it| has_one_copy && replica.state().hub(*it).is_some());
         StatusUpdate::success(summary, &addresses, &pruned, self.settings.schedule.due(Some(now)))
+            .only_on(node)
             .with_made(&made, keep)
     }
 

@@ -317,6 +317,14 @@ impl Bundles {
     /// # Errors
     /// Returns [`BundleError`] if the store fails. A failure never loses a blob that is still needed.
     pub fn collect(&self, state: &State) -> Result<CollectionStats, BundleError> {
+        self.collect_except(state, &BTreeSet::new())
+    }
+
+    /// Does the same as [`Self::collect`], but also keeps those of the bundles `earlier` that this hub has.
+    ///
+    /// # Errors
+    /// Returns [`BundleError`] if the store fails.
+    pub fn collect_except(&self, state: &State, earlier: &BTreeSet<Digest>) -> Result<CollectionStats, BundleError> {
         self.expire_kept();
         let ReferencedBlobs { bundles, details, .. } = ReferencedBlobs::of(state);
         let mut keep: BTreeSet<Digest> = bundles.union(&details).copied().collect();
@@ -329,6 +337,10 @@ impl Bundles {
                 return Ok(CollectionStats::default());
             };
             keep.extend(resources.iter().map(|resource| resource.digest));
+        }
+        for bundle in earlier.difference(&bundles) {
+            keep.insert(*bundle);
+            keep.extend(self.index(bundle)?.iter().flat_map(|resources| resources.iter()).map(|it| it.digest));
         }
         // The bundle that a disconnected agent last applied is the base for the deltas of its next download.
         for applied in state.assignments().filter_map(|(_, record)| record.receipt.as_ref()?.applied) {

@@ -1,7 +1,7 @@
 //! Generates the blockers reference from the table of reasons and from the rules of `may_delete`.
 
 use windlass_engine::may_delete::{DeleteAction, RULES, Rule};
-use windlass_model::status::blocker::{Ending, Reason};
+use windlass_model::status::blocker::{Ending, RELEASE_RULES, Reason, ReleaseAction};
 
 use super::table;
 
@@ -47,6 +47,11 @@ pub(super) fn blocks() -> Vec<String> {
         INTRODUCTION.to_owned(),
         "## Syncs".to_owned(),
         reasons(others),
+        "These blockers are guards. `windlass app explain` shows what each one stops:".to_owned(),
+        table(["reason", "stops"], RELEASE_RULES.iter().map(release_row)),
+        "A user with `override` can still sync a frozen Application, and `app sync --override` passes `Dependency` and `Quarantined`. A \
+         sync window with `manualSync: true` stops no request of a user."
+            .to_owned(),
         "## Prunes".to_owned(),
         "These blockers keep single resources. [The sync finishes without them](pruning.md#prunes-that-wait).".to_owned(),
         reasons(prunes),
@@ -74,4 +79,8 @@ fn rule_row(rule: &Rule) -> [String; 3] {
     });
     let command = rule.overridden_by.command(&"NAME", &[]).map(|command| format!("`{command}`"));
     [format!("`{}`", rule.reason.as_str()), Vec::from_iter(actions).join(", "), command.unwrap_or_default()]
+}
+
+fn release_row((reason, actions): &(Reason, &[ReleaseAction])) -> [String; 2] {
+    [format!("`{}`", reason.as_str()), Vec::from_iter(actions.iter().map(|action| action.as_str())).join(", ")]
 }

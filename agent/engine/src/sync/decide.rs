@@ -2,8 +2,8 @@
 //! state.
 
 mod automatic;
-mod local_hold;
 mod observe_mode;
+mod permits;
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -11,12 +11,10 @@ use windlass_formats::time::Millis;
 use windlass_model::{
     ids::Digest,
     manifest::ResourceKey,
-    resource::BY_STEP_OPTION,
-    status::blocker::{Blocker, Reason},
+    status::blocker::{Blocker, ReleasePermit},
 };
 use windlass_protocol::message::BundleRef;
 
-use self::observe_mode::WOULD_SYNC;
 use super::{
     bundles::Bundles,
     compare::{Comparison, ResourceComparison},
@@ -38,10 +36,7 @@ use crate::{
     scope::SharedKey,
 };
 
-pub(super) use self::local_hold::ON_HOLD;
-
-const UNVERIFIED_REQUEST: &str = "the requested sync waits, because its revision was not verified with the project's current \
-                                  signature rules and keys: terminate the sync, and request it again";
+pub(super) use self::permits::ON_HOLD;
 
 /// The state that decisions keep between polls, and the reasons why the last one started no sync.
 #[derive(Debug, Default)]
@@ -143,49 +138,16 @@ impl Decider<'_> {
             return;
         }
         if self.inputs.assignment.policy.automated.is_some() && !self.inputs.rules.is_in_undelete_period {
-            if self.is_blocked_by_window(self.has_unattempted_release(), now) {
-                self.decisions.wait = self.inputs.window_blocker(now);
-            } else if self.is_blocked_by_signatures() {
+            if self.permit(&Cause::Automatic, now).is_some() && !self.bundles.is_release_undecryptable(self.inputs) {
+                self.decide_automatic(now);
+            } else {
                 self.heal_kept(now);
-            } else if !self.is_blocked_by_hold(self.has_unattempted_release()) {
-                self.decide_after_dependencies(now);
             }
         }
         if !self.operations.is_running() {
             self.adopt();
             self.record_delete_hook_bundle();
         }
-    }
-
-    /// Returns whether a sync window blocks a sync that no user has requested directly. `is_release` is whether the sync
-    /// deploys the released bundle, as opposed to correcting drift.
-    fn is_blocked_by_window(&mut self, is_release: bool, now: Millis) -> bool {
-        let is_manual = is_release && self.inputs.is_user_rollback();
-        !super::site_rollback::is_requested_and_due(self.record)
-            && self.inputs.blocked_period(self.schedule, now).is_some_and(|closed| !(is_manual && closed.by_hand))
-    }
-
-    /// Returns whether an automatic operation would deploy something new from the hub, as opposed to correcting drift or
-    /// rolling back at the site.
-    fn has_unattempted_release(&self) -> bool {
-        if self.record.is_rolled_back_at_site() {
-            return false;
-        }
-        let attempt = self.record.attempt.as_ref().zip(self.inputs.assignment.released.as_ref());
-        self.record.placement_change.is_some()
-            || attempt.is_none_or(|(attempt, released)| !self.inputs.is_current_attempt(attempt, released))
-    }
-
-    /// Returns whether the released bundle is blocked because signature verification failed, and records the reason.
-    /// Previously applied bundles can still be self-healed or rolled back to.
-    fn is_blocked_by_signatures(&mut self) -> bool {
-        let is_blocked = self.inputs.is_release_unverified(self.record);
-        if is_blocked {
-            let message =
-                "nothing new is applied until the revision passes the signature verification that the project requires";
-            self.decisions.wait = Some(Blocker::new(Reason::UnverifiedSignature, message));
-        }
-        is_blocked
     }
 
     /// Records the applied bundle for its `PreDelete` and `PostDelete` hooks, in case it was marked as applied without
@@ -209,40 +171,21 @@ impl Decider<'_> {
             self.record.stop_running(StopReason::Terminated);
             return;
         }
-        if self.is_blocked_by_hold(!requested.dry_run) {
-            return;
-        }
-        if let Some(obstacle) = dependencies::request_obstacle(view_of!(self), self.record, &requested) {
-            self.decisions.wait = Some(obstacle);
-            return;
-        }
-        let is_by_step = requested.sync_options.iter().any(|option| option == BY_STEP_OPTION);
+        let cause = Cause::Requested(Box::new(requested.clone()));
+        let Some(permit) = self.permit(&cause, now) else { return };
         let Some(running) = &self.record.running else {
-            if is_by_step && self.is_blocked_by_window(true, now) {
-                self.decisions.wait = self.inputs.window_blocker(now);
-                return;
+            if let Some(bundle) = requested.bundle.or_else(|| self.inputs.assignment.released.clone()) {
+                self.begin_permitted(cause, bundle, permit, now);
             }
-            // A hub names the target in a request for an air-gapped site, which does not make that request a rollback.
-            let is_pinned =
-                self.inputs.rules.site.is_some() && !is_by_step && requested.bundle == self.inputs.assignment.target;
-            if self.inputs.is_request_unverified(self.record, &requested) {
-                self.decisions.wait = Some(Blocker::new(Reason::UnverifiedSignature, UNVERIFIED_REQUEST));
-                return;
-            }
-            if (requested.bundle.is_none() || is_pinned) && self.is_blocked_by_signatures() {
-                return;
-            }
-            let Some(bundle) = requested.bundle.clone().or_else(|| self.inputs.assignment.released.clone()) else {
-                return;
-            };
-            self.begin(Cause::Requested(Box::new(requested)), bundle, now);
             return;
         };
         let policy = match &running.cause {
             _ if requested.bundle.as_ref().is_some_and(|bundle| self.is_rollback_to(bundle)) => SupersedePolicy::None,
             _ if requested.dry_run => SupersedePolicy::All,
             // A rollout step must not wait forever for a rollback that is stuck.
-            Cause::Requested(_) if is_by_step && is_of_release(&running.cause) => SupersedePolicy::Hooks,
+            Cause::Requested(_) if permits::is_by_step(&requested) && is_of_release(&running.cause) => {
+                SupersedePolicy::Hooks
+            }
             // As in Argo CD, requested operations run one at a time.
             Cause::Requested(_) => SupersedePolicy::All,
             Cause::Automatic | Cause::Heal(_) | Cause::End(_) => SupersedePolicy::Hooks,
@@ -309,12 +252,14 @@ impl Decider<'_> {
             || !newest.into_iter().any(is)
     }
 
-    /// Starts an operation, unless observe mode forbids it.
+    /// Starts an operation, unless a blocker stops it.
     pub(super) fn begin(&mut self, cause: Cause, bundle: BundleRef, now: Millis) {
-        if self.inputs.rules.observes && !matches!(cause, Cause::Requested(_)) {
-            self.decisions.wait = Some(Blocker::new(Reason::ObserveMode, WOULD_SYNC));
-            return;
+        if let Some(permit) = self.permit(&cause, now) {
+            self.begin_permitted(cause, bundle, permit, now);
         }
+    }
+
+    fn begin_permitted(&mut self, cause: Cause, bundle: BundleRef, _: ReleasePermit, now: Millis) {
         match &cause {
             Cause::Requested(_) => {
                 if !self.inputs.assignment.policy.namespace_labels.is_empty()

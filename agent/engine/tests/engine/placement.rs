@@ -60,7 +60,7 @@ fn add_label(assignment: &mut Assignment) {
 }
 
 #[test]
-fn a_claim_in_the_old_namespace_is_kept_until_the_rollout_has_succeeded() {
+fn a_claim_in_the_old_namespace_is_kept_until_an_approval_names_it() {
     for automated in [NO_SELF_HEAL, ALL] {
         let mut driver = deployed(Some(automated), &[claim("data", "1Gi"), config("a", "1")]);
         driver.place(true, namespace("two"));
@@ -68,10 +68,10 @@ fn a_claim_in_the_old_namespace_is_kept_until_the_rollout_has_succeeded() {
         assert!(driver.is_verified(), "{:#?}", driver.status());
         assert_eq!(driver.namespaces_with("ConfigMap"), ["two"]);
         driver.reconciler.handle_rules(ApplicationRules::default());
-        driver.run(Millis(29_000));
+        driver.run(Millis(600_000));
         assert_eq!(driver.namespaces_with("PersistentVolumeClaim"), ["one", "two"]);
-        driver.run(Millis(10_000));
-        assert_eq!(driver.namespaces_with("PersistentVolumeClaim"), ["two"]);
+        let conditions = driver.status().conditions;
+        assert!(conditions[0].message.contains("--resource :PersistentVolumeClaim:one/data"), "{conditions:?}");
     }
 }
 

@@ -57,9 +57,9 @@ impl Driver {
 
 fn with_renamed_claim(self_heal: bool) -> Driver {
     let mut driver = Driver::new(Some(Automated { self_heal, ..ALL })).approving_prunes();
-    driver.roll_out(&[claim("data", "1Gi"), config("a", "1")]);
-    driver.roll_out(&[claim("data2", "1Gi"), config("b", "1")]);
-    assert_eq!((driver.names_of(CLAIM), driver.names_of("ConfigMap")), (vec!["data", "data2"], vec!["b"]));
+    driver.roll_out(&[claim("data", "1Gi"), config("a", "1"), config("y", "1"), config("z", "1")]);
+    driver.roll_out(&[claim("data2", "1Gi"), config("b", "1"), config("y", "1"), config("z", "1")]);
+    assert_eq!((driver.names_of(CLAIM), driver.names_of("ConfigMap")), (vec!["data", "data2"], vec!["b", "y", "z"]));
     driver
 }
 
@@ -81,7 +81,7 @@ fn a_claim_is_pruned_after_the_rollout_succeeds() {
         driver.run(MINUTE);
         assert_eq!(driver.names_of(CLAIM), ["data2"]);
         driver.assert_state(SyncStatus::Synced, HealthStatus::Healthy);
-        driver.release(&[claim("data3", "1Gi")]);
+        driver.release(&[claim("data3", "1Gi"), config("y", "1"), config("z", "1")]);
         driver.run(Millis(20_000));
         assert_eq!(driver.names_of(CLAIM), ["data3"], "without a rollout policy, pruning is immediate");
     }

@@ -89,7 +89,7 @@ fn an_unapproved_prune_prints_its_command_until_git_has_the_resource_again() {
     assert!(shown.contains("`windlass app sync argocd/shop --prune --approve-prune`"), "{shown}");
     driver.sync(|operation| (operation.prune, operation.dry_run) = (true, true));
     driver.run(MINUTE);
-    let tried = format!("{:?}", driver.status().operation);
+    let tried = format!("{:?}", driver.status().sync_result);
     assert!(tried.contains("not pruned"), "{tried}");
     driver.release(&[config("a", "2"), config("old", "1")]);
     driver.run(MINUTE);

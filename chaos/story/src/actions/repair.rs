@@ -82,8 +82,8 @@ pub(crate) fn inspect_after_repair(world: &mut World) -> Result<()> {
     check_hubs(world, None)
 }
 
-/// Returns the rollout that the condition of a quarantined Application tells its user to retry. A fix stays blocked if it
-/// keeps any part of a change that a user has rolled back.
+/// Returns the rollout that the condition of a quarantined Application tells its user to retry. A fix can be blocked
+/// for an Application that was unreachable at its approval.
 fn named_retry(world: &World) -> Option<String> {
     let applications = world.history.tenants(world.history.now());
     let mut conditions = applications.values().flat_map(|it| &it.conditions).filter(|it| it.starts_with("Quarantined"));

@@ -36,7 +36,7 @@ fn check(record: &Record<'_>) -> Option<Violation> {
         });
         let found = again.min_by_key(|it| it.moment)?;
         let is_lifted = history.commands_between(command.ended, found.moment).any(|later| match &later.request {
-            Request::Decide(verb, _) => matches!(verb, Verb::Retry | Verb::Rollback),
+            Request::Decide(verb, _) => matches!(verb, Verb::Retry | Verb::Rollback | Verb::Approve),
             Request::Sync(tenant) => *tenant == found.slot.tenant && later.line.contains("--override"),
             Request::RollBack(tenant) => *tenant == found.slot.tenant,
             _ => false,

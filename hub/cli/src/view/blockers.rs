@@ -27,6 +27,7 @@ pub(crate) fn blockers(output: &mut Output, app: &Value) -> Result<()> {
         let condition = blocker.reason.condition().filter(|kind| *kind != blocker.reason.as_str()).filter(is_set);
         let fields = [
             ("  Condition", condition.unwrap_or_default().to_owned()),
+            ("  Stops", Vec::from_iter(blocker.reason.stopped_actions().iter().map(|it| it.as_str())).join(", ")),
             ("  Resources", resources),
             (
                 "  Caused by",

@@ -188,6 +188,11 @@ impl Authorizer<'_> {
         on_members(self.state.control_namespace(), action, label.map(String::as_str), self.members(name))
     }
 
+    /// Returns whether a Rollout's approval would deploy a part of a change that a user has rolled back.
+    pub(super) fn is_override_needed(&self, name: &NamespacedName) -> bool {
+        RolloutView::find(self.state, name).is_some_and(|view| view.approval_needs_override())
+    }
+
     /// Returns the permission to undo all later rollouts, which can affect every Application of the Rollout's scope.
     #[must_use]
     pub fn on_rollback_to(&self, name: &NamespacedName) -> Permission {

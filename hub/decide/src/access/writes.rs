@@ -124,9 +124,14 @@ impl Authorizer<'_> {
                 let step = windlass_hub_core::rollouts::Action::step_in(text);
                 let action = match Decision::parse(text).or_else(|| step.map(|_| Decision::Rollback)) {
                     Some(Decision::Pause | Decision::Rollback | Decision::Abort) => "rollback",
-                    Some(Decision::Approve) => "approve",
+                    Some(Decision::Approve) if !self.is_override_needed(&key.name) => "approve",
                     Some(
-                        Decision::Promote | Decision::Emergency | Decision::Resume | Decision::Retry | Decision::Skip,
+                        Decision::Approve
+                        | Decision::Promote
+                        | Decision::Emergency
+                        | Decision::Resume
+                        | Decision::Retry
+                        | Decision::Skip,
                     )
                     | None => "override",
                 };

@@ -7,7 +7,7 @@ use windlass_hub_core::{ObjectKey, State, gating::PolicyIndex, rollouts::ScopeId
 use windlass_model::{ids::NamespacedName, job_checks::JOB_TEMPLATE_ANNOTATION, resource::Kind, windows::Calendar};
 use windlass_protocol::agent_feature::AgentFeature;
 use windlass_rollout::{
-    Comparison, IdleReason, Member, MemberState, PeerState, Repetition, Rollout, RolloutId, Scope, Step,
+    Comparison, IdleReason, KeptFields, Member, MemberState, PeerState, Rollout, RolloutId, Scope, Step,
 };
 
 use super::{ApplicationAction, Finding, PlanBuilder, PlanRollout, PlanStep, ProblemType};
@@ -32,7 +32,7 @@ pub struct PlannedChange<'a> {
     /// The Applications that get another version. Only these are counted and named in steps.
     pub changed: &'a BTreeSet<NamespacedName>,
     /// The results of [`Self::open_comparisons`].
-    pub repetitions: &'a BTreeMap<Comparison, Repetition>,
+    pub repetitions: &'a BTreeMap<Comparison, KeptFields>,
     pub calendar: &'a dyn Calendar,
     /// Returns whether the caller may read an Application.
     pub may_read: &'a dyn Fn(&NamespacedName) -> bool,
@@ -59,7 +59,7 @@ impl PlannedChange<'_> {
 
     fn preview(&self, scopes: &AffectedScopes<'_>) -> Preview {
         let mut controller = Controller::new(self.draft);
-        self.repetitions.iter().for_each(|(comparison, result)| controller.remember(*comparison, *result));
+        self.repetitions.iter().for_each(|(comparison, result)| controller.remember(*comparison, result.clone()));
         controller.preview(self.draft, self.renders, self.calendar, scopes.keys().collect())
     }
 }

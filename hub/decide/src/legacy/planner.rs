@@ -2,6 +2,7 @@
 
 mod calendar;
 mod comparisons;
+mod repeats;
 
 use std::collections::BTreeSet;
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use windlass_formats::json;
 use windlass_hub_core::operations::has_rollback_request;
 use windlass_hub_core::{
+    Command,
     applications::is_skipped,
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
     restraint::Restraint,
@@ -20,7 +21,11 @@ use windlass_model::{
         APPROVE_PRUNE_OPTION, ApplicationOperation, ApplicationSource, RetryStrategy, SKIP_RECONCILE_ANNOTATION,
         SyncOperation,
     },
-    status::{Condition, conditions},
+    status::{
+        Condition,
+        blocker::{Blocker, Reason, ReleaseAction, ReleasePermit, may_release},
+        conditions,
+    },
     windows::{CHANGES_MAX, HORIZON, Moment},
 };
 use windlass_protocol::message::{BundleRef, Operation};
@@ -96,42 +101,58 @@ impl GitWait {
     }
 }
 
-/// Returns the operation with the Application's retry strategy as its default.
+/// Returns the permit of a manual sync, and its operation with the Application's retry strategy as its default.
 ///
 /// # Errors
-/// Returns the message that rejects the sync: the Application is skipped, its cluster is paused, a sync window forbids
-/// it, a commit requests it under a policy, a restraint forbids it, or `asked` is invalid.
+/// Returns the message that rejects the sync: a blocker stops it, a commit requests it under a policy, or `asked` is invalid.
 pub fn admit(
     state: &State,
     (name, record): (&NamespacedName, &ObjectRecord),
     asked: Result<Box<ApplicationOperation>, String>,
     moment: Moment<'_>,
-) -> Result<Box<ApplicationOperation>, String> {
-    // Otherwise the agent would start the sync unexpectedly whenever the annotation is removed.
-    if is_skipped(record) {
-        return Err(format!(
-            "cannot sync: the Application has the annotation {SKIP_RECONCILE_ANNOTATION}; remove the annotation first"
-        ));
-    }
+) -> Result<(Box<ApplicationOperation>, ReleasePermit), String> {
     if state.has_operation_from_git(name, &record.uid) {
         return Err(format!(
             "cannot sync: the operation comes from the manifest of a parent Application, and would bypass the rollout's \
              gates; remove it from Git, and run `windlass app sync {name}` if you need a manual sync"
         ));
     }
-    let paused = PausedCluster::of_application(state, name).map(|cluster| cluster.message());
+    // Otherwise the agent would start the sync unexpectedly whenever the annotation is removed.
+    let skipped = is_skipped(record).then(|| {
+        format!(
+            "cannot sync: the Application has the annotation {SKIP_RECONCILE_ANNOTATION}; remove the annotation first"
+        )
+    });
     // The hub syncs an app-of-apps itself, also while the agent of `in-cluster` only observes.
     let observed = state.assignment(name).and_then(|assigned| ObservedCluster::with_uid(state, &assigned.cluster));
-    let paused = paused.or_else(|| observed.map(|cluster| cluster.message()));
-    if let Some(message) = paused.or_else(|| sync_window_message(state, name, record, moment)) {
-        return Err(message);
-    }
+    let restraint = if state.restraint(name) == Some(Restraint::Held) { Reason::Held } else { Reason::Frozen };
+    let facts = [
+        (Reason::Paused, skipped.or_else(|| PausedCluster::of_application(state, name).map(|it| it.message()))),
+        (Reason::ObserveMode, observed.map(|cluster| cluster.message())),
+        (Reason::SyncWindow, sync_window_message(state, name, record, moment)),
+        // A freeze permits the requests of users with `override`, and rollbacks that do not move the Application.
+        (restraint, state.is_sync_restrained(name).then(|| restraint_message(state, name))),
+    ];
+    let is_dry_run = asked.as_ref().is_ok_and(|asked| asked.sync.as_ref().is_some_and(|sync| sync.dry_run));
+    let permit = permit(facts, if is_dry_run { ReleaseAction::DryRun } else { ReleaseAction::ManualSync })?;
     let mut asked = asked?;
-    if state.is_sync_restrained(name) && !asked.sync.as_ref().is_some_and(|sync| sync.dry_run) {
-        return Err(restraint_message(state, name));
-    }
     asked.retry = asked.retry.or_else(|| own_retry(record));
-    Ok(asked)
+    Ok((asked, permit))
+}
+
+/// Returns the permit for a request, or the message of its first blocker. A fact without a message does not apply.
+fn permit(
+    facts: impl IntoIterator<Item = (Reason, Option<String>)>,
+    action: ReleaseAction,
+) -> Result<ReleasePermit, String> {
+    let blockers = facts.into_iter().filter_map(|(reason, message)| Some(Blocker::new(reason, message?)));
+    may_release(blockers, action).map_err(|all| all.into_iter().next().unwrap_or_default().message)
+}
+
+/// Returns the command that starts an admitted sync.
+#[must_use]
+pub const fn start(application: NamespacedName, uid: String, operation: Operation, _: ReleasePermit) -> Command {
+    Command::Operate { application, uid, operation }
 }
 
 fn restraint_message(state: &State, name: &NamespacedName) -> String {

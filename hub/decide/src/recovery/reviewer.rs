@@ -159,7 +159,7 @@ impl Reviewer {
         let has_older_agent = || state.on_agent(&key.name).is_none_or(|it| may_have_older_agent(&state, &it.cluster));
         let is_unprotected = unknown.is_some() || (is_replaced && has_older_agent());
         let has_unknown_deletions = is_unprotected && (key.kind == Kind::ApplicationSet || prunes(record));
-        let warning = if has_other_rules { agents::OTHER_RULES } else { "" };
+        let warning = if has_other_rules { agents::OTHER_RULES } else { undone_warning(&state, key, hold) };
         let mut item = HeldItem { has_unknown_deletions, warning, ..item(&state, key, hold, effect) };
         let unconfirmed = item.may_delete().then_some(Obstacle::DeletionUnconfirmed);
         let lost = (key.kind == Kind::Application && state.has_lost_freeze(&key.name)).then_some(Obstacle::FreezeLost);
@@ -268,6 +268,22 @@ fn returns_to_backup(state: &State, key: &ObjectKey, hold: &Hold) -> bool {
     // The first known bundle is the backup's target.
     let is_of_backup = target.zip(hold.known.first()).is_some_and(|(target, first)| target.digest == first.digest);
     is_of_backup && hold.running_bundle().is_some() && !hold.has_manifests()
+}
+
+/// Returns a warning if the cluster ran the target at the time of the backup, and has returned to an earlier revision.
+fn undone_warning(state: &State, key: &ObjectKey, hold: &Hold) -> &'static str {
+    let is_undone = fresh_target(state, key).zip(hold.running_bundle()).is_some_and(|(target, running)| {
+        let application = state.object(key).map(|record| record.value()).unwrap_or_default();
+        let history = windlass_model::application_status::ApplicationStatus::of(&application).history();
+        let position =
+            |revision: &str| history.iter().rposition(|it| it.get("revision").is_some_and(|it| it == revision));
+        position(&running.revision).is_some_and(|running| position(&target.revision) > Some(running))
+    });
+    if is_undone {
+        "the Application was rolled back after the backup, and resuming deploys that revision again"
+    } else {
+        ""
+    }
 }
 
 /// Returns a version without manifests, for the diff of its destination and sync rules.

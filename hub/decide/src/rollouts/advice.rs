@@ -177,7 +177,8 @@ impl<'a> RolloutView<'a> {
     /// Returns what a user must do before another Application can get its newest version.
     fn obstacle_of(&self, application: &NamespacedName, examined: &mut Examined<'a>) -> Option<Wait> {
         let (id, scope, track) = self.state.ledger().track(application)?;
-        let rollout = track.block.map(|block| block.rollout).or_else(|| scope.pause().map(|(rollout, _)| rollout));
+        let block = windlass_rollout::final_block(scope, application, track);
+        let rollout = block.map(|block| block.rollout).or_else(|| scope.pause().map(|(rollout, _)| rollout));
         Self::new(self.state, id, scope, rollout.unwrap_or(track.last))?.as_obstacle(examined)
     }
 

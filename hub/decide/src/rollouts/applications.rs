@@ -101,7 +101,7 @@ pub(crate) fn blocker(state: &State, application: &NamespacedName) -> Option<Blo
     }
     let target = track.pending().filter(|_| !is_deleting)?;
     let revision = &target.bundle.revision;
-    let Some(block) = track.block else {
+    let Some(block) = windlass_rollout::final_block(scope, application, track) else {
         let why = why_waiting(state, (id, scope, track), application, target);
         return Some(Blocker { message: format!("commit {revision} {}", why.message), ..why });
     };
@@ -213,6 +213,13 @@ fn why_waiting(
             let message =
                 "will be deployed when the cluster is reachable and the rollout step's maxUpdate allows another update";
             view.blocker(Reason::RolloutStep, message.to_owned())
+        }
+        Some((view, member)) if member.state == MemberState::Quarantined && view.rollout.is_open() => {
+            let message = format!(
+                "keeps a change that failed on this Application, and gets an approval of its own when rollout {} has ended",
+                view.name
+            );
+            view.blocker(Reason::RolloutStep, message).ended_by(sync)
         }
         Some((view, member)) if member.state == MemberState::Skipped => {
             let message = format!("was skipped for this Application: run `{sync}` to deploy it");

@@ -12,19 +12,17 @@ use std::{
 use serde_json::Value;
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
-    command::{self, Command},
+    command::Command,
     feature::Feature,
     state::{ObjectKey, Owner, State},
 };
 use windlass_model::{
     ids::{Digest, NamespacedName},
-    manifest::{self, ResourceKey},
     resource::Kind,
     windows::Calendar,
 };
-use windlass_protocol::message::ResourceRef;
 use windlass_rollout::{
-    Comparison, Cursor, Decided, JoinRender, JoinRequest, Recipe, Repetition, RolloutId, Scope, ScopeId, Track, decide,
+    Comparison, Cursor, Decided, JoinRender, JoinRequest, KeptFields, Recipe, RolloutId, Scope, ScopeId, Track, decide,
 };
 
 pub(super) use self::applications::ApplicationEntry;
@@ -33,17 +31,14 @@ pub(crate) use self::preview::Preview;
 use super::{
     causes::HealthQuestion,
     fleet::{HubFleet, Surroundings},
-    holds, objects,
+    holds, kept_fields, objects,
     orders::{Orders, ScopeMembers},
     wanted_removals::WantedRemovals,
 };
-use crate::{
-    planner::{self, Renders},
-    windows,
-};
+use crate::{planner::Renders, windows};
 
 /// The maximum number of remembered comparisons of bundles. Beyond that, those that are still needed are made again.
-const REPETITIONS_MAX: usize = 500_000;
+const REPETITIONS_MAX: usize = 200_000;
 /// The same limit for the answers about unhealthy resources.
 const ANSWERS_MAX: usize = 100_000;
 
@@ -62,7 +57,7 @@ pub struct Controller {
 #[derive(Debug)]
 pub(super) struct Memory {
     pub(super) led_since: Millis,
-    pub(super) repetitions: BTreeMap<Comparison, Repetition>,
+    pub(super) repetitions: BTreeMap<Comparison, KeptFields>,
     pub(super) answers: BTreeMap<HealthQuestion, bool>,
     /// The renders of new Applications, by their UID and the rollout whose recipe was used.
     pub(super) joins: BTreeMap<(String, RolloutId), JoinRender>,
@@ -74,7 +69,7 @@ pub(super) struct Memory {
 pub struct Work {
     /// For each scope, the commands to propose in order. Drop the rest of a list if one is rejected.
     pub commands: Vec<Vec<Command>>,
-    /// The comparisons to answer with [`Controller::compared`], or by field with [`Controller::remember`].
+    /// The comparisons to answer with [`Controller::remember`].
     pub comparisons: Vec<Comparison>,
     /// The renders to answer with [`Controller::joined`].
     pub joins: Vec<JoinWork>,
@@ -214,33 +209,18 @@ impl Controller {
         self.memory.removals.applications = applications.into_iter().map(|name| (name, String::new())).collect();
     }
 
-    /// Records a comparison. `contents` are the resources of the bundles in [`Self::bundles`], or `None` if they
-    /// cannot be read. The candidate then stays quarantined until a user retries it.
-    pub fn compared(&mut self, comparison: Comparison, contents: Option<&[&[ResourceRef]]>) {
-        self.remember(comparison, compare_objects(&comparison, contents));
-    }
-
-    /// Returns the result of a comparison, from the manifests of the bundles in [`Self::bundles`]. If one is missing, the
-    /// candidate stays quarantined until a user retries it.
+    /// Returns the result of a comparison, from the manifests of the bundles in [`Self::bundles`].
     #[must_use]
-    pub fn compare_manifests(comparison: &Comparison, manifests: &[Vec<Value>]) -> Repetition {
-        if comparison.is_by_field {
-            let is_fixed =
-                matches!(manifests, [candidate, bad, good] if !planner::keeps_any_field(good, bad, candidate));
-            return if is_fixed { Repetition::Nothing } else { Repetition::All };
+    pub fn compare_manifests(comparison: &Comparison, manifests: &[Vec<Value>]) -> KeptFields {
+        match (manifests, comparison.good) {
+            ([candidate, bad], None) => kept_fields::of_manifests(&[], bad, candidate),
+            ([candidate, bad, good], _) => kept_fields::of_manifests(good, bad, candidate),
+            _ => KeptFields::unknown(),
         }
-        let index = |it: &Value| ResourceRef {
-            key: ResourceKey::of(it),
-            digest: Digest::of(&manifest::canonical(it)),
-            size: 0,
-            sealed: false,
-        };
-        let indexes: Vec<Vec<ResourceRef>> = manifests.iter().map(|all| all.iter().map(index).collect()).collect();
-        compare_objects(comparison, Some(&indexes.iter().map(Vec::as_slice).collect::<Vec<_>>()))
     }
 
     /// Records the result of a comparison.
-    pub fn remember(&mut self, comparison: Comparison, repetition: Repetition) {
+    pub fn remember(&mut self, comparison: Comparison, repetition: KeptFields) {
         if self.memory.repetitions.len() >= REPETITIONS_MAX {
             self.memory.repetitions.clear();
         }
@@ -255,7 +235,7 @@ impl Controller {
         self.memory.answers.insert(question, is_changed);
     }
 
-    /// Returns the bundles whose resources [`Self::compared`] needs.
+    /// Returns the bundles whose manifests [`Self::compare_manifests`] needs.
     #[must_use]
     pub fn bundles(comparison: &Comparison) -> Vec<Digest> {
         [comparison.candidate, comparison.failed].into_iter().chain(comparison.good).collect()
@@ -284,18 +264,4 @@ fn handing_over<'a>(state: &'a State, scopes: &ScopeMembers<'a>) -> BTreeSet<&'a
         }
     }
     giving.difference(&receiving).copied().collect()
-}
-
-fn compare_objects(comparison: &Comparison, contents: Option<&[&[ResourceRef]]>) -> Repetition {
-    let repeats = |good, failed, candidate| match planner::repeats(good, failed, candidate, comparison.has_sync_failed)
-    {
-        command::Repetition::Nothing => Repetition::Nothing,
-        command::Repetition::Part => Repetition::Part,
-        command::Repetition::All => Repetition::All,
-    };
-    match contents {
-        Some([candidate, failed]) => repeats(&[], failed, candidate),
-        Some([candidate, failed, good]) => repeats(good, failed, candidate),
-        _ => Repetition::All,
-    }
 }

@@ -147,9 +147,7 @@ fn member_wait(
             let checks =
                 view.rollout.rules(member.step).filter(|_| member.step == view.rollout.step && view.rollout.is_open());
             let check = checks.and_then(|rules| failing_check(view.state, name, &rules.checks));
-            let hooks = member
-                .has_unverified_hooks
-                .then(|| "no sync was needed, so sync hooks, if there are any, did not run".to_owned());
+            let hooks = member.has_unverified_hooks.then(|| view.no_sync_note(""));
             let wait = Wait::new(check.or(hooks).unwrap_or_default());
             match unpassed_job(view, member) {
                 Some(note) => wait.and(&Wait::new(note)),
@@ -212,7 +210,7 @@ fn quarantine(view: &RolloutView<'_>, name: &NamespacedName) -> String {
         Some(quarantine_reason(&failed, &view.rollout.revision, block.cause))
     });
     reason.unwrap_or_else(|| {
-        "not updated, because the Application's change failed or was rolled back in another rollout".to_owned()
+        "not updated, because the Application's version keeps a change that failed or was rolled back".to_owned()
     })
 }
 
@@ -368,15 +366,15 @@ fn applied_revision<'a>(view: &RolloutView<'a>, application: &NamespacedName) ->
 /// Returns, for each step, the revisions that its Applications run and the rollouts that are in it or waiting for it.
 fn pipeline(view: &RolloutView<'_>) -> Vec<PipelineStep> {
     let mut running: BTreeMap<usize, BTreeMap<&str, usize>> = BTreeMap::new();
-    for (name, member) in view.members() {
+    for (name, member) in view.members_and_removals() {
         if let Some(revision) = applied_revision(view, name) {
             *running.entry(member.step).or_default().entry(revision).or_default() += 1;
         }
     }
     let open = view.scope.rollouts().rev().filter(|(_, rollout)| rollout.is_open());
     let open = open.filter_map(|(id, _)| RolloutView::new(view.state, view.scope_id, view.scope, id));
-    let related: Vec<_> =
-        open.filter(|other| other.members().any(|(name, _)| view.scope.member(view.id, name).is_some())).collect();
+    let is_own = |name| view.scope.member(view.id, name).or_else(|| view.scope.removal(view.id, name)).is_some();
+    let related: Vec<_> = open.filter(|other| other.members_and_removals().any(|(name, _)| is_own(name))).collect();
     let step = |step: usize| {
         let name = view.step_name(step);
         let running = running.get(&step).into_iter().flatten();

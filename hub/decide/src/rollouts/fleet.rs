@@ -577,7 +577,7 @@ impl Fleet for HubFleet<'_> {
         if comparison.good == Some(NOT_COMPARED) {
             return Some(Repetition::Nothing);
         }
-        self.hub.memory.repetitions.get(comparison).copied()
+        self.hub.memory.repetitions.get(comparison).map(windlass_rollout::KeptFields::repetition)
     }
 
     fn joined(&self, rollout: RolloutId, application: &NamespacedName) -> Option<JoinRender> {

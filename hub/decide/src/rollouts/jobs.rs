@@ -26,7 +26,7 @@ pub(super) fn of_current_run<'a>(
     results: &'a [(Millis, CheckResult)],
 ) -> &'a [(Millis, CheckResult)] {
     let Some((_, CheckResult::Job(job))) = results.last() else { return results };
-    let is_current = requested_checks(state, application).is_some_and(|(asked, _)| asked.questions == job.run);
+    let is_current = requested_checks(state, application).is_some_and(|(asked, _)| job.run.ends_with(&asked.questions));
     let end = results.iter().position(|(_, result)| {
         let CheckResult::Job(other) = result else { return false };
         other.run == job.run && other.outcome == JobOutcome::Failed

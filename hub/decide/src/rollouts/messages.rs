@@ -186,7 +186,10 @@ impl RolloutView<'_> {
         let step = format!("step {}", self.rollout.step_name());
         let or_skip = |why: String| self.offer(Wait::new(why), Decision::Skip, "continues the rollout anyway");
         match &self.rollout.wait {
-            Reason::Approval => self.offer(Wait::new(format!("{step} waits for an approval")), Decision::Approve, ""),
+            Reason::Approval => {
+                let why = format!("{step} waits for an approval{}", self.kept_change_reason());
+                self.offer(Wait::new(why), Decision::Approve, "")
+            }
             Reason::Window => {
                 let window = self.rollout.rules(self.rollout.step).and_then(|rules| rules.window.as_ref());
                 let opens = window.map(|it| format!(" ({} for {})", it.schedule, it.duration)).unwrap_or_default();
@@ -306,6 +309,10 @@ impl RolloutView<'_> {
     }
 
     fn success(&self) -> Wait {
+        if let Some((names, first)) = some(self.kept_back()).zip(self.kept_back().next()) {
+            let why = format!("all steps have passed, but a quarantine keeps {names} on an older version");
+            return Wait::new(why).or(format!("windlass app explain {first}"), "shows how to end it");
+        }
         let exceptions = some(self.exceptions());
         let exceptions =
             exceptions.map(|names| format!("completed without verifying that the new revision is healthy on {names}"));
@@ -313,10 +320,19 @@ impl RolloutView<'_> {
     }
 
     fn unverified_hooks(&self) -> Wait {
-        let hooks = self
-            .some(|member| member.has_unverified_hooks)
-            .map(|names| format!("no sync was needed on {names}, so sync hooks, if there are any, did not run"));
+        let hooks =
+            self.some(|member| member.has_unverified_hooks).map(|names| self.no_sync_note(&format!(" on {names}")));
         Wait::new(hooks.unwrap_or_default())
+    }
+
+    /// Explains a version that changes no synced resource. `place` names its Applications.
+    pub(super) fn no_sync_note(&self, place: &str) -> String {
+        if self.rollout.steps.iter().any(|step| step.rules.has_job_checks()) {
+            return format!(
+                "no sync was needed{place}: a check's Job is not synced, and a changed hook runs with the next sync"
+            );
+        }
+        format!("no sync was needed{place}, so sync hooks, if there are any, did not run")
     }
 
     pub(super) fn cause(&self, cause: &Cause) -> String {
@@ -459,6 +475,8 @@ impl RolloutView<'_> {
         let blocked = self.scope.unscheduled_tracks().next().and_then(|(name, track)| {
             let revision = track.target.as_ref()?.bundle.revision.clone();
             let wait = match track.block {
+                // A rollout is about to request the approval of a version that keeps only a part of the change.
+                Some(_) if self.scope.header().gathering_since.is_some() => return None,
                 Some(block) => {
                     let failed = Self::new(self.state, self.scope_id, self.scope, block.rollout)?;
                     Wait::new(format!(

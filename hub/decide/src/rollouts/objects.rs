@@ -1,6 +1,9 @@
 //! Turns a transition into Raft commands, together with the Rollout objects and audit records that go with it.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde::Deserialize as _;
 use serde_json::{Value, json};
@@ -18,10 +21,16 @@ use windlass_model::{
 };
 use windlass_protocol::codec;
 use windlass_rollout::{
-    Event, EventKind, IdleReason, MemberState, Outcome, RolloutId, Scope, ScopeId, Stage, Transition, Wait, Write,
+    Event, EventKind, IdleReason, MemberState, Outcome, Rollout, RolloutId, Scope, ScopeId, Stage, Transition, Wait,
+    Write,
 };
 
-use super::{RolloutView, fleet::Surroundings, removals::COUNTED};
+use super::{
+    RolloutView,
+    fleet::Surroundings,
+    kept_changes::{self, ApprovalRequest},
+    removals::COUNTED,
+};
 use crate::{explain::MemberProgress, projects::without_password};
 
 /// The maximum number of records in one log entry. Storing an entry blocks other requests.
@@ -48,7 +57,7 @@ pub(super) fn remaining_parts(state: &State, scope: &ScopeId) -> Option<Vec<Comm
 }
 
 pub(super) fn commands(hub: Surroundings<'_>, id: &ScopeId, before: &Scope, transition: Transition) -> Vec<Command> {
-    let Transition { serial, writes, events, scope } = transition;
+    let Transition { serial, writes, events, kept_changes, scope } = transition;
     let mut changed: BTreeSet<RolloutId> = BTreeSet::new();
     for write in &writes {
         if let Write::Rollout(rollout, _) | Write::Member(rollout, ..) = write {
@@ -58,7 +67,19 @@ pub(super) fn commands(hub: Surroundings<'_>, id: &ScopeId, before: &Scope, tran
     if before.pause() != scope.pause() {
         changed.extend(scope.rollouts().filter(|(_, rollout)| !rollout.is_finished()).map(|(rollout, _)| rollout));
     }
-    let view = |rollout: RolloutId| RolloutView::new(hub.state, id, &scope, rollout);
+    let has_quarantine = [before, &scope].iter().any(|it| it.rollouts().any(|(_, it)| it.quarantine.is_some()));
+    // The status of these also depends on other rollouts and on the tracks.
+    let is_affected = |(id, rollout): &(RolloutId, &Arc<Rollout>)| {
+        (has_quarantine && kept_changes.contains_key(id))
+            || (rollout.has_succeeded() && scope.count_members(*id, |it| it.state == MemberState::Quarantined) > 0)
+    };
+    changed.extend(scope.rollouts().filter(is_affected).map(|(id, _)| id));
+    let requests = kept_changes.iter().map(|(id, kept)| (*id, ApprovalRequest::new(hub.memory, &scope, kept)));
+    let requests: BTreeMap<RolloutId, Option<ApprovalRequest>> = requests.collect();
+    let view = |rollout: RolloutId| {
+        let request = Some(requests.get(&rollout).unwrap_or(&None));
+        Some(RolloutView { request, ..RolloutView::new(hub.state, id, &scope, rollout)? })
+    };
     let mut parts = Parts::default();
     for write in writes {
         let weight = if matches!(write, Write::Track(..)) { TRACK_WEIGHT } else { 1 };
@@ -125,7 +146,8 @@ impl RolloutView<'_> {
         let spec = Some(serde_json::to_value(spec).unwrap_or_default()).filter(|it| Some(it) != stored.get("spec"));
         let mut status = self.status();
         if self.rollout.is_finished() {
-            let is_same = json::at(&stored, &["status", "phase"]) == status.get("phase");
+            let is_same =
+                json::at(&stored, &["status", "phase"]) == status.get("phase") || self.rollout.has_succeeded();
             let known = json::at(&stored, &["status", "finishedAt"]).filter(|_| is_same).cloned();
             json::set(&mut status, &["finishedAt"], known.unwrap_or_else(|| json!(self.state.meta().wall.rfc3339())));
         }
@@ -191,6 +213,7 @@ impl RolloutView<'_> {
         );
         let repository = shown_repositories(&self.scope_id.repository);
         set("repository", Some(repository).filter(|it| !it.is_empty()).map(Value::from));
+        set(kept_changes::FIELD, self.request.and_then(Option::as_ref).map(|request| json!(request)));
         set("pausedBy", self.pause().map(|pause| json!(pause.by)));
         set("waitingFor", rollout.is_open().then(|| json!(waiting_for(&rollout.stage, &rollout.wait))));
         set(
@@ -215,7 +238,9 @@ impl RolloutView<'_> {
                 let names: Vec<&str> = self.shown_steps().into_iter().map(|step| self.step_name(step)).collect();
                 ("Started", format!("steps {}", names.join(", ")))
             }
-            EventKind::AwaitsApproval => ("Waiting", "the step is waiting for approval".to_owned()),
+            EventKind::AwaitsApproval => {
+                ("Waiting", format!("the step is waiting for approval{}", self.kept_change_reason()))
+            }
             EventKind::WindowOpened => ("StepStarted", "the step's window opened".to_owned()),
             EventKind::StepPassed => {
                 let next = self.shown_steps().into_iter().find(|next| *next > event.step).unwrap_or(event.step);

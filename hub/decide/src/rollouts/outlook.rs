@@ -6,7 +6,7 @@ use windlass_hub_core::{
     state::{ObjectKey, TriedOutcome},
 };
 use windlass_model::{ids::NamespacedName, resource::WaitingFor};
-use windlass_rollout::{Halt, MemberState, Stage, Track, Wait};
+use windlass_rollout::{Halt, MemberState, Stage, Track, Wait, final_block};
 
 use super::{RolloutView, advice::Advice, objects::waiting_for};
 
@@ -31,6 +31,9 @@ pub struct Outlook {
     pub advice: Option<String>,
     /// The number of Applications that are rolling back or have been rolled back.
     pub undone: usize,
+    /// Whether all steps have passed, but a quarantine keeps an Application on an older version.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub incomplete: bool,
     /// Whether the rollout accepts `rollout verify` now.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub verifiable: bool,
@@ -48,12 +51,17 @@ impl RolloutView<'_> {
             automatic: advice == Advice::Nothing && self.held().is_none(),
             advice: if let Advice::Manual(text) = advice { Some(text) } else { None },
             undone: self.count(&[MemberState::RollingBack, MemberState::RolledBack]),
+            incomplete: self.kept_back().next().is_some(),
             verifiable: self.can_verify(),
         }
     }
 
     pub(super) fn needs_fix(&self) -> bool {
-        let is_blocking = || self.scope.tracks().any(|(_, track)| track.block.is_some_and(|it| it.rollout == self.id));
+        let is_blocking = || {
+            self.scope
+                .tracks()
+                .any(|(name, it)| final_block(self.scope, name, it).is_some_and(|it| it.rollout == self.id))
+        };
         // A rollback that has failed is more urgent than the commit.
         let is_undone = self.rollout.rollback_cause().is_some() && self.count(&[MemberState::RollbackFailed]) == 0;
         let is_delayed = || self.window_wait().is_some() || self.unconfirmed_prune_of_rollback().is_some();
@@ -101,6 +109,7 @@ impl RolloutView<'_> {
             return !self.state.has_deferred_target(name);
         }
         let member = self.scope.member(track.last, name);
-        track.block.is_none() && track.pending().is_some_and(|target| member.is_none_or(|it| !it.deploys(target)))
+        (track.block.is_none() || self.scope.header().gathering_since.is_some())
+            && track.pending().is_some_and(|target| member.is_none_or(|it| !it.deploys(target)))
     }
 }

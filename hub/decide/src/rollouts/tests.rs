@@ -8,6 +8,7 @@ mod availability;
 mod cluster_values;
 mod dependencies;
 mod evidence;
+mod fixes;
 mod freezes;
 mod holds;
 mod idleness;

@@ -11,6 +11,7 @@ use windlass_rollout::{
     Action, Halt, Member, MemberClass, MemberState, Pause, Rollout, RolloutId, Scope, ScopeId, Stage, Version, refusal,
 };
 
+use super::kept_changes::ApprovalRequest;
 use crate::removal_gate::deletes_resources;
 
 /// The maximum number of members that are searched for one with an earlier revision.
@@ -24,6 +25,8 @@ pub struct RolloutView<'a> {
     pub id: RolloutId,
     pub name: &'a NamespacedName,
     pub rollout: &'a Rollout,
+    /// The request for an approval, while the Rollout object has yet to get it.
+    pub(super) request: Option<&'a Option<ApprovalRequest>>,
 }
 
 /// The change that an Application gets when its step starts.
@@ -80,12 +83,15 @@ impl<'a> RolloutView<'a> {
 
     pub(super) fn new(state: &'a State, scope_id: &'a ScopeId, scope: &'a Scope, id: RolloutId) -> Option<Self> {
         let rollout = scope.rollout(id)?;
-        Some(Self { state, scope_id, scope, id, name: rollout.name.as_ref()?, rollout })
+        Some(Self { state, scope_id, scope, id, name: rollout.name.as_ref()?, rollout, request: None })
     }
 
     #[must_use]
     pub fn phase(&self) -> RolloutPhase {
-        self.rollout.phase(self.scope.pause().is_some())
+        match self.kept_back().next() {
+            Some(_) => RolloutPhase::Degraded,
+            None => self.rollout.phase(self.scope.pause().is_some()),
+        }
     }
 
     pub fn members(&self) -> impl Iterator<Item = (&'a NamespacedName, &'a Member)> + use<'a> {

@@ -127,6 +127,13 @@ fn rollback_message(inputs: &StatusInputs<'_>, held: &QuarantineRecord, is_legac
              sync manually"
         );
     }
+    if let Some(hotfix) = hotfix_revision(inputs) {
+        return format!(
+            "{by} has synced revision {hotfix} instead of revision {revision}, which is therefore not synced automatically \
+             or by a rollout. Push a commit that changes the manifests, such as the merge of that revision. To deploy \
+             revision {revision} anyway, sync manually"
+        );
+    }
     let target = inputs.assignment.and_then(|record| record.target.as_ref());
     if let Some(newer) = target.map(|it| &it.revision).filter(|newer| !is_legacy && *newer != revision) {
         return format!(
@@ -139,6 +146,19 @@ fn rollback_message(inputs: &StatusInputs<'_>, held: &QuarantineRecord, is_legac
         "Revision {revision} was rolled back by {by} and will not be synced automatically. Push a commit \
          that changes the manifests. To deploy this revision anyway, sync manually"
     )
+}
+
+/// Returns the released revision if the Application has never run the target, so that no user has rolled that back.
+fn hotfix_revision<'a>(inputs: &StatusInputs<'a>) -> Option<&'a str> {
+    let ((state, name), record) = inputs.stored.zip(inputs.assignment)?;
+    let (released, target) = record.released.as_ref().zip(record.target.as_ref())?;
+    let application = state.object(&ObjectKey::application(name))?.value();
+    let history = ApplicationStatus::of(&application).history();
+    let is_of = |revision: &str, entry: &serde_json::Value| json::text(entry, &["revision"]) == revision;
+    let (last, earlier) = history.split_last()?;
+    let is_new = is_of(&released.revision, last) && !earlier.iter().any(|entry| is_of(&released.revision, entry));
+    (is_new && !earlier.is_empty() && !history.iter().any(|entry| is_of(&target.revision, entry)))
+        .then_some(&released.revision)
 }
 
 /// Returns whether the target differs from the release only in cluster values, so that other values end its quarantine.

@@ -193,14 +193,21 @@ impl Planner {
     ) -> RequestOutcome {
         let uid = record.uid.clone();
         let state = self.replica.state();
+        let asks = |record: &Arc<ObjectRecord>| record.uid == uid && planner::may_have_request(record);
+        let is_withdrawn = |state: &State| !state.object(&ObjectKey::application(&application)).is_some_and(asks);
+        if is_withdrawn(&state) {
+            return RequestOutcome::Done;
+        }
         let admitted = requests::admit(&state, (&application, &record), asked, calendar::moment(&state));
-        let resolved = match admitted {
-            Ok(asked) => {
-                let resolved = self.resolve(&application, &record, &asked, since, repositories).await;
-                resolved.and_then(|resolved| self.keep_to_review(&application, &record, &asked, resolved))
+        let (asked, permit) = match admitted {
+            Ok(admitted) => admitted,
+            Err(message) => {
+                self.propose("operation", Command::RefuseOperation { application, uid, message }).await;
+                return RequestOutcome::Done;
             }
-            Err(message) => Err(message),
         };
+        let resolved = self.resolve(&application, &record, &asked, since, repositories).await;
+        let resolved = resolved.and_then(|resolved| self.keep_to_review(&application, &record, &asked, resolved));
         let resolved = match resolved {
             Ok(ResolvedOperation::Begin(mut operation, commits)) => {
                 let checked = Box::pin(self.check_agent_features(&application, &mut operation)).await;
@@ -209,9 +216,7 @@ impl Planner {
             other => other,
         };
         let state = self.replica.state();
-        let asks = |record: &Arc<ObjectRecord>| record.uid == uid && planner::may_have_request(record);
-        if !state.object(&ObjectKey::application(&application)).is_some_and(asks) {
-            // The request was withdrawn in the meantime.
+        if is_withdrawn(&state) {
             return RequestOutcome::Done;
         }
         let render = self.published.borrow().render(&application, &record);
@@ -229,7 +234,7 @@ impl Planner {
                 if let Some(commits) = commits {
                     self.record_polled_revision(&application, &uid, &commits).await;
                 }
-                Command::Operate { application, uid, operation: *operation }
+                requests::start(application, uid, *operation, permit)
             }
             Ok(ResolvedOperation::Later) => return RequestOutcome::Later,
             Err(message) => Command::RefuseOperation { application, uid, message },
@@ -333,14 +338,9 @@ impl Planner {
                     self.watches.schedule_pass();
                     return later();
                 }
-                let Some(commits) = self.commits(&named, since).await? else { return later() };
-                match self.bundle_at(render, &named, commits, repositories).await? {
-                    Some(bundle) => {
-                        self.admit_revision(render, record, asked, &bundle)?;
-                        begin(Some(bundle.clone()), None)?.with_values(&requested, &status, bundle.digest)
-                    }
-                    None => later(),
-                }
+                let found = self.other_bundle((record, asked), render, (&named, since), repositories).await?;
+                let Some(bundle) = found else { return later() };
+                begin(Some(bundle.clone()), None)?.with_values(&requested, &status, bundle.digest)
             }
             SyncSource::Newest => {
                 let Some(commits) = self.planned_commits(application, record, &own, since).await? else {
@@ -354,6 +354,22 @@ impl Planner {
                 begin(requested.partial_bundle(&status, record)?, Some(commits))
             }
         }
+    }
+
+    /// Returns the stored manifests of a rollback, or renders the revisions that a request names.
+    async fn other_bundle(
+        &mut self,
+        (record, asked): (&ObjectRecord, &ApplicationOperation),
+        render: &RenderableApplication,
+        (named, since): (&[SourceRef], Instant),
+        repositories: &Repositories,
+    ) -> OtherRevision {
+        if let Some(stored) = self.deployed.restore(&self.replica.state(), record, asked, render).await {
+            return Ok(Some(stored));
+        }
+        let Some(commits) = self.commits(named, since).await? else { return Ok(None) };
+        let Some(bundle) = self.bundle_at(render, named, commits, repositories).await? else { return Ok(None) };
+        self.admit_revision(render, record, asked, &bundle).map(|()| Some(bundle))
     }
 
     /// Returns the newest commit of each source, or `None` until the Application has been planned after a fresh poll.

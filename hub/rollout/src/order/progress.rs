@@ -173,12 +173,13 @@ const fn is_left(state: MemberState) -> bool {
 /// Returns whether a commit could not be attempted on an Application, so that it has not failed there either.
 fn is_missed(scope: &Scope, application: &PeerApplication<'_>, track: &Track, record: CommitRecord) -> bool {
     let is_excluded = scope.member(track.last, application.name).is_some_and(|it| it.state == MemberState::Excluded);
-    record.is_unrendered() || is_excluded || track.block.is_some_and(|block| block.rollout < record.since)
+    let block = crate::final_block(scope, application.name, track);
+    record.is_unrendered() || is_excluded || block.is_some_and(|block| block.rollout < record.since)
 }
 
 /// Returns why an Application's target has not passed its step.
 fn obstacle(scope: &Scope, application: &PeerApplication<'_>, track: &Track) -> Obstacle {
-    if let Some(block) = track.block {
+    if let Some(block) = crate::final_block(scope, application.name, track) {
         return (PeerState::Stopped, Some(block.rollout));
     }
     let member = scope.member(track.last, application.name);

@@ -58,6 +58,7 @@ impl Pass<'_> {
     pub(super) fn note_failing_inputs(&mut self, id: RolloutId, application: &NamespacedName) {
         let Some(member) = self.scope.member(id, application) else { return };
         let inputs = self.failing_inputs(application, member);
+        let inputs = if inputs.is_empty() { self.retried_inputs(id, application, member) } else { inputs };
         if inputs != member.extension.failing_inputs {
             self.edit_member(id, application, |member| member.extension.failing_inputs = inputs);
         }

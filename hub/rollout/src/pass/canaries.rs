@@ -89,7 +89,8 @@ impl Pass<'_> {
         // An observed canary depends on another tool, and an air-gapped one would delay the rollout by days.
         candidates.sort_by_cached_key(|(name, member)| {
             let is_observed = self.facts(name).is_some_and(|facts| facts.is_observed);
-            (is_observed, !member.is_first, self.site(name).is_some(), member.was_unhealthy)
+            let needs_approval = self.scope.track(name).is_some_and(|track| track.block.is_some());
+            (is_observed, needs_approval, !member.is_first, self.site(name).is_some(), member.was_unhealthy)
         });
         candidates
     }

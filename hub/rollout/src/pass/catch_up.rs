@@ -2,7 +2,10 @@
 
 use std::{cell::LazyCell, collections::BTreeMap};
 
-use windlass_model::ids::NamespacedName;
+use windlass_model::{
+    ids::NamespacedName,
+    status::blocker::{Reason, ReleaseAction},
+};
 
 use super::Pass;
 use crate::{Fleet, Link, Member, MemberState, RolloutId, Scope, Track};
@@ -29,9 +32,12 @@ impl Pass<'_> {
             let count = updating.entry(step.name.clone()).or_default();
             let has_room = *count < step.rules.max_update.map_or(usize::MAX, |most| most.of(size));
             let is_open = step.rules.window.as_ref().is_none_or(|window| self.fleet.is_open(window));
-            if track.runs(version) || (has_room && is_open) {
+            let is_due = track.runs(version) || (has_room && is_open);
+            if let Some(permit) =
+                self.permit(name, ReleaseAction::AutomaticSync, &[(!is_due).then_some(Reason::RolloutStep)])
+            {
                 *count += 1;
-                self.release(id, name, version);
+                self.release(id, name, version, permit);
                 self.edit_member(id, name, |member| member.is_late = true);
                 self.edit_rollout(id, |rollout| rollout.has_late_members = true);
             }
@@ -54,7 +60,10 @@ impl Pass<'_> {
     /// Returns the newest rollout that an Application's step has passed and that is not undone.
     pub(super) fn offer(&self, application: &NamespacedName, track: &Track) -> Option<RolloutId> {
         let is_offered = |(id, member): &(RolloutId, &Member)| {
-            let is_free = |version| track.runs(version) || self.block(application, version, Some(*id)).is_none();
+            let is_free = |version| {
+                let objection = || self.unapproved_objection((*id, application), version, Some(*id));
+                track.runs(version) || self.block(application, version, Some(*id)).or_else(objection).is_none()
+            };
             self.scope.rollout(*id).is_some_and(|rollout| rollout.offers(member.step))
                 && member.hold.is_none()
                 && member.version.as_deref().is_some_and(is_free)

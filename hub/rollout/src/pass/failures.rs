@@ -58,8 +58,9 @@ impl Pass<'_> {
             return self.enter(id, Stage::Halted(halt));
         }
         if !is_beyond {
-            for (name, member) in failed.iter().filter(|(_, member)| is_counted(member)) {
-                if rules.on_failure == OnFailure::Rollback && self.culprits(name, member, &shared).is_empty() {
+            for (name, member) in failed.iter().filter(|_| rules.on_failure == OnFailure::Rollback) {
+                let is_private = is_counted(member) && self.culprits(name, member, &shared).is_empty();
+                if is_private || !self.retried_inputs(id, name, member).is_empty() {
                     self.roll_back_alone(id, name, member);
                 }
             }
@@ -123,7 +124,7 @@ impl Pass<'_> {
 
     /// Returns the inputs that a failed member was already failing with, or else the changed ones that it has not run
     /// healthy before.
-    fn suspects(&self, application: &NamespacedName, member: &Member) -> Vec<Input> {
+    pub(super) fn suspects(&self, application: &NamespacedName, member: &Member) -> Vec<Input> {
         let failing = &member.extension.failing_inputs;
         let good =
             self.scope.track(application).zip(member.version.as_ref()).and_then(|(track, it)| track.healthy_before(it));
@@ -133,7 +134,12 @@ impl Pass<'_> {
     }
 
     /// Returns the shared suspects of a failed member. They are empty if its change is private.
-    fn culprits(&self, application: &NamespacedName, member: &Member, shared: &BTreeSet<Input>) -> Vec<Input> {
+    pub(super) fn culprits(
+        &self,
+        application: &NamespacedName,
+        member: &Member,
+        shared: &BTreeSet<Input>,
+    ) -> Vec<Input> {
         self.suspects(application, member).into_iter().filter(|input| shared.contains(input)).collect()
     }
 

@@ -12,7 +12,11 @@ impl Pass<'_> {
         for (name, track) in scope.tracks() {
             let edited = self.note_unobserved_health(name, track).then(|| self.scope.track(name)).flatten();
             let track = edited.unwrap_or(track);
-            let (guard, block) = (self.guard(name, track), track.pending().and_then(|it| self.block(name, it, None)));
+            // An objection is recorded too, so that a manual sync needs `--override`.
+            let block = track.pending().and_then(|target| {
+                self.block(name, target, None).or_else(|| self.unapproved_objection((track.last, name), target, None))
+            });
+            let guard = self.guard(name, track);
             if (&guard, block) != (&track.guard, track.block) {
                 self.edit_track(name, |track| (track.guard, track.block) = (guard, block));
             }

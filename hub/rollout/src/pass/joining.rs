@@ -162,8 +162,14 @@ impl Pass<'_> {
             self.scope.members(id).any(|(_, it)| it.step == step && it.state == state)
         };
         let unverified = passed.map(|(rollout, step)| {
-            // A step that had no render to verify has not asked for its approval either.
-            if has(step, MemberState::Unrendered) && !has(step, MemberState::Verified) {
+            // A step that had nothing to deploy has not asked for its approval either.
+            let is_unapproved = rollout
+                .steps
+                .get(step)
+                .is_some_and(|it| it.rules.approval && !rollout.extension.approvers.contains_key(&it.name));
+            let left_out = [MemberState::Quarantined, MemberState::Superseded, MemberState::Excluded];
+            let is_skipped = is_unapproved && left_out.into_iter().any(|state| has(step, state));
+            if (is_skipped || has(step, MemberState::Unrendered)) && !has(step, MemberState::Verified) {
                 return own().flat_map(|member| member.changed_inputs()).collect();
             }
             // An input that a later step runs has passed this one, even if a cluster that joined since lacks it.

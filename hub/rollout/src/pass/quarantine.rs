@@ -1,7 +1,8 @@
 //! Decides which versions a failed, undone or aborted rollout blocks.
 //!
-//! A quarantine is not a list of versions. Each question is answered from the failed members, by comparing what they
-//! would get now with what failed, so a fix lifts the quarantine for everyone at once.
+//! A quarantine is not a list of versions. It blocks the manifests that failed, and the other readers of the change for as
+//! long as a failed member would get those manifests again. Any other manifests are a fix, which may need an
+//! [approval](super::attempts).
 
 use std::{
     cell::LazyCell,
@@ -18,18 +19,26 @@ use crate::{
 };
 
 /// The state of each quarantined rollout's failure as of a later rollout, or as of the targets.
-pub(super) type Cache = BTreeMap<(RolloutId, Option<RolloutId>), Arc<Fix>>;
+pub(super) type Cache = BTreeMap<(RolloutId, Option<RolloutId>, Likeness), Arc<Fix>>;
+
+/// The versions that count as a change that a user has rolled back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Likeness {
+    Identical,
+    /// Also those that keep only a part of it.
+    Partial,
+}
 
 /// Whether the Applications that failed in a rollout have been given a fix.
 #[derive(Debug, Default)]
 pub(super) struct Fix {
-    /// Whether one of them would get the failed objects again.
+    /// Whether one of them would get the failed manifests again.
     is_repeated: bool,
     /// Whether one of them was deleted, so that only the inputs can show a fix.
     is_unknown: bool,
     /// Whether none has failed. The Applications that a user rolled back then take their place.
     is_by_user: bool,
-    /// The changed inputs of those that would get the failed objects again, if the failed change was shared.
+    /// The changed inputs of those that would get the failed manifests again, if the failed change was shared.
     inputs: Inputs,
     /// The inputs that those Applications run, and that the change replaces.
     replaced: BTreeSet<Input>,
@@ -44,10 +53,30 @@ impl Pass<'_> {
         version: &Version,
         as_of: Option<RolloutId>,
     ) -> Option<Block> {
+        self.find_block(application, (version, as_of), Likeness::Identical)
+    }
+
+    /// Returns the user's rollback of which a version keeps a part, so that it needs an approval.
+    pub(super) fn objection(
+        &self,
+        application: &NamespacedName,
+        version: &Version,
+        as_of: Option<RolloutId>,
+    ) -> Option<Block> {
+        let found = self.find_block(application, (version, as_of), Likeness::Partial);
+        found.filter(|_| self.block(application, version, as_of).is_none())
+    }
+
+    fn find_block(
+        &self,
+        application: &NamespacedName,
+        (version, as_of): (&Version, Option<RolloutId>),
+        likeness: Likeness,
+    ) -> Option<Block> {
         let quarantined = self.scope.rollouts().rev().filter(|(id, it)| it.quarantine.is_some() && Some(*id) != as_of);
-        quarantined
-            .map(|(id, _)| id)
-            .find_map(|id| Some(Block { rollout: id, cause: self.block_by(id, application, version, as_of)? }))
+        quarantined.map(|(id, _)| id).find_map(|id| {
+            Some(Block { rollout: id, cause: self.block_by(id, application, (version, as_of), likeness)? })
+        })
     }
 
     /// Returns why the quarantine of the rollout `id` blocks a version, if it does.
@@ -55,14 +84,14 @@ impl Pass<'_> {
         &self,
         id: RolloutId,
         application: &NamespacedName,
-        version: &Version,
-        as_of: Option<RolloutId>,
+        (version, as_of): (&Version, Option<RolloutId>),
+        likeness: Likeness,
     ) -> Option<BlockCause> {
         let culprits = self.scope.rollout(id)?.quarantine.as_ref()?;
         let member = self.scope.member(id, application).filter(|member| member.state != MemberState::Gone);
         let is_later = as_of.is_none_or(|as_of| as_of > id);
         let is_same = member.is_some_and(|member| member.deploys(version));
-        if is_later && member.is_some_and(|member| self.keeps_rejected(id, application, member, version)) {
+        if is_later && member.is_some_and(|member| self.keeps_rejected((id, application), member, version, likeness)) {
             return Some(if is_same { BlockCause::Same } else { BlockCause::Repeats });
         }
         let track = self.scope.track(application).filter(|track| track.overridden < id)?;
@@ -77,7 +106,7 @@ impl Pass<'_> {
             }
             Some((_, QuarantineScope::Own { .. })) if is_same => return Some(BlockCause::Same),
             Some((member, QuarantineScope::Own { .. }))
-                if is_later && self.repetition(member, version) == Repetition::All =>
+                if is_later && self.repeats((id, application), member, version) =>
             {
                 return Some(BlockCause::Repeats);
             }
@@ -91,7 +120,7 @@ impl Pass<'_> {
         if !is_dependent && culprits.is_empty() {
             return None;
         }
-        if is_later && member.is_none() && self.shares_rejection(id, track, version, as_of) {
+        if is_later && member.is_none() && self.shares_rejection(id, track, (version, as_of), likeness) {
             return Some(BlockCause::Dependent);
         }
         let settled = track.settled().map(|entry| &entry.version.inputs);
@@ -102,7 +131,7 @@ impl Pass<'_> {
         if !is_dependent && !reads_culprit && !is_new_reader {
             return None;
         }
-        let fix = self.fix(id, as_of);
+        let fix = self.fix(id, as_of, likeness);
         if fix.is_by_user && !is_dependent && member.is_some_and(|member| has_own_hold(member)) {
             return None;
         }
@@ -112,16 +141,22 @@ impl Pass<'_> {
 
     /// Returns whether a version replaces the same input as a change that a user has rolled back, and that still blocks
     /// the members. An Application that joined after the rollback has no record to compare with, so it follows them.
-    fn shares_rejection(&self, id: RolloutId, track: &Track, version: &Version, as_of: Option<RolloutId>) -> bool {
+    fn shares_rejection(
+        &self,
+        id: RolloutId,
+        track: &Track,
+        (version, as_of): (&Version, Option<RolloutId>),
+        likeness: Likeness,
+    ) -> bool {
         let is_by_user = matches!(self.scope.rollout(id).and_then(|it| it.rollback_cause()), Some(Cause::User(_)));
         track.running().filter(|_| is_by_user).is_some_and(|running| {
-            let fix = self.fix(id, as_of);
+            let fix = self.fix(id, as_of, likeness);
             running.version.inputs.iter().any(|input| fix.replaced.contains(&input) && !version.inputs.contains(input))
         })
     }
 
-    fn fix(&self, id: RolloutId, as_of: Option<RolloutId>) -> Arc<Fix> {
-        if let Some(known) = self.quarantines.borrow().get(&(id, as_of)) {
+    fn fix(&self, id: RolloutId, as_of: Option<RolloutId>, likeness: Likeness) -> Arc<Fix> {
+        if let Some(known) = self.quarantines.borrow().get(&(id, as_of, likeness)) {
             return Arc::clone(known);
         }
         let (mut fix, mut inputs) = (Fix::default(), Vec::new());
@@ -139,7 +174,7 @@ impl Pass<'_> {
             let is_unrendered = later.map_or_else(is_broken, |member| member.state == MemberState::Unrendered);
             fix.is_repeated |= is_unrendered && track.settled().is_none_or(|entry| entry.rollout <= id);
             let Some(version) = own.or(track.target.as_ref()) else { continue };
-            if self.keeps_rejected(id, name, failed, version) || self.repetition(failed, version) == Repetition::All {
+            if self.keeps_rejected((id, name), failed, version, likeness) || self.repeats((id, name), failed, version) {
                 fix.is_repeated = true;
                 let settled = track.settled().map(|entry| &entry.version.inputs);
                 inputs.extend(version.inputs.iter().filter(|input| settled.is_none_or(|it| !it.contains(*input))));
@@ -154,35 +189,30 @@ impl Pass<'_> {
             inputs.clear();
         }
         let fix = Arc::new(Fix { inputs: inputs.into_iter().collect(), is_by_user, ..fix });
-        self.quarantines.borrow_mut().insert((id, as_of), Arc::clone(&fix));
+        self.quarantines.borrow_mut().insert((id, as_of, likeness), Arc::clone(&fix));
         fix
     }
 
-    /// Returns how much of a quarantined member's change a version leaves as it was.
-    pub(super) fn repetition(&self, member: &Member, candidate: &Version) -> Repetition {
-        let (Some(failed), Some(QuarantineScope::Own { good })) = (&member.version, member.hold) else {
-            return Repetition::Nothing;
+    /// Returns whether a version has the manifests for which a member is quarantined.
+    fn repeats(&self, (id, application): (RolloutId, &NamespacedName), member: &Member, candidate: &Version) -> bool {
+        let (Some(failed), Some(QuarantineScope::Own { good })) = (&member.version, member.hold) else { return false };
+        let may_fix_sync = || {
+            // A sync option such as `CreateNamespace=true` may fix a failed sync. No other rule fixes failed manifests.
+            let relaxed = candidate.rules().zip(failed.rules()).map(|(new, old)| new.relaxations(old));
+            member.failure.as_ref().is_some_and(|it| it.reason == FailureReason::SyncFailed)
+                && relaxed.iter().flatten().any(|it| matches!(it, Relaxation::SyncOption { .. }))
         };
-        if failed.is_same(candidate) {
-            return Repetition::All;
-        }
-        let is_placed_alike = failed.placement == candidate.placement;
-        let good = good.map(|good| good.bundle);
-        if good == Some(failed.bundle.digest) {
-            // Only the placement or the rules changed. New manifests may fix a failure there, but not a user's objection.
-            let kept = if member.failure.is_some() { Repetition::Part } else { Repetition::All };
-            return if is_placed_alike && failed.has_same_rules(candidate) { kept } else { Repetition::Nothing };
-        }
-        let has_sync_failed = member.failure.as_ref().is_some_and(|it| it.reason == FailureReason::SyncFailed);
-        // A sync option such as `CreateNamespace=true` may fix a failed sync. No other rule fixes failed manifests.
-        let relaxed = candidate.rules().zip(failed.rules()).map(|(new, old)| new.relaxations(old)).unwrap_or_default();
-        let may_fix_sync = has_sync_failed && relaxed.iter().any(|it| matches!(it, Relaxation::SyncOption { .. }));
-        // Like a hook, the Job of a failed check may itself have been the fault.
-        let has_sync_failed =
-            has_sync_failed || member.extension.jobs.values().any(|job| job.outcome.passes() == Some(false));
-        let (failed, candidate) = (failed.bundle.digest, candidate.bundle.digest);
-        let objects = self.compare(Comparison { good, failed, candidate, has_sync_failed, is_by_field: false });
-        if is_placed_alike && !may_fix_sync { objects } else { objects.min(Repetition::Part) }
+        // Windlass 0.2.0 also blocks other manifests. Such a block lasts until the target changes, so that an upgrade
+        // deploys nothing.
+        let is_inherited = || {
+            let block = Some(Block { rollout: id, cause: BlockCause::Repeats });
+            let target = self.before.track(application).filter(|it| it.block == block).and_then(|it| it.pending());
+            target.is_some_and(|target| target.is_same(candidate))
+                && !self.keeps_rejected((id, application), member, candidate, Likeness::Partial)
+        };
+        let has_changed_manifests = good.is_none_or(|good| good.bundle != failed.bundle.digest);
+        let has_manifests = failed.bundle.digest == candidate.bundle.digest && failed.placement == candidate.placement;
+        failed.is_same(candidate) || (has_changed_manifests && has_manifests && !may_fix_sync()) || is_inherited()
     }
 
     /// Returns the result of a comparison. If it is not known yet, it is requested and the pass is discarded.
@@ -242,26 +272,15 @@ impl Pass<'_> {
                     self.set_state(id, name, MemberState::Superseded);
                 } else if !track.runs(version) && (is_held || self.block(name, version, Some(id)).is_some()) {
                     self.set_state(id, name, MemberState::Quarantined);
-                } else if !member.is_first
-                    && !scope.carries_values(name, version)
-                    && self.retries_failure(id, name, version)
+                } else if !member.is_first && !scope.carries_values(name, version) && self.goes_first(id, name, member)
                 {
                     self.edit_member(id, name, |member| member.is_first = true);
                 }
             }
         }
     }
-
-    /// Returns whether a rollout's version keeps a part of an earlier change that failed on the Application.
-    fn retries_failure(&self, id: RolloutId, application: &NamespacedName, version: &Version) -> bool {
-        let settled = self.scope.track(application).and_then(|track| track.settled()).map(|entry| entry.rollout);
-        let is_recent = |other: RolloutId| other < id && settled <= Some(other);
-        let quarantined = self.scope.rollouts().filter(|(other, it)| it.quarantine.is_some() && is_recent(*other));
-        let mut failed = quarantined.filter_map(|(other, _)| self.scope.member(other, application));
-        failed.any(|member| member.failure.is_some() && self.repetition(member, version) == Repetition::Part)
-    }
 }
 
-const fn has_own_hold(member: &Member) -> bool {
+pub(super) const fn has_own_hold(member: &Member) -> bool {
     matches!(member.hold, Some(QuarantineScope::Own { .. }))
 }

@@ -1,17 +1,17 @@
-//! Keeps out what a user has rolled back, until Git has replaced all of it or a user deploys it.
+//! Records what a user has rolled back, and recognizes it in later versions.
 //!
-//! A change that failed may return with any edit of its objects, because the gates would catch it again. A user rolls
-//! back a change that the gates have passed, so every field of it counts.
+//! A change that failed may return with any edit, because the gates would catch it again. A user rolls back a change that
+//! the gates have passed, so every field of it counts.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::{Value, json};
 use windlass_model::ids::NamespacedName;
 
-use super::Pass;
+use super::{Pass, quarantine::Likeness};
 use crate::{
     Cause, Comparison, Inputs, Member, MemberState, Outcome, Placement, Rejection, Repetition, Rollout, RolloutId,
-    Stage, Version, VersionKey, Write, keeps_change,
+    Stage, Version, VersionKey, Write, kept_fields,
 };
 
 /// The author of a rollback of one Application. The ledger does not learn who requested a sync.
@@ -98,13 +98,13 @@ impl Pass<'_> {
             && self.facts(application).is_some_and(|facts| facts.is_held)
     }
 
-    /// Returns whether a version would bring back any part of a member's change that a user has rolled back.
+    /// Returns whether a version would bring back a member's change that a user has rolled back.
     pub(super) fn keeps_rejected(
         &self,
-        id: RolloutId,
-        application: &NamespacedName,
+        (id, application): (RolloutId, &NamespacedName),
         member: &Member,
         candidate: &Version,
+        likeness: Likeness,
     ) -> bool {
         let Some((Rejection { good, .. }, bad)) = member.extension.rejection.zip(member.version.as_deref()) else {
             return false;
@@ -116,10 +116,14 @@ impl Pass<'_> {
         if is_replaced || self.is_latent(application, member) {
             return false;
         }
+        let keeps_part = || {
+            self.keeps_settings(application, good, bad, candidate)
+                || Comparison::of(Some(good), bad, candidate).is_some_and(|it| self.compare(it) > Repetition::Nothing)
+        };
         bad.is_same(candidate)
+            || (bad.bundle.digest != good.bundle && bad.bundle.digest == candidate.bundle.digest)
             || (candidate.key() != good && self.is_stopped_commit(id, application, member, candidate))
-            || self.keeps_settings(application, good, bad, candidate)
-            || self.keeps_manifests(good, bad, candidate)
+            || (likeness == Likeness::Partial && keeps_part())
     }
 
     fn keeps_settings(
@@ -136,14 +140,9 @@ impl Pass<'_> {
             let relaxations = |it: &Version| it.rules().zip(good.rules()).map(|(own, good)| own.relaxations(good));
             let [undone, wanted] = [bad, candidate].map(|version| relaxations(version).unwrap_or_default());
             let [good, bad, candidate] = [good, bad, candidate].map(|version| fields(&version.placement));
-            undone.iter().any(|relaxation| wanted.contains(relaxation)) || keeps_change(&good, &bad, &candidate)
+            undone.iter().any(|relaxation| wanted.contains(relaxation))
+                || !kept_fields(&good, &bad, &candidate).paths.is_empty()
         })
-    }
-
-    fn keeps_manifests(&self, good: VersionKey, bad: &Version, candidate: &Version) -> bool {
-        let (good, failed, candidate) = (good.bundle, bad.bundle.digest, candidate.bundle.digest);
-        let comparison = Comparison { good: Some(good), failed, candidate, has_sync_failed: false, is_by_field: true };
-        failed != good && candidate != good && (candidate == failed || self.compare(comparison) == Repetition::All)
     }
 
     fn known_version(&self, application: &NamespacedName, key: VersionKey) -> Option<&Version> {

@@ -101,7 +101,8 @@ impl<'a> Pass<'a> {
             let is_needed = promised.is_none_or(|promised| !promised.is_same(target));
             // A change that an earlier rollout had to leave out is tried again only when it can be deployed.
             let is_due = is_new || facts.link == Link::Connected;
-            let is_due = is_due && self.scope.rollout_before_values(name, track).is_none();
+            let is_due =
+                is_due && self.scope.rollout_before_values(name, track).is_none() && !self.is_left_out(name, track);
             if is_needed && is_due && (track.runs(target) || self.block(name, target, None).is_none()) {
                 seeds.push((!is_new, name.clone()));
             }

@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
-use windlass_model::ids::NamespacedName;
+use windlass_model::{
+    ids::NamespacedName,
+    status::blocker::{Reason, ReleaseAction},
+};
 
 use super::{EventKind, Pass};
-use crate::{Cause, Inputs, Link, Member, MemberState, Outcome, Rollout, RolloutId, Rules, Stage, StepRun, Wait};
+use crate::{Cause, Link, Member, MemberState, Outcome, Rollout, RolloutId, Rules, Stage, StepRun, Wait};
 
 impl Pass<'_> {
     pub(super) fn advance_steps(&mut self) {
@@ -67,8 +70,8 @@ impl Pass<'_> {
         true
     }
 
-    /// Returns whether a running step has released nothing, and could not start now. It may have started without a
-    /// change to deploy, or have been blocked while its window closed or another rollout took the step.
+    /// Returns whether a running step has lost its approval, or has released nothing and could not start now. It may have
+    /// started without a change to deploy, or have been blocked while its window closed or another rollout took the step.
     fn must_start_again(&self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> bool {
         let mut step = self.scope.members(id).filter(|(_, member)| member.step == rollout.step);
         let has_updated = step.any(|(name, member)| {
@@ -76,7 +79,10 @@ impl Pass<'_> {
             member.failure.is_some() || running.is_some_and(|entry| entry.rollout == id && !entry.is_manual)
         });
         let is_taken = || !rollout.is_active() && matches!(self.obstacle(id, rollout), Some(Wait::Busy(_)));
-        !has_updated && (self.gate(id, rollout, rules).is_some() || is_taken() || self.is_out_of_order(id, rollout))
+        match has_updated {
+            true => self.awaits_consent(id, rollout, rules),
+            false => self.gate(id, rollout, rules).is_some() || is_taken() || self.is_out_of_order(id, rollout),
+        }
     }
 
     /// Returns the gate that keeps the current step from starting.
@@ -92,28 +98,10 @@ impl Pass<'_> {
         }
         let is_gated = has_change && !rollout.run.is_promoted;
         let is_unapproved = rules.approval && !rollout.run.is_approved && !rollout.run.is_promoted;
-        if is_unapproved && (has_change || self.leaves_reader_behind(id, rollout)) {
+        if (is_unapproved && has_change) || self.awaits_consent(id, rollout, rules) {
             return Some(Wait::Approval);
         }
         (is_gated && rules.window.as_ref().is_some_and(|window| !self.fleet.is_open(window))).then_some(Wait::Window)
-    }
-
-    /// Returns whether a member of the current step reads a change that an earlier step runs, and cannot receive it.
-    /// The step then needs its approval although it deploys nothing, because a cluster that joins it gets the change.
-    fn leaves_reader_behind(&self, id: RolloutId, rollout: &Rollout) -> bool {
-        use MemberState::{Excluded, Quarantined, Superseded, Unrendered, Verified};
-        let behind = self.members(id, |member| {
-            member.step == rollout.step && matches!(member.state, Unrendered | Quarantined | Superseded | Excluded)
-        });
-        if behind.is_empty() || !self.scope.rollouts().any(|(id, _)| self.scope.recipe(id).is_some()) {
-            return false;
-        }
-        let read: Inputs = behind.iter().flat_map(|(_, member)| member.change.iter()).collect();
-        // An Application without a render is known by its old inputs, which a new Application does not have.
-        let has_unknown = behind.iter().any(|(_, member)| member.version.is_none());
-        let is_new = |name| self.scope.track(name).is_some_and(|track| track.settled().is_none());
-        let mut earlier = self.scope.members(id).filter(|(_, it)| it.step < rollout.step && it.state == Verified);
-        earlier.any(|(name, member)| member.change.overlaps(&read) || (has_unknown && is_new(name)))
     }
 
     /// Returns the unfinished work that the current step must not start beside.
@@ -166,6 +154,9 @@ impl Pass<'_> {
 
     /// Updates as many members of the current step as `maxUpdate` allows. Returns a wait until all have an outcome.
     fn release_step(&mut self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> Option<Wait> {
+        for kept in self.unapproved_members(id, rollout) {
+            self.set_state(id, &kept.application, MemberState::Quarantined);
+        }
         let (mut size, mut updating, mut failed, mut has_led, mut is_leading) = (0, 0, 0, false, false);
         let (tested, mut is_stopped) = (self.members_under_test(id, rollout, rules), false);
         for (name, member) in self.scope.members(id).filter(|(_, member)| !member.is_late) {
@@ -189,8 +180,10 @@ impl Pass<'_> {
             let Some((version, facts)) = member.version.as_ref().zip(self.facts(&name)) else { continue };
             let is_away = facts.link == Link::Paused || (facts.link == Link::Lost && rules.skips_unreachable);
             let has_it = self.scope.track(&name).is_some_and(|track| track.runs(version));
-            let is_its_turn =
-                (member.is_first || has_led || !is_leading) && !self.has_queued_dependency(id, &name, rollout.step);
+            let has_room = !is_stopped && updating + failed + tested.len() < most;
+            let is_its_turn = has_it || (has_room && (member.is_first || has_led || !is_leading));
+            let is_dependant = !has_it && is_its_turn && self.has_queued_dependency(id, &name, rollout.step);
+            let waits = [(!is_its_turn).then_some(Reason::RolloutStep), is_dependant.then_some(Reason::Dependency)];
             if self.scope.track(&name).is_some_and(|track| track.reached > id) {
                 self.set_state(id, &name, MemberState::Superseded);
             } else if self.is_unchanged(&name, &member) {
@@ -198,8 +191,8 @@ impl Pass<'_> {
                 self.set_state(id, &name, MemberState::Unchanged);
             } else if is_away {
                 self.set_state(id, &name, MemberState::Deferred);
-            } else if has_it || (is_its_turn && !is_stopped && updating + failed + tested.len() < most) {
-                self.release(id, &name, version);
+            } else if let Some(permit) = self.permit(&name, ReleaseAction::AutomaticSync, &waits) {
+                self.release(id, &name, version, permit);
                 is_leading |= member.is_first;
                 updating += 1;
             } else {

@@ -189,7 +189,10 @@ impl Pass<'_> {
                     unfinished.retain(|other| *other != id);
                 }
             }
-            let is_blocked = !has_new_commit && track.pending().is_some_and(|it| self.block(name, it, None).is_some());
+            let is_blocked = track.pending().is_some_and(|target| {
+                self.objection(name, target, None).is_some()
+                    || (!has_new_commit && self.block(name, target, None).is_some())
+            });
             if !unfinished.is_empty() || is_blocked || self.deploys.contains_key(name) {
                 continue;
             }

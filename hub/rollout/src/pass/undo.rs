@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use windlass_model::ids::NamespacedName;
+use windlass_model::{ids::NamespacedName, status::blocker::ReleaseAction};
 
-use super::Pass;
-use crate::{Cause, Entry, Member, MemberState, Outcome, Restrained, Rollout, RolloutId, Stage, Track};
+use super::{Pass, quarantine::Likeness};
+use crate::{Cause, Entry, Member, MemberState, Outcome, Rollout, RolloutId, Stage, Track};
 
 /// The part of a rollout that a user rolls back.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +36,10 @@ impl Pass<'_> {
                 let is_rejected = self.scope.member(id, application).is_some_and(|it| it.extension.rejection.is_some());
                 is_carried
                     || (is_rejected && self.scope.runs_commit_with_later_values(id, application, member))
-                    || (is_newer && self.block_by(id, application, &running.version, Some(running.rollout)).is_some())
+                    || (is_newer
+                        && self
+                            .block_by(id, application, (&running.version, Some(running.rollout)), Likeness::Partial)
+                            .is_some())
             }
         };
         has_it
@@ -50,8 +53,7 @@ impl Pass<'_> {
         let earlier = self.scope.track(application).and_then(|track| track.history.split_last());
         let is_good = |entry: &Entry| is_wanted(entry) && self.scope.can_restore(application, entry);
         let place = earlier.and_then(|(_, earlier)| earlier.iter().rposition(is_good));
-        let is_held = self.facts(application).is_some_and(|facts| facts.restrained == Some(Restrained::Held));
-        let Some(place) = place.filter(|_| !is_held) else { return false };
+        let Some((place, _)) = place.zip(self.permit(application, ReleaseAction::Rollback, &[])) else { return false };
         self.edit_track(application, |track| {
             track.history.truncate(place + 1);
             (track.is_rolled_back, track.extension.is_rolled_back_by_user) = (true, false);

@@ -228,9 +228,7 @@ pub(crate) fn compare(comparison: &Comparison) -> Repetition {
     let (failed, candidate) = (Content::of_bundle(comparison.failed), Content::of_bundle(comparison.candidate));
     let changed = || (0..OBJECTS).filter(|kind| good.is_none_or(|good| good.0[*kind] != failed.0[*kind]));
     let is_kept = |kind: usize| failed.0[kind] == candidate.0[kind];
-    if comparison.is_by_field {
-        if changed().any(is_kept) { Repetition::All } else { Repetition::Nothing }
-    } else if changed().all(is_kept) && (!comparison.has_sync_failed || is_kept(HOOK)) {
+    if changed().any(is_kept) && changed().all(is_kept) {
         Repetition::All
     } else if changed().any(is_kept) {
         Repetition::Part

@@ -88,8 +88,6 @@ struct History {
     measured: Option<(Content, Measurement)>,
     /// The versions that were not healthy at some time after their release, or failed a check.
     troubled: BTreeSet<Content>,
-    /// The versions that a report showed as rolled back at an air-gapped site.
-    rolled_back_at_site: BTreeSet<Content>,
     /// The version that the Application runs although a rollout has reported it as failed, with that rollout.
     left_failing: Option<(Content, RolloutId)>,
     /// The versions in rollouts that succeeded.
@@ -115,8 +113,6 @@ struct Undone {
     /// Whether the Application's failure rolled back others too.
     is_shared: bool,
     is_by_user: bool,
-    /// Whether an air-gapped site rolled the change back itself, which the hub sees as a failed sync.
-    is_by_site: bool,
 }
 
 #[derive(Debug, Default)]
@@ -130,6 +126,9 @@ pub(crate) struct Oracle {
     /// The rollouts and steps that a user has promoted, or that were eligible in an open window.
     promoted: BTreeSet<(RolloutId, usize)>,
     opened: BTreeSet<(RolloutId, usize)>,
+    /// The rollouts and steps that a user has approved, each with the number of rollbacks by users until then.
+    consented: BTreeMap<(RolloutId, usize), usize>,
+    rejections: usize,
     /// The values for which a user has waived the order of steps, with `skip` or `emergency`.
     waived: BTreeSet<usize>,
     emergencies: BTreeSet<RolloutId>,
@@ -181,7 +180,6 @@ impl Oracle {
             let Some((history, content)) = self.histories.get_mut(&facts.uid).zip(application.released) else {
                 continue;
             };
-            history.rolled_back_at_site.extend(world.is_rolled_back_at_site(name).then_some(content));
             history.measured = world.measurement(name).map(|measurement| (content, measurement));
             if let Some((_, measurement)) = history.measured.filter(|_| facts.report.is_healthy()) {
                 let longest = history.healthy.entry(content).or_default();
@@ -304,7 +302,10 @@ impl Oracle {
             self.paused_by = None;
         }
         match action {
-            Action::Decide(Decision::Approve) => self.approved.extend(values.map(|value| (step, value))),
+            Action::Decide(Decision::Approve) => {
+                self.approved.extend(values.map(|value| (step, value)));
+                self.consented.insert((id, step), self.rejections);
+            }
             Action::Decide(Decision::Promote) => {
                 self.approved.extend(values.map(|value| (step, value)));
                 self.promoted.insert((id, step));

@@ -398,8 +398,9 @@ impl Fleet for World {
         if self.bug == Some(Bug::SeesNoRepetition) {
             return Some(Repetition::Nothing);
         }
-        if self.bug == Some(Bug::ComparesWholeObjects) {
-            return Some(crate::git::compare(&Comparison { is_by_field: false, ..*comparison }));
+        if self.bug == Some(Bug::SeesOnlyWholeChanges) {
+            return Some(crate::git::compare(comparison))
+                .map(|it| if it == Repetition::All { it } else { Repetition::Nothing });
         }
         self.comparisons.get(comparison).copied()
     }

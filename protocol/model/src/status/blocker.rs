@@ -4,11 +4,15 @@
 //! conditions of waits are derived from them.
 
 mod reason;
+mod release;
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 
-pub use self::reason::Reason;
+pub use self::{
+    reason::Reason,
+    release::{RELEASE_RULES, ReleaseAction, ReleasePermit, may_release},
+};
 use super::Condition;
 use crate::{ids::NamespacedName, manifest::ResourceKey};
 

@@ -31,6 +31,8 @@ view! {
         members: Vec<MemberReportRef<'a>> = "members",
         /// Returns the number of members that the hub omitted because of a size limit.
         omitted_members: u64 = "more",
+        /// Returns whether all steps have passed, but a quarantine keeps an Application on an older version.
+        is_incomplete: bool = "incomplete",
         /// Returns whether the rollout accepts `rollout verify` now.
         can_verify: bool = "verifiable",
         /// Returns the checks of the current step while it soaks, and the Jobs that have finished.

@@ -24,7 +24,7 @@ impl RolloutRef<'_> {
     /// Returns whether the phase is final. An unknown phase is not.
     #[must_use]
     pub fn is_finished(self) -> bool {
-        self.status().phase().known().is_some_and(RolloutPhase::is_final)
+        self.status().phase().known().is_some_and(RolloutPhase::is_final) || !self.status().finished_at().is_empty()
     }
 }
 

@@ -20,7 +20,6 @@ use crate::{
     resume::{Attempt, Cause, StopReason},
     sync::{
         compare::{Comparison, Difference, ResourceComparison},
-        dependencies,
         large_prune::LargePrune,
         live_cache::CacheLookup,
         namespace, observe, placement, rollback,
@@ -30,16 +29,6 @@ use crate::{
 };
 
 impl Decider<'_> {
-    /// Starts an automated sync, or only self-heal if the released bundle must wait or cannot be decrypted.
-    pub(super) fn decide_after_dependencies(&mut self, now: Millis) {
-        match dependencies::release_obstacle(view_of!(self), self.record) {
-            Some(obstacle) => self.decisions.wait = Some(obstacle),
-            None if self.bundles.is_release_undecryptable(self.inputs) => {}
-            None => return self.decide_automatic(now),
-        }
-        self.heal_kept(now);
-    }
-
     /// Self-heals the applied bundle while the released one must wait.
     pub(super) fn heal_kept(&mut self, now: Millis) {
         let kept = self

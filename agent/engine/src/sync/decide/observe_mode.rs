@@ -5,12 +5,9 @@
 //! completes without touching a resource. Only an automated sync can start afterwards, and a condition announces it.
 
 use windlass_formats::time::Millis;
-use windlass_model::{
-    resource::BY_STEP_OPTION,
-    status::{
-        OperationPhase,
-        blocker::{Blocker, Reason},
-    },
+use windlass_model::status::{
+    OperationPhase,
+    blocker::{Blocker, Reason},
 };
 
 use super::Decider;
@@ -70,7 +67,7 @@ impl Decider<'_> {
         let Some(bundle) = requested.bundle.clone().or_else(|| self.inputs.assignment.released.clone()) else {
             return false;
         };
-        let is_by_step = requested.sync_options.iter().any(|option| option == BY_STEP_OPTION);
+        let is_by_step = super::permits::is_by_step(&requested);
         let is_synced = observe::is_ready(view_of!(self), self.record, bundle.digest)
             && self
                 .bundles
@@ -80,7 +77,8 @@ impl Decider<'_> {
             self.decisions.wait = Some(Blocker::new(Reason::ObserveMode, WOULD_SYNC));
             return false;
         }
-        self.begin(Cause::Requested(Box::new(requested)), bundle, now);
+        // The operation ends before its first write.
+        self.operations.begin(self.inputs, self.record, Cause::Requested(Box::new(requested)), bundle, now);
         if is_by_step {
             let phase = OperationPhase::Succeeded;
             self.operations.finish_unrun(phase, ALREADY_SYNCED, self.inputs, self.record, self.cache, now);

@@ -39,6 +39,10 @@ impl Reconciler {
                 let bundle = self.inputs.assignment.released.clone().ok_or(SiteRefusal::NotReleased)?;
                 let cause = Cause::Requested(Box::new(site_request::operation(prune, approve_prune)));
                 self.decider().begin(cause, bundle, now);
+                if !self.operations.is_running() {
+                    // The checks above cover every other blocker.
+                    return Err(SiteRefusal::Unverified);
+                }
             }
             SiteRequest::ConfirmPrune => {
                 if let Some(running) = self.record.edit_running() {

@@ -112,12 +112,13 @@ fn unsupported(flag: &str, rollout: RolloutRef<'_>) -> Failure {
 
 async fn carry_out(client: &Client, request: Request<'_>, is_dry_run: bool, output: &mut Output) -> Result<()> {
     let Request { decision, rollout, undone, is_return } = request;
+    let has_step = Action::step_in(&decision).is_some();
     let before = if is_dry_run { None } else { explanations(client, &undone).await };
     let planned = client.get(&format!("{}/explanation?preview={}", address(rollout), percent::encode(&decision))).await;
     if is_dry_run {
         let planned = planned?;
         let preview = preview_in(&planned).ok_or_else(|| unsupported("--dry-run", rollout))?;
-        print_steps(preview, output)?;
+        print_steps(preview, has_step, output)?;
         output.print_message("Dry run: nothing was changed");
         return fail_if_queued(&[preview.queued()], is_dry_run);
     }
@@ -137,7 +138,7 @@ async fn carry_out(client: &Client, request: Request<'_>, is_dry_run: bool, outp
     let after = explanations(client, &undone).await;
     // A preview that cannot be read must not prevent a rollback.
     match planned.as_ref().ok().and_then(preview_in) {
-        Some(preview) => print_steps(preview, output)?,
+        Some(preview) => print_steps(preview, has_step, output)?,
         None => output.print_message("Warning: cannot list the steps that stay unchanged: see `windlass rollout get`"),
     }
     print_count(before.as_deref(), after.as_deref(), output)?;
@@ -158,7 +159,7 @@ async fn explanations(client: &Client, rollouts: &[RolloutRef<'_>]) -> Option<Ve
     Some(all)
 }
 
-fn print_steps(preview: RollbackPreviewRef<'_>, output: &mut Output) -> Result<()> {
+fn print_steps(preview: RollbackPreviewRef<'_>, has_step: bool, output: &mut Output) -> Result<()> {
     let mut has_unchanged = false;
     for step in preview.steps() {
         let is_unchanged = step.groups().into_iter().all(|group| group.to().is_none());
@@ -179,7 +180,7 @@ fn print_steps(preview: RollbackPreviewRef<'_>, output: &mut Output) -> Result<(
         output.line(clean(&format!("step {}{state}: {groups}", step.name())))?;
         has_unchanged |= is_unchanged;
     }
-    if has_unchanged {
+    if has_unchanged && !has_step {
         output.print_message("To undo the rollout that an unchanged step runs, use --step with the name of that step");
     }
     for (applications, warning) in [

@@ -166,7 +166,7 @@ async fn final_result(
     finished_at: &mut Option<Instant>,
 ) -> Result<Option<Result<(), Failure>>, ApiError> {
     let (name, phase) = (rollout.qualified_name(), explanation.phase());
-    if !phase.known().is_some_and(RolloutPhase::is_final) {
+    if !phase.known().is_some_and(RolloutPhase::is_final) && !explanation.is_incomplete() {
         return Ok(None);
     }
     let blocked = |explanation: ExplanationRef<'_>| {

@@ -8,7 +8,7 @@ use windlass_hub_core::{
 use windlass_model::ids::{Digest, NamespacedName};
 use windlass_protocol::message::ResourceRef;
 
-use crate::planner::repeats;
+use super::repeats::repeats;
 
 /// A request to compare an Application's pending bundle with a failed bundle.
 #[derive(Clone, Debug, PartialEq, Eq)]

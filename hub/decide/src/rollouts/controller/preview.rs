@@ -8,7 +8,7 @@ use std::{
 use windlass_hub_core::state::State;
 use windlass_model::{ids::NamespacedName, resource::Kind, windows::Calendar};
 use windlass_rollout::{
-    AwaitedStep, Comparison, Fleet as _, JoinRender, Link, Order, PeerState, Precedence, Repetition, RolloutId, Scope,
+    AwaitedStep, Comparison, Fleet as _, JoinRender, KeptFields, Link, Order, PeerState, Precedence, RolloutId, Scope,
     ScopeId, decide,
 };
 
@@ -75,7 +75,7 @@ impl Controller {
             if open.is_empty() {
                 break;
             }
-            self.memory.repetitions.extend(preview.comparisons.iter().map(|it| (*it, Repetition::Nothing)));
+            self.memory.repetitions.extend(preview.comparisons.iter().map(|it| (*it, KeptFields::default())));
             for join in joins {
                 let uid = self.applications.entries.get(&join.application).map(|entry| entry.object.uid.clone());
                 self.memory.joins.insert((uid.unwrap_or_default(), join.rollout), JoinRender::Absent);

@@ -316,7 +316,7 @@ fn an_earlier_commit_that_staging_passed_is_no_evidence_for_a_quarantined_one() 
     let untested = project.newest("live");
     project.commit(["s3+bad", "s3+p", "", ""]);
     project.site.work(30);
-    assert_eq!(project.site.object(&untested)["status"]["phase"], "Degraded");
+    assert_eq!(project.site.object(&untested)["status"]["waitingFor"], "Rollout");
 }
 
 #[test]

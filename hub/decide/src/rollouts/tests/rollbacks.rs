@@ -21,7 +21,7 @@ impl Site {
         json!(view.rollback_status(moment, action.zip(after.as_ref()), &|name| name.name != "d"))
     }
 
-    fn roll_out(&mut self, content: &str) -> NamespacedName {
+    pub(super) fn roll_out(&mut self, content: &str) -> NamespacedName {
         self.commit(content);
         self.work(200);
         if self.phase() == "Paused" {
@@ -107,7 +107,7 @@ fn an_edit_of_another_field_does_not_bring_back_what_a_user_rolled_back() {
     site.restart_from_snapshot();
     site.work(200);
     assert_eq!(site.runs(), ["v1,one"; 4].join(" "));
-    assert!(site.condition("b", "Quarantined").contains(&format!("windlass rollout retry {rollout}")));
+    assert!(site.message().contains(&format!("a user rolled back in rollout {rollout}")), "{}", site.message());
     site.try_suggestions();
     site.copy().roll_out("v3,three");
     site.decide_about(&rollout, "retry");
@@ -147,7 +147,7 @@ fn a_rollback_of_one_application_outlasts_an_unrelated_commit_but_not_a_sync() {
     site.commit("v2,three");
     site.work(200);
     assert_eq!(site.runs(), "v2,three v1,one v2,three v2,three");
-    assert!(site.condition("b", "Quarantined").contains("windlass rollout retry"));
+    assert!(site.condition("b", "RolloutPending").contains("windlass rollout approve"));
     site.try_suggestions();
     site.roll_out("v3,three");
 }

@@ -307,13 +307,8 @@ impl Site {
             for comparison in comparisons {
                 let bundles = Controller::bundles(&comparison);
                 assert!(bundles.iter().all(|bundle| self.state().bundles().any(|kept| kept == *bundle)));
-                if comparison.is_by_field {
-                    let manifests: Vec<_> = bundles.into_iter().map(|bundle| self.manifests(bundle)).collect();
-                    self.controller.remember(comparison, Controller::compare_manifests(&comparison, &manifests));
-                    continue;
-                }
-                let contents: Vec<_> = bundles.into_iter().map(|bundle| self.resources(bundle)).collect();
-                self.controller.compared(comparison, Some(&contents.iter().map(Vec::as_slice).collect::<Vec<_>>()));
+                let manifests: Vec<_> = bundles.into_iter().map(|bundle| self.manifests(bundle)).collect();
+                self.controller.remember(comparison, Controller::compare_manifests(&comparison, &manifests));
             }
             for question in questions {
                 // A test names the unhealthy object by its index, in place of a detailed report.

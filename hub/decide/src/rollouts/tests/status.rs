@@ -84,11 +84,11 @@ fn a_manual_sync_of_a_failed_change_needs_an_override() {
         assert!(site.sync(name).unwrap().contains("--override"));
         assert_eq!(site.operate(name, Operation { dry_run: true, ..Site::operation(None, false) }), None);
     }
-    site.commit("bad+more");
-    assert!(site.operate("a", Site::operation(Some("bad"), false)).is_some());
     assert_eq!(site.operate("b", Site::operation(None, true)), None);
     site.run();
-    assert_eq!((site.runs().as_str(), site.condition("b", "Quarantined").as_str()), ("v1 bad+more v1 v1", ""));
+    assert_eq!((site.runs().as_str(), site.condition("b", "Quarantined").as_str()), ("v1 bad v1 v1", ""));
+    site.commit("v2");
+    assert!(site.operate("a", Site::operation(Some("bad"), false)).is_some());
 }
 
 #[test]

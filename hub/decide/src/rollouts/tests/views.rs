@@ -76,6 +76,13 @@ fn situations() -> Vec<Site> {
     let tried = TriedRecord { uid: "a".to_owned(), revision: "broken".to_owned(), outcome: TriedOutcome::Failed };
     site.hub.apply(Command::Tried { tried: vec![(app("a"), tried)] }).unwrap();
     sites.push(site);
+    let mut site = Site::new(STATE_VERSION, CANARY);
+    site.roll_out("v2,one");
+    site.roll_out("v3,one");
+    site.operate("b", Site::operation(Some("v2,one"), false));
+    site.commit("v3,two");
+    site.work(200);
+    sites.push(site);
     let mut site = jobs::checked("pause");
     jobs::report(&mut site, JobOutcome::Running);
     sites.push(site);

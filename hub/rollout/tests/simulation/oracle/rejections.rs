@@ -14,17 +14,26 @@ pub(super) struct Rejected {
     bad: Content,
     /// The newest rollout that may still deploy the change, because it is not later than the rolled-back one.
     after: RolloutId,
+    /// The position among all rollbacks by users, from 1.
+    number: usize,
 }
 
 impl Oracle {
     /// Records a manual sync. A return to the Application's last completed version rejects the one that it replaces.
     pub(super) fn note_manual_rejection(&mut self, world: &World, name: &NamespacedName, content: Content) {
-        let (uid, history) = (world.facts[name].uid.clone(), self.history(world, name));
+        self.rejections += 1;
+        let (uid, history, number) = (world.facts[name].uid.clone(), self.history(world, name), self.rejections);
         let is_rollback = world.target(name).is_some_and(|target| !target.has_manifests_of(content));
         let rejected = match history.releases.as_slice() {
             [.., good, bad] if is_rollback && good.content == content && history.succeeded.contains(&content) => {
                 let is_gated = !good.is_manual && bad.by.is_some() && world.policy.kind != ScopeKind::RollingSync;
-                is_gated.then(|| Rejected { uid: uid.clone(), good: content, bad: bad.content, after: self.newest })
+                is_gated.then(|| Rejected {
+                    uid: uid.clone(),
+                    good: content,
+                    bad: bad.content,
+                    after: self.newest,
+                    number,
+                })
             }
             _ => None,
         };
@@ -53,11 +62,18 @@ impl Oracle {
                 self.check_way_back(world, (before, after), events, (name, *content))?;
                 continue;
             }
-            for Rejected { good, bad, .. } in
+            let step = after.member(track.reached, name).map_or(0, |member| member.step);
+            let consent = self.consented.get(&(track.reached, step)).copied().unwrap_or_default();
+            for Rejected { good, bad, number, .. } in
                 self.rejected.iter().filter(|it| it.uid == *uid && track.reached > it.after)
             {
                 let is_kept = |kind: usize| good.0[kind] != bad.0[kind] && content.0[kind] == bad.0[kind];
-                ensure!(!(0..bad.0.len()).any(is_kept), Rule::Quarantine, "{name} gets a part of {bad:?} again");
+                let is_approved = consent >= *number && content != bad;
+                ensure!(
+                    is_approved || !(0..bad.0.len()).any(is_kept),
+                    Rule::Quarantine,
+                    "{name} gets a part of {bad:?} again"
+                );
             }
             self.rejected.retain(|known| known.uid != *uid);
         }
@@ -116,7 +132,9 @@ impl Oracle {
                 let own = after.member(*id, name).map(|member| member.step);
                 ensure!(own >= *step, Rule::Rollback, "{name} is rolled back with the later step {step:?}");
                 if let Some((by, _)) = last.by.filter(|(by, _)| by == id) {
+                    self.rejections += 1;
                     self.rejected.push(Rejected {
+                        number: self.rejections,
                         uid: world.facts[name].uid.clone(),
                         good,
                         bad: last.content,

@@ -5,7 +5,7 @@ use windlass_rollout::{MemberState, RolloutId, Scope, Share};
 
 use super::{Checked, Oracle, Release, Rule, Undone, ensure};
 use crate::{
-    git::{Content, Fault, HOOK, OBJECTS, Value},
+    git::{Content, OBJECTS, Value},
     world::{Application, World},
 };
 
@@ -180,10 +180,22 @@ impl Oracle {
         let (history, place) = (self.history(world, name), world.applications[name].place);
         for undone in self.undone.iter().filter(|it| it.rollout > history.overridden && it.rollout <= id) {
             let is_own = undone.uid == world.facts[name].uid;
+            ensure!(!is_own || content != undone.failed, Rule::Quarantine, "{name} gets {content:?} again");
+            let has_passed = history.releases.iter().any(|it| {
+                it.by.map_or(it.is_manual, |(by, _)| by > undone.rollout) && history.healthy.contains_key(&it.content)
+            });
+            let is_newest = self.undone.iter().all(|it| it.uid != undone.uid || it.rollout <= undone.rollout);
+            let is_free = self.consented.contains_key(&(id, claim.step))
+                || self.promoted.contains(&(id, claim.step))
+                || self.emergencies.contains(&id)
+                || !world.applications.values().any(|it| world.policy.home(it.place.environment) < claim.step);
             ensure!(
-                !is_own || !repeats(world, undone, content),
+                !(is_own && is_newest && !undone.is_by_user && keeps_whole_change(undone, content))
+                    || is_free
+                    || has_passed
+                    || claim.is_late,
                 Rule::Quarantine,
-                "{name} gets {:?} again",
+                "{name} gets the whole change {:?} without an approval",
                 undone.failed
             );
             // A cluster that joins later does not get a change that a user has rolled back.
@@ -209,7 +221,7 @@ impl Oracle {
             let mut culprits = undone.failed.values().filter(is_faulty);
             let is_new = |value: usize| content.has(value) && !history.succeeded.iter().any(|it| it.has(value));
             let mut commits = (0..=world.git.head()).filter(|commit| world.git.content(*commit, place) == content);
-            let is_unfixed = commits.all(|commit| repeats(world, undone, world.git.content(commit, failed_at)));
+            let is_unfixed = commits.all(|commit| world.git.content(commit, failed_at) == undone.failed);
             ensure!(!is_unfixed || !culprits.any(is_new), Rule::Quarantine, "{name} gets a failed shared change");
         }
         Ok(())
@@ -225,14 +237,9 @@ fn readers(world: &World, value: usize) -> impl Iterator<Item = (&NamespacedName
     world.applications.iter().filter(move |(_, it)| it.place.slot(slot.0) == slot && (it.born < commit || is_added(it)))
 }
 
-/// Returns whether a version leaves the objects and the placement of a failed change as they were.
-pub(super) fn repeats(world: &World, undone: &Undone, content: Content) -> bool {
+/// Returns whether a version keeps every object of a failed change, and its placement.
+fn keeps_whole_change(undone: &Undone, content: Content) -> bool {
     let (failed, good) = (undone.failed.0, undone.good.0);
-    let is_kept = |kind: usize| content.0[kind] == failed[kind];
-    let has_sync_failed = undone.is_by_site || world.git.faults(undone.failed).any(|fault| fault == Fault::Sync);
-    let has_objects = (0..OBJECTS).any(|kind| failed[kind] != good[kind]);
-    content == undone.failed
-        || (has_objects
-            && (0..failed.len()).all(|kind| is_kept(kind) || (kind < OBJECTS && failed[kind] == good[kind]))
-            && (!has_sync_failed || is_kept(HOOK)))
+    let mut changed = (0..OBJECTS).filter(|kind| failed[*kind] != good[*kind]).peekable();
+    changed.peek().is_some() && changed.chain(OBJECTS..failed.len()).all(|kind| content.0[kind] == failed[kind])
 }

@@ -3,7 +3,7 @@
 use windlass_model::{ids::NamespacedName, resource::Decision};
 use windlass_rollout::{Action, Cause, Event, EventKind, FailureReason, Member, MemberState, RolloutId, Scope, Stage};
 
-use super::{Checked, Oracle, Release, Rule, Undone, ensure, releases::repeats};
+use super::{Checked, Oracle, Release, Rule, Undone, ensure};
 use crate::{git::Content, policy::ScopeKind, world::World};
 
 impl Oracle {
@@ -69,18 +69,7 @@ impl Oracle {
                     (world.facts[name].uid.clone(), world.applications[name].place, world.git.head());
                 // After a longer way back, only the failed version itself is known to be bad.
                 let good = if is_last_healthy { good } else { failed };
-                let is_by_site = history.rolled_back_at_site.contains(&failed);
-                self.undone.push(Undone {
-                    rollout: id,
-                    uid,
-                    failed,
-                    good,
-                    place,
-                    head,
-                    is_shared,
-                    is_by_user,
-                    is_by_site,
-                });
+                self.undone.push(Undone { rollout: id, uid, failed, good, place, head, is_shared, is_by_user });
             }
         }
         let release = Release { content: good, commit, by: None, is_manual: false, is_late: false };
@@ -99,7 +88,7 @@ impl Oracle {
                         let place = world.applications[name].place;
                         let mut commits =
                             (0..=world.git.head()).filter(|at| world.git.content(*at, place) == it.content);
-                        commits.all(|at| repeats(world, undone, world.git.content(at, undone.place)))
+                        commits.all(|at| world.git.content(at, undone.place) == undone.failed)
                     };
                     let has_it = history.releases.last().is_some_and(|it| {
                         it.content.has(value)
@@ -110,7 +99,7 @@ impl Oracle {
                         && history.releases.first().is_some_and(|it| it.by.is_none() && !it.is_manual);
                     // A rollout with a fix for the failed Application can release the same version again at once.
                     let is_taken = after.track(name).is_some_and(|track| track.reached > id)
-                        && !repeats(world, undone, world.git.content(world.git.head(), undone.place));
+                        && world.git.content(world.git.head(), undone.place) != undone.failed;
                     ensure!(
                         !(has_it && can_return) || is_taken,
                         Rule::Rollback,

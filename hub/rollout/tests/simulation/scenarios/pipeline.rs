@@ -238,22 +238,20 @@ fn a_removed_policy_lets_its_rollout_finish_and_gates_nothing_more() {
 }
 
 #[test]
-fn a_step_whose_readers_have_no_render_is_approved_before_a_new_cluster_gets_the_change() {
+fn a_step_whose_readers_have_no_render_requests_no_approval_and_offers_a_new_cluster_nothing() {
     let policy = Policy::new(ScopeKind::ApplicationSet).step(Some(0), None, defaults()).step(None, None, approval());
     let mut hub = fleet(policy, &[0, 1], 1);
     let value = hub.push(&[(BASE, Some(Fault::RenderOn(1)))]);
     hub.wait(60);
-    assert_eq!(hub.newest().wait, Wait::Approval);
+    assert!(hub.newest().has_succeeded());
     hub.join(2, 1);
     hub.render_all();
     hub.wait(60);
     hub.expect(value, "c0e0");
-    hub.command(Decision::Approve);
-    hub.expect(value, "c0e0 c2e0");
 }
 
 #[test]
-fn a_step_whose_readers_are_quarantined_is_approved_before_a_new_cluster_gets_the_change() {
+fn a_step_whose_readers_keep_a_failed_change_is_approved_before_a_new_cluster_gets_the_change() {
     let policy = Policy::new(ScopeKind::ApplicationSet).step(Some(0), None, defaults()).step(None, None, approval());
     let mut hub = fleet(policy, &[0, 1], 1);
     hub.push(&[(tenant(1), Some(Fault::Degraded))]);
@@ -261,12 +259,14 @@ fn a_step_whose_readers_are_quarantined_is_approved_before_a_new_cluster_gets_th
     hub.wait(120);
     let value = hub.push(&[(BASE, None)]);
     hub.wait(60);
-    assert_eq!((hub.state(1), &hub.newest().wait), (Some(MemberState::Quarantined), &Wait::Approval));
+    assert_eq!((hub.state(1), &hub.newest().wait), (Some(MemberState::Waiting), &Wait::Approval));
     hub.join(2, 1);
     hub.render_all();
     hub.wait(60);
     hub.expect(value, "c0e0");
     hub.command(Decision::Approve);
+    hub.wait(200);
+    // The Application fails again with its own change, which is no evidence against the shared one.
     hub.expect(value, "c0e0 c2e0");
 }
 

@@ -76,10 +76,12 @@ fn a_waiting_rollout_does_not_bring_back_what_was_rolled_back_in_a_step() {
     assert!(!hub.request(hub.newest_id(), Action::RollBackStep(1)));
     assert!(hub.request(id, Action::RollBackStep(1)));
     hub.wait(30);
-    hub.request_newest(Decision::Approve);
+    hub.request_newest(Decision::Promote);
     hub.wait(60);
     hub.expect(bad, "c0e0");
     hub.expect(other, "c0e0");
+    hub.command(Decision::Approve);
+    hub.expect(other, "c0e0 c1e0 c2e0");
 }
 
 #[test]

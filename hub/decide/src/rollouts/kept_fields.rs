@@ -1,27 +1,38 @@
-//! Compares the manifests of three bundles field by field, for a change that a user has rolled back.
+//! Compares the manifests of three bundles field by field, to find what a version keeps of a change that was rolled back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use windlass_model::manifest::ResourceKey;
-use windlass_rollout::keeps_change;
+use windlass_rollout::{KeptFields, kept_fields};
 
 /// The length and the characters of the hash that Kustomize appends to the name of a generated object.
 const HASH_LENGTH: usize = 10;
 const HASH_CHARACTERS: &str = "2456789bcdfghkmt";
+/// The number of fields that a result names.
+const PATHS_MAX: usize = 8;
 
-/// Returns whether `candidate` keeps any field that changed from `good` to `bad`. An added or removed object counts too.
-pub(crate) fn keeps_any_field(good: &[Value], bad: &[Value], candidate: &[Value]) -> bool {
+/// Returns what `candidate` keeps of the change from `good` to `bad`. An added or removed object counts as a field too.
+pub(super) fn of_manifests(good: &[Value], bad: &[Value], candidate: &[Value]) -> KeptFields {
     let [good, bad, candidate] = [good, bad, candidate].map(by_identity);
     let keys: BTreeSet<&ResourceKey> = good.keys().chain(bad.keys()).collect();
-    keys.into_iter().filter(|key| good.get(*key) != bad.get(*key)).any(|key| {
-        match [&good, &bad, &candidate].map(|objects| objects.get(key).map(Vec::as_slice).unwrap_or_default()) {
-            [_, [], candidate] => candidate.is_empty(),
-            [[good], [bad], [candidate]] => keeps_change(good, bad, candidate),
-            // The object was added, the candidate has removed it, or several objects have its key.
-            [good, _, candidate] => !candidate.is_empty() && candidate != good,
-        }
-    })
+    let object =
+        |is_kept: bool, is_partial| KeptFields { paths: Vec::from_iter(is_kept.then(String::new)), is_partial };
+    let mut found = KeptFields::default();
+    for key in keys.into_iter().filter(|key| good.get(*key) != bad.get(*key)) {
+        let kept =
+            match [&good, &bad, &candidate].map(|objects| objects.get(key).map(Vec::as_slice).unwrap_or_default()) {
+                [_, [], candidate] => object(candidate.is_empty(), !candidate.is_empty()),
+                [[good], [bad], [candidate]] => kept_fields(good, bad, candidate),
+                [[], [bad], [candidate]] => object(true, kept_fields(&Value::Null, bad, candidate).is_partial),
+                // The candidate has removed the object, or several objects have its key.
+                [good, bad, candidate] => object(!candidate.is_empty() && candidate != good, candidate != bad),
+            };
+        found.is_partial |= kept.is_partial;
+        found.paths.extend(kept.paths.iter().map(|path| format!("{} {} {path}", key.kind, key.name).trim().to_owned()));
+        found.paths.truncate(PATHS_MAX);
+    }
+    found
 }
 
 /// Groups manifests by a key that an edit of their content does not change.
@@ -43,6 +54,24 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    fn keeps_change(good: &Value, bad: &Value, candidate: &Value) -> bool {
+        !kept_fields(good, bad, candidate).paths.is_empty()
+    }
+
+    fn keeps_any_field(good: &[Value], bad: &[Value], candidate: &[Value]) -> bool {
+        !of_manifests(good, bad, candidate).paths.is_empty()
+    }
+
+    #[test]
+    fn kept_fields_are_named_and_other_edits_leave_the_change_whole() {
+        let [good, bad] = [[1, 1, 0, 1, 1, 1, 1, 1], [2, 1, 1, 1, 1, 1, 1, 1]].map(|it| bundle(it, false));
+        let fixed = of_manifests(&good, &bad, &bundle([3, 1, 1, 1, 1, 1, 1, 1], false));
+        assert_eq!(fixed.paths, ["Deployment web spec.containers[main].env[LEVEL].value"]);
+        assert!(fixed.is_partial);
+        let whole = of_manifests(&good, &bad, &bundle([2, 2, 1, 2, 2, 2, 1, 1], true));
+        assert_eq!((whole.paths.len(), whole.is_partial), (2, false));
+    }
 
     /// The number of settings of [`bundle`].
     const SETTINGS: usize = 8;

@@ -1,21 +1,17 @@
 //! Determines how much of a rolled-back change a newer revision still contains, because that part may fail again.
 
-mod fields;
-
 use std::collections::BTreeMap;
 
 use windlass_hub_core::command::Repetition;
 use windlass_model::{ids::Digest, manifest::ResourceKey};
 use windlass_protocol::message::ResourceRef;
 
-pub(crate) use self::fields::keeps_any_field;
-
 /// The kinds that are assumed to be hooks that can fail. A bundle index has no annotations to identify real hooks.
 const HOOK_KINDS: [&str; 3] = ["Job", "Pod", "Workflow"];
 
 /// Returns how much of the change from `good` to `failed` is still present in `candidate`. After a failed sync, any
 /// changed hook may be the fix, because the failing hook could have come from an earlier commit.
-pub(crate) fn repeats(
+pub(super) fn repeats(
     good: &[ResourceRef],
     failed: &[ResourceRef],
     candidate: &[ResourceRef],

@@ -1,0 +1,114 @@
+//! Remembers which stored manifests each entry of an Application's history has deployed, so that a rollback needs no Git
+//! server.
+//!
+//! The replicated state does not name them, so each hub keeps a record of the deployments that it has seen. An entry
+//! without a record is rendered again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use windlass_formats::{json, time::Millis};
+use windlass_hub_core::{ObjectKey, ObjectRecord, State, state::AssignmentRecord, status::verified_bundles};
+use windlass_model::{
+    application_status::ApplicationStatus,
+    ids::Digest,
+    resource::{ApplicationOperation, Kind},
+    status::OperationPhase,
+};
+use windlass_protocol::message::BundleRef;
+
+use super::{RenderableApplication, rerendering::restored_entry};
+
+/// The number of deployments that are kept for each Application. It is the default length of the history.
+const DEPLOYMENTS_MAX: usize = 10;
+
+/// The deployments of all Applications, by UID.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeploymentLog {
+    applications: BTreeMap<String, Deployments>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Deployments {
+    /// The bundle and the start of the last successful sync that was examined.
+    seen: Option<(Digest, Millis)>,
+    /// The bundle of each deployment by its [`fingerprint`], oldest first.
+    bundles: Vec<(Digest, Digest)>,
+}
+
+impl DeploymentLog {
+    /// Records the deployments that `state` shows, and forgets deleted Applications. Returns whether the log has changed.
+    pub fn update(&mut self, state: &State) -> bool {
+        let (mut has_changed, mut projects, mut live) = (false, BTreeMap::new(), BTreeSet::new());
+        for (name, assignment) in state.assignments() {
+            live.insert(assignment.uid.as_str());
+            let Some(receipt) = &assignment.receipt else { continue };
+            let sync = receipt.operation.as_ref().filter(|it| it.phase == OperationPhase::Succeeded);
+            let Some(sync) = sync.filter(|it| Some(it.bundle) == receipt.applied) else { continue };
+            let seen = Some((sync.bundle, sync.started_at));
+            let is_new = self.applications.get(&assignment.uid).is_none_or(|known| known.seen != seen);
+            let Some(record) = is_new.then(|| state.object(&ObjectKey::application(name))).flatten() else { continue };
+            let (application, known) = (record.value(), self.applications.entry(assignment.uid.clone()).or_default());
+            known.seen = seen;
+            let status = ApplicationStatus::of(&application);
+            // A self-heal adds no entry.
+            let is_of_sync =
+                |entry: &&Value| json::text(entry, &["deployStartedAt"]) == status.operation_state().started_at();
+            let Some(entry) = status.history().last().filter(is_of_sync) else { continue };
+            let project = projects.entry(record.project()).or_insert_with(|| project_digest(state, record.project()));
+            let deployment = fingerprint(entry, assignment, *project);
+            if known.bundles.iter().all(|(other, _)| *other != deployment) {
+                let excess = known.bundles.len().saturating_sub(status.history().len().min(DEPLOYMENTS_MAX) - 1);
+                known.bundles.drain(..excess);
+                known.bundles.push((deployment, sync.bundle));
+                has_changed = true;
+            }
+        }
+        has_changed | (self.applications.extract_if(.., |uid, _| !live.contains(uid.as_str())).count() > 0)
+    }
+
+    /// Returns the bundles that garbage collection must keep.
+    #[must_use]
+    pub fn bundles(&self) -> BTreeSet<Digest> {
+        self.applications.values().flat_map(|known| &known.bundles).map(|(_, bundle)| *bundle).collect()
+    }
+
+    /// Returns the bundle that a rollback restores, if a render for `render` would be permitted and add nothing.
+    #[must_use]
+    pub fn restored(
+        &self,
+        (state, record): (&State, &ObjectRecord),
+        asked: &ApplicationOperation,
+        render: &RenderableApplication,
+    ) -> Option<BundleRef> {
+        let application = record.value();
+        let (entry, sync) = restored_entry(&application, asked).zip(asked.sync.as_ref())?;
+        let assignment = state.assignment(render.application())?;
+        let is_as_deployed = windlass_hub_core::changes::sync_request::is_rollback(&application, &json!(sync))
+            && render.cluster() == Some(&assignment.cluster)
+            && json::text(&application, &["spec", "destination", "namespace"]) == assignment.namespace;
+        let deployment = fingerprint(entry, assignment, project_digest(state, record.project()));
+        let (_, digest) = *self.applications.get(&record.uid)?.bundles.iter().find(|(it, _)| *it == deployment)?;
+        let status = application.get("status")?;
+        let is_verified = !render.rules.requires_signatures()
+            || render.requirement.is_some_and(|rules| verified_bundles::contains(status, rules, digest));
+        (is_as_deployed && is_verified)
+            .then(|| BundleRef { digest, revision: json::text(entry, &["revision"]).to_owned() })
+    }
+}
+
+/// Identifies a history entry together with the destination and the project that its manifests were rendered for.
+fn fingerprint(entry: &Value, assignment: &AssignmentRecord, project: Digest) -> Digest {
+    let own = ["id", "deployedAt", "revision"].map(|field| entry.get(field));
+    Digest::of(json!([own, assignment.cluster, assignment.namespace, project]).to_string().as_bytes())
+}
+
+/// Returns a digest of the project's settings that only a render checks, such as the repositories of remote bases.
+fn project_digest(state: &State, project: &str) -> Digest {
+    let record = state.object(&state.control_key(Kind::AppProject, project));
+    let repositories = record.and_then(|it| it.spec()?.get("sourceRepos").cloned());
+    Digest::of(json!([record.map(|it| &it.uid), repositories]).to_string().as_bytes())
+}

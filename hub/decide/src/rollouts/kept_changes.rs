@@ -1,0 +1,85 @@
+//! Describes the changes that were rolled back and that a rollout keeps: those for which it requests an approval, and those
+//! for which it has left Applications on their old version.
+//!
+//! Only the leader compares manifests, so it stores the request in the Rollout's status.
+
+use serde::{Deserialize, Serialize};
+use windlass_formats::json;
+use windlass_hub_core::state::{ObjectKey, State};
+use windlass_model::{ids::NamespacedName, resource::Kind};
+use windlass_rollout::{KeptChange, MemberState, Scope};
+
+use super::{RolloutView, controller::Memory};
+
+/// The field of a Rollout's status with its [`ApprovalRequest`].
+pub(super) const FIELD: &str = "keptChange";
+
+/// The reason for an approval that the policy need not have.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct ApprovalRequest {
+    /// The first of the Applications, which the other fields describe.
+    application: String,
+    applications: usize,
+    /// The name of the rollout that was rolled back.
+    rollout: String,
+    fields: Vec<String>,
+    /// Whether a user has rolled back the change.
+    needs_override: bool,
+}
+
+impl ApprovalRequest {
+    pub(super) fn new(memory: &Memory, scope: &Scope, kept: &[KeptChange]) -> Option<Self> {
+        let first = kept.iter().find(|it| it.is_by_user).or_else(|| kept.first())?;
+        let compared = first.comparison.and_then(|comparison| memory.repetitions.get(&comparison));
+        let rollout = scope.rollout(first.rollout).and_then(|rollout| rollout.name.as_ref());
+        Some(Self {
+            application: first.application.to_string(),
+            applications: kept.len(),
+            rollout: rollout.map(ToString::to_string).unwrap_or_default(),
+            fields: compared.map(|it| it.paths.clone()).unwrap_or_default(),
+            needs_override: first.is_by_user,
+        })
+    }
+
+    fn stored(state: &State, rollout: &NamespacedName) -> Option<Self> {
+        let object = state.object(&ObjectKey { kind: Kind::Rollout, name: rollout.clone() })?.value();
+        Self::deserialize(json::at(&object, &["status", FIELD])?).ok()
+    }
+}
+
+impl RolloutView<'_> {
+    /// Returns whether the pending approval would deploy a part of a change that a user has rolled back.
+    #[must_use]
+    pub fn approval_needs_override(&self) -> bool {
+        ApprovalRequest::stored(self.state, self.name).is_some_and(|request| request.needs_override)
+    }
+
+    /// Returns the clause that explains an approval for a kept change, or an empty string.
+    pub(super) fn kept_change_reason(&self) -> String {
+        let request = self.request.map_or_else(|| ApprovalRequest::stored(self.state, self.name), Clone::clone);
+        let Some(ApprovalRequest { application, applications, rollout, fields, needs_override }) = request else {
+            return String::new();
+        };
+        let more = if applications > 1 { format!(" and {} more", applications - 1) } else { String::new() };
+        let fields = if fields.is_empty() { String::new() } else { format!(" ({})", fields.join(", ")) };
+        let (what, permission) = match needs_override {
+            true => ("a part of the change that a user rolled back", "; approving it needs the permission override"),
+            false => ("the whole change that failed", ""),
+        };
+        format!(", because {application}{more} would get {what} in rollout {rollout}{fields}{permission}")
+    }
+
+    /// Returns the members of a completed rollout that a quarantine still keeps on an older version. A later rollout
+    /// that has completed without them reports them instead.
+    pub(super) fn kept_back(&self) -> impl Iterator<Item = &NamespacedName> {
+        let is_complete = self.rollout.has_succeeded();
+        let is_behind = move |name: &&NamespacedName| {
+            let mut later = self.scope.rollouts().filter(|(id, it)| *id > self.id && it.has_succeeded());
+            self.scope.track(name).is_some_and(|it| it.pending().is_some() && it.reached <= self.id && !it.is_leaving())
+                && !later.any(|(id, _)| self.scope.member(id, name).is_some())
+        };
+        let quarantined = self.members_where(move |class| is_complete && class.state == MemberState::Quarantined);
+        quarantined.map(|(name, _)| name).filter(is_behind)
+    }
+}

@@ -1,0 +1,197 @@
+//! Decides how a later version is tried on an Application that was rolled back: first in its step, and after an approval
+//! if it keeps a change that failed there or that a user has rejected.
+//!
+//! Invariant: the approval delays only Applications that the failure concerns. Otherwise the step leaves the Application
+//! out, and a rollout of its own requests the approval.
+
+use windlass_model::{ids::NamespacedName, resource::Decision};
+
+use super::{Pass, quarantine::has_own_hold};
+use crate::{
+    Action, Block, Comparison, IdleReason, Inputs, Link, Member, MemberState, QuarantineScope, Repetition, Rollout,
+    RolloutId, Rules, Track, Version,
+};
+
+/// A member whose version needs an approval, because it keeps a change that was rolled back.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeptChange {
+    pub application: NamespacedName,
+    /// The rollout of the earlier change.
+    pub rollout: RolloutId,
+    pub is_by_user: bool,
+    /// Whether the change failed and other Applications read it too.
+    pub is_shared: bool,
+    /// The comparison that shows the kept fields, if the change is in the Application's own manifests.
+    pub comparison: Option<Comparison>,
+}
+
+impl Pass<'_> {
+    /// Returns an Application's newest failure before the rollout `id`, unless it has passed a step since.
+    fn open_failure(&self, id: RolloutId, application: &NamespacedName) -> Option<(RolloutId, &Member)> {
+        let track = self.scope.track(application)?;
+        let passed = track.history.iter().rfind(|it| it.is_healthy).map(|it| it.rollout).unwrap_or_default();
+        let is_recent = |other: RolloutId| other < id && passed <= other && track.overridden < other;
+        let quarantined =
+            self.scope.rollouts().rev().filter(|(other, it)| it.quarantine.is_some() && is_recent(*other));
+        let mut members = quarantined.filter_map(|(other, _)| Some((other, &**self.scope.member(other, application)?)));
+        members.find(|(_, member)| member.failure.is_some() && has_own_hold(member))
+    }
+
+    /// Returns the failed change that a version keeps completely.
+    fn kept_failure(&self, id: RolloutId, application: &NamespacedName, version: &Version) -> Option<KeptChange> {
+        let (rollout, member) = self.open_failure(id, application)?;
+        let (Some(failed), Some(QuarantineScope::Own { good })) = (&member.version, member.hold) else { return None };
+        let comparison = Comparison::of(good, failed, version);
+        let has_settings = failed.placement == version.placement && failed.has_same_rules(version);
+        let is_kept = match good {
+            Some(good) if good.bundle == failed.bundle.digest => has_settings,
+            _ => {
+                failed.placement == version.placement
+                    && comparison.is_some_and(|it| self.compare(it) == Repetition::All)
+            }
+        };
+        let is_shared = || !self.culprits(application, member, &self.shared_inputs(rollout)).is_empty();
+        is_kept.then(|| KeptChange {
+            application: application.clone(),
+            rollout,
+            is_by_user: false,
+            is_shared: is_shared(),
+            comparison,
+        })
+    }
+
+    /// Returns whether a member is updated before the others of its step. An Application that is still broken by a change
+    /// of its own is not made a canary that way.
+    pub(super) fn goes_first(&self, id: RolloutId, application: &NamespacedName, member: &Member) -> bool {
+        let is_new = |version: &&Version| self.scope.track(application).is_some_and(|track| !track.runs(version));
+        let Some(version) = member.version.as_deref().filter(is_new) else { return false };
+        self.open_failure(id, application).is_some()
+            && (member.selection.len() == 1
+                || self.kept_failure(id, application, version).is_none_or(|it| it.is_shared))
+    }
+
+    /// Returns the private inputs with which an Application was rolled back, and that a member's version still has.
+    pub(super) fn retried_inputs(&self, id: RolloutId, application: &NamespacedName, member: &Member) -> Inputs {
+        let kept = member.version.as_ref().and_then(|version| self.kept_failure(id, application, version));
+        let failed = kept.filter(|it| !it.is_shared).and_then(|it| self.scope.member(it.rollout, application));
+        let suspects = failed.map(|failed| self.suspects(application, failed)).unwrap_or_default();
+        member.changed_inputs().filter(|input| suspects.contains(input)).collect()
+    }
+
+    /// Returns why a member's version needs an approval that its step may not ask for.
+    pub(super) fn kept_change(
+        &self,
+        id: RolloutId,
+        application: &NamespacedName,
+        member: &Member,
+    ) -> Option<KeptChange> {
+        let (rollout, track) = self.scope.rollout(id).zip(self.scope.track(application))?;
+        let version = member.version.as_deref().filter(|version| !track.runs(version))?;
+        let Some(Block { rollout: earlier, .. }) = self.objection(application, version, Some(id)) else {
+            let is_first = (0..member.step).all(|step| rollout.idle_reason(step) == Some(IdleReason::Empty));
+            return (!is_first && !rollout.is_emergency()).then(|| self.kept_failure(id, application, version))?;
+        };
+        let rejected =
+            self.scope.member(earlier, application).and_then(|it| it.extension.rejection.zip(it.version.as_ref()));
+        let comparison = rejected.and_then(|(rejection, bad)| Comparison::of(Some(rejection.good), bad, version));
+        let application = application.clone();
+        Some(KeptChange { application, rollout: earlier, is_by_user: true, is_shared: false, comparison })
+    }
+
+    /// Returns the members of the current step that may not be updated without an approval.
+    pub(super) fn unapproved_members(&self, id: RolloutId, rollout: &Rollout) -> Vec<KeptChange> {
+        if rollout.run.is_approved || self.scope.rollouts().all(|(_, it)| it.quarantine.is_none()) {
+            return Vec::new();
+        }
+        let is_due =
+            |it: &Member| it.step == rollout.step && matches!(it.state, MemberState::Waiting | MemberState::Deferred);
+        let due = self.scope.members(id).filter(|(_, member)| is_due(member));
+        let kept = due.filter_map(|(name, member)| self.kept_change(id, name, member));
+        kept.filter(|kept| kept.is_by_user || !rollout.run.is_promoted).collect()
+    }
+
+    /// Returns whether the current step waits for the approval of those members, instead of leaving them out.
+    pub(super) fn awaits_consent(&self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> bool {
+        let kept = self.unapproved_members(id, rollout);
+        let is_other = |name: &NamespacedName, member: &Member| {
+            member.step == rollout.step
+                && member.state == MemberState::Waiting
+                && kept.binary_search_by(|it| it.application.cmp(name)).is_err()
+                && self.facts(name).is_some_and(|facts| facts.link == Link::Connected)
+                && !self.is_unchanged(name, member)
+        };
+        let is_needed =
+            |it: &KeptChange| it.is_shared || self.scope.member(id, &it.application).is_some_and(|it| it.is_canary());
+        !kept.is_empty()
+            && (rules.approval
+                || kept.iter().any(is_needed)
+                || !self.scope.members(id).any(|(name, member)| is_other(name, member)))
+    }
+
+    /// Returns whether an open rollout has left out an Application that needs an approval. It gets a rollout when that one
+    /// has ended, which would otherwise be superseded.
+    pub(super) fn is_left_out(&self, application: &NamespacedName, track: &Track) -> bool {
+        let member = self.scope.member(track.last, application).filter(|it| it.state == MemberState::Quarantined);
+        member.is_some_and(|member| {
+            track.reached < track.last
+                && self.scope.rollout(track.last).is_some_and(|rollout| rollout.is_open())
+                && track.target.as_ref().is_some_and(|target| member.deploys(target))
+                && self.kept_change(track.last, application, member).is_some()
+        })
+    }
+
+    /// Returns the user's rollback that keeps a version from an Application, unless a user has approved that version's step
+    /// in the rollout `id` since.
+    pub(super) fn unapproved_objection(
+        &self,
+        (id, application): (RolloutId, &NamespacedName),
+        version: &Version,
+        as_of: Option<RolloutId>,
+    ) -> Option<Block> {
+        let block = self.objection(application, version, as_of)?;
+        let member = self.scope.member(id, application).filter(|member| {
+            member.deploys(version) && matches!(member.state, MemberState::Waiting | MemberState::Deferred)
+        });
+        let newest = |id: RolloutId, is_such: fn(Action) -> bool| {
+            let decisions = &self.scope.rollout(id)?.decisions;
+            decisions.iter().rfind(|it| it.refusal.is_none() && is_such(it.action)).map(|it| it.at)
+        };
+        let is_approved = self.scope.rollout(id).zip(member).is_some_and(|(rollout, member)| {
+            let approved = newest(id, |it| it == Action::Decide(Decision::Approve));
+            let rejected = newest(block.rollout, |it| {
+                matches!(it, Action::Decide(Decision::Rollback) | Action::RollBackStep(_) | Action::RollBackTo)
+            });
+            let has_approver =
+                rollout.steps.get(member.step).is_some_and(|it| rollout.extension.approvers.contains_key(&it.name));
+            (member.step == rollout.step && rollout.run.is_approved)
+                || (member.step < rollout.step && has_approver && approved > rejected)
+        });
+        (!is_approved).then_some(block)
+    }
+
+    /// Withdraws the approvals of later rollouts that keep a change which this pass has rolled back.
+    pub(super) fn withdraw_approvals(&mut self) {
+        let marks = |member: &Member| (has_own_hold(member), member.extension.rejection.is_some());
+        let is_new = |(id, name): &&(RolloutId, NamespacedName)| {
+            let old = self.before.member(*id, name).map(|it| marks(it)).unwrap_or_default();
+            self.scope.member(*id, name).is_some_and(|member| marks(member) > old)
+        };
+        let undone: Vec<(RolloutId, NamespacedName)> = self.members.iter().filter(is_new).cloned().collect();
+        for (undone, name) in undone {
+            for id in self.rollouts(|_| true).into_iter().filter(|id| *id > undone) {
+                let Some((rollout, member)) = self.rollout(id).zip(self.scope.member(id, &name).cloned()) else {
+                    continue;
+                };
+                let is_due = matches!(member.state, MemberState::Waiting | MemberState::Deferred);
+                if !is_due || member.step > rollout.step || self.kept_change(id, &name, &member).is_none() {
+                    continue;
+                }
+                if member.step < rollout.step {
+                    self.set_state(id, &name, MemberState::Quarantined);
+                } else {
+                    self.edit_rollout(id, |rollout| rollout.run.is_approved = false);
+                }
+            }
+        }
+    }
+}
