@@ -521,6 +521,8 @@ fn render_limits(config: &Config) -> RenderLimits {
 
 fn source_config(config: &Config) -> SourceConfig {
     let mut sources = SourceConfig::new(config.data.join("git"));
+    // A subdirectory can be a link to another volume.
+    sources.private_directories = vec![config.data.clone(), sources.data_dir.clone()];
     sources.poll_period = config.git_poll;
     sources.poll_jitter = config.git_jitter;
     sources.max_file_bytes = config.limits.source_file_bytes;

@@ -39,8 +39,8 @@ async fn restart_with_schedule(group: &mut Group, section: &str) -> Result<()> {
 /// The exit code, stdout and stderr of a command.
 #[derive(Debug)]
 pub(crate) struct CommandOutput {
-    code: i32,
-    out: String,
+    pub(crate) code: i32,
+    pub(crate) out: String,
     pub(crate) err: String,
 }
 

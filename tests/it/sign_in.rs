@@ -4,6 +4,7 @@ mod argocd_name;
 mod dex;
 mod providers;
 mod site;
+mod tenant;
 
 use std::{fs, path::PathBuf, process::Stdio};
 

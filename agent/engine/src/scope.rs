@@ -12,7 +12,7 @@ use serde_json::Value;
 use windlass_formats::json;
 use windlass_model::{
     manifest::{self, ResourceKey},
-    permitted::Permitted,
+    permitted::{NotPermitted, Permitted},
     status::{Condition, conditions},
 };
 
@@ -51,6 +51,8 @@ pub struct ResolvedManifest {
     pub denied: Option<String>,
     /// The project does not permit the object. Nothing that is reported may then depend on its live state.
     pub is_forbidden: bool,
+    /// Whether `denied` applies only if the Application does not track the object.
+    pub is_permitted_if_tracked: bool,
     /// The manifest as rendered, if it is a resource without any problem. Another bundle with it can reuse this result.
     source: Option<Packed>,
 }
@@ -88,6 +90,14 @@ pub struct ResolvedBundle {
 }
 
 impl ResolvedBundle {
+    fn add_nameless(&mut self, key: &ResourceKey) {
+        let text =
+            format!("manifest {key} has no apiVersion, kind or name; nothing is synced or pruned until it is fixed");
+        self.conditions.push(Condition::new(conditions::COMPARISON_ERROR, text.clone()));
+        self.unplaced.get_or_insert(text);
+        self.complete = false;
+    }
+
     /// Returns the sorted keys of the resources that are not hooks.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &ResourceKey> + Clone {
         self.items.keys().map(|key| &**key)
@@ -185,11 +195,7 @@ fn resolve_manifest(
     let role = hook::role(packed);
     let generated = matches!(role, Role::Hook(_)) && !json::text(&manifest, &["metadata", "generateName"]).is_empty();
     if raw.kind.is_empty() || version.is_empty() || (raw.name.is_empty() && !generated) {
-        let text =
-            format!("manifest {raw} has no apiVersion, kind or name; nothing is synced or pruned until it is fixed");
-        placed.conditions.push(Condition::new(conditions::COMPARISON_ERROR, text.clone()));
-        placed.unplaced.get_or_insert(text);
-        placed.complete = false;
+        placed.add_nameless(&raw);
         return None;
     }
     let kind = GroupKind::of(&raw);
@@ -197,19 +203,7 @@ fn resolve_manifest(
     // As in Argo CD, an unknown kind is assumed to be namespaced.
     let scope = place.kinds.scope(&kind).or(defined).unwrap_or(Scope::Namespaced);
     let misshapen = manifest::malformed_secret_field(&manifest).map(|(_, words)| words);
-    let mut object = normalize::into_desired(manifest);
-    match scope {
-        Scope::Cluster => {
-            json::remove(&mut object, &["metadata", "namespace"]);
-        }
-        Scope::Namespaced if raw.namespace.is_empty() => {
-            json::set(&mut object, &["metadata", "namespace"], Value::from(place.namespace));
-        }
-        Scope::Namespaced => {}
-    }
-    if let Some(label) = place.customizations.instance_label() {
-        json::set(&mut object, &["metadata", "labels", label], Value::from(prepare::owner_label(place.tracking_name)));
-    }
+    let object = desired_object(manifest, scope, place);
     let key = ResourceKey::of(&object);
     if place.customizations.excludes(&key.group, &key.kind) {
         let text = format!("Resource {}/{} {} is excluded in the settings", key.group, key.kind, key.name);
@@ -219,14 +213,20 @@ fn resolve_manifest(
         return None;
     }
     let warning = duplicate_key_warning(&key, &object);
-    let checked = place.permitted.check(&key.group, &key.kind, scope, &key.namespace);
+    let checked = place.permitted.check_object(&key, scope);
+    // The cleanup of a hook, or the garbage collector, would delete the Namespace.
+    let is_permitted_if_tracked = matches!(checked, Err(NotPermitted::ForeignNamespace { .. }))
+        && place.permitted.keeps_tracked_namespaces()
+        && matches!(role, Role::Resource)
+        && json::at(&object, &["metadata", "ownerReferences"]).is_none();
     let objection = place.customizations.exclusion_error().map(str::to_owned);
     placed.complete &= objection.is_none();
     let is_known = place.kinds.scope(&kind).is_some() || defined.is_some();
     let homeless = (is_known && scope == Scope::Namespaced && key.namespace.is_empty()).then(|| {
         format!("Namespace for {} {version}, Kind={} is missing: set spec.destination.namespace", key.name, key.kind)
     });
-    let is_forbidden = checked.is_err();
+    let is_forbidden = checked.is_err() && !is_permitted_if_tracked;
+    let is_permitted_if_tracked = is_permitted_if_tracked && objection.is_none();
     let denied = objection.or(homeless).or(misshapen).or_else(|| checked.err().map(|denied| denied.to_string()));
     let item = ResolvedManifest {
         key: share(key.clone()),
@@ -237,6 +237,7 @@ fn resolve_manifest(
         source: (denied.is_none() && warning.is_none()).then(|| packed.clone()),
         denied,
         is_forbidden,
+        is_permitted_if_tracked,
     };
     placed.conditions.extend(warning);
     match role {
@@ -248,6 +249,21 @@ fn resolve_manifest(
         Role::Resource => return Some(item),
     }
     None
+}
+
+/// Normalizes a manifest, and gives it its final namespace and the instance label.
+fn desired_object(manifest: Value, scope: Scope, place: &ResolveContext<'_>) -> Value {
+    let has_namespace = !manifest::namespace(&manifest).is_empty();
+    let mut object = normalize::into_desired(manifest);
+    match scope {
+        Scope::Cluster => drop(json::remove(&mut object, &["metadata", "namespace"])),
+        Scope::Namespaced if has_namespace => {}
+        Scope::Namespaced => json::set(&mut object, &["metadata", "namespace"], Value::from(place.namespace)),
+    }
+    if let Some(label) = place.customizations.instance_label() {
+        json::set(&mut object, &["metadata", "labels", label], Value::from(prepare::owner_label(place.tracking_name)));
+    }
+    object
 }
 
 /// Returns the container images of a manifest, if it is in one of the groups that have the common kinds with a Pod spec.

@@ -46,7 +46,9 @@ impl RequestHandler {
         let resource = discovery.find(&key.group, &key.kind, version).map_err(|error| failure(&error))?.clone();
         let namespace = if resource.namespaced { key.namespace.clone() } else { String::new() };
         let scope = if resource.namespaced { Scope::Namespaced } else { Scope::Cluster };
-        let checked = self.scope.permitted.check(&resource.group, &resource.kind, scope, &namespace);
+        let (group, kind) = (resource.group.clone(), resource.kind.clone());
+        let found = ResourceKey { group, kind, namespace: namespace.clone(), name: key.name.clone() };
+        let checked = self.scope.permitted.check_object(&found, scope);
         checked.map_err(|denied| AskError::new(AskFailure::Forbidden, denied.to_string()))?;
         Ok(Target { resource, namespace, name: key.name.clone() })
     }

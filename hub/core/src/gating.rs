@@ -2,6 +2,7 @@
 
 mod advice;
 mod checks;
+mod endpoints;
 mod governed;
 mod plan;
 mod problems;

@@ -48,7 +48,7 @@ pub use self::{
     objects::{Authorizer, Verb, qualified},
     older_authors::resolve_older_authors,
     plans::PlanAccess,
-    policy::Policy,
+    policy::{OWNER_ROLE, Policy},
     revoked::{matches_setting, replacement, trusted_projects},
     rights::Rights,
     routes::RouteAuthors,

@@ -50,7 +50,6 @@ pub mod event_objects;
 pub mod explain;
 pub mod fitness;
 pub mod freezes;
-pub mod key_groups;
 mod legacy;
 pub mod parameters;
 pub mod planner;

@@ -13,8 +13,8 @@ use crate::projects::matches_namespace;
 pub const PARAMETERS_CONFIG_MAP: &str = "argocd-cmd-params-cm";
 pub(crate) const POLICY: &str = "applicationsetcontroller.policy";
 pub(crate) const POLICY_OVERRIDE: &str = "applicationsetcontroller.enable.policy.override";
-pub(crate) const APPLICATION_NAMESPACES: &str = "application.namespaces";
-pub(crate) const SET_NAMESPACES: &str = "applicationsetcontroller.namespaces";
+pub const APPLICATION_NAMESPACES: &str = "application.namespaces";
+pub const SET_NAMESPACES: &str = "applicationsetcontroller.namespaces";
 pub(crate) const PRESERVED_ANNOTATIONS: &str = "applicationsetcontroller.global.preserved.annotations";
 pub(crate) const PRESERVED_LABELS: &str = "applicationsetcontroller.global.preserved.labels";
 

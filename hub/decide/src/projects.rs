@@ -11,17 +11,19 @@ mod global;
 mod integrity;
 mod multi_source;
 mod plugins;
+mod remedies;
 mod repository;
 pub(crate) mod verification;
 
 use std::fmt;
 
 use windlass_formats::glob::{self, Dialect};
+use windlass_hub_core::State;
 pub use windlass_model::repository_url::{MASKED_QUERY, without_password};
 use windlass_model::{
     ids::NamespacedName,
     permitted::Permitted,
-    resource::{AppProjectSpec, ApplicationSpec, Destination},
+    resource::{AppProjectSpec, ApplicationSpec, Destination, Kind, TENANT_ANNOTATION},
     status::{Condition, conditions},
 };
 
@@ -40,6 +42,8 @@ pub struct Denial {
     pub rule: ProjectRule,
     /// The error message, in Argo CD's wording.
     pub message: String,
+    /// The rule that denies the Application and the way to permit it, if the message does not imply them.
+    pub remedy: Option<String>,
 }
 
 /// The project rules that an Application can violate.
@@ -63,13 +67,18 @@ pub enum ProjectRule {
 
 impl Denial {
     pub(crate) fn new(rule: ProjectRule, message: impl Into<String>) -> Self {
-        Self { rule, message: message.into() }
+        Self { rule, message: message.into(), remedy: None }
+    }
+
+    fn with_remedy(self, remedy: String) -> Self {
+        Self { remedy: Some(remedy), ..self }
     }
 
     /// Returns the denial as an `InvalidSpecError` condition.
     #[must_use]
     pub fn condition(&self) -> Condition {
-        Condition::new(conditions::INVALID_SPEC_ERROR, self.message.clone())
+        let remedy = self.remedy.as_ref().map(|remedy| format!(": {remedy}")).unwrap_or_default();
+        Condition::new(conditions::INVALID_SPEC_ERROR, format!("{}{remedy}", self.message))
     }
 }
 
@@ -108,7 +117,8 @@ pub fn check_application(
         let NamespacedName { namespace, name } = app;
         let message =
             format!("application '{name}' in namespace '{namespace}' is not allowed to use project '{project_name}'");
-        denials.push(Denial::new(ProjectRule::SourceNamespace, message));
+        let remedy = remedies::for_source_namespace(project_name, namespace);
+        denials.push(Denial::new(ProjectRule::SourceNamespace, message).with_remedy(remedy));
     }
     for source in spec.all_sources() {
         if !source.repo_url.is_empty() && !is_source_permitted(&project.source_repos, &source.repo_url) {
@@ -116,7 +126,8 @@ pub fn check_application(
                 "application repo {} is not permitted in project '{project_name}'",
                 without_password(&source.repo_url)
             );
-            denials.push(Denial::new(ProjectRule::SourceRepo, message));
+            let remedy = remedies::for_source(project_name, project, &source.repo_url);
+            denials.push(Denial::new(ProjectRule::SourceRepo, message).with_remedy(remedy));
         }
     }
     let namespace = &spec.destination.namespace;
@@ -130,7 +141,8 @@ pub fn check_application(
             "application destination server '{server}' and namespace '{namespace}' do not match any of the allowed destinations in project \
              '{project_name}'"
         );
-        denials.push(Denial::new(ProjectRule::Destination, message));
+        let remedy = remedies::for_destination(project_name, project, destination, &spec.destination);
+        denials.push(Denial::new(ProjectRule::Destination, message).with_remedy(remedy));
     }
     denials
 }
@@ -178,22 +190,34 @@ const SOURCE_INCOMPLETE: &str = "spec.source.repoURL and either spec.source.path
 /// entry whose name allows a cluster while its server denies it: such an entry denies.
 #[must_use]
 pub fn permitted(project_name: &str, project: &AppProjectSpec, destination: &ResolvedDestination) -> Permitted {
-    Permitted {
+    let mut permitted = Permitted {
         project: project_name.to_owned(),
-        cluster_allow: project.cluster_resource_whitelist.clone(),
-        cluster_deny: project.cluster_resource_blacklist.clone(),
         namespace_allow: project.namespace_resource_whitelist.clone(),
         namespace_deny: project.namespace_resource_blacklist.clone(),
         namespaces: namespaces(project_name, project, destination),
+        ..Permitted::default()
+    };
+    let is_on_hub = project.is_tenant && destination.is_in_cluster();
+    // A tenant's namespace on the hub gives it nothing in the hub's cluster.
+    if !is_on_hub || is_cluster_permitted(project_name, project, destination) {
+        permitted.set_cluster_resources(&project.cluster_resource_whitelist, &project.cluster_resource_blacklist);
     }
+    if is_on_hub {
+        permitted.set_hub_namespace(project_name);
+    }
+    permitted
+}
+
+/// Returns whether an administrator has made this project a tenant, which owns the hub namespace with its name.
+#[must_use]
+pub fn is_tenant(state: &State, project: &str) -> bool {
+    let record = state.object(&state.control_key(Kind::AppProject, project));
+    record.is_some_and(|it| it.has_annotation(TENANT_ANNOTATION) && windlass_model::resource::is_tenant(&it.value()))
 }
 
 /// Returns whether the project may deploy to at least one namespace of a cluster.
-pub(crate) fn is_cluster_permitted(
-    project_name: &str,
-    project: &AppProjectSpec,
-    destination: &ResolvedDestination,
-) -> bool {
+#[must_use]
+pub fn is_cluster_permitted(project_name: &str, project: &AppProjectSpec, destination: &ResolvedDestination) -> bool {
     let patterns = namespaces(project_name, project, destination);
     patterns.iter().any(|pattern| !is_deny(pattern)) && !patterns.iter().any(|pattern| pattern == "!*")
 }
@@ -267,6 +291,9 @@ pub(crate) fn is_destination_permitted(
     destination: &ResolvedDestination,
     namespace: &str,
 ) -> bool {
+    if project.is_tenant && destination.is_in_cluster() && namespace == project_name {
+        return true;
+    }
     let is_scoped = is_project_scoped(project_name, destination);
     if project.permit_only_project_scoped_clusters && !is_scoped {
         return false;

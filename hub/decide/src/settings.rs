@@ -110,24 +110,9 @@ pub fn check(kind: Option<Kind>, object: &Value) -> Vec<SettingWarning> {
         Some(Kind::ApplicationSet) => {
             warnings.extend(object.get("spec").into_iter().flat_map(|spec| check_templates(spec, &["spec"], 0)));
         }
-        Some(Kind::AppProject) => warnings.extend(check_project_fields(object)),
         Some(Kind::ConfigMap) => warnings.extend(config_maps::check(object)),
         Some(Kind::Secret) => warnings.extend(secrets::check(object)),
         _ => {}
-    }
-    warnings
-}
-
-fn check_project_fields(project: &Value) -> Vec<SettingWarning> {
-    let lists =
-        [("clusterResourceWhitelist", "permits nothing"), ("clusterResourceBlacklist", "denies the whole kind")];
-    let mut warnings = Vec::new();
-    for (list, effect) in lists {
-        let entries = json::at(project, &["spec", list]).and_then(Value::as_array).into_iter().flatten().enumerate();
-        for (index, _) in entries.filter(|(_, it)| it.get("name").is_some_and(windlass_model::resource::limits_names)) {
-            let message = format!("spec.{list}[{index}].name is not supported, so this entry {effect}");
-            warnings.push(SettingWarning::unsupported(&["spec", list, &index.to_string(), "name"], message));
-        }
     }
     warnings
 }

@@ -213,13 +213,14 @@ proptest! {
 }
 
 #[test]
-fn an_allowed_kind_for_some_names_permits_nothing_and_is_reported() {
-    for (name, is_permitted) in [("team-*", false), ("*", true), ("", true)] {
+fn an_allowed_kind_with_a_name_permits_only_that_name() {
+    for (name, expected) in [("team-*", [true, false]), ("*", [true, true]), ("", [false, false])] {
         let spec = json!({"clusterResourceWhitelist": [{"group": "", "kind": "Namespace", "name": name}]});
         let rules = permitted("p", &project(spec.clone()), &to("https://a", "a"));
-        assert_eq!(rules.permits_kind("", "Namespace", manifest::Scope::Cluster), is_permitted, "{name}");
+        let key = |name| ResourceKey::of(&json!({"kind": "Namespace", "metadata": {"name": name}}));
+        assert_eq!(["team-a", "bank"].map(|name| rules.check_key(&key(name)).is_ok()), expected, "{name}");
         let kind = Some(windlass_model::resource::Kind::AppProject);
-        assert_eq!(windlass_decide::settings::check(kind, &json!({"spec": spec})).is_empty(), is_permitted, "{name}");
+        assert!(windlass_decide::settings::check(kind, &json!({"spec": spec})).is_empty(), "{name}");
     }
 }
 

@@ -62,6 +62,8 @@ pub struct SourceConfig {
     pub idle_mirror_age: Duration,
     /// Whether repositories on the hub's own disk are allowed.
     pub local: LocalAccess,
+    /// The directories in which no repository may be, because they contain the data of all projects.
+    pub private_directories: Vec<PathBuf>,
     /// The IP addresses that the hub may connect to.
     pub addresses: Addresses,
     /// The variables that describe the hub's cloud identities.
@@ -98,6 +100,7 @@ impl SourceConfig {
             unused_mirror_age: Duration::from_secs(14 * 24 * 3600),
             idle_mirror_age: Duration::from_secs(24 * 3600),
             local: LocalAccess::Allowed,
+            private_directories: Vec::new(),
             addresses: Addresses::default(),
             identities: IdentityEnvironment::default(),
             metrics: Arc::default(),

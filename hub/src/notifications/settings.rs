@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
+use windlass_decide::projects::is_tenant;
 use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, notifications::Destination};
 use windlass_hub_state::sealing::Sealer;
@@ -76,10 +77,9 @@ impl SettingsCache {
         }
         let mut known = std::mem::take(&mut self.tenants);
         let is_self_service = self.is_self_service;
-        let config_maps = state.objects(Kind::ConfigMap, None).take_while(|_| is_self_service);
-        for (key, _) in config_maps.filter(|(key, _)| key.name.name == CONFIG_MAP) {
+        for (key, _) in state.objects(Kind::ConfigMap, None).filter(|(key, _)| key.name.name == CONFIG_MAP) {
             let namespace = &key.name.namespace;
-            if namespace != state.control_namespace() {
+            if namespace != state.control_namespace() && (is_self_service || is_tenant(state, namespace)) {
                 let current =
                     known.remove(namespace).filter(|it| !is_all_new && it.versions == versions(state, namespace));
                 has_changed |= current.is_none();

@@ -3,9 +3,12 @@
 //! The hub checks at render time, when it knows only the scope of built-in kinds. The agent checks again before
 //! applying, with the scopes from API discovery. Neither ever relaxes the rule.
 
+mod names;
+
 use serde::{Deserialize, Serialize};
 use windlass_formats::glob::{self, Dialect};
 
+pub use self::names::ClusterResourcePattern;
 use crate::manifest::{ResourceKey, Scope};
 
 /// The resource kinds and namespaces that an AppProject permits on one cluster.
@@ -13,7 +16,7 @@ use crate::manifest::{ResourceKey, Scope};
 pub struct Permitted {
     /// The project name, for error messages.
     pub project: String,
-    /// The allowed cluster-scoped kinds (`clusterResourceWhitelist`).
+    /// The allowed cluster-scoped kinds (`clusterResourceWhitelist`). [`Self::set_cluster_resources`] writes both lists.
     pub cluster_allow: Vec<KindPattern>,
     /// The denied cluster-scoped kinds (`clusterResourceBlacklist`).
     pub cluster_deny: Vec<KindPattern>,
@@ -53,14 +56,30 @@ pub enum NotPermitted {
         /// Name of the project.
         project: String,
     },
+    /// The project's lists permit the kind, but not this name.
+    #[error(
+        "resource {group}:{kind} {name} is not permitted in project {project}: an administrator can list its name in \
+         clusterResourceWhitelist, or remove it from clusterResourceBlacklist, with `windlass proj edit {project}`"
+    )]
+    Name { group: String, kind: String, name: String, project: String },
+    /// The Namespace is neither a destination of the project nor named in its allow list.
+    #[error(
+        "Namespace {name} is not permitted in project {project}, because no destination matches it: an administrator can \
+         allow it with `windlass proj allow-cluster-resource {project} '' Namespace {name}`"
+    )]
+    ForeignNamespace { name: String, project: String },
 }
 
 impl Permitted {
-    /// Checks that the project permits a resource's kind and, if it is namespaced, its namespace.
+    /// Checks that the project permits a kind and, if it is namespaced, a namespace. For a known object, use
+    /// [`Self::check_key`].
     ///
     /// # Errors
     /// Returns the first violation. The kind is checked before the namespace, as in Argo CD.
     pub fn check(&self, group: &str, kind: &str, scope: Scope, namespace: &str) -> Result<(), NotPermitted> {
+        if scope == Scope::Namespaced && self.permits_on_hub(group, kind, namespace) {
+            return Ok(());
+        }
         if !self.permits_kind(group, kind, scope) {
             let project = self.project.clone();
             return Err(NotPermitted::Kind { group: group.to_owned(), kind: kind.to_owned(), project });
@@ -77,16 +96,25 @@ impl Permitted {
     /// Same as [`Self::check`].
     pub fn check_key(&self, key: &ResourceKey) -> Result<(), NotPermitted> {
         let scope = if key.namespace.is_empty() { Scope::Cluster } else { Scope::Namespaced };
-        self.check(&key.group, &key.kind, scope, &key.namespace)
+        self.check_object(key, scope)
     }
 
-    /// Returns whether a kind is permitted. Cluster-scoped kinds must be on the allow list, and namespaced kinds only
+    /// Checks a resource like [`Self::check`], and also its name if it is cluster-scoped.
+    ///
+    /// # Errors
+    /// Returns the first violation.
+    pub fn check_object(&self, key: &ResourceKey, scope: Scope) -> Result<(), NotPermitted> {
+        self.check(&key.group, &key.kind, scope, &key.namespace)?;
+        if scope == Scope::Cluster { self.check_name(key) } else { Ok(()) }
+    }
+
+    /// Returns whether some objects of a kind are permitted. Cluster-scoped kinds must be on the allow list, and namespaced kinds only
     /// if that list is set. Deny lists take precedence.
     #[must_use]
     pub fn permits_kind(&self, group: &str, kind: &str, scope: Scope) -> bool {
         let listed = |list: &[KindPattern]| list.iter().any(|pattern| pattern.matches(group, kind));
         match scope {
-            Scope::Cluster => listed(&self.cluster_allow) && !listed(&self.cluster_deny),
+            Scope::Cluster => self.permits_cluster_kind(group, kind),
             Scope::Namespaced => self.namespace_allow.as_deref().is_none_or(listed) && !listed(&self.namespace_deny),
         }
     }

@@ -135,11 +135,8 @@ fn an_air_gapped_site_exchanges_files_of_both_versions_and_keeps_its_key_group()
             ensure!(hub.windlass(&rotate).await?.0 == 1, "a restore may bring back a removed member");
             succeed(hub, &["key-group", "add", "shared", "in-cluster", "plant", "--key-file", text(&key_file)?])
                 .await?;
-        } else {
-            ensure!(hub.windlass(&rotate).await?.0 == 1, "an air-gapped site cannot reveal a reverted hub");
-            ensure!(hub.windlass(&["key-group", "list"]).await?.1.contains("Unverified"));
         }
-        succeed(hub, &[&rotate[..], &["--confirm-members", "in-cluster,plant"]].concat()).await?;
+        succeed(hub, &rotate).await?;
         ensure!(hub.windlass(&["key-group", "list"]).await?.1.contains("Ready"));
         let (export, report) = (plant.folder.join("export"), plant.folder.join("report"));
         succeed(hub, &["airgap", "export", "--cluster", "plant", "-o", text(&export)?]).await?;

@@ -88,7 +88,9 @@ fn a_job_check_keeps_its_result_and_runs_again_only_on_request() -> Result<()> {
         succeed(hub, &["app", "get", "tested-canary", "--refresh"]).await?;
         ensure!(jobs().is_empty() && until_check_passed(hub, "").await? == archived, "the check ran again");
 
-        succeed(hub, &["rollout", "verify", "tested"]).await?;
+        if let Err(error) = succeed(hub, &["rollout", "verify", "tested"]).await {
+            return Err(error.context(succeed(hub, &["rollout", "explain", "tested", "-o", "json"]).await?));
+        }
         let repeated = until_check_passed(hub, &archived).await?;
         ensure!(jobs() == [repeated], "{:?}", jobs());
         succeed(hub, &["rollout", "approve", "tested"]).await?;

@@ -34,6 +34,9 @@ enum Quirk {
     GroupOverage,
     UserInfoGroups,
     UserInfoOfAnotherUser,
+    /// A refresh token needs `prompt=consent`, as the standard says.
+    NeedsConsent,
+    NoRefreshToken,
 }
 
 struct Mock {
@@ -42,6 +45,8 @@ struct Mock {
     quirk: Mutex<Quirk>,
     /// The parameters of the last authorization request.
     authorization: Mutex<BTreeMap<String, String>>,
+    /// For each authorization request, whether it showed a consent page.
+    consents: Mutex<Vec<bool>>,
 }
 
 fn parameters(text: &str) -> BTreeMap<String, String> {
@@ -64,12 +69,13 @@ async fn respond(State(mock): State<Arc<Mock>>, uri: Uri, headers: HeaderMap, bo
         }
         "/authorize" => {
             *authorization = parameters(uri.query().unwrap_or_default());
+            mock.consents.lock().expect("not poisoned").push(authorization.contains_key("prompt"));
             let back = format!("{}?code=c&state={}", authorization["redirect_uri"], authorization["state"]);
             return Redirect::to(&back).into_response();
         }
         "/token" => match token_error(quirk, &authorization, &headers, &parameters(&body)) {
             Some(code) => return (StatusCode::BAD_REQUEST, Json(json!({"error": code}))).into_response(),
-            None => tokens(&mock, quirk, &authorization["nonce"]),
+            None => tokens(&mock, quirk, &authorization),
         },
         "/info" if has_access => {
             json!({"sub": if quirk == Quirk::UserInfoOfAnotherUser { "bob" } else { "ann" }, "groups": ["ops"]})
@@ -98,7 +104,8 @@ fn token_error(
     (!is_accepted).then_some("invalid_client")
 }
 
-fn tokens(mock: &Mock, quirk: Quirk, nonce: &str) -> Value {
+fn tokens(mock: &Mock, quirk: Quirk, authorization: &BTreeMap<String, String>) -> Value {
+    let nonce = &authorization["nonce"];
     let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let mut claims =
         json!({"iss": mock.url, "aud": "hub", "sub": "ann", "iat": now, "exp": now + 3600, "nonce": nonce});
@@ -112,22 +119,61 @@ fn tokens(mock: &Mock, quirk: Quirk, nonce: &str) -> Value {
     let signed = [json!({"alg": "EdDSA"}), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
     let id_token = format!("{signed}.{}", URL_SAFE_NO_PAD.encode(mock.key.sign(signed.as_bytes())));
     let expires_in = if quirk == Quirk::OddTypes { json!("3599") } else { json!(3599) };
-    json!({"access_token": "access", "token_type": "Bearer", "id_token": id_token, "expires_in": expires_in})
+    let is_offline =
+        quirk != Quirk::NoRefreshToken && (quirk != Quirk::NeedsConsent || authorization.contains_key("prompt"));
+    json!({"access_token": "access", "token_type": "Bearer", "id_token": id_token, "expires_in": expires_in,
+        "refresh_token": is_offline.then_some("refresh")})
+}
+
+async fn start_mock() -> Result<Arc<Mock>> {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let mock = Arc::new(Mock {
+        url: format!("http://{}", listener.local_addr()?),
+        key: Ed25519KeyPair::from_seed_unchecked(&[7; 32]).ok().context("invalid seed")?,
+        quirk: Mutex::new(Quirk::OddTypes),
+        authorization: Mutex::default(),
+        consents: Mutex::default(),
+    });
+    tokio::spawn(axum::serve(listener, Router::new().fallback(respond).with_state(Arc::clone(&mock))).into_future());
+    Ok(mock)
+}
+
+#[test]
+fn a_consent_page_appears_only_where_it_yields_a_refresh_token() -> Result<()> {
+    scenario(async {
+        let (mock, mut site) = (start_mock().await?, SignInFixture::start("", &[]).await?);
+        for (quirk, expected) in [
+            (Quirk::OddTypes, vec![false, false]),
+            (Quirk::NeedsConsent, vec![false, true, true]),
+            (Quirk::NoRefreshToken, vec![false, true, false]),
+        ] {
+            for is_cli in [false, true] {
+                *mock.quirk.lock().expect("not poisoned") = quirk;
+                // Another name makes the hub forget what it has learned.
+                let name = format!("{quirk:?} {is_cli}");
+                let config = json!({"name": name, "issuer": mock.url, "clientID": "hub", "clientSecret": "s"});
+                site.configure("argocd-cm", &json!({"oidc.config": config.to_string()}))?;
+                for _ in 0..2 {
+                    if is_cli {
+                        site.sign_in_with_cli().await?
+                    } else {
+                        site.sign_in_with_browser().await?
+                    };
+                }
+                let consents = std::mem::take(&mut *mock.consents.lock().expect("not poisoned"));
+                ensure!(consents == expected, "{name}: {consents:?}");
+            }
+            let has_warned = site.group.log(0)?.contains("keeps access for up to 60 minutes");
+            ensure!(has_warned == (quirk == Quirk::NoRefreshToken), "{quirk:?}");
+        }
+        Ok(())
+    })
 }
 
 #[test]
 fn users_sign_in_at_providers_that_deviate_from_the_standard() -> Result<()> {
     scenario(async {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-        let mock = Arc::new(Mock {
-            url: format!("http://{}", listener.local_addr()?),
-            key: Ed25519KeyPair::from_seed_unchecked(&[7; 32]).ok().context("invalid seed")?,
-            quirk: Mutex::new(Quirk::OddTypes),
-            authorization: Mutex::default(),
-        });
-        tokio::spawn(
-            axum::serve(listener, Router::new().fallback(respond).with_state(Arc::clone(&mock))).into_future(),
-        );
+        let mock = start_mock().await?;
         let folder = Workdir::new("providers")?;
         let assertion = folder.write("token", ASSERTION)?;
         let site = SignInFixture::start("", &[("AZURE_FEDERATED_TOKEN_FILE", assertion.as_path())]).await?;

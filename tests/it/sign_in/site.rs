@@ -67,12 +67,16 @@ impl SignInFixture {
 
     /// Signs in to the web UI. Returns the session cookie.
     pub(super) async fn sign_in_with_browser(&self) -> Result<String> {
-        let sent = self.browser.get(format!("{}/auth/login", self.url)).send().await?;
-        ensure!(sent.status() == 303, "{}", sent.text().await?);
-        let callback = self.visit(sent.headers()[header::LOCATION].to_str()?).await?;
-        let arrived = self.browser.get(callback).header(header::COOKIE, super::cookie(&sent)?).send().await?;
-        ensure!(arrived.status() == 303, "{}", arrived.text().await?);
-        super::cookie(&arrived)
+        let mut response = self.browser.get(format!("{}/auth/login", self.url)).send().await?;
+        for _ in 0..REDIRECTS_MAX {
+            ensure!(response.status() == 303, "{}", response.text().await?);
+            let (next, cookie) = (response.headers()[header::LOCATION].to_str()?, super::cookie(&response)?);
+            if next == "/" {
+                return Ok(cookie);
+            }
+            response = self.browser.get(self.visit(next).await?).header(header::COOKIE, cookie).send().await?;
+        }
+        bail!("the hub keeps redirecting to the provider")
     }
 
     pub(super) async fn get(&self, path: &str, cookie: &str) -> Result<Value> {
@@ -90,7 +94,7 @@ impl SignInFixture {
         run("windlass", &kubeconfig, &["account", "get-user-info"])?.expect_success()
     }
 
-    /// Runs a login command, and opens the first URL with a `client_id` that it prints.
+    /// Runs a login command, and opens each URL with a `client_id` that it prints.
     pub(super) async fn complete_login(&self, mut command: Command) -> Result<()> {
         let (reader, writer) = std::io::pipe()?;
         command.arg("--sso-launch-browser=false").stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
@@ -98,15 +102,15 @@ impl SignInFixture {
         // The command keeps the pipe's writing end open.
         drop(command);
         let reader = tokio::net::unix::pipe::Receiver::from_owned_fd(reader.into())?;
-        let (mut lines, mut output, mut is_opened) = (BufReader::new(reader).lines(), String::new(), false);
+        let (mut lines, mut output, mut opened) = (BufReader::new(reader).lines(), String::new(), String::new());
         while let Some(line) = timeout(WAIT_DEADLINE, lines.next_line()).await.with_context(|| output.clone())?? {
             output.push_str(&line);
-            if let Some(url) = line.split(' ').find(|word| !is_opened && word.contains("client_id=")) {
+            if let Some(url) = line.split(' ').find(|word| word.contains("client_id=") && !opened.contains(word)) {
                 let callback = self.visit(url).await?;
                 // `argocd` prints the URL before it listens.
                 let deliver = async || Ok(Some(self.browser.get(callback.clone()).send().await?));
                 wait_until(WAIT_DEADLINE, "the CLI's callback", deliver).await?;
-                is_opened = true;
+                opened.push_str(url);
             }
         }
         ensure!(child.wait().await?.success(), "{output}");

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_tests::{ControlPlane, GitRepo, WAIT_DEADLINE, Workdir, scenario, wait_until};
+use windlass_tests::{ControlPlane, GitRepo, Workdir, scenario};
 
 use super::{ALICE, MARKER, Sops, secret};
 use crate::{
@@ -321,7 +321,7 @@ fn values_are_decrypted_only_in_the_cluster_and_only_for_their_project() -> Resu
 }
 
 #[test]
-fn a_removal_from_a_key_group_succeeds_only_with_a_witness() -> Result<()> {
+fn a_removal_from_a_key_group_and_a_rotation_wait_for_no_member() -> Result<()> {
     scenario(async {
         let (mut fleet, folder) = (Box::pin(Fleet::start(["east", "west"])).await?, Workdir::new("keys")?);
         for name in ["east", "west"] {
@@ -331,11 +331,11 @@ fn a_removal_from_a_key_group_succeeds_only_with_a_witness() -> Result<()> {
         let (key_file, remove) = (folder.join("group.agekey"), ["key-group", "remove", "pair", "west"]);
         windlass(&fleet.hub, &["key-group", "create", "pair", "east", "west", "--key-file", text(&key_file)?]).await?;
         fleet.sites.first_mut().context("a site")?.agent.kill()?;
-        ensure!(fleet.hub.windlass(&remove).await?.0 == 1, "only the removed member knows of its removal");
+        windlass(&fleet.hub, &remove).await?;
         let listed = windlass(&fleet.hub, &["key-group", "list"]).await?;
         ensure!(listed.contains("RotationDue") && !listed.contains("west"), "{listed}");
-        fleet.sites.first_mut().context("a site")?.agent.restart()?;
-        wait_until(WAIT_DEADLINE, "a witness", async || windlass(&fleet.hub, &remove).await.map(Some)).await.map(drop)
+        fleet.hub.restart().await?;
+        windlass(&fleet.hub, &["key-group", "rotate", "pair", "--key-file", text(&key_file)?]).await.map(drop)
     })
 }
 

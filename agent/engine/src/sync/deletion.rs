@@ -30,7 +30,7 @@ use super::{
 };
 use crate::{
     action::{Action, FailureReason, Outcome, Propagation, Work},
-    discovery::{GroupKind, Scope},
+    discovery::GroupKind,
     may_delete::{Consent, DeleteAction, DeleteFacts, DeletePermit, may_delete},
     metadata::Metadata as _,
     options::SyncOptions,
@@ -288,9 +288,8 @@ impl Deleter<'_> {
 
     /// Returns whether the project currently permits the resource. Resources that it forbids are not deleted.
     fn is_permitted(&self, key: &ResourceKey) -> bool {
-        let scope = if key.namespace.is_empty() { Scope::Cluster } else { Scope::Namespaced };
         let permitted = self.inputs.rules.permitted.as_ref().unwrap_or(&self.inputs.assignment.policy.permitted);
-        permitted.check(&key.group, &key.kind, scope, &key.namespace).is_ok()
+        permitted.check_key(key).is_ok()
     }
 
     /// Returns the request that deletes or untracks one resource, or `None` if it is already being deleted.

@@ -150,6 +150,12 @@ impl LiveCache {
         self.live.get(key).is_some_and(|live| matches!(live.owner, Owner::Other(_)))
     }
 
+    /// Returns the reason why a manifest must not be applied.
+    pub(super) fn denial<'a>(&self, item: &'a ResolvedManifest) -> Option<&'a str> {
+        let is_tracked = || self.get(&item.key).is_some_and(|live| live.owner == Owner::Ours);
+        item.denied.as_deref().filter(|_| !item.is_permitted_if_tracked || !is_tracked())
+    }
+
     pub(super) fn inventory(&self) -> &BTreeMap<SharedKey, Arc<str>> {
         &self.inventory
     }

@@ -6,7 +6,6 @@ use windlass_model::manifest::{self, ResourceKey};
 use windlass_protocol::message::Assignment;
 
 use super::{compare::Comparison, view::View};
-use crate::discovery::Scope;
 
 /// The destination namespace that `CreateNamespace=true` creates.
 pub(super) struct NewNamespace<'a> {
@@ -25,7 +24,7 @@ impl<'a> NewNamespace<'a> {
             name: &assignment.namespace,
             labels: &policy.namespace_labels,
             annotations: &policy.namespace_annotations,
-            denied: policy.permitted.check("", "Namespace", Scope::Cluster, "").err().map(|denial| denial.to_string()),
+            denied: policy.permitted.check_key(&key(&assignment.namespace)).err().map(|denial| denial.to_string()),
         }
     }
 

@@ -381,9 +381,12 @@ impl Reporter<'_> {
         conditions.extend(comparison.placed.conditions.iter().cloned());
         conditions.extend(remarks::conditions(comparison, &self.view.inputs.assignment.application.name));
         for item in comparison.placed.items.values() {
-            if let Some(denied) = &item.denied {
-                conditions.push(Condition::new(conditions::INVALID_SPEC_ERROR, denied.clone()));
-            }
+            conditions.extend(item.denied.as_ref().map(|denied| match self.view.cache.denial(item) {
+                Some(_) => Condition::new(conditions::INVALID_SPEC_ERROR, denied.clone()),
+                None => {
+                    Condition::new(conditions::SOURCE_WARNING, format!("{denied}. It is synced, but never deleted"))
+                }
+            }));
         }
         for (key, verdict) in comparison.unsynced() {
             match verdict {

@@ -3,7 +3,10 @@
 use serde_json::{Value, json};
 use windlass_engine::{DryRun, extension::NoExtension};
 use windlass_formats::time::Millis;
-use windlass_model::permitted::KindPattern;
+use windlass_model::{
+    manifest::ResourceKey,
+    permitted::{ClusterResourcePattern, KindPattern},
+};
 
 use super::driver::{ALL, Driver, annotated, config, deployment};
 
@@ -80,4 +83,38 @@ fn a_guess_at_an_unmanaged_secret_is_not_confirmed() {
         visible(&driver)
     };
     assert_eq!(seen_with("MTIzNA=="), seen_with("MDAwMA=="));
+}
+
+#[test]
+fn a_foreign_namespace_is_updated_only_if_it_was_tracked_before_the_upgrade_and_is_never_pruned() {
+    let namespace = |name: &str, tier: &str| json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": {"tier": tier}}});
+    let tier = |driver: &Driver, name: &str| {
+        let key = ResourceKey { kind: "Namespace".to_owned(), name: name.to_owned(), ..ResourceKey::default() };
+        driver.cluster.get(&key).map(|live| live["metadata"]["labels"]["tier"].clone())
+    };
+    let mut driver = Driver::new(Some(ALL));
+    let permitted = &mut driver.assignment.policy.permitted;
+    permitted.namespaces = vec![driver.assignment.namespace.clone()];
+    permitted.cluster_allow = vec![KindPattern { group: String::new(), kind: "Namespace".to_owned() }];
+    let older = permitted.clone();
+    driver.cluster.apply(&namespace("bank", "own"), "kubectl", DryRun::No).unwrap();
+    driver.release(&[namespace("tools", "1"), config("kept", "1")]);
+    driver.run(MINUTE);
+
+    let entry = ClusterResourcePattern { kind: "Namespace".to_owned(), ..ClusterResourcePattern::default() };
+    driver.assignment.policy.permitted.set_cluster_resources(&[entry], &[]);
+    driver.assignment.policy.permitted.keep_tracked_namespaces(&older);
+    driver.release(&[namespace("tools", "2"), config("kept", "1")]);
+    driver.run(MINUTE);
+    assert_eq!(tier(&driver, "tools"), Some(json!("2")));
+    assert!(visible(&driver).contains("never deleted"), "{}", visible(&driver));
+
+    for name in ["bank", "new"] {
+        driver.release(&[namespace(name, "2"), config("kept", "1")]);
+        driver.run(MINUTE);
+        assert!(visible(&driver).contains("no destination matches"), "{}", visible(&driver));
+    }
+    driver.release(&[config("kept", "2")]);
+    driver.run(MINUTE);
+    assert_eq!(["bank", "new", "tools"].map(|name| tier(&driver, name)), [Some(json!("own")), None, Some(json!("2"))]);
 }

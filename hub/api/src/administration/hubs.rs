@@ -63,8 +63,8 @@ impl ApiServer {
         }
         if request.query.flag("keyGroups") {
             let groups = Box::pin(self.verified_groups(request)).await?;
-            windlass_formats::json::set(&mut answer, &["status", "verifiedKeyGroups"], json!(groups.for_rotation));
-            windlass_formats::json::set(&mut answer, &["status", "restorableKeyGroups"], json!(groups.for_restoration));
+            windlass_formats::json::set(&mut answer, &["status", "verifiedKeyGroups"], json!(groups));
+            windlass_formats::json::set(&mut answer, &["status", "restorableKeyGroups"], json!(groups));
         }
         Ok(response::json(StatusCode::OK, &answer))
     }

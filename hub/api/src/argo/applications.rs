@@ -29,7 +29,7 @@ use crate::kubernetes::delete::CASCADE_OPTION;
 /// How long a `get` with `refresh` waits for the refresh to finish. After that, it returns the current Application.
 const REFRESH_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long such a `get` then waits for the agent to compare new manifests with the cluster.
-const COMPARISON_TIME_MAX: Duration = Duration::from_secs(5);
+const COMPARISON_TIME_MAX: Duration = Duration::from_secs(15);
 const FINALIZER_FOREGROUND: &str = "resources-finalizer.argocd.argoproj.io/foreground";
 const FINALIZER_BACKGROUND: &str = "resources-finalizer.argocd.argoproj.io/background";
 

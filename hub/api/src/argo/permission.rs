@@ -55,7 +55,10 @@ impl Access {
             Self::Delete(kind) => require_on(gate, Verb::Delete, kind, name).await,
             Self::Edit => require_on(gate, Verb::Update, Kind::Application, name).await,
             Self::Tokens if path.first() == Some(&"account") => require(gate, path, &own(Resource::Accounts)).await,
-            Self::Tokens => require(gate, path, &own(Resource::Projects)).await,
+            Self::Tokens => {
+                let role = path.get(3).copied().unwrap_or_default();
+                require(gate, path, &Permission::to_manage_tokens(name, role)).await
+            }
             Self::Any(resource, action) => require(gate, path, &Permission::Somewhere(resource, action, None)).await,
         }
     }

@@ -2,6 +2,7 @@
 
 use axum::body::Body;
 use serde_json::{Value, json};
+use windlass_decide::quotas::{self, QUOTA_NAMES, Quotas};
 use windlass_formats::json;
 use windlass_hub_state::calendar;
 use windlass_model::{
@@ -150,7 +151,20 @@ async fn detailed(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
         repositories::all(gate, SecretType::Repository).await?.into_iter().filter(own).collect();
     Ok(request::json(&json!({
         "project": project, "globalProjects": global_projects(gate, &project), "clusters": clusters, "repositories": repositories,
+        "quotas": quotas_of(gate, name),
     })))
+}
+
+/// Returns the limit and the use of each quota that applies to a project. This is a Windlass extension.
+fn quotas_of(gate: &ArgoRequest<'_>, name: &str) -> Vec<Value> {
+    let (state, content) = (gate.api.context.replica.state(), gate.api.context.backend.stored_content());
+    let limits = Quotas::of(&state).limits(name);
+    if limits.iter().all(Option::is_none) {
+        return Vec::new();
+    }
+    let used = quotas::usage(&state, content).remove(name).unwrap_or_default();
+    let all = QUOTA_NAMES.into_iter().zip(limits).zip(used);
+    all.filter_map(|((name, limit), used)| Some(json!({"name": name, "limit": limit?, "used": used}))).collect()
 }
 
 /// Returns the projects that a project inherits from. As in Argo CD, read access to the inheriting project is enough.

@@ -3,7 +3,7 @@
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
-use windlass_decide::access::{Identity, Need, Origin, Resource};
+use windlass_decide::access::{Identity, Origin, Permission, Resource};
 use windlass_formats::{json, percent};
 use windlass_hub_core::State;
 
@@ -74,22 +74,24 @@ impl CredentialRoute {
         }
     }
 
-    /// Returns the required permission, or `None` if authentication is enough. Even creating your own tokens needs a
-    /// permission, because an expiring token could otherwise create its own successor.
-    pub(crate) fn need(&self, method: &Method, who: &Identity) -> Option<Need> {
+    /// Returns the required permission. Even creating your own tokens needs one, because an expiring token could
+    /// otherwise create its own successor.
+    pub(crate) fn permission(&self, method: &Method, who: &Identity) -> Permission {
         let is_read = *method == Method::GET;
         let action = if is_read { "get" } else { "update" };
         match self {
-            Self::Accounts => Some(Need::new(Resource::Accounts, action, "*")),
-            Self::Tokens(TokenHolderPath::Role { project, .. }, _) => {
-                Some(Need::new(Resource::Projects, action, project))
+            Self::Accounts => Permission::to(Resource::Accounts, action, "*"),
+            // An import stores tokens that another system has issued.
+            Self::Tokens(TokenHolderPath::Role { project, .. }, _) if is_read || *method == Method::PUT => {
+                Permission::to(Resource::Projects, action, project)
             }
-            Self::Password(name) if is_own(who, name) => None,
+            Self::Tokens(TokenHolderPath::Role { project, role }, _) => Permission::to_manage_tokens(project, role),
+            Self::Password(name) if is_own(who, name) => Permission::NONE,
             Self::Account(name) | Self::Password(name) | Self::Tokens(TokenHolderPath::Account(name), _) => {
                 match is_read {
-                    true if is_own(who, name) => None,
-                    false if name == ADMIN_ACCOUNT => Some(Need::everything()),
-                    _ => Some(Need::new(Resource::Accounts, action, name)),
+                    true if is_own(who, name) => Permission::NONE,
+                    false if name == ADMIN_ACCOUNT => Permission::administrators(),
+                    _ => Permission::to(Resource::Accounts, action, name),
                 }
             }
         }

@@ -283,11 +283,13 @@ impl ApiServer {
     async fn handle_token_request(&self, input: &Value, address: Option<IpAddr>) -> Result<Response<Body>, ApiError> {
         let vault = self.vault()?;
         let [renewal, flow, state, code] = ["refreshToken", "flow", "state", "code"].map(|it| json::text(input, &[it]));
+        let mut advice = (None, false);
         let (renewal, (ticket, identity)) = if renewal.is_empty() {
             let proven = match flow {
                 "" => self.verify_credentials(input, address).await?,
                 flow => self.finish_sso(Frontend::CommandLine, flow, state, code, address).await?.0,
             };
+            advice = (proven.renewal_warning(vault.now()), proven.needs_consent());
             let (session, identity) = self.begin_session(proven, address).await?;
             (session.long_ticket(Purpose::Renewal), (session.short_ticket(Purpose::Bearer, vault.now()), identity))
         } else {
@@ -296,10 +298,14 @@ impl ApiServer {
             let renewed = self.renew(&renewal, Purpose::Bearer, address).await?.ok_or_else(failed)?;
             (renewal, renewed)
         };
-        let given = json!({
+        let mut given = json!({
             "token": ticket.write(vault)?, "expiresIn": ticket.until.saturating_sub(vault.now()),
             "refreshToken": renewal.write(vault)?, "username": identity.name,
         });
+        if let (Some(warning), needs_consent) = advice {
+            json::set(&mut given, &["warning"], json!(warning));
+            json::set(&mut given, &["needsConsent"], json!(needs_consent));
+        }
         Ok(response::json(StatusCode::OK, &given))
     }
 }

@@ -46,9 +46,18 @@ impl ApiServer {
         if !is_local(return_url) {
             return Err(ApiError::bad_request("return_url must be a path of this hub, such as /applications"));
         }
+        self.redirect_to_provider(parts, return_url, false).await
+    }
+
+    async fn redirect_to_provider(
+        &self,
+        parts: &Parts,
+        return_url: &str,
+        is_repeated: bool,
+    ) -> Result<Response<Body>, ApiError> {
         let settings = self.sign_in_settings(&self.context.replica.state())?;
         let callback = format!("{}/auth/callback", base_url(&settings, parts));
-        let (url, flow) = settings.provider.clone()?.begin(Frontend::Web, callback).await?;
+        let (url, flow) = settings.provider.clone()?.begin(Frontend::Web, callback, is_repeated).await?;
         let mut response = redirect(&url)?;
         browser::set_cookie(&mut response, browser::FLOW, &self.seal_flow(flow, return_url)?, FLOW_SECONDS);
         Ok(response)
@@ -62,8 +71,9 @@ impl ApiServer {
             ApiError::bad_request("port is required: specify the local port that receives the single sign-on callback")
         })?;
         let provider = self.sign_in_settings(&self.context.replica.state())?.provider.clone()?;
-        let (url, flow) =
-            provider.begin(Frontend::CommandLine, format!("http://localhost:{port}/auth/callback")).await?;
+        let is_repeated = input.get("consent") == Some(&Value::Bool(true));
+        let callback = format!("http://localhost:{port}/auth/callback");
+        let (url, flow) = provider.begin(Frontend::CommandLine, callback, is_repeated).await?;
         let state = flow.state.clone();
         Ok(response::json(StatusCode::OK, &json!({"url": url, "state": state, "flow": self.seal_flow(flow, "")?})))
     }
@@ -86,6 +96,9 @@ impl ApiServer {
         let sealed = browser::cookie(&parts.headers, browser::FLOW).unwrap_or_default();
         let [state, code] = ["state", "code"].map(|name| query.get(name).unwrap_or_default());
         let (proven, return_url) = self.finish_sso(Frontend::Web, sealed, state, code, address).await?;
+        if proven.needs_consent() {
+            return self.redirect_to_provider(parts, &return_url, true).await;
+        }
         let (session, _) = self.begin_session(proven, address).await?;
         let mut response = redirect(&return_url)?;
         browser::set_ticket(&mut response, vault, &session.short_ticket(Purpose::Cookie, vault.now()))?;
@@ -121,6 +134,9 @@ impl ApiServer {
             &provider,
             grant.map_err(|error| self.reject_sign_in(address, error.into()))?,
         );
+        if let Some(warning) = proven.as_ref().filter(|it| !it.needs_consent()).and_then(|it| it.renewal_warning(now)) {
+            tracing::warn!("{warning}");
+        }
         Ok((
             proven.ok_or_else(|| {
                 self.reject_sign_in(

@@ -54,9 +54,7 @@ impl Route {
             Self::HubStatus | Self::NotificationDeliveries => {
                 Permission::to(Resource::Hubs, "get", "*").or(some_application())
             }
-            Self::Credential(route) => {
-                route.need(input.method, input.identity).map_or(Permission::NONE, Permission::Need)
-            }
+            Self::Credential(route) => route.permission(input.method, input.identity),
             Self::AuditRecords => whole_audit(),
             Self::RolloutDecisions => whole_audit().or(some_application()),
             Self::Resource(target) => resource(target, input.method, objects),
@@ -79,7 +77,8 @@ impl Route {
             Self::Terminal { namespace, name } => {
                 let application = NamespacedName::new(namespace, name);
                 let exec = objects.on_application(Resource::Exec, "create", &application);
-                exec.and(live_permission(&application, LiveSubresource::ResourceTree, input, objects))
+                let reads = live_permission(&application, LiveSubresource::ResourceTree, input, objects);
+                exec.and(reads).and(objects.on_live_change(&application))
             }
             Self::Generate { namespace } => generate_permission(namespace, input, objects),
             Self::Explanation { namespace, name } | Self::RolloutDiff { namespace, name } => {
@@ -154,6 +153,10 @@ fn resource(target: &ResourceTarget, method: &Method, objects: &Authorizer<'_>) 
         // `kubectl apply` starts to create an object with a GET or a PATCH, so `create` permission is enough.
         return objects.on_name(verb, &key).or(objects.on_name(Verb::Create, &key));
     }
+    if target.kind == Kind::AppProject && verb == Verb::Update {
+        // The write itself is authorized by the fields that it changes.
+        return objects.on_name(verb, &key).or(Permission::to_update_part(name, "windows"));
+    }
     objects.on_name(verb, &key)
 }
 
@@ -178,10 +181,13 @@ fn live_permission(
         LiveSubresource::Actions => {
             let (object, action) = live::action_of(input.body);
             to(Resource::Applications, &format!("action/{}/{}/{action}", object.group, object.kind))
+                .and(objects.on_live_change(application))
         }
         LiveSubresource::ManagedResources => {
             let verb = if input.method == Method::DELETE { Verb::Delete } else { Verb::Update };
-            objects.on_deployed(verb, application, &live::object_of(input.query, "namespace"))
+            objects
+                .on_deployed(verb, application, &live::object_of(input.query, "namespace"))
+                .and(objects.on_live_change(application))
         }
     };
     to(Resource::Applications, "get").and(more).and(objects.on_agent_request(application))

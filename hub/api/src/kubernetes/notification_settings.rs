@@ -3,6 +3,7 @@
 //! A bad key is stored anyway, because it disables only itself.
 
 use serde_json::Value;
+use windlass_decide::projects;
 use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, State};
 use windlass_hub_state::sealing::Sealer;
@@ -20,7 +21,8 @@ const PARAMETERS_CONFIG_MAP: &str = "argocd-cmd-params-cm";
 pub(crate) fn warnings(state: &State, sealer: &Sealer, key: &ObjectKey, object: &Value) -> Vec<String> {
     let problems = match key.kind {
         Kind::ConfigMap if key.name.name == CONFIG_MAP => {
-            if key.name.namespace != state.control_namespace() && !allows_self_service(state) {
+            let is_tenant = projects::is_tenant(state, &key.name.namespace);
+            if key.name.namespace != state.control_namespace() && !is_tenant && !allows_self_service(state) {
                 return vec![format!(
                     "{key} has no effect until an administrator sets notificationscontroller.selfservice.enabled: \
                      \"true\" in {PARAMETERS_CONFIG_MAP}"
@@ -35,8 +37,9 @@ pub(crate) fn warnings(state: &State, sealer: &Sealer, key: &ObjectKey, object: 
         Kind::Application | Kind::ApplicationSet | Kind::AppProject | Kind::Cluster => {
             let annotations = strings(object, &["metadata", "annotations"]);
             // Only an Application has a condition for undefined names. A tenant may define those of the other kinds.
-            let is_central =
-                || key.kind == Kind::Cluster || (key.kind != Kind::Application && !allows_self_service(state));
+            let tenant = if key.kind == Kind::AppProject { &key.name.name } else { &key.name.namespace };
+            let has_own = || allows_self_service(state) || projects::is_tenant(state, tenant);
+            let is_central = || key.kind == Kind::Cluster || (key.kind != Kind::Application && !has_own());
             let is_subscribed = annotations.keys().any(|name| name.starts_with(SUBSCRIPTION_PREFIX));
             let settings = (is_subscribed && is_central()).then(|| central(state, sealer)).flatten();
             settings.map_or_else(|| check_annotations(&annotations), |it| it.check_subscriptions(&annotations))

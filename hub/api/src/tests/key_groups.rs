@@ -1,4 +1,4 @@
-//! Tests that a restarted hub gives newer keys only to verified or confirmed members of a key group.
+//! Tests that a restarted hub asks to confirm the members of a key group only if it is configured to.
 
 use serde_json::{Value, json};
 
@@ -39,24 +39,12 @@ async fn restarted_with(members: &[&str]) -> Hub {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_without_a_witness_needs_a_confirmation_after_a_restart() {
-    let hub = restarted_with(&["west"]).await;
-    let refused = give_keys(&hub, "west", 3).await;
-    assert!(refused.code == 403 && refused.failure().contains("key-group add prod"), "{}", refused.body);
-    assert_eq!(verified(&hub).await, json!([]));
-    assert_eq!(give_keys(&hub, "west?confirmMember=true", 3).await.code, 200);
-    assert_eq!(verified(&hub).await, json!(["prod"]));
-    assert_eq!(give_keys(&hub, "west", 4).await.code, 200);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn connected_members_verify_their_group() {
-    let hub = restarted_with(&["east", "west"]).await;
-    assert_eq!(give_keys(&hub, "west", 3).await.code, 200);
-    assert_eq!(give_keys(&hub, "east", 4).await.code, 403, "the hub may have lost a rotation");
-    assert_eq!(verified(&hub).await, json!(["prod"]));
-    let (server, members) = (ApiServer::new(hub.context.clone()), ["east", DISCONNECTED].map(str::to_owned));
-    assert!(!server.have_sessions(&hub.replica.state(), &members, true).await);
+async fn by_default_a_restart_changes_nothing() {
+    for members in [&["west"][..], &["east", "west"]] {
+        let hub = restarted_with(members).await;
+        assert_eq!(verified(&hub).await, json!(["prod"]));
+        assert_eq!(give_keys(&hub, "west?restoredKeys=true", 4).await.code, 200);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -66,19 +54,6 @@ async fn an_earlier_cli_confirms_only_a_member_that_it_adds() {
     assert_eq!(set_entry(&hub, "west", "").await, 403);
     assert_eq!(give_keys(&hub, "west", 1).await.code, 200);
     assert_eq!(set_entry(&hub, "west", "").await, 200);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn connected_members_do_not_verify_restored_keys() {
-    let hub = restarted_with(&["east", "west"]).await;
-    let restorable = async || hub.get("/hub/status?keyGroups=true").await.body["status"]["restorableKeyGroups"].take();
-    assert_eq!((verified(&hub).await, restorable().await), (json!(["prod"]), json!([])));
-    for member in ["east", "west"] {
-        assert_eq!(give_keys(&hub, &format!("{member}?restoredKeys=true"), 3).await.code, 403);
-        assert_eq!(give_keys(&hub, &format!("{member}?confirmMember=true"), 3).await.code, 200);
-    }
-    assert_eq!(restorable().await, json!(["prod"]));
-    assert_eq!(give_keys(&hub, "west?restoredKeys=true", 4).await.code, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,7 +9,6 @@ mod entitlement;
 mod key_file;
 pub(super) mod kits;
 mod verification;
-mod witnesses;
 
 use std::{
     collections::BTreeSet,
@@ -36,15 +35,12 @@ use windlass_model::{
 };
 use windlass_sops::{GROUP_FINGERPRINTS, fingerprint};
 
+pub(super) use self::entitlement::{is_key_group, keep_membership};
 use self::{
     audience::Audience,
     entitlement::{HubEpoch, generation, holder, holder_key, is_unconfirmed, roster},
     key_file::GroupKeys,
     verification::{MemberConfirmation, VerifiedGroups, Voucher},
-};
-pub(super) use self::{
-    entitlement::{is_key_group, keep_membership},
-    verification::revert_warning,
 };
 use super::{
     cluster::recipients::{ClusterSelection, print_rule, recipient_of},
@@ -249,9 +245,7 @@ async fn rotate(
     let verified = VerifiedGroups::fetch(client).await?;
     let mut keys = options.keys(client).await?;
     let audience = Box::pin(Audience::of(client, group, &keys)).await?;
-    let is_ahead = audience.record.as_ref().is_none_or(|record| keys.generation() > generation(record));
-    let hub = if is_ahead { Voucher::LaggingHub } else { Voucher::Hub };
-    let (is_verified, unconfirmed) = (verified.include(name, hub), &audience.unconfirmed);
+    let (is_verified, unconfirmed) = (verified.include(name), &audience.unconfirmed);
     ensure!(
         unconfirmed.is_empty(),
         "the key was not rotated, because these members predate a restore, a reverted hub or an import of the group, so they may \
@@ -266,7 +260,7 @@ async fn rotate(
         }
         return Ok(());
     }
-    let voucher = if is_verified { hub } else { confirmation.require(name, &audience.holders(), output)? };
+    let voucher = if is_verified { Voucher::Hub } else { confirmation.require(name, &audience.holders(), output)? };
     keys.rotate(roster(&audience.holders()))?;
     keys.save(&options.key_file)?;
     group.distribute(client, (&keys, KeyOrigin::Generated), (audience, voucher), output).await?;
@@ -371,8 +365,7 @@ impl GroupName {
 
     async fn record_holders(&self, client: &Client, clusters: &[Value]) -> Result<()> {
         let epoch = epoch(client).await?;
-        let entries = |it: &Value| [holder(it, epoch), (witnesses::removal_key(it), Value::Null)];
-        let data: serde_json::Map<String, Value> = clusters.iter().flat_map(entries).collect();
+        let data: serde_json::Map<String, Value> = clusters.iter().map(|it| holder(it, epoch)).collect();
         Ok(client.patch_without_response(&self.path(client).await?, &json!({"data": data})).await?)
     }
 
@@ -454,14 +447,12 @@ async fn remove(
     let (name, record) = (&group.name, group.find(client).await?);
     let mut members = selected(client, clusters).await?;
     let has_key = |key: String| record.as_ref().is_some_and(|it| json::at(it, &["data", key.as_str()]).is_some());
-    let is_repeated = |cluster: &Value| has_key(witnesses::removal_key(cluster));
+    // The CLI of 0.2.0 marks a removal that it asks the user to repeat.
+    let is_repeated = |cluster: &Value| has_key(format!("removed.{}", manifest::name(cluster)));
     // A member could hide from its removal by taking the annotation off for a while.
     members
         .retain(|it| GroupMembership::of_cluster(it).contains_key(name) || has_key(holder_key(it)) || is_repeated(it));
     ensure!(!members.is_empty(), "none of the selected clusters is a member of key group {name}");
-    let fleet = witnesses::all_clusters(client).await?;
-    let needs_witness =
-        members.iter().any(is_repeated) || record.as_ref().is_some_and(|record| witnesses::is_needed(record, &fleet));
     let names: Vec<&str> = members.iter().map(manifest::name).collect();
     let recorded = record.as_ref().map_or(Ok(()), |record| expose(record, &names));
     if let Some(key_file) = key_file {
@@ -477,9 +468,6 @@ async fn remove(
     if record.is_some() {
         let mut data = Value::Object(members.iter().map(|cluster| (holder_key(cluster), Value::Null)).collect());
         json::set(&mut data, &[ROTATION_DUE], "true".into());
-        for cluster in members.iter().filter(|_| needs_witness) {
-            json::set(&mut data, &[witnesses::removal_key(cluster).as_str()], "true".into());
-        }
         client.patch(&group.path(client).await?, &json!({"data": data})).await?;
     }
     for (cluster, delay) in members.iter().map(|it| (manifest::name(it), delivery::delay_note(it))) {
@@ -490,9 +478,6 @@ async fn remove(
         "A removed cluster may have kept the keys and the decrypted values. Run `windlass key-group rotate {name}`, then change \
          the secrets in the group's files."
     ));
-    if needs_witness && !verification::is_confirmation_required(client).await {
-        witnesses::await_one(client, name, &group.get(client).await?, output).await?;
-    }
     Ok(())
 }
 
@@ -503,7 +488,7 @@ fn expose(record: &Value, removed: &[&str]) -> Result<()> {
 
 async fn restore(client: &Client, options: &Restore, output: &mut Output) -> Result<()> {
     let Restore { group, from, identity, confirmation } = options;
-    let is_verified = VerifiedGroups::fetch(client).await?.include(&group.group.name, Voucher::LaggingHub);
+    let is_verified = VerifiedGroups::fetch(client).await?.include(&group.group.name);
     let mut keys = match from.as_ref().zip(identity.as_ref()) {
         None => GroupKeys::read(&group.key_file)?,
         Some((backup, identity)) => {
@@ -524,7 +509,7 @@ async fn restore(client: &Client, options: &Restore, output: &mut Output) -> Res
     let audience = Box::pin(Audience::of(client, &group.group, &keys)).await?;
     let sends_keys = audience.entitled.iter().any(|(_, membership)| membership.generation < keys.generation());
     let voucher = if is_verified || !sends_keys {
-        Voucher::LaggingHub
+        Voucher::Hub
     } else {
         confirmation.require(&group.group.name, &audience.holders(), output)?
     };
@@ -571,14 +556,11 @@ async fn list(client: &Client, output: &mut Output) -> Result<()> {
             "RotationDue"
         } else if clusters.iter().any(|cluster| is_unconfirmed(record, cluster)) {
             "Unconfirmed"
-        } else if verified.as_ref().is_some_and(|groups| groups.include(name, Voucher::Hub)) {
+        } else if verified.as_ref().is_some_and(|groups| groups.include(name)) {
             "Ready"
         } else {
             "Unverified"
         };
-        if witnesses::is_missing(record, &clusters) && !verification::is_confirmation_required(client).await {
-            output.print_message(format!("warning: {}", witnesses::missing_message(name)));
-        }
         table.row([name, &generation(record).to_string(), status, &members.collect::<Vec<_>>().join(", ")]);
     }
     output.table(&table)

@@ -216,9 +216,9 @@ async fn authenticate(
 ) -> Result<VerifiedLogin> {
     let connect =
         async |user: &Value| Client::from_kubeconfig_entries(cluster, user, others, global.request_timeout).await;
-    let (mut user, mut question) = (json!({}), None);
+    let (mut user, mut session) = (json!({}), None);
     if way.sso {
-        question = Some(sso::authorize(&connect(&user).await?, &way.browser, output).await?);
+        session = Some(Box::pin(sso::log_in(&connect(&user).await?, &way.browser, output)).await?);
     } else if let (Some(certificate), Some(key)) = (&way.client_crt, &way.client_crt_key) {
         read_pem(certificate)?;
         let (certificate, key) = (std::path::absolute(certificate)?, std::path::absolute(key)?);
@@ -233,16 +233,14 @@ async fn authenticate(
             None => token(global, way.token_file.as_deref(), output)?,
         };
         if may_be_password && !is_token(secret.trim()) {
-            question = Some(json!({"username": way.username, "password": secret}));
+            let login = json!({"username": way.username, "password": secret});
+            session = Some(connect(&user).await?.create(TOKEN_PATH, &login).await.map_err(sign_in_error)?);
         } else {
             user = json!({"token": secret.trim()});
         }
     }
-    let mut session = None;
-    if let Some(question) = question {
-        let answer = connect(&user).await?.create(TOKEN_PATH, &question).await.map_err(sign_in_error)?;
-        user = json!({"token": answer.get("token")});
-        session = Some(answer);
+    if let Some(session) = &session {
+        user = json!({"token": session.get("token")});
     }
     let client = connect(&user).await?;
     let version = client.get("/version").await.map_err(login_error)?;

@@ -12,6 +12,7 @@ mod options;
 mod role;
 mod show;
 mod signature;
+mod tenant;
 mod trust;
 mod window;
 
@@ -36,6 +37,11 @@ pub(crate) enum Proj {
     /// Show the settings of a project
     Get(GetOptions),
     /// Create a project from flags or from a file
+    ///
+    /// With --tenant, the command creates everything that a team needs to add its own clusters, repositories and Applications:
+    ///
+    ///   windlass proj create shop --tenant --group shop-team --dest 'eu-1,shop-*'
+    #[command(verbatim_doc_comment)]
     Create(Box<create::Create>),
     /// Edit the spec of a project in your editor
     ///
@@ -130,7 +136,7 @@ pub(crate) async fn run(client: &Client, command: Proj, output: &mut Output) -> 
     match command {
         Proj::List(options) => list_projects(client, options, output).await,
         Proj::Get(options) => get(client, options, output).await,
-        Proj::Create(options) => create::create(client, *options, output).await,
+        Proj::Create(options) => Box::pin(create::create(client, *options, output)).await,
         Proj::Trust(project) => project.trust(client, output).await,
         Proj::Untrust(project) => project.untrust(client, output).await,
         Proj::Lint(options) => lint::run(client, options, output).await,
@@ -177,7 +183,10 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
     }
     match options.output {
         Some(format) => output.document(format, &project),
-        None => show::page(output, &project),
+        None => {
+            let details = Box::pin(client.find(&format!("/api/v1/projects/{name}/detailed"))).await?;
+            show::page(output, &project, &details.unwrap_or_default())
+        }
     }
 }
 

@@ -31,6 +31,9 @@ pub(crate) struct Add {
     url: String,
     #[command(flatten)]
     credentials: CredentialOptions,
+    /// Project whose repositories get the credentials [default: all projects]
+    #[arg(long, default_value = "", hide_default_value = true)]
+    project: String,
     /// Type of the repositories
     #[arg(long = "type", value_parser = ["git", "helm", "oci"], default_value = "git")]
     kind: String,
@@ -54,6 +57,9 @@ pub(crate) struct Rm {
     /// URL prefixes whose credentials are removed
     #[arg(required = true, value_name = "URL")]
     urls: Vec<String>,
+    /// Project of the credentials, if several have the URL prefix
+    #[arg(long)]
+    project: Option<String>,
     /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
@@ -66,7 +72,8 @@ pub(crate) async fn run(client: &Client, command: Repocreds, output: &mut Output
         Repocreds::Add(options) => add(client, *options, output).await,
         Repocreds::List(options) => {
             let entries = repository::entries(client, TYPE).await?;
-            let columns = Columns { narrow: &["URL PATTERN", "USERNAME", "SSH_CREDS", "TLS_CREDS"], wide: &[] };
+            let columns =
+                Columns { narrow: &["URL PATTERN", "USERNAME", "SSH_CREDS", "TLS_CREDS"], wide: &["PROJECT"] };
             let url = |entry: &Value| entry["url"].as_str().unwrap_or_default().to_owned();
             list::print(output, options.output, &columns, entries.iter().map(show).collect(), url, row)
         }
@@ -86,8 +93,9 @@ async fn add(client: &Client, options: Add, output: &mut Output) -> Result<()> {
     fields.insert("url".to_owned(), url.to_owned());
     fields.insert("type".to_owned(), options.kind);
     fields.extend(options.enable_oci.then(|| ("enableOCI".to_owned(), "true".to_owned())));
+    fields.extend((!options.project.is_empty()).then(|| ("project".to_owned(), options.project.clone())));
     let entries = repository::entries(client, TYPE).await?;
-    let verb = match find(&entries, url) {
+    let verb = match find(&entries, url, Some(&options.project)) {
         None => repository::create(client, TYPE, &fields, &entries).await.map(|()| "added")?,
         Some(known) if known.has_data(&fields) => "unchanged",
         Some(known) if options.upsert => repository::replace(client, known, &fields).await.map(|()| "updated")?,
@@ -102,9 +110,9 @@ async fn add(client: &Client, options: Add, output: &mut Output) -> Result<()> {
 async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()> {
     let entries = repository::entries(client, TYPE).await?;
     for url in &options.urls {
-        let Some(entry) = find(&entries, url) else {
+        let Some(entry) = find(&entries, url, options.project.as_deref()) else {
             return Err(
-                Failure::new(format!("there are no credentials for {url}: see `windlass repocreds list`")).into()
+                Failure::new(format!("there are no credentials for {url}: see `windlass repocreds list -o wide`, and pass --project for those of a project")).into()
             );
         };
         if !options.yes
@@ -121,19 +129,22 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
 
 /// Returns the template with exactly this URL. Another spelling may be a separate template, such as one for Helm next
 /// to one for Git, and must not be replaced or removed.
-fn find<'a>(entries: &'a [RepositoryEntry], url: &str) -> Option<&'a RepositoryEntry> {
-    entries.iter().find(|entry| entry.url() == url)
+/// Without a project, it is the global one, or else the only one.
+fn find<'a>(entries: &'a [RepositoryEntry], url: &str, project: Option<&str>) -> Option<&'a RepositoryEntry> {
+    let all = || entries.iter().filter(move |entry| entry.url() == url);
+    let only = all().next().filter(|_| project.is_none() && all().count() == 1);
+    all().find(|entry| entry.project() == project.unwrap_or_default()).or(only)
 }
 
 /// Returns a credential template in the format of Argo CD's `RepoCreds`, without secrets.
 fn show(entry: &RepositoryEntry) -> Value {
     json!({
-        "url": entry.url(), "username": entry.text("username"), "type": entry.text("type"),
+        "url": entry.url(), "username": entry.text("username"), "type": entry.text("type"), "project": entry.project(),
         "hasSSHCreds": !entry.text("sshPrivateKey").is_empty(), "hasTLSCreds": !entry.text("tlsClientCertData").is_empty(),
     })
 }
 
 fn row(entry: &Value) -> Vec<String> {
     let text = |field: &str| entry[field].as_str().map_or_else(|| entry[field].to_string(), str::to_owned);
-    ["url", "username", "hasSSHCreds", "hasTLSCreds"].into_iter().map(text).collect()
+    ["url", "username", "hasSSHCreds", "hasTLSCreds", "project"].into_iter().map(text).collect()
 }

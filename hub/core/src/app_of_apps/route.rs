@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_model::{
     manifest::{self, ROUTE_ANNOTATION, ResourceKey},
-    resource::{Kind, SECRET_TYPE_LABEL},
+    resource::{Kind, SECRET_TYPE_LABEL, is_tenant},
 };
 
 const HOOK_ANNOTATION: &str = "argocd.argoproj.io/hook";
@@ -43,6 +43,7 @@ impl Route {
         let is_control = namespace_of(object, namespace) == control_namespace;
         match (kind_of(object), Self::recorded(object)) {
             (Some(Kind::Application | Kind::ApplicationSet | Kind::AppProject | Kind::RolloutPolicy), _) => Self::Hub,
+            (Some(Kind::Namespace), _) if is_tenant(object) => Self::Hub,
             (Some(Kind::ConfigMap | Kind::Secret), Some(route)) | (_, Some(route @ Self::Nowhere)) => route,
             (Some(Kind::ConfigMap), None) if is_control && manifest::name(object).starts_with("argocd-") => Self::Hub,
             (Some(Kind::Secret), None) if is_control && manifest::label(object, SECRET_TYPE_LABEL).is_some() => {

@@ -9,7 +9,7 @@ use windlass_model::{
     resource::{FieldError, Kind, ROLLOUT_POLICY_ANNOTATION},
 };
 
-use super::{Policy, Rolling, rolling::STEPS};
+use super::{Policy, Rolling, endpoints, rolling::STEPS};
 use crate::state::{ObjectKey, ObjectRecord, Origin, Owner, State, Wait, is_shared};
 
 /// An index of the policies that ApplicationSets and projects refer to. Build it once and reuse it for many
@@ -83,8 +83,9 @@ impl PolicyIndex {
     /// Returns the reason and the fix if the policy is missing or invalid.
     pub fn policy_for(&self, state: &State, application: &NamespacedName) -> Result<Policy, Wait> {
         let Some((owner, policy)) = self.of_application(state, application) else { return Ok(Policy::open()) };
-        let policy = policy_of(state, &owner.key, policy.as_ref(), || self.named_in(state, application, &owner))?;
-        self.added(state, std::slice::from_ref(application)).map(|_| policy)
+        let read = policy_of(state, &owner.key, policy.as_ref(), || self.named_in(state, application, &owner))?;
+        policy.iter().try_for_each(|name| endpoints::check(state, application, name, &read))?;
+        self.added(state, std::slice::from_ref(application)).map(|_| read)
     }
 
     /// Returns the additional policies that `applications` or their ApplicationSet refer to, each with the indices of
@@ -108,7 +109,10 @@ impl PolicyIndex {
             if state.object(&ObjectKey { kind: Kind::RolloutPolicy, name: name.clone() }).is_none() {
                 return Err(blocked_until_edited(missing(&name), &place));
             }
-            Ok((policy_of(state, &owner.key, Some(&name), || place)?, members))
+            let policy = policy_of(state, &owner.key, Some(&name), || place)?;
+            let mut followers = members.iter().filter_map(|index| applications.get(*index));
+            followers.try_for_each(|application| endpoints::check(state, application, &name, &policy))?;
+            Ok((policy, members))
         };
         named.into_iter().map(read).collect()
     }

@@ -17,13 +17,17 @@ use windlass_model::{
     data_kinds::may_own_data,
     ids::NamespacedName,
     manifest::ResourceKey,
-    resource::{APPROVE_PRUNE_OPTION, DELETION_APPROVED_ANNOTATION, OVERRIDE_OPTION, REFRESH_ANNOTATION},
+    resource::{
+        APPROVE_PRUNE_OPTION, ApplicationSpec, DELETION_APPROVED_ANNOTATION, Kind, OVERRIDE_OPTION, REFRESH_ANNOTATION,
+        SECRET_TYPE_LABEL, parse,
+    },
 };
 
 use super::{
     need::{Need, Permission, Resource},
     objects::{Authorizer, Verb, items},
 };
+use crate::{planner::Admission, projects::ProjectRule};
 
 impl Authorizer<'_> {
     /// Returns the permission to update or delete one of an Application's live resources.
@@ -74,6 +78,33 @@ impl Authorizer<'_> {
                 .because("the Application is deployed to a destination that its project does not permit");
         }
         Permission::NONE
+    }
+
+    /// Returns the extra permission to change an Application's live resources. Only administrators have it while
+    /// [`Admission`] would refuse a sync.
+    #[must_use]
+    pub fn on_live_change(&self, application: &NamespacedName) -> Permission {
+        if self.state.assignment(application).is_none() {
+            return Permission::NONE;
+        }
+        let record = self.state.object(&ObjectKey::application(application));
+        let spec = record.and_then(|record| Some(parse::<ApplicationSpec>("spec", &record.spec()?).ok()?.value));
+        let Some(spec) = spec else { return Permission::administrators().because("the Application has no valid spec") };
+        let mut admission = Admission::of(self.state);
+        // Decrypting the Secrets is slow, and only a project-scoped repository needs it.
+        if admission.check(application, &spec).denials.iter().any(|denial| denial.rule == ProjectRule::SourceRepo) {
+            let secrets = self.state.objects(Kind::Secret, Some(self.state.control_namespace()));
+            let is_repository =
+                |it: &ObjectRecord| it.labels.get(SECRET_TYPE_LABEL).is_some_and(|it| it == "repository");
+            for secret in secrets.filter(|(_, it)| is_repository(it)).map(|(_, it)| (self.unseal)(it)) {
+                let field = |name| json::text(&secret, &["stringData", name]).trim();
+                admission.permit(field("project"), field("url"));
+            }
+        }
+        match admission.check(application, &spec).denials.first() {
+            Some(denial) => Permission::administrators().because(denial.condition().message),
+            None => Permission::NONE,
+        }
     }
 
     pub(super) fn on_application_field(

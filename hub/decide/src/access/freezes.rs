@@ -18,6 +18,9 @@ use super::{
 };
 
 const OVERRIDE: &str = "override";
+/// The entry of [`FreezeReach::applications`] with which overriding a freeze needs its whole reach. The stored layout has
+/// no field for that, and the freezes of 0.2.0 lack it.
+const BINDING: &str = "*";
 
 impl Authorizer<'_> {
     /// Returns the permission that any request to begin or end a freeze needs.
@@ -26,20 +29,18 @@ impl Authorizer<'_> {
         Permission::Somewhere(Resource::Applications, OVERRIDE, None)
     }
 
-    /// Returns the Applications that a caller's new freeze may cover. Those that the caller cannot see are left out
-    /// silently, so that their labels stay secret.
+    /// Returns how widely the author of a new freeze has `override`, which limits what it covers and who may end it.
+    /// Applications that the author cannot see are left out silently, so that their labels stay secret.
     ///
     /// # Errors
     /// Returns the missing permission if the freeze selects a visible Application that the caller may not override, or
     /// could never cover any.
     pub fn freeze_reach(&self, rights: &Rights, freeze: &Freeze) -> Result<FreezeReach, String> {
         let mut reach = FreezeReach::default();
-        if !freeze.project.is_empty() {
-            reach.projects.extend(rights.allow_in_project(OVERRIDE, &freeze.project).then(|| freeze.project.clone()));
-        } else if rights.have(&Permission::Everywhere(Resource::Applications, OVERRIDE)) {
+        if rights.have(&Permission::Everywhere(Resource::Applications, OVERRIDE)) {
             reach.is_everywhere = true;
-        } else {
-            let projects = self.policy.projects.keys();
+        } else if freeze.project.is_empty() || rights.allow_in_project(OVERRIDE, &freeze.project) {
+            let projects = self.policy.projects.keys().chain(Some(&freeze.project).filter(|it| !it.is_empty()));
             reach.projects = projects.filter(|project| rights.allow_in_project(OVERRIDE, project)).cloned().collect();
         }
         // `State::apply` reports an invalid selector.
@@ -62,6 +63,7 @@ impl Authorizer<'_> {
             let project = if freeze.project.is_empty() { "*" } else { freeze.project.as_str() };
             return Err(Need::new(Resource::Applications, OVERRIDE, format!("{project}/*")).to_string());
         }
+        reach.applications.insert(BINDING.to_owned());
         Ok(reach)
     }
 
@@ -71,7 +73,7 @@ impl Authorizer<'_> {
     pub fn may_end_freeze(&self, (rights, user): (&Rights, &str), id: &str) -> bool {
         let Some(Freeze { reach, by, .. }) = self.state.freeze(id) else { return false };
         if reach.is_everywhere {
-            return rights.have(&Permission::Everywhere(Resource::Applications, OVERRIDE));
+            return rights.have(&self.on_freeze_reach(reach));
         }
         let frozen = self.state.frozen_applications().filter_map(|(name, it)| Some((name, it.freezes.get(id)?)));
         let mut others = frozen.filter(|(_, project)| !reach.projects.contains(*project)).peekable();
@@ -79,14 +81,19 @@ impl Authorizer<'_> {
         if reach.projects.is_empty() && others.peek().is_none() {
             return by == user || rights.have(&Permission::Everywhere(Resource::Applications, OVERRIDE));
         }
-        reach.projects.iter().all(|project| rights.allow_in_project(OVERRIDE, project))
-            && others.all(|(name, project)| rights.have(&self.on_override(project, name)))
+        let is_gone = |project: &String| !self.policy.projects.contains_key(project);
+        let has_only_gone = reach.projects.iter().all(is_gone);
+        let has_reach = match has_only_gone {
+            true => reach.projects.iter().all(|project| rights.allow_in_project(OVERRIDE, project)),
+            false => rights.have(&self.on_freeze_reach(reach)),
+        };
+        has_reach && others.all(|(name, project)| rights.have(&self.on_override(project, name)))
     }
 
     /// Returns the extra permission to delete a frozen Application or one of its resources.
     pub(super) fn on_frozen(&self, key: &ObjectKey) -> Permission {
         match self.state.object(key).filter(|_| key.kind == Kind::Application) {
-            Some(record) => self.on_override_of_freezes(&key.name, record.project(), false),
+            Some(record) => self.on_override_of_freezes(&key.name, record.project(), &[]),
             None => Permission::NONE,
         }
     }
@@ -109,15 +116,15 @@ impl Authorizer<'_> {
         }
         let labels = json::at(new, &["metadata", "labels"]).and_then(|labels| BTreeMap::deserialize(labels).ok());
         let (uid, project) = (json::text(old, &["metadata", "uid"]), application::project(new));
-        let joins = !self.state.matching_freezes(uid, &labels.unwrap_or_default(), project).is_empty();
-        self.on_override_of_freezes(&key.name, project, joins)
+        let joins = self.state.matching_freezes(uid, &labels.unwrap_or_default(), project);
+        self.on_override_of_freezes(&key.name, project, &joins)
     }
 
     /// Requires `override` in the Application's project, and in those that it had when it was frozen. Moving it to a project
-    /// with fewer restrictions therefore does not help. `joins` is whether the write makes it match a freeze.
-    fn on_override_of_freezes(&self, name: &NamespacedName, project: &str, joins: bool) -> Permission {
+    /// with fewer restrictions therefore does not help. `joins` are the freezes that it matches after the write.
+    fn on_override_of_freezes(&self, name: &NamespacedName, project: &str, joins: &[&String]) -> Permission {
         let frozen = self.state.frozen(name);
-        if frozen.is_none() && !joins {
+        if frozen.is_none() && joins.is_empty() {
             return Permission::NONE;
         }
         let earlier = frozen.into_iter().flat_map(|frozen| frozen.freezes.values()).map(String::as_str);
@@ -126,7 +133,21 @@ impl Authorizer<'_> {
             Some(_) => self.state.freeze_message(name),
             None => "the Application would be frozen; see `windlass freeze list`".to_owned(),
         };
-        Permission::All(projects.into_iter().map(|project| self.on_override(project, name)).collect()).because(why)
+        let ids = frozen.into_iter().flat_map(|frozen| frozen.freezes.keys()).chain(joins.iter().copied());
+        let reaches = ids.filter_map(|id| Some(&self.state.freeze(id)?.reach));
+        let authors = reaches.filter(|reach| reach.applications.contains(BINDING)).map(|it| self.on_freeze_reach(it));
+        let own = projects.into_iter().map(|project| self.on_override(project, name));
+        Permission::All(own.chain(authors).collect()).because(why)
+    }
+
+    /// Requires `override` in all existing projects in which the author of a freeze had it.
+    fn on_freeze_reach(&self, reach: &FreezeReach) -> Permission {
+        if reach.is_everywhere {
+            return Permission::Everywhere(Resource::Applications, OVERRIDE);
+        }
+        let projects = reach.projects.iter().filter(|project| self.policy.projects.contains_key(*project));
+        Permission::All(projects.map(|project| Permission::WholeProject(OVERRIDE, project.clone())).collect())
+            .concealed("applications, override, in every project in which the author of the freeze had it")
     }
 
     fn on_override(&self, project: &str, name: &NamespacedName) -> Permission {

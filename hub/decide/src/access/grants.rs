@@ -181,7 +181,7 @@ impl ParentGrants {
             ProjectGrant::Annotation(annotation, pattern) => listed(annotation).any(|own| covers(own, pattern)),
             ProjectGrant::Namespace(pattern) => self.at_hub.as_ref().is_some_and(|own| {
                 if is_literal(pattern) {
-                    return own.permits_namespace(pattern);
+                    return own.permits_namespace(pattern) || own.hub_namespace() == Some(pattern.as_str());
                 }
                 own.namespaces.iter().any(|own| covers(own, pattern))
                     && !own.namespaces.iter().any(|own| own.starts_with('!'))

@@ -80,11 +80,11 @@ impl Resource {
             Self::Exec => &["create"],
             Self::Extensions => &["invoke"],
             Self::GpgKeys => &["get", "create", "delete"],
+            Self::Projects => &["get", "create", "update", "delete", "update/"],
             Self::ApplicationSets
             | Self::Certificates
             | Self::Clusters
             | Self::Namespaces
-            | Self::Projects
             | Self::Repositories
             | Self::WriteRepositories => &["get", "create", "update", "delete"],
         }
@@ -190,6 +190,8 @@ pub enum Permission {
     Prefixed(Resource, &'static str, String),
     /// The action is allowed on every object, including future ones.
     Everywhere(Resource, &'static str),
+    /// The action is allowed on every Application of this project, including future ones.
+    WholeProject(&'static str, String),
     /// The principal is a parent whose project has this grant.
     Granted(ProjectGrant),
     All(Vec<Self>),
@@ -208,6 +210,20 @@ impl Permission {
     #[must_use]
     pub fn to(resource: Resource, action: &str, object: impl Into<String>) -> Self {
         Self::Need(Need::new(resource, action, object))
+    }
+
+    /// Returns the permission to change only one `part` of a project. A wildcard grants it, so a policy that denies
+    /// `update` must deny it too.
+    #[must_use]
+    pub fn to_update_part(project: &str, part: &str) -> Self {
+        let whole = Need::new(Resource::Projects, "update", project);
+        let own = Self::to(Resource::Projects, &format!("update/{part}"), project);
+        Self::Need(whole.clone()).or(own.and(Self::NotDenied(whole)))
+    }
+
+    #[must_use]
+    pub fn to_manage_tokens(project: &str, role: &str) -> Self {
+        Self::to_update_part(project, &format!("tokens/{role}"))
     }
 
     #[must_use]

@@ -8,7 +8,7 @@ use windlass_hub_core::{ObjectKey, State, audit::POLICY_CONFIG_MAP};
 use windlass_model::{
     ids::StateRevision,
     manifest,
-    resource::{AppProjectSpec, CONTROL_NAMESPACE, Kind, SETTINGS_CONFIG_MAP},
+    resource::{AppProjectSpec, CONTROL_NAMESPACE, Kind, SETTINGS_CONFIG_MAP, is_tenant},
 };
 
 use super::{
@@ -17,6 +17,9 @@ use super::{
     pattern::{MatchMode, Pattern},
 };
 use crate::projects::is_app_namespace_permitted;
+
+/// The role of a tenant's project whose members manage the tenant's hub namespace.
+pub const OWNER_ROLE: &str = "owner";
 
 #[derive(Debug, Default)]
 pub struct Policy {
@@ -180,6 +183,14 @@ impl Policy {
                     self.problems.push((key, format!("spec.roles[{place}].policies[{index}]: {problem}")));
                 }
             }
+        }
+        if is_tenant(project) {
+            // A namespace belongs to no project, so the lines of a project's role cannot grant it.
+            let owner = format!("proj:{name}:{OWNER_ROLE}");
+            let rule = allow(vec![Resource::Namespaces], Pattern::anything());
+            self.common.add(&owner, PolicyRule { object: Pattern::word(name), ..rule });
+            let members = lines.roles.iter().filter(|(_, roles)| roles.contains(&owner));
+            members.for_each(|(member, _)| self.common.join(member, &owner));
         }
         self.projects.insert(name.to_owned(), Project { spec, lines });
     }

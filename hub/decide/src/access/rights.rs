@@ -125,6 +125,7 @@ impl Rights {
             | Permission::NotDenied(_)
             | Permission::Somewhere(..)
             | Permission::Prefixed(..)
+            | Permission::WholeProject(..)
             | Permission::Everywhere(..) => None,
         }
     }
@@ -200,6 +201,7 @@ impl Rights {
                     self.extent(resource.project_of(prefix), *resource, action, prefix) != MatchExtent::None
                 }
                 Permission::Everywhere(resource, action) => self.everywhere(*resource, action),
+                Permission::WholeProject(action, project) => self.allow_in_project(action, project),
                 Permission::Granted(grant) => self.given.delegate.as_ref().is_some_and(|it| it.has(grant)),
                 Permission::All(all) => all.iter().all(|one| self.have(one)),
                 Permission::Any(any) => any.iter().any(|one| self.have(one)),
@@ -232,6 +234,7 @@ impl Rights {
                 format!("{}, {action}", resource.name())
             }
             Permission::Everywhere(resource, action) => format!("{}, {action}, *", resource.name()),
+            Permission::WholeProject(action, project) => format!("applications, {action}, {project}/*"),
             Permission::All(parts) | Permission::Any(parts) => {
                 parts.iter().find_map(|one| self.missing_permission(one)).unwrap_or_default()
             }

@@ -12,7 +12,8 @@ use windlass_model::{
     application, application_status, manifest,
     repository_settings::certificates::TLS_CERTS_CONFIG_MAP,
     resource::{
-        CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, DECISION_ANNOTATION, Decision, Kind, SETTINGS_CONFIG_MAP,
+        CHECK_ENDPOINTS_ANNOTATION, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, DECISION_ANNOTATION, Decision,
+        Kind, SETTINGS_CONFIG_MAP, TENANT_ANNOTATION,
     },
     sops::GroupMembership,
 };
@@ -59,6 +60,10 @@ impl Authorizer<'_> {
     pub(super) fn on_creation(&self, key: &ObjectKey, new: &Value) -> Permission {
         let own = self.on(Verb::Create, key, new);
         let own = if key.kind == Kind::RolloutPolicy { own.or(self.on_new_policy(key)) } else { own };
+        let own = match self.creation_advice(key, new) {
+            Some(advice) => own.because(advice),
+            None => own,
+        };
         let mut all = vec![own, self.on_place(key, new), self.on_reach(key, &Value::Null, new)];
         if key.kind == Kind::Application && new.get("operation").is_some_and(Value::is_object) {
             let mut made = new.clone();
@@ -67,6 +72,29 @@ impl Authorizer<'_> {
             all.push(self.on_frozen_write(key, &Value::Null, new));
         }
         Permission::All(all)
+    }
+
+    /// Returns what a tenant has probably left out if it may not create an object.
+    fn creation_advice(&self, key: &ObjectKey, new: &Value) -> Option<String> {
+        let is_control = key.name.namespace == self.state.control_namespace();
+        let project = match key.kind {
+            Kind::Cluster => json::text(new, &["spec", "project"]).to_owned(),
+            Kind::Secret if is_control && !json::text(new, &["stringData", "url"]).is_empty() => {
+                json::text(new, &["stringData", "project"]).to_owned()
+            }
+            Kind::Application | Kind::ApplicationSet if is_control => {
+                let project = if key.kind == Kind::Application {
+                    application::project(new).to_owned()
+                } else {
+                    sets::projects(new).pop()?
+                };
+                return crate::projects::is_tenant(self.state, &project).then(|| {
+                    format!("the objects of this tenant belong in the namespace {project}: pass -n {project}")
+                });
+            }
+            _ => return None,
+        };
+        project.is_empty().then(|| "it would belong to no project: to add it to yours, pass --project".to_owned())
     }
 
     pub(super) fn on_change(&self, key: &ObjectKey, part: Part, old: &Value, new: &Value) -> Permission {
@@ -109,6 +137,9 @@ impl Authorizer<'_> {
             }
             (_, ["metadata", "finalizers"]) => {
                 Some(self.on(Verb::Update, key, old).or(self.on(Verb::Delete, key, old)))
+            }
+            (Kind::AppProject, ["spec", "syncWindows"]) if key.name.namespace == self.state.control_namespace() => {
+                Some(Permission::to_update_part(&key.name.name, "windows"))
             }
             (Kind::Application, _) => self.on_application_field(key, change, old, new),
             (Kind::ApplicationSet, ["metadata", "annotations", sets::REFRESH_ANNOTATION]) => {
@@ -198,7 +229,9 @@ impl Authorizer<'_> {
             ));
         }
         all.extend([on_grants(old, new), self.on_tracking(old, new)]);
-        for annotation in [CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION] {
+        for annotation in
+            [CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, TENANT_ANNOTATION, CHECK_ENDPOINTS_ANNOTATION]
+        {
             if manifest::annotation(old, annotation) != manifest::annotation(new, annotation) {
                 all.push(
                     Permission::administrators().because(format!("the write changes the annotation {annotation}")),

@@ -265,7 +265,8 @@ impl Applications {
             change,
             in_cluster,
         };
-        if self.by_hub.contains(name) {
+        // A tenant without a destination in the hub's cluster must not render that cluster's values.
+        if self.by_hub.contains(name) || render.change.policy.permitted.namespaces.is_empty() {
             // The hub keeps syncing it even if no child is left in Git, because the last child must be pruned.
             render.by_hub();
         }
@@ -280,7 +281,8 @@ impl Applications {
     /// Returns whether an Application still has the permissions with which an earlier change was computed.
     #[must_use]
     pub fn still_permits(&self, record: &ObjectRecord, change: &TargetChange) -> bool {
-        let has_same = |render: &RenderableApplication| render.change.policy.permitted == change.policy.permitted;
+        let has_same =
+            |render: &RenderableApplication| render.change.policy.permitted.has_same_rules(&change.policy.permitted);
         change.cluster.is_none()
             || matches!(self.prepare(&change.application, record), PreparedApplication::Render(it) if has_same(&it))
     }
@@ -532,6 +534,10 @@ pub fn with_sources(record: &ObjectRecord, sync: &SyncOperation) -> Option<Objec
 /// cause no Raft entries.
 #[must_use]
 pub fn change_to_propose(state: &State, record: &ObjectRecord, mut change: TargetChange) -> Option<PlannedChange> {
+    let stored = state.assignment(&change.application);
+    if let Some(stored) = stored.filter(|it| it.uid == change.uid && Some(&it.cluster) == change.cluster.as_ref()) {
+        change.policy.permitted.keep_tracked_namespaces(&stored.policy.permitted);
+    }
     if let Some(message) = crate::rollouts::oversized_rules_message(state, &change) {
         change = TargetChange { cluster: None, target: None, conditions: vec![invalid(message)], ..change };
     }

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use windlass_formats::{json, yaml};
 use windlass_hub_core::state::{ObjectRecord, State};
-use windlass_model::resource::{Kind, LabelSelector};
+use windlass_model::resource::{Kind, LabelSelector, TENANT_ANNOTATION, is_tenant};
 
 /// The key of `argocd-cm` that lists the global projects.
 pub(crate) const GLOBAL_PROJECTS: &str = "globalProjects";
@@ -80,6 +80,11 @@ impl GlobalProjects {
                     json::set(&mut spec, &[field], Value::Array(all));
                 }
             }
+        }
+        // Only an administrator can write the annotation, so a field of the spec must not stand in for it.
+        json::remove(&mut spec, &[TENANT_ANNOTATION]);
+        if is_tenant(project) {
+            json::set(&mut spec, &[TENANT_ANNOTATION], Value::Bool(true));
         }
         spec
     }

@@ -150,12 +150,18 @@ impl ProjectAccess {
         let scope = known.map(scope_of).or_else(|| manifest::scope(group, &object.kind));
         let scope = scope.unwrap_or_else(|| scope_of(object));
         let project = || self.permitted.project.clone();
+        if self.permitted.hub_namespace().is_some() && self.permitted.check_object(object, scope).is_ok() {
+            return Ok(());
+        }
         if !object.kind.is_empty() && !self.permitted.permits_kind(group, &object.kind, scope) {
             return Err(NotPermitted::Kind { group: group.clone(), kind: object.kind.clone(), project: project() });
         }
         let has_namespace = scope == Scope::Namespaced && !object.namespace.is_empty();
         if has_namespace && !self.permitted.permits_namespace(&object.namespace) {
             return Err(NotPermitted::Namespace { namespace: object.namespace.clone(), project: project() });
+        }
+        if scope == Scope::Cluster && !object.kind.is_empty() && !object.name.is_empty() {
+            return self.permitted.check_object(&ResourceKey { group: group.clone(), ..object.clone() }, scope);
         }
         Ok(())
     }

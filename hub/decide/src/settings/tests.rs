@@ -183,6 +183,7 @@ fn unimplemented_spec_fields_are_reported() {
         permit_only_project_scoped_clusters: _,
         destination_service_accounts: _,
         signature_keys: _,
+        is_tenant: _,
     } = AppProjectSpec::default();
     let ApplicationSpec {
         project: _,

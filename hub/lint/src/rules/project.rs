@@ -224,7 +224,9 @@ fn kinds(
     let (mut seen, destination) = (BTreeSet::new(), &application.spec.destination.namespace);
     for (key, _, source) in application.objects() {
         let resource = [&key.group, &key.kind, &key.namespace].map(String::as_str);
-        let Some(denied) = resource_denial(permitted, destination, resource) else { continue };
+        let is_global = manifest::scope(&key.group, &key.kind) == Some(Scope::Cluster);
+        let by_name = || permitted.check_object(&key, Scope::Cluster).err().filter(|_| is_global);
+        let Some(denied) = resource_denial(permitted, destination, resource).or_else(by_name) else { continue };
         let is_kind = matches!(denied, NotPermitted::Kind { .. });
         // `denials` has already reported a denied destination namespace.
         if (!is_kind && is_denied && key.namespace == *destination) || !seen.insert(denied.to_string()) {

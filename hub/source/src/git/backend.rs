@@ -114,6 +114,12 @@ impl Backend {
         if self.config.local == LocalAccess::Refused && matches!(remote.location, RepositoryLocation::Local(_)) {
             return Err(SourceError::LocalRefused { repository: remote.label });
         }
+        if let RepositoryLocation::Local(path) = &remote.location
+            && self.config.private_directories.iter().any(|directory| is_inside(path, directory))
+        {
+            let reason = "it is in the hub's data directory: move the repository out of it".to_owned();
+            return Err(SourceError::Url { repository: remote.label, reason });
+        }
         Ok(remote)
     }
 
@@ -312,4 +318,10 @@ impl Backend {
     fn is_local(&self, remote: &Remote) -> bool {
         matches!(remote.location, RepositoryLocation::Local(_))
     }
+}
+
+/// Returns whether a path leads into a directory, also through links. A missing path counts as its nearest parent.
+fn is_inside(path: &std::path::Path, directory: &std::path::Path) -> bool {
+    let real = path.ancestors().find_map(|part| part.canonicalize().ok());
+    real.zip(directory.canonicalize().ok()).is_some_and(|(real, directory)| real.starts_with(directory))
 }

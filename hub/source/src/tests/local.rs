@@ -225,3 +225,19 @@ async fn a_new_commit_wakes_the_pollers_of_other_spellings() {
     assert_eq!(sources.refresh(&work.local().url, Some("refs/heads/other")).await, 1);
     until(&mut branch, |state| state.commit.as_ref() == Some(&second)).await;
 }
+
+#[tokio::test]
+async fn no_path_leads_into_a_private_directory() {
+    let (work, data, links) = (Work::new(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let copy = data.path().join("copy");
+    work.git(&["clone", "-q", "--bare", ".", copy.to_str().unwrap()]);
+    symlink(data.path(), links.path().join("link")).unwrap();
+    let sources = start_in(SourceConfig { private_directories: vec![data.path().to_owned()], ..config(data.path()) });
+    for path in [copy, links.path().join("link/copy"), data.path().join("missing")] {
+        for url in [path.display().to_string(), format!("file://{}", path.display())] {
+            let error = sources.resolve(&Repository::new(&url), "main").await.unwrap_err();
+            assert!(error.to_string().contains("data directory"), "{url}: {error}");
+        }
+    }
+    assert!(sources.resolve(&work.local(), "main").await.is_ok());
+}

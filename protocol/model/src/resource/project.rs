@@ -1,30 +1,21 @@
 //! `argoproj.io/v1alpha1` AppProject.
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_formats::json::Json;
 
 use super::Destination;
-use crate::permitted::KindPattern;
+use crate::permitted::{ClusterResourcePattern, KindPattern};
 
-/// Returns whether the `name` of an entry in a list of cluster-scoped kinds limits that entry to some resources.
+/// The annotation whose value `"true"` gives an AppProject the hub namespace with its own name.
+pub const TENANT_ANNOTATION: &str = "windlass.io/tenant";
+/// The annotation with the endpoints that a project's own RolloutPolicies may query.
+pub const CHECK_ENDPOINTS_ANNOTATION: &str = "windlass.io/check-endpoints";
+
+/// Returns whether an AppProject, or the manifest of its hub Namespace, is that of a tenant.
 #[must_use]
-pub fn limits_names(name: &Value) -> bool {
-    name.as_str().is_some_and(|name| !["", "*"].contains(&name))
-}
-
-/// Reads allowed kinds. Permissions apply to whole kinds, so an entry for some names would allow all of them.
-fn without_named_entries<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<KindPattern>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(expecting = "struct KindPattern")]
-    struct Entry {
-        group: String,
-        kind: String,
-        #[serde(default)]
-        name: Value,
-    }
-    let entries = Vec::<Entry>::deserialize(deserializer)?.into_iter().filter(|entry| !limits_names(&entry.name));
-    Ok(entries.map(|Entry { group, kind, .. }| KindPattern { group, kind }).collect())
+pub fn is_tenant(object: &Value) -> bool {
+    crate::manifest::annotation(object, TENANT_ANNOTATION) == Some("true")
 }
 
 /// `spec` of an AppProject.
@@ -38,12 +29,12 @@ pub struct AppProjectSpec {
     pub source_repos: Vec<String>,
     /// Glob patterns for the permitted destinations. A leading `!` denies.
     pub destinations: Vec<Destination>,
-    /// Cluster-scoped kinds that are allowed; none when empty. An entry that is limited to some names is left out.
-    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "without_named_entries")]
-    pub cluster_resource_whitelist: Vec<KindPattern>,
+    /// Cluster-scoped kinds that are allowed; none when empty.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cluster_resource_whitelist: Vec<ClusterResourcePattern>,
     /// Cluster-scoped kinds that are denied.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub cluster_resource_blacklist: Vec<KindPattern>,
+    pub cluster_resource_blacklist: Vec<ClusterResourcePattern>,
     /// Namespaced kinds that are allowed; all when unset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace_resource_whitelist: Option<Vec<KindPattern>>,
@@ -70,6 +61,9 @@ pub struct AppProjectSpec {
     /// Keys that commits must be signed with.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub signature_keys: Vec<Json>,
+    /// Whether the project has [`TENANT_ANNOTATION`]. The hub sets this when it computes the effective spec.
+    #[serde(rename = "windlass.io/tenant", skip_serializing_if = "std::ops::Not::not")]
+    pub is_tenant: bool,
 }
 
 /// An entry of an AppProject's `spec.syncWindows`.
@@ -106,7 +100,7 @@ impl AppProjectSpec {
         Self {
             source_repos: vec![any()],
             destinations: vec![Destination { server: any(), name: String::new(), namespace: any() }],
-            cluster_resource_whitelist: vec![KindPattern { group: any(), kind: any() }],
+            cluster_resource_whitelist: vec![ClusterResourcePattern { group: any(), kind: any(), name: String::new() }],
             ..Self::default()
         }
     }

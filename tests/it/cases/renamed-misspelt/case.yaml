@@ -26,5 +26,10 @@ steps:
 - windlass: [app, sync, renamed-misspelt, --approve-prune, --async]
 - expect:
   - {get: deployment/checkout, is: ""}
+  - {get: application/renamed-misspelt, path: '.status.blockers[*].reason', contains: ReplacedClaim}
+  - {get: application/renamed-misspelt, path: .operation, is: ""}
+  - {get: persistentvolumeclaim/ledger, path: .metadata.uid, is: $claim}
+- windlass: [app, sync, renamed-misspelt, --prune, --approve-prune, --resource, ':PersistentVolumeClaim:renamed-misspelt/ledger', --async]
+- expect:
   - {get: persistentvolumeclaim/ledger, is: ""}
   - {get: persistentvolumeclaim/ledger2, is: ledger2}

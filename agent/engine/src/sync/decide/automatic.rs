@@ -115,7 +115,8 @@ impl Decider<'_> {
         let is_writable = |key: &ResourceKey| {
             comparison.placed.items.get(key).is_none_or(|item| {
                 let live = self.cache.get(key).map(|live| &live.object);
-                item.denied.is_none() && !self.inputs.restores_kept_value(bundle.digest, key, &item.manifest, live)
+                self.cache.denial(item).is_none()
+                    && !self.inputs.restores_kept_value(bundle.digest, key, &item.manifest, live)
             })
         };
         let drifted = comparison

@@ -120,7 +120,7 @@ impl TaskPlanner<'_> {
             let was_changed = self.changes.contains(key);
             task.changes = !synced || was_changed;
             task.affects_result = was_changed || (!synced && !verdict.differs_only_in_tracking());
-            deny_task(&mut task, item.denied.as_deref());
+            deny_task(&mut task, self.cache.denial(item));
             if let ResourceComparison::Unknown(UnknownReason::IgnoreFailed, message) = verdict {
                 // Without the jq result, the apply could overwrite fields that must be ignored.
                 deny_task(&mut task, Some(message));

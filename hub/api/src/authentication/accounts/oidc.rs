@@ -5,6 +5,7 @@
 //! provider's refresh tokens. Times are Unix seconds.
 
 mod config;
+mod consent;
 mod exchange;
 mod groups;
 mod http;
@@ -26,7 +27,10 @@ use windlass_formats::{json, percent};
 use windlass_source::Addresses;
 
 pub(crate) use self::config::{DEX_PATH, OidcConfig};
-use self::http::{Http, unavailable};
+use self::{
+    consent::{ConsentNeed, OfflineRequest},
+    http::{Http, unavailable},
+};
 use super::jwt::Jwt;
 
 /// How long the provider's metadata and signing keys are cached. A withdrawn key is still accepted for this long.
@@ -67,6 +71,7 @@ pub(crate) struct Provider {
     asking: tokio::sync::Mutex<Option<(Instant, OidcError)>>,
     /// The HTTP client for the requests that are forwarded to Dex.
     dex_client: OnceLock<Result<Http, OidcError>>,
+    consent: Mutex<ConsentNeed>,
 }
 
 struct ProviderDiscovery {
@@ -102,6 +107,8 @@ pub(crate) struct Flow {
     redirect: RedirectUrl,
     nonce: String,
     verifier: String,
+    #[serde(default)]
+    offline: OfflineRequest,
 }
 
 /// The claims and tokens that the identity provider issued for a user.
@@ -114,12 +121,23 @@ pub(crate) struct Grant {
     refresh_token: Option<RefreshToken>,
     pub(super) confirmed_at: u64,
     pub(super) refresh_at: u64,
+    /// Whether another sign-in, with the user's consent, may yield the refresh token that this grant lacks.
+    #[serde(skip)]
+    pub(super) needs_consent: bool,
 }
 
 impl Grant {
     fn new(claims: Value, frontend: Frontend, now: u64) -> Self {
         let refresh_at = (now + REFRESH_SECONDS).min(time(&claims, "exp").saturating_sub(SKEW_SECONDS));
-        Self { claims, frontend, id_token: None, refresh_token: None, confirmed_at: now, refresh_at }
+        Self {
+            claims,
+            frontend,
+            id_token: None,
+            refresh_token: None,
+            confirmed_at: now,
+            refresh_at,
+            needs_consent: false,
+        }
     }
 
     /// Returns the time at which the grant expires, or `None` if it has a refresh token.
@@ -137,6 +155,7 @@ impl Provider {
             known: Mutex::default(),
             asking: tokio::sync::Mutex::default(),
             dex_client: OnceLock::new(),
+            consent: Mutex::default(),
         }
     }
 
@@ -164,7 +183,13 @@ impl Provider {
 
     /// Starts an authorization code flow. Returns the provider URL to send the user to, and the state for finishing the
     /// flow. The provider sends the user back to `redirect`.
-    pub(crate) async fn begin(&self, frontend: Frontend, redirect: String) -> Result<(String, Flow), OidcError> {
+    /// `is_repeated` is whether the previous attempt needed consent.
+    pub(crate) async fn begin(
+        &self,
+        frontend: Frontend,
+        redirect: String,
+        is_repeated: bool,
+    ) -> Result<(String, Flow), OidcError> {
         let wrong =
             |_| OidcError::Settings("argocd-cm: url must be the hub's address, starting with https://".to_owned());
         let redirect = RedirectUrl::new(redirect).map_err(wrong)?;
@@ -177,6 +202,10 @@ impl Provider {
         if self.config.adds_offline_access && offered.any(|scope| scope.as_str() == OFFLINE) {
             scopes.push(OFFLINE);
         }
+        let offline = match scopes.contains(&OFFLINE) {
+            true => self.consent.lock().unwrap_or_else(PoisonError::into_inner).request(is_repeated),
+            false => OfflineRequest::None,
+        };
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let nonce = || Nonce::new(format!("{NONCE_PREFIX}{}", Nonce::new_random().secret()));
         let mut request = client
@@ -186,6 +215,9 @@ impl Provider {
         if let Some(claims) = &self.config.claims {
             request = request.add_extra_param("claims", json!({"id_token": claims}).to_string());
         }
+        if offline == OfflineRequest::WithConsent {
+            request = request.add_extra_param("prompt", "consent");
+        }
         if let Some(hint) = &self.config.domain_hint {
             request = request.add_extra_param("domain_hint", hint.as_str());
         }
@@ -194,7 +226,7 @@ impl Provider {
             return Err(OidcError::Unavailable("the provider's authorization_endpoint does not use HTTPS".to_owned()));
         }
         let (state, nonce, verifier) = (state.into_secret(), nonce.secret().clone(), verifier.into_secret());
-        Ok((url.into(), Flow { frontend, state, redirect, nonce, verifier }))
+        Ok((url.into(), Flow { frontend, state, redirect, nonce, verifier, offline }))
     }
 
     /// Exchanges an authorization code for tokens and verifies the ID token.
@@ -214,7 +246,9 @@ impl Provider {
         }
         groups::complete(&self.config, &discovered, tokens.access.as_deref(), &mut claims).await?;
         let refresh_token = tokens.refresh.map(RefreshToken::new);
-        Ok(Grant { id_token: Some(id_token), refresh_token, ..Grant::new(claims, flow.frontend, now) })
+        let needs_consent =
+            self.consent.lock().unwrap_or_else(PoisonError::into_inner).learn(flow.offline, refresh_token.is_some());
+        Ok(Grant { id_token: Some(id_token), refresh_token, needs_consent, ..Grant::new(claims, flow.frontend, now) })
     }
 
     pub(super) async fn refresh(&self, old: &Grant, now: u64) -> Result<Grant, OidcError> {

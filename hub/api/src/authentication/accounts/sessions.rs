@@ -67,6 +67,20 @@ impl VerifiedCredential {
         let (identity, expires_at) = (provider.identity(&grant)?, grant.ends_at());
         Some(Self { identity, expires_at, basis: SessionCredential::Provider(Box::new(grant)) })
     }
+
+    pub(crate) fn needs_consent(&self) -> bool {
+        matches!(&self.basis, SessionCredential::Provider(grant) if grant.needs_consent)
+    }
+
+    /// Returns how long a removed user keeps access, if the identity provider has issued no refresh token.
+    pub(crate) fn renewal_warning(&self, now: u64) -> Option<String> {
+        let end = self.expires_at.filter(|_| matches!(self.basis, SessionCredential::Provider(_)))?;
+        Some(format!(
+            "the identity provider issued no refresh token, so a user who is removed there keeps access for up to {} \
+             minutes, and the session then ends: allow the scope offline_access for this client",
+            end.saturating_sub(now).div_ceil(60)
+        ))
+    }
 }
 
 impl Session {

@@ -86,3 +86,25 @@ async fn a_freeze_that_has_lost_its_applications_stays_hidden_from_other_tenants
         assert_eq!(hub.sees(FREEZES).await.len(), visible, "{author}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ending_or_overriding_a_freeze_needs_the_reach_of_its_author() {
+    let (hub, shop) = (Hub::shared(OWNER).await, json!({"reason": "incident", "project": "shop"}));
+    let (sync, dry_run) = (json!({"operation": {"sync": {}}}), format!("{SHOP}?dryRun=All"));
+    let freeze = hub.create(FREEZES, &shop).await;
+    hub.refuses("DELETE", &path_of(&freeze), &Value::Null, "override").await;
+    hub.refuses("PATCH", &dry_run, &sync, "frozen by admin").await;
+    hub.grant(&["applications, *, */*"]).await;
+    hub.allows("DELETE", &path_of(&freeze), &Value::Null).await;
+
+    let both = ["applications, *, shop/*", "applications, *, bank/*"];
+    hub.grant(&both).await;
+    let freeze = hub.allows("POST", FREEZES, &shop).await;
+    assert_eq!(frozen(&hub).await, json!(["argocd/shop", "shop/web"]));
+    hub.grant(OWNER).await;
+    hub.refuses("DELETE", &path_of(&freeze), &Value::Null, "override").await;
+    hub.refuses("PATCH", &dry_run, &sync, "author of the freeze").await;
+    hub.grant(&both).await;
+    hub.allows("PATCH", &dry_run, &sync).await;
+    hub.allows("DELETE", &path_of(&freeze), &Value::Null).await;
+}

@@ -4,21 +4,14 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_model::{manifest, resource::Kind};
+use windlass_model::manifest;
 
-use super::GROUP_LABEL;
-use crate::{
-    client::{Client, Query},
-    command::hub::STATUS,
-    output::Output,
-};
+use crate::{client::Client, command::hub::STATUS, output::Output};
 
 /// The party that vouches for the members that get a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Voucher {
     Hub,
-    /// The hub, for a key file that is ahead of it. That may be due to a revert, so connected members are no evidence.
-    LaggingHub,
     User,
 }
 
@@ -27,7 +20,6 @@ impl Voucher {
     pub(super) const fn query(self) -> &'static str {
         match self {
             Self::Hub => "",
-            Self::LaggingHub => "?restoredKeys=true",
             Self::User => "?confirmMember=true",
         }
     }
@@ -36,7 +28,7 @@ impl Voucher {
 /// The user's confirmation of the members that get a key.
 #[derive(Args, Debug)]
 pub(crate) struct MemberConfirmation {
-    /// Confirm that these clusters are still members, if the hub cannot verify that after a restart
+    /// Confirm that these clusters are still members, if the hub has key_groups.confirm_after_restart
     #[arg(long, value_name = "CLUSTER", value_delimiter = ',')]
     confirm_members: Vec<String>,
 }
@@ -63,27 +55,6 @@ pub(super) fn unverified_message(group: &str) -> String {
     format!("the hub cannot verify the members of key group {group} since its restart, and may have lost a removal")
 }
 
-/// Returns whether the hub is known to have `key_groups.confirm_after_restart`, with which a removal needs no witness.
-pub(super) async fn is_confirmation_required(client: &Client) -> bool {
-    let status = client.get(STATUS).await.unwrap_or_default();
-    json::at(&status, &["status", "confirmsKeyGroups"]) == Some(&Value::Bool(true))
-}
-
-/// Returns the warning of `windlass proj lint` if the user can see a key group whose removals a revert could undo.
-pub(crate) async fn revert_warning(client: &Client, control: &str) -> Option<String> {
-    let query = Query { selector: Some(GROUP_LABEL.to_owned()) };
-    let records = client.list(Kind::ConfigMap, Some(control), &query).await.ok()?;
-    let groups: Vec<&str> = records.iter().filter_map(|record| manifest::label(record, GROUP_LABEL)).collect();
-    if groups.is_empty() || is_confirmation_required(client).await {
-        return None;
-    }
-    Some(format!(
-        "warning: a reverted data directory of the hub can bring back a removed member of these key groups, unless the hub \
-         configuration has key_groups.confirm_after_restart = true: {}",
-        groups.join(", ")
-    ))
-}
-
 /// The hub's status with its verified groups. Read it before a group's ConfigMap, which a connecting member can change.
 pub(super) struct VerifiedGroups(Value);
 
@@ -92,14 +63,9 @@ impl VerifiedGroups {
         Ok(Self(client.get(&format!("{STATUS}?keyGroups=true")).await?))
     }
 
-    /// Returns whether the hub accepts keys for a group with this voucher. A hub of an earlier Windlass version accepts all.
-    pub(super) fn include(&self, group: &str, voucher: Voucher) -> bool {
-        let field = match voucher {
-            Voucher::Hub => "verifiedKeyGroups",
-            Voucher::LaggingHub => "restorableKeyGroups",
-            Voucher::User => return true,
-        };
-        let groups = json::at(&self.0, &["status", field]).and_then(Value::as_array);
+    /// Returns whether the hub accepts keys for a group without a confirmation. A hub that reports no list accepts all.
+    pub(super) fn include(&self, group: &str) -> bool {
+        let groups = json::at(&self.0, &["status", "verifiedKeyGroups"]).and_then(Value::as_array);
         groups.is_none_or(|groups| groups.iter().any(|it| it.as_str() == Some(group)))
     }
 }
@@ -111,13 +77,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-
-    #[test]
-    fn a_key_file_that_is_ahead_needs_more_than_a_verified_group() {
-        let groups = VerifiedGroups(json!({"status": {"verifiedKeyGroups": ["prod"], "restorableKeyGroups": []}}));
-        assert!(groups.include("prod", Voucher::Hub) && !groups.include("prod", Voucher::LaggingHub));
-        assert!(VerifiedGroups(json!({"status": {}})).include("prod", Voucher::LaggingHub));
-    }
 
     #[test]
     fn a_script_must_name_every_recipient() {

@@ -47,13 +47,30 @@ pub(super) struct Browser {
     sso_launch_browser: bool,
 }
 
-/// Runs the browser login, and returns the request body that the hub exchanges for a session.
-pub(super) async fn authorize(client: &Client, browser: &Browser, output: &mut Output) -> Result<Value> {
+/// Runs the browser login, and returns the hub's response with the session.
+pub(super) async fn log_in(client: &Client, browser: &Browser, output: &mut Output) -> Result<Value> {
     let port = browser.sso_port.unwrap_or(PORT);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
     let listener =
         listener.with_context(|| format!("cannot listen on localhost:{port}: choose another port with --sso-port"))?;
-    let question = json!({"port": listener.local_addr()?.port()});
+    let mut session = attempt(client, (browser, &listener), false, output).await?;
+    if session.get("needsConsent") == Some(&Value::Bool(true)) {
+        output.print_message("the identity provider needs your consent to keep you logged in");
+        session = attempt(client, (browser, &listener), true, output).await?;
+    }
+    if let Some(warning) = session.get("warning").and_then(Value::as_str) {
+        output.print_message(format!("warning: {}", clean(warning)));
+    }
+    Ok(session)
+}
+
+async fn attempt(
+    client: &Client,
+    (browser, listener): (&Browser, &TcpListener),
+    asks_for_consent: bool,
+    output: &mut Output,
+) -> Result<Value> {
+    let question = json!({"port": listener.local_addr()?.port(), "consent": asks_for_consent});
     let begun = client.create("/auth/login", &question).await.map_err(super::sign_in_error)?;
     let [url, state, flow] = ["url", "state", "flow"].map(|field| json::text(&begun, &[field]));
     output.print_message(format!("log in with your browser at\n{}", clean(url)));
@@ -61,14 +78,15 @@ pub(super) async fn authorize(client: &Client, browser: &Browser, output: &mut O
         output.print_message("cannot start a browser: open the URL above manually");
     }
     let late = |_| Failure::new(format!("single sign-on timed out after {} minutes", WAIT_MAX.as_secs() / 60));
-    let query = timeout(WAIT_MAX, callback(&listener, state)).await.map_err(late)??;
+    let query = timeout(WAIT_MAX, callback(listener, state)).await.map_err(late)??;
     let Some(code) = parameter(&query, "code") else {
         let details: Vec<_> =
             ["error", "error_description"].iter().filter_map(|name| parameter(&query, name)).collect();
         let message = format!("the identity provider rejected the login: {}", clean(&details.join(": ")));
         return Err(Failure::new(message).into());
     };
-    Ok(json!({"flow": flow, "state": state, "code": code}))
+    let proof = json!({"flow": flow, "state": state, "code": code});
+    client.create(super::TOKEN_PATH, &proof).await.map_err(super::sign_in_error)
 }
 
 fn launch(url: &str) -> bool {

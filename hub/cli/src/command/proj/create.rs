@@ -6,17 +6,18 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_model::resource::Kind;
+use windlass_model::resource::{CHECK_ENDPOINTS_ANNOTATION, Kind, TENANT_ANNOTATION};
 
 use super::{
     edit::{self, Change},
     options::SpecOptions,
+    tenant::{Tenant, TenantOptions},
 };
 use crate::{
     client::{Client, path},
     failure::Failure,
     manifest::{self, Depth},
-    output::Output,
+    output::{Document, Output},
     patch,
 };
 
@@ -33,6 +34,14 @@ pub(crate) struct Create {
     /// Update the project if it already exists with a different spec
     #[arg(long)]
     upsert: bool,
+    #[command(flatten)]
+    tenant: TenantOptions,
+    /// Print the objects instead of creating them
+    #[arg(long)]
+    dry_run: bool,
+    /// Format of --dry-run [default: yaml]
+    #[arg(short, long, value_enum, requires = "dry_run")]
+    output: Option<Document>,
 }
 
 #[derive(Args, Debug)]
@@ -74,26 +83,63 @@ pub(super) async fn create(client: &Client, options: Create, output: &mut Output
         )
         .into());
     }
-    let address = path(Kind::AppProject, Some(&namespace), Some(&name));
-    let verb = match client.find(&address).await? {
-        None => {
-            client.create(&path(Kind::AppProject, Some(&namespace), None), &wanted).await?;
-            "created"
+    let tenant = Box::pin(Tenant::prepare(client, &options.tenant, &mut wanted)).await?;
+    if options.dry_run {
+        let objects: Vec<Value> = tenant.iter().map(Tenant::namespace).chain([wanted]).collect();
+        print(output, options.output.unwrap_or(Document::Yaml), &objects)?;
+    } else {
+        let verb = Box::pin(store(client, (&namespace, &name), &wanted, options.upsert)).await?;
+        if let Some(tenant) = &tenant {
+            Box::pin(tenant.complete(client)).await?;
         }
-        Some(live) => match patch::three_way(live.get("spec"), spec(&wanted), spec(&live)) {
-            None => "unchanged",
-            Some(_) if !options.upsert => {
-                let message =
-                    format!("project {name} already exists with a different spec: pass --upsert to update it");
-                return Err(Failure::new(message).into());
-            }
-            Some(spec) => {
-                client.patch(&address, &json!({"spec": spec})).await?;
-                "updated"
-            }
-        },
+        output.line(format!("project '{name}' {verb}"))?;
+    }
+    tenant.iter().flat_map(|it| it.advice(options.dry_run)).for_each(|line| output.print_message(line));
+    Ok(())
+}
+
+fn print(output: &mut Output, format: Document, objects: &[Value]) -> Result<()> {
+    match (format, objects) {
+        (_, [only]) => output.document(format, only),
+        (Document::Json, _) => output.document(format, &json!({"apiVersion": "v1", "kind": "List", "items": objects})),
+        (Document::Yaml, _) => objects.iter().try_for_each(|object| {
+            output.line("---")?;
+            output.document(format, object)
+        }),
+    }
+}
+
+/// Creates or updates a project, and returns the verb to print.
+async fn store(
+    client: &Client,
+    (namespace, name): (&str, &str),
+    wanted: &Value,
+    may_update: bool,
+) -> Result<&'static str> {
+    let address = path(Kind::AppProject, Some(namespace), Some(name));
+    let Some(live) = client.find(&address).await? else {
+        client.create(&path(Kind::AppProject, Some(namespace), None), wanted).await?;
+        return Ok("created");
     };
-    output.line(format!("project '{name}' {verb}"))
+    let mut update = json!({});
+    if let Some(spec) = patch::three_way(live.get("spec"), spec(wanted), spec(&live)) {
+        json::set(&mut update, &["spec"], spec);
+    }
+    for annotation in [TENANT_ANNOTATION, CHECK_ENDPOINTS_ANNOTATION] {
+        let field = ["metadata", "annotations", annotation];
+        if let Some(value) = json::at(wanted, &field).filter(|value| Some(*value) != json::at(&live, &field)) {
+            json::set(&mut update, &field, value.clone());
+        }
+    }
+    if update == json!({}) {
+        return Ok("unchanged");
+    }
+    if !may_update {
+        let message = format!("project {name} already exists with a different spec: pass --upsert to update it");
+        return Err(Failure::new(message).into());
+    }
+    client.patch(&address, &update).await?;
+    Ok("updated")
 }
 
 pub(super) async fn set(client: &Client, options: Set, output: &mut Output) -> Result<()> {

@@ -9,7 +9,12 @@ use windlass_generate::GenerateError;
 use windlass_hub_core::app_of_apps::{
     Author, KEPT_SETTINGS, PARENT_ANNOTATION, PARENT_PROJECT_ANNOTATION, binding, patterns,
 };
-use windlass_model::{application, ids::NamespacedName, manifest};
+use windlass_model::{
+    application,
+    ids::NamespacedName,
+    manifest,
+    resource::{AppProjectSpec, CHECK_ENDPOINTS_ANNOTATION},
+};
 
 use crate::view;
 
@@ -27,6 +32,20 @@ pub(super) fn warnings(project: &Value, sources: &[String]) -> Vec<String> {
         (!kept.is_empty(), format!("can still change these settings of the hub: {kept}; to end that, run `windlass proj untrust {name}`")),
     ];
     all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| format!("warning: project {name} {text}")).collect()
+}
+
+/// Returns a warning if a project can have its own RolloutPolicies, whose checks may query any endpoint of a shared cluster.
+pub(super) fn of_checks(project: &Value, spec: &AppProjectSpec) -> Option<String> {
+    let (name, namespace) = (manifest::name(project), manifest::namespace(project));
+    let is_shared = !spec.destinations.is_empty() && !spec.permit_only_project_scoped_clusters;
+    let is_open = manifest::annotation(project, CHECK_ENDPOINTS_ANNOTATION).is_none();
+    (is_shared && is_open && !spec.source_namespaces.is_empty()).then(|| {
+        format!(
+            "warning: the RolloutPolicies of project {name} can query every endpoint of a shared cluster, and read the metrics \
+             of other tenants; to limit that, run `kubectl annotate appproject {name} -n {namespace} \
+             {CHECK_ENDPOINTS_ANNOTATION}=ENDPOINT`"
+        )
+    })
 }
 
 /// Returns whether the host of a repository pattern is any host, `localhost` or a private address.

@@ -16,7 +16,7 @@ use windlass_model::{
     application,
     application_status::ApplicationStatus,
     ids::NamespacedName,
-    manifest::{self, Scope},
+    manifest::{self, ResourceKey, Scope},
     older_peers::{ConditionCause, OperationFailure},
     resource::{AppProjectSpec, ApplicationSpec, Kind, Typed, parse},
     status::conditions,
@@ -25,7 +25,6 @@ use windlass_model::{
 use super::exposure;
 use crate::{
     client::{Client, Query, path},
-    command::key_group::revert_warning,
     failure::Failure,
     manifest::Depth,
     output::{Document, Output, Table},
@@ -87,9 +86,6 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
         found.extend(denied.map(|(set, message)| [name.to_owned(), set, message]));
         print_warnings((project, &spec), &applications, control, output);
     }
-    if let Some(warning) = Box::pin(revert_warning(client, control)).await {
-        output.print_message(warning);
-    }
     if let Some(format) = options.output {
         let items =
             found.iter().map(|[project, app, rule]| json!({"project": project, "application": app, "message": rule}));
@@ -112,9 +108,11 @@ fn print_warnings(
 ) {
     let name = manifest::name(project);
     let at_hub = projects::permitted(name, spec, &ResolvedDestination::in_cluster());
+    let anywhere = projects::permitted(name, spec, &ResolvedDestination::default());
+    let permits_namespaces = anywhere.permits_kind("", "Namespace", Scope::Cluster);
     // Only a sync can tell whether the namespace already exists, so this is a warning.
     let new = applications.iter().filter(|app| application::project(app) == name && is_to_create_namespace(app));
-    for app in new.take_while(|_| at_hub.check("", "Namespace", Scope::Cluster, "").is_err()) {
+    for app in new.take_while(|_| !permits_namespaces) {
         let app = view::qualified(app);
         output.print_message(format!(
             "warning: project {name} does not allow Namespace resources, so CreateNamespace=true in \
@@ -127,7 +125,8 @@ fn print_warnings(
              to this project only to administrators"
         ));
     }
-    for warning in exposure::warnings(project, &spec.source_repos) {
+    for warning in exposure::warnings(project, &spec.source_repos).into_iter().chain(exposure::of_checks(project, spec))
+    {
         output.print_message(warning);
     }
 }
@@ -190,9 +189,9 @@ fn denials(admission: &Admission, app: &Value, has_clusters: bool) -> Result<BTr
         return Ok(denials.into_iter().map(|denial| denial.message).chain(reported).chain(refused).collect());
     }
     let kinds = ApplicationStatus::of(app).resources().iter().filter_map(|resource| {
-        let [group, kind, namespace] = ["group", "kind", "namespace"].map(|field| json::text(resource, &[field]));
-        let scope = if namespace.is_empty() { Scope::Cluster } else { Scope::Namespaced };
-        permitted.check(group, kind, scope, namespace).err().map(|denied| denied.to_string())
+        let [group, kind, namespace, name] =
+            ["group", "kind", "namespace", "name"].map(|field| json::text(resource, &[field]).to_owned());
+        permitted.check_key(&ResourceKey { group, kind, namespace, name }).err().map(|denied| denied.to_string())
     });
     Ok(denials.into_iter().map(|denial| denial.message).chain(kinds).chain(refused).collect())
 }

@@ -79,6 +79,8 @@ pub(crate) struct ClusterKind {
     group: String,
     /// Kind of the resource
     kind: String,
+    /// Name of the resource, or a glob [default: every name]
+    name: Option<String>,
     /// List to change: the project's allow list or its deny list
     #[arg(short, long, value_enum, default_value = "allow")]
     list: KindList,
@@ -247,7 +249,8 @@ pub(super) async fn cluster_kind(
         KindList::Allow => "clusterResourceWhitelist",
         KindList::Deny => "clusterResourceBlacklist",
     };
-    let place = Kinds { project: &options.project, field, list: options.list, scope: "cluster" };
+    let place =
+        Kinds { project: &options.project, field, list: options.list, scope: "cluster", name: options.name.as_deref() };
     place.change(client, &options.group, &options.kind, allow, output).await
 }
 
@@ -261,7 +264,7 @@ pub(super) async fn namespaced_kind(
         KindList::Allow => "namespaceResourceWhitelist",
         KindList::Deny => "namespaceResourceBlacklist",
     };
-    let place = Kinds { project: &options.project, field, list: options.list, scope: "namespaced" };
+    let place = Kinds { project: &options.project, field, list: options.list, scope: "namespaced", name: None };
     place.change(client, &options.group, &options.kind, allow, output).await
 }
 
@@ -271,6 +274,7 @@ struct Kinds<'a> {
     field: &'a str,
     list: KindList,
     scope: &'a str,
+    name: Option<&'a str>,
 }
 
 impl Kinds<'_> {
@@ -281,7 +285,8 @@ impl Kinds<'_> {
             KindList::Allow => (allow, "allowed"),
             KindList::Deny => (!allow, "denied"),
         };
-        let entry = json!({"group": group, "kind": kind});
+        let mut entry = json!({"group": group, "kind": kind});
+        self.name.into_iter().for_each(|name| json::set(&mut entry, &["name"], json!(name)));
         let change = if grows {
             add(client, self.project, self.field, entry).await?
         } else {
@@ -293,7 +298,8 @@ impl Kinds<'_> {
             (Change::None, true) => "already present in",
             (Change::None, false) => "not in",
         };
-        output.line(format!("Group '{group}' and kind '{kind}' {did} {which} {} resources", self.scope))
+        let name = self.name.map(|name| format!(" with name '{name}'")).unwrap_or_default();
+        output.line(format!("Group '{group}' and kind '{kind}'{name} {did} {which} {} resources", self.scope))
     }
 }
 

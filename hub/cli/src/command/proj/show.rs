@@ -3,7 +3,12 @@
 use anyhow::Result;
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_model::chart_signatures::{ChartPolicy, ChartSigners};
+use windlass_hub_core::app_of_apps::patterns;
+use windlass_model::{
+    chart_signatures::{ChartPolicy, ChartSigners},
+    manifest,
+    resource::CHECK_ENDPOINTS_ANNOTATION,
+};
 
 use crate::{
     command::list,
@@ -49,7 +54,8 @@ pub(super) fn row(project: &Value) -> Vec<String> {
     ]
 }
 
-pub(super) fn page(output: &mut Output, project: &Value) -> Result<()> {
+/// Prints a project. `details` is the hub's detailed view of it, which has the quotas.
+pub(super) fn page(output: &mut Output, project: &Value, details: &Value) -> Result<()> {
     let rows = [
         ("Name", vec![list::plain_name(project)]),
         ("Description", vec![json::text(project, &["spec", "description"]).to_owned()]),
@@ -67,7 +73,14 @@ pub(super) fn page(output: &mut Output, project: &Value) -> Result<()> {
         ("Orphaned Resources", vec![orphaned(project)]),
     ];
     let charts = chart_signatures(project).map(|lines| ("Chart signatures", lines));
-    for (key, lines) in rows.into_iter().chain(charts) {
+    let endpoints = manifest::annotation(project, CHECK_ENDPOINTS_ANNOTATION)
+        .map(|_| ("Check Endpoints", patterns(project, CHECK_ENDPOINTS_ANNOTATION)));
+    let quota = |it: &Value| {
+        let [used, limit] = ["used", "limit"].map(|field| it.get(field).and_then(Value::as_u64).unwrap_or_default());
+        format!("{}: {used} of {limit}", json::text(it, &["name"]))
+    };
+    let quotas = ("Quota", view::items(details, &["quotas"]).map(quota).collect());
+    for (key, lines) in rows.into_iter().chain(charts).chain(endpoints).chain([quotas]) {
         let shown = if lines.is_empty() { vec!["<none>".to_owned()] } else { lines };
         for (index, line) in shown.iter().enumerate() {
             let key = if index == 0 { format!("{key}:") } else { String::new() };
@@ -130,5 +143,6 @@ fn plain(value: &Value) -> String {
 }
 
 fn group_kind(value: &Value) -> String {
-    format!("{}/{}", json::text(value, &["group"]), json::text(value, &["kind"]))
+    let name = value.get("name").and_then(Value::as_str).map(|name| format!("/{name}")).unwrap_or_default();
+    format!("{}/{}{name}", json::text(value, &["group"]), json::text(value, &["kind"]))
 }

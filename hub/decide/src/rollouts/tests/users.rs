@@ -156,7 +156,7 @@ impl Site {
                 ["windlass", "rollout", "explain", name] => drop(self.explain(&app(name))),
                 ["windlass", "rollout", decision, name] => self.copy().decide_about(&app(name), decision),
                 ["windlass", "app", "sync", name] => assert_eq!(self.copy().sync(name), None, "{command}"),
-                ["windlass", "app", "get", name] => assert!(self.git.contains_key(name), "{command}"),
+                ["windlass", "app", "get" | "explain", name] => assert!(self.git.contains_key(name), "{command}"),
                 ["kubectl", ..] => {}
                 _ => panic!("the test cannot run the suggested command {command}"),
             }

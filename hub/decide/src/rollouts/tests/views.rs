@@ -52,7 +52,7 @@ fn differences(shape: &Shape, samples: &[Value]) -> Vec<String> {
     differences.into_iter().collect()
 }
 
-/// Returns sites whose newest rollouts together have every optional field.
+/// Returns sites whose rollouts together have every optional field.
 fn situations() -> Vec<Site> {
     let checks = r#""soak": "60s", "checks": [{"name": "errors", "query": "rate", "max": 0.01}]"#;
     let checked = CANARY.replace(r#""soak": "60s""#, checks);
@@ -77,10 +77,11 @@ fn situations() -> Vec<Site> {
     site.hub.apply(Command::Tried { tried: vec![(app("a"), tried)] }).unwrap();
     sites.push(site);
     let mut site = Site::new(STATE_VERSION, CANARY);
-    site.roll_out("v2,one");
-    site.roll_out("v3,one");
-    site.operate("b", Site::operation(Some("v2,one"), false));
-    site.commit("v3,two");
+    site.roll_out("v1+1");
+    site.push(&["b"], "bad+1");
+    site.work(100);
+    site.push(&["a", "c", "d"], "v1+2");
+    site.push(&["b"], "bad+2");
     site.work(200);
     sites.push(site);
     let mut site = jobs::checked("pause");
@@ -101,13 +102,12 @@ fn rollouts(sites: &[Site]) -> Vec<Value> {
 
 /// Returns the statuses of the explanations, which have the fields of two types.
 fn explanations(sites: &[Site]) -> Vec<Value> {
-    let explain = |site: &Site| {
-        let mut status = json!(site.explain(&site.newest()));
-        let outlook = RolloutView::find(site.state(), &site.newest()).map(|view| json!(view.outlook()));
-        status.as_object_mut().unwrap().extend(outlook.iter().flat_map(|it| it.as_object().unwrap().clone()));
+    let explain = |site: &Site, view: RolloutView<'_>| {
+        let mut status = json!(site.explain(view.name));
+        status.as_object_mut().unwrap().extend(json!(view.outlook()).as_object().unwrap().clone());
         status
     };
-    sites.iter().map(explain).collect()
+    sites.iter().flat_map(|site| RolloutView::all(site.state()).map(move |view| explain(site, view))).collect()
 }
 
 #[test]

@@ -1,0 +1,259 @@
+//! `windlass proj create --tenant`: the project and the hub namespace of a team that manages itself.
+
+use anyhow::{Context as _, Result};
+use clap::Args;
+use serde_json::{Value, json};
+use windlass_decide::{
+    access::{OWNER_ROLE, POLICY_CONFIG_MAP},
+    parameters::{APPLICATION_NAMESPACES, PARAMETERS_CONFIG_MAP, SET_NAMESPACES},
+    projects::{self, ResolvedDestination},
+};
+use windlass_formats::json;
+use windlass_model::{
+    manifest,
+    resource::{AppProjectSpec, CHECK_ENDPOINTS_ANNOTATION, Kind, TENANT_ANNOTATION},
+};
+
+use crate::{
+    client::{Client, Query, path},
+    failure::Failure,
+    view,
+};
+
+const CI_ROLE: &str = "ci";
+/// The maximum length of a namespace's name.
+const NAME_CHARS_MAX: usize = 63;
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Tenant")]
+pub(super) struct TenantOptions {
+    /// Create a self-service tenant, with a hub namespace of the same name and the roles owner and ci
+    #[arg(long, requires = "group")]
+    tenant: bool,
+    /// Single sign-on group or user that owns the tenant; can be repeated
+    #[arg(long, value_name = "GROUP", requires = "tenant")]
+    group: Vec<String>,
+    /// Agent endpoint that the tenant's rollout checks may query; can be repeated [default: none with --dest, otherwise all]
+    #[arg(long, value_name = "NAME", requires = "tenant")]
+    check_endpoint: Vec<String>,
+}
+
+/// A new tenant, with what the hub's other objects mean for it.
+#[derive(Debug)]
+pub(super) struct Tenant {
+    name: String,
+    /// The new values of the keys of `argocd-cmd-params-cm` that do not enable the tenant's namespace.
+    parameters: Vec<(&'static str, String)>,
+    /// The other projects that could deploy to any cluster that the tenant adds.
+    intruders: Vec<String>,
+}
+
+impl Tenant {
+    /// Completes `project` as a tenant's, if the options ask for one. Fields that it already has are kept.
+    pub(super) async fn prepare(client: &Client, options: &TenantOptions, project: &mut Value) -> Result<Option<Self>> {
+        if !options.tenant {
+            return Ok(None);
+        }
+        let (name, control) = (manifest::name(project).to_owned(), client.control_namespace().await?);
+        let is_label = name.len() <= NAME_CHARS_MAX && !name.contains('.');
+        if !is_label || [control, "default"].contains(&name.as_str()) {
+            let message = format!(
+                "a tenant gets the hub namespace with its name, so {name:?} cannot be one: choose a name without dots, of at \
+                 most {NAME_CHARS_MAX} characters, other than {control} and default"
+            );
+            return Err(Failure::usage(message).into());
+        }
+        json::set(project, &["metadata", "namespace"], json!(control));
+        let stored = client.list(Kind::AppProject, Some(control), &Query::default()).await?;
+        check_namespace_is_free(&name, &stored)?;
+        let policy = config_map(client, POLICY_CONFIG_MAP).await?;
+        add_defaults(project, options, json::text(&policy, &["data", "policy.matchMode"]).trim() == "regex");
+        let parameters = config_map(client, PARAMETERS_CONFIG_MAP).await?;
+        let extended = |key: &'static str| {
+            let list = json::at(&parameters, &["data", key])?.as_str()?;
+            let items: Vec<&str> = list.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
+            let is_enabled = items.iter().any(|pattern| projects::matches_namespace(pattern, &name));
+            (!is_enabled).then(|| (key, [items, vec![name.as_str()]].concat().join(",")))
+        };
+        let parameters = [APPLICATION_NAMESPACES, SET_NAMESPACES].into_iter().filter_map(extended).collect();
+        let others = stored.iter().filter(|other| manifest::name(other) != name && reaches_clusters_of(other, &name));
+        let intruders = others.map(|other| manifest::name(other).to_owned()).collect();
+        Ok(Some(Self { name, parameters, intruders }))
+    }
+
+    /// Returns the hub namespace. The annotation makes an app-of-apps apply it to the hub.
+    pub(super) fn namespace(&self) -> Value {
+        let metadata = json!({"name": self.name, "annotations": {TENANT_ANNOTATION: "true"}});
+        json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
+    }
+
+    /// Creates and enables the hub namespace.
+    pub(super) async fn complete(&self, client: &Client) -> Result<()> {
+        let unfinished =
+            || format!("the project exists, but its namespace {} is not ready: repeat the command", self.name);
+        match client.create(&path(Kind::Namespace, None, None), &self.namespace()).await {
+            Err(error) if !error.is_already_exists() => return Err(error).with_context(unfinished),
+            _ => {}
+        }
+        for (key, value) in &self.parameters {
+            let address = client.control_path(Kind::ConfigMap, Some(PARAMETERS_CONFIG_MAP)).await?;
+            client.patch(&address, &json!({"data": {*key: value}})).await.with_context(unfinished)?;
+        }
+        Ok(())
+    }
+
+    /// Returns what the administrator has to know or do.
+    pub(super) fn advice(&self, is_dry_run: bool) -> Vec<String> {
+        let (name, verb) = (&self.name, if is_dry_run { "also set" } else { "changed" });
+        let parameters =
+            self.parameters.iter().map(|(key, value)| format!("{verb} {key} in {PARAMETERS_CONFIG_MAP} to {value:?}"));
+        let intruders = self.intruders.iter().map(|other| {
+            format!(
+                "warning: the destinations of project {other} match the clusters that {name} adds, so {name} can receive its \
+                 manifests and Secrets. Limit them with `windlass proj set {other} --dest CLUSTER,NAMESPACE`"
+            )
+        });
+        let next = format!(
+            "The owners can now log in, run `windlass cluster add NAME --project {name}`, and create Applications with \
+             `-n {name}`."
+        );
+        parameters.chain(intruders).chain((!is_dry_run).then_some(next)).collect()
+    }
+}
+
+async fn config_map(client: &Client, name: &str) -> Result<Value> {
+    let found = client.find(&client.control_path(Kind::ConfigMap, Some(name)).await?).await;
+    Ok(found.context("only an administrator can create a tenant")?.unwrap_or_default())
+}
+
+/// Refuses a namespace that another project names, because the owners get its Secrets and RolloutPolicies.
+fn check_namespace_is_free(name: &str, projects: &[Value]) -> Result<()> {
+    let names_it = |project: &&Value| view::items(project, &["spec", "sourceNamespaces"]).any(|it| it == name);
+    let Some(other) = projects.iter().filter(names_it).map(manifest::name).find(|other| *other != name) else {
+        return Ok(());
+    };
+    let message = format!(
+        "project {other} uses the hub namespace {name}, whose Secrets the tenant would get: choose another name, or run \
+         `windlass proj remove-source-namespace {other} {name}`"
+    );
+    Err(Failure::new(message).into())
+}
+
+/// Returns whether a project has a destination for a cluster that a tenant can name or address as it likes.
+fn reaches_clusters_of(project: &Value, tenant: &str) -> bool {
+    let spec = project.get("spec").and_then(AppProjectSpec::from_json).unwrap_or_default();
+    spec.destinations.iter().any(|entry| {
+        let is_open = |pattern: &String| pattern.starts_with('!') || pattern.contains(['*', '?']);
+        let example = |pattern: &String| match pattern.starts_with('!') || !is_open(pattern) {
+            true => tenant.to_owned(),
+            false => pattern.replace(['*', '?'], "x"),
+        };
+        let (name, server, owner) = (example(&entry.name), example(&entry.server), tenant.to_owned());
+        let cluster = ResolvedDestination { name, server, project: owner, ..ResolvedDestination::default() };
+        (is_open(&entry.name) || is_open(&entry.server))
+            && projects::is_cluster_permitted(manifest::name(project), &spec, &cluster)
+    })
+}
+
+fn add_defaults(project: &mut Value, options: &TenantOptions, uses_regex: bool) {
+    let name = manifest::name(project).to_owned();
+    let is_shared = view::items(project, &["spec", "destinations"]).next().is_some();
+    json::set(project, &["metadata", "annotations", TENANT_ANNOTATION], json!("true"));
+    if is_shared || !options.check_endpoint.is_empty() {
+        let endpoints = json!(options.check_endpoint.join(","));
+        json::set(project, &["metadata", "annotations", CHECK_ENDPOINTS_ANNOTATION], endpoints);
+    }
+    let kinds = |names: &[&str]| names.iter().map(|kind| json!({"group": "", "kind": kind})).collect::<Vec<_>>();
+    // On a shared cluster, the administrator's limits must stay out of the tenant's reach.
+    let limits = if is_shared { kinds(&["LimitRange", "ResourceQuota"]) } else { Vec::new() };
+    for (field, defaults) in [
+        ("sourceNamespaces", vec![json!(name)]),
+        ("clusterResourceWhitelist", kinds(&["Namespace"])),
+        ("namespaceResourceBlacklist", limits),
+        ("roles", roles(&name, &options.group, uses_regex).into()),
+    ] {
+        let mut all: Vec<Value> = view::items(project, &["spec", field]).cloned().collect();
+        let is_same_role = |own: &Value, it: &Value| field == "roles" && own.get("name") == it.get("name");
+        all.retain(|own| !defaults.iter().any(|it| it == own || is_same_role(own, it)));
+        all.extend(defaults);
+        if !all.is_empty() {
+            json::set(project, &["spec", field], all.into());
+        }
+    }
+    // A global project must not give the tenant destinations either.
+    if !is_shared {
+        json::set(project, &["spec", "permitOnlyProjectScopedClusters"], json!(true));
+    }
+}
+
+fn roles(project: &str, groups: &[String], uses_regex: bool) -> [Value; 2] {
+    let pattern = |glob: &str| if uses_regex { format!("^{}$", glob.replace('*', ".*")) } else { glob.to_owned() };
+    let line = |role: &str, [resource, action, object]: [&str; 3]| {
+        format!("p, proj:{project}:{role}, {}, {}, {}, allow", pattern(resource), pattern(action), pattern(object))
+    };
+    let (objects, scoped) = (format!("{project}/{project}/*"), format!("{project}/*"));
+    let tokens = format!("update/tokens/{CI_ROLE}");
+    let owner = [
+        ["applications", "*", &objects],
+        ["applicationsets", "*", &objects],
+        ["logs", "get", &objects],
+        ["exec", "create", &objects],
+        ["clusters", "*", &scoped],
+        ["repositories", "*", &scoped],
+        ["projects", "update/windows", project],
+        ["projects", &tokens, project],
+    ];
+    let ci = ["get", "sync", "plan"].map(|action| line(CI_ROLE, ["applications", action, &objects]));
+    [
+        json!({"name": OWNER_ROLE, "groups": groups, "policies": owner.map(|rule| line(OWNER_ROLE, rule))}),
+        json!({"name": CI_ROLE, "policies": ci}),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use windlass_decide::access::{Identity, Need, Policy, Rights};
+
+    use super::*;
+
+    #[test]
+    fn the_owner_gets_its_own_objects_in_both_match_modes() {
+        for mode in ["glob", "regex"] {
+            let mut project = json!({"metadata": {"name": "shop"}, "spec": {}});
+            let options = TenantOptions { tenant: true, group: vec!["ann".to_owned()], check_endpoint: Vec::new() };
+            add_defaults(&mut project, &options, mode == "regex");
+            let policy = Policy::new(&json!({"data": {"policy.matchMode": mode}}), [project]);
+            assert_eq!(policy.problems(), []);
+            let rights = Rights::new(Arc::new(policy), &Identity::account("ann"));
+            for (resource, action, object, expected) in [
+                ("applications", "create", "shop/shop/web", true),
+                ("applications", "create", "shop/web", false),
+                ("namespaces", "create", "shop", true),
+                ("namespaces", "get", "shop2", false),
+                ("projects", "update/windows", "shop", true),
+                ("projects", "update/tokens/owner", "shop", false),
+                ("projects", "update", "shop", false),
+            ] {
+                let need = Need::parse(resource, action, object).unwrap();
+                assert_eq!(rights.allow(&need), expected, "{mode}: {need}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_pattern_reaches_the_clusters_of_a_tenant() {
+        for (destination, expected) in [
+            (json!({"server": "*"}), true),
+            (json!({"name": "prod-*"}), true),
+            (json!({"name": "!in-cluster"}), true),
+            (json!({"name": "eu-1"}), false),
+        ] {
+            let mut project = json!({"metadata": {"name": "ops"}, "spec": {"destinations": [destination]}});
+            assert_eq!(reaches_clusters_of(&project, "shop"), expected, "{project}");
+            project["spec"]["permitOnlyProjectScopedClusters"] = json!(true);
+            assert!(!reaches_clusters_of(&project, "shop"));
+        }
+    }
+}

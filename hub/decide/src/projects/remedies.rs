@@ -1,0 +1,58 @@
+//! Names the rule of a project that denies an Application, and the command that would permit it.
+
+use windlass_model::{
+    repository_url::without_password,
+    resource::{AppProjectSpec, Destination},
+};
+
+use super::{ResolvedDestination, is_destination_permitted, is_project_scoped, is_source_permitted};
+
+pub(super) fn for_source_namespace(project: &str, namespace: &str) -> String {
+    format!("an administrator can allow it with `windlass proj add-source-namespace {project} {namespace}`")
+}
+
+pub(super) fn for_source(name: &str, project: &AppProjectSpec, url: &str) -> String {
+    let widened = [project.source_repos.as_slice(), &[url.to_owned()]].concat();
+    if !is_source_permitted(&widened, url) {
+        return exclusion(name, "sourceRepos");
+    }
+    format!("register it for the project with `windlass repo add {} --project {name}`", quoted(&without_password(url)))
+}
+
+/// `written` is the destination in the Application's spec. The command uses only that, so it reveals nothing.
+pub(super) fn for_destination(
+    name: &str,
+    project: &AppProjectSpec,
+    resolved: &ResolvedDestination,
+    written: &Destination,
+) -> String {
+    if project.is_tenant && resolved.is_in_cluster() {
+        return format!("an app-of-apps of this tenant must have the destination namespace {name}");
+    }
+    if project.permit_only_project_scoped_clusters && !is_project_scoped(name, resolved) {
+        return format!(
+            "the project sets permitOnlyProjectScopedClusters. Register the cluster with `windlass cluster add NAME \
+             --project {name}`, or ask an administrator to unset that field with `windlass proj edit {name}`"
+        );
+    }
+    let mut widened = project.clone();
+    widened.destinations.push(written.clone());
+    if !is_destination_permitted(name, &widened, resolved, &written.namespace) {
+        return exclusion(name, "destinations");
+    }
+    let (cluster, flag) = if written.server.is_empty() { (&written.name, " --name") } else { (&written.server, "") };
+    let (cluster, namespace) = (quoted(cluster), quoted(&written.namespace));
+    format!("an administrator can allow it with `windlass proj add-destination {name} {cluster} {namespace}{flag}`")
+}
+
+fn exclusion(project: &str, list: &str) -> String {
+    format!(
+        "an entry of {list} with `!` excludes it; an administrator can change that with `windlass proj edit {project}`"
+    )
+}
+
+/// Quotes a tenant's text for a shell, because an administrator may paste the command.
+fn quoted(text: &str) -> String {
+    let is_plain = !text.is_empty() && text.chars().all(|it| it.is_ascii_alphanumeric() || "-_.:/@".contains(it));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
