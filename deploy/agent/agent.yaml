@@ -17,6 +17,21 @@ metadata:
     app.kubernetes.io/part-of: windlass
     pod-security.kubernetes.io/enforce: restricted
 ---
+# GKE admits Pods with a system priority class only in a namespace that has a quota for that class.
+apiVersion: v1
+kind: ResourceQuota
+metadata:
+  name: windlass-agent-priority
+  namespace: windlass-system
+spec:
+  hard:
+    pods: "100"
+  scopeSelector:
+    matchExpressions:
+      - scopeName: PriorityClass
+        operator: In
+        values: [system-cluster-critical]
+---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -143,11 +158,9 @@ spec:
       serviceAccountName: windlass-agent
       # Schedule the agent first when the cluster is short of capacity.
       priorityClassName: system-cluster-critical
+      # The image runs as user 65532. OpenShift assigns another user, and refuses a Pod that names one.
       securityContext:
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       containers:
@@ -215,7 +228,7 @@ spec:
         # The checkpoint, which is the agent's local copy of the desired state. It survives container restarts, but a
         # new Pod downloads it from the hub again. Use a PersistentVolumeClaim if the cluster must self-heal when its
         # nodes are replaced while no hub is reachable. Two Pods cannot share a checkpoint, so a claim needs one replica
-        # and the strategy Recreate.
+        # and the strategy Recreate. Except on OpenShift, it also needs `fsGroup: 65532` in the Pod's securityContext.
         - name: data
           emptyDir:
             sizeLimit: 2Gi

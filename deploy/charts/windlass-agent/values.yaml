@@ -106,9 +106,9 @@ resources:
     # Enough for one Application of the maximum size. The agent reads this limit and rejects Applications that would exceed it.
     memory: 1Gi
 
-# Schedules the agent first when the cluster is short of capacity. Set "" where a quota forbids this class.
+# Schedules the agent first when the cluster is short of capacity. For a system class, the chart adds the quota that GKE needs.
 priorityClassName: system-cluster-critical
-# On OpenShift, set runAsUser, runAsGroup and fsGroup to null.
+# On OpenShift, the chart omits each ID that is 65532.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532

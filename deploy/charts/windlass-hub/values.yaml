@@ -188,6 +188,7 @@ resources:
     cpu: 100m
     memory: 256Mi
 
+# On OpenShift, the chart omits each ID that is 65532.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532

@@ -21,7 +21,7 @@ const UNLISTED_MAX: usize = 50;
 /// The keys and the hold that a site last reported, and the problems found so far.
 pub(super) struct Forecast {
     cluster: Value,
-    /// A field of a custom resource for each value that looks like an image.
+    /// A field of a resource for each value that looks like an image.
     image_fields: BTreeMap<String, String>,
     pub(super) warnings: Vec<String>,
 }
@@ -79,27 +79,30 @@ impl Forecast {
         }
     }
 
-    /// Remembers the fields of custom resources that look like images.
+    /// Remembers the values that look like images, also in variables, arguments and the files of ConfigMaps.
     pub(super) fn note_image_fields(&mut self, manifests: &[Value]) {
-        for resource in manifests {
-            let group = json::text(resource, &["apiVersion"]).split('/').next().unwrap_or_default();
-            let is_custom = group.contains('.') && !group.ends_with(".k8s.io");
-            let mut pending = Vec::from_iter(resource.get("spec").filter(|_| is_custom).map(|spec| ("spec", spec)));
+        // A Secret's values must not be shown, and a CRD has examples in its descriptions.
+        for resource in manifests.iter().filter(|it| !["Secret", "CustomResourceDefinition"].contains(&manifest::kind(it))) {
+            let mut pending: Vec<_> = ["spec", "data"].into_iter().filter_map(|it| Some((it, resource.get(it)?))).collect();
             while let Some((key, value)) = pending.pop() {
-                if let Some(image) = split_image(key, value) {
-                    let field = format!("the field {key} of {} {}", manifest::kind(resource), manifest::name(resource));
-                    self.image_fields.insert(image, field);
-                }
+                let mut found = Vec::from_iter(split_image(key, value));
                 match value {
-                    Value::Object(fields) => pending.extend(fields.iter().map(|(key, value)| (key.as_str(), value))),
-                    Value::Array(items) => pending.extend(items.iter().map(|item| (key, item))),
-                    Value::String(text) if is_image_field(key, text) => {
-                        let field =
-                            format!("the field {key} of {} {}", manifest::kind(resource), manifest::name(resource));
-                        self.image_fields.insert(text.clone(), field);
+                    Value::Object(fields) if json::text(value, &["imagePullPolicy"]) == "Never" && fields.contains_key("name") => {
+                        pending.extend(fields.iter().filter(|(key, _)| *key != "image").map(|(key, it)| (key.as_str(), it)));
                     }
+                    Value::Object(fields) => {
+                        // The name of a variable says more than the field `value`.
+                        let name = fields.get("name").and_then(Value::as_str);
+                        let label = |key| name.filter(|_| key == "value").unwrap_or(key);
+                        pending.extend(fields.iter().map(|(key, value)| (label(key.as_str()), value)));
+                    }
+                    Value::Array(items) => pending.extend(items.iter().map(|item| (key, item))),
+                    Value::String(text) if is_image_field(key, text) => found.push(text.clone()),
+                    Value::String(text) => found.extend(images_in_text(text)),
                     _ => {}
                 }
+                let field = || format!("the field {key} of {} {}", manifest::kind(resource), manifest::name(resource));
+                self.image_fields.extend(found.into_iter().map(|image| (image, field())));
             }
         }
     }
@@ -170,8 +173,25 @@ fn is_image_field(key: &str, value: &str) -> bool {
     let key = key.to_ascii_lowercase();
     ["image", "images", "imagename", "imageref"].iter().any(|ending| key.ends_with(ending))
         && value.contains(['/', ':'])
+        && !value.starts_with(['/', '.'])
         && !value.contains("://")
         && value.chars().all(|c| c.is_ascii_alphanumeric() || "._-/:@".contains(c))
+}
+
+/// Returns the words that follow a name such as `--sidecar-image`, or that have a registry, a path and a tag or digest.
+fn images_in_text(text: &str) -> impl Iterator<Item = String> {
+    let is_qualified = |word: &str| {
+        word.split_once('/').is_some_and(|(host, path)| {
+            let has_version = path.rsplit('/').next().and_then(|name| name.split_once(':')).is_some_and(|it| !it.1.is_empty());
+            host.contains(['.', ':']) && host.starts_with(char::is_alphanumeric) && has_version && is_image_field("image", word)
+        })
+    };
+    let words = text.split(|it: char| it.is_whitespace() || "=,;\"'[]{}()".contains(it)).filter(|word| !word.is_empty() && *word != ":");
+    let previous = std::iter::once("").chain(words.clone());
+    let images = words.zip(previous).filter(move |(word, name)| {
+        !word.ends_with(':') && (is_qualified(word) || is_image_field(name.trim_end_matches(':'), word))
+    });
+    images.map(|(word, _)| word.to_owned())
 }
 
 #[cfg(test)]
@@ -187,6 +207,24 @@ mod tests {
         assert_eq!(split_image("chart", &tagged), None);
         let driver = json!({"repository": "nvcr.io/nvidia", "image": "driver", "version": "5"});
         assert_eq!(split_image("driver", &driver).as_deref(), Some("nvcr.io/nvidia/driver:5"));
+    }
+
+    #[test]
+    fn an_image_is_found_in_variables_arguments_and_files_but_not_in_secrets() {
+        let container = json!({
+            "name": "main", "image": "local/own:1", "imagePullPolicy": "Never",
+            "env": [{"name": "RELATED_IMAGE_A", "value": "r.example/a:1"}, {"name": "B_IMAGE", "value": "b:2"},
+                {"name": "URL", "value": "http://db.example/x:1"}, {"name": "PEER", "value": "db.example:5432/shop"}],
+            "args": ["--sidecar-image=c:3", "--listen=0.0.0.0:80", "--image=/etc/logo.png"],
+        });
+        let data = json!({"values.yaml": "proxy:\n  image: \"acme/d:4\"\n  image:\n    tag: 1\n  type: apps/v1"});
+        let mut forecast = Forecast::new(&State::default(), "plant");
+        forecast.note_image_fields(&[
+            json!({"kind": "Pod", "spec": {"containers": [container]}}),
+            json!({"kind": "ConfigMap", "data": data}),
+            json!({"kind": "Secret", "data": {"image": "r.example/secret:1"}}),
+        ]);
+        assert_eq!(Vec::from_iter(forecast.image_fields.keys()), ["acme/d:4", "b:2", "c:3", "r.example/a:1"]);
     }
 
     #[test]

@@ -40,13 +40,18 @@ fn restricted() -> Result<Objects> {
 
 /// Renders the chart without the additions that the plain manifest lacks, and with `changes` to those values.
 fn chart(changes: &Value) -> Result<Objects> {
+    chart_for(changes, &["security.openshift.io/v1"])
+}
+
+/// Like [`chart`], for a cluster with these additional APIs. Only on OpenShift is the result that of the plain manifest.
+fn chart_for(changes: &Value, apis: &[&str]) -> Result<Objects> {
     let mut values = json!({
         "hubs": ["a:1", "b:2"], "rootPin": PIN, "token": {"value": "token"}, "image": {"repository": "i", "tag": "1"},
         "metrics": {"enabled": false}, "networkPolicy": {"enabled": false}, "podDisruptionBudget": {"enabled": false},
         "topologySpreadConstraints": [],
     });
     json_patch::merge(&mut values, changes);
-    let source = json!({"repoURL": "https://git.example.com/chart", "path": ".", "helm": {"valuesObject": values}});
+    let source = json!({"repoURL": "https://git.example.com/chart", "path": ".", "helm": {"valuesObject": values, "apiVersions": apis}});
     let application = json!({
         "apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": "agent"},
         "spec": {"project": "default", "source": source, "destination": {"name": "east", "namespace": "windlass-system"}},
@@ -109,6 +114,21 @@ fn the_chart_and_the_manifests_install_the_same_objects() -> Result<()> {
     let monitored = comparable(chart(&json!({"metrics": {"enabled": true, "serviceMonitor": {"enabled": true}}}))?);
     for (key, object) in comparable(shipped("monitoring/agent.yaml")?) {
         assert_eq!(monitored.get(&key), Some(&object), "the chart and deploy/monitoring differ in {key}");
+    }
+    Ok(())
+}
+
+#[test]
+fn the_chart_names_a_user_unless_openshift_assigns_one() -> Result<()> {
+    let own = json!({"podSecurityContext": {"runAsUser": 1_000_700_000}});
+    for (rendered, expected) in [
+        (chart_for(&json!({}), &[])?, json!([65532, 65532])),
+        (chart(&json!({}))?, json!([null, null])),
+        (chart(&own)?, json!([1_000_700_000, null])),
+    ] {
+        let deployment = rendered.values().find(|it| it["kind"] == "Deployment").context("no Deployment")?;
+        let context = &deployment["spec"]["template"]["spec"]["securityContext"];
+        assert_eq!(json!([context["runAsUser"], context["fsGroup"]]), expected);
     }
     Ok(())
 }

@@ -45,7 +45,7 @@ spec:
       {{- end }}
       {{- end }}
       securityContext:
-        {{- toYaml .Values.podSecurityContext | nindent 8 }}
+        {{- include "windlass-agent.podSecurityContext" . | nindent 8 }}
       containers:
         - name: agent
           image: {{ include "windlass-agent.image" . | quote }}

@@ -83,3 +83,16 @@ ipFamilyPolicy: SingleStack
 ipFamilies: [{{ first . }}]
 {{- end }}
 {{- end }}
+
+{{/* The Pods' security context. OpenShift assigns the user and the groups, and refuses the default IDs. */}}
+{{- define "windlass-hub.podSecurityContext" -}}
+{{- $context := deepCopy (.Values.podSecurityContext | default dict) }}
+{{- if .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
+{{- range $field := list "runAsUser" "runAsGroup" "fsGroup" }}
+{{- if eq (get $context $field | toString) "65532" }}
+{{- $_ := unset $context $field }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- toYaml $context }}
+{{- end }}

@@ -43,7 +43,7 @@ spec:
       {{ $key }}: {{ toJson . }}
       {{- end }}
       {{- end }}
-      securityContext: {{ toJson .Values.podSecurityContext }}
+      securityContext: {{ include "windlass-hub.podSecurityContext" . | fromYaml | toJson }}
       containers:
         - name: dex
           image: {{ quote .Values.dex.image }}

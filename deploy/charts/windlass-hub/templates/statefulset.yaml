@@ -45,7 +45,7 @@ spec:
         {{- end }}
       {{- end }}
       securityContext:
-        {{- toYaml .Values.podSecurityContext | nindent 8 }}
+        {{- include "windlass-hub.podSecurityContext" . | nindent 8 }}
       {{- if or .Values.extraInitContainers .Values.plugins.sidecars }}
       initContainers:
         {{- if .Values.plugins.sidecars }}

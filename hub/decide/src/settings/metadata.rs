@@ -38,9 +38,12 @@ enum Values {
 type Entry = (&'static str, Target, Values);
 
 const HOOKS: &[&str] = &["PreSync", "Sync", "PostSync", "SyncFail", "PreDelete", "PostDelete", "Skip"];
+const COMPARE_OPTIONS: &[&str] = &["IgnoreExtraneous"];
+/// The compare options that select how Argo CD computes a diff. They do not change what it deploys.
+const DIFF_STRATEGIES: [&str; 2] = ["ServerSideDiff", "IncludeMutationWebhook"];
 const ANNOTATIONS: &[Entry] = &[
     ("application-set-refresh", Target::ApplicationSet, Values::Any),
-    ("compare-options", Target::Any, Values::ListOf(&["IgnoreExtraneous"])),
+    ("compare-options", Target::Any, Values::ListOf(COMPARE_OPTIONS)),
     ("deletion-approved", Target::Any, Values::Any),
     ("hook", Target::Any, Values::ListOf(HOOKS)),
     ("hook-delete-policy", Target::Any, Values::ListOf(&["HookSucceeded", "HookFailed", "BeforeHookCreation"])),
@@ -193,7 +196,14 @@ impl Values {
         match self {
             Self::Any => Vec::new(),
             Self::OneOf(values) => one_of(value, values).into_iter().collect(),
-            Self::ListOf(values) => items.filter_map(|item| one_of(item, values)).collect(),
+            Self::ListOf(values) => {
+                let unneeded = |item: &str| {
+                    let is_known = item.split_once('=').is_some_and(|(name, _)| DIFF_STRATEGIES.contains(&name));
+                    let message = format!("{subject}: `{}` is not needed: Windlass has one way to compare", shorten(item));
+                    (is_known && values == COMPARE_OPTIONS).then(|| SettingWarning::new(WarningKind::Unnecessary, &[], message))
+                };
+                items.filter_map(|item| unneeded(item).or_else(|| one_of(item, values))).collect()
+            }
             Self::Integer => {
                 value.trim().parse::<i32>().err().map(|_| problem(value, "an integer")).into_iter().collect()
             }

@@ -150,7 +150,9 @@ pub(super) async fn run(
     let installer = Installer { hub, kubeconfig, fields, token, options, clusters };
     let mut reports = installer.install_all(candidates, output).await;
     if !options.no_wait {
-        wait_for_agents(hub, &mut reports, options.timeout.unwrap_or(TIMEOUT_DEFAULT), output).await;
+        let late = wait_for_agents(hub, &mut reports, options.timeout.unwrap_or(TIMEOUT_DEFAULT), output).await;
+        let parallel = usize::from(options.parallel.unwrap_or(PARALLEL_DEFAULT));
+        stream::iter(late).for_each_concurrent(parallel, |report| Box::pin(installer.add_refusal(report))).await;
     }
     summarize(&reports, output)
 }
@@ -193,6 +195,15 @@ impl Installer<'_> {
         }
         reports.sort_by(|a, b| (&a.name, &a.context).cmp(&(&b.name, &b.context)));
         reports
+    }
+
+    /// Replaces the advice for an agent that has not connected, if Kubernetes has refused its Pod.
+    async fn add_refusal(&self, report: &mut Report) {
+        let refusal = async { TargetCluster::connect(&self.kubeconfig, &report.context).await?.pod_refusal().await };
+        // The general advice still applies if the cluster cannot be read.
+        if let Ok(Some(refusal)) = Box::pin(refusal).await {
+            report.message = format!("Kubernetes refuses the agent's Pod: {}", clean(&refusal));
+        }
     }
 
     /// Returns the facts about a candidate's cluster, or else the final action for the candidate.
@@ -305,8 +316,8 @@ impl Installer<'_> {
     }
 }
 
-/// Waits until the installed agents have connected, and marks those that have not as failed.
-async fn wait_for_agents(hub: &Client, reports: &mut [Report], timeout: Duration, output: &mut Output) {
+/// Waits until the installed agents have connected, and returns the reports of the others, marked as failed.
+async fn wait_for_agents<'r>(hub: &Client, reports: &'r mut [Report], timeout: Duration, output: &mut Output) -> Vec<&'r mut Report> {
     let mut waiting: Vec<&mut Report> = reports.iter_mut().filter(|it| it.outcome == Outcome::Installed).collect();
     let (total, deadline, mut problem) = (waiting.len(), Instant::now() + timeout, None);
     if total > 0 {
@@ -335,7 +346,7 @@ async fn wait_for_agents(hub: &Client, reports: &mut [Report], timeout: Duration
             output.print_message(format!("{} of {total} agents have connected", total - waiting.len()));
         }
     }
-    for report in waiting {
+    for report in &mut waiting {
         report.outcome = Outcome::Failed;
         report.message = problem.clone().unwrap_or_else(|| {
             format!(
@@ -345,6 +356,7 @@ async fn wait_for_agents(hub: &Client, reports: &mut [Report], timeout: Duration
             )
         });
     }
+    waiting
 }
 
 fn summarize(reports: &[Report], output: &mut Output) -> Result<()> {

@@ -197,6 +197,14 @@ impl TargetCluster {
         self.apply(&deployment).await.map(|()| true)
     }
 
+    /// Returns the message with which Kubernetes has refused to create the agent's Pod, if it has.
+    pub(super) async fn pod_refusal(&self) -> Result<Option<String>> {
+        let deployment = self.find(&format!("/apis/apps/v1/namespaces/{NAMESPACE}/deployments/{DEPLOYMENT}")).await?;
+        let mut conditions = deployment.iter().flat_map(|it| view::items(it, &["status", "conditions"]));
+        let failure = conditions.find(|it| json::text(it, &["type"]) == "ReplicaFailure");
+        Ok(failure.map(|it| json::text(it, &["message"]).to_owned()))
+    }
+
     async fn apply(&self, object: &Value) -> Result<()> {
         let (kind, name) = (json::text(object, &["kind"]), manifest::name(object));
         if kind.is_empty() {
