@@ -42,7 +42,7 @@ impl RequestHandler {
 
     /// Returns the view without the live objects that the project does not permit.
     pub(super) fn permitted_part(&self, mut view: ManagedObjects) -> ManagedObjects {
-        view.retain(|key, managed| match self.scope.permitted.check_key(key) {
+        view.retain(|key, managed| match self.scope.permitted.check_shown(key) {
             Ok(()) => true,
             Err(denied) => managed.withhold(denied.to_string()),
         });

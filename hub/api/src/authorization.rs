@@ -308,6 +308,16 @@ fn forbidden_error(route: &Route, request: &ApiRequest, lack: Option<&str>) -> A
         lack
     };
     error.message.extend(why.map(|why| format!(": {why}")));
+    let place = match route {
+        Route::Resource(target) => target.namespace.clone().map(|namespace| (target.kind, namespace)),
+        route => route.object().map(|key| (key.kind, key.name.namespace)),
+    };
+    let kinds = [Kind::Application, Kind::ApplicationSet, Kind::Rollout, Kind::RolloutPolicy];
+    let tenant =
+        place.filter(|(kind, _)| kinds.contains(kind)).and_then(|(_, it)| request.rights.tenant_instead_of(&it));
+    error
+        .message
+        .extend(tenant.map(|tenant| format!("; your tenant's objects are in its namespace: pass -n {tenant}")));
     error
 }
 

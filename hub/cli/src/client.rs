@@ -139,6 +139,15 @@ impl Client {
         }
     }
 
+    /// Like [`Self::qualified`], for a project. It is in the control namespace, whatever the current one is.
+    pub(crate) async fn project(&self, name: &str) -> Result<(String, String), ApiError> {
+        Ok(if name.contains('/') {
+            self.qualified(name)
+        } else {
+            (self.control_namespace().await?.to_owned(), name.to_owned())
+        })
+    }
+
     /// Fetches the object at an API path.
     pub(crate) async fn get(&self, path: &str) -> Result<Value, ApiError> {
         self.request(Method::GET, path, None).await

@@ -82,13 +82,20 @@ impl Forecast {
     /// Remembers the values that look like images, also in variables, arguments and the files of ConfigMaps.
     pub(super) fn note_image_fields(&mut self, manifests: &[Value]) {
         // A Secret's values must not be shown, and a CRD has examples in its descriptions.
-        for resource in manifests.iter().filter(|it| !["Secret", "CustomResourceDefinition"].contains(&manifest::kind(it))) {
-            let mut pending: Vec<_> = ["spec", "data"].into_iter().filter_map(|it| Some((it, resource.get(it)?))).collect();
+        for resource in
+            manifests.iter().filter(|it| !["Secret", "CustomResourceDefinition"].contains(&manifest::kind(it)))
+        {
+            let mut pending: Vec<_> =
+                ["spec", "data"].into_iter().filter_map(|it| Some((it, resource.get(it)?))).collect();
             while let Some((key, value)) = pending.pop() {
                 let mut found = Vec::from_iter(split_image(key, value));
                 match value {
-                    Value::Object(fields) if json::text(value, &["imagePullPolicy"]) == "Never" && fields.contains_key("name") => {
-                        pending.extend(fields.iter().filter(|(key, _)| *key != "image").map(|(key, it)| (key.as_str(), it)));
+                    Value::Object(fields)
+                        if json::text(value, &["imagePullPolicy"]) == "Never" && fields.contains_key("name") =>
+                    {
+                        pending.extend(
+                            fields.iter().filter(|(key, _)| *key != "image").map(|(key, it)| (key.as_str(), it)),
+                        );
                     }
                     Value::Object(fields) => {
                         // The name of a variable says more than the field `value`.
@@ -182,11 +189,17 @@ fn is_image_field(key: &str, value: &str) -> bool {
 fn images_in_text(text: &str) -> impl Iterator<Item = String> {
     let is_qualified = |word: &str| {
         word.split_once('/').is_some_and(|(host, path)| {
-            let has_version = path.rsplit('/').next().and_then(|name| name.split_once(':')).is_some_and(|it| !it.1.is_empty());
-            host.contains(['.', ':']) && host.starts_with(char::is_alphanumeric) && has_version && is_image_field("image", word)
+            let has_version =
+                path.rsplit('/').next().and_then(|name| name.split_once(':')).is_some_and(|it| !it.1.is_empty());
+            host.contains(['.', ':'])
+                && host.starts_with(char::is_alphanumeric)
+                && has_version
+                && is_image_field("image", word)
         })
     };
-    let words = text.split(|it: char| it.is_whitespace() || "=,;\"'[]{}()".contains(it)).filter(|word| !word.is_empty() && *word != ":");
+    let words = text
+        .split(|it: char| it.is_whitespace() || "=,;\"'[]{}()".contains(it))
+        .filter(|word| !word.is_empty() && *word != ":");
     let previous = std::iter::once("").chain(words.clone());
     let images = words.zip(previous).filter(move |(word, name)| {
         !word.ends_with(':') && (is_qualified(word) || is_image_field(name.trim_end_matches(':'), word))

@@ -186,7 +186,6 @@ impl Tenant {
             "proj role create-token shop owner",
             "proj add-destination shop shared bank --name",
             "proj role add-group shop ci others",
-            "proj delete shop --yes",
         ] {
             self.run(line)?.expect_failure(&["permission denied"]).with_context(|| line.to_owned())?;
         }
@@ -216,6 +215,7 @@ impl Tenant {
         let mut misplaced = application("misplaced", &source(repository, "web"), ["own", "web"]);
         misplaced["metadata"]["namespace"] = json!("argocd");
         ensure!(self.apply(&misplaced)?.expect_success().is_err());
+        self.run("app sync web-own")?.expect_failure(&["pass -n shop"])?;
 
         let edit =
             r#"app patch-resource shop/web-own --kind ConfigMap --resource-name settings --patch {"data":{"a":"b"}}"#;
@@ -251,6 +251,8 @@ fn a_tenant_needs_one_command_of_the_administrator() -> Result<()> {
 
         let quota = json!({"data": {"windlass.project-quotas": "shop: {clusters: 3}"}}).to_string();
         tenant.fleet.hub.kubectl.run(&["patch", "configmap", "argocd-cm", "--type=merge", "-p", &quota]).await?;
-        tenant.until_printed("proj get shop", "clusters: 1 of 3").await
+        administrator(&format!("{create} --group testers --upsert"))?.expect_success()?;
+        tenant.until_printed("proj get shop", "deny 0 0 1 7 *").await?;
+        tenant.until_printed("proj get shop -n shop", "clusters: 1 of 3").await
     })
 }

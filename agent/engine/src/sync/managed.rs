@@ -139,7 +139,7 @@ pub(super) fn collect(view: View<'_>, baselines: &Baselines) -> BTreeMap<Resourc
             all.insert(key.clone(), managed_one(view, key, version, None, !hook && !is_unknown, hook));
         }
     }
-    all.retain(|key, managed| match view.inputs.assignment.policy.permitted.check_key(key) {
+    all.retain(|key, managed| match view.inputs.assignment.policy.permitted.check_shown(key) {
         Ok(()) => true,
         Err(denied) => managed.withhold(denied.to_string()),
     });

@@ -131,7 +131,7 @@ pub(crate) fn filter_report(state: &State, application: &NamespacedName, text: S
         Some(check_hub_object(state, application, &key).err()?.to_string())
     };
     let corrections = redaction::correct(&mut detail, |line| {
-        let denied = assignment.policy.permitted.check_key(&line.key()).err();
+        let denied = assignment.policy.permitted.check_shown(&line.key()).err();
         denied.map(|denied| denied.to_string()).or_else(|| hub_denial(line))
     });
     (serde_json::to_string(&detail).unwrap_or_default(), corrections)

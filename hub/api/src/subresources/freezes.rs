@@ -106,7 +106,7 @@ impl ApiServer {
         let views = self.visible_freezes(request, Arc::clone(&state)).await?;
         let view = views.into_iter().find(|view| view.id == id).ok_or_else(|| not_found(id))?;
         if !self.view_of(request, state).guarded(|objects| objects.may_end_freeze(caller(request), id)) {
-            let lack = "applications, override, for every Application that the freeze covers or may cover";
+            let lack = "applications, override, as widely as the author of the freeze had it: ask that user or an administrator";
             return Err(denied(request, &format!("end freeze {id}"), lack));
         }
         let command = FreezeCommand::End { id: id.to_owned() };

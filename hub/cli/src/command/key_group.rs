@@ -260,7 +260,11 @@ async fn rotate(
         }
         return Ok(());
     }
-    let voucher = if is_verified { Voucher::Hub } else { confirmation.require(name, &audience.holders(), output)? };
+    let voucher = if is_verified && !confirmation.is_given() {
+        Voucher::Hub
+    } else {
+        confirmation.require(name, &audience.holders(), output)?
+    };
     keys.rotate(roster(&audience.holders()))?;
     keys.save(&options.key_file)?;
     group.distribute(client, (&keys, KeyOrigin::Generated), (audience, voucher), output).await?;
@@ -508,7 +512,7 @@ async fn restore(client: &Client, options: &Restore, output: &mut Output) -> Res
     }
     let audience = Box::pin(Audience::of(client, &group.group, &keys)).await?;
     let sends_keys = audience.entitled.iter().any(|(_, membership)| membership.generation < keys.generation());
-    let voucher = if is_verified || !sends_keys {
+    let voucher = if (is_verified && !confirmation.is_given()) || !sends_keys {
         Voucher::Hub
     } else {
         confirmation.require(&group.group.name, &audience.holders(), output)?

@@ -37,7 +37,8 @@ pub(crate) struct GetOptions {
 impl ListOptions {
     /// Lists the objects of a kind that match the namespace and selector flags.
     pub(crate) async fn fetch(&self, client: &Client, kind: Kind) -> Result<Vec<Value>, ApiError> {
-        let namespace = Some(client.namespace()).filter(|_| !self.all_namespaces);
+        let own = if kind == Kind::AppProject { client.control_namespace().await? } else { client.namespace() };
+        let namespace = Some(own).filter(|_| !self.all_namespaces);
         client.list(kind, namespace, &Query { selector: self.selector.clone() }).await
     }
 }

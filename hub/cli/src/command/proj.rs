@@ -172,7 +172,7 @@ async fn list_projects(client: &Client, options: ListOptions, output: &mut Outpu
 }
 
 async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Result<()> {
-    let (namespace, name) = client.qualified(&options.name);
+    let (namespace, name) = client.project(&options.name).await?;
     let project = client.get(&path(Kind::AppProject, Some(&namespace), Some(&name))).await?;
     if manifest::annotation(&project, chart_signatures::ANNOTATION).is_some() {
         let version = Box::pin(client.find("/version")).await?.unwrap_or_default();

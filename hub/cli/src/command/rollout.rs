@@ -264,9 +264,10 @@ async fn of_owner(client: &Client, namespace: &str, name: &str) -> Result<Vec<Va
 /// project that include it.
 async fn of_name(client: &Client, namespace: &str, name: &str) -> Result<Vec<Value>, ApiError> {
     let mut found = of_owner(client, namespace, name).await?;
-    let Some(application) = client.find(&path(Kind::Application, Some(namespace), Some(name))).await? else {
-        return Ok(found);
-    };
+    let application = client.find(&path(Kind::Application, Some(namespace), Some(name))).await;
+    // For a user of some projects, the name of an ApplicationSet looks like a forbidden Application.
+    let application = if found.is_empty() { application } else { empty_if_forbidden(application) };
+    let Some(application) = application? else { return Ok(found) };
     let sets = view::items(&application, &["metadata", "ownerReferences"]);
     let sets = sets.filter(|owner| json::text(owner, &["kind"]) == Kind::ApplicationSet.info().name);
     let mut owners: Vec<(String, String)> =

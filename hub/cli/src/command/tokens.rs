@@ -43,13 +43,13 @@ struct OfRole {
 }
 
 impl OfRole {
-    fn tokens(&self, client: &Client) -> String {
-        let (namespace, name) = client.qualified(&self.project);
-        format!(
+    async fn tokens(&self, client: &Client) -> Result<String> {
+        let (namespace, name) = client.project(&self.project).await?;
+        Ok(format!(
             "{}/roles/{}/tokens",
             path(Kind::AppProject, Some(&namespace), Some(&name)),
             percent::encode(&self.role)
-        )
+        ))
     }
 }
 
@@ -88,7 +88,7 @@ pub(crate) struct DeleteToken {
 }
 
 pub(crate) async fn create_for_role(client: &Client, options: CreateToken, output: &mut Output) -> Result<()> {
-    let made = options.new.issue(client, &options.of.tokens(client)).await?;
+    let made = options.new.issue(client, &options.of.tokens(client).await?).await?;
     let token = json::text(&made, &["token"]);
     if options.token_only {
         return output.line(token);
@@ -100,7 +100,7 @@ pub(crate) async fn create_for_role(client: &Client, options: CreateToken, outpu
 }
 
 pub(crate) async fn list_of_role(client: &Client, options: ListTokens, output: &mut Output) -> Result<()> {
-    let tokens = view::items(&client.get(&options.of.tokens(client)).await?, &["items"]).cloned().collect();
+    let tokens = view::items(&client.get(&options.of.tokens(client).await?).await?, &["items"]).cloned().collect();
     let columns = Columns { narrow: &["ID", "ISSUED AT", "EXPIRES AT"], wide: &[] };
     let time = |seconds: u64| if options.unixtime { seconds.to_string() } else { date(seconds) };
     let id = |token: &Value| json::text(token, &["id"]).to_owned();
@@ -108,14 +108,14 @@ pub(crate) async fn list_of_role(client: &Client, options: ListTokens, output: &
 }
 
 pub(crate) async fn delete_of_role(client: &Client, options: DeleteToken, output: &mut Output) -> Result<()> {
-    revoke(client, &options.of.tokens(client), &options.id, output).await
+    revoke(client, &options.of.tokens(client).await?, &options.id, output).await
 }
 
 /// Revokes all tokens of a role before the role is deleted.
 ///
 /// The hub removes them only after a delay, so a role that is quickly recreated would otherwise get them back.
 pub(crate) async fn revoke_all_of_role(client: &Client, project: &str, role: &str) -> Result<()> {
-    let tokens = OfRole { project: project.to_owned(), role: role.to_owned() }.tokens(client);
+    let tokens = OfRole { project: project.to_owned(), role: role.to_owned() }.tokens(client).await?;
     let known = client.find(&tokens).await?.unwrap_or_default();
     for token in view::items(&known, &["items"]) {
         client.delete(&format!("{tokens}/{}", percent::encode(json::text(token, &["id"]))), &json!({})).await?;

@@ -4,7 +4,7 @@ use anyhow::Result;
 use serde_json::Value;
 use windlass_model::{
     application_status::{ApplicationStatus, ConditionView},
-    status::blocker::{Blocker, Ending},
+    status::blocker::{Blocker, Ending, Reason},
 };
 
 use crate::output::Output;
@@ -25,9 +25,16 @@ pub(crate) fn blockers(output: &mut Output, app: &Value) -> Result<()> {
         // Scripts search this output for the types of conditions.
         let is_set = |kind: &&str| ApplicationStatus::of(app).conditions().any(|it| it.kind() == *kind);
         let condition = blocker.reason.condition().filter(|kind| *kind != blocker.reason.as_str()).filter(is_set);
+        let stops = match blocker.reason {
+            // That depends on who rolled back, and on whether the sync would bring the change back.
+            Reason::Quarantined | Reason::RolloutDecision => {
+                "automatic syncs; a manual sync may need --override".to_owned()
+            }
+            reason => Vec::from_iter(reason.stopped_actions().iter().map(|it| it.as_str())).join(", "),
+        };
         let fields = [
             ("  Condition", condition.unwrap_or_default().to_owned()),
-            ("  Stops", Vec::from_iter(blocker.reason.stopped_actions().iter().map(|it| it.as_str())).join(", ")),
+            ("  Stops", stops),
             ("  Resources", resources),
             (
                 "  Caused by",

@@ -37,6 +37,11 @@ impl Authorizer<'_> {
         let to = |action: &str| self.on_application(Resource::Applications, action, application);
         let own = to(&[verb.action(), group, kind, namespace, name].join("/"));
         let own = if self.policy.switches.objects_inherit { own.or(to(verb.action())) } else { own };
+        let record = self.state.object(&ObjectKey::application(application));
+        let own = match record.filter(|_| verb == Verb::Delete && group.is_empty() && kind == "Namespace") {
+            Some(record) => own.and(self.on_takeover(record.project(), name)),
+            None => own,
+        };
         // Deleting a Pod only restarts it, which an incident may need.
         let is_pod = group.is_empty() && kind == "Pod";
         if verb == Verb::Delete && !is_pod && self.state.frozen(application).is_some() {
@@ -191,6 +196,6 @@ impl super::Policy {
 /// denies `override` must deny it too.
 pub(super) fn on_approval(object: &str) -> Permission {
     let need = |action| Need::new(Resource::Applications, action, object.to_owned());
-    Permission::Need(need("override"))
-        .or(Permission::Need(need("approve")).and(Permission::NotDenied(need("override"))))
+    let approve = Permission::Need(need("approve")).and(Permission::NotDenied(need("override")));
+    approve.or(Permission::Need(need("override")))
 }

@@ -9,11 +9,15 @@ use windlass_hub_core::{
     ObjectKey,
     freeze::{Freeze, FreezeReach, restores_history},
 };
-use windlass_model::{application, ids::NamespacedName, resource::Kind};
+use windlass_model::{
+    application,
+    ids::NamespacedName,
+    resource::{Kind, OVERRIDE_OPTION},
+};
 
 use super::{
     need::{Need, Permission, Resource},
-    objects::Authorizer,
+    objects::{Authorizer, items},
     rights::Rights,
 };
 
@@ -117,7 +121,24 @@ impl Authorizer<'_> {
         let labels = json::at(new, &["metadata", "labels"]).and_then(|labels| BTreeMap::deserialize(labels).ok());
         let (uid, project) = (json::text(old, &["metadata", "uid"]), application::project(new));
         let joins = self.state.matching_freezes(uid, &labels.unwrap_or_default(), project);
-        self.on_override_of_freezes(&key.name, project, &joins)
+        let own = self.on_override_of_freezes(&key.name, project, &joins);
+        if is_sync && items(sync.get("syncOptions")).any(|option| option == OVERRIDE_OPTION) {
+            return own.and(self.on_takeover(project, json::text(new, &["spec", "destination", "namespace"])));
+        }
+        own
+    }
+
+    /// Returns the permission to reach a project's frozen Applications in a namespace through another Application: a sync
+    /// with `--override` can take over their resources, and deleting the Namespace deletes them.
+    pub(super) fn on_takeover(&self, project: &str, namespace: &str) -> Permission {
+        let is_neighbour =
+            |name: &NamespacedName| self.state.assignment(name).is_some_and(|it| it.namespace == namespace);
+        let frozen = self.state.frozen_applications().filter(|(name, _)| is_neighbour(name));
+        let freezes = frozen.flat_map(|(_, it)| &it.freezes).filter(|(_, own)| *own == project);
+        let ids: BTreeSet<&String> = freezes.map(|(id, _)| id).collect();
+        let reaches = ids.into_iter().filter_map(|id| Some(&self.state.freeze(id)?.reach));
+        let each = reaches.filter(|reach| reach.applications.contains(BINDING)).map(|it| self.on_freeze_reach(it));
+        Permission::All(each.collect()).because("a frozen Application has resources in that namespace")
     }
 
     /// Requires `override` in the Application's project, and in those that it had when it was frozen. Moving it to a project

@@ -48,6 +48,11 @@ pub enum WriteDenied {
          {ours}`, or add the child's project to the annotation {CHILD_PROJECTS} of the parent's AppProject"
     )]
     Project { object: ObjectKey, theirs: String, ours: String },
+    /// Like [`Self::Project`], for a tenant, which must not be trusted.
+    #[error(
+        "{object} is outside the tenant of its parent Application: set its project to '{ours}', or choose another name"
+    )]
+    Tenant { object: ObjectKey, ours: String },
     /// Like [`Self::Project`], for an object whose project the parent must not learn.
     #[error(
         "{object} is outside the projects of its parent Application, which belongs to project '{ours}': run `windlass proj \
@@ -87,6 +92,9 @@ pub enum WriteDenied {
          remove its manifest from the source"
     )]
     Itself { application: NamespacedName, ours: String },
+    /// Like [`Self::Itself`], for a tenant.
+    #[error("application {0} would contain itself: remove its manifest from the source")]
+    TenantCycle(NamespacedName),
     /// A Secret for the hub's settings or generators would be merged into one that a tenant may be able to read.
     #[error("{0} exists on the hub as a repository or cluster Secret: delete that Secret, or use another name")]
     TypedSecret(ObjectKey),
@@ -120,6 +128,7 @@ impl Rights {
         let object = key.clone();
         let Some(ours) = parent.project.clone() else { return Err(WriteDenied::ParentGone(object)) };
         Err(match self.missing_grant(permission) {
+            Some(ProjectGrant::ChildProject(_)) if parent.is_of_tenant() => WriteDenied::Tenant { object, ours },
             Some(ProjectGrant::ChildProject(theirs)) => WriteDenied::Project { object, theirs, ours },
             Some(ProjectGrant::HubObject(name)) => WriteDenied::HubObject { object, name, ours },
             Some(ProjectGrant::Annotation(annotation, pattern)) => {
@@ -204,6 +213,9 @@ pub fn check_manifest(
         let above = ancestors(state, parent);
         let is_cycle = key.kind == Kind::Application && (key.name == *parent || above.contains(&key.name));
         let ours = state.object(&ObjectKey::application(parent)).map_or("", |record| record.project());
+        if is_cycle && !is_trusted(state, ours) && crate::projects::is_tenant(state, ours) {
+            return Err(WriteDenied::TenantCycle(key.name.clone()));
+        }
         if is_cycle && !(state.has(Feature::ParentSettings) && is_trusted(state, ours)) {
             return Err(WriteDenied::Itself { application: key.name.clone(), ours: ours.to_owned() });
         }

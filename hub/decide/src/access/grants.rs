@@ -162,6 +162,10 @@ impl ParentGrants {
         }
     }
 
+    pub(super) fn is_of_tenant(&self) -> bool {
+        self.at_hub.as_ref().is_some_and(|permitted| permitted.hub_namespace().is_some())
+    }
+
     fn has(&self, grant: &ProjectGrant) -> bool {
         if self.implied.contains(grant) {
             return true;

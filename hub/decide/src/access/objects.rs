@@ -25,6 +25,9 @@ use super::{
 };
 use crate::{projects::without_password, rollouts::RolloutView};
 
+/// The advice for a tenant that may not create a Cluster or repository.
+pub(super) const NO_PROJECT: &str = "it would belong to no project: to add it to yours, pass --project";
+
 /// An action on a whole API object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
@@ -243,8 +246,8 @@ impl Authorizer<'_> {
             .flatten()
             .all(|(field, _)| matches!(field.as_str(), "url" | "project" | "type"));
         let as_registered = (is_plain && self.is_registered_for(project, url)).then(|| to("get"));
-        Permission::Any([to("create"), to("update")].into_iter().chain(as_registered).collect())
-            .and(self.on_tested_route(spec))
+        let own = Permission::Any([to("create"), to("update")].into_iter().chain(as_registered).collect());
+        (if project.is_empty() { own.because(NO_PROJECT) } else { own }).and(self.on_tested_route(spec))
     }
 
     /// Returns the permission to read a Secret's values. In the control namespace this is `update`, because a user who

@@ -167,7 +167,7 @@ impl Policy {
 
     fn add_project(&mut self, project: &Value, mode: MatchMode) {
         let name = manifest::name(project);
-        let spec = project.get("spec").and_then(AppProjectSpec::from_json).unwrap_or_default();
+        let mut spec = project.get("spec").and_then(AppProjectSpec::from_json).unwrap_or_default();
         let mut lines = PolicyLines::default();
         for (place, role) in spec.roles.iter().enumerate() {
             let subject = format!("proj:{name}:{}", json::text(role, &["name"]));
@@ -184,7 +184,8 @@ impl Policy {
                 }
             }
         }
-        if is_tenant(project) {
+        spec.is_tenant = is_tenant(project);
+        if spec.is_tenant {
             // A namespace belongs to no project, so the lines of a project's role cannot grant it.
             let owner = format!("proj:{name}:{OWNER_ROLE}");
             let rule = allow(vec![Resource::Namespaces], Pattern::anything());

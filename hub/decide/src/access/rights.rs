@@ -150,6 +150,15 @@ impl Rights {
             && self.given.in_projects.is_empty()
     }
 
+    /// Returns the hub namespace of a tenant in which the identity has a role, unless `namespace` is not the control
+    /// namespace. A request there has probably left the namespace out.
+    #[must_use]
+    pub fn tenant_instead_of(&self, namespace: &str) -> Option<&str> {
+        let is_tenant = |name: &&String| self.policy.projects.get(*name).is_some_and(|project| project.spec.is_tenant);
+        let tenant = self.given.in_projects.keys().find(is_tenant)?;
+        (namespace == self.policy.control_namespace).then_some(tenant.as_str())
+    }
+
     /// Returns whether both have the same rules.
     #[must_use]
     pub fn are_same(&self, other: &Self) -> bool {

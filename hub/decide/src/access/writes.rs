@@ -22,7 +22,7 @@ use super::{
     effects::{on_claim, on_grants, on_trust},
     grants::ProjectGrant,
     need::{Permission, Resource},
-    objects::{Authorizer, Verb, items, scoped, servers},
+    objects::{Authorizer, NO_PROJECT, Verb, items, scoped, servers},
     sets,
 };
 
@@ -60,10 +60,7 @@ impl Authorizer<'_> {
     pub(super) fn on_creation(&self, key: &ObjectKey, new: &Value) -> Permission {
         let own = self.on(Verb::Create, key, new);
         let own = if key.kind == Kind::RolloutPolicy { own.or(self.on_new_policy(key)) } else { own };
-        let own = match self.creation_advice(key, new) {
-            Some(advice) => own.because(advice),
-            None => own,
-        };
+        let own = if self.lacks_project(key, new) { own.because(NO_PROJECT) } else { own };
         let mut all = vec![own, self.on_place(key, new), self.on_reach(key, &Value::Null, new)];
         if key.kind == Kind::Application && new.get("operation").is_some_and(Value::is_object) {
             let mut made = new.clone();
@@ -74,27 +71,16 @@ impl Authorizer<'_> {
         Permission::All(all)
     }
 
-    /// Returns what a tenant has probably left out if it may not create an object.
-    fn creation_advice(&self, key: &ObjectKey, new: &Value) -> Option<String> {
-        let is_control = key.name.namespace == self.state.control_namespace();
-        let project = match key.kind {
-            Kind::Cluster => json::text(new, &["spec", "project"]).to_owned(),
-            Kind::Secret if is_control && !json::text(new, &["stringData", "url"]).is_empty() => {
-                json::text(new, &["stringData", "project"]).to_owned()
+    /// Returns whether a Cluster or repository belongs to no project.
+    fn lacks_project(&self, key: &ObjectKey, new: &Value) -> bool {
+        let field = |name| json::text(new, &["stringData", name]);
+        match key.kind {
+            Kind::Cluster => json::text(new, &["spec", "project"]).is_empty(),
+            Kind::Secret if key.name.namespace == self.state.control_namespace() => {
+                !field("url").is_empty() && field("project").is_empty()
             }
-            Kind::Application | Kind::ApplicationSet if is_control => {
-                let project = if key.kind == Kind::Application {
-                    application::project(new).to_owned()
-                } else {
-                    sets::projects(new).pop()?
-                };
-                return crate::projects::is_tenant(self.state, &project).then(|| {
-                    format!("the objects of this tenant belong in the namespace {project}: pass -n {project}")
-                });
-            }
-            _ => return None,
-        };
-        project.is_empty().then(|| "it would belong to no project: to add it to yours, pass --project".to_owned())
+            _ => false,
+        }
     }
 
     pub(super) fn on_change(&self, key: &ObjectKey, part: Part, old: &Value, new: &Value) -> Permission {

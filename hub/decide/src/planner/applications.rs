@@ -405,7 +405,8 @@ impl RenderableApplication {
                 if observed.shares.agent
                     && let Some(error) = no_agent =>
             {
-                change.conditions.push(invalid(error));
+                let rule = tenant_parent_rule(&change.policy, &change.namespace);
+                change.conditions.push(invalid(rule.unwrap_or(error)));
             }
             Ok(observed) if let Some(problem) = unrecordable_feature(&observed.features, self.hub_version) => {
                 change.conditions.push(condition(conditions::COMPARISON_ERROR, problem.to_owned()));
@@ -727,7 +728,18 @@ fn denied_kinds(policy: &AssignmentPolicy, destination: &str, kinds: &[(String, 
         .collect();
     denied.sort();
     denied.dedup();
+    denied.extend(tenant_parent_rule(policy, destination).filter(|_| !denied.is_empty()));
     denied
+}
+
+/// Returns what an Application may contain if it is a tenant's app-of-apps.
+fn tenant_parent_rule(policy: &AssignmentPolicy, destination: &str) -> Option<String> {
+    let tenant =
+        policy.permitted.hub_namespace().filter(|it| *it == destination && !policy.permitted.permits_namespace(it))?;
+    Some(format!(
+        "a tenant's app-of-apps can contain only Applications, ApplicationSets and RolloutPolicies in the namespace {tenant}. \
+         Create its Secrets and ConfigMaps with `windlass apply -n {tenant}`"
+    ))
 }
 
 fn assignment_policy(spec: &ApplicationSpec, permitted: Permitted) -> AssignmentPolicy {

@@ -8,6 +8,7 @@ use windlass_hub_core::{app_of_apps, state::State};
 use windlass_hub_core::{cluster_modes::observe::ObservedCluster, names::cluster_aliases};
 use windlass_model::{
     application,
+    ids::NamespacedName,
     manifest::{self, ResourceKey, Scope},
     permitted::{NotPermitted, Permitted},
     resource::{AppProjectSpec, Destination, IN_CLUSTER_NAME},
@@ -58,6 +59,10 @@ impl ProjectAccess {
         let mut permitted = limit.restrict(projects::permitted(name, &project, &destination));
         if !projects::is_cluster_permitted(name, &project, &destination) {
             permitted.cluster_allow.clear();
+        }
+        let own = NamespacedName::new(manifest::namespace(application), manifest::name(application));
+        if let Some(assignment) = state.assignment(&own) {
+            permitted.keep_tracked_namespaces(&assignment.policy.permitted);
         }
         let acts_as =
             accounts::is_on(state).then(|| accounts::of(state, application, &cluster_aliases(state, cluster)));

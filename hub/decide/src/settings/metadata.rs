@@ -199,8 +199,10 @@ impl Values {
             Self::ListOf(values) => {
                 let unneeded = |item: &str| {
                     let is_known = item.split_once('=').is_some_and(|(name, _)| DIFF_STRATEGIES.contains(&name));
-                    let message = format!("{subject}: `{}` is not needed: Windlass has one way to compare", shorten(item));
-                    (is_known && values == COMPARE_OPTIONS).then(|| SettingWarning::new(WarningKind::Unnecessary, &[], message))
+                    let message =
+                        format!("{subject}: `{}` is not needed: Windlass has one way to compare", shorten(item));
+                    (is_known && values == COMPARE_OPTIONS)
+                        .then(|| SettingWarning::new(WarningKind::Unnecessary, &[], message))
                 };
                 items.filter_map(|item| unneeded(item).or_else(|| one_of(item, values))).collect()
             }

@@ -134,7 +134,12 @@ fn annotations_and_labels_are_checked_by_name_value_and_kind() {
         (Kind::Application, "skip-reconcile", "yes", &["use true or false"]),
         (Kind::Application, "skip-reconcil", "true", &["`argocd.argoproj.io/skip-reconcile`?"]),
         (Kind::ApplicationSet, "skip-reconcile", "true", &["it applies to Applications, Clusters"]),
-        (Kind::Application, "compare-options", "IgnoreExtraneous,ServerSideDiff=true", &["`ServerSideDiff=true` is not needed"]),
+        (
+            Kind::ConfigMap,
+            "compare-options",
+            "IgnoreExtraneous,ServerSideDiff=true",
+            &["`ServerSideDiff=true` is not needed"],
+        ),
         (Kind::ConfigMap, "hook", "Presync", &["did you mean `PreSync`?"]),
         (Kind::Secret, "secret-type", "cluster", &["move it to metadata.labels"]),
     ] {

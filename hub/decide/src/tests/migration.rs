@@ -157,7 +157,7 @@ fn a_failure_after_the_upgrade_rolls_back_every_updated_application() {
     site.work(50);
     assert_eq!((site.runs().as_str(), site.phase().as_str()), ("v1 v1 v1 v1", "RolledBack"));
     site.commit("v2+more");
-    assert_eq!(site.runs(), "v1 v1 v1 v1");
+    assert_eq!(site.runs(), "v2+more v1 v1 v1", "other manifests start with the first step");
 }
 
 #[test]

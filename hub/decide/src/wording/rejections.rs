@@ -228,7 +228,7 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
     ),
     (
         "Invalid value: |nobody fills in the variable that begins with $",
-        "Invalid value: variables are not expanded in a query, but this query contains $",
+        "Invalid value: a query can contain $ only in a string: put the variable in quotes, as in \"$application\"",
     ),
     (
         "Invalid value: |a text that begins with {quote} does not end",

@@ -26,20 +26,28 @@ pub struct KeptChange {
 }
 
 impl Pass<'_> {
-    /// Returns an Application's newest failure before the rollout `id`, unless it has passed a step since.
-    fn open_failure(&self, id: RolloutId, application: &NamespacedName) -> Option<(RolloutId, &Member)> {
-        let track = self.scope.track(application)?;
+    /// Returns an Application's failures before the rollout `id` and since it last passed a step, oldest first.
+    fn open_failures(&self, id: RolloutId, application: &NamespacedName) -> Vec<(RolloutId, &Member)> {
+        let Some(track) = self.scope.track(application) else { return Vec::new() };
         let passed = track.history.iter().rfind(|it| it.is_healthy).map(|it| it.rollout).unwrap_or_default();
         let is_recent = |other: RolloutId| other < id && passed <= other && track.overridden < other;
-        let quarantined =
-            self.scope.rollouts().rev().filter(|(other, it)| it.quarantine.is_some() && is_recent(*other));
-        let mut members = quarantined.filter_map(|(other, _)| Some((other, &**self.scope.member(other, application)?)));
-        members.find(|(_, member)| member.failure.is_some() && has_own_hold(member))
+        let quarantined = self.scope.rollouts().filter(|(other, it)| it.quarantine.is_some() && is_recent(*other));
+        let members = quarantined.filter_map(|(other, _)| Some((other, &**self.scope.member(other, application)?)));
+        members.filter(|(_, member)| member.failure.is_some() && has_own_hold(member)).collect()
     }
 
-    /// Returns the failed change that a version keeps completely.
+    /// Returns the oldest failed change that a version keeps completely. A later attempt also contains innocent changes,
+    /// and editing one of those fixes nothing.
     fn kept_failure(&self, id: RolloutId, application: &NamespacedName, version: &Version) -> Option<KeptChange> {
-        let (rollout, member) = self.open_failure(id, application)?;
+        self.open_failures(id, application).into_iter().find_map(|it| self.if_kept(it, application, version))
+    }
+
+    fn if_kept(
+        &self,
+        (rollout, member): (RolloutId, &Member),
+        application: &NamespacedName,
+        version: &Version,
+    ) -> Option<KeptChange> {
         let (Some(failed), Some(QuarantineScope::Own { good })) = (&member.version, member.hold) else { return None };
         let comparison = Comparison::of(good, failed, version);
         let has_settings = failed.placement == version.placement && failed.has_same_rules(version);
@@ -65,7 +73,7 @@ impl Pass<'_> {
     pub(super) fn goes_first(&self, id: RolloutId, application: &NamespacedName, member: &Member) -> bool {
         let is_new = |version: &&Version| self.scope.track(application).is_some_and(|track| !track.runs(version));
         let Some(version) = member.version.as_deref().filter(is_new) else { return false };
-        self.open_failure(id, application).is_some()
+        !self.open_failures(id, application).is_empty()
             && (member.selection.len() == 1
                 || self.kept_failure(id, application, version).is_none_or(|it| it.is_shared))
     }

@@ -8,7 +8,7 @@ use serde_json::Value;
 use windlass_formats::glob::{self, Dialect};
 
 use super::{KindPattern, NotPermitted, Permitted};
-use crate::{manifest::ResourceKey, resource::Kind};
+use crate::manifest::ResourceKey;
 
 const NAMESPACE: &str = "Namespace";
 /// The group of the flag with which a Namespace needs a destination, or an entry that names it.
@@ -17,6 +17,8 @@ const CONFINED: &str = "windlass.io/confined";
 const TRACKED: &str = "windlass.io/tracked";
 /// The group of the flag whose kind is a tenant's namespace on the hub.
 const HUB_NAMESPACE: &str = "windlass.io/hub-namespace";
+const HUB_KINDS: [(&str, &str); 3] =
+    [("argoproj.io", "Application"), ("argoproj.io", "ApplicationSet"), ("windlass.io", "RolloutPolicy")];
 
 /// An entry of `clusterResourceWhitelist` or `clusterResourceBlacklist`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,7 +100,11 @@ impl Permitted {
             && earlier.permits_cluster_kind("", NAMESPACE)
             && !earlier.is_exempt_from_destinations();
         let is_denial = |pattern: &&String| pattern.starts_with('!');
-        let has_lost = earlier.namespaces.iter().any(|it| !is_denial(&it) && !self.namespaces.contains(it))
+        let is_covered = |pattern: &String| {
+            let is_wider = |own: &String| own.strip_suffix('*').is_some_and(|start| pattern.starts_with(start));
+            self.namespaces.iter().any(|own| own == pattern || is_wider(own))
+        };
+        let has_lost = earlier.namespaces.iter().any(|it| !is_denial(&it) && !is_covered(it))
             || self.namespaces.iter().filter(is_denial).any(|it| !earlier.namespaces.contains(it))
             || earlier.cluster_allow.iter().any(|it| !self.cluster_allow.contains(it));
         let applies = self.flag(CONFINED).is_some() && self.project == earlier.project && !has_lost;
@@ -111,6 +117,17 @@ impl Permitted {
     #[must_use]
     pub fn keeps_tracked_namespaces(&self) -> bool {
         self.flag(TRACKED).is_some()
+    }
+
+    /// Checks a resource that is only shown. Unlike [`Self::check_key`], it passes a Namespace that may be tracked.
+    ///
+    /// # Errors
+    /// Returns the first violation.
+    pub fn check_shown(&self, key: &ResourceKey) -> Result<(), NotPermitted> {
+        match self.check_key(key) {
+            Err(NotPermitted::ForeignNamespace { .. }) if self.keeps_tracked_namespaces() => Ok(()),
+            result => result,
+        }
     }
 
     /// Returns whether both come from the same rules of a project.
@@ -130,9 +147,7 @@ impl Permitted {
     }
 
     pub(super) fn permits_on_hub(&self, group: &str, kind: &str, namespace: &str) -> bool {
-        let kinds = [Kind::Application, Kind::ApplicationSet, Kind::RolloutPolicy];
-        self.hub_namespace() == Some(namespace)
-            && kinds.iter().any(|it| it.info().group == group && it.info().name == kind)
+        self.hub_namespace() == Some(namespace) && HUB_KINDS.contains(&(group, kind))
     }
 
     /// Checks the name of a cluster-scoped object whose kind is permitted.
@@ -241,7 +256,10 @@ mod tests {
         let current = project(":Namespace:", "");
         let upgraded = follows(&Permitted { cluster_deny: Vec::new(), ..current.clone() }, current.clone());
         assert!(upgraded.keeps_tracked_namespaces() && upgraded.has_same_rules(&current));
-        assert!(follows(&upgraded, project(":Namespace: :Node:", "")).keeps_tracked_namespaces());
+        let wider = Permitted { namespaces: vec!["s*".to_owned()], ..project(":Namespace: :Node:", "") };
+        assert!(follows(&upgraded, wider).keeps_tracked_namespaces());
+        let tools = ResourceKey { kind: NAMESPACE.to_owned(), name: "tools".to_owned(), ..ResourceKey::default() };
+        assert!(upgraded.check_shown(&tools).is_ok() && current.check_shown(&tools).is_err());
         assert!(
             !follows(&upgraded, Permitted { namespaces: Vec::new(), ..current.clone() }).keeps_tracked_namespaces()
         );

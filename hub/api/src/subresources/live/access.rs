@@ -197,7 +197,7 @@ impl AgentResponse {
         let tracking_name = self.placement.tracking_name.clone();
         let (objects, permitted) = self.records::<LiveObject>().await?;
         let shown = objects.into_iter().filter_map(|object| {
-            let denial = permitted.check_key(&object.key).err().map(|denied| denied.to_string());
+            let denial = permitted.check_shown(&object.key).err().map(|denied| denied.to_string());
             shown_object(object, denial, &tracking_name, &annotations)
         });
         Ok(shown.collect())
@@ -273,7 +273,7 @@ fn permitted_nodes(mut nodes: Vec<TreeNode>, permitted: &Permitted) -> Vec<TreeN
     let mut shown = BTreeSet::new();
     nodes.retain(|node| {
         let is_owner_shown = node.owner.as_ref().is_none_or(|owner| shown.contains(&owner.uid));
-        let is_shown = is_owner_shown && permitted.check_key(&node.key).is_ok();
+        let is_shown = is_owner_shown && permitted.check_shown(&node.key).is_ok();
         shown.extend(is_shown.then(|| node.uid.clone()));
         is_shown
     });

@@ -317,7 +317,12 @@ impl Installer<'_> {
 }
 
 /// Waits until the installed agents have connected, and returns the reports of the others, marked as failed.
-async fn wait_for_agents<'r>(hub: &Client, reports: &'r mut [Report], timeout: Duration, output: &mut Output) -> Vec<&'r mut Report> {
+async fn wait_for_agents<'r>(
+    hub: &Client,
+    reports: &'r mut [Report],
+    timeout: Duration,
+    output: &mut Output,
+) -> Vec<&'r mut Report> {
     let mut waiting: Vec<&mut Report> = reports.iter_mut().filter(|it| it.outcome == Outcome::Installed).collect();
     let (total, deadline, mut problem) = (waiting.len(), Instant::now() + timeout, None);
     if total > 0 {

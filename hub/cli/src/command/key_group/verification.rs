@@ -28,19 +28,25 @@ impl Voucher {
 /// The user's confirmation of the members that get a key.
 #[derive(Args, Debug)]
 pub(crate) struct MemberConfirmation {
-    /// Confirm that these clusters are still members, if the hub has key_groups.confirm_after_restart
+    /// Send keys only if these clusters are all the members; needed after a restart with key_groups.confirm_after_restart
     #[arg(long, value_name = "CLUSTER", value_delimiter = ',')]
     confirm_members: Vec<String>,
 }
 
 impl MemberConfirmation {
+    pub(super) const fn is_given(&self) -> bool {
+        !self.confirm_members.is_empty()
+    }
+
     /// Fails unless the flag names every recipient, or the user confirms them on a terminal.
     pub(super) fn require(&self, group: &str, recipients: &[Value], output: &mut Output) -> Result<Voucher> {
         let names: Vec<&str> = recipients.iter().map(manifest::name).collect();
         if names.iter().all(|name| self.confirm_members.iter().any(|it| it.as_str() == *name)) {
             return Ok(Voucher::User);
         }
-        let (problem, names) = (unverified_message(group), names.join(","));
+        let problem =
+            if self.is_given() { "--confirm-members omits a member".to_owned() } else { unverified_message(group) };
+        let names = names.join(",");
         let may_ask = output.is_interactive() && self.confirm_members.is_empty();
         ensure!(
             may_ask && output.confirm(&format!("{problem}. Are all of these still members: {names}?"))?,

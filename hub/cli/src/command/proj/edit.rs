@@ -38,7 +38,7 @@ pub(super) async fn project(
     name: &str,
     mut change: impl FnMut(&mut Value) -> Result<Change>,
 ) -> Result<Value> {
-    let (namespace, name) = client.qualified(name);
+    let (namespace, name) = client.project(name).await?;
     let address = path(Kind::AppProject, Some(&namespace), Some(&name));
     let mut last = None;
     for _ in 0..ATTEMPTS {
@@ -72,7 +72,7 @@ pub(super) fn list<'a>(project: &'a mut Value, field: &str) -> Result<&'a mut Ve
 
 /// Runs `proj edit`, which opens the project's spec in an editor as `argocd proj edit` does.
 pub(super) async fn run(client: &Client, options: Edit, output: &mut Output) -> Result<()> {
-    let (namespace, name) = client.qualified(&options.name);
+    let (namespace, name) = client.project(&options.name).await?;
     let address = path(Kind::AppProject, Some(&namespace), Some(&name));
     let project = client.get(&address).await?;
     let before = project.get("spec").cloned().unwrap_or_else(|| json!({}));

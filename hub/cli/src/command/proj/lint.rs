@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use serde_json::{Value, json};
 use windlass_decide::{
-    access::Policy,
+    access::{POLICY_CONFIG_MAP, Policy},
     planner::Admission,
     projects::{self, ProjectRule, ResolvedDestination},
 };
@@ -56,6 +56,10 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
     let settings = client.control_path(Kind::ConfigMap, Some(windlass_model::resource::SETTINGS_CONFIG_MAP)).await?;
     // A user who may not read the settings gets the result for the project's own rules.
     let settings = client.find(&settings).await.ok().flatten().unwrap_or_default();
+    let policy = client.find(&client.control_path(Kind::ConfigMap, Some(POLICY_CONFIG_MAP)).await?).await;
+    let is_regex =
+        policy.ok().flatten().is_some_and(|it| json::text(&it, &["data", "policy.matchMode"]).trim() == "regex");
+    let match_mode = json!({"data": {"policy.matchMode": if is_regex { "regex" } else { "glob" }}});
     let globals =
         projects::GlobalProjects::parse(json::text(&settings, &["data", "globalProjects"])).unwrap_or_default();
     let stored = if globals.is_empty() {
@@ -75,7 +79,7 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
         let own = client.get(&format!("/api/v1/repositories?appProject={}", percent::encode(name))).await?;
         view::items(&own, &["items"]).for_each(|repository| admission.permit(name, json::text(repository, &["repo"])));
         let spec = admission.project(name).cloned().unwrap_or_default();
-        for (_, problem) in Policy::new(&Value::Null, [project.clone()]).problems() {
+        for (_, problem) in Policy::new(&match_mode, [project.clone()]).problems() {
             found.push([name.to_owned(), String::new(), problem.clone()]);
         }
         for app in applications.iter().filter(|app| application::project(app) == name) {

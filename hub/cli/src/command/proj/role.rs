@@ -91,7 +91,7 @@ pub(crate) struct Policy {
     project: String,
     /// Name of the role
     role: String,
-    /// Action that the policy covers: get, create, update, delete, sync, override, plan or action/GROUP/KIND/NAME
+    /// Action that the policy covers: get, create, update, delete, sync, rollback, override, approve, plan or action/GROUP/KIND/NAME
     #[arg(short, long)]
     action: String,
     /// Whether the policy allows or denies the action
@@ -135,7 +135,7 @@ pub(super) async fn run(client: &Client, command: Role, output: &mut Output) -> 
 }
 
 async fn roles(client: &Client, project: &str) -> Result<Vec<Value>> {
-    let (namespace, name) = client.qualified(project);
+    let (namespace, name) = client.project(project).await?;
     let project = client.get(&path(Kind::AppProject, Some(&namespace), Some(&name))).await?;
     Ok(view::items(&project, &["spec", "roles"]).cloned().collect())
 }

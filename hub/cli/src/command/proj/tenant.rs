@@ -6,12 +6,15 @@ use serde_json::{Value, json};
 use windlass_decide::{
     access::{OWNER_ROLE, POLICY_CONFIG_MAP},
     parameters::{APPLICATION_NAMESPACES, PARAMETERS_CONFIG_MAP, SET_NAMESPACES},
-    projects::{self, ResolvedDestination},
+    projects::{self, GlobalProjects, ResolvedDestination},
 };
-use windlass_formats::json;
+use windlass_formats::{
+    glob::{self, Dialect},
+    json,
+};
 use windlass_model::{
     manifest,
-    resource::{AppProjectSpec, CHECK_ENDPOINTS_ANNOTATION, Kind, TENANT_ANNOTATION},
+    resource::{AppProjectSpec, CHECK_ENDPOINTS_ANNOTATION, Destination, Kind, SETTINGS_CONFIG_MAP, TENANT_ANNOTATION},
 };
 
 use crate::{
@@ -46,6 +49,8 @@ pub(super) struct Tenant {
     parameters: Vec<(&'static str, String)>,
     /// The other projects that could deploy to any cluster that the tenant adds.
     intruders: Vec<String>,
+    /// The ways in which the tenant's own rules reach into others' resources.
+    risks: Vec<String>,
 }
 
 impl Tenant {
@@ -68,6 +73,12 @@ impl Tenant {
         check_namespace_is_free(&name, &stored)?;
         let policy = config_map(client, POLICY_CONFIG_MAP).await?;
         add_defaults(project, options, json::text(&policy, &["data", "policy.matchMode"]).trim() == "regex");
+        // The windows are the tenant's, so an update of the administrator keeps them.
+        let own = stored.iter().find(|it| manifest::name(it) == name);
+        let windows = own.and_then(|it| json::at(it, &["spec", "syncWindows"]));
+        if let Some(windows) = windows.filter(|_| json::at(project, &["spec", "syncWindows"]).is_none()) {
+            json::set(project, &["spec", "syncWindows"], windows.clone());
+        }
         let parameters = config_map(client, PARAMETERS_CONFIG_MAP).await?;
         let extended = |key: &'static str| {
             let list = json::at(&parameters, &["data", key])?.as_str()?;
@@ -78,12 +89,17 @@ impl Tenant {
         let parameters = [APPLICATION_NAMESPACES, SET_NAMESPACES].into_iter().filter_map(extended).collect();
         let others = stored.iter().filter(|other| manifest::name(other) != name && reaches_clusters_of(other, &name));
         let intruders = others.map(|other| manifest::name(other).to_owned()).collect();
-        Ok(Some(Self { name, parameters, intruders }))
+        let mut risks = risks(project, &stored, control);
+        risks.extend(inherited_risks(project, &policy, &config_map(client, SETTINGS_CONFIG_MAP).await?));
+        Ok(Some(Self { name, parameters, intruders, risks }))
     }
 
-    /// Returns the hub namespace. The annotation makes an app-of-apps apply it to the hub.
+    /// Returns the hub namespace. The first annotation makes an app-of-apps apply it to the hub. The second is there
+    /// because deleting the namespace deletes the tenant's Applications.
     pub(super) fn namespace(&self) -> Value {
-        let metadata = json!({"name": self.name, "annotations": {TENANT_ANNOTATION: "true"}});
+        let annotations =
+            json!({TENANT_ANNOTATION: "true", "argocd.argoproj.io/sync-options": "Prune=confirm,Delete=confirm"});
+        let metadata = json!({"name": self.name, "annotations": annotations});
         json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
     }
 
@@ -117,7 +133,10 @@ impl Tenant {
             "The owners can now log in, run `windlass cluster add NAME --project {name}`, and create Applications with \
              `-n {name}`."
         );
-        parameters.chain(intruders).chain((!is_dry_run).then_some(next)).collect()
+        let in_git = "To apply this from Git, the parent's project must be trusted, and allow the Namespace: `windlass proj \
+                      allow-cluster-resource PARENT '' Namespace '*'`.";
+        let risks = self.risks.iter().map(|risk| format!("warning: tenant {name} {risk}"));
+        parameters.chain(intruders).chain(risks).chain([if is_dry_run { in_git.to_owned() } else { next }]).collect()
     }
 }
 
@@ -153,6 +172,53 @@ fn reaches_clusters_of(project: &Value, tenant: &str) -> bool {
         (is_open(&entry.name) || is_open(&entry.server))
             && projects::is_cluster_permitted(manifest::name(project), &spec, &cluster)
     })
+}
+
+/// Returns the ways in which a tenant's destinations and kinds reach beyond its own namespaces.
+fn risks(project: &Value, others: &[Value], control: &str) -> Vec<String> {
+    let read = |project: &Value| project.get("spec").and_then(AppProjectSpec::from_json).unwrap_or_default();
+    let (name, spec) = (manifest::name(project), read(project));
+    let overlap =
+        |a: &str, b: &str| !a.is_empty() && (glob::matches(a, b, Dialect::Text) || glob::matches(b, a, Dialect::Text));
+    let mut risks = Vec::new();
+    for other in others.iter().filter(|it| manifest::name(it) != name && !reaches_clusters_of(it, name)) {
+        let is_shared = |own: &&Destination| {
+            read(other).destinations.iter().any(|it| {
+                (overlap(&own.name, &it.name) || overlap(&own.server, &it.server))
+                    && overlap(&own.namespace, &it.namespace)
+            })
+        };
+        risks.extend(spec.destinations.iter().find(is_shared).map(|own| {
+            let (pattern, other) = (&own.namespace, manifest::name(other));
+            format!("can change and delete the namespaces of project {other}, because {pattern} overlaps them: narrow --dest")
+        }));
+    }
+    if reaches_clusters_of(project, "") {
+        risks.push("can deploy to the clusters of other tenants: name each cluster in --dest".to_owned());
+    }
+    if projects::permitted(name, &spec, &ResolvedDestination::in_cluster()).permits_namespace(control) {
+        risks.push(format!("can deploy to the hub's own namespace {control}: narrow --dest"));
+    }
+    let has_other_kinds = spec.cluster_resource_whitelist.iter().any(|it| it.kind != "Namespace");
+    if has_other_kinds && spec.destinations.iter().any(|it| it.namespace != "*") {
+        risks.push(
+            "can take over a shared cluster with cluster-scoped resources: omit --allow-cluster-resource".to_owned(),
+        );
+    }
+    risks
+}
+
+/// Returns what the hub's default role and global projects add to a tenant. `policy` and `settings` are their ConfigMaps.
+fn inherited_risks(project: &Value, policy: &Value, settings: &Value) -> Vec<String> {
+    let role = Some(json::text(policy, &["data", "policy.default"]).trim()).filter(|role| !role.is_empty());
+    let role = role.map(|role| {
+        format!("also has {role}, which may show it other tenants: remove policy.default from {POLICY_CONFIG_MAP}")
+    });
+    let globals = GlobalProjects::parse(json::text(settings, &["data", "globalProjects"])).unwrap_or_default();
+    let inherited = globals.names_for(project).map(|global| {
+        format!("inherits the rules of the global project {global}: check them with `windlass proj get {global}`")
+    });
+    role.into_iter().chain(inherited).collect()
 }
 
 fn add_defaults(project: &mut Value, options: &TenantOptions, uses_regex: bool) {
@@ -196,6 +262,8 @@ fn roles(project: &str, groups: &[String], uses_regex: bool) -> [Value; 2] {
     let owner = [
         ["applications", "*", &objects],
         ["applicationsets", "*", &objects],
+        // A freeze covers future Applications only with this permission for the whole project.
+        ["applications", "override", &scoped],
         ["logs", "get", &objects],
         ["exec", "create", &objects],
         ["clusters", "*", &scoped],
@@ -203,7 +271,8 @@ fn roles(project: &str, groups: &[String], uses_regex: bool) -> [Value; 2] {
         ["projects", "update/windows", project],
         ["projects", &tokens, project],
     ];
-    let ci = ["get", "sync", "plan"].map(|action| line(CI_ROLE, ["applications", action, &objects]));
+    let ci = [("applications", "get"), ("applications", "sync"), ("applications", "plan"), ("applicationsets", "get")];
+    let ci = ci.map(|(resource, action)| line(CI_ROLE, [resource, action, &objects]));
     [
         json!({"name": OWNER_ROLE, "groups": groups, "policies": owner.map(|rule| line(OWNER_ROLE, rule))}),
         json!({"name": CI_ROLE, "policies": ci}),
@@ -239,6 +308,25 @@ mod tests {
                 let need = Need::parse(resource, action, object).unwrap();
                 assert_eq!(rights.allow(&need), expected, "{mode}: {need}");
             }
+        }
+    }
+
+    #[test]
+    fn a_destination_that_reaches_others_is_named() {
+        let project = |name: &str, cluster: &str, namespace: &str| json!({"metadata": {"name": name}, "spec": {"destinations": [{"name": cluster, "namespace": namespace}]}});
+        for (cluster, namespace, expected) in [
+            ("eu-1", "shop-web", ""),
+            ("eu-2", "shop-*", ""),
+            ("eu-1", "shop-*", "project outlet"),
+            ("eu-*", "web", "other tenants"),
+            ("in-cluster", "*", "own namespace"),
+        ] {
+            let found =
+                risks(&project("shop", cluster, namespace), &[project("outlet", "eu-1", "shop-eu-*")], "argocd");
+            assert!(
+                found.is_empty() == expected.is_empty() && found.concat().contains(expected),
+                "{cluster}: {found:?}"
+            );
         }
     }
 

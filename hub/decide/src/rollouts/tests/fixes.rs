@@ -72,6 +72,13 @@ fn an_application_that_its_own_change_breaks_delays_no_other() {
     assert_eq!(Vec::from_iter(phases).iter().nth_back(1), Some(&json!("Degraded")));
     site.decide("approve");
     assert_eq!(site.runs(), "v1+2 bad+2 v1+2 v1+2");
+
+    site.work(100);
+    site.push(&["a", "c", "d"], "v1+3");
+    site.push(&["b"], "bad+3");
+    site.work(200);
+    assert_eq!(site.runs(), "v1+3 v1+1 v1+3 v1+3");
+    assert_eq!(site.phase(), "Paused", "the first failure is still not fixed: {}", site.message());
 }
 
 #[test]

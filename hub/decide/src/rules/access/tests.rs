@@ -1,6 +1,6 @@
 //! Tests of the checks on requests to an agent.
 
-use windlass_model::{ids::NamespacedName, permitted::KindPattern};
+use windlass_model::permitted::KindPattern;
 use windlass_protocol::ask::{LogQuery, ObjectChange, RequestedApplication};
 
 use super::*;

@@ -20,6 +20,8 @@ fn a_failed_change_and_its_repetitions_stay_quarantined_until_they_are_fixed() {
         for content in [newest, "bad+2", "bad"] {
             site.commit(content);
             site.work(20);
+            // Other manifests are tried in the first step, where they fail.
+            site.work(60);
             assert_eq!(site.runs(), "v1 v1 v1 v1", "{content}");
         }
         assert!(site.try_suggestions() > 0);
