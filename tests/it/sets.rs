@@ -114,7 +114,9 @@ async fn run(fleet: &InProcessFleet, repository: &Repository) -> Result<()> {
         let found = conditions(&fleet.applications()[*name]);
         ensure!(found.iter().all(|(kind, _)| kind == "InvalidSpecError") && !found.is_empty(), "{name}: {found:?}");
         let sentence = format!("do not match any of the allowed destinations in project '{project}'");
-        ensure!(found.iter().any(|(_, message)| message.ends_with(&sentence)), "{name}: {found:?}");
+        let command = format!("`windlass proj add-destination {project} ");
+        let is_complete = |message: &String| message.contains(&sentence) && message.contains(&command);
+        ensure!(found.iter().any(|(_, message)| is_complete(message)), "{name}: {found:?}");
     }
     // Once the project permits the missing destination, all Applications deploy.
     let key = ObjectKey::new(Kind::AppProject, "argocd", *project);
