@@ -29,6 +29,7 @@ pub(super) const KINDS: &[Kind] = &[
 ];
 
 const OVEN: [&str; 3] = ["deployments", BAKERY, "oven"];
+const NIGHTLY: [&str; 3] = ["cronjobs", BAKERY, "nightly"];
 /// The duration of a disturbance. It exceeds the deadline, and the 30 seconds after which Degraded is a failure.
 const DISTURBANCE: Duration = Duration::from_secs(DEADLINE_SECONDS + 15);
 
@@ -54,6 +55,10 @@ fn expect(world: &mut World, subject: &str, approves: bool, is_done: impl Fn(&Va
     while !is_done(&status) && start.elapsed() < OBLIGATION_DEADLINE {
         if approves && text(&status, "/waitingFor") == "Approval" {
             world.runtime.block_on(world.hub.run_cli(&["rollout", "approve", BAKERY]))?;
+        }
+        // A real API server gives a new CronJob a status, and the simulated one does not.
+        for cluster in clusters(world)? {
+            cluster.patch(NIGHTLY, &json!({"status": {"active": []}}));
         }
         world.tick()?;
         status = newest(world);
@@ -98,7 +103,7 @@ fn fail_nightly_job(world: &mut World, [staging, _]: &[Kubernetes; 2]) -> Result
     expect(world, "staging to pass", false, |status| text(status, "/waitingFor") == "Approval")?;
     let run = |succeeded: &str| {
         let status = json!({"lastScheduleTime": "2025-01-02T03:00:00Z", "lastSuccessfulTime": succeeded});
-        staging.patch(["cronjobs", BAKERY, "nightly"], &json!({"status": status}));
+        staging.patch(NIGHTLY, &json!({"status": status}));
     };
     run("2025-01-01T03:01:00Z");
     world.wait(DISTURBANCE)?;

@@ -57,7 +57,7 @@ impl Bakery {
 
     pub(crate) fn commit(&mut self, recipe: &Recipe) -> Result<()> {
         let job = json!({"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "nightly"},
-            "spec": {"schedule": "0 3 * * *"}, "status": {"active": []}});
+            "spec": {"schedule": "0 3 * * *"}});
         let objects = [deployment("oven", &recipe.image, 2), config_map("flour", &recipe.setting), job];
         let files = objects.map(|it| (format!("{BAKERY}/{}.yaml", text(&it, "/metadata/name")), it.to_string()));
         self.repository.write(files.into())?;
