@@ -442,10 +442,6 @@ impl Backend for NodeBackend {
         self.registry.count()
     }
 
-    fn has_session(&self, cluster: &str) -> bool {
-        self.registry.is_connected(cluster)
-    }
-
     fn ask_agent<'a>(
         &'a self,
         cluster: &'a str,

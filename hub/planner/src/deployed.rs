@@ -70,6 +70,7 @@ impl DeployedBundles {
                 if let Some(Err(error)) = saved {
                     tracing::warn!(%error, "failed to record deployments, so a rollback after a restart may need Git");
                 }
+                // An update reads every Application, so the pause limits its share of the CPU.
                 tokio::time::sleep(took.saturating_mul(REST).clamp(REST_MIN, REST_MAX)).await;
             }
         };

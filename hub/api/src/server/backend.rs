@@ -163,9 +163,6 @@ pub trait Backend: Send + Sync {
     /// Returns the number of agents that are connected to this hub.
     fn sessions(&self) -> usize;
 
-    /// Returns whether this hub has admitted a session of the Cluster with this UID that is still open.
-    fn has_session(&self, cluster: &str) -> bool;
-
     /// Sends a request to the agent of the Cluster with the UID `cluster`, through the hub that the agent is connected
     /// to. Returns once the agent has accepted the request (see [`windlass_protocol::ask`]). The caller must have
     /// authorized the request.

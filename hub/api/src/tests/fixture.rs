@@ -39,9 +39,6 @@ pub(super) const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 pub(super) const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 pub(super) const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
 
-/// The only UID for which the backend reports no session.
-pub(super) const DISCONNECTED: &str = "disconnected";
-
 /// The timeout that keeps a failing test from hanging.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -359,10 +356,6 @@ impl Backend for Stub {
 
     fn sessions(&self) -> usize {
         3
-    }
-
-    fn has_session(&self, cluster: &str) -> bool {
-        cluster != DISCONNECTED
     }
 
     fn ask_agent<'a>(&'a self, _: &'a str, _: ScopedRequest) -> BoxFuture<'a, Result<AgentResponseStream, AskError>> {

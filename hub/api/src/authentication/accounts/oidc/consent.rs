@@ -14,7 +14,7 @@ pub(super) enum OfflineRequest {
     WithConsent,
 }
 
-/// What this hub has learned about the provider.
+/// Whether the provider needs `prompt=consent`, according to the sign-ins at this hub.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum ConsentNeed {
     #[default]
