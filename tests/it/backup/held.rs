@@ -76,6 +76,54 @@ fn a_restore_changes_nothing_until_the_parent_and_then_its_child_are_resumed() -
     })
 }
 
+#[test]
+fn an_application_that_was_deleted_since_the_backup_is_installed_only_when_git_has_it_again() -> Result<()> {
+    scenario(async {
+        let mut group = group(1).await?;
+        let (site, delivery) = (Site::join(&group, "in-cluster").await?, Delivery::new(&group, "green")?);
+        let apps = group.folder().join("repository/apps");
+        fs::create_dir(&apps)?;
+        let mut child = application(&group, "shop", ".", "default");
+        child["metadata"]["finalizers"] = json!(["resources-finalizer.argocd.argoproj.io"]);
+        // The confirmation is lost with the restore, so the second deletion waits.
+        child["metadata"]["annotations"] = json!({"argocd.argoproj.io/sync-options": "Prune=confirm"});
+        let project = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": {"name": "spare"}, "spec": {}});
+        delivery.add_manifest("apps/project", &project)?;
+        delivery.add_manifest("apps/shop", &child)?;
+        delivery.commit("green")?;
+        let root = application(&group, "root", "apps", "argocd");
+        group.request_until_accepted(Method::POST, APPLICATIONS, Some(&root)).await?;
+        site.has_color("green").await?;
+        let mut runbook = Runbook::read("backup-and-restore.md", "## Restore a backup", &group)?;
+        runbook.replace("/etc/windlass/hub.toml", text(group.config(0)?)?)?;
+        runbook.replace("/backups/20260102-030000", "hub")?;
+        let until = async |commands: &str| {
+            wait_until(WAIT_DEADLINE, commands, async || runbook.shell(commands, 0).await.map(Some)).await
+        };
+        until("windlass admin backup hub.windlass-backup").await?;
+        fs::remove_file(apps.join("shop.yaml"))?;
+        delivery.commit("green")?;
+        until("windlass app get root --refresh | grep confirm-deletion; windlass app confirm-deletion root").await?;
+        until("! windlass app get shop").await?;
+
+        group.kill(0)?;
+        fs::remove_dir_all(group.data(0))?;
+        runbook.step(0, 0).await?;
+        group.restart(0)?;
+        group.ready(0).await?;
+        site.connected(&group, None).await?;
+        until("windlass recovery resume --all --confirm-deletions").await?;
+        let shown = until("windlass app get root --refresh; windlass app get shop | grep RemovedFromGit").await?;
+        runbook.shell("! windlass app wait shop --health --timeout 3", 0).await?;
+        ensure!(site.settings().is_none(), "the Application was installed again: {shown}");
+
+        delivery.add_manifest("apps/shop", &child)?;
+        delivery.commit("blue")?;
+        site.has_color("blue").await?;
+        site.stop().await
+    })
+}
+
 fn application(group: &Group, name: &str, path: &str, namespace: &str) -> Value {
     let url = format!("file://{}", group.folder().join("repository").display());
     json!({

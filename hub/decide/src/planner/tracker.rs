@@ -211,7 +211,10 @@ impl<S: SourceTypes> Tracker<S> {
         name: &NamespacedName,
         record: &ObjectRecord,
     ) -> Planning {
-        if !is_skipped(record) && !applications.stays_paused(state, name, record) {
+        if !is_skipped(record)
+            && !applications.stays_paused(state, name, record)
+            && !self.would_reinstall(state, name, record)
+        {
             if self.paused.remove(name) {
                 self.planned.remove(name);
             }
@@ -224,6 +227,17 @@ impl<S: SourceTypes> Tracker<S> {
         self.planned.remove(name);
         self.renders.record(name, record, ApplicationRender::failed(record));
         Planning::Skipped
+    }
+
+    /// Returns whether the end of a hold would install an Application that Git has dropped, such as one that was deleted
+    /// since the backup. It is left alone until it is deleted, returns to Git or is synced. Rollouts have their own rule.
+    #[must_use]
+    pub fn would_reinstall(&self, state: &State, name: &NamespacedName, record: &ObjectRecord) -> bool {
+        state.has_due_change(name)
+            && state.assignment(name).is_some_and(|it| it.released.is_none())
+            && !state.is_tracked(name)
+            && !record.has_operation()
+            && self.renders.is_dropped(state, &ObjectKey::application(name))
     }
 
     /// Returns whether an Application is being planned as paused, so that its change must not be proposed.

@@ -49,6 +49,21 @@ impl Renders {
         all.into_iter().collect()
     }
 
+    /// Returns whether an object's owner, or an owner above that, has dropped it.
+    pub(crate) fn is_dropped(&self, state: &State, key: &ObjectKey) -> bool {
+        let owner = |key: &ObjectKey| {
+            let record = state.object(key)?;
+            if let Some(set) = record.owners.iter().find_map(|uid| self.sets.get(uid)) {
+                let mut dropped = set.dropped.as_deref().unwrap_or_default().iter();
+                return Some((set.key.clone(), dropped.any(|(it, _)| it.uid == record.uid)));
+            }
+            let parent = ObjectKey::application(record.parent(state.control_namespace())?);
+            let is_dropped = !self.children.get(&parent)?.1.contains(key);
+            Some((parent, is_dropped))
+        };
+        std::iter::successors(owner(key), |(key, _)| owner(key)).take(2 * app_of_apps::DEPTH_MAX).any(|(_, it)| it)
+    }
+
     /// Returns whether [`Self::dropped`] covers the ApplicationSet with this UID.
     pub(crate) fn knows_dropped(&self, set: &str) -> bool {
         self.sets.get(set).is_some_and(|set| set.dropped.is_some())
