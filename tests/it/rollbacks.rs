@@ -136,3 +136,48 @@ fn a_rollback_that_the_api_server_refuses_is_not_reported_as_done() -> Result<()
         same(&fleet.first()?.look.get("configmaps", "shop", "settings").await?, "/data/content", "two")
     })
 }
+
+#[test]
+fn a_rollback_without_a_policy_needs_no_git_and_outlasts_other_commits() -> Result<()> {
+    scenario(async {
+        let mut fleet = Fleet::start(["east"]).await?;
+        let repository = fleet.repository("shop")?;
+        let commit = |content: &str, other: &str| {
+            write_settings(&repository, content)?;
+            let map =
+                json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "other"}, "data": {"a": other}});
+            repository.write("other.json", &map.to_string())?;
+            repository.commit_and_push(content)
+        };
+        let run = async |fleet: &Fleet, line: &str, expected: i32, content: &str| {
+            let (code, printed) = fleet.hub.windlass(&line.split(' ').collect::<Vec<_>>()).await?;
+            ensure!(code == expected, "{line} exited with {code}: {printed}");
+            same(&fleet.first()?.look.get("configmaps", "shop", "settings").await?, "/data/content", content)?;
+            Ok(printed)
+        };
+        let first = commit("one", "first")?;
+        fleet.hub.apply(&fleet.application("shop", &repository, ".", automated(true, true))?).await?;
+        fleet.hub.settled("shop", &first).await?;
+        fleet.hub.settled("shop", &commit("two", "first")?).await?;
+        run(&fleet, "app rollback shop 0", 0, "one").await?;
+
+        commit("two", "unrelated")?;
+        run(&fleet, "app sync shop", 1, "one").await?;
+        let blocked = fleet.hub.look.get("applications", "argocd", "shop").await?;
+        same(&blocked, "/status/blockers/0/command", "windlass app sync argocd/shop --override")?;
+        let blockers = &blocked["status"]["blockers"];
+        ensure!(
+            blockers.get(1).is_none() && blockers.to_string().contains("ConfigMap settings data.content"),
+            "{blockers}"
+        );
+        ensure!(run(&fleet, "app diff shop", 1, "one").await?.contains("unrelated"));
+        run(&fleet, "app sync shop --dry-run", 0, "one").await?;
+        run(&fleet, "app sync shop --override", 0, "two").await?;
+
+        run(&fleet, "app rollback shop 0", 0, "one").await?;
+        fleet.hub.settled("shop", &commit("fixed", "first")?).await?;
+        run(&fleet, "proj add-source default https://git.example/other", 0, "fixed").await?;
+        fleet.git.process().kill()?;
+        run(&fleet, "app rollback shop 0", 0, "one").await.map(drop)
+    })
+}

@@ -36,6 +36,7 @@ mod reachability;
 pub mod receivers;
 pub mod references;
 pub mod regeneration;
+mod rejected_change;
 mod renders;
 pub mod requests;
 mod rerendering;
@@ -65,6 +66,7 @@ pub use self::{
     },
     plans::{PlanLimits, Plans, groups, proceed},
     reachability::ReachabilityMonitor,
+    rejected_change::{RejectedChange, keeps_rejected_change},
     renders::{ApplicationRender, Renders, SetOutcome, SetRender},
     rerendering::{
         OutdatedTarget, rollback_version,

@@ -15,7 +15,7 @@ mod modes;
 pub mod older_agents;
 mod origins;
 mod orphans;
-mod query_variables;
+pub(crate) mod query_variables;
 pub mod redaction;
 pub mod reported_resources;
 mod same_repository;

@@ -245,7 +245,7 @@ fn check_hub_object(key: &ObjectKey, object: &Value) -> Vec<String> {
             let advice = Policy::advice(spec).into_iter().map(|advice| advice.at.to_string());
             let steps = json::at(object, &["spec", "steps"]).and_then(Value::as_array);
             let no_steps = steps.filter(|steps| steps.is_empty()).map(|_| NO_STEPS.to_owned());
-            problems.chain(no_steps).chain(advice).collect()
+            problems.chain(no_steps).chain(advice).chain(crate::rules::query_variables::warnings(spec)).collect()
         }
         Kind::ConfigMap if key.name.name == SETTINGS_CONFIG_MAP => {
             audit::retention_in(object).err().into_iter().collect()

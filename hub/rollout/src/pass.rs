@@ -15,6 +15,7 @@ mod holds;
 mod idle_steps;
 mod jobs;
 mod joining;
+mod masking;
 mod observe;
 mod ordering;
 mod quarantine;
@@ -157,6 +158,7 @@ struct Pass<'a> {
     /// The comparisons that were needed and are not known.
     comparisons: RefCell<BTreeSet<Comparison>>,
     quarantines: RefCell<quarantine::Cache>,
+    masked: RefCell<masking::Cache>,
 }
 
 impl<'a> Pass<'a> {
@@ -173,6 +175,7 @@ impl<'a> Pass<'a> {
             joins: BTreeSet::new(),
             comparisons: RefCell::default(),
             quarantines: RefCell::default(),
+            masked: RefCell::default(),
         }
     }
 

@@ -54,7 +54,12 @@ pub(super) fn update(view: View<'_>, record: &mut Record, bundle_without_new_fai
             let now = find_exemption(&objects, &key).filter(|_| before != HealthExemption::Void);
             (key, now.unwrap_or(HealthExemption::Void))
         };
-        objects = known.objects.into_iter().filter(|(_, exemption)| *exemption != EXPIRED).map(reevaluated).collect();
+        let is_carried =
+            |(key, exemption): &(ResourceKey, HealthExemption)| *exemption != EXPIRED && !is_scheduled(key);
+        let carried: Vec<_> = known.objects.into_iter().filter(is_carried).map(reevaluated).collect();
+        objects.retain(|(key, _)| is_scheduled(key));
+        objects.extend(carried);
+        objects.sort_by(|(left, _), (right, _)| left.cmp(right));
     }
     record.edit_lazily().baseline_health =
         Some(BaselineHealth { release, good, is_settled: is_late, has_old_placement: false, objects });
@@ -254,15 +259,22 @@ fn is_suspended_on_purpose(manifest: &Packed, status: Option<HealthStatus>) -> b
     }
 }
 
+/// Returns whether a resource's health is the result of its last run, which neither a fix nor a rollback can change.
+fn is_scheduled(key: &ResourceKey) -> bool {
+    key.kind == "CronJob" && key.group == "batch"
+}
+
 fn exemption_for(key: &ResourceKey, verdict: &ResourceComparison, health: HealthStatus) -> HealthExemption {
     // Without a load balancer these stay Progressing forever. They remain exempt when changed, because each chart
     // version changes the labels of all resources.
     let is_addressed =
         matches!((key.group.as_str(), key.kind.as_str()), ("", "Service") | ("networking.k8s.io", "Ingress"));
+    let is_changed = *verdict != ResourceComparison::Synced && !verdict.differs_only_in_tracking();
     match health {
         HealthStatus::Suspended => HealthExemption::While(health),
         HealthStatus::Progressing if is_addressed => HealthExemption::While(health),
-        _ if *verdict != ResourceComparison::Synced && !verdict.differs_only_in_tracking() => HealthExemption::Void,
+        _ if is_changed && is_scheduled(key) => HealthExemption::UntilHealthy,
+        _ if is_changed => HealthExemption::Void,
         HealthStatus::Progressing => HealthExemption::UntilHealthy,
         HealthStatus::Healthy | HealthStatus::Missing | HealthStatus::Degraded | HealthStatus::Unknown => {
             HealthExemption::Lasting

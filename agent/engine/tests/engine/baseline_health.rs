@@ -172,3 +172,34 @@ fn the_status_marks_unchanged_resources_that_were_unhealthy_before_the_sync() {
     let marked = driver.status().resources.into_iter().filter(|resource| resource.was_unhealthy);
     assert_eq!(marked.map(|resource| resource.name).collect::<Vec<_>>(), ["a"]);
 }
+
+#[test]
+fn a_failed_run_of_a_cron_job_counts_against_one_release_only() {
+    let nightly = |schedule: &str, value: &str| {
+        let spec = json!({"schedule": schedule});
+        [
+            json!({"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "report"}, "spec": spec}),
+            config("a", value),
+        ]
+    };
+    let finish_run = |driver: &mut Driver, started: u8, succeeded: u8| {
+        let key = ResourceKey::of(driver.live("CronJob", "report").unwrap());
+        let [started, succeeded] = [started, succeeded].map(|day| format!("2026-01-0{day}T03:00:00Z"));
+        let status = json!({"status": {"lastScheduleTime": started, "lastSuccessfulTime": succeeded}});
+        driver.cluster.patch(&key, &status, "controller").unwrap();
+        driver.run(MINUTE);
+    };
+    let mut driver = Driver::new(Some(ALL));
+    driver.roll_out(&nightly("@daily", "1"));
+    finish_run(&mut driver, 1, 1);
+    driver.roll_out(&nightly("@daily", "2"));
+    finish_run(&mut driver, 2, 1);
+    assert_eq!(driver.charged(), (Degraded, Degraded));
+    for schedule in ["@daily", "@hourly"] {
+        driver.supersede(&nightly(schedule, "3"));
+        assert_eq!((driver.status().health, driver.charged()), (Degraded, (Healthy, Healthy)));
+    }
+    finish_run(&mut driver, 3, 3);
+    finish_run(&mut driver, 4, 3);
+    assert_eq!(driver.charged(), (Degraded, Degraded));
+}

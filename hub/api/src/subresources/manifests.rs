@@ -40,10 +40,12 @@ impl ApiServer {
             let record = state.object(&key).ok_or_else(|| ApiError::not_found(&key))?;
             let application = record.value();
             let status = ApplicationStatus::of(&application);
-            // After an error or an upgrade, the status may name a revision that renders other manifests than the stored ones.
+            // After an error, an upgrade or a rollback, the status may name a revision that renders other manifests than the stored ones.
             let is_stored = revision == status.sync().revision()
                 && !record.status_flags().has_changed_rendering
-                && status.conditions().all(|it| it.kind() != conditions::COMPARISON_ERROR);
+                && status
+                    .conditions()
+                    .all(|it| ![conditions::COMPARISON_ERROR, conditions::QUARANTINED].contains(&it.kind()));
             if revision.is_empty() || is_stored {
                 backend.manifests(&name).await?
             } else {

@@ -13,7 +13,7 @@ use windlass_hub_core::{ObjectKey, ObjectRecord, State, state::AssignmentRecord,
 use windlass_model::{
     application_status::ApplicationStatus,
     ids::Digest,
-    resource::{ApplicationOperation, Kind},
+    resource::{AppProjectSpec, ApplicationOperation, Kind},
     status::OperationPhase,
 };
 use windlass_protocol::message::BundleRef;
@@ -22,12 +22,16 @@ use super::{RenderableApplication, rerendering::restored_entry};
 
 /// The number of deployments that are kept for each Application. It is the default length of the history.
 const DEPLOYMENTS_MAX: usize = 10;
+/// The number of values of `sourceRepos` that are kept for each project.
+const SOURCE_LISTS_MAX: usize = 50;
 
 /// The deployments of all Applications, by UID.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeploymentLog {
     applications: BTreeMap<String, Deployments>,
+    /// The last values of each project's `sourceRepos` under which something was deployed, by the project's name.
+    source_repos: BTreeMap<String, Vec<Vec<String>>>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -58,7 +62,15 @@ impl DeploymentLog {
             let is_of_sync =
                 |entry: &&Value| json::text(entry, &["deployStartedAt"]) == status.operation_state().started_at();
             let Some(entry) = status.history().last().filter(is_of_sync) else { continue };
-            let project = projects.entry(record.project()).or_insert_with(|| project_digest(state, record.project()));
+            let project = projects.entry(record.project()).or_insert_with(|| {
+                let (uid, repositories) = source_repos(state, record.project());
+                let earlier = self.source_repos.entry(record.project().to_owned()).or_default();
+                if !earlier.contains(&repositories) {
+                    earlier.drain(..earlier.len().saturating_sub(SOURCE_LISTS_MAX - 1));
+                    earlier.push(repositories.clone());
+                }
+                project_digest(uid, &repositories)
+            });
             let deployment = fingerprint(entry, assignment, *project);
             if known.bundles.iter().all(|(other, _)| *other != deployment) {
                 let excess = known.bundles.len().saturating_sub(status.history().len().min(DEPLOYMENTS_MAX) - 1);
@@ -67,6 +79,7 @@ impl DeploymentLog {
                 has_changed = true;
             }
         }
+        self.source_repos.retain(|project, _| state.object(&state.control_key(Kind::AppProject, project)).is_some());
         has_changed | (self.applications.extract_if(.., |uid, _| !live.contains(uid.as_str())).count() > 0)
     }
 
@@ -90,8 +103,12 @@ impl DeploymentLog {
         let is_as_deployed = windlass_hub_core::changes::sync_request::is_rollback(&application, &json!(sync))
             && render.cluster() == Some(&assignment.cluster)
             && json::text(&application, &["spec", "destination", "namespace"]) == assignment.namespace;
-        let deployment = fingerprint(entry, assignment, project_digest(state, record.project()));
-        let (_, digest) = *self.applications.get(&record.uid)?.bundles.iter().find(|(it, _)| *it == deployment)?;
+        let (uid, permitted) = source_repos(state, record.project());
+        let covered = self.source_repos.get(record.project())?.iter().filter(|it| permits_all(&permitted, it));
+        let deployments: Vec<Digest> =
+            covered.map(|it| fingerprint(entry, assignment, project_digest(uid, it))).collect();
+        let (_, digest) =
+            *self.applications.get(&record.uid)?.bundles.iter().find(|(it, _)| deployments.contains(it))?;
         let status = application.get("status")?;
         let is_verified = !render.rules.requires_signatures()
             || render.requirement.is_some_and(|rules| verified_bundles::contains(status, rules, digest));
@@ -106,9 +123,18 @@ fn fingerprint(entry: &Value, assignment: &AssignmentRecord, project: Digest) ->
     Digest::of(json!([own, assignment.cluster, assignment.namespace, project]).to_string().as_bytes())
 }
 
-/// Returns a digest of the project's settings that only a render checks, such as the repositories of remote bases.
-fn project_digest(state: &State, project: &str) -> Digest {
+/// Returns a project's UID and `sourceRepos`. Only a render can check the latter for remote bases and chart dependencies.
+fn source_repos<'a>(state: &'a State, project: &str) -> (&'a str, Vec<String>) {
     let record = state.object(&state.control_key(Kind::AppProject, project));
-    let repositories = record.and_then(|it| it.spec()?.get("sourceRepos").cloned());
-    Digest::of(json!([record.map(|it| &it.uid), repositories]).to_string().as_bytes())
+    let spec = record.and_then(|it| AppProjectSpec::deserialize(it.spec()?).ok());
+    (record.map_or("", |it| &it.uid), spec.map(|it| it.source_repos).unwrap_or_default())
+}
+
+fn project_digest(uid: &str, repositories: &[String]) -> Digest {
+    Digest::of(json!([uid, repositories]).to_string().as_bytes())
+}
+
+/// Returns whether the `sourceRepos` of `now` have lost no entry of `earlier`, and gained no denial.
+fn permits_all(now: &[String], earlier: &[String]) -> bool {
+    earlier.iter().all(|it| now.contains(it)) && now.iter().all(|it| !it.starts_with('!') || earlier.contains(it))
 }

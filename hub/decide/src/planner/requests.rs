@@ -18,8 +18,8 @@ use windlass_model::{
     ids::{Digest, NamespacedName},
     repository_url::RepositoryUrl,
     resource::{
-        APPROVE_PRUNE_OPTION, ApplicationOperation, ApplicationSource, RetryStrategy, SKIP_RECONCILE_ANNOTATION,
-        SyncOperation,
+        APPROVE_PRUNE_OPTION, ApplicationOperation, ApplicationSource, OVERRIDE_OPTION, RetryStrategy,
+        SKIP_RECONCILE_ANNOTATION, SyncOperation,
     },
     status::{
         Condition,
@@ -32,8 +32,8 @@ use windlass_protocol::message::{BundleRef, Operation};
 
 pub use super::restored_release::restore_release;
 use super::{
-    Applications, PreparedApplication, RenderableApplication, references::RefSnapshot, rerendering::restored_entry,
-    restored_release::parse_sources, rollback_version, with_sources,
+    Applications, PreparedApplication, RenderableApplication, keeps_rejected_change, references::RefSnapshot,
+    rerendering::restored_entry, restored_release::parse_sources, rollback_version, with_sources,
 };
 use crate::windows;
 
@@ -234,8 +234,8 @@ impl RequestedSync {
         let entry = restored_entry(&application, asked).filter(|_| render.cluster_values.is_some());
         let values = entry.zip(render.cluster()).and_then(|(entry, cluster)| of_entry(&application, entry, cluster));
         let values = values.filter(|values| Some(values) != render.cluster_values.as_ref());
-        // A partial sync uses the manifests that wait since an upgrade, but does not make them the target.
-        let is_partial = (sync.dry_run || !sync.resources.is_empty()) && record.status_flags().has_changed_rendering;
+        // A partial sync uses deferred manifests, but does not make them the target.
+        let is_partial = (sync.dry_run || !sync.resources.is_empty()) && takes_deferred_manifests(record, &sync);
         let is_as_planned = other.is_none() && earlier_version.is_none() && values.is_none() && !is_partial;
         if values.is_some() {
             render.cluster_values = values;
@@ -309,6 +309,16 @@ impl RequestedSync {
     }
 }
 
+/// Returns whether the newest manifests are not the target, after an upgrade or a rollback, and this sync may use them.
+#[must_use]
+pub fn takes_deferred_manifests(record: &ObjectRecord, sync: &SyncOperation) -> bool {
+    if !keeps_rejected_change(record) {
+        return record.status_flags().has_changed_rendering;
+    }
+    let quarantine = sync.sync_options.iter().all(|option| option != OVERRIDE_OPTION).then_some(Reason::Quarantined);
+    may_release(quarantine, if sync.dry_run { ReleaseAction::DryRun } else { ReleaseAction::ManualSync }).is_ok()
+}
+
 /// Gives the sources of a history entry the query that the spec now has for the same repository. The query is a
 /// credential, so the recorded one may have expired.
 fn renew_signatures(restored: &mut [ApplicationSource], current: &[ApplicationSource]) {
@@ -374,10 +384,15 @@ fn own_retry(record: &ObjectRecord) -> Option<RetryStrategy> {
     serde_json::from_value(retry).ok()
 }
 
-/// Returns the Application's `ComparisonError` and `InvalidSpecError` conditions.
+/// Returns the stored conditions that explain why the newest commit is not the target.
 fn problems(record: &ObjectRecord) -> Vec<Condition> {
     let mut all = ApplicationStatus::of(&record.value()).parse_conditions();
-    all.retain(|one| matches!(one.kind.as_str(), conditions::COMPARISON_ERROR | conditions::INVALID_SPEC_ERROR));
+    all.retain(|one| {
+        matches!(
+            one.kind.as_str(),
+            conditions::COMPARISON_ERROR | conditions::INVALID_SPEC_ERROR | conditions::QUARANTINED
+        )
+    });
     all
 }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use windlass_formats::json;
 use windlass_hub_core::state::{ObjectKey, State};
 use windlass_model::{ids::NamespacedName, resource::Kind};
-use windlass_rollout::{KeptChange, MemberState, Scope};
+use windlass_rollout::{KeptChange, Member, MemberClass, MemberState, Scope};
 
 use super::{RolloutView, controller::Memory};
 
@@ -74,12 +74,20 @@ impl RolloutView<'_> {
     /// that has completed without them reports them instead.
     pub(super) fn kept_back(&self) -> impl Iterator<Item = &NamespacedName> {
         let is_complete = self.rollout.has_succeeded();
-        let is_behind = move |name: &&NamespacedName| {
+        let is_behind = move |(name, member): &(&NamespacedName, &Member)| {
+            let Some(track) = self.scope.track(name).filter(|it| !it.is_leaving()) else { return false };
+            let Some(target) = track.pending() else { return false };
+            // A sync of another revision counts as a newer rollout, and quarantines the target.
+            let is_hotfixed = member.deploys(target)
+                && self.state.quarantine(&ObjectKey::application(name), &target.bundle.digest).is_some();
             let mut later = self.scope.rollouts().filter(|(id, it)| *id > self.id && it.has_succeeded());
-            self.scope.track(name).is_some_and(|it| it.pending().is_some() && it.reached <= self.id && !it.is_leaving())
+            (is_hotfixed || (member.state == MemberState::Quarantined && track.reached <= self.id))
                 && !later.any(|(id, _)| self.scope.member(id, name).is_some())
         };
-        let quarantined = self.members_where(move |class| is_complete && class.state == MemberState::Quarantined);
-        quarantined.map(|(name, _)| name).filter(is_behind)
+        self.members_where(move |class| is_complete && may_be_kept_back(class)).filter(is_behind).map(|(name, _)| name)
     }
+}
+
+pub(super) const fn may_be_kept_back(class: MemberClass) -> bool {
+    matches!(class.state, MemberState::Quarantined | MemberState::Superseded)
 }

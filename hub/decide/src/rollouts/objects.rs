@@ -71,7 +71,7 @@ pub(super) fn commands(hub: Surroundings<'_>, id: &ScopeId, before: &Scope, tran
     // The status of these also depends on other rollouts and on the tracks.
     let is_affected = |(id, rollout): &(RolloutId, &Arc<Rollout>)| {
         (has_quarantine && kept_changes.contains_key(id))
-            || (rollout.has_succeeded() && scope.count_members(*id, |it| it.state == MemberState::Quarantined) > 0)
+            || (rollout.has_succeeded() && scope.count_members(*id, kept_changes::may_be_kept_back) > 0)
     };
     changed.extend(scope.rollouts().filter(is_affected).map(|(id, _)| id));
     let requests = kept_changes.iter().map(|(id, kept)| (*id, ApprovalRequest::new(hub.memory, &scope, kept)));

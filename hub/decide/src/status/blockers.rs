@@ -217,6 +217,7 @@ fn usual_command(blocker: &Blocker, name: &NamespacedName) -> Option<String> {
         Reason::SyncFailed | Reason::RenderingChanged | Reason::UnappliedEdits => {
             Some(format!("windlass app sync {name}"))
         }
+        Reason::Quarantined => Some(format!("windlass app sync {name} --override")),
         Reason::Paused => Some(format!(
             r#"windlass app patch {name} --type merge --patch '{{"metadata":{{"annotations":{{"{SKIP_RECONCILE_ANNOTATION}":null}}}}}}'"#
         )),

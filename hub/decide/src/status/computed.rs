@@ -19,7 +19,7 @@ use windlass_model::{
 use windlass_rollout::Sources;
 
 use super::blockers::of_cluster;
-use crate::agent_upgrade;
+use crate::{agent_upgrade, planner::keeps_rejected_change};
 
 /// The blockers and conditions that the hub computes on read, without those of the planner and the agent.
 #[derive(Debug, Default)]
@@ -79,7 +79,8 @@ fn compute(inputs: &StatusInputs<'_>, now: Millis, why_waiting: fn(&State, &Name
     }
     found.note(age_condition(inputs, now));
     let Some((state, application)) = inputs.stored else { return found };
-    if let Some(held) = inputs.quarantine {
+    let is_stored = || state.object(&ObjectKey::application(application)).is_some_and(|it| keeps_rejected_change(it));
+    if let Some(held) = inputs.quarantine.filter(|_| !is_stored()) {
         let is_legacy = state.has_legacy_rollouts();
         let message = held.legacy_message(inputs.may_retry).filter(|_| is_legacy);
         let message = message.unwrap_or_else(|| rollback_message(inputs, held, is_legacy));

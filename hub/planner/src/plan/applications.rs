@@ -9,16 +9,17 @@ use std::{
 use tokio::time::Instant;
 use windlass_decide::{
     planner::{
-        self, Applications, OutdatedTarget, PreparedApplication, RenderableApplication, SourceResolution, UpgradeCheck,
-        UpgradeDecision,
+        self, Applications, OutdatedTarget, PreparedApplication, RejectedChange, RenderableApplication,
+        SourceResolution, UpgradeCheck, UpgradeDecision,
         references::{RefSnapshot, ResolvedSources},
         tracker::{PlanOutcome, PlannedSource, RenderAttempt},
     },
     quotas::{Admission, Room},
+    rollouts::Controller,
 };
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, state::Rerendered};
 use windlass_hub_state::repositories::Repositories;
-use windlass_model::{ids::NamespacedName, sources};
+use windlass_model::{ids::NamespacedName, sources, status::Condition};
 use windlass_protocol::message::BundleRef;
 use windlass_source::{CommitId, RefState, Repository, SourceError, Sources};
 use windlass_store::blobs::BlobLease;
@@ -267,9 +268,10 @@ impl Planner {
             // Nothing is stored that could hold back manifests which only an upgrade has changed.
             render.state_version = outdated.state_version();
         }
-        let (last, is_accepted) = (self.tracker.last_render(name), self.waiting.accepts_upgrade(name));
+        let (last, is_accepted) = (self.tracker.last_render(name), self.waiting.accepts_deferred(name));
         Job::Render(Box::new(RenderJob {
             upgrade: UpgradeCheck::new(&self.replica.state(), (&record, &render), last, is_accepted),
+            rejected: RejectedChange::of(&self.replica.state(), &render).filter(|_| !is_accepted).map(Box::new),
             record,
             render,
             sources,
@@ -304,6 +306,7 @@ pub(super) struct RenderJob {
     deployed: Option<BundleRef>,
     outdated: Option<OutdatedTarget>,
     upgrade: UpgradeCheck,
+    rejected: Option<Box<RejectedChange>>,
     /// The errors of sources whose last poll failed and that use their last good commit.
     errors: Vec<String>,
     places: Vec<PlannedSource<Polled>>,
@@ -354,6 +357,9 @@ impl RenderJob {
         };
         if let Some(problem) = self.damaged(&rendering.unreadable).await {
             return self.finish(RenderAttempt::Failed { problems: vec![problem], is_transient: false });
+        }
+        if let Some(condition) = self.kept_rejection(&rendering.observed.bundle, renderer).await {
+            return self.finish(RenderAttempt::Deferred(condition));
         }
         let (application, bundle) =
             ((self.render.application(), &*self.render.project), rendering.observed.bundle.digest);
@@ -429,6 +435,17 @@ impl RenderJob {
             earlier = rendering.ok().map(|rendering| rendering.observed.bundle.digest);
         }
         Some(outdated.decide(rendered, earlier))
+    }
+
+    /// Returns the condition of manifests that keep a part of a change that a user has rolled back.
+    async fn kept_rejection(&self, rendered: &BundleRef, renderer: &Renderer) -> Option<Condition> {
+        let rejected = self.rejected.as_ref()?;
+        let comparison = rejected.comparison(rendered.digest)?;
+        let bundles = Controller::bundles(&comparison);
+        let manifests = futures::future::try_join_all(bundles.iter().map(|it| renderer.manifests(it))).await;
+        let compare = move || Controller::compare_manifests(&comparison, &manifests.unwrap_or_default());
+        let kept = tokio::task::spawn_blocking(compare).await;
+        rejected.condition(&kept.unwrap_or_else(|_| windlass_rollout::KeptFields::unknown()))
     }
 
     async fn damaged(&self, unreadable: &[Vec<String>]) -> Option<String> {

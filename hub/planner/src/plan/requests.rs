@@ -50,7 +50,7 @@ pub(super) struct WaitingRequests {
     /// The longest wait for an unreachable repository (`git.wait_seconds`). The first fetch of a repository may take
     /// longer, because only the poll's own timeout applies to it.
     limit: Duration,
-    /// The Applications whose waiting sync accepts the manifests that an upgrade has changed.
+    /// The Applications whose waiting sync accepts their deferred manifests.
     accepting: BTreeSet<NamespacedName>,
 }
 
@@ -96,7 +96,7 @@ impl WaitingRequests {
         Self { since: BTreeMap::new(), limit, accepting: BTreeSet::new() }
     }
 
-    pub(super) fn accepts_upgrade(&self, application: &NamespacedName) -> bool {
+    pub(super) fn accepts_deferred(&self, application: &NamespacedName) -> bool {
         self.accepting.contains(application)
     }
 
@@ -234,6 +234,11 @@ impl Planner {
                 if let Some(commits) = commits {
                     self.record_polled_revision(&application, &uid, &commits).await;
                 }
+                if planner::keeps_rejected_change(&record) {
+                    // The sync may end the rollback that the newest manifests wait for.
+                    self.tracker.invalidate(&application);
+                    self.watches.schedule_pass();
+                }
                 requests::start(application, uid, *operation, permit)
             }
             Ok(ResolvedOperation::Later) => return RequestOutcome::Later,
@@ -321,7 +326,8 @@ impl Planner {
         };
         let later = || Ok(ResolvedOperation::Later);
         if matches!(source, SyncSource::Shown | SyncSource::Newest)
-            && !self.accept_upgrade(application, record, since)?
+            && requests::takes_deferred_manifests(record, sync)
+            && !self.accept_deferred(application, record, since)?
         {
             return later();
         }
@@ -390,17 +396,14 @@ impl Planner {
         own.iter().map(|source| self.commit(source, read.next().as_ref(), since)).collect()
     }
 
-    /// Makes the manifests that wait since an upgrade the target of an Application that a user syncs. Returns whether
+    /// Makes the manifests that wait since an upgrade or a rollback the target of an Application that a user syncs. Returns whether
     /// the sync can go on.
-    fn accept_upgrade(
+    fn accept_deferred(
         &mut self,
         application: &NamespacedName,
         record: &ObjectRecord,
         since: Instant,
     ) -> Result<bool, String> {
-        if !record.status_flags().has_changed_rendering {
-            return Ok(true);
-        }
         if self.waiting.accepting.insert(application.clone()) {
             self.tracker.invalidate(application);
             self.watches.schedule_pass();
@@ -536,6 +539,7 @@ impl Planner {
     ) -> RequestOutcome {
         let state = self.replica.state();
         if requests::refresh_polls(&state, &application, record)
+            && !self.tracker.would_reinstall(&state, &application, record)
             && let PreparedApplication::Render(render) = repositories.applications(&state).prepare(&application, record)
         {
             let named = SourceRef::followed(&render, repositories);

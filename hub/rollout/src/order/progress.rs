@@ -50,16 +50,22 @@ impl Progress {
             }
             match peer.scope.track(application.name) {
                 Some(track) if track.target.as_ref().is_some_and(|target| target.extension.is_absent) => {}
-                Some(track) => verifiers.extend(progress.add(peer.scope, application, track).map(|it| (track, it))),
+                Some(track) => {
+                    let Some(version) = progress.add(peer.scope, application, track) else { continue };
+                    let masked = masked_inputs(peer.scope, application, track, version);
+                    progress.untested.extend(&masked);
+                    verifiers.push((track, version, masked));
+                }
                 None => progress.delay = Some(PeerState::Rendering),
             }
         }
         if !progress.has_witness && !progress.histories.is_empty() {
             progress.delay = progress.delay.or(Some(PeerState::Untested));
         }
-        for (track, version) in verifiers {
+        for (track, version, masked) in verifiers {
             if !progress.untested.is_empty() {
-                version.inputs.iter().for_each(|input| _ = progress.untested.remove(&input));
+                let tested = version.inputs.iter().filter(|input| !masked.contains_key(input));
+                tested.for_each(|input| _ = progress.untested.remove(&input));
             }
             // An Application that once read an old value has verified the value that replaces it.
             if !progress.unrendered.is_empty() && track.target.as_ref().is_some_and(|it| it.is_same(version)) {
@@ -163,6 +169,26 @@ fn passed_versions<'a>(
         }
     }
     passed
+}
+
+/// Returns the inputs that failed on an Application, and that `passed` reads without testing them. Another input, such as an
+/// overlay that pins an image, has restored the manifests from before the failure, and `passed` still has that input.
+fn masked_inputs(
+    scope: &Scope,
+    application: &PeerApplication<'_>,
+    track: &Track,
+    passed: &Version,
+) -> BTreeMap<Input, Obstacle> {
+    let masked = scope.rollouts().filter_map(|(id, rollout)| {
+        let culprits = rollout.quarantine.as_ref()?;
+        let failed = scope.member(id, application.name).filter(|it| it.has_counted_failure())?.version.as_ref()?;
+        // A version has the inputs of its newest render.
+        let restored = &track.history.iter().rfind(|it| it.is_healthy && it.rollout < id)?.version.inputs;
+        let is_pinned = restored.iter().any(|input| !failed.inputs.contains(input) && passed.inputs.contains(input));
+        let masked = culprits.iter().filter(move |input| is_pinned && restored.contains(*input));
+        Some(masked.map(move |input| (input, (PeerState::Stopped, Some(id)))))
+    });
+    masked.flatten().collect()
 }
 
 /// Returns whether a rollout has continued without giving a member its version.

@@ -26,13 +26,17 @@ pub struct KeptChange {
 }
 
 impl Pass<'_> {
-    /// Returns an Application's failures before the rollout `id` and since it last passed a step, oldest first.
-    fn open_failures(&self, id: RolloutId, application: &NamespacedName) -> Vec<(RolloutId, &Member)> {
+    /// Returns an Application's records in the quarantined rollouts before `id` and since it last passed a step, oldest first.
+    pub(super) fn open_quarantines(&self, id: RolloutId, application: &NamespacedName) -> Vec<(RolloutId, &Member)> {
         let Some(track) = self.scope.track(application) else { return Vec::new() };
         let passed = track.history.iter().rfind(|it| it.is_healthy).map(|it| it.rollout).unwrap_or_default();
         let is_recent = |other: RolloutId| other < id && passed <= other && track.overridden < other;
         let quarantined = self.scope.rollouts().filter(|(other, it)| it.quarantine.is_some() && is_recent(*other));
-        let members = quarantined.filter_map(|(other, _)| Some((other, &**self.scope.member(other, application)?)));
+        quarantined.filter_map(|(other, _)| Some((other, &**self.scope.member(other, application)?))).collect()
+    }
+
+    fn open_failures(&self, id: RolloutId, application: &NamespacedName) -> Vec<(RolloutId, &Member)> {
+        let members = self.open_quarantines(id, application).into_iter();
         members.filter(|(_, member)| member.failure.is_some() && has_own_hold(member)).collect()
     }
 
@@ -97,7 +101,10 @@ impl Pass<'_> {
         let version = member.version.as_deref().filter(|version| !track.runs(version))?;
         let Some(Block { rollout: earlier, .. }) = self.objection(application, version, Some(id)) else {
             let is_first = (0..member.step).all(|step| rollout.idle_reason(step) == Some(IdleReason::Empty));
-            return (!is_first && !rollout.is_emergency()).then(|| self.kept_failure(id, application, version))?;
+            let kept = || {
+                self.kept_failure(id, application, version).or_else(|| self.masked_failure(id, application, version))
+            };
+            return (!is_first && !rollout.is_emergency()).then(kept)?;
         };
         let rejected =
             self.scope.member(earlier, application).and_then(|it| it.extension.rejection.zip(it.version.as_ref()));

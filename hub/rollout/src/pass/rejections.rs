@@ -93,6 +93,23 @@ impl Pass<'_> {
         self.scope.members(id).any(|(name, member)| self.is_latent(name, member))
     }
 
+    /// Returns whether a quarantined member's step has passed with its version before a user rolled that back. A fix for a
+    /// later step then needs no second test here, where the quarantine would prevent it.
+    pub(super) fn passed_before_rejection(&self, application: &NamespacedName, member: &Member) -> bool {
+        let version = member.version.as_ref().filter(|_| member.state == MemberState::Quarantined);
+        version.is_some_and(|version| {
+            self.scope.rollouts().any(|(id, rollout)| {
+                let earlier = self.scope.member(id, application).filter(|it| it.deploys(version));
+                earlier.is_some_and(|it| {
+                    matches!(rollout.rollback_cause(), Some(Cause::User(_)))
+                        && matches!(it.state, MemberState::RollingBack | MemberState::RolledBack)
+                        && it.failure.is_none()
+                        && it.step < rollout.step
+                })
+            })
+        })
+    }
+
     fn is_latent(&self, application: &NamespacedName, member: &Member) -> bool {
         member.extension.rejection.is_some_and(|rejection| rejection.is_manual)
             && self.facts(application).is_some_and(|facts| facts.is_held)

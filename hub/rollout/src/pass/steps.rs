@@ -243,6 +243,7 @@ impl Pass<'_> {
 
     /// Records that an Application ran a member's version healthy, and whether its rollout has succeeded.
     pub(super) fn confirm(&mut self, application: &NamespacedName, member: &Member, is_settled: bool) {
+        self.masked.get_mut().clear();
         self.edit_track(application, |track| {
             if let Some(entry) = track.history.iter_mut().rfind(|entry| member.deploys(&entry.version)) {
                 entry.is_healthy = true;

@@ -112,7 +112,8 @@ impl Pass<'_> {
             if member.step != step && !is_candidate {
                 continue;
             }
-            let is_verified = member.step == step && member.state == MemberState::Verified;
+            let is_verified = member.step == step
+                && (member.state == MemberState::Verified || self.passed_before_rejection(name, member));
             if is_verified || member.state == MemberState::Unchanged || is_unchanged(name, member) {
                 verifiers.push((name, member));
             } else {

@@ -136,8 +136,9 @@ async fn compare(client: &Client, options: &Diff, output: &mut Output) -> Result
     let found = client.get(&format!("{address}/managedresources")).await?;
     warn_withheld(&found, output);
     let mut wanted = options.elsewhere.manifests(client, &key, output).await?;
-    if wanted.is_none() && !messages(&app, &[conditions::RENDERING_CHANGED]).is_empty() {
-        // The agent may not have the manifests that wait since an upgrade.
+    let is_rejected = view::sync_status(&app) == "Unknown" && !messages(&app, &[conditions::QUARANTINED]).is_empty();
+    if wanted.is_none() && (is_rejected || !messages(&app, &[conditions::RENDERING_CHANGED]).is_empty()) {
+        // The agent may not have the manifests that wait since an upgrade or a rollback.
         let sync = ApplicationStatus::of(&app).sync();
         let revisions = sync.revisions().iter().filter_map(Value::as_str);
         let revision = if sync.revision().is_empty() { sources::join(revisions) } else { sync.revision().to_owned() };

@@ -119,6 +119,8 @@ pub enum RenderAttempt<'a> {
     Unverified(String),
     /// A commit cannot be read at the moment.
     Unreadable(String),
+    /// The manifests must not become the target, for the reason in this condition.
+    Deferred(Condition),
     Failed {
         problems: Vec<String>,
         /// Whether a retry may succeed, as when a remote input could not be fetched.
@@ -175,6 +177,7 @@ impl<S: SourceTypes> PlanOutcome<S> {
         attempt: RenderAttempt<'_>,
     ) -> Self {
         let mut found = SourceResolution::Commit(revision.clone());
+        let values_of = render.cluster().filter(|_| render.cluster_values.is_some()).map(Box::from);
         let (outcome, read, files) = match attempt {
             RenderAttempt::Unverified(error) => {
                 let has_git = sources.iter().any(|source| S::name(&source.key).is_git);
@@ -182,6 +185,12 @@ impl<S: SourceTypes> PlanOutcome<S> {
                 let seen = PlannedInputs { is_unverified: true, ..PlannedInputs::new(&record, sources, None) };
                 let result = ApplicationRender::failed(&record);
                 return Self::new(record, (change, found), Some(seen), result);
+            }
+            RenderAttempt::Deferred(condition) => {
+                let mut change = render.finish(Err(poll_errors));
+                change.conditions.push(condition);
+                let (seen, result) = (PlannedInputs::new(&record, sources, None), ApplicationRender::failed(&record));
+                return Self::new(record, (change, found), Some(PlannedInputs { values_of, ..seen }), result);
             }
             RenderAttempt::Unreadable(error) => {
                 let change = render.finish(Err(vec![unreadable_message(&error, None::<&S::Commit>)]));
@@ -201,7 +210,6 @@ impl<S: SourceTypes> PlanOutcome<S> {
         // If signatures are required, every new commit must be verified, whichever files it changes.
         let read = read.filter(|_| !render.rules.requires_signatures());
         let (specified, values) = (render.sources.clone(), render.cluster_values.clone());
-        let values_of = render.cluster().filter(|_| values.is_some()).map(Box::from);
         let features = outcome.as_ref().map(|observed| observed.features.clone()).unwrap_or_default();
         let (version, requirement, has_site_values) =
             (render.state_version, render.requirement, render.has_site_values);

@@ -126,3 +126,79 @@ fn an_upgrade_deploys_no_version_that_was_quarantined() {
     site.commit("bad+3");
     assert_eq!(site.content("a"), "bad+3");
 }
+
+impl Site {
+    /// Commits `content` to the base, with an overlay that turns it into `patched` for some Applications.
+    fn commit_with_overlay(&mut self, content: &str, names: &[&str], patched: &str) {
+        self.push(&[], content);
+        self.push(names, patched);
+        self.work(200);
+    }
+}
+
+#[test]
+fn a_failed_change_that_staging_only_avoids_needs_an_approval() {
+    for (base, staging) in [("bad,two+1", "v1,one+1"), ("bad,two+1", "v1,two+1"), ("bad,two+2", "v3,two+2")] {
+        let mut site = site(TWO_STEPS);
+        site.roll_out("v1,one+1");
+        site.commit("bad,two+1");
+        site.work(100);
+        site.commit_with_overlay(base, &["a"], staging);
+        assert_eq!((site.content("a"), site.content("b"), site.phase().as_str()), (staging, "v1,one+1", "Paused"));
+        assert!(site.message().contains("would get the whole change that failed"), "{}", site.message());
+
+        let mut fixed = site.copy();
+        fixed.commit("v4,two+1");
+        fixed.work(200);
+        assert_eq!(fixed.runs(), ["v4,two+1"; 4].join(" "));
+        site.decide("approve");
+        assert_eq!(site.content("b"), base);
+    }
+}
+
+#[test]
+fn a_fix_for_production_alone_needs_only_the_approval_after_a_users_rollback() {
+    let mut site = site(TWO_STEPS);
+    site.roll_out("v1+1");
+    site.roll_out("v2+1");
+    site.decide("rollback");
+    site.work(50);
+    site.commit_with_overlay("v2+1", &["b", "c", "d"], "v2+2");
+    assert!(site.needs_override(), "{}", site.message());
+    assert!(site.annotate(&site.newest(), "skip").is_err());
+    assert_eq!(site.runs(), ["v1+1"; 4].join(" "));
+    site.decide("approve");
+    site.work(50);
+    assert_eq!((site.runs().as_str(), site.phase().as_str()), ("v1+1 v2+2 v2+2 v2+2", "Degraded"));
+}
+
+#[test]
+fn skipping_a_step_that_never_passed_keeps_the_approval_after_a_users_rollback() {
+    let mut site = site(TWO_STEPS);
+    site.roll_out("v1+1");
+    site.commit("v2+1");
+    site.decide("rollback");
+    site.work(50);
+    site.commit_with_overlay("v2+1", &["b", "c", "d"], "v2+2");
+    site.decide("skip");
+    site.work(50);
+    assert_eq!(site.runs(), ["v1+1"; 4].join(" "));
+    assert!(site.needs_override(), "{}", site.message());
+}
+
+#[test]
+fn a_rollout_has_not_succeeded_while_a_hotfix_keeps_its_commit_from_an_application() {
+    let mut site = site(APPROVAL);
+    site.commit("v2");
+    site.work(50);
+    let rollout = site.newest();
+    assert_eq!(site.operate("b", Site::operation(Some("hotfix"), false)), None);
+    site.work(20);
+    site.decide("approve");
+    site.work(200);
+    assert_eq!((site.content("d"), site.phase().as_str()), ("v2", "Degraded"));
+    assert!(site.message().contains("a quarantine keeps argocd/b"), "{}", site.message());
+    assert_eq!(site.sync("b"), None);
+    site.work(100);
+    assert_eq!(site.object(&rollout)["status"]["phase"], "Succeeded");
+}

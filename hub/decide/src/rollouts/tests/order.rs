@@ -33,6 +33,8 @@ struct Project {
     /// The content that Git specifies for each Application, and the commit at which the planner has rendered it.
     git: [String; 4],
     rendered: [usize; 4],
+    /// The files of `a`, if they are not the parts of its content.
+    staging_files: Option<&'static str>,
 }
 
 impl Project {
@@ -60,7 +62,8 @@ impl Project {
         }
         site.create_policy("careful", policy);
         site.follow(Kind::AppProject, "shop", Some("careful"));
-        let mut project = Self { site, commit: 0, git: NAMES.map(|_| "v1".to_owned()), rendered: [0; 4] };
+        let mut project =
+            Self { site, commit: 0, git: NAMES.map(|_| "v1".to_owned()), rendered: [0; 4], staging_files: None };
         project.render(&[]);
         project
     }
@@ -111,6 +114,7 @@ impl Project {
             let (change, state) = (&self.site.git[name], &self.site.hub.state);
             let record = state.object(&ObjectKey::application(&app(name))).unwrap();
             let content = self.site.content_of(change.target.as_ref().unwrap());
+            let content = self.staging_files.filter(|_| name == "a").unwrap_or(&content);
             let files: Vec<Input> = content.split('+').map(|part| Input::of(&[part])).collect();
             let revision = inputs::pinned("https://git.example/shop", "", "main", &format!("c{commit}"));
             self.site.renders.record(
@@ -163,6 +167,20 @@ fn production_waits_for_the_staging_of_another_set() {
     project.site.try_suggestions();
     project.site.restart_from_snapshot();
     assert_eq!(project.runs_after(60), "v2 v2 v2 v2");
+}
+
+#[test]
+fn pinning_staging_does_not_send_its_failed_change_to_another_set() {
+    let mut project = Project::per_environment();
+    project.commit(["bad"; 4]);
+    project.runs_after(200);
+    project.staging_files = Some("bad+pin");
+    project.commit(["v1", "", "", ""]);
+    assert_eq!(project.site.runs(), "v1 v1 v1 v1");
+    assert!(project.message("live").contains("where the change has failed"), "{}", project.message("live"));
+    project.staging_files = None;
+    project.commit(["v2"; 4]);
+    assert_eq!(project.runs_after(200), "v2 v2 v2 v2");
 }
 
 #[test]
