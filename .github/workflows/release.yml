@@ -27,7 +27,7 @@ jobs:
           - { architecture: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 180
-    # The binaries run on distributions whose C library is at least as new as this one. buildah creates mount namespaces.
+    # The images get the C library of this container. buildah creates mount namespaces.
     container:
       image: docker.io/library/rust:1.95.0-bookworm
       options: --privileged
@@ -50,7 +50,7 @@ jobs:
           create-args: ${{ env.TOOLS }}
       - name: Build
         run: |
-          export PATH="$CARGO_HOME/bin:$PATH"
+          export PATH="$CARGO_HOME/bin:${MAMBA_EXE%/*}:$PATH"
           git config --global --add safe.directory "$PWD"
           deploy/release/build --out target/dist --registry "ghcr.io/${GITHUB_REPOSITORY_OWNER,,}" \
             --source "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" \

@@ -64,7 +64,9 @@ fn build_release(out: &Path, arguments: &[&str]) -> Result<bool> {
         return Ok(false);
     }
     let mut build = command("deploy/release/build");
-    output(build.arg("--binaries").arg(Binaries::locate()?.dir()).arg("--out").arg(out).args(arguments))?;
+    output(
+        build.args(["--any-glibc", "--binaries"]).arg(Binaries::locate()?.dir()).arg("--out").arg(out).args(arguments),
+    )?;
     Ok(true)
 }
 

@@ -124,3 +124,38 @@ fn the_release_scripts_reject_wrong_arguments() -> Result<()> {
     ensure!(fs::read_dir(folder.path())?.count() == 1, "a rejected command wrote a file");
     Ok(())
 }
+
+#[test]
+fn a_release_needs_no_newer_glibc_than_2_28() -> Result<()> {
+    if [skip::peer("WINDLASS_SYFT"), skip::peer("WINDLASS_HELM"), super::buildah()].contains(&None) {
+        return Ok(());
+    }
+    let folder = Workdir::new("glibc")?;
+    let manifest = folder.write(
+        "Cargo.toml",
+        "[package]\nname = 'windlass'\nedition = '2021'\n[[bin]]\nname = 'windlass'\npath = 'main.rs'\n[workspace]",
+    )?;
+    // Threads and `stat` have newer symbols since glibc 2.34 and 2.33.
+    folder.write("part.c", "#include <sys/stat.h>\nint part(void) { struct stat it; return stat(\"/\", &it); }")?;
+    folder.write("main.rs", "extern \"C\" { fn part() -> i32; } fn main() { print!(\"{:?}\", std::thread::spawn(|| unsafe { part() }).join()) }")?;
+    let script = r#"${CC:-cc} -c -fPIC "$1/part.c" -o "$1/part.o" &&
+        RUSTC_WORKSPACE_WRAPPER= cargo rustc --offline --manifest-path "$0" --target-dir "$1" -- -C link-arg="$1/part.o" -C link-arg=-lc"#;
+    let compile = |runner: &mut std::process::Command| {
+        output(runner.args(["sh", "-c", script]).arg(&manifest).arg(folder.path()))
+    };
+    let binary = folder.join("debug/windlass");
+
+    compile(&mut command("env"))?;
+    let mut build = command("deploy/release/build");
+    let refused = output(build.arg("--binaries").arg(folder.join("debug")).arg("--out").arg(folder.join("out")));
+    ensure!(format!("{refused:?}").contains("must run with 2.28"), "{refused:?}");
+
+    compile(command("deploy/release/glibc").arg("run"))?;
+    output(command("deploy/release/glibc").arg("check").arg(&binary))?;
+    let headers = output(command("objdump").arg("--private-headers").arg(&binary))?;
+    ensure!(!headers.contains("RPATH") && !headers.contains("RUNPATH"), "{headers}");
+    output(command("deploy/release/system-files").arg(folder.path()))?;
+    fs::copy(&binary, folder.join("root/windlass"))?;
+    ensure!(output(command("chroot").arg(folder.join("root")).arg("/windlass"))? == "Ok(0)");
+    Ok(())
+}
