@@ -36,6 +36,7 @@ pub struct ControlPlane {
     // Fields are dropped in order, so clients stop before the servers that they use.
     node: Option<Process>,
     controllers: Option<Process>,
+    scheduler: Option<Process>,
     api_server: Process,
     etcd: Arc<Etcd>,
     dir: Workdir,
@@ -46,15 +47,19 @@ pub struct ControlPlane {
 impl ControlPlane {
     /// Starts a control plane with its own etcd. `name` must be a DNS label.
     pub async fn start(name: &str) -> Result<Self> {
-        let etcd = Arc::new(Etcd::start().await?);
-        Self::start_over(etcd, name).await
+        Self::start_with(name, &[]).await
+    }
+
+    /// Like [`Self::start`], with more flags for the API server.
+    pub async fn start_with(name: &str, flags: &[String]) -> Result<Self> {
+        Self::start_over(Arc::new(Etcd::start().await?), name, flags).await
     }
 
     /// Starts several control planes concurrently on one etcd, which is cheaper than one etcd each. Their data is
     /// isolated.
     pub async fn start_all<const N: usize>(names: [&str; N]) -> Result<[Self; N]> {
         let etcd = Arc::new(Etcd::start().await?);
-        let planes = try_join_all(names.map(|name| Self::start_over(Arc::clone(&etcd), name))).await?;
+        let planes = try_join_all(names.map(|name| Self::start_over(Arc::clone(&etcd), name, &[]))).await?;
         planes.try_into().ok().context("as many planes as names")
     }
 
@@ -143,7 +148,7 @@ impl ControlPlane {
         servers.into_iter().chain(&self.controllers).chain(&self.node).map(Process::cpu_time).sum()
     }
 
-    async fn start_over(etcd: Arc<Etcd>, name: &str) -> Result<Self> {
+    async fn start_over(etcd: Arc<Etcd>, name: &str, flags: &[String]) -> Result<Self> {
         let tools = Tools::locate()?;
         let dir = Workdir::new(name)?;
         let token = token()?;
@@ -153,7 +158,8 @@ impl ControlPlane {
         dir.write("audit-policy.yaml", include_str!("plane/audit-policy.yaml"))?;
         let port = free_port()?;
         let url = format!("https://127.0.0.1:{port}");
-        let command = api_server_command(&tools, &dir, &etcd, name, port)?;
+        let mut command = api_server_command(&tools, &dir, &etcd, name, port)?;
+        command.args(flags);
         let mut api_server = start_peer(name, "kube-apiserver", &dir, command)?;
         let client = connect(name, &url, &token, &dir, &mut api_server).await?;
         let kubectl = Kubectl::new(name, &dir.join(ADMIN_KUBECONFIG), &dir.join("kubectl-cache"))?;
@@ -164,6 +170,7 @@ impl ControlPlane {
             client,
             node: None,
             controllers: None,
+            scheduler: None,
             api_server,
             etcd,
             dir,
@@ -189,7 +196,7 @@ impl ControlPlane {
     }
 
     fn start_controllers(&mut self) -> Result<()> {
-        let mut command = Command::new(self.tools.path("kube-controller-manager")?);
+        let mut command = Command::new(server_path(&self.tools, "kube-controller-manager")?);
         command
             .arg("--kubeconfig")
             .arg(self.kubeconfig())
@@ -219,7 +226,14 @@ impl ControlPlane {
         ]);
         command.env("HOME", self.dir.path()); // Keeps kwok from reading the user's configuration.
         self.node = Some(start_peer(&self.name, "kwok", &self.dir, command)?);
-        self.kubectl_with_input(&["create", "-f", "-"], include_str!("plane/node.yaml")).await?;
+        let mut manifests = include_str!("plane/node.yaml");
+        if let Some(directory) = other_kubernetes() {
+            let mut command = Command::new(directory.join("kube-scheduler"));
+            command.arg("--kubeconfig").arg(self.kubeconfig()).args(["--leader-elect=false", "--secure-port=0"]);
+            self.scheduler = Some(start_peer(&self.name, "kube-scheduler", &self.dir, command)?);
+            manifests = manifests.split_once("---").context("the node precedes the policy")?.0;
+        }
+        self.kubectl_with_input(&["create", "-f", "-"], manifests).await?;
 
         let what = format!("{}: a node that accepts Pods", self.name);
         wait_until(START_DEADLINE, what, async || {
@@ -230,7 +244,7 @@ impl ControlPlane {
             // is active.
             let probe = ["run", "probe", "--image=probe", "--dry-run=server", "--output=jsonpath={.spec.nodeName}"];
             let node = self.kubectl(&probe).await?;
-            ensure!(node == "node-0", "the pod is on node {node:?}");
+            ensure!(node == "node-0" || self.scheduler.is_some(), "the pod is on node {node:?}");
             let ready = "--output=jsonpath={.status.conditions[?(@.type=='Ready')].status}";
             let ready = self.kubectl(&["get", "node", "node-0", ready]).await?;
             ensure!(ready == "True", "the node is ready: {ready:?}");
@@ -269,6 +283,15 @@ async fn connect(name: &str, url: &str, token: &str, dir: &Workdir, server: &mut
     Ok(Client::try_from(config)?)
 }
 
+/// Returns the directory with the servers of another Kubernetes version. Its scheduler replaces the admission policy.
+fn other_kubernetes() -> Option<PathBuf> {
+    std::env::var_os("WINDLASS_KUBERNETES").map(PathBuf::from)
+}
+
+fn server_path(tools: &Tools, name: &str) -> Result<PathBuf> {
+    other_kubernetes().map_or_else(|| tools.path(name), |directory| Ok(directory.join(name)))
+}
+
 fn authority(dir: &Workdir) -> Result<Vec<u8>> {
     fs::read(dir.join("certificates/apiserver.crt")).context("read the certificate of the API server")
 }
@@ -280,7 +303,7 @@ fn start_peer(plane: &str, program: &str, dir: &Workdir, command: Command) -> Re
 fn api_server_command(tools: &Tools, dir: &Workdir, etcd: &Etcd, name: &str, port: u16) -> Result<Command> {
     let file = |flag: &str, path: &Path| format!("--{flag}={}", path.display());
     let keys = dir.join("service-accounts.pem");
-    let mut command = Command::new(tools.path("kube-apiserver")?);
+    let mut command = Command::new(server_path(tools, "kube-apiserver")?);
     command.args([
         &format!("--etcd-servers={}", etcd.url()),
         &format!("--etcd-prefix=/{name}"),
@@ -299,11 +322,15 @@ fn api_server_command(tools: &Tools, dir: &Workdir, etcd: &Etcd, name: &str, por
         "--service-cluster-ip-range=10.0.0.0/16",
         "--endpoint-reconciler-type=none", // A loopback address is not a valid endpoint.
         "--disable-admission-plugins=TaintNodesByCondition", // the node would stay tainted
-        // A MutatingAdmissionPolicy assigns Pods to the node, because no scheduler runs. It is a beta API in Kubernetes 1.34.
-        "--feature-gates=MutatingAdmissionPolicy=true",
-        "--runtime-config=admissionregistration.k8s.io/v1beta1=true",
         "--allow-privileged=true",
         "--shutdown-watch-termination-grace-period=0s",
     ]);
+    if other_kubernetes().is_none() {
+        // A MutatingAdmissionPolicy assigns Pods to the node, because no scheduler runs. It is a beta API in Kubernetes 1.34.
+        command.args([
+            "--feature-gates=MutatingAdmissionPolicy=true",
+            "--runtime-config=admissionregistration.k8s.io/v1beta1=true",
+        ]);
+    }
     Ok(command)
 }

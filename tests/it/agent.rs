@@ -6,5 +6,6 @@ mod hub;
 mod lifecycle;
 mod manifests;
 mod memory;
+mod platforms;
 mod port;
 mod wrong_kubeconfig;
