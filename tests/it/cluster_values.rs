@@ -93,9 +93,9 @@ fn cluster_values_reach_only_their_own_cluster_and_never_render_as_empty() -> Re
         deployed(&west, "web.west.example").await?;
 
         publish(&east, "two words")?;
-        publish(&west, "new.example")?;
+        publish(&west, "new.example,*.example")?;
         blocked(&fleet, "east", "a value must have").await?;
-        deployed(&west, "web.new.example").await?;
+        deployed(&west, "web.new.example,*.example").await?;
         ensure!(host(&east) == "web.east.example", "the last release must stay");
         ensure!(!cluster(&fleet, "east")?.to_string().contains("two words"), "an invalid value has left the cluster");
         fleet.stop().await;

@@ -1,16 +1,21 @@
 //! Tests that an upgrade from the release deploys nothing that only its new renderer version renders.
 
-use std::os::unix::fs::symlink;
+use std::{os::unix::fs::symlink, process::Stdio};
 
-use anyhow::{Result, ensure};
-use serde_json::Value;
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncBufReadExt as _, BufReader},
+    process::{Child, Command},
+};
 use windlass_model::{
     application_status::ApplicationStatus,
     status::conditions::{COMPARISON_ERROR, RENDERING_CHANGED},
 };
-use windlass_tests::{Binaries, GitRepo, WAIT_DEADLINE, Workdir, scenario, wait_until};
+use windlass_tests::{Binaries, GitRepo, WAIT_DEADLINE, Workdir, scenario, wait_until, workspace_root};
 
 use crate::{
+    charts::certified,
     fleet::{AgentOptions, Fleet, Hub, automated, same},
     upgrade::released_hub,
 };
@@ -128,5 +133,96 @@ fn manifests_of_a_new_renderer_version_wait_for_a_sync_or_an_edit() -> Result<()
             deploys(&fleet, name, mode).await?;
         }
         Ok(())
+    })
+}
+
+/// Creates the Applications `token`, `provenance` and `list`, which the release refuses. Returns their registry.
+async fn create_refused(fleet: &Fleet, folder: &Workdir) -> Result<Child> {
+    let (own, recording) = (certified()?, workspace_root().join("hub/source/src/tests/data/signed_charts.json"));
+    let mut registry = Command::new("python3");
+    registry.arg(workspace_root().join("tests/tools/tokenregistry.py"));
+    registry.arg(folder.write("identity", own.certificate + &own.key)?).arg(&recording);
+    let mut registry = registry.stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
+    let ports = BufReader::new(registry.stdout.take().context("a pipe")?).lines().next_line().await?;
+    let (public, protected) = ports.as_deref().and_then(|it| it.split_once(' ')).context("two ports")?;
+    let recorded: Value = serde_json::from_slice(&std::fs::read(recording)?)?;
+    let key = folder.write("key", recorded["keys"]["pgp"].as_str().context("a key")?)?;
+    for command in [
+        format!("cert add-tls 127.0.0.1 --from {}", folder.write("root", own.root)?.display()),
+        format!("gpg add --from {}", key.display()),
+        "cluster set east --publish-values".to_owned(),
+    ] {
+        let (code, printed) = fleet.hub.windlass(&command.split(' ').collect::<Vec<_>>()).await?;
+        ensure!(code == 0, "{command}: {printed}");
+    }
+    let values = "{apiVersion: v1, kind: Namespace, metadata: {name: windlass-system}}\n---\n\
+        {apiVersion: v1, kind: ConfigMap, metadata: {name: windlass-values, namespace: windlass-system}, data: {A: 'a,*'}}";
+    fleet.first()?.plane.apply(&format!("---\n{values}")).await?;
+    let rules = json!([{"repos": ["*"], "provenanceKeys": ["9596343EEBFEA9EE"]}]).to_string();
+    let project = json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject",
+        "metadata": {"name": "signed", "namespace": "argocd", "annotations": {"windlass.io/chart-signatures": rules}},
+        "spec": {
+            "sourceRepos": ["*"], "destinations": [{"server": "*", "namespace": "*"}],
+            "clusterResourceWhitelist": [{"group": "*", "kind": "*"}],
+        },
+    });
+    fleet.hub.apply(&project).await?;
+    let repository = fleet.repository("charts")?;
+    write_chart(&repository, "list", "quote .Values.mode")?;
+    repository.commit_and_push("first")?;
+    let chart = |port| json!({"repoURL": format!("127.0.0.1:{port}/charts"), "chart": "web", "targetRevision": "1.0.0", "path": null});
+    for (name, spec, refusal) in [
+        ("token", json!({"source": chart(protected)}), "unknown CA"),
+        ("provenance", json!({"source": chart(public), "project": "signed"}), "has no cosignKeys"),
+        (
+            "list",
+            json!({"source": {"clusterValues": {"helm": [{"key": "A", "parameter": "mode"}]}}}),
+            "a value must have",
+        ),
+    ] {
+        let mut application = fleet.application(name, &repository, name, automated(true, true))?;
+        json_patch::merge(&mut application["spec"], &spec);
+        fleet.hub.apply(&application).await?;
+        let is_refused = |it: &Value| it["status"]["conditions"].to_string().contains(refusal);
+        fleet.hub.until(name, |it| is_refused(it).then_some(()).context(refusal)).await?;
+    }
+    Ok(registry)
+}
+
+#[test]
+fn a_source_that_only_the_upgrade_unblocks_waits_for_a_sync() -> Result<()> {
+    let Some(released) = released_hub() else { return Ok(()) };
+    let folder = Workdir::new("program")?;
+    let program = folder.join("windlass-hub");
+    symlink(released, &program)?;
+    scenario(async {
+        let mut fleet =
+            Fleet::start_around(Hub::start_program(program.clone()), ["east"], AgentOptions::default()).await?;
+        let (_registry, names) = (create_refused(&fleet, &folder).await?, ["token", "provenance", "list"]);
+        std::fs::remove_file(&program)?;
+        symlink(Binaries::locate()?.path("windlass-hub")?, &program)?;
+        // The second leader knows only the condition.
+        for _ in 0..2 {
+            fleet.hub.process.kill()?;
+            fleet.hub.restart().await?;
+            for name in names {
+                ensure!(fleet.hub.windlass(&["app", "get", name, "--hard-refresh"]).await?.0 == 0);
+                fleet.hub.until(name, |it| has_conditions(it, &[RENDERING_CHANGED])).await?;
+                ensure!(
+                    fleet.first()?.plane.kubectl(&["get", "namespace", name, "--ignore-not-found"]).await?.is_empty()
+                );
+            }
+        }
+        for name in names {
+            let (code, printed) = fleet.hub.windlass(&["app", "sync", name]).await?;
+            ensure!(code == 0, "{name}: {printed}");
+            fleet
+                .hub
+                .until(name, |it| has_conditions(it, &[]).and_then(|()| same(it, "/status/sync/status", "Synced")))
+                .await?;
+        }
+        ensure!(fleet.hub.windlass(&["cluster", "get", "east"]).await?.1.contains(" a,*\n"), "the value is not shown");
+        deploys(&fleet, "list", "a,*").await
     })
 }

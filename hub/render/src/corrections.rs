@@ -6,7 +6,7 @@
 //! [`Corrections::has`] returns false. Nothing else is needed: after either version has increased, the hub does not
 //! automatically sync Applications whose manifests changed only because of the upgrade.
 
-use windlass_model::renderer::RendererVersion::{self, HelmMethods, Release02};
+use windlass_model::renderer::RendererVersion::{self, HelmMethods, Release02, WiderInputs};
 
 /// A change to how sources are rendered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +41,8 @@ pub(crate) enum Correction {
     BuildMetadata,
     /// `.Values`, `.Template` and `$` have Helm's methods, and `.Files.Lines` keeps a single empty line.
     HelmMethods,
+    /// Cluster values can have commas, `*` and a type, and a chart can validate them.
+    WiderClusterValues,
 }
 
 impl Correction {
@@ -60,6 +62,7 @@ impl Correction {
             | Self::Sops => (7, Release02),
             Self::BuildMetadata | Self::SopsYamlSyntax => (8, Release02),
             Self::HelmMethods => (8, HelmMethods),
+            Self::WiderClusterValues => (8, WiderInputs),
         }
     }
 }

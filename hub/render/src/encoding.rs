@@ -11,6 +11,11 @@ use crate::error::{Problem, ProblemKind};
 const LFS_POINTER: &[u8] = b"version https://git-lfs.github.com/spec/";
 const IN_LFS: &str = "the file is in Git LFS; commit its content, or add the repository with --enable-lfs";
 
+/// Returns the reason why `content` could not be read: `error`, unless the content is a Git LFS pointer.
+pub(crate) fn explain_pointer(content: &[u8], error: impl Into<String>) -> String {
+    if content.starts_with(LFS_POINTER) { IN_LFS.to_owned() } else { error.into() }
+}
+
 /// Returns an error if `content` is a Git LFS pointer. Used for files whose content becomes a value unchanged.
 pub(crate) fn refuse_pointer(file: &str, content: &[u8]) -> Result<(), Problem> {
     if content.starts_with(LFS_POINTER) { Err(Problem::new(ProblemKind::Syntax, IN_LFS).in_file(file)) } else { Ok(()) }

@@ -3,13 +3,17 @@
 mod capabilities;
 mod cluster_values;
 mod recorded;
+mod stand_ins;
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_model::jsonnet::Evaluator;
 
 pub use self::{capabilities::ClusterCapabilities, cluster_values::ClusterValues, recorded::EnvironmentReads};
-pub(crate) use self::{cluster_values::check_choices, recorded::RecordedEnvironment};
+pub(crate) use self::{
+    recorded::RecordedEnvironment,
+    stand_ins::{check_choices, check_structure},
+};
 use crate::{corrections::Corrections, helm::Randomness, sops::SopsOptions};
 
 /// The Application details, destination cluster details and hub settings that affect rendering.

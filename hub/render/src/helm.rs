@@ -125,6 +125,8 @@ pub struct HelmOptions {
     /// Whether to omit test hooks.
     pub skip_tests: bool,
     pub skip_schema_validation: bool,
+    /// Whether `fail` and `required` accept everything. Helm has no such option.
+    pub skip_failures: bool,
     /// The value of `.Release.IsUpgrade` in templates.
     pub is_upgrade: bool,
     pub chance: Randomness,
@@ -349,7 +351,7 @@ fn template(
             ("Values", Value::Map(values)),
         ]);
         let Value::Map(top) = top else { return Ok(Vec::new()) };
-        let printed = engine::parse(chart, &top, corrections)?.run(session)?;
+        let printed = engine::parse(chart, &top, corrections, options.skip_failures)?.run(session)?;
         steps.set(steps.get().saturating_add(session.steps()));
         has_used_chance.set(has_used_chance.get() || session.has_used_circumstances());
         documents(chart, &printed, options)

@@ -46,6 +46,8 @@ pub(crate) struct Reader<'t> {
     pub(crate) unreadable: Vec<String>,
     /// Whether a Helm chart was rendered, which makes the output depend on cluster capabilities and the random seed.
     pub(crate) has_charts: bool,
+    /// Whether the cluster values are stand-ins, which a chart need not accept.
+    pub(crate) has_stand_ins: bool,
     /// Whether a template has used the current time or a random value.
     pub(crate) has_used_chance: bool,
     /// The path of the Application's own override file, if that file does not exist.
@@ -73,6 +75,7 @@ impl<'t> Reader<'t> {
             warnings: Vec::new(),
             unreadable: Vec::new(),
             has_charts: false,
+            has_stand_ins: false,
             has_used_chance: false,
             absent_override: None,
             encrypted: EncryptedInputs::default(),

@@ -9,7 +9,7 @@ use crate::{
     build_options,
     detect::{self, SourceType},
     directory,
-    environment::{BuildEnvironment, EnvironmentReads, RecordedEnvironment, check_choices},
+    environment::{BuildEnvironment, EnvironmentReads, RecordedEnvironment, check_choices, check_structure},
     error::{Problem, ProblemKind, RenderError},
     helm,
     kustomize::build_adjusted,
@@ -73,15 +73,17 @@ pub struct RenderedSource {
 /// # Errors
 /// The source cannot be rendered. The error contains all problems that could be found in one pass.
 pub fn render(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
-    let mut rendered = render_source(request)?;
+    let mut rendered = render_source(request, false)?;
+    check_structure(request, &rendered)?;
     check_choices(request, &mut rendered)?;
     Ok(rendered)
 }
 
-pub(crate) fn render_source(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
+pub(crate) fn render_source(request: &Request<'_>, has_stand_ins: bool) -> Result<RenderedSource, RenderError> {
     let environment = &RecordedEnvironment::new(request.environment);
     let mut reader = Reader::new(request.tree, request.limits);
     reader.corrections = environment.corrections;
+    reader.has_stand_ins = has_stand_ins;
     reader.sops = SopsFiles::new(environment);
     let root = path::join("", request.source.path.trim_matches('/'))
         .map_err(|problem| problem.in_field("spec.source.path"))?;
@@ -92,7 +94,7 @@ pub(crate) fn render_source(request: &Request<'_>) -> Result<RenderedSource, Ren
         Some(_) => SourceType::Plugin,
         None => detect::source_type(&mut reader, &root, &source)?,
     };
-    environment.cluster_values.check(&source, source_type)?;
+    environment.cluster_values.check(&source, source_type, environment.corrections)?;
     let manifests = match source_type {
         SourceType::Directory => directory::render(&mut reader, &root, &source, environment),
         SourceType::Kustomize => kustomize(&mut reader, &root, &source, environment),
@@ -110,7 +112,8 @@ pub(crate) fn render_source(request: &Request<'_>) -> Result<RenderedSource, Ren
     let mut manifests =
         manifests.map_err(|error| if checks_secrets { reader.encrypted.explain(error) } else { error })?;
     let substituted = environment.cluster_values.substitute(&source, &mut manifests, request.limits.bundle_bytes);
-    substituted.map_err(|problem| reader.sops.redact_error(problem.into()))?;
+    let warning = substituted.map_err(|problem| reader.sops.redact_error(problem.into()))?;
+    reader.warnings.extend(warning);
     if checks_secrets {
         secrets::check(&manifests, &reader.encrypted, &mut reader.warnings)?;
     }

@@ -235,6 +235,9 @@ fn lfs_pointers_and_unknown_refs_are_rejected() {
         [
             ("large", "version https://git-lfs.github.com/spec/v1\n"),
             ("kustomization.yaml", "configMapGenerator: [{name: a, files: [large]}]"),
+            ("whole/Chart.yaml", "version https://git-lfs.github.com/spec/v1\n"),
+            ("parent/charts/a.tgz", "version https://git-lfs.github.com/spec/v1\n"),
+            ("parent/Chart.yaml", "{apiVersion: v2, name: a, version: 1.0.0}"),
             ("chart/Chart.yaml", "{apiVersion: v2, name: a, version: 1.0.0}"),
         ]
         .map(|(path, text)| (path, text.as_bytes())),
@@ -242,6 +245,9 @@ fn lfs_pointers_and_unknown_refs_are_rejected() {
     let values = |file: &str| json!({"path": "chart", "helm": {"valueFiles": [file], "ignoreMissingValueFiles": true}});
     for (source, said) in [
         (json!({"path": "."}), "--enable-lfs"),
+        (json!({"path": "whole"}), "--enable-lfs"),
+        (json!({"path": "parent"}), "--enable-lfs"),
+        (values("/large"), "--enable-lfs"),
         (json!({"path": "chart", "helm": {"fileParameters": [{"name": "a", "path": "/large"}]}}), "--enable-lfs"),
         (values("$values/a.yaml"), "no source has this `ref`"),
         (values("${values}/a.yaml"), "no source has this `ref`"),

@@ -76,6 +76,12 @@ pub enum SourceError {
 }
 
 impl SourceError {
+    pub(crate) fn sha256_repository(repository: &str) -> Self {
+        let reason = "it has the object format SHA-256, and Windlass reads only SHA-1; copy it with `git fast-export` into a \
+                      repository from `git init --object-format=sha1`";
+        Self::Protocol { repository: repository.to_owned(), reason: reason.to_owned() }
+    }
+
     /// Returns whether the error definitively shows that the reference has no usable revision. Other errors leave the
     /// revision unknown for now.
     pub fn is_definitive(&self) -> bool {

@@ -299,6 +299,7 @@ impl Repositories {
             take_options(&mut repository.access, &entry.access);
         }
         repository.access.roots = self.trusted.roots.get(wanted.host()).cloned().unwrap_or_default();
+        repository.access.host_roots = Arc::clone(&self.trusted.roots);
         if wanted.is_ssh() {
             repository.access.known_hosts = Arc::clone(&self.trusted.known_hosts);
         }

@@ -36,6 +36,16 @@ pub fn functions() -> Functions {
     functions
 }
 
+/// Returns [`functions`] with a `fail` and a `required` that accept everything, for a render that is never deployed.
+#[must_use]
+pub fn lenient_functions() -> Functions {
+    const LENIENT: &[Entry] =
+        &[("fail", &[T], None, |_, _| Ok("".into())), ("required", &[T, Any], None, |_, a| Ok(a.at(1).clone()))];
+    let mut functions = functions();
+    sprig::add(&mut functions, LENIENT);
+    functions
+}
+
 const TABLE: &[Entry] = &[
     ("include", &[T, Any], None, include),
     ("tpl", &[T, Any], None, tpl),

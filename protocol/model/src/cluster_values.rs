@@ -1,7 +1,10 @@
 //! Plain values that a cluster publishes, and the references to them in an Application's source.
 //!
 //! A cluster is not trusted. Its values become text in manifests, so every reader gets them through
-//! [`PublishedValues::parse`], which admits no whitespace, quote, comma or brace.
+//! [`PublishedValues::parse`], which admits no whitespace, quote or brace.
+//!
+//! `State::apply` stores no comma and no `*`. A value that has one is therefore listed as invalid, which is all that a hub
+//! of 0.2 sees, and is stored with escapes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +24,10 @@ pub const REFERENCES_FIELD: &str = "clusterValues";
 pub const VALUES_BYTES_MAX: usize = 8 * 1024;
 /// The maximum length of a key or a value, which is that of a DNS name.
 pub const VALUE_BYTES_MAX: usize = 253;
+/// The characters of a value that are syntax in unquoted YAML.
+pub const YAML_SYNTAX: [char; 2] = [',', '*'];
+/// The prefix of the key under which an agent sends a value with escapes. No key of a ConfigMap can start with it.
+const ESCAPED_PREFIX: &str = "..";
 
 /// `spec.source.clusterValues`: the values of the destination cluster that a source uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,16 +42,38 @@ pub struct ValueReferences {
 
 impl ValueReferences {
     pub fn keys(&self) -> impl Iterator<Item = &str> {
-        self.helm.iter().map(|it| it.key.as_str()).chain(self.substitute.iter().map(String::as_str))
+        self.helm.iter().map(|it| it.key_and_type().0).chain(self.substitute.iter().map(String::as_str))
     }
 }
 
-/// A Helm value that is set to a value of the cluster, as with `--set-string`.
+/// A Helm value that is set to a value of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HelmValueReference {
+    /// `KEY` or `KEY:TYPE`. The type has no field, because `State::apply` hashes this struct.
     pub key: String,
     /// The path of the Helm value, such as `ingress.host`.
     pub parameter: String,
+}
+
+impl HelmValueReference {
+    /// Returns the key in the ConfigMap, and the declared type unless that is unknown.
+    #[must_use]
+    pub fn key_and_type(&self) -> (&str, Option<HelmValueType>) {
+        match self.key.split_once(':').unwrap_or((&self.key, "string")) {
+            (key, "string") => (key, Some(HelmValueType::String)),
+            (key, "boolean") => (key, Some(HelmValueType::Boolean)),
+            (key, "number") => (key, Some(HelmValueType::Number)),
+            (key, _) => (key, None),
+        }
+    }
+}
+
+/// The type that a cluster value has in a chart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HelmValueType {
+    String,
+    Boolean,
+    Number,
 }
 
 /// The values of one cluster.
@@ -53,17 +82,26 @@ pub struct HelmValueReference {
 pub struct PublishedValues {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     data: BTreeMap<String, String>,
-    /// The keys whose values are not permitted. Those values never leave the cluster.
+    /// The keys whose values are not plain. Such a value leaves the cluster only if it can be escaped.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     invalid: BTreeSet<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<ValueProblem>,
+    /// The values that `data` has with escapes.
+    #[serde(skip)]
+    unescaped: BTreeMap<String, String>,
 }
 
 impl PublishedValues {
     /// Returns the permitted ones of these keys and values.
     pub fn new(entries: impl IntoIterator<Item = (String, String)>) -> Self {
-        Self { data: entries.into_iter().collect(), ..Self::default() }.checked()
+        let plain = Self { data: entries.into_iter().collect(), ..Self::default() };
+        let escaped = plain.data.iter().filter(|(_, value)| value.contains(YAML_SYNTAX));
+        let escaped = escaped.map(|(key, value)| (format!("{ESCAPED_PREFIX}{key}"), escape(value)));
+        let mut all = plain.clone();
+        all.data.extend(escaped.filter(|(_, value)| is_value(value)));
+        // An agent's upgrade must not push values that are in use over the size limit.
+        Some(all.checked()).filter(|all| all.problem.is_none()).unwrap_or_else(|| plain.checked())
     }
 
     #[must_use]
@@ -100,6 +138,8 @@ impl PublishedValues {
         self.invalid.extend(self.data.extract_if(.., |_, value| !is_value(value)).map(|(key, _)| key));
         self.invalid.retain(|key| is_key(key));
         self.data.retain(|key, _| is_key(key));
+        let escaped = |key: &String| self.data.get(key).or_else(|| self.data.get(&format!("{ESCAPED_PREFIX}{key}")));
+        self.unescaped = self.invalid.iter().filter_map(|key| Some((key.clone(), unescape(escaped(key)?)))).collect();
         let is_too_large = self.to_json().to_string().len() > VALUES_BYTES_MAX;
         if is_too_large { Self::unavailable(ValueProblem::TooLarge) } else { self }
     }
@@ -116,16 +156,43 @@ impl PublishedValues {
     /// Returns the reason why there is none. A missing value is never empty.
     pub fn get(&self, key: &str) -> Result<&str, ValueProblem> {
         let missing = if self.invalid.contains(key) { ValueProblem::Invalid } else { ValueProblem::MissingKey };
-        self.data.get(key).map(String::as_str).ok_or_else(|| self.problem.unwrap_or(missing))
+        let value = self.unescaped.get(key).or_else(|| self.data.get(key));
+        value.map(String::as_str).ok_or_else(|| self.problem.unwrap_or(missing))
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.data.iter().map(|(key, value)| (key.as_str(), value.as_str()))
+        self.keys().into_iter().filter_map(|key| Some((key, self.get(key).ok()?)))
+    }
+
+    /// Returns the keys of the ConfigMap, including those whose values are not permitted.
+    #[must_use]
+    pub fn keys(&self) -> BTreeSet<&str> {
+        self.data
+            .keys()
+            .chain(&self.invalid)
+            .map(String::as_str)
+            .filter(|key| !key.starts_with(ESCAPED_PREFIX))
+            .collect()
+    }
+
+    /// Returns the reason why there are no values at all.
+    #[must_use]
+    pub const fn problem(&self) -> Option<ValueProblem> {
+        self.problem
+    }
+
+    /// Returns whether `other` stores another value for one of the keys. `State::apply` uses the result.
+    #[must_use]
+    pub fn conflicts_with(&self, other: &Self) -> bool {
+        self.data.iter().any(|(key, value)| other.data.get(key).is_some_and(|other| other != value))
     }
 
     /// Returns the part that concerns these keys, so that other keys are no input of a render.
     #[must_use]
     pub fn only(mut self, keys: &BTreeSet<&str>) -> Self {
+        self.unescaped.retain(|key, _| keys.contains(key.as_str()));
+        // Under its own key, `conflicts_with` also compares an escaped value with a plain one.
+        self.data.extend(self.unescaped.iter().map(|(key, value)| (key.clone(), escape(value))));
         self.data.retain(|key, _| keys.contains(key.as_str()));
         self.invalid.retain(|key| keys.contains(key.as_str()));
         self
@@ -155,7 +222,10 @@ pub enum ValueProblem {
     Malformed,
     #[error("the ConfigMap {} in the agent's namespace has no such key", VALUES_CONFIG_MAP)]
     MissingKey,
-    #[error("a value must have 1 to {} letters, digits or characters of ._:/@=+-", VALUE_BYTES_MAX)]
+    #[error(
+        "a value must have 1 to {} letters, digits or characters of ._:/@=+-,* (an agent of 0.2 refuses , and *)",
+        VALUE_BYTES_MAX
+    )]
     Invalid,
 }
 
@@ -163,6 +233,14 @@ pub enum ValueProblem {
 #[must_use]
 pub fn is_publishing(cluster: &Value) -> bool {
     json::at(cluster, &["spec", PUBLISH_FIELD]).and_then(Value::as_bool) == Some(true)
+}
+
+fn escape(value: &str) -> String {
+    value.replace('+', "+p").replace(',', "+c").replace('*', "+s")
+}
+
+fn unescape(value: &str) -> String {
+    value.replace("+s", "*").replace("+c", ",").replace("+p", "+")
 }
 
 fn is_key(text: &str) -> bool {
@@ -187,7 +265,7 @@ mod tests {
     #[test]
     fn cluster_values_admit_only_plain_text() {
         let long = "a".repeat(VALUE_BYTES_MAX + 1);
-        for value in ["", "a b", "a\nkind: Secret", "{{ .Values }}", "a,b=c", "\"", "${A}", "é", long.as_str()] {
+        for value in ["", "a b", "a\nkind: Secret", "{{ .Values }}", "a, b", "\"", "${A}", "é", long.as_str()] {
             let values = PublishedValues::parse(&json!({"data": {"bad": value, "role": "arn:aws:iam::1:role/a+b@c"}}));
             assert_eq!(values.get("bad"), Err(ValueProblem::Invalid), "{value:?}");
             assert_eq!(values.to_json(), json!({"data": {"role": "arn:aws:iam::1:role/a+b@c"}, "invalid": ["bad"]}));
@@ -205,5 +283,26 @@ mod tests {
         assert_eq!(get(json!({"status": status})), Err(ValueProblem::NotEnabled));
         assert_eq!(get(json!({"spec": {"publishValues": true}})), Err(ValueProblem::NotReported));
         assert_eq!(get(json!({"spec": {"publishValues": true}, "status": status})), Ok("1".to_owned()));
+    }
+
+    #[test]
+    fn cluster_values_with_commas_are_stored_as_the_release_stores_them() {
+        assert_eq!(PublishedValues::parse(&json!({"data": {"a": "x,y"}})).to_json(), json!({"invalid": ["a"]}));
+        let of = |value: &str| PublishedValues::of_config_map(&json!({"data": {"a": value}}));
+        assert_eq!(of("x,y").to_json(), json!({"data": {"..a": "x+cy"}, "invalid": ["a"]}));
+        assert!(of("x").conflicts_with(&of("x,y").only(&["a"].into())));
+        let lists = (0..100).map(|index| (format!("key{index}"), "a,".repeat(50)));
+        assert_eq!(PublishedValues::new(lists.chain([("a".to_owned(), "x".to_owned())])).get("a"), Ok("x"));
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn cluster_values_survive_their_escapes(value in "[+,*pcs]{1,12}") {
+            let sent = PublishedValues::new([("a".to_owned(), value.clone())]);
+            for stored in [sent.clone().only(&["a"].into()), sent] {
+                assert_eq!(PublishedValues::parse(&stored.to_json()), stored);
+                assert_eq!(stored.iter().collect::<Vec<_>>(), [("a", value.as_str())]);
+            }
+        }
     }
 }

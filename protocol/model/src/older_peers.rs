@@ -123,6 +123,13 @@ impl ConditionCause {
     }
 }
 
+/// Returns whether a hub of 0.2 has written this condition message for a server whose CA it did not trust. Such a hub
+/// stores nothing else about a source that it cannot reach.
+#[must_use]
+pub fn is_unknown_ca_of_release_02(message: &str) -> bool {
+    message.contains("; if you trust that CA, add it with `windlass cert add-tls ")
+}
+
 /// The number of characters after which a hub below state version 8 cuts a condition's message.
 const CUT_AFTER_CHARS: usize = 4_000;
 

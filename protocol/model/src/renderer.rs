@@ -13,12 +13,18 @@ pub enum RendererVersion {
     HelmMethods,
     /// Charts see the APIs that only an upgraded agent reports.
     AllKinds,
+    /// More forms of cluster values and of chart signatures are accepted.
+    WiderInputs,
 }
 
 impl RendererVersion {
     /// All versions, oldest first, each with the first Windlass version that has it.
-    const ALL: &[(Self, [u64; 3])] =
-        &[(Self::Release02, [0, 2, 0]), (Self::HelmMethods, [0, 3, 0]), (Self::AllKinds, [0, 3, 0])];
+    const ALL: &[(Self, [u64; 3])] = &[
+        (Self::Release02, [0, 2, 0]),
+        (Self::HelmMethods, [0, 3, 0]),
+        (Self::AllKinds, [0, 3, 0]),
+        (Self::WiderInputs, [0, 3, 0]),
+    ];
     pub const CURRENT: Self = match Self::ALL {
         [.., (newest, _)] => *newest,
         [] => Self::Release02,

@@ -49,17 +49,18 @@ impl Publisher {
         format!("{}/team", self.registry.address())
     }
 
-    fn cosign(&self, words: &str) -> Result<()> {
+    fn cosign(&self, words: &str) -> Result<Vec<u8>> {
         let mut command = Command::new(&self.cosign);
         command.args(words.split(' ')).current_dir(&self.folder).env("COSIGN_PASSWORD", "");
+        command.envs(words.contains("oci-1-1").then_some(("COSIGN_EXPERIMENTAL", "1")));
         let result = command.env("HOME", &self.folder).env("DOCKER_CONFIG", &self.folder).output()?;
         ensure!(result.status.success(), "cosign {words}: {}", String::from_utf8_lossy(&result.stderr));
-        Ok(())
+        Ok(result.stdout)
     }
 
     fn sign(&self, name: &str, key: &str, layout: &str) -> Result<()> {
         let flags = "--yes --use-signing-config=false --tlog-upload=false --allow-http-registry";
-        self.cosign(&format!("sign {flags} {layout} --key {key}.key {}/{name}", self.url()))
+        self.cosign(&format!("sign {flags} {layout} --key {key}.key {}/{name}", self.url())).map(drop)
     }
 
     fn is_accepted_by_cosign(&self, version: &str) -> bool {
@@ -168,5 +169,32 @@ fn a_cached_render_does_not_hide_an_unsigned_dependency() -> Result<()> {
         publisher.require("own")?;
         publisher.refuses("chart web 1.0.0 has no cosign signature").await?;
         site.runs("web", "1.0.0 default").await
+    })
+}
+
+#[test]
+fn referrers_of_oci_1_1_and_rsa_with_sha_512_are_accepted() -> Result<()> {
+    scenario(async {
+        let Some(publisher) = Publisher::start().await? else { return Ok(()) };
+        let (folder, chart) = (&publisher.folder, format!("--allow-http-registry {}/web:2.0.0", publisher.url()));
+        publisher.sign("web:1.0.0", "own", &format!("{TAG} --registry-referrers-mode=oci-1-1"))?;
+        // Cosign itself uses SHA-512 only with a key management service.
+        let openssl = |words: &str| output(folder, "openssl", &words.split(' ').collect::<Vec<_>>());
+        openssl("genrsa -out rsa.key 2048")?;
+        openssl("rsa -in rsa.key -pubout -out rsa.pub")?;
+        fs::write(folder.join("payload"), publisher.cosign(&format!("generate {chart}"))?)?;
+        write(folder, "signature", &STANDARD.encode(openssl("dgst -sha512 -sign rsa.key payload")?))?;
+        publisher.cosign(&format!("attach signature --payload payload --signature signature {chart}"))?;
+        let flags = "--insecure-ignore-tlog --trusted-root root.json --signature-digest-algorithm sha512";
+        publisher.cosign(&format!("verify {flags} --key rsa.pub {chart}"))?;
+
+        publisher.require("other")?;
+        for (version, key) in [("1.0.0", "own"), ("2.0.0", "rsa")] {
+            publisher.follow_version(version)?;
+            publisher.refuses(&format!("{version} has no valid signature")).await?;
+            publisher.require(key)?;
+            publisher.site.runs("web", &format!("{version} default")).await?;
+        }
+        Ok(())
     })
 }

@@ -13,6 +13,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use windlass_formats::time::Millis;
 use windlass_model::{
+    cluster_values::{PublishedValues, is_publishing},
     resource::{ClusterMode, ClusterPhase, Kind, own_server},
     site::LocalHold,
     sops::GroupMembership,
@@ -171,6 +172,16 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
     if !orphaned.is_empty() {
         // These Applications keep running in the cluster, but the hub neither updates nor deletes them.
         output.field("Orphaned", &orphaned.join(", "))?;
+    }
+    if is_publishing(&object) {
+        let values = PublishedValues::of_cluster(&object);
+        match values.problem() {
+            Some(problem) => output.field("Values", &problem.to_string())?,
+            None => output.line("Values:")?,
+        }
+        for key in values.keys() {
+            output.field(&format!("  {key}"), &values.get(key).map_or_else(|why| format!("<{why}>"), str::to_owned))?;
+        }
     }
     let facts = status.facts().as_json().as_object();
     if let Some(facts) = facts.filter(|facts| !facts.is_empty()) {

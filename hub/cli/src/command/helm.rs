@@ -181,6 +181,7 @@ fn documents(options: &Template, global: &Global, warnings: &HelmWarnings) -> Re
         skip_hooks: choice.no_hooks,
         skip_tests: choice.skip_tests,
         skip_schema_validation: choice.skip_schema_validation,
+        skip_failures: false,
         is_upgrade: choice.is_upgrade,
         chance: Randomness::Fresh(circumstances),
         warnings: Some(warnings.clone()),

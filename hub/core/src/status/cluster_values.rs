@@ -123,8 +123,7 @@ pub(crate) fn has_other_values(application: &Value, earlier: Digest, change: &Ta
     let carried = change.conditions.iter().find(|condition| condition.kind == CARRIER);
     let new = carried.and_then(|carried| serde_json::from_str::<Value>(&carried.message).ok());
     let old = of_bundle(application, earlier, change.cluster.as_deref().unwrap_or_default());
-    old.zip(new.as_ref().map(PublishedValues::parse))
-        .is_some_and(|(old, new)| old.iter().any(|(key, value)| new.get(key).is_ok_and(|new| new != value)))
+    old.zip(new.as_ref().map(PublishedValues::parse)).is_some_and(|(old, new)| old.conflicts_with(&new))
 }
 
 /// Replaces the records of an Application that is about to be shown with the values of each history entry, and of the

@@ -328,7 +328,7 @@ impl Job {
 
 impl RenderJob {
     async fn run(mut self, renderer: &Renderer) -> PlanResult {
-        let reader = self.repositories.reader(&self.sources, &self.render.rules);
+        let reader = self.repositories.reader(&self.sources, &self.render.rules).up_to(self.render.renderer);
         let named = SourceRef::followed(&self.render, &self.repositories);
         let opened = match OpenedSource::all(&reader, &named, self.commits.clone()).await {
             Ok(opened) => opened,
@@ -401,6 +401,14 @@ impl RenderJob {
         for version in self.upgrade.versions_to_compare(rendered, &rendering.inputs) {
             // Boxed, since it is rare and would otherwise enlarge the future of every Application.
             let render = Box::new(self.render.with_renderer(version));
+            if render.rules.charts.is_some() {
+                let reader = self.repositories.reader(&self.sources, &render.rules).up_to(version);
+                let named = SourceRef::followed(&render, &self.repositories);
+                if Box::pin(OpenedSource::all(&reader, &named, self.commits.clone())).await.is_err() {
+                    earlier.push(None);
+                    continue;
+                }
+            }
             match Box::pin(renderer.render(&render, opened, &self.repositories)).await {
                 Err(refused) if refused.is_transient || refused.is_interrupted => return Err(refused),
                 result => earlier.push(result.ok()),

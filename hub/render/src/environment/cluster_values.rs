@@ -6,21 +6,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use windlass_formats::json::{self, Json};
+use windlass_formats::json;
 use windlass_model::{
-    cluster_values::{PublishedValues, ValueReferences},
-    images, manifest,
+    cluster_values::{HelmValueType, PublishedValues, ValueReferences, YAML_SYNTAX},
+    manifest,
     resource::ApplicationSource,
 };
 
-use super::{BuildEnvironment, EnvironmentReads};
 use crate::{
+    corrections::{Correction, Corrections},
     detect::SourceType,
     error::{Problem, RenderError},
-    request::{RenderedSource, Request, render_source},
+    helm::HelmValues,
 };
 
-const FIELD: &str = "spec.source.clusterValues";
+pub(super) const FIELD: &str = "spec.source.clusterValues";
+/// The number of unlisted variables that a warning names, so that it stays readable.
+const UNLISTED_MAX: usize = 10;
 /// The fields that decide which API receives a resource and where it goes. A cluster may not choose them.
 const FIXED_FIELDS: [&[&str]; 3] = [&["apiVersion"], &["kind"], &["metadata", "namespace"]];
 
@@ -47,10 +49,22 @@ impl ClusterValues {
     }
 
     /// Checks that a source can get every value that it refers to.
-    pub(crate) fn check(&self, source: &ApplicationSource, tool: SourceType) -> Result<(), RenderError> {
+    pub(crate) fn check(
+        &self,
+        source: &ApplicationSource,
+        tool: SourceType,
+        corrections: Corrections,
+    ) -> Result<(), RenderError> {
         let Some(references) = &source.cluster_values else { return Ok(()) };
         let keys: BTreeSet<&str> = references.keys().collect();
         let mut problems: Vec<Problem> = keys.into_iter().filter_map(|key| self.get(key).err()).collect();
+        if !corrections.has(Correction::WiderClusterValues)
+            && (references.helm.iter().any(|it| it.key_and_type().0 != it.key)
+                || references.keys().any(|key| self.published.get(key).is_ok_and(|it| it.contains(YAML_SYNTAX))))
+        {
+            let message = "a value with a type, a comma or * needs Windlass 0.3.0; upgrade all hubs first";
+            problems.push(Problem::field(message).in_field(FIELD));
+        }
         if !references.helm.is_empty() && tool != SourceType::Helm {
             let message = "the source is not rendered by Helm; list the keys in `substitute` instead";
             problems.push(Problem::field(message).in_field(format!("{FIELD}.helm")));
@@ -58,24 +72,54 @@ impl ClusterValues {
         if problems.is_empty() { Ok(()) } else { Err(RenderError { problems }) }
     }
 
-    /// Returns the `--set-string` arguments of a source. No value needs escaping.
-    pub(crate) fn helm_arguments(&self, source: &ApplicationSource) -> Result<Vec<String>, Problem> {
-        let references = source.cluster_values.iter().flat_map(|references| &references.helm);
-        references.map(|it| Ok(format!("{}={}", it.parameter, self.get(&it.key)?))).collect()
+    /// Adds the Helm values of a source to its other arguments.
+    pub(crate) fn add_helm_arguments(
+        &self,
+        source: &ApplicationSource,
+        values: &mut HelmValues,
+    ) -> Result<(), Problem> {
+        for reference in source.cluster_values.iter().flat_map(|references| &references.helm) {
+            let (key, declared) = reference.key_and_type();
+            let (value, prefix) = (self.get(key)?, format!("{}=", reference.parameter));
+            let refuse = |rule: &str| {
+                let message = format!("cannot use the cluster value {:?}, which is {value:?}: {rule}", reference.key);
+                Err(Problem::field(message).in_field(format!("{FIELD}.helm")))
+            };
+            if declared != Some(HelmValueType::String) {
+                // Helm applies these later than a typed argument.
+                values.typed.retain(|it| !it.starts_with(&prefix));
+                values.texts.retain(|it| !it.starts_with(&prefix));
+            }
+            let arguments = match (declared, value.parse::<Value>()) {
+                (Some(HelmValueType::String), _) => &mut values.texts,
+                (Some(HelmValueType::Boolean), Ok(Value::Bool(_))) => &mut values.typed,
+                (Some(HelmValueType::Number), Ok(Value::Number(it))) if it.is_i64() => &mut values.typed,
+                (Some(HelmValueType::Number), Ok(Value::Number(_))) if value.contains('.') => &mut values.json,
+                (Some(HelmValueType::Boolean), _) => return refuse("it must be true or false"),
+                (Some(HelmValueType::Number), _) => return refuse("it must be a number such as 3 or 0.5"),
+                (None, _) => return refuse("the type must be string, boolean or number"),
+            };
+            arguments.push(prefix + &value.replace(',', r"\,"));
+        }
+        Ok(())
     }
 
-    /// Replaces `${KEY}` in the strings of the manifests, which may grow by `bytes_max`.
+    /// Replaces `${KEY}` in the strings of the manifests, which may grow by `bytes_max`. Returns a warning about other names.
     pub(crate) fn substitute(
         &self,
         source: &ApplicationSource,
         manifests: &mut [Value],
         bytes_max: usize,
-    ) -> Result<(), Problem> {
+    ) -> Result<Option<String>, Problem> {
         let Some(references) = source.cluster_values.as_ref().filter(|it| !it.substitute.is_empty()) else {
-            return Ok(());
+            return Ok(None);
         };
         let values = references.substitute.iter().map(|key| Ok((key.as_str(), self.get(key)?)));
-        let mut substitution = Substitution { values: values.collect::<Result<_, Problem>>()?, room: bytes_max };
+        let mut substitution = Substitution {
+            values: values.collect::<Result<_, Problem>>()?,
+            room: bytes_max,
+            unlisted: BTreeSet::new(),
+        };
         for manifest in manifests {
             let title = format!("{} {}", manifest::kind(manifest), manifest::name(manifest));
             let fixed = FIXED_FIELDS.iter().try_for_each(|path| substitution.refuse(json::text(manifest, path)));
@@ -83,7 +127,13 @@ impl ClusterValues {
             result
                 .map_err(|error| Problem::field(format!("{title}: {error}")).in_field(format!("{FIELD}.substitute")))?;
         }
-        Ok(())
+        let names = Vec::from_iter(substitution.unlisted).join(", ");
+        Ok((!names.is_empty()).then(|| {
+            format!(
+                "{FIELD}.substitute does not list these variables, so they are deployed literally: {names}. List each \
+                 cluster value, and write a script's variable as $NAME"
+            )
+        }))
     }
 }
 
@@ -101,6 +151,7 @@ struct Substitution<'a> {
     values: BTreeMap<&'a str, &'a str>,
     /// The number of bytes that values may still add.
     room: usize,
+    unlisted: BTreeSet<String>,
 }
 
 impl Substitution<'_> {
@@ -142,7 +193,13 @@ impl Substitution<'_> {
                 None => (key, tail),
             };
             match self.values.get(key) {
-                None => result.push_str("${"),
+                None => {
+                    let is_variable = !key.is_empty() && tail.starts_with('}') && !before.ends_with('$');
+                    if is_variable && self.unlisted.len() < UNLISTED_MAX {
+                        self.unlisted.insert(format!("${{{key}}}"));
+                    }
+                    result.push_str("${");
+                }
                 // `$${KEY}` is the escape, and its first dollar sign is already in the result.
                 Some(_) if before.ends_with('$') => result.push('{'),
                 Some(value) => {
@@ -157,108 +214,40 @@ impl Substitution<'_> {
     }
 }
 
-/// Refuses manifests in which a cluster chooses a namespace, or an air-gapped site chooses an image. An export would fetch
-/// that image with the credentials of the hub's operator.
-///
-/// A template can encode a value in any way, so searching the names for it is no test. Instead, every namespace and image
-/// must also result from two sets of stand-ins, which keep only the punctuation of the cluster's values.
-pub(crate) fn check_choices(request: &Request<'_>, rendered: &mut RenderedSource) -> Result<(), Problem> {
-    let ClusterValues { published, is_air_gapped } = &request.environment.cluster_values;
-    let Some(references) = &request.source.cluster_values else { return Ok(()) };
-    let destination = request.environment.app_namespace.as_str();
-    let exported = if *is_air_gapped { exported_images(rendered) } else { BTreeSet::new() };
-    // A substitution in a namespace has been refused already.
-    let placed = if references.helm.is_empty() {
-        BTreeMap::new()
-    } else {
-        rendered.environment_reads = rendered.environment_reads | EnvironmentReads::NAMESPACE;
-        count_outside(rendered, destination)
-    };
-    if exported.is_empty() && placed.is_empty() {
-        return Ok(());
-    }
-    let mut source = request.source.clone();
-    if rendered.source_type == SourceType::Helm {
-        // A schema can list the permitted values, which a stand-in is not among.
-        let helm = source.helm.get_or_insert(Json(Value::Null));
-        json::set(&mut helm.0, &["skipSchemaValidation"], Value::Bool(true));
-    }
-    let refuse = |message: String| Problem::field(message).in_field(FIELD);
-    for fill in [('a', '1'), ('b', '2')] {
-        let stand_ins = published.iter().map(|(key, value)| (key.to_owned(), stand_in(value, fill)));
-        let cluster_values =
-            ClusterValues { published: PublishedValues::new(stand_ins), is_air_gapped: *is_air_gapped };
-        let environment = BuildEnvironment { cluster_values, ..request.environment.clone() };
-        let probe = render_source(&Request { source: &source, environment: &environment, ..*request });
-        let probe = probe.map_err(|error| {
-            refuse(format!(
-                "cannot check that the cluster chooses no namespace and no exported image, because the source does not \
-                 render with other values: {error}"
-            ))
-        })?;
-        let expected = count_outside(&probe, destination);
-        let chosen = placed.iter().find(|&(place, count)| expected.get(place).is_none_or(|most| most < count));
-        if let Some(((kind, namespace), _)) = chosen {
-            return Err(refuse(format!(
-                "a cluster value puts a {kind} into the namespace {namespace:?}, which a cluster may not choose; name the \
-                 namespace in Git"
-            )));
-        }
-        if let Some(image) = exported.difference(&exported_images(&probe)).next() {
-            return Err(refuse(format!(
-                "the image {image:?} depends on a cluster value, which an air-gapped site may not choose; name the image in Git"
-            )));
-        }
-    }
-    Ok(())
-}
-
-/// Returns the number of manifests of each kind in each namespace other than the destination. Names may depend on values.
-fn count_outside(rendered: &RenderedSource, destination: &str) -> BTreeMap<(String, String), usize> {
-    let mut counts = BTreeMap::new();
-    for resource in &rendered.manifests {
-        let namespace = manifest::namespace(resource);
-        if !namespace.is_empty() && namespace != destination {
-            *counts.entry((manifest::kind(resource).to_owned(), namespace.to_owned())).or_insert(0_usize) += 1;
-        }
-    }
-    counts
-}
-
-fn exported_images(rendered: &RenderedSource) -> BTreeSet<String> {
-    rendered.manifests.iter().flat_map(images::find).collect()
-}
-
-/// Returns a value of the same shape, so that a template which splits or parses it still renders.
-fn stand_in(value: &str, (letter, digit): (char, char)) -> String {
-    let replace = |own: char| match own {
-        '0'..='9' => digit,
-        'a'..='z' | 'A'..='Z' => letter,
-        _ => own,
-    };
-    value.chars().map(replace).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use windlass_model::renderer::RendererVersion;
 
     use super::*;
-    use crate::{Limits, MemoryTree, render};
+    use crate::{BuildEnvironment, Limits, MemoryTree, RenderedSource, Request, render};
 
     const POD: &str = "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec: {containers: [{image: 'IMAGE'}]}";
 
     fn rendered(files: &[(&str, &str)], references: &Value, is_air_gapped: bool) -> Result<Value, String> {
+        rendered_at(files, references, is_air_gapped, Corrections::default()).map(|mut it| it.manifests.remove(0))
+    }
+
+    fn rendered_at(
+        files: &[(&str, &str)],
+        references: &Value,
+        is_air_gapped: bool,
+        corrections: Corrections,
+    ) -> Result<RenderedSource, String> {
         let mut tree = MemoryTree::default();
         for (path, text) in files {
             tree.insert(path, text.as_bytes());
         }
         let source = serde_json::from_value(json!({"repoURL": "r", "path": ".", "clusterValues": references})).unwrap();
-        let published = PublishedValues::of_config_map(&json!({"data": {"ID": "0012", "ZONE": "eu", "BAD": "a b"}}));
+        let published = PublishedValues::of_config_map(&json!({"data": {
+            "ID": "0012", "ZONE": "eu", "BAD": "a b", "LIST": "a,b=c", "HOST": "*.example", "OFF": "false",
+            "COUNT": "2000000", "SHARE": "0.5",
+        }}));
         let cluster_values = ClusterValues { published, is_air_gapped };
-        let environment = BuildEnvironment { app_name: "a".to_owned(), cluster_values, ..BuildEnvironment::default() };
+        let environment =
+            BuildEnvironment { app_name: "a".to_owned(), cluster_values, corrections, ..BuildEnvironment::default() };
         let request = Request { tree: &tree, source: &source, environment: &environment, limits: &Limits::default() };
-        render(&request).map(|mut it| it.manifests.remove(0)).map_err(|error| error.to_string())
+        render(&request).map_err(|error| error.to_string())
     }
 
     fn substituted(fields: &str, keys: &[&str]) -> Result<Value, String> {
@@ -344,5 +333,57 @@ mod tests {
             assert!(with(image).unwrap_err().contains("depends on a cluster value"), "{image}");
         }
         with("web").unwrap();
+    }
+
+    /// Renders a chart with a resource outside its namespace, and with the value `v`. The release must refuse it.
+    fn chart_data(key: &str, data: &str) -> Result<Value, String> {
+        let template = format!("apiVersion: v1\nkind: A\nmetadata: {{name: a, namespace: kube-system}}\ndata: {data}");
+        let chart = [("Chart.yaml", "{apiVersion: v2, name: a, version: 1.0.0}"), ("templates/a.yaml", &template)];
+        let references = json!({"helm": [{"key": "ZONE", "parameter": "v"}, {"key": key, "parameter": "v"}]});
+        rendered_at(&chart, &references, false, Corrections::default().up_to(RendererVersion::Release02)).unwrap_err();
+        rendered(&chart, &references, false).map(|mut it| it["data"].take())
+    }
+
+    const VALIDATION: &str = "{{ if ne .Values.v `eu` }}{{ fail `no zone` }}{{ end }}ok";
+
+    #[test]
+    fn cluster_values_have_types_commas_and_validations() {
+        for (key, data, expected) in [
+            ("LIST", "{{ toJson .Values }}", json!({"v": "a,b=c"})),
+            ("HOST", "{ {{ quote .Values.v }}: [{{ quote .Values.v }}] }", json!({"*.example": ["*.example"]})),
+            ("OFF:boolean", "{{ if .Values.v }}1{{ else }}0{{ end }}", json!(0)),
+            ("COUNT:number", "{{ kindOf .Values.v }} {{ .Values.v }}", json!("int64 2000000")),
+            ("SHARE:number", "{{ toJson .Values.v }}", json!(0.5)),
+            ("ZONE", VALIDATION, json!("ok")),
+            ("ZONE", "{{ get (dict `eu` `ok`) .Values.v | required `no zone` }}", json!("ok")),
+        ] {
+            assert_eq!(chart_data(key, data), Ok(expected), "{key}");
+        }
+        assert_eq!(substituted("data: ['${LIST}']", &["LIST"]).unwrap()["data"], json!(["a,b=c"]));
+    }
+
+    #[test]
+    fn cluster_values_keep_their_type_and_the_structure() {
+        for (key, data, expected) in [
+            ("LIST", "[{{ .Values.v }}]", "LIST changes the structure"),
+            ("LIST", "{a: {{ .Values.v }} }", "LIST changes the structure"),
+            ("ZONE:boolean", "a", "true or false"),
+            ("ID:number", "a", "must be a number"),
+            ("ID:int", "a", "the type must be"),
+            ("ID", VALIDATION, "no zone"),
+        ] {
+            let error = chart_data(key, data).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn cluster_values_that_are_not_listed_get_a_warning() {
+        let warnings = |text: &str| {
+            let (pod, references) = (POD.replace("IMAGE", text), json!({"substitute": ["ID"]}));
+            rendered_at(&[("a.yaml", &pod)], &references, false, Corrections::default()).unwrap().warnings.concat()
+        };
+        assert!(warnings("${ID} ${ZONE} ${ZONE}").contains("literally: ${ZONE}. "));
+        assert_eq!(warnings("${ID} $${ID} $HOME ${A:-b}"), "");
     }
 }

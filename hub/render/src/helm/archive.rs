@@ -54,7 +54,10 @@ pub enum ArchiveError {
 /// The data is not a chart archive, exceeds `limits`, or has a path that points outside the chart.
 pub fn unpack_chart(packed: &[u8], limits: &mut ArchiveLimits) -> Result<Vec<(String, Vec<u8>)>, ArchiveError> {
     if !packed.starts_with(GZIP) {
-        return Err(ArchiveError::Unreadable("does not appear to be a gzipped archive".to_owned()));
+        return Err(ArchiveError::Unreadable(crate::encoding::explain_pointer(
+            packed,
+            "does not appear to be a gzipped archive",
+        )));
     }
     unpack(&mut MultiGzDecoder::new(packed), Root::TopDirectory, limits)
 }

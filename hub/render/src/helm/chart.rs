@@ -107,7 +107,9 @@ impl Chart {
             dependencies: Vec::new(),
         };
         let about = files.iter().find(|file| file.name == "Chart.yaml").ok_or("Chart.yaml file is missing")?;
-        chart.metadata.read(&about.data).map_err(|error| format!("cannot load Chart.yaml: {error}"))?;
+        chart.metadata.read(&about.data).map_err(|error| {
+            format!("cannot load Chart.yaml: {}", crate::encoding::explain_pointer(&about.data, error))
+        })?;
         if chart.metadata.api_version.is_empty() {
             chart.metadata.api_version = "v1".to_owned();
         }

@@ -39,14 +39,20 @@ pub(super) struct ChartTemplates<'c> {
 }
 
 /// Parses all templates. `top` contains the `Release`, `Capabilities` and `Values` objects.
-pub(super) fn parse<'c>(chart: &'c Chart, top: &Map, corrections: Corrections) -> Result<ChartTemplates<'c>, Problem> {
+pub(super) fn parse<'c>(
+    chart: &'c Chart,
+    top: &Map,
+    corrections: Corrections,
+    skip_failures: bool,
+) -> Result<ChartTemplates<'c>, Problem> {
     static FUNCTIONS: LazyLock<Arc<Functions>> = LazyLock::new(|| Arc::new(helm::functions()));
+    static LENIENT: LazyLock<Arc<Functions>> = LazyLock::new(|| Arc::new(helm::lenient_functions()));
     let mut found = BTreeMap::new();
     let has_methods = corrections.has(Correction::HelmMethods);
     gather(chart, "", top, has_methods, &mut found);
     let mut files: Vec<(String, Template<'c>)> = found.into_iter().collect();
     files.sort_by(|(first, _), (other, _)| order(first, other));
-    let mut templates = Templates::new(Arc::clone(&FUNCTIONS));
+    let mut templates = Templates::new(Arc::clone(if skip_failures { &LENIENT } else { &FUNCTIONS }));
     // As in Helm, the resulting `<no value>` strings are removed after execution.
     templates.option("missingkey=zero").map_err(|error| Problem::new(ProblemKind::Syntax, error.to_string()))?;
     let mut known = ParseCache::default();

@@ -121,7 +121,8 @@ pub(crate) fn render(
         include_crds: !options.skip_crds,
         skip_hooks: false,
         skip_tests: options.skip_tests,
-        skip_schema_validation: options.skip_schema_validation,
+        skip_schema_validation: options.skip_schema_validation || reader.has_stand_ins,
+        skip_failures: reader.has_stand_ins && corrections.has(Correction::WiderClusterValues),
         is_upgrade: false,
         chance: environment.chance_for_templates(),
         warnings: None,
@@ -181,7 +182,7 @@ fn values(
     let arguments =
         |given: BTreeMap<&String, String>| given.iter().map(|(name, value)| format!("{name}={value}")).collect();
     (values.typed, values.texts) = (arguments(typed), arguments(texts));
-    values.texts.extend(environment.cluster_values.helm_arguments(source)?);
+    environment.cluster_values.add_helm_arguments(source, &mut values)?;
     let mut contents = BTreeMap::new();
     for parameter in &options.file_parameters {
         if let Some(scheme) = resolver.url_scheme(reader, &parameter.path)? {

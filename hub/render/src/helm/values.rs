@@ -37,7 +37,7 @@ pub(super) fn read_file(content: &[u8], corrections: Corrections) -> Result<Map,
         {
             read(format!("{text}\n").as_bytes())
         }
-        _ => read(content),
+        _ => read(content).map_err(|error| crate::encoding::explain_pointer(content, error)),
     }
 }
 

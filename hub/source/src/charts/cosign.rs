@@ -1,13 +1,14 @@
 //! Verifies cosign's signatures of an OCI manifest with public keys. No transparency log is contacted.
 //!
 //! Cosign 2 stores signatures as the layers of the tag `sha256-HEX.sig`. Cosign 3 stores Sigstore bundles as referrers.
+//! In the mode `oci-1-1`, a referrer has the layers that the tag would have.
 //! Nothing that the registry says about them is trusted: only a signed payload that names the manifest's digest counts.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use ring::signature::{self as algorithms, UnparsedPublicKey, VerificationAlgorithm};
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_model::chart_signatures::CosignKey;
+use windlass_model::{chart_signatures::CosignKey, renderer::RendererVersion};
 
 use super::{ArchiveDigest, registry::Registry, signatures::Rejection, transfer::SizeLimit};
 use crate::SourceError;
@@ -17,6 +18,7 @@ const SIGNATURES_MAX: usize = 64;
 /// A signature with a certificate and a log entry has about 10 KB. Larger bundles are attestations.
 const SIGNATURE: SizeLimit = SizeLimit { name: "the size of a signature in bytes", bytes: 256 << 10 };
 const PAYLOAD_TYPE: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
+const REFERRER_TYPE: &str = "application/vnd.dev.cosign.artifact.sig.v1+json";
 const BUNDLE_TYPE_PREFIX: &str = "application/vnd.dev.sigstore.bundle";
 /// The type that cosign gives a bundle in the index of a registry that lacks the referrers API.
 const EMPTY_TYPE: &str = "application/vnd.oci.empty.v1+json";
@@ -30,34 +32,28 @@ enum Finding {
     Unsigned,
     Keyless,
     OtherKey,
+    /// A valid signature that needs [`RendererVersion::WiderInputs`].
+    ValidInNewForm,
     Valid,
 }
 
-/// Verifies that `reference` names a manifest that has `archive` as a layer and is signed with one of `keys`.
+/// Verifies that the manifest `digest` is signed with one of `keys`. Returns the first version that accepts the signature.
 pub(super) async fn verify(
     registry: &mut Registry<'_>,
-    reference: &str,
-    archive: ArchiveDigest,
+    digest: ArchiveDigest,
     keys: &[CosignKey],
-) -> Result<(), Rejection> {
+) -> Result<RendererVersion, Rejection> {
     let refuse = |reason: &str| Rejection::Unsigned(reason.to_owned());
-    if keys.is_empty() {
-        return Err(refuse("is in an OCI registry, but the project's rule for it has no cosignKeys"));
-    }
-    let manifest = registry.manifest(reference).await?;
-    let manifest = manifest.filter(|(_, all)| all.iter().any(|it| ArchiveDigest::parse(&it.digest) == Some(archive)));
-    let (digest, _) = manifest.ok_or_else(|| {
-        refuse("was replaced or deleted in the registry after the hub downloaded it; refresh the Application")
-    })?;
     // One layout is enough, even if the other cannot be read.
     let tagged = Box::pin(check_tag(registry, digest, keys)).await;
     if tagged == Ok(Finding::Valid) {
-        return Ok(());
+        return Ok(RendererVersion::Release02);
     }
     let referred = Box::pin(check_referrers(registry, digest, keys)).await?;
-    let best = if referred == Finding::Valid { referred } else { referred.max(tagged?) };
+    let best = if referred >= Finding::ValidInNewForm { referred } else { referred.max(tagged?) };
     match best {
-        Finding::Valid => Ok(()),
+        Finding::Valid => Ok(RendererVersion::Release02),
+        Finding::ValidInNewForm => Ok(RendererVersion::WiderInputs),
         Finding::Unsigned => Err(refuse("has no cosign signature")),
         Finding::Keyless => Err(refuse("has only a keyless signature, which is not supported; sign it with a key")),
         Finding::OtherKey => Err(refuse("has no valid signature by one of the project's cosignKeys")),
@@ -70,9 +66,18 @@ async fn check_tag(
     keys: &[CosignKey],
 ) -> Result<Finding, SourceError> {
     let manifest = skip_unusable(registry.document(&format!("sha256-{digest}.sig")).await)?.unwrap_or_default();
+    check_layers(registry, items(&manifest, &["layers"]), digest, keys).await
+}
+
+async fn check_layers(
+    registry: &mut Registry<'_>,
+    layers: &[Value],
+    digest: ArchiveDigest,
+    keys: &[CosignKey],
+) -> Result<Finding, SourceError> {
     let mut best = Finding::Unsigned;
     // The newest signature is the last.
-    for layer in items(&manifest, &["layers"]).iter().rev().take(SIGNATURES_MAX) {
+    for layer in layers.iter().rev().take(SIGNATURES_MAX) {
         if json::text(layer, &["mediaType"]) == PAYLOAD_TYPE
             && let Some(payload) = download(registry, layer).await?
         {
@@ -104,6 +109,9 @@ async fn check_referrers(
             && let Some(bundle) = download(registry, layer).await?
         {
             best = best.max(check_bundle(&serde_json::from_slice(&bundle).unwrap_or_default(), digest, keys));
+        } else {
+            let found = check_layers(registry, items(&manifest, &["layers"]), digest, keys).await?;
+            best = best.max(found.min(Finding::ValidInNewForm));
         }
         if best == Finding::Valid {
             break;
@@ -116,9 +124,9 @@ async fn check_referrers(
 fn signature_manifest(referrer: &Value) -> Option<ArchiveDigest> {
     let kind = json::text(referrer, &["artifactType"]);
     let predicate = json::text(referrer, &["annotations", "dev.sigstore.bundle.predicateType"]);
-    let may_be_bundle = ["", EMPTY_TYPE].contains(&kind) || kind.starts_with(BUNDLE_TYPE_PREFIX);
+    let may_be_signature = ["", EMPTY_TYPE, REFERRER_TYPE].contains(&kind) || kind.starts_with(BUNDLE_TYPE_PREFIX);
     ArchiveDigest::parse(json::text(referrer, &["digest"]))
-        .filter(|_| may_be_bundle && ["", SIGNATURE_PREDICATE].contains(&predicate))
+        .filter(|_| may_be_signature && ["", SIGNATURE_PREDICATE].contains(&predicate))
 }
 
 async fn download(registry: &mut Registry<'_>, layer: &Value) -> Result<Option<Vec<u8>>, SourceError> {
@@ -140,8 +148,10 @@ fn check_payload(layer: &Value, payload: &[u8], digest: ArchiveDigest, keys: &[C
     if signed != Some(digest) || json::text(&claims, &["critical", "type"]) != "cosign container image signature" {
         return Finding::Unsigned;
     }
-    if is_signed(payload, json::text(layer, &["annotations", "dev.cosignproject.cosign/signature"]), keys) {
-        return Finding::Valid;
+    if let Some(valid) =
+        check_signature(payload, json::text(layer, &["annotations", "dev.cosignproject.cosign/signature"]), keys)
+    {
+        return valid;
     }
     let certificate = json::text(layer, &["annotations", "dev.sigstore.cosign/certificate"]);
     if certificate.is_empty() { Finding::OtherKey } else { Finding::Keyless }
@@ -161,27 +171,34 @@ fn check_bundle(bundle: &Value, digest: ArchiveDigest, keys: &[CosignKey]) -> Fi
     message.extend(payload);
     // The bundle format allows exactly one signature.
     if let [signature] = items(bundle, &["dsseEnvelope", "signatures"])
-        && is_signed(&message, json::text(signature, &["sig"]), keys)
+        && let Some(valid) = check_signature(&message, json::text(signature, &["sig"]), keys)
     {
-        return Finding::Valid;
+        return valid;
     }
     let has = |field: &str| json::at(bundle, &["verificationMaterial", field]).is_some();
     if has("certificate") || has("x509CertificateChain") { Finding::Keyless } else { Finding::OtherKey }
 }
 
-fn is_signed(message: &[u8], signature: &str, keys: &[CosignKey]) -> bool {
-    let Ok(signature) = STANDARD.decode(signature) else { return false };
+fn check_signature(message: &[u8], signature: &str, keys: &[CosignKey]) -> Option<Finding> {
+    let signature = STANDARD.decode(signature).ok()?;
     let is_valid = |algorithm: &'static dyn VerificationAlgorithm, key: &[u8]| {
         UnparsedPublicKey::new(algorithm, key).verify(message, &signature).is_ok()
     };
-    keys.iter().any(|key| match key {
+    let has_default_hash = keys.iter().any(|key| match key {
         CosignKey::P256(key) => is_valid(&algorithms::ECDSA_P256_SHA256_ASN1, key),
         // Cosign 2 uses SHA-256 with every curve.
         CosignKey::P384(key) => {
             is_valid(&algorithms::ECDSA_P384_SHA384_ASN1, key) || is_valid(&algorithms::ECDSA_P384_SHA256_ASN1, key)
         }
         CosignKey::Rsa(key) => is_valid(&algorithms::RSA_PKCS1_2048_8192_SHA256, key),
-    })
+    });
+    let has_longer_hash =
+        |key: &CosignKey| matches!(key, CosignKey::Rsa(key) if is_valid(&algorithms::RSA_PKCS1_2048_8192_SHA512, key));
+    if has_default_hash {
+        Some(Finding::Valid)
+    } else {
+        keys.iter().any(has_longer_hash).then_some(Finding::ValidInNewForm)
+    }
 }
 
 fn items<'a>(value: &'a Value, path: &[&str]) -> &'a [Value] {

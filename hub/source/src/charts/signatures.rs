@@ -14,14 +14,15 @@ use tokio::time::Instant;
 use windlass_model::{
     chart_signatures::{ChartPolicy, ChartPolicyError, ChartSigners},
     ids::Digest,
+    renderer::RendererVersion,
 };
 use windlass_outgoing::Url;
 use windlass_render::Tree;
 use windlass_transport::clock::system_time;
 
 use super::{
-    Archive, CACHED_VERSIONS_MAX, VersionKey, archive::ChartTree, cosign, provenance, registry::Registry,
-    source::ChartClient, version_key,
+    Archive, ArchiveDigest, CACHED_VERSIONS_MAX, VersionKey, archive::ChartTree, cosign, provenance,
+    registry::Registry, source::ChartClient, version_key,
 };
 use crate::{
     Chart, CommitId, Keyring, Repository, SourceError, Sources,
@@ -39,6 +40,17 @@ const RESULTS_PER_VERSION_MAX: usize = 64;
 pub struct ChartTrust {
     pub policy: Arc<Result<ChartPolicy, ChartPolicyError>>,
     pub keyring: Arc<Keyring>,
+    /// The version whose forms of signatures are accepted.
+    pub renderer: RendererVersion,
+}
+
+/// A successful verification.
+#[derive(Clone, Copy, Debug)]
+struct Approval {
+    /// The Unix time at which the signature or its key expires.
+    until: u64,
+    /// The first version that accepts the form of the signature.
+    since: RendererVersion,
 }
 
 /// The reason why a version is not accepted.
@@ -60,8 +72,8 @@ impl From<SourceError> for Rejection {
 #[derive(Debug, Default)]
 pub(super) struct Verifications(Mutex<BTreeMap<VersionKey, (Instant, SharedResults)>>);
 
-/// Each result is the Unix time at which a success expires, or the error, and has the time of the verification.
-type SharedResults = Arc<tokio::sync::Mutex<BTreeMap<Question, (Result<u64, SourceError>, Instant)>>>;
+/// Each result has the time of the verification.
+type SharedResults = Arc<tokio::sync::Mutex<BTreeMap<Question, (Result<Approval, SourceError>, Instant)>>>;
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Question {
@@ -116,7 +128,7 @@ impl Backend {
         let chart = remote.chart.as_ref().ok_or_else(|| SourceError::NotFound { repository: remote.label.clone() })?;
         // If the archive was evicted and the version republished, this is another archive than that of `version`.
         let tree = self.chart_tree(remote, chart, version).await?;
-        let Some(ChartTrust { policy, keyring }) = trust else { return Ok(tree) };
+        let Some(ChartTrust { policy, keyring, renderer }) = trust else { return Ok(tree) };
         let refuse = |error: &ChartPolicyError| unverified(remote, error.to_string());
         let policy = Result::as_ref(policy).map_err(refuse)?;
         let place = Box::pin(self.place_of(remote, chart, version)).await?;
@@ -125,7 +137,10 @@ impl Backend {
         if let Some(signers) = policy.signers(&address).map_err(|error| refuse(&error))? {
             let question = Question { archive: tree.id, signers: signers.clone(), keyring: keyring.digest() };
             let subject = Subject { remote, chart, version: version.as_str(), place, keyring };
-            Box::pin(self.verify_chart(&subject, question)).await?;
+            if Box::pin(self.verify_chart(&subject, question)).await?.since > *renderer {
+                let reason = format!("the signature of {version} needs Windlass 0.3.0; upgrade all hubs first");
+                return Err(unverified(remote, reason));
+            }
         }
         Ok(tree)
     }
@@ -149,12 +164,12 @@ impl Backend {
         Ok(chart.below(base))
     }
 
-    async fn verify_chart(&self, subject: &Subject<'_>, question: Question) -> Result<(), SourceError> {
+    async fn verify_chart(&self, subject: &Subject<'_>, question: Question) -> Result<Approval, SourceError> {
         let (remote, chart, version) = (subject.remote, subject.chart, subject.version);
         let (resolved, results) = self.charts().verifications.of(version_key(remote, chart, version));
         let mut results = results.lock().await;
         match results.get(&question) {
-            Some((Ok(until), _)) if *until > system_time().as_secs() => return Ok(()),
+            Some((Ok(approval), _)) if approval.until > system_time().as_secs() => return Ok(*approval),
             Some((Err(error), at)) if *at > resolved && at.elapsed() < FAILURE_TTL => return Err(error.clone()),
             _ => {}
         }
@@ -175,14 +190,16 @@ impl Backend {
             results.pop_first();
         }
         results.insert(question, (result.clone(), Instant::now()));
-        result.map(drop)
+        result
     }
 
-    /// Downloads and checks the signatures. Returns the Unix time at which the result expires.
-    async fn examine(&self, subject: &Subject<'_>, question: &Question) -> Result<u64, Rejection> {
+    /// Downloads and checks the signatures.
+    async fn examine(&self, subject: &Subject<'_>, question: &Question) -> Result<Approval, Rejection> {
         let client = self.source(subject.remote, subject.chart).await?;
         if subject.chart.is_oci {
-            return question.ask_registry(&client, client.registry(subject.place.clone()), subject.version).await;
+            return question
+                .ask_registry(&client, client.registry(subject.place.clone()), subject.version, subject)
+                .await;
         }
         let key = version_key(subject.remote, subject.chart, subject.version);
         if self.charts().cached_version(&key).is_none() {
@@ -194,10 +211,14 @@ impl Backend {
         let url = client.archive_url(&release)?;
         if url.scheme() == "oci" {
             let (registry, tag) = client.listed_registry(&release)?;
-            return question.ask_registry(&client, registry, tag).await;
+            return question.ask_registry(&client, registry, tag, subject).await;
         }
-        let expected = provenance::Expected { version: subject.version, archive: question.archive.digest() };
-        provenance::verify(&client, url, expected, &question.signers.provenance, subject.keyring).await
+        let expected = provenance::Expected {
+            chart: Some((&subject.chart.name, subject.version)),
+            archive: question.archive.digest(),
+        };
+        let until = provenance::verify(&client, url, expected, &question.signers.provenance, subject.keyring).await?;
+        Ok(Approval { until, since: RendererVersion::Release02 })
     }
 }
 
@@ -211,15 +232,38 @@ struct Subject<'a> {
 }
 
 impl Question {
+    /// Verifies that `reference` names a manifest with the archive, and that either kind of key has signed it.
     async fn ask_registry(
         &self,
         client: &ChartClient<'_>,
         mut registry: Registry<'_>,
         reference: &str,
-    ) -> Result<u64, Rejection> {
+        subject: &Subject<'_>,
+    ) -> Result<Approval, Rejection> {
         let _permits = client.backend.permits(client.remote).await;
-        // Cosign has no expiry: a key is revoked by removing it from the project.
-        cosign::verify(&mut registry, reference, self.archive.digest(), &self.signers.cosign).await.map(|()| u64::MAX)
+        let (archive, manifest) = (self.archive.digest(), registry.manifest(reference).await?);
+        let manifest =
+            manifest.filter(|(_, all)| all.iter().any(|it| ArchiveDigest::parse(&it.digest) == Some(archive)));
+        let replaced = "was replaced or deleted in the registry after the hub downloaded it; refresh the Application";
+        let (digest, layers) = manifest.ok_or_else(|| Rejection::Unsigned(replaced.to_owned()))?;
+        let mut cosign_refusal = String::new();
+        if !self.signers.cosign.is_empty() {
+            match cosign::verify(&mut registry, digest, &self.signers.cosign).await {
+                Err(Rejection::Unsigned(reason)) if !self.signers.provenance.is_empty() => {
+                    cosign_refusal = reason + ", and "
+                }
+                // Cosign has no expiry: a key is revoked by removing it from the project.
+                result => return result.map(|since| Approval { until: u64::MAX, since }),
+            }
+        }
+        let name = subject.chart.name.rsplit('/').next().filter(|_| !subject.chart.is_artifact());
+        let expected = provenance::Expected { chart: name.map(|name| (name, subject.version)), archive };
+        match provenance::verify_layer(&mut registry, &layers, expected, &self.signers.provenance, subject.keyring)
+            .await
+        {
+            Err(Rejection::Unsigned(reason)) => Err(Rejection::Unsigned(cosign_refusal + &reason)),
+            result => result.map(|until| Approval { until, since: RendererVersion::WiderInputs }),
+        }
     }
 }
 

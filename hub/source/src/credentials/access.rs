@@ -1,6 +1,6 @@
 //! Connection settings of a repository: TLS, proxy, SSH keys, GitHub App and Git LFS.
 
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use windlass_generate::provider::GithubApp;
 use windlass_outgoing::{Connection, Trust, Url};
@@ -15,6 +15,8 @@ pub struct Access {
     pub tls: TlsOptions,
     /// CA certificates (PEM) that are trusted for this server in addition to the system's.
     pub roots: Arc<str>,
+    /// The added CA certificates of all hosts, for token services and redirects.
+    pub host_roots: Arc<BTreeMap<String, Arc<str>>>,
     /// A proxy URL that overrides the proxy from the environment. It can contain a password.
     pub proxy: String,
     pub no_proxy: String,
@@ -105,6 +107,7 @@ impl Access {
         let Self {
             tls,
             roots,
+            host_roots,
             proxy,
             no_proxy,
             ssh_key,
@@ -131,6 +134,7 @@ impl Access {
             }
             None => {}
         }
+        parts.extend(host_roots.iter().flat_map(|(host, roots)| [host.as_str(), roots]));
         let mut hasher = blake3::Hasher::new();
         hasher.update(&[tls.is_unverified, *has_lfs, *is_host_trusted].map(u8::from));
         for part in parts {

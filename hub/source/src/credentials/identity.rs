@@ -131,6 +131,7 @@ impl IdentityEnvironment {
             return Err(refuse("the hub's token needs verified TLS; remove insecure and insecureOCIForceHttp"));
         }
         remote.access.roots = Arc::default();
+        remote.access.host_roots = Arc::default();
         Ok(())
     }
 }

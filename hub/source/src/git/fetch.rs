@@ -131,7 +131,7 @@ impl Server<'_> {
                     .with_fetch_tags(Tags::None)
                     .with_refspecs(specs.iter().map(|spec| BStr::new(spec.as_ref())), Direction::Fetch)
             });
-            let transport = CompatTransport::new(self.connect()?, &is_terse);
+            let transport = CompatTransport::new(self.connect()?, self.guard, &is_terse);
             remote.and_then(|remote| work(&remote, transport)).map_err(|error| self.cause(&error))
         };
         match attempt(mirror) {

@@ -30,7 +30,9 @@ impl<'a> LocalRepository<'a> {
             .with(Trust::Reduced)
             .config_overrides([format!("gitoxide.objects.allocLimit={}", config.max_object_bytes)]);
         let repository = gix::open_opts(path, options).map_err(|error| {
-            if path.join("HEAD").exists() || path.join(".git").exists() {
+            if ["objectFormat", "sha256"].iter().all(|word| describe(&error).contains(word)) {
+                SourceError::sha256_repository(guard.label())
+            } else if path.join("HEAD").exists() || path.join(".git").exists() {
                 SourceError::Disk { repository: guard.label().to_owned(), reason: describe(&error) }
             } else {
                 SourceError::NotFound { repository: guard.label().to_owned() }

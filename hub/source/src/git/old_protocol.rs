@@ -22,11 +22,14 @@ use gix::{
     },
 };
 
+use crate::{SourceError, network::guard::Guard};
+
 const DETAILED: &str = "multi_ack_detailed";
 
 /// A Git transport wrapper that adapts the capabilities of protocol v0 and v1 servers for gix.
 pub(crate) struct CompatTransport<'a> {
     inner: Box<dyn Transport>,
+    guard: &'a Guard,
     /// Set by the handshake if the server lacks `multi_ack_detailed`. If it is already set, this is a retry in which
     /// the caller has disabled `have` lines.
     lacks_detailed_acks: &'a Cell<bool>,
@@ -35,8 +38,8 @@ pub(crate) struct CompatTransport<'a> {
 }
 
 impl<'a> CompatTransport<'a> {
-    pub(crate) fn new(inner: Box<dyn Transport>, is_terse: &'a Cell<bool>) -> Self {
-        Self { inner, lacks_detailed_acks: is_terse, substitute: None }
+    pub(crate) fn new(inner: Box<dyn Transport>, guard: &'a Guard, is_terse: &'a Cell<bool>) -> Self {
+        Self { inner, guard, lacks_detailed_acks: is_terse, substitute: None }
     }
 }
 
@@ -61,6 +64,11 @@ impl Transport for CompatTransport<'_> {
         parameters: &'p [(&'p str, Option<&'p str>)],
     ) -> Result<SetServiceResponse<'_>, Error> {
         let mut answer = self.inner.handshake(service, parameters)?;
+        if answer.capabilities.capability("object-format").is_some_and(|it| it.value().is_some_and(|it| it == "sha256"))
+        {
+            // gix then fails on the first object ID, and the guard's error replaces its message.
+            self.guard.fail(SourceError::sha256_repository(self.guard.label()));
+        }
         if answer.actual_protocol == Protocol::V2 {
             return Ok(answer);
         }

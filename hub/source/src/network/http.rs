@@ -14,7 +14,7 @@ use bytes::{Buf, Bytes};
 use gix::protocol::transport::client::blocking_io::http::{GetResponse, Http, PostBodyDataKind, PostResponse};
 use windlass_outgoing::{
     Addresses, Cause, Connection, Failure, FailureKind, Method, Purpose, Redirects, Request, Response, StatusCode,
-    TimeLimit, Url, github,
+    TimeLimit, Trust, Url, github,
 };
 
 use super::guard::Guard;
@@ -46,11 +46,14 @@ impl Client {
     }
 
     /// Returns the client for requests on behalf of `remote`. The repository's TLS settings apply only to its own
-    /// server, and its proxy applies to all.
+    /// server, and its proxy applies to all. Other servers get the CAs that were added for their hosts.
     pub(crate) fn of(&self, remote: &Remote) -> Result<windlass_outgoing::Client, SourceError> {
         let unusable = |reason| SourceError::Unauthorized { repository: remote.label.clone(), reason };
         let own = remote.access.connection().map_err(unusable)?;
         let others = Connection { proxy: own.proxy.clone(), ..Connection::default() };
+        // A proxy's owner may have the key of an added CA. Access control considers that only for the repository's own host.
+        let is_unchecked_proxy = own.proxy.is_some() && remote.access.roots.is_empty();
+        let roots = if is_unchecked_proxy { Arc::default() } else { Arc::clone(&remote.access.host_roots) };
         let host = remote.location.host().to_owned();
         // Git LFS can use another port of the repository's host.
         let origin = match &remote.location {
@@ -60,7 +63,9 @@ impl Client {
         Ok(self.http.for_account(remote.fingerprint()).with_connections(move |url| {
             let is_own =
                 url.host_str() == Some(host.as_str()) && origin.as_ref().is_none_or(|own| *own == url.origin());
-            if is_own { own.clone() } else { others.clone() }
+            let added = url.host_str().and_then(|host| roots.get(host)).filter(|roots| !roots.is_empty());
+            let trust = added.cloned().map_or(Trust::System, Trust::Also);
+            if is_own { own.clone() } else { Connection { trust, ..others.clone() } }
         }))
     }
 
@@ -99,8 +104,9 @@ pub(crate) fn failure_error(label: &str, subject: Option<&str>, failure: &Failur
         (Cause::Settings, _) => SourceError::Unauthorized { repository, reason },
         (Cause::Redirect | Cause::Malformed | Cause::TooLarge, _) => SourceError::Protocol { repository, reason },
         (Cause::UnknownIssuer(host), _) => {
+            // The wording must differ from the one that `is_unknown_ca_of_release_02` recognizes.
             let reason = format!(
-                "the server's certificate is signed by an unknown CA ({reason}); if you trust that CA, add it with \
+                "the server's certificate is signed by an unknown CA ({reason}); if you trust that CA, run \
                  `windlass cert add-tls {host} --from ca.pem`"
             );
             SourceError::Unreachable { repository, reason }

@@ -12,7 +12,7 @@ use axum::{Router, extract::Request, response::IntoResponse as _};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::StatusCode;
 use serde_json::{Value, json};
-use windlass_model::chart_signatures::ChartPolicy;
+use windlass_model::{chart_signatures::ChartPolicy, renderer::RendererVersion};
 
 use super::{charts::hex, fixture::start};
 use crate::{Chart, ChartTrust, CommitId, Keyring, Remotes, Repository, SourceError, Sources};
@@ -61,7 +61,11 @@ impl Publisher {
 
     fn trust(&self, rules: &Value) -> ChartTrust {
         let keyring = Keyring::new(vec![self.keys["pgp"].as_str().unwrap().to_owned()]);
-        ChartTrust { policy: Arc::new(ChartPolicy::parse(&rules.to_string())), keyring: Arc::new(keyring) }
+        ChartTrust {
+            policy: Arc::new(ChartPolicy::parse(&rules.to_string())),
+            keyring: Arc::new(keyring),
+            renderer: RendererVersion::CURRENT,
+        }
     }
 
     fn cosign(&self, key: &str) -> ChartTrust {
@@ -196,4 +200,39 @@ async fn a_provenance_file_is_verified() {
     }
     publisher.put("/index.yaml", b"entries: {web: [{version: 3.0.0, urls: [web-1.0.0.tgz]}]}".to_vec());
     publisher.check(&repository, "3.0.0", &trust, "provenance file of chart web 1.0.0").await;
+}
+
+#[tokio::test]
+async fn a_provenance_layer_is_verified() {
+    let publisher = Publisher::start().await;
+    let layer = |kind: &str, path: &str| {
+        let digest = format!("sha256:{}", hex(&publisher.file(path)));
+        publisher.put(&format!("/v2/p/web/blobs/{digest}"), publisher.file(path));
+        json!({"mediaType": format!("application/vnd.cncf.helm.chart.{kind}"), "digest": digest})
+    };
+    for (tag, archive) in [("1.0.0", "/web-1.0.0.tgz"), ("2.0.0", "/web-2.0.0.tgz"), ("3.0.0", "/web-1.0.0.tgz")] {
+        let layers = [layer("content.v1.tar+gzip", archive), layer("provenance.v1.prov", "/web-1.0.0.tgz.prov")];
+        let manifest = json!({"schemaVersion": 2, "layers": layers}).to_string().into_bytes();
+        publisher.put(&format!("/v2/p/web/manifests/sha256:{}", hex(&manifest)), manifest.clone());
+        publisher.put(&format!("/v2/p/web/manifests/{tag}"), manifest);
+    }
+    let listing = |key: &str| publisher.trust(&json!([{"repos": ["*"], "provenanceKeys": [key]}]));
+    let both = publisher
+        .trust(&json!([{"repos": ["*"], "provenanceKeys": [PGP_KEY], "cosignKeys": [publisher.keys["p256"]]}]));
+    let (trust, repository) = (listing(PGP_KEY), publisher.repository("oci", "/p", "web"));
+    for (version, trust, refusal) in [
+        ("1.0.0", &trust, ""),
+        ("1.0.0", &both, ""),
+        ("1.0.0", &publisher.cosign("p256"), "no cosign signature"),
+        ("1.0.0", &listing("4AEE18F83AFDEB23"), "is not one of the signature keys"),
+        ("1.0.0", &ChartTrust { renderer: RendererVersion::Release02, ..trust.clone() }, "upgrade all hubs"),
+        ("2.0.0", &trust, "does not list"),
+        ("3.0.0", &trust, "provenance file of chart web 1.0.0"),
+    ] {
+        publisher.check(&repository, version, trust, refusal).await;
+    }
+    publisher.check(&publisher.repository("oci", "/p/web", ""), "1.0.0", &trust, "").await;
+    publisher
+        .check(&publisher.repository("oci", "/c", "web"), "3.0.0", &both, "signature, and has no provenance")
+        .await;
 }

@@ -191,3 +191,18 @@ async fn a_github_app_keeps_its_token_until_that_is_refused() {
     sources.resolve(&app("", &key), "main").await.unwrap_err();
     sources.resolve(&app("", &key), "main").await.unwrap();
 }
+
+#[tokio::test]
+async fn a_sha256_repository_is_named_as_the_cause() {
+    let work = Work::new();
+    std::fs::remove_dir_all(work.path().join(".git")).unwrap();
+    work.git(&["init", "-q", "-b", "main", "--object-format=sha256"]);
+    work.git(&["commit", "-q", "--allow-empty", "-m", "first"]);
+    let (new, old) = (Server::start(work.dir.path()).await, Server::start(work.dir.path()).await);
+    old.behave(Behaviour::Without(&[]));
+    let (_dir, sources) = start();
+    for repository in [new.repository(), old.repository(), work.local()] {
+        let error = sources.resolve(&repository, "main").await.unwrap_err().to_string();
+        assert!(error.contains("object format SHA-256"), "{error}");
+    }
+}

@@ -18,7 +18,7 @@ use windlass_source::Keyring;
 pub(super) struct RepositoryTrust {
     pub(super) known_hosts: Arc<str>,
     /// PEM certificates of trusted authorities, keyed by host name.
-    pub(super) roots: BTreeMap<String, Arc<str>>,
+    pub(super) roots: Arc<BTreeMap<String, Arc<str>>>,
     pub(super) keyring: Arc<Keyring>,
     keyring_revision: Option<StateRevision>,
 }
@@ -45,10 +45,9 @@ impl RepositoryTrust {
         };
         Self {
             known_hosts: data(KNOWN_HOSTS_CONFIG_MAP).remove(KNOWN_HOSTS_KEY).unwrap_or_default().into(),
-            roots: data(TLS_CERTS_CONFIG_MAP)
-                .into_iter()
-                .map(|(host, pem)| (host.to_lowercase(), pem.into()))
-                .collect(),
+            roots: Arc::new(
+                data(TLS_CERTS_CONFIG_MAP).into_iter().map(|(host, pem)| (host.to_lowercase(), pem.into())).collect(),
+            ),
             keyring: Arc::new(Keyring::new(data(GPG_KEYS_CONFIG_MAP).into_values().collect())),
             keyring_revision: keyring_revision(state),
         }

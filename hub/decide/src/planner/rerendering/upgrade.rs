@@ -13,6 +13,7 @@ use windlass_hub_core::{
 use windlass_model::{
     application_status::ApplicationStatus,
     ids::Digest,
+    older_peers::is_unknown_ca_of_release_02,
     renderer::RendererVersion,
     status::{Condition, conditions::RENDERING_CHANGED},
 };
@@ -20,6 +21,11 @@ use windlass_protocol::message::BundleRef;
 use windlass_rollout::Input;
 
 use crate::planner::RenderableApplication;
+
+/// The start of the condition of a source that the earlier version could not reach. Only the condition records that.
+const NEWLY_REACHABLE: &str = "since the upgrade, Windlass trusts the CA of a server that these manifests need";
+const RENDERS_DIFFERENTLY: &str =
+    "since the upgrade, Windlass renders other manifests from the same source, to match Argo CD";
 
 /// A leader's knowledge of its own last render of an Application. It separates a user's changes from the upgrade.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,6 +60,8 @@ pub struct UpgradeCheck {
     failed_revision: Option<String>,
     /// The stored condition, which contains the digest of the waiting manifests.
     condition: Option<Condition>,
+    /// Whether the earlier version lacked a CA for the present sources. No render shows that, because versions share downloads.
+    was_unreachable: bool,
     is_accepted: bool,
     last: LastRender,
     /// The hash of the sources and the destination, and after [`Self::versions_to_compare`] of the files too.
@@ -86,6 +94,7 @@ impl UpgradeCheck {
                 .filter(|_| last != LastRender::Failed && is_unedited())
                 .map(|it| it.revision.clone()),
             condition: stored_condition(record),
+            was_unreachable: last == LastRender::Unknown && lacked_ca(record) && is_unedited(),
             is_accepted,
             last,
             inputs,
@@ -99,6 +108,9 @@ impl UpgradeCheck {
         files.hash(&mut self.inputs);
         let is_edited = matches!(self.last, LastRender::Rendered(known) if known != self.inputs.finish());
         let is_new = ![self.target, self.released].contains(&Some(rendered.digest)) && !self.is_accepted;
+        let waits_as_unreachable = self.is_waiting(rendered)
+            && self.condition.as_ref().is_some_and(|it| it.message.starts_with(NEWLY_REACHABLE));
+        self.was_unreachable = is_new && (self.was_unreachable || waits_as_unreachable);
         let has_earlier_result = self.target.is_some() || self.has_failed_at(&rendered.revision);
         let is_needed = is_new && (self.is_waiting(rendered) || (has_earlier_result && !is_edited));
         self.renderer.earlier().filter(|_| is_needed).collect()
@@ -106,6 +118,10 @@ impl UpgradeCheck {
 
     /// Decides on the new manifests. `earlier` has the bundle of each compared version, or `None` if it failed.
     pub fn decide(&mut self, rendered: &BundleRef, earlier: &[Option<Digest>]) -> UpgradeDecision {
+        if self.was_unreachable {
+            self.waiting = Some(rendered.digest);
+            return UpgradeDecision::KeepUnrendered;
+        }
         let Some(oldest) = earlier.first().filter(|oldest| **oldest != Some(rendered.digest)) else {
             return UpgradeDecision::Proceed;
         };
@@ -124,10 +140,10 @@ impl UpgradeCheck {
     pub(in crate::planner) fn finish(self, change: &mut TargetChange, revision: &str) -> LastRender {
         let application = &change.application;
         change.conditions.extend(self.waiting.map(|digest| {
+            let cause = if self.was_unreachable { NEWLY_REACHABLE } else { RENDERS_DIFFERENTLY };
             let message = format!(
-                "since the upgrade, Windlass renders other manifests from the same source, to match Argo CD. They are not \
-                 deployed automatically: review them with `windlass app diff {application}`, then run `windlass app sync \
-                 {application}` or commit a change to them (bundle {digest})"
+                "{cause}. They are not deployed automatically: review them with `windlass app diff {application}`, then \
+                 run `windlass app sync {application}` or commit a change to them (bundle {digest})"
             );
             Condition::new(RENDERING_CHANGED, message)
         }));
@@ -162,6 +178,13 @@ pub(in crate::planner) fn keep_waiting(record: &ObjectRecord, change: &mut Targe
     if change.target.is_none() && change.conditions.iter().all(|condition| condition.kind != RENDERING_CHANGED) {
         change.conditions.extend(stored_condition(record));
     }
+}
+
+fn lacked_ca(record: &ObjectRecord) -> bool {
+    record.status_flags().has_error
+        && ApplicationStatus::of(&record.brief_status())
+            .conditions()
+            .any(|it| is_unknown_ca_of_release_02(it.message()))
 }
 
 fn stored_condition(record: &ObjectRecord) -> Option<Condition> {
