@@ -104,8 +104,13 @@ async fn assemble(
     let uplink = Uplink::new(config.clone(), Arc::clone(&place), Arc::clone(&port), checkpoint.clone(), writer.clone());
     let (time, current) = (SharedTime::start(), watch::Sender::default());
     let pause = UplinkPause::default();
-    let running =
-        RunningAgent { port: Arc::clone(&port), writer: writer.clone(), terms: current.clone(), uplink: pause.clone() };
+    let running = RunningAgent {
+        port: Arc::clone(&port),
+        writer: writer.clone(),
+        terms: current.clone(),
+        uplink: pause.clone(),
+        credential_expiry: Box::pin(cluster::credential_expiry(&config.cluster)).await,
+    };
     let site = Site {
         config: config.clone(),
         checkpoint: checkpoint.clone(),
@@ -173,6 +178,7 @@ async fn initial_writer(config: &Config, checkpoint: &Checkpoint, has_lease: boo
     let position = (!is_new).then_some((newest.epoch, newest.generation));
     let mut writer = Writer::new(has_lease.then(|| holder_name(&config.data)).transpose()?, position);
     writer.handle_stamp(restored.stamp);
+    writer.set_air_gapped(config.air_gapped);
     Ok(SharedWriter::new(match config.pod_template_hash.clone() {
         Some(template) => writer.with_pod_template(template),
         None => writer,

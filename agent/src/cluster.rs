@@ -15,6 +15,7 @@ pub use discovery::Discovery;
 pub use embedded::EmbeddedCluster;
 pub use exec::{ExecOutput, ExecRequest, ExecSession};
 use futures::{future::BoxFuture, stream::BoxStream};
+pub(crate) use kubernetes::credential::{SERVICE_ACCOUNT, credential_expiry};
 pub use kubernetes::{ConnectError, KubernetesCluster, SecretStore, connect};
 use serde_json::Value;
 use tokio::{

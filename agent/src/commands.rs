@@ -30,6 +30,12 @@ pub enum Subcommand {
     ///
     /// With systemd, the agent runs as the service windlass-agent. You can repeat the command.
     Install(Box<install::InstallArgs>),
+    /// Replace the installed agent with the signed binary in an export.
+    ///
+    /// If the new agent does not start, the earlier one returns with its own copy of the data.
+    Upgrade(install::upgrade::UpgradeArgs),
+    /// Replace the installed agent's Kubernetes credential with a ServiceAccount that does not expire.
+    ServiceAccount(install::kubeconfig::ServiceAccountArgs),
     /// Print the settings with which nodes pull images from the agent's built-in registry.
     #[command(after_help = registry::EXAMPLES)]
     Registry,
@@ -71,8 +77,13 @@ pub async fn run(command: Subcommand, config: Config, via: Option<&str>) -> anyh
     let control = async || Client::open(config.clone(), via).await;
     match command {
         Subcommand::Import(args) => import::run(args, &config, &mut control().await?).await,
-        Subcommand::Install(args) => Box::pin(install::run(*args, config.clone(), via)).await,
-        Subcommand::Registry => registry::node_settings(&mut control().await?, &windlass_images::Pins::new()).await,
+        Subcommand::Install(_) | Subcommand::Upgrade(_) | Subcommand::ServiceAccount(_) if via.is_some() => {
+            anyhow::bail!("this command changes the host that it runs on, so it cannot be combined with --via")
+        }
+        Subcommand::Install(args) => Box::pin(install::run(*args, config.clone())).await,
+        Subcommand::Upgrade(args) => Box::pin(install::upgrade::run(args, config.clone())).await,
+        Subcommand::ServiceAccount(args) => Box::pin(install::kubeconfig::convert(args, config.clone())).await,
+        Subcommand::Registry => registry::node_settings(&mut control().await?).await,
         Subcommand::Hold(args) => hold::hold(args, &mut control().await?).await,
         Subcommand::Resume => hold::resume(&mut control().await?).await,
         Subcommand::Recipient => control().await?.call(Request::Recipient).await,

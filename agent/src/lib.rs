@@ -22,6 +22,7 @@
 //! | when the checkpoint can be written again after a disk failure | `checkpoint/recovery.rs` |
 //! | which objects are watched | `executor/watches.rs` |
 //! | whether an Application fits into the agent's memory | `executor/memory.rs` |
+//! | whether a new binary may replace the agent, and whether it has started | `commands/install/upgrade.rs` |
 //! | which clock the agent uses for the time of day | `clock/source.rs` |
 //!
 //! # Commands at a site

@@ -17,12 +17,13 @@ use tokio::{
     time::timeout,
 };
 use windlass_encryption::AgeKey;
+use windlass_formats::time::Millis;
 use windlass_transport::identity::KeyMaterial;
 
 pub(crate) use self::storage::{create_data_directory, open_checkpoint, remember_storage};
 use crate::{
     checkpoint::Checkpoint,
-    cluster::{self, ClusterPort, SecretStore},
+    cluster::{self, ClusterError, ClusterPort, ResourceType, SecretStore, Target},
     config::{Config, IdentityStore},
     executor::Command,
     hold::HoldKeeper,
@@ -34,6 +35,9 @@ use crate::{
 
 /// The time for which a request waits until the process is the active agent. It exceeds the duration of the Lease.
 const ACTIVE_DEADLINE: Duration = Duration::from_secs(30);
+/// The timeout for the request that checks the API server, and the length to which its error is cut.
+const PROBE_DEADLINE: Duration = Duration::from_secs(10);
+const ERROR_CHARS_MAX: usize = 400;
 
 /// The data of one agent, opened by the running agent or by a subcommand.
 #[derive(Debug)]
@@ -54,6 +58,8 @@ pub(crate) struct RunningAgent {
     pub(crate) writer: SharedWriter,
     pub(crate) terms: watch::Sender<Option<Term>>,
     pub(crate) uplink: UplinkPause,
+    /// The time at which the credential that this process has loaded expires.
+    pub(crate) credential_expiry: Option<Millis>,
 }
 
 /// The keys and names with which a site identifies itself in a report.
@@ -105,10 +111,36 @@ impl Site {
             );
         };
         let _ = timeout(ACTIVE_DEADLINE, running.terms.subscribe().wait_for(Option::is_some)).await;
-        self.term().context(
-            "this process is not the active agent: it is a standby, has not enrolled, was revoked, or cannot reach \
-             its Lease; see its log",
-        )
+        let Some(term) = self.term() else {
+            let unknown = "it is a standby, has not enrolled, was revoked, or cannot reach its Lease; see its log";
+            bail!("this process is not the active agent: {}", self.cluster_error().await.as_deref().unwrap_or(unknown));
+        };
+        Ok(term)
+    }
+
+    /// Returns the current term, the reason why the agent cannot use its API server, or both. No term starts during an outage.
+    async fn observe(&self) -> anyhow::Result<(Option<Term>, Option<String>)> {
+        if let Some(error) = self.cluster_error().await {
+            return Ok((self.term(), Some(error)));
+        }
+        let term = self.active_term().await?;
+        let outage = term.shared.cluster_outage.borrow().clone();
+        Ok((Some(term), outage))
+    }
+
+    /// Reads one object, which needs the API server, its storage and a valid credential, and returns the failure.
+    async fn cluster_error(&self) -> Option<String> {
+        let [version, kind, plural, name] = ["v1", "Namespace", "namespaces", "default"].map(str::to_owned);
+        let resource = ResourceType { version, kind, plural, ..ResourceType::default() };
+        let target = Target { resource, namespace: String::new(), name };
+        let read = timeout(PROBE_DEADLINE, self.running.as_ref()?.port.get(&target)).await;
+        let error = read.unwrap_or(Err(ClusterError::Timeout(PROBE_DEADLINE.as_secs()))).err()?;
+        let message = match error.code() {
+            0 => error.to_string(),
+            code @ (401 | 500..) => format!("the API server responds with status {code}: {error}"),
+            _ => return None,
+        };
+        Some(message.chars().take(ERROR_CHARS_MAX).collect())
     }
 
     /// Sends a command to the executor, and returns its reply.

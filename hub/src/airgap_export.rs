@@ -228,6 +228,7 @@ impl Exporter {
             blobs: BTreeMap::new(),
             omitted: omitted.iter().map(|blob| blob.digest).collect(),
             images: request.images,
+            agent_binary: request.agent_binary,
             history: state.has(Feature::Holds).then(|| history.map(|it| it.marks.clone()).unwrap_or_default()),
         };
         Ok(PreparedExport { site, index, carried, recipient, by: (subject.to_owned(), source.to_owned()) })

@@ -357,6 +357,7 @@ declare namespace Api {
     kubernetesVersion?: string;
     platform?: string;
     apiServerError?: string;
+    credentialExpiresAt?: string;
     diskError?: string;
     writesBlocked?: string;
     leaseWarning?: string;

@@ -1,5 +1,6 @@
 //! A hub and air-gapped sites that exchange only files, all with the real binaries.
 
+mod installed;
 mod refusals;
 mod rollback;
 mod round_trip;

@@ -123,6 +123,8 @@ pub struct Writer {
     reserved_since: Option<Millis>,
     /// `None` unless the process is a Pod that takes part in rolling updates.
     trial: Option<Trial>,
+    /// Whether no hub can replace a discarded checkpoint.
+    is_air_gapped: bool,
 }
 
 impl Writer {
@@ -152,6 +154,7 @@ impl Writer {
             yields_until: Millis(0),
             reserved_since: None,
             trial: None,
+            is_air_gapped: false,
         }
     }
 
@@ -238,7 +241,12 @@ impl Writer {
     pub fn handle_identity(&mut self, cluster: &str, lease_scope: &str) {
         let is_other = self.cluster.as_deref().is_some_and(|known| known != cluster);
         if is_other || self.admission == Admission::Revoked {
-            *self = Self { must_discard: true, trial: self.trial.take(), ..Self::new(self.name.take(), None) };
+            *self = Self {
+                must_discard: true,
+                trial: self.trial.take(),
+                is_air_gapped: self.is_air_gapped,
+                ..Self::new(self.name.take(), None)
+            };
         }
         self.cluster = Some(cluster.to_owned());
         lease_scope.clone_into(&mut self.lease_scope);

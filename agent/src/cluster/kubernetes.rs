@@ -4,6 +4,7 @@
 //! concurrency limit and a timeout. Watches have their own timeout, because a connection can fail without any error.
 
 mod connection;
+pub(super) mod credential;
 mod discovery;
 mod exec;
 mod list;

@@ -17,6 +17,9 @@ use crate::{
     site::registry::RegistryRequest,
 };
 
+/// The kubelet's default for `imagefs.available`, which is the highest of its thresholds.
+const EVICTION_PERCENT: u64 = 15;
+
 /// The flags that select the site's registry.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct RegistryArgs {
@@ -34,6 +37,12 @@ pub(super) struct RegistryArgs {
     /// repeated.
     #[arg(long = "skip-image", value_name = "GLOB", value_parser = parse_glob)]
     unchecked: Vec<Glob>,
+    /// The share of the built-in registry's disk that must stay free, so that the kubelet evicts no Pods.
+    #[arg(long, value_name = "PERCENT", default_value_t = EVICTION_PERCENT, value_parser = clap::value_parser!(u64).range(..=100))]
+    pub(super) eviction_threshold: u64,
+    /// Store the images even if less than --eviction-threshold stays free.
+    #[arg(long)]
+    pub(super) force: bool,
 }
 
 fn parse_glob(pattern: &str) -> Result<Glob, GlobError> {

@@ -120,7 +120,10 @@ pub(super) async fn run(args: ImportArgs, config: &Config, control: &mut Client)
     let failing = needs.problems.len();
     warnings.append(&mut needs.problems);
     warnings.append(&mut needs.delays);
-    let warnings = warnings.iter().fold(String::new(), |text, warning| text + "Warning: " + warning + "\n");
+    let mut warnings = warnings.iter().fold(String::new(), |text, warning| text + "Warning: " + warning + "\n");
+    if plan.has_agent_binary {
+        warnings += "The export also carries an agent, which only `windlass-agent upgrade DIR` installs.\n";
+    }
     // Pushing moves tags in the registry, so it follows every check that can refuse the export.
     let images = Box::pin(push.run(&plan.images, false, control)).await?;
     if args.dry_run {

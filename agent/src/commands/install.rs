@@ -4,7 +4,9 @@
 
 mod dry_run;
 mod host;
-mod kubeconfig;
+pub(super) mod kubeconfig;
+mod service;
+pub(super) mod upgrade;
 
 use std::{
     fs,
@@ -50,16 +52,19 @@ pub struct InstallArgs {
     /// Directory that `windlass airgap kit` wrote.
     #[arg(value_name = "DIR")]
     directory: PathBuf,
-    /// Kubeconfig of the site's cluster; the agent gets a copy.
+    /// Kubeconfig of an administrator of the site's cluster, with which the agent's ServiceAccount is created.
     #[arg(long, value_name = "FILE")]
     kubeconfig: PathBuf,
+    /// Give the agent a copy of the kubeconfig, whose credential may expire, instead of a ServiceAccount.
+    #[arg(long)]
+    copy_kubeconfig: bool,
     /// Kubeconfig context to use (default: the current context).
     #[arg(long)]
     context: Option<String>,
     /// Read the kit's passphrase from this file instead of standard input.
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Address on which the agent serves the images to the nodes (default: 127.0.0.1:7445).
+    /// Address on which the agent serves the images to the nodes (default: the kit's, or 127.0.0.1:7445).
     #[arg(long, value_name = "ADDR", conflicts_with_all = ["registry", "skip_images"])]
     listen_registry: Option<SocketAddr>,
     /// Install all files below this directory, and neither create nor start a service.
@@ -72,8 +77,7 @@ pub struct InstallArgs {
     images: RegistryArgs,
 }
 
-pub(super) async fn run(args: InstallArgs, config: Config, via: Option<&str>) -> Result<String> {
-    ensure!(via.is_none(), "`install` changes the host that it runs on, so it cannot be combined with --via");
+pub(super) async fn run(args: InstallArgs, config: Config) -> Result<String> {
     let checked = Box::pin(check(&args, config)).await;
     let (kit, index, host) = checked.context("nothing was installed")?;
     if args.dry_run {
@@ -105,8 +109,8 @@ async fn install(
     host: &Host,
     done: &mut Vec<String>,
 ) -> Result<String> {
-    let is_changed = host.write_files(&kit, false, done)?;
-    let mut next = Vec::from_iter(Box::pin(host.start(is_changed, done)).await?);
+    let is_changed = Box::pin(host.write_files(&kit, false, done)).await?;
+    let mut next = Vec::from_iter(Box::pin(host.service.start(&host.config, is_changed, done)).await?);
     let (config, cluster) = (&host.config, kit.secrets.cluster.clone());
     let mut control = Box::pin(Client::open(config.clone(), None)).await?;
     let key: Digest = control.call(Request::InstallKit { secrets: Box::new(kit.secrets), index }).await?;
@@ -125,7 +129,7 @@ async fn install(
             key.short()
         );
     }
-    let (binary, settings) = (host.binary.display(), host.settings.display());
+    let (binary, settings) = (host.service.binary.display(), host.service.settings.display());
     next.push(format!(
         "When the Applications run, write a report: {binary} report --config {settings} -o {cluster}.report"
     ));

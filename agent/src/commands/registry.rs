@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, io::Read as _};
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::de::DeserializeOwned;
-use windlass_images::{Blob, CarriedImages, Pins, Removal, SiteRegistry, origins_of};
+use windlass_images::{Blob, CarriedImages, DiskSpace, Pins, Removal, built_in_settings, origins_of};
 
 use super::images::{ImagePush, describe};
 use crate::{
@@ -15,6 +15,11 @@ use crate::{
 
 /// The number of bytes of a layer in one request.
 const CHUNK_BYTES: u64 = 1 << 20;
+/// The estimated space for a layer, in multiples of its size: the registry's copy, containerd's, and the unpacked files at
+/// twice that size.
+const SPACE_FACTOR: u64 = 4;
+
+const OLDER_AGENT: &str = "the running agent is older than this command; upgrade it, or use its own binary";
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -30,30 +35,32 @@ pub(super) async fn is_on(control: &mut Client) -> Result<bool> {
     Ok(call::<Option<RegistryAccess>>(control, RegistryRequest::Access).await?.is_some())
 }
 
-/// Returns the settings with which nodes pull the stored images, and those of `pins`, from the built-in registry.
-pub(super) async fn node_settings(control: &mut Client, pins: &Pins) -> Result<String> {
+/// Returns the settings with which nodes pull images from the built-in registry.
+pub(super) async fn node_settings(control: &mut Client) -> Result<String> {
     let access: Option<RegistryAccess> = call(control, RegistryRequest::Access).await?;
     let (address, password, has_tls) = access
         .and_then(|access| Some((access.address?, access.password, access.has_tls)))
         .context("this agent serves no images; set listen_registry in its configuration, and restart it")?;
-    let mut origins: BTreeSet<String> = call(control, RegistryRequest::Origins).await?;
-    origins.extend(origins_of(pins));
-    if origins.is_empty() {
-        return Ok("No images have been imported, so the nodes need no settings yet.\n".to_owned());
-    }
-    let (host, note) = if address.ip().is_unspecified() {
-        (format!("AGENT-HOST:{}", address.port()), "Replace AGENT-HOST with the address of the agent's host. ")
-    } else if address.ip().is_loopback() {
-        (
-            address.to_string(),
-            "Only a node on the agent's host can reach the registry; for others, change listen_registry. ",
-        )
-    } else {
-        (address.to_string(), "")
-    };
-    let settings = SiteRegistry::built_in(host, has_tls).node_settings(&origins, Some(&password));
-    let trust = if has_tls { "Each node must trust the CA of the registry's certificate. " } else { "" };
-    Ok(format!("{note}{trust}Each node needs these settings, in files that only root can read:\n\n{settings}"))
+    // The request is as old as these settings.
+    let known = call::<DiskSpace>(control, RegistryRequest::Space).await;
+    known.context(OLDER_AGENT)?;
+    Ok(built_in_settings(address, has_tls, &password))
+}
+
+/// Returns a line about the space for `bytes` of new layers. Fails if less than `threshold` percent would stay free.
+fn check_eviction(DiskSpace { free, total }: DiskSpace, bytes: u64, threshold: u64, is_forced: bool) -> Result<String> {
+    let (needed, reserved) = (bytes.saturating_mul(SPACE_FACTOR), total / 100 * threshold);
+    let is_enough = bytes == 0 || free >= needed.saturating_add(reserved);
+    let [needed, reserved, free] = [needed, reserved, free].map(|size| size.div_ceil(1 << 20));
+    let figures = format!(
+        "the new layers need about {needed} MiB once a node on this host has unpacked them; the disk has {free} MiB free, \
+         and the kubelet evicts Pods below {reserved} MiB ({threshold} %)"
+    );
+    ensure!(
+        is_enough || is_forced,
+        "{figures}. Nothing was imported. Free some space, pass this node's --eviction-threshold, or pass --force"
+    );
+    Ok(format!("{}: {figures}.\n", if is_enough { "Space" } else { "Warning" }))
 }
 
 /// Verifies the images that a signed index pins and, except in a dry run, stores them. Returns the text for the user.
@@ -63,7 +70,7 @@ pub(super) async fn deliver(
     pins: &Pins,
     is_outdated: bool,
 ) -> Result<String> {
-    let ImagePush { export, is_dry_run, has_password, .. } = *push;
+    let ImagePush { args, export, is_dry_run, has_password, .. } = *push;
     let images = CarriedImages::read(export, pins)?;
     // The manifests come first, because they keep their layers from being removed.
     if !is_dry_run {
@@ -75,13 +82,24 @@ pub(super) async fn deliver(
         if is_outdated { Vec::new() } else { call(control, RegistryRequest::MovedTags(pins.clone())).await? };
     let (count, bytes) = (pins.len(), total_size(&layers));
     let summary = format!("images: {count}; new layers: {} ({bytes} bytes)\n{}", layers.len(), describe(pins, &moved));
+    let space = match call(control, RegistryRequest::Space).await {
+        Ok(space) => check_eviction(space, bytes, args.eviction_threshold, args.force)?,
+        Err(_) => format!("Warning: the eviction threshold is not checked, because {OLDER_AGENT}.\n"),
+    };
+    let summary = summary + &space;
     let known: BTreeSet<String> = call(control, RegistryRequest::Origins).await?;
     let settings = if !has_password {
-        "The nodes need settings, which the installation prints.\n".to_owned()
+        String::new()
     } else if origins_of(pins).is_subset(&known) {
         "The nodes' settings are unchanged; `windlass-agent registry` prints them.\n".to_owned()
+    } else if known.is_empty() {
+        node_settings(control)
+            .await
+            .unwrap_or_else(|error| format!("Warning: cannot print the nodes' settings: {error}.\n"))
     } else {
-        node_settings(control, pins).await?
+        "Some images are from a new registry. Nodes that have the file _default/hosts.toml need no change; for others, \
+         `windlass-agent registry` prints it.\n"
+            .to_owned()
     };
     if is_dry_run {
         return Ok(format!("Would store {summary}\n{settings}\n"));
@@ -147,5 +165,18 @@ pub(super) async fn remove_unused(control: &mut Client) -> String {
         Ok(Removal { files: 0, .. }) => String::new(),
         Ok(Removal { files, bytes }) => format!("Removed {files} unused image files ({bytes} bytes).\n"),
         Err(error) => format!("Unused images were not removed: {error:#}.\n"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_layers_must_leave_the_threshold_free_unless_forced() {
+        let disk = DiskSpace { free: 190, total: 1_000 };
+        let cases = [(10, 15, false), (11, 15, false), (11, 5, false), (11, 15, true), (0, 50, false)];
+        let results = cases.map(|(bytes, threshold, force)| check_eviction(disk, bytes, threshold, force).is_ok());
+        assert_eq!(results, [true, false, true, true, true]);
     }
 }

@@ -1,6 +1,9 @@
 //! `windlass-agent status`: shows the state of the site without writing a report.
 
+use windlass_airgap::report::problems::expiry_warning;
+
 use crate::{
+    clock,
     control::{Client, Request},
     executor::site_commands::ApplicationSummary,
     site::status::SiteSummary,
@@ -16,10 +19,14 @@ const HEADER: [&str; 5] = ["APPLICATION", "SYNC", "HEALTH", "SYNCED TO", "RELEAS
 const COMMIT_CHARS: (usize, usize) = (40, 7);
 
 pub(super) async fn run(control: &mut Client) -> anyhow::Result<String> {
-    let SiteSummary { export, hold, problems, applications } = control.call(Request::Status).await?;
+    let SiteSummary { export, hold, problems, applications, credential_expiry } = control.call(Request::Status).await?;
     let mut lines = Vec::from_iter(export.map(|export| format!("Last import: export {export}")));
     lines.extend(hold.map(|hold| format!("Hold: {}", hold.message())));
     lines.extend(problems.iter().map(|problem| format!("Problem: {problem}")));
+    lines.extend(credential_expiry.map(|expiry| match expiry_warning(expiry, clock::wall()) {
+        Some(warning) => format!("Warning: {warning}"),
+        None => format!("Kubernetes credential: valid until {}", expiry.rfc3339()),
+    }));
     if applications.is_empty() {
         lines.push("This agent has no Applications.".to_owned());
     } else {

@@ -57,6 +57,8 @@ pub(crate) struct ImportPlan {
     /// The blobs that the export contains and the site lacks.
     pub(crate) wanted: BTreeMap<Digest, BlobEntry>,
     pub(crate) images: BTreeMap<String, String>,
+    #[serde(default)]
+    pub(crate) has_agent_binary: bool,
 }
 
 /// The result of an import.
@@ -130,6 +132,7 @@ pub(crate) async fn begin(site: &Site, offered: &OfferedIndex, is_dry_run: bool)
         order: index.order,
         wanted: wanted.map(|(digest, entry)| (*digest, *entry)).collect(),
         images: index.images.clone(),
+        has_agent_binary: index.agent_binary.is_some(),
     })
 }
 

@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// The file in the data directory with the [`RegistryAccess`].
-const FILE: &str = "registry.json";
+pub(crate) const FILE: &str = "registry.json";
 const PASSWORD_BYTES: usize = 24;
 /// The time allowed for listing all workloads of the cluster.
 const LIST_DEADLINE: Duration = Duration::from_secs(30);
@@ -75,6 +75,8 @@ pub(crate) enum RegistryRequest {
     Has(Blob),
     /// Checks that the disk has room for this many bytes.
     CheckSpace(u64),
+    /// Returns the free and the total space on the registry's disk.
+    Space,
     /// Writes a part of a blob, which is given in Base64.
     Write { blob: Blob, offset: u64, bytes: String },
     /// Points the tags at the images of an export.
@@ -122,7 +124,7 @@ fn load_certificate(config: &Config) -> anyhow::Result<Option<SingleCertificate>
     certificate.map(Some).context("cannot use registry_certificate_file and registry_key_file")
 }
 
-fn read_access(data: &Path) -> anyhow::Result<Option<RegistryAccess>> {
+pub(crate) fn read_access(data: &Path) -> anyhow::Result<Option<RegistryAccess>> {
     let path = data.join(FILE);
     match secret_files::read(&path) {
         Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|_| {
@@ -188,6 +190,7 @@ pub(crate) async fn handle(site: &Site, request: RegistryRequest) -> anyhow::Res
             with_store(site, move |store, _| store.check_space(bytes)).await?;
             Value::Null
         }
+        RegistryRequest::Space => json!(with_store(site, |store, _| store.space()).await?),
         RegistryRequest::Write { blob, offset, bytes } => {
             let bytes = STANDARD.decode(bytes)?;
             with_store(site, move |store, _| store.write(&blob, offset, &bytes)).await?;

@@ -8,17 +8,20 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use windlass_airgap::{
     export::{FORMAT_VERSION, FORMATS_FACT},
-    report::{AGENT_STOPPED_FACT, KEY_GROUPS_FACT, SNAPSHOT_BYTES_MAX, SiteReport, key_group_tag},
+    report::{
+        AGENT_STOPPED_FACT, KEY_GROUPS_FACT, SNAPSHOT_BYTES_MAX, SiteReport, key_group_tag,
+        problems::CREDENTIAL_EXPIRY_FACT,
+    },
 };
 use windlass_formats::json::{self, Json};
 use windlass_model::{
     cluster_apis::ApiReport,
     ids::Digest,
     site::LOCAL_HOLD,
-    status::{API_SERVER_ERROR, API_VERSIONS_FACT, DISK_ERROR, WRITES_BLOCKED},
+    status::{API_SERVER_ERROR, API_VERSIONS_FACT, DISK_ERROR, HealthStatus, SyncStatus, WRITES_BLOCKED},
 };
 use windlass_protocol::{
-    message::{Receipt, facts_fit},
+    message::{RECEIPT_BYTES_MAX, Receipt, facts_fit},
     site_status::{SITE_ACTIONS_MAX, SiteInventory},
 };
 
@@ -57,14 +60,21 @@ pub(crate) async fn write(
         "the running agent reports to a hub, and keeps no record for report files; restart it with --air-gapped"
     );
     let SigningIdentity { key, recipient, cluster, cluster_uid } = site.signing_identity(cluster, root_pin).await?;
-    let term = if site.running.is_some() && cluster_uid.is_some() { Some(site.active_term().await?) } else { None };
+    let is_active = site.running.is_some() && cluster_uid.is_some();
+    let (term, outage) = if is_active { site.observe().await? } else { (None, site.cluster_error().await) };
     let last = site.checkpoint.run(Checkpoint::last_report).await?;
     // The export names the hub's newest report, which is ahead of this counter if the data directory was lost.
     let imported = site.checkpoint.run(Checkpoint::last_import).await?;
     let acknowledged = imported.as_ref().map_or(0, |import| import.report);
     let imported = imported.filter(|import| Some(&import.cluster_uid) == cluster_uid.as_ref());
     let number = last.number.max(acknowledged).saturating_add(1);
-    let cluster_facts = read_cluster_facts(site).await.unwrap_or(last.cluster_facts.0);
+    let mut cluster_facts = read_cluster_facts(site).await.unwrap_or(last.cluster_facts.0);
+    if let Some(running) = &site.running {
+        json::remove(&mut cluster_facts, &[CREDENTIAL_EXPIRY_FACT]);
+        if let Some(expiry) = running.credential_expiry {
+            json::set(&mut cluster_facts, &[CREDENTIAL_EXPIRY_FACT], expiry.rfc3339().into());
+        }
+    }
     let last = LastReport { number, cluster_facts: Json(cluster_facts.clone()) };
     site.checkpoint.run(move |disk| disk.save_last_report(&last)).await?;
 
@@ -80,7 +90,7 @@ pub(crate) async fn write(
         number,
         created_at: clock::wall(),
         is_agent_running: site.running.is_some(),
-        facts: with_agent_facts(site, term.as_ref(), cluster_facts).await?,
+        facts: with_agent_facts(site, outage.as_deref(), cluster_facts).await?,
         apis: served_apis(site),
         inventory: SiteInventory::new(blobs, present_layers.unwrap_or(layers)),
         export: Some(imported.map(|import| import.order).unwrap_or_default()),
@@ -96,12 +106,29 @@ pub(crate) async fn write(
     } else {
         let mut journal = site.checkpoint.run(Checkpoint::journal::<Journal>).await?;
         add_applications(&mut report, &mut journal, &site.checkpoint, acknowledged).await?;
+        if let Some(error) = &outage {
+            report.applications.iter_mut().for_each(|status| mark_unobserved(&mut status.current, error));
+        }
     }
     Box::pin(add_contents(&mut report, site)).await?;
     if !facts_fit(&report.facts) {
         json::remove(&mut report.facts, &[API_VERSIONS_FACT]);
     }
     Ok(SignedReport { text: report.sign(&key)?, summary: report.summary(&fingerprint) })
+}
+
+/// Keeps a status from before an outage from being reported as current.
+fn mark_unobserved(receipt: &mut Receipt, error: &str) {
+    let Some(mut status) = receipt.assignment().cloned() else { return };
+    (status.sync, status.health) = (SyncStatus::Unknown, HealthStatus::Unknown);
+    if receipt.encoded_len() + error.len() < RECEIPT_BYTES_MAX {
+        error.clone_into(&mut status.message);
+    }
+    if let Receipt::V2(_, release) = receipt {
+        // The Application's own value includes resources that were unhealthy before the rollout.
+        status.worst_health = release.worst_health;
+    }
+    *receipt = Receipt::V1(status);
 }
 
 /// Adds the site's key groups, the syncs of its users, and the state from which the hub plans the next import.
@@ -145,7 +172,7 @@ fn served_apis(site: &Site) -> Option<ApiReport> {
 }
 
 /// Adds the facts that a connected agent sends about itself.
-async fn with_agent_facts(site: &Site, term: Option<&Term>, mut facts: Value) -> anyhow::Result<Value> {
+async fn with_agent_facts(site: &Site, outage: Option<&str>, mut facts: Value) -> anyhow::Result<Value> {
     json::set(&mut facts, &["agentVersion"], env!("CARGO_PKG_VERSION").into());
     json::set(&mut facts, &[windlass_protocol::rules::FREEZE_FACT], true.into());
     json::set(&mut facts, &[windlass_protocol::agent_feature::VERIFIED_RELEASES_FACT], true.into());
@@ -154,7 +181,7 @@ async fn with_agent_facts(site: &Site, term: Option<&Term>, mut facts: Value) ->
     if site.running.is_some() {
         json::set(&mut facts, &["endpoints"], json!(site.config.endpoints.keys().collect::<Vec<_>>()));
     }
-    if let Some(error) = term.and_then(|term| term.shared.cluster_outage.borrow().clone()) {
+    if let Some(error) = outage {
         json::set(&mut facts, &[API_SERVER_ERROR], error.into());
     }
     if let Some(message) = site.running.as_ref().and_then(|running| running.writer.behind_message()) {

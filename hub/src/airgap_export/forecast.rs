@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_airgap::report::problems;
+use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{ObjectKey, State};
 use windlass_model::{
     images, manifest,
@@ -16,7 +17,7 @@ use windlass_protocol::{message::Assignment, rules::ClusterRules};
 use windlass_sops::{ClusterKeys, attached_files, fingerprint};
 
 /// The maximum number of fields that a preview names as possible images.
-const UNLISTED_MAX: usize = 50;
+const UNLISTED_MAX: usize = 1_000;
 
 /// The keys and the hold that a site last reported, and the problems found so far.
 pub(super) struct Forecast {
@@ -28,7 +29,7 @@ pub(super) struct Forecast {
 
 impl Forecast {
     /// Starts with the problems of the whole Cluster.
-    pub(super) fn new(state: &State, name: &str) -> Self {
+    pub(super) fn new(state: &State, name: &str, now: Millis) -> Self {
         let cluster = state.object(&ObjectKey::new(Kind::Cluster, "", name)).map(|it| it.value()).unwrap_or_default();
         let own_key = fingerprint(ClusterRef::new(&cluster).status().recipient());
         let (kit_keys, mut warnings) = (ClusterKeys::kit_keys(&cluster), Vec::new());
@@ -45,6 +46,7 @@ impl Forecast {
         if let Some(hold) = LocalHold::of_cluster(&cluster) {
             warnings.push(format!("{}; run `windlass-agent resume` there before the import", hold.message()));
         }
+        warnings.extend(problems::of_facts(ClusterRef::new(&cluster).status().facts().as_json(), now));
         Self { cluster, image_fields: BTreeMap::new(), warnings }
     }
 
@@ -116,8 +118,11 @@ impl Forecast {
 
     /// Returns the remembered fields whose values are not in `exported`.
     pub(super) fn unlisted_images(&self, exported: &BTreeSet<String>) -> Vec<String> {
-        let unlisted = self.image_fields.iter().filter(|(image, _)| !exported.contains(*image));
-        unlisted.take(UNLISTED_MAX).map(|(image, field)| format!("{image} in {field}")).collect()
+        let mut unlisted = self.image_fields.iter().filter(|(image, _)| !exported.contains(*image));
+        let named = unlisted.by_ref().take(UNLISTED_MAX);
+        let mut lines: Vec<String> = named.map(|(image, field)| format!("{image} in {field}")).collect();
+        lines.extend(Some(unlisted.count()).filter(|more| *more > 0).map(|more| format!("each of {more} more values")));
+        lines
     }
 
     /// Checks that the site may have a key for the SOPS files in the manifests of an Application.
@@ -231,7 +236,7 @@ mod tests {
             "args": ["--sidecar-image=c:3", "--listen=0.0.0.0:80", "--image=/etc/logo.png"],
         });
         let data = json!({"values.yaml": "proxy:\n  image: \"acme/d:4\"\n  image:\n    tag: 1\n  type: apps/v1"});
-        let mut forecast = Forecast::new(&State::default(), "plant");
+        let mut forecast = Forecast::new(&State::default(), "plant", Millis(0));
         forecast.note_image_fields(&[
             json!({"kind": "Pod", "spec": {"containers": [container]}}),
             json!({"kind": "ConfigMap", "data": data}),
@@ -245,7 +250,7 @@ mod tests {
         let spec = json!({"imageName": "pg:17", "image": "https://logo", "pods": [{"sidecarImage": "proxy:1"}]});
         let resource =
             json!({"apiVersion": "db.example/v1", "kind": "Database", "metadata": {"name": "a"}, "spec": spec});
-        let mut forecast = Forecast::new(&State::default(), "plant");
+        let mut forecast = Forecast::new(&State::default(), "plant", Millis(0));
         forecast.note_image_fields(&[resource]);
         let named = forecast.unlisted_images(&BTreeSet::from(["proxy:1".to_owned()]));
         assert_eq!(named, ["pg:17 in the field imageName of Database a"]);

@@ -43,7 +43,7 @@ impl Exporter {
         let effects = Box::pin(self.effects(&site)).await;
         let mut planned = effects.as_ref().map(planned_bundles);
         let (mut found, mut new_images): (BTreeSet<String>, BTreeSet<String>) = Default::default();
-        let mut forecast = Forecast::new(&site.state, cluster);
+        let mut forecast = Forecast::new(&site.state, cluster, self.replica.time_of_day());
         forecast.check_values(&site.state, &site.uid);
         if let Some(effects) = &effects {
             forecast.check_groups(&effects.rules);

@@ -155,7 +155,8 @@ export function agentProblems({ object: { status } }) {
   if (diskError && ["Connected", "Disconnected", "Scheduled"].includes(status?.phase ?? ""))
     found.push({ tone: "bad", message: `the agent cannot save the desired state to disk: ${diskError}` });
   if (status?.message) found.push({ tone: "unknown", message: status.message });
-  if (isConnected && apiServerError) found.push({ tone: "unknown", message: `the agent cannot use its cluster: ${apiServerError}` });
+  if ((isConnected || status?.airGap) && apiServerError)
+    found.push({ tone: "unknown", message: `the agent cannot use its cluster: ${apiServerError}` });
   if (localHold) found.push({ tone: "warn", message: `updates are paused at the site${localHold.reason ? `: ${localHold.reason}` : ""}` });
   for (const message of [status?.scheduleError, status?.airGap?.problem]) if (message) found.push({ tone: "warn", message });
   if (!isConnected) return found;

@@ -59,6 +59,7 @@ class Cluster extends View {
             ["Connects", clusterStatus.schedule],
             ...airGapFacts(airGap),
             ["Agent", clusterStatus.facts?.agentVersion],
+            ["Credential expires", clusterStatus.facts?.credentialExpiresAt],
             ["Kubernetes", clusterStatus.facts?.kubernetesVersion],
             ["Platform", clusterStatus.facts?.platform],
             ["Mode", spec.mode === "Observe" && status("Observe mode", "idle")],

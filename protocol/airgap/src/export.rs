@@ -4,6 +4,7 @@
 //! contents.txt      the sites and the parts; written last, so an export without it is incomplete
 //! sites/NAME.index  one site's whole desired state and the digests of its blobs, signed by a hub
 //! parts/NNNN.part   the blobs of all sites, compressed, each stored once; Secrets are encrypted to their site
+//! windlass-agent    optionally, an agent's binary, whose digest is in the indexes
 //! ```
 //!
 //! Invariant: a site accepts only an index that its own hubs signed for its own key and that is newer than its desired

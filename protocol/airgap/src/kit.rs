@@ -14,6 +14,7 @@ use std::{
     fmt,
     fs::{self, File},
     io::{self, ErrorKind, Read as _, Write as _},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
 };
@@ -36,6 +37,10 @@ const SECRETS_FILE: &str = "kit.age";
 const COVERED: [&str; 7] = [BINARY_FILE, UNIT_FILE, SECRETS_FILE, "contents.txt", "sites", "parts", "images"];
 /// The maximum size of [`SECRETS_FILE`] in bytes.
 const SECRETS_BYTES_MAX: u64 = 64 << 10;
+/// The maximum size of [`BINARY_FILE`], which is verified in memory.
+const BINARY_BYTES_MAX: u64 = 1 << 30;
+/// The default address of the built-in registry, which other machines cannot reach.
+pub const REGISTRY_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7445);
 const READ_BYTES: usize = 256 << 10;
 const PURPOSE: &str = "kit installation";
 /// The name of a variable that only agents with `install` read. It lacks its first letter, so that other binaries lack the name.
@@ -54,7 +59,7 @@ pub enum KitError {
     NotAKit { directory: PathBuf },
     #[error("the passphrase is not the one that `windlass airgap kit` printed for this kit")]
     WrongPassphrase,
-    #[error("{0} is damaged or was changed: copy the kit again, and verify its checksum")]
+    #[error("{0} is damaged or was changed: copy the drive again, and verify its checksum")]
     Damaged(&'static str),
     #[error(transparent)]
     Key(#[from] IdentityError),
@@ -83,6 +88,9 @@ pub struct KitSecrets {
     /// The digests of the kit's binary and unit.
     pub binary: Digest,
     pub unit: Digest,
+    /// The address in the nodes' settings that were printed with the kit. Older kits came without settings.
+    #[serde(default)]
+    pub registry: Option<SocketAddr>,
 }
 
 /// The evidence in a report that its agent was installed from a kit.
@@ -117,6 +125,12 @@ impl KitKeys {
 
     pub fn age_key(&self) -> Result<AgeKey, KitError> {
         Ok(self.age_key.parse()?)
+    }
+
+    /// Returns the password of a new site's built-in registry. It reveals nothing about the keys.
+    #[must_use]
+    pub fn registry_password(&self) -> String {
+        Digest::of(format!("windlass registry\0{}", self.signing_key).as_bytes()).to_string()
     }
 
     /// Returns the claim for the agent whose key has this fingerprint.
@@ -157,9 +171,7 @@ impl Kit {
     pub fn write(&self, directory: &Path, passphrase: &Passphrase) -> Result<String, KitError> {
         // Serializing a struct of strings cannot fail.
         let secrets = passphrase.encrypt(&serde_json::to_vec(&self.secrets).unwrap_or_default())?;
-        write_file(&directory.join(BINARY_FILE), &self.binary)?;
-        // FAT has no permissions. The manual describes how to run the binary from such a drive.
-        let _ = fs::set_permissions(directory.join(BINARY_FILE), fs::Permissions::from_mode(0o755));
+        write_binary(directory, &self.binary)?;
         write_file(&directory.join(UNIT_FILE), self.unit.as_bytes())?;
         write_file(&directory.join(SECRETS_FILE), secrets.as_bytes())?;
         let checksums = checksums(directory)?;
@@ -184,16 +196,27 @@ impl Kit {
             _ => KitError::Damaged(SECRETS_FILE),
         })?;
         let secrets: KitSecrets = serde_json::from_slice(&json).map_err(|_| KitError::Damaged(SECRETS_FILE))?;
-        let path = locate(directory, BINARY_FILE);
-        let (binary, unit) = (fs::read(&path).map_err(failed(&path))?, read_text(directory, UNIT_FILE)?);
-        if Digest::of(&binary) != secrets.binary {
-            return Err(KitError::Damaged(BINARY_FILE));
-        }
+        let (binary, unit) = (read_binary(directory, secrets.binary)?, read_text(directory, UNIT_FILE)?);
         if Digest::of(unit.as_bytes()) != secrets.unit {
             return Err(KitError::Damaged(UNIT_FILE));
         }
         Ok(Self { secrets, binary, unit })
     }
+}
+
+/// Adds an agent's binary to a kit or an export, and returns its SHA-256 checksum.
+pub fn write_binary(directory: &Path, binary: &[u8]) -> Result<String, KitError> {
+    write_file(&directory.join(BINARY_FILE), binary)?;
+    // FAT has no permissions. The manual describes how to run the binary from such a drive.
+    let _ = fs::set_permissions(directory.join(BINARY_FILE), fs::Permissions::from_mode(0o755));
+    Ok(hex::encode(&Sha256::digest(binary)))
+}
+
+/// Returns the agent's binary in a kit or an export, if it has this digest.
+pub fn read_binary(directory: &Path, digest: Digest) -> Result<Vec<u8>, KitError> {
+    let (path, mut binary) = (locate(directory, BINARY_FILE), Vec::new());
+    File::open(&path).and_then(|file| file.take(BINARY_BYTES_MAX).read_to_end(&mut binary)).map_err(failed(&path))?;
+    if Digest::of(&binary) == digest { Ok(binary) } else { Err(KitError::Damaged(BINARY_FILE)) }
 }
 
 /// Returns a text file without the carriage returns that a transfer in text mode adds.
@@ -270,6 +293,7 @@ mod tests {
             keys: KitKeys::generate().unwrap(),
             binary: Digest::of(b"binary"),
             unit: Digest::of(b"unit\n"),
+            registry: None,
         };
         Kit { secrets, binary: b"binary".to_vec(), unit: "unit\n".to_owned() }.write(path, &passphrase).unwrap();
         assert!(matches!(Kit::open(path, &Passphrase::from_random([2; 25])), Err(KitError::WrongPassphrase)));

@@ -11,6 +11,7 @@
 //! the summary, the returned key has signed. Only line endings may change on the way. The caller decides whether that
 //! key belongs to the cluster.
 
+pub mod problems;
 mod summary;
 
 use std::collections::BTreeMap;

@@ -8,7 +8,7 @@ use crate::{
     layout::Layout,
     manifest::{MANIFESTS_MAX, Manifest},
     name::ImageName,
-    registry::Registry,
+    source::ImageSource,
 };
 
 /// The endings of the tags in which Cosign stores signatures, attestations and SBOMs. The tag without an ending lists the
@@ -22,7 +22,7 @@ pub(crate) fn workload_tag(name: &ImageName) -> Option<&str> {
 
 /// A search for the referrers of one image.
 pub(crate) struct AttachmentSearch<'a> {
-    pub(crate) registry: &'a mut Registry,
+    pub(crate) source: ImageSource<'a>,
     pub(crate) layout: &'a Layout,
     pub(crate) image: &'a ImageName,
 }
@@ -56,37 +56,17 @@ impl AttachmentSearch<'_> {
     /// Returns the direct referrers of a manifest, each with the tag that it gets at the site.
     pub(crate) async fn find(&mut self, subject: &Digest) -> Result<Vec<(ImageName, Manifest)>, ImageError> {
         let image = self.image;
-        let (mut listed, mut found) = (self.registry.referrers(&image.repository, subject).await?, Vec::new());
+        let (mut listed, mut found) = (self.source.referrers(subject).await?, Vec::new());
         for suffix in ATTACHMENT_SUFFIXES {
-            let tag = format!("sha256-{}{suffix}", subject.hex());
+            let tag = Some(format!("sha256-{}{suffix}", subject.hex()));
+            let name = ImageName { tag, digest: None, ..image.clone() };
             let manifest = match listed.take() {
                 Some(index) => index,
-                None => match self.registry.find_manifest(&image.repository, &tag).await? {
-                    Some(_) => Box::pin(load_manifest(self.registry, self.layout, &image.repository, &tag)).await?,
-                    None => continue,
-                },
+                None if self.source.has(&name).await? => Box::pin(self.source.manifest(&name, self.layout)).await?,
+                None => continue,
             };
-            found.push((ImageName { tag: Some(tag), digest: None, ..image.clone() }, manifest));
+            found.push((name, manifest));
         }
         Ok(found)
     }
-}
-
-/// Returns a manifest from the layout, or else pulls it and stores it there, so that a repeated export pulls it no more.
-pub(crate) async fn load_manifest(
-    registry: &mut Registry,
-    layout: &Layout,
-    repository: &str,
-    reference: &str,
-) -> Result<Manifest, ImageError> {
-    let digest = match reference.parse::<Digest>() {
-        Ok(digest) => Some(digest),
-        // The pull repeats any error, with the registry's message.
-        Err(_) => registry.find_manifest(repository, reference).await.ok().flatten().flatten(),
-    };
-    if let Some(stored) = digest.and_then(|digest| layout.read_manifest(&digest).ok()) {
-        return Ok(stored);
-    }
-    let manifest = registry.manifest(repository, reference).await?;
-    layout.write_manifest(&manifest).map(|()| manifest)
 }

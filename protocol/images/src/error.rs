@@ -58,6 +58,12 @@ pub enum ImageError {
     Manifest { digest: String, reason: String },
     #[error("none of the image's platforms ({available}) is selected. Change --platform")]
     NoPlatform { available: String },
+    #[error(
+        "cannot use the image archive {}: {reason}. Pass an OCI layout with full image names, as a directory or an \
+         uncompressed tar file, and select the platforms that it contains with --platform",
+        path.display()
+    )]
+    Archive { path: PathBuf, reason: String },
     #[error("image {name}: {cause}")]
     Image { name: String, cause: Box<Self> },
 }

@@ -11,6 +11,7 @@
 //!
 //! Layers are streamed, so memory use does not depend on their size.
 
+mod archive;
 mod attachments;
 mod credentials;
 mod delivery;
@@ -24,6 +25,7 @@ mod name;
 mod packer;
 mod registry;
 mod server;
+mod source;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -35,11 +37,11 @@ pub use self::{
     error::ImageError,
     inventory::Inventory,
     manifest::Platform,
-    mirror::{SiteRegistry, origins_of},
+    mirror::{SiteRegistry, built_in_settings, origins_of, serves_default_mirror},
     packer::{PackSummary, Packer},
     registry::RegistryOptions,
     server::RegistryListener,
-    store::{Blob, CarriedImages, ExportNumber, ImageStore, LastImport, Removal},
+    store::{Blob, CarriedImages, DiskSpace, ExportNumber, ImageStore, LastImport, Removal},
 };
 
 /// The directory of the OCI layout inside an export.

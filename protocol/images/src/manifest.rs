@@ -83,7 +83,7 @@ pub(crate) struct Descriptor {
     #[serde(default)]
     urls: Option<Vec<String>>,
     #[serde(default)]
-    annotations: Value,
+    pub(crate) annotations: Value,
 }
 
 impl Descriptor {

@@ -2,7 +2,7 @@
 //!
 //! Images are stored below the name of their original registry, so images of different registries cannot collide.
 
-use std::{collections::BTreeSet, str::FromStr};
+use std::{collections::BTreeSet, net::SocketAddr, str::FromStr};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use windlass_outgoing::Url;
@@ -15,10 +15,55 @@ use crate::{
 
 /// The user name in the credential of a built-in registry.
 const USER: &str = "node";
+/// The directories with the registry settings of containerd, and of the containerd in k3s and RKE2.
+const SETTINGS_DIRECTORIES: [&str; 2] =
+    ["/etc/containerd/certs.d", "k3s and RKE2, instead: /var/lib/rancher/{k3s,rke2}/agent/etc/containerd/certs.d"];
+/// The file that containerd uses for every registry without a file of its own.
+const DEFAULT_MIRROR_FILE: &str = "_default/hosts.toml";
 
 /// Returns the value of the `Authorization` header for a password.
 pub(crate) fn authorization(password: &str) -> String {
     format!("Basic {}", STANDARD.encode(format!("{USER}:{password}")))
+}
+
+/// Returns the instructions that make nodes pull the images of every origin from a built-in registry.
+///
+/// The password is in a header, because containerd replaces any other credential with a Pod's pull secret.
+#[must_use]
+pub fn built_in_settings(address: SocketAddr, has_tls: bool, password: &str) -> String {
+    let (host, note) = if address.ip().is_unspecified() {
+        (format!("AGENT-HOST:{}", address.port()), "Replace AGENT-HOST with the address of the agent's host. ")
+    } else if address.ip().is_loopback() {
+        (address.to_string(), "Only a node on the agent's host can reach this address. ")
+    } else {
+        (address.to_string(), "")
+    };
+    let (scheme, trust) =
+        if has_tls { ("https", "Each node must trust the CA of the registry's certificate. ") } else { ("http", "") };
+    let (table, header) = (format!("host.\"{scheme}://{host}\""), authorization(password));
+    let files = SETTINGS_DIRECTORIES.map(|directory| {
+        format!(
+            "# {directory}/{DEFAULT_MIRROR_FILE}\n[{table}]\n  capabilities = [\"pull\", \"resolve\"]\n  \
+             [{table}.header]\n    authorization = \"{header}\"\n"
+        )
+    });
+    format!(
+        "{note}{trust}Each node needs one of these files, readable only by root. Remove the node's mirror settings for \
+         single registries, because they take precedence.\n\n{}",
+        files.join("\n")
+    )
+}
+
+/// Returns whether an agent's binary supports [`built_in_settings`]. It may be for another architecture, so it cannot be run.
+#[must_use]
+pub fn serves_default_mirror(binary: &[u8]) -> bool {
+    let name = DEFAULT_MIRROR_FILE.trim_start_matches('_').as_bytes();
+    binary.split(|byte| *byte == b'_').any(|rest| rest.starts_with(name))
+}
+
+/// Returns the path below which a site stores the images of an original registry.
+pub(crate) fn origin_path(registry: &str) -> String {
+    registry.to_ascii_lowercase().replace(':', "_")
 }
 
 /// Returns the original registries of these images.
@@ -33,7 +78,7 @@ pub struct SiteRegistry {
     pub(crate) is_plain: bool,
     pub(crate) host: String,
     /// The path below which all images are stored. It is empty or ends with a slash.
-    prefix: String,
+    pub(crate) prefix: String,
 }
 
 impl FromStr for SiteRegistry {
@@ -61,12 +106,6 @@ impl FromStr for SiteRegistry {
 }
 
 impl SiteRegistry {
-    /// Returns an agent's built-in registry, which nodes reach at `HOST:PORT`.
-    #[must_use]
-    pub const fn built_in(host: String, has_tls: bool) -> Self {
-        Self { is_plain: !has_tls, host, prefix: String::new() }
-    }
-
     /// Returns a client for the registry.
     pub(crate) fn connect(&self, mut options: RegistryOptions) -> Result<Registry, ImageError> {
         options.plain_http.extend(self.is_plain.then(|| self.host.clone()));
@@ -102,7 +141,7 @@ impl SiteRegistry {
     }
 
     fn namespace(&self, registry: &str) -> String {
-        format!("{}{}", self.prefix, registry.to_ascii_lowercase().replace(':', "_"))
+        format!("{}{}", self.prefix, origin_path(registry))
     }
 
     pub(crate) fn repository(&self, name: &ImageName) -> String {
@@ -112,30 +151,16 @@ impl SiteRegistry {
     /// Returns the files that make containerd and k3s pull the images from this registry.
     #[must_use]
     pub fn mirror_settings(&self, pins: &Pins) -> String {
-        self.node_settings(&origins_of(pins), None)
-    }
-
-    /// Returns the mirror settings for these original registries, with the password of a built-in registry.
-    #[must_use]
-    pub fn node_settings(&self, registries: &BTreeSet<String>, password: Option<&str>) -> String {
         let origin = format!("{}://{}", if self.is_plain { "http" } else { "https" }, self.host);
         let mut containerd = String::new();
         let mut k3s = "# k3s and RKE2, instead: /etc/rancher/{k3s,rke2}/registries.yaml\nmirrors:\n".to_owned();
-        for registry in registries {
+        for registry in &origins_of(pins) {
             let endpoint = format!("{origin}/v2/{}", self.namespace(registry));
             containerd += &format!(
                 "# /etc/containerd/certs.d/{registry}/hosts.toml\n[host.\"{endpoint}\"]\n  \
-                 capabilities = [\"pull\", \"resolve\"]\n  override_path = true\n"
+                 capabilities = [\"pull\", \"resolve\"]\n  override_path = true\n\n"
             );
-            if let Some(value) = password.map(authorization) {
-                containerd += &format!("  [host.\"{endpoint}\".header]\n    authorization = \"{value}\"\n");
-            }
-            containerd += "\n";
             k3s += &format!("  \"{registry}\":\n    endpoint: [\"{endpoint}\"]\n");
-        }
-        if let Some(password) = password {
-            let host = &self.host;
-            k3s += &format!("configs:\n  \"{host}\":\n    auth: {{username: {USER}, password: \"{password}\"}}\n");
         }
         containerd + &k3s
     }

@@ -63,7 +63,7 @@ impl fmt::Display for ImageName {
     }
 }
 
-fn is_host(text: &str) -> bool {
+pub(crate) fn is_host(text: &str) -> bool {
     let (host, port) = text.split_once(':').unwrap_or((text, "0"));
     let is_label = |label: &str| !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
     host.split('.').all(is_label) && port.chars().all(|c| c.is_ascii_digit()) && port.parse::<u16>().is_ok()

@@ -8,26 +8,23 @@ use std::{
     path::Path,
 };
 
-use windlass_outgoing::Client;
-
 use crate::{
-    ImageError, LAYOUT_DIRECTORY, Pins, Platform, RegistryOptions,
-    attachments::{AttachmentSearch, load_manifest},
+    ImageError, LAYOUT_DIRECTORY, Pins, Platform, RegistryOptions, SiteRegistry,
+    archive::ImageArchive,
+    attachments::AttachmentSearch,
     digest::Digest,
     layout::Layout,
     manifest::{Descriptor, Manifest, Traversal},
-    name::ImageName,
-    registry::Registry,
+    name::{ImageName, is_host},
+    source::{ImageSource, ImageSources},
 };
 
 /// A writer of the images of one export. It blocks its thread while it uses the disk.
 #[derive(Debug)]
 pub struct Packer {
     layout: Layout,
-    client: Client,
-    options: RegistryOptions,
+    sources: ImageSources,
     platforms: Vec<Platform>,
-    registries: BTreeMap<String, Registry>,
     /// The pinned manifest of each full name.
     roots: BTreeMap<String, Manifest>,
     /// The blobs of each pinned manifest and its children.
@@ -59,10 +56,8 @@ impl Packer {
     pub fn new(directory: &Path, options: RegistryOptions, platforms: Vec<Platform>) -> Result<Self, ImageError> {
         Ok(Self {
             layout: Layout::new(directory.join(LAYOUT_DIRECTORY)),
-            client: options.client()?,
-            options,
+            sources: ImageSources::new(options)?,
             platforms,
-            registries: BTreeMap::new(),
             roots: BTreeMap::new(),
             blobs: BTreeMap::new(),
             packed: BTreeSet::new(),
@@ -72,18 +67,53 @@ impl Packer {
         })
     }
 
+    /// Takes the images that an OCI layout contains from there. The first archive with an image is used.
+    ///
+    /// # Errors
+    /// Fails if `path` is neither the directory nor the tar file of a layout.
+    pub fn add_archive(&mut self, path: &Path) -> Result<(), ImageError> {
+        ImageArchive::open(path).map(|archive| self.sources.archives.push(archive))
+    }
+
+    /// Pulls the images of one registry from a mirror, given as `REGISTRY=URL`.
+    ///
+    /// # Errors
+    /// Fails if the rule is invalid, or if the registry already has a mirror.
+    pub fn add_mirror(&mut self, rule: &str) -> Result<(), ImageError> {
+        let parts = rule.split_once('=').filter(|(it, _)| is_host(it) && !self.sources.mirrors.contains_key(*it));
+        let (origin, mirror) = parts.ok_or_else(|| ImageError::Invalid {
+            subject: "image mirror",
+            // The part before an at sign is a password.
+            value: rule.rsplit('@').next().unwrap_or_default().to_owned(),
+            expected: "one REGISTRY=URL for each registry, such as docker.io=harbor.example/hub",
+        })?;
+        self.sources.mirrors.insert(origin.to_owned(), mirror.parse()?);
+        Ok(())
+    }
+
+    /// Returns the archive or the mirror that an image is taken from, if any.
+    pub fn source_of(&mut self, name: &str) -> Option<String> {
+        let image = name.parse().ok()?;
+        match self.sources.select(&image).ok()? {
+            ImageSource::Archive(archive) => Some(archive.path.display().to_string()),
+            ImageSource::Registry(..) => self.sources.mirrors.get(&image.registry).map(SiteRegistry::address),
+        }
+    }
+
     /// Packs an image and its referrers for a site, except for the layers in `confirmed`, and adds them to the site's `pins`.
     ///
     /// # Errors
     /// Fails if the name is invalid, or if the image cannot be pulled or written.
     pub async fn pack(&mut self, name: &str, confirmed: &BTreeSet<String>, pins: &mut Pins) -> Result<(), ImageError> {
         let image: ImageName = name.parse()?;
-        let digest = Box::pin(self.pack_image(&image, confirmed)).await.map_err(|error| error.in_image(name))?;
+        let digest =
+            Box::pin(self.pack_image(&image, &image, confirmed)).await.map_err(|error| error.in_image(name))?;
         pins.insert(image.to_string(), digest.to_string());
         for attachment in self.attachments.get(&image.to_string()).cloned().unwrap_or_default() {
             let name = attachment.to_string();
-            let digest =
-                Box::pin(self.pack_image(&attachment, confirmed)).await.map_err(|error| error.in_image(&name))?;
+            let digest = Box::pin(self.pack_image(&attachment, &image, confirmed))
+                .await
+                .map_err(|error| error.in_image(&name))?;
             pins.insert(name, digest.to_string());
         }
         Ok(())
@@ -99,14 +129,14 @@ impl Packer {
         if let Some(root) = self.roots.get(&image.to_string()) {
             return Ok(root.clone());
         }
-        let registry = connect(&mut self.registries, &self.client, &self.options, image)?;
-        let whole = Box::pin(load_manifest(registry, &self.layout, &image.repository, &image.reference())).await?;
-        Box::pin(check_platform(registry, &image.repository, &whole, &self.platforms)).await?;
+        let mut source = self.sources.select(image)?;
+        let whole = Box::pin(source.manifest(image, &self.layout)).await?;
+        Box::pin(check_platform(&mut source, &whole, &self.platforms)).await?;
         let original = whole.digest.clone();
         // An index that a workload names by digest cannot be changed, but must have one of the platforms too.
         let selected = whole.clone().select(&self.platforms)?;
         let root = if image.digest.is_some() { whole } else { selected };
-        let (mut search, mut found) = (AttachmentSearch { registry, layout: &self.layout, image }, Vec::new());
+        let (mut search, mut found) = (AttachmentSearch { source, layout: &self.layout, image }, Vec::new());
         let is_reduced = root.digest != original;
         if is_reduced && !Box::pin(search.find(&original)).await.is_ok_and(|dropped| dropped.is_empty()) {
             self.warnings.push(format!(
@@ -119,7 +149,9 @@ impl Packer {
         if let Err(error) = Box::pin(search.find_all(subjects, &mut found)).await {
             self.warnings.push(format!("some signatures and attestations of {image} are not exported: {error}"));
         }
-        if std::mem::take(&mut search.registry.has_denied_referrers) {
+        if let ImageSource::Registry(registry, _) = search.source
+            && std::mem::take(&mut registry.has_denied_referrers)
+        {
             self.warnings.push(format!(
                 "the registry denies access to the referrers of {image}, so only signatures and attestations that have \
                  tags are exported; check the permissions of your `docker login`"
@@ -131,17 +163,22 @@ impl Packer {
         Ok(root)
     }
 
-    async fn pack_image(&mut self, image: &ImageName, confirmed: &BTreeSet<String>) -> Result<Digest, ImageError> {
+    /// Packs `image`, which is `subject` or one of its referrers.
+    async fn pack_image(
+        &mut self,
+        image: &ImageName,
+        subject: &ImageName,
+        confirmed: &BTreeSet<String>,
+    ) -> Result<Digest, ImageError> {
         let root = Box::pin(self.resolve(image)).await?;
-        let registry = connect(&mut self.registries, &self.client, &self.options, image)?;
+        let mut source = self.sources.select(subject)?;
         let blobs = match self.blobs.entry(root.digest.clone()) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
                 let mut traversal = Traversal::new(root.clone());
                 while let Some(digest) = traversal.next_digest() {
-                    let reference = digest.to_string();
-                    traversal
-                        .add(Box::pin(load_manifest(registry, &self.layout, &image.repository, &reference)).await?)?;
+                    let child = ImageName { digest: Some(digest), ..image.clone() };
+                    traversal.add(Box::pin(source.manifest(&child, &self.layout)).await?)?;
                 }
                 let manifests = traversal.finish();
                 manifests.iter().try_for_each(|manifest| self.layout.write_manifest(manifest))?;
@@ -153,7 +190,7 @@ impl Packer {
         for blob in blobs.iter().filter(|blob| !confirmed.contains(&blob.digest.to_string())) {
             // An interrupted export has left its complete layers in the directory.
             if !self.packed.contains(&blob.digest) && !self.layout.verify(blob).unwrap_or(false) {
-                registry.download(&image.repository, blob, &self.layout).await?;
+                source.copy(blob, &self.layout).await?;
             }
             self.packed.insert(blob.digest.clone());
         }
@@ -180,28 +217,15 @@ impl Packer {
     }
 }
 
-fn connect<'a>(
-    registries: &'a mut BTreeMap<String, Registry>,
-    client: &Client,
-    options: &RegistryOptions,
-    image: &ImageName,
-) -> Result<&'a mut Registry, ImageError> {
-    Ok(match registries.entry(image.registry.clone()) {
-        Entry::Occupied(entry) => entry.into_mut(),
-        Entry::Vacant(entry) => entry.insert(Registry::new(client.clone(), &image.registry, options)?),
-    })
-}
-
 /// Checks that an image without an index is built for one of `platforms`. Its configuration names its platform.
 async fn check_platform(
-    registry: &mut Registry,
-    repository: &str,
+    source: &mut ImageSource<'_>,
     image: &Manifest,
     platforms: &[Platform],
 ) -> Result<(), ImageError> {
     let Some(config) = image.blobs.first().filter(|_| !platforms.is_empty()) else { return Ok(()) };
     // The configuration of another artifact, such as the content of an image volume, names no platform.
-    match serde_json::from_slice::<Platform>(&registry.small_blob(repository, &config.digest).await?) {
+    match serde_json::from_slice::<Platform>(&source.small_blob(&config.digest).await?) {
         Ok(offered) if offered.is_known() && !platforms.iter().any(|wanted| wanted.selects(&offered)) => {
             Err(ImageError::NoPlatform { available: offered.to_string() })
         }

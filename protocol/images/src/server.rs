@@ -22,12 +22,18 @@ use tokio::{
     task::JoinSet,
     time::timeout,
 };
+use windlass_outgoing::Url;
 use windlass_transport::{
     https::SingleCertificate,
     sockets::{accept_tcp, tcp_listener},
 };
 
-use crate::{ImageStore, digest::Digest, layout::CHUNK_BYTES, mirror::authorization};
+use crate::{
+    ImageStore,
+    digest::Digest,
+    layout::CHUNK_BYTES,
+    mirror::{authorization, origin_path},
+};
 
 /// The maximum number of open connections. Further clients wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 128;
@@ -137,7 +143,8 @@ impl Endpoint {
         let parts: Vec<&str> = path.strip_prefix("/v2/").unwrap_or_default().rsplitn(3, '/').collect();
         match parts.as_slice() {
             [reference, "manifests", repository] => {
-                self.manifest(response, (*repository).to_owned(), (*reference).to_owned()).await
+                self.manifest(response, stored_repositories(repository, request.uri.query()), (*reference).to_owned())
+                    .await
             }
             [digest, "blobs", _] => match self.open_blob(digest, &request.headers).await {
                 Ok(Some(blob)) => blob.respond(response),
@@ -149,9 +156,16 @@ impl Endpoint {
         }
     }
 
-    async fn manifest(&self, response: Builder, repository: String, reference: String) -> http::Result<Response<Body>> {
+    async fn manifest(
+        &self,
+        response: Builder,
+        repositories: Vec<String>,
+        reference: String,
+    ) -> http::Result<Response<Body>> {
         let store = self.store.clone();
-        match tokio::task::spawn_blocking(move || store.manifest(&repository, &reference)).await {
+        let find =
+            move || repositories.iter().find_map(|name| store.manifest(name, &reference).transpose()).transpose();
+        match tokio::task::spawn_blocking(find).await {
             Ok(Ok(Some(manifest))) => response
                 .header(header::CONTENT_TYPE, manifest.media_type)
                 .header(header::CONTENT_LENGTH, manifest.bytes.len())
@@ -176,6 +190,17 @@ impl Endpoint {
         file.seek(io::SeekFrom::Start(range.map_or(0, |(first, _)| first))).await?;
         Ok(Some(OpenBlob { digest, file, size, range }))
     }
+}
+
+/// Returns the repositories of the store that a request can mean. containerd names the original registry in the parameter
+/// `ns`. A node with settings for single registries also puts it in the path.
+fn stored_repositories(requested: &str, query: Option<&str>) -> Vec<String> {
+    let url = Url::parse(&format!("http://registry/?{}", query.unwrap_or_default()));
+    let origin = url.iter().flat_map(Url::query_pairs).find(|(key, _)| key == "ns");
+    let prefix = origin.map(|(_, origin)| origin_path(&origin) + "/").unwrap_or_default();
+    let mut repositories = vec![format!("{prefix}{requested}")];
+    repositories.extend(requested.starts_with(&prefix).then(|| requested.to_owned()));
+    repositories
 }
 
 /// A blob whose file is positioned at the first requested byte.

@@ -25,11 +25,12 @@ use serde::{Deserialize, Serialize};
 
 pub use self::retention::{ExportNumber, LastImport, Removal};
 use crate::{
-    ImageError, LAYOUT_DIRECTORY, Pins, SiteRegistry,
+    ImageError, LAYOUT_DIRECTORY, Pins,
     attachments::workload_tag,
     digest::Digest,
     layout::{Layout, is_intact, replace_file},
     manifest::{Manifest, Traversal},
+    mirror::origin_path,
     name::ImageName,
 };
 
@@ -64,6 +65,13 @@ struct Catalog {
     is_incomplete: bool,
 }
 
+/// The available and the total size of a file system in bytes, as the kubelet measures them.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct DiskSpace {
+    pub free: u64,
+    pub total: u64,
+}
+
 /// The directory with an agent's images.
 #[derive(Clone, Debug)]
 pub struct ImageStore {
@@ -84,7 +92,7 @@ pub struct CarriedImages {
 fn tag_key(name: &ImageName) -> Option<String> {
     // A runtime ignores the tag of a name that has a digest.
     let tag = name.tag.as_ref().filter(|_| name.digest.is_none())?;
-    Some(format!("{}:{tag}", SiteRegistry::built_in(String::new(), false).repository(name)))
+    Some(format!("{}/{}:{tag}", origin_path(&name.registry), name.repository))
 }
 
 fn manifests_of(layout: &Layout, root: &Digest) -> Result<Vec<Manifest>, ImageError> {
@@ -229,14 +237,23 @@ impl ImageStore {
         Ok(moved)
     }
 
+    /// Returns the space on the store's disk.
+    ///
+    /// # Errors
+    /// Fails if the file system cannot be queried.
+    pub fn space(&self) -> Result<DiskSpace, ImageError> {
+        let existing = self.root.ancestors().find(|path| path.exists()).unwrap_or_else(|| Path::new("."));
+        let disk = rustix::fs::statvfs(existing).map_err(io::Error::from).map_err(ImageError::file(existing))?;
+        let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+        Ok(DiskSpace { free, total })
+    }
+
     /// Checks that the disk has room for `bytes` of new blobs.
     ///
     /// # Errors
     /// Fails if it has not.
     pub fn check_space(&self, bytes: u64) -> Result<(), ImageError> {
-        let existing = self.root.ancestors().find(|path| path.exists()).unwrap_or_else(|| Path::new("."));
-        let disk = rustix::fs::statvfs(existing).map_err(io::Error::from).map_err(ImageError::file(existing))?;
-        let (free, needed) = (disk.f_bavail.saturating_mul(disk.f_frsize), bytes.saturating_add(RESERVE_BYTES));
+        let (free, needed) = (self.space()?.free, bytes.saturating_add(RESERVE_BYTES));
         if bytes > 0 && free < needed {
             return Err(ImageError::NoSpace { path: self.root.clone(), needed, free });
         }

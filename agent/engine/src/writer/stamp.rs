@@ -5,6 +5,9 @@
 //! also records a [`CheckpointStamp`].
 //!
 //! Invariant: a checkpoint is current only if it continues the recorded one, or has the same complete content.
+//!
+//! The content's digest covers only the rules that the agent's version knows, so an upgrade can change it. A connected agent
+//! then fetches its desired state again. An air-gapped one cannot, and relies on the lineage and the revision.
 
 use windlass_model::ids::Digest;
 
@@ -30,6 +33,18 @@ pub struct CheckpointVersion {
 }
 
 impl Writer {
+    /// Sets whether the agent is air-gapped.
+    pub const fn set_air_gapped(&mut self, is_air_gapped: bool) {
+        self.is_air_gapped = is_air_gapped;
+    }
+
+    /// Returns the checkpoint's stamp. An air-gapped agent keeps the one that another version has recorded for the same
+    /// revision, so that this version can also return after a failed upgrade.
+    fn own_stamp(&self) -> CheckpointStamp {
+        let is_same = |it: &CheckpointStamp| (it.lineage, it.revision) == (self.stamp.lineage, self.stamp.revision);
+        self.recorded_stamp.filter(|recorded| self.is_air_gapped && is_same(recorded)).unwrap_or(self.stamp)
+    }
+
     /// Records the checkpoint's stamp. Call this at the start, and after each stored change before the executor
     /// receives it.
     pub const fn handle_stamp(&mut self, stamp: CheckpointStamp) {
@@ -60,16 +75,33 @@ impl Writer {
         let is_usable = self.continuous_to.is_some() && !self.must_discard && self.position >= self.recorded;
         // A holder has checked its checkpoint when it acquired the Lease, and has received every change since.
         let is_current = is_usable && (self.is_lease_holder() || !self.has_missed_work());
-        if is_current { Some(self.stamp) } else { self.recorded_stamp }
+        if is_current { Some(self.own_stamp()) } else { self.recorded_stamp }
     }
 
     fn includes_recorded_stamp(&self) -> bool {
-        let own = self.stamp;
+        let own = self.own_stamp();
         let Some(recorded) = self.recorded_stamp else {
             // The last holder, if any, predates stamps. It may have completed a download that this checkpoint has not.
             return own.content.is_some() || own.revision == 0 || self.recorded == Position::default();
         };
         let is_continuation = own == recorded || (own.lineage == recorded.lineage && own.revision > recorded.revision);
         is_continuation || (own.content.is_some() && own.content == recorded.content && self.position == self.recorded)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_upgrade_that_reads_more_rules_keeps_an_air_gapped_checkpoint() {
+        let recorded = CheckpointStamp { lineage: 7, revision: 3, content: Some(Digest::of(b"known before")) };
+        for (is_air_gapped, revision, is_kept) in [(true, 3, true), (true, 2, false), (false, 3, false)] {
+            let mut writer = Writer::new(Some("upgraded".to_owned()), Some(Position::default()));
+            writer.set_air_gapped(is_air_gapped);
+            writer.handle_stamp(CheckpointStamp { revision, content: Some(Digest::of(b"known now")), ..recorded });
+            writer.recorded_stamp = Some(recorded);
+            assert_eq!((writer.has_missed_work(), writer.stamp_to_record()), (!is_kept, Some(recorded)));
+        }
     }
 }

@@ -70,7 +70,7 @@ pub async fn connect(cluster: &ClusterConfig, limits: &Limits) -> Result<Kuberne
     Ok(KubernetesCluster::new(client, limits))
 }
 
-async fn from_file(path: Option<&PathBuf>, context: Option<String>) -> Result<KubeConfig, ConnectError> {
+pub(super) async fn from_file(path: Option<&PathBuf>, context: Option<String>) -> Result<KubeConfig, ConnectError> {
     let shown = path.map_or_else(|| "from $KUBECONFIG or ~/.kube/config".to_owned(), |path| path.display().to_string());
     let failed = |error: KubeconfigError| ConnectError::Kubeconfig { path: shown.clone(), reason: describe(&error) };
     let options = KubeConfigOptions { context, ..KubeConfigOptions::default() };

@@ -43,8 +43,8 @@ impl Drop for TemporaryData {
 
 pub(super) async fn run(args: InstallArgs, (kit, index): (Kit, String), host: &Host) -> Result<String> {
     let mut steps = Vec::new();
-    let is_changed = host.write_files(&kit, true, &mut steps)?;
-    steps.push(host.describe_start(is_changed).await?);
+    let is_changed = Box::pin(host.write_files(&kit, true, &mut steps)).await?;
+    steps.push(host.service.describe_start(&host.config, is_changed).await?);
     let cluster = ClusterConfig::Kubeconfig { path: Some(args.kubeconfig), context: args.context };
     let mut config = Config { cluster, ..host.config.clone() };
     let is_temporary = !config.data.join(DATABASE).exists();

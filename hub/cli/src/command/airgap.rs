@@ -5,6 +5,7 @@ mod images;
 mod import;
 mod kit;
 mod status;
+mod warnings;
 
 use anyhow::Result;
 use clap::Subcommand;

@@ -73,6 +73,9 @@ pub struct SiteIndex {
     /// The hubs' history of the site's desired state. Older hubs send none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<History>,
+    /// The digest of the agent's binary that the export carries for an upgrade.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agent_binary: Option<Digest>,
 }
 
 /// The root certificates that a site trusts.

@@ -61,6 +61,12 @@ impl Export {
         self.contents.sites.keys().map(String::as_str)
     }
 
+    /// Returns the digest of the key, or the ID of the kit, for which a Cluster was exported.
+    #[must_use]
+    pub fn key_of(&self, cluster: &str) -> Option<Digest> {
+        self.contents.sites.get(cluster).copied()
+    }
+
     /// Returns the text of the index for the agent whose public key has this digest, and whose Cluster has this name if
     /// it is known.
     pub fn index_for(&self, agent_key: &Digest, name: Option<&str>) -> Result<String, Refusal> {

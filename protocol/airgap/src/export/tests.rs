@@ -74,6 +74,7 @@ impl Hub {
             omitted: BTreeSet::new(),
             images: BTreeMap::new(),
             history: None,
+            agent_binary: None,
         }
     }
 

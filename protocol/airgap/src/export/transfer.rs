@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use windlass_model::ids::Generation;
+use windlass_model::ids::{Digest, Generation};
 
 use super::INDEX_BYTES_MAX;
 
@@ -51,6 +51,9 @@ pub struct ExportRequest {
     /// Whether the user vouches for the site's pending kit. A reverted hub has no trace of a later revocation.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub to_kit: bool,
+    /// The digest of the agent's binary that the CLI has added to the export.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub agent_binary: Option<Digest>,
 }
 
 /// One item in the response to an [`ExportRequest`].

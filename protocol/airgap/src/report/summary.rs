@@ -4,7 +4,7 @@ use windlass_formats::{json, time::Millis};
 use windlass_model::{ids::Digest, status::OperationPhase};
 use windlass_protocol::{message::Receipt, site_status::SiteStatus};
 
-use super::SiteReport;
+use super::{SiteReport, problems};
 
 /// The number of the newest actions that the summary shows.
 const SHOWN_ACTIONS_MAX: usize = 5;
@@ -34,6 +34,7 @@ impl SiteReport {
         if json::at(&self.facts, &[windlass_model::site::LOCAL_HOLD]).is_some() {
             lines.push("Updates are on hold at the site.".to_owned());
         }
+        lines.extend(problems::of_facts(&self.facts, self.created_at).iter().map(|it| format!("Warning: {it}")));
         lines.extend(self.applications.iter().filter_map(describe));
         let latest = self.actions.iter().skip(self.actions.len().saturating_sub(SHOWN_ACTIONS_MAX));
         lines.extend(latest.map(|action| format!("Action at the site: {} {}", action.kind.verb(), action.detail())));

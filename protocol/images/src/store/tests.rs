@@ -149,6 +149,15 @@ async fn images_are_served_read_only_and_only_with_the_credential() {
     let base = format!("http://{}/v2/ghcr.io/acme/web", listener.address());
     tokio::spawn(async move { listener.serve(store, "secret", None).await });
     let client = reqwest::Client::builder().no_proxy().build().unwrap();
+    for (repository, origin, status) in [
+        ("acme/web", "ghcr%2Eio", 200),
+        ("acme/web", "quay.io", 404),
+        ("ghcr.io/acme/web", "ghcr.io", 200),
+        ("ghcr.io/acme/web", "quay.io", 404),
+    ] {
+        let url = format!("{}/manifests/0?ns={origin}", base.replace("ghcr.io/acme/web", repository));
+        assert_eq!(client.get(&url).basic_auth("node", Some("secret")).send().await.unwrap().status(), status, "{url}");
+    }
     let layer = format!("blobs/{}", blob(b"top 0").digest());
     for (method, path, password, status, body) in [
         ("GET", "manifests/0", "secret", 200, Some(manifest(0))),

@@ -45,7 +45,7 @@ fn digest(descriptor: &Value) -> Digest {
 }
 
 async fn serve(State(content): State<Arc<Content>>, request: Request) -> Response {
-    let key = request.uri().to_string().replace("/v2/web/", "");
+    let key = request.uri().to_string().replace("/v2/proxy/team/", "/v2/").replace("/v2/web/", "");
     let Some(body) = content.0.get(&key).cloned() else { return StatusCode::NOT_FOUND.into_response() };
     if body.is_empty() {
         return StatusCode::FORBIDDEN.into_response();
@@ -146,4 +146,50 @@ async fn upper_case_names_are_read_and_converted_line_endings_are_named() {
     fs::write(&path, fs::read_to_string(&path).unwrap().replace('\n', "\r\n")).unwrap();
     let result = layout.read_manifest(&root);
     assert!(matches!(result, Err(ImageError::LineEndings { .. })), "{result:?}");
+}
+
+/// Packs an image from an archive.
+async fn repack(archive: &Path, name: &str) -> Result<(TempDir, Pins), ImageError> {
+    let (export, mut pins) = (tempfile::tempdir().unwrap(), Pins::new());
+    let mut packer = Packer::new(export.path(), RegistryOptions::default(), Vec::new())?;
+    packer.add_archive(archive)?;
+    assert_eq!(packer.source_of(name), Some(archive.display().to_string()));
+    Box::pin(packer.pack(name, &BTreeSet::new(), &mut pins)).await.map(|()| (export, pins))
+}
+
+#[tokio::test]
+async fn an_image_keeps_its_name_and_referrers_through_a_mirror_and_an_archive() {
+    let ((content, configs), name) = (signed_image(), "origin.invalid/web:1");
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let rule = format!("origin.invalid=http://{}/proxy/team", listener.local_addr().unwrap());
+    tokio::spawn(
+        async move { axum::serve(listener, Router::new().fallback(serve).with_state(content)).await.unwrap() },
+    );
+    let (first, mut pins) = (tempfile::tempdir().unwrap(), Pins::new());
+    let mut packer = Packer::new(first.path(), RegistryOptions::default(), Vec::new()).unwrap();
+    packer.add_mirror(&rule).unwrap();
+    assert!(packer.add_mirror(&rule).is_err() && packer.add_mirror("mirror.invalid").is_err());
+    Box::pin(packer.pack(name, &BTreeSet::new(), &mut pins)).await.unwrap();
+    packer.finish().unwrap();
+    assert!(pins.contains_key(name));
+
+    let (layout, file) = (first.path().join(LAYOUT_DIRECTORY), first.path().join("images.tar"));
+    let mut builder = tar::Builder::new(fs::File::create(&file).unwrap());
+    builder.append_dir_all(".", &layout).and_then(|()| builder.finish()).unwrap();
+    for archive in [&layout, &file] {
+        let (second, repeated) = repack(archive, name).await.unwrap();
+        assert_eq!((configs.map(|config| has(second.path(), config)), &repeated), ([true; 7], &pins));
+    }
+    fs::write(layout.join("blobs/sha256").join(Digest::of(b"amd64").hex()), "wrong").unwrap();
+    assert!(repack(&layout, name).await.unwrap_err().to_string().contains("is damaged"));
+}
+
+proptest::proptest! {
+    #![proptest_config(proptest::test_runner::Config { cases: 32, rng_seed: proptest::test_runner::RngSeed::Fixed(7), ..Default::default() })]
+    #[test]
+    fn a_file_that_is_no_archive_is_refused(content in proptest::collection::vec(0..=u8::MAX, 0..2_000)) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, content).unwrap();
+        assert!(matches!(crate::archive::ImageArchive::open(file.path()), Err(ImageError::Archive { .. })));
+    }
 }

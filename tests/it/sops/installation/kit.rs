@@ -31,6 +31,7 @@ async fn install(centre: &Centre, plane: &ControlPlane, host: &str) -> Result<(P
     ensure!(fs::read_dir(plant.folder.path())?.next().is_none(), "the dry run has left files");
     let printed = output(command(&[])).await?;
     ensure!(printed.contains("No service was installed or started"), "{printed}");
+    ensure!(printed.contains("Created the ServiceAccount"), "{printed}");
     Ok((plant, field(&printed, "Agent key:")?.to_owned()))
 }
 

@@ -8,17 +8,22 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use clap::{ArgGroup, Args};
 use http_body_util::BodyExt as _;
-use windlass_airgap::export::{
-    ExportPreview, ExportRequest, ExportWriter, Frame, FrameDecoder, PART_BYTES_MAX, SiteIndex, WriteError,
+use windlass_airgap::{
+    export::{ExportPreview, ExportRequest, ExportWriter, Frame, FrameDecoder, PART_BYTES_MAX, SiteIndex, WriteError},
+    kit::write_binary,
 };
 use windlass_model::{
+    ids::Digest,
     images::IMAGES_ANNOTATION,
     resource::{ClusterPhase, Kind},
     views::ClusterRef,
 };
 use windlass_protocol::message::{Cascade, Tombstone};
 
-use super::images::{ImageExport, ImageOptions, PullOptions};
+use super::{
+    images::{ImageExport, ImageOptions, PullOptions},
+    warnings::read_agent,
+};
 use crate::{
     client::{Client, Query, path},
     failure::Failure,
@@ -49,6 +54,9 @@ pub(crate) struct Export {
     /// Maximum size of one file with manifests, in MiB [default: just below 4096]
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=4096))]
     part_size: Option<u64>,
+    /// Add this binary of windlass-agent, which `windlass-agent upgrade` installs at the site
+    #[arg(long, value_name = "FILE")]
+    agent_binary: Option<PathBuf>,
     #[command(flatten)]
     images: ImageOptions,
 }
@@ -64,6 +72,7 @@ impl Export {
             full: true,
             to_kit: true,
             part_size: None,
+            agent_binary: None,
             images,
         }
     }
@@ -91,12 +100,20 @@ pub(super) async fn write(client: &Client, options: Export, output: &mut Output)
         None => options.clusters.iter().cloned().collect(),
     };
     let part_bytes = options.part_size.map_or(PART_BYTES_MAX, |size| size * MIB);
+    let agent = options.agent_binary.map(|path| read_agent(&path, &options.images.pull.platforms)).transpose()?;
     let mut images = ImageExport::new(options.images, &options.output)?;
     let mut writer = ExportWriter::create(&options.output, part_bytes)?;
     let mut table = Table::new(&["CLUSTER", "EXPORT", "APPS", "INCLUDED", "OMITTED"]);
     let (mut deletions, mut notes, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+    if let Some(binary) = &agent {
+        let checksum = write_binary(&options.output, binary)?;
+        notes.push(format!("added the agent (SHA-256 {checksum}); install it with `windlass-agent upgrade DIR`"));
+    }
+    let agent_binary = agent.as_deref().map(Digest::of);
+    let request =
+        ExportRequest { full: options.full, to_kit: options.to_kit, agent_binary, ..ExportRequest::default() };
     for cluster in &clusters {
-        let site = SiteExport { client, cluster, is_full: options.full, to_kit: options.to_kit };
+        let site = SiteExport { client, cluster, request: &request };
         match Box::pin(site.write(&mut writer, images.as_mut(), output)).await {
             Ok((index, site_notes)) => {
                 notes.extend(site_notes);
@@ -131,8 +148,7 @@ pub(super) async fn write(client: &Client, options: Export, output: &mut Output)
 struct SiteExport<'a> {
     client: &'a Client,
     cluster: &'a str,
-    is_full: bool,
-    to_kit: bool,
+    request: &'a ExportRequest,
 }
 
 impl SiteExport<'_> {
@@ -144,7 +160,7 @@ impl SiteExport<'_> {
         output: &mut Output,
     ) -> Result<(SiteIndex, Vec<String>)> {
         let (client, cluster) = (self.client, self.cluster);
-        let mut request = ExportRequest { full: self.is_full, to_kit: self.to_kit, ..ExportRequest::default() };
+        let mut request = self.request.clone();
         let site = preview(client, cluster).await.with_context(|| format!("cannot export cluster '{cluster}'"))?;
         let mut notes = Vec::new();
         if !site.changes.is_empty() {

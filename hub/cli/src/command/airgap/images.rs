@@ -14,7 +14,7 @@ use windlass_images::{Packer, Pins, Platform, RegistryOptions};
 use crate::output::{Output, clean};
 
 /// The fields of [`PullOptions`].
-const PULL_FLAGS: [&str; 4] = ["platforms", "skipped", "plain_http", "registry_ca"];
+const PULL_FLAGS: [&str; 6] = ["platforms", "skipped", "plain_http", "registry_ca", "image_mirror", "image_archive"];
 
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("pull").multiple(true).requires("images").args(PULL_FLAGS)))]
@@ -40,6 +40,12 @@ pub(super) struct PullOptions {
     /// PEM file with additional CA certificates for registries
     #[arg(long, value_name = "FILE")]
     registry_ca: Option<PathBuf>,
+    /// Pull the images of a registry from its mirror, such as docker.io=harbor.example/hub; can be repeated
+    #[arg(long, value_name = "REGISTRY=URL")]
+    image_mirror: Vec<String>,
+    /// Take the images that it contains from this OCI layout, a directory or tar file; can be repeated
+    #[arg(long, value_name = "PATH")]
+    image_archive: Vec<PathBuf>,
 }
 
 fn parse_glob(pattern: &str) -> Result<Glob, GlobError> {
@@ -59,10 +65,13 @@ impl ImageExport {
     }
 
     pub(super) fn of(options: PullOptions, directory: &Path) -> Result<Self> {
-        let PullOptions { platforms, skipped, plain_http, registry_ca: ca_file } = options;
+        let PullOptions { platforms, skipped, plain_http, registry_ca: ca_file, image_mirror, image_archive } = options;
         let registries =
             RegistryOptions { docker_config: RegistryOptions::default_docker_config(), ca_file, plain_http };
-        Ok(Self { packer: Packer::new(directory, registries, platforms)?, skipped })
+        let mut packer = Packer::new(directory, registries, platforms)?;
+        image_mirror.iter().try_for_each(|rule| packer.add_mirror(rule))?;
+        image_archive.iter().try_for_each(|path| packer.add_archive(path))?;
+        Ok(Self { packer, skipped })
     }
 
     /// Downloads all layers of a site's images, which a later export to the same directory then reuses.
@@ -93,7 +102,8 @@ impl ImageExport {
                 ));
                 continue;
             }
-            output.print_message(format!("packing image {}", clean(name)));
+            let source = self.packer.source_of(name).map(|source| format!(" from {source}")).unwrap_or_default();
+            output.print_message(format!("packing image {}{source}", clean(name)));
             self.packer.pack(name, &site.image_layers, &mut request.images).await?;
             for warning in self.packer.take_warnings() {
                 output.print_message(format!("warning: {}", clean(&warning)));

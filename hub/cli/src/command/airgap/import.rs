@@ -9,13 +9,13 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use serde_json::{Value, json};
-use windlass_airgap::report::{REPORT_BYTES_MAX, ReportError, SiteReport};
+use windlass_airgap::report::{REPORT_BYTES_MAX, ReportError, SiteReport, problems};
 use windlass_formats::json;
 use windlass_model::resource::Kind;
 
 use crate::{
     client::{self, Client},
-    command::cluster::approve::fingerprint,
+    command::{cluster::approve::fingerprint, now},
     failure::Failure,
     output::Output,
 };
@@ -78,7 +78,8 @@ async fn import(client: &Client, file: &Path, options: &Import) -> Result<String
     let answer = client.create(&path, &request).await?;
     let number = report.number;
     let newest = json::at(&answer, &["status", "newestNumber"]).and_then(Value::as_u64).unwrap_or(number);
-    let message = describe(&answer, &cluster, (number, newest), &key.short());
+    let mut message = describe(&answer, &cluster, (number, newest), &key.short());
+    message.extend(problems::of_facts(&report.facts, now()).iter().map(|problem| format!("; warning: {problem}")));
     if report.is_agent_running || report.applications.is_empty() {
         return Ok(message);
     }

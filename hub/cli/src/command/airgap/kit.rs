@@ -3,28 +3,28 @@
 //! The hub is changed only after everything that can be checked has been checked, and the images are on the drive. The
 //! kit's private keys are written last, so a failed command leaves none.
 
-mod warnings;
-
 use std::{
-    fs,
+    net::SocketAddr,
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde_json::{Value, json};
 use windlass_airgap::{
     export::{Export, ExportWriter, PART_BYTES_MAX, SiteIndex},
-    kit::{BINARY_FILE, CHECKSUMS_FILE, Kit, KitKeys, KitSecrets},
+    kit::{BINARY_FILE, CHECKSUMS_FILE, Kit, KitKeys, KitSecrets, REGISTRY_DEFAULT},
 };
 use windlass_encryption::{PASSPHRASE_CHARS, Passphrase};
 use windlass_formats::json;
+use windlass_images::{built_in_settings, serves_default_mirror};
 use windlass_model::ids::Digest;
 
 use super::{
     export,
     images::{ImageExport, PullOptions},
+    warnings,
 };
 use crate::{
     client::Client,
@@ -36,8 +36,6 @@ use crate::{
 };
 
 const UNIT: &str = include_str!("../../../../../deploy/agent/windlass-agent.service");
-/// The first bytes of a Linux executable.
-const ELF_MAGIC: &[u8] = b"\x7fELF";
 
 #[derive(Args, Debug)]
 pub(crate) struct CreateKit {
@@ -56,6 +54,9 @@ pub(crate) struct CreateKit {
     /// Replace the cluster's agent or its earlier kit, whose reports are then refused
     #[arg(long)]
     replace_agent: bool,
+    /// Address on which the agent will serve the images to the nodes [default: 127.0.0.1:7445]
+    #[arg(long, value_name = "ADDR")]
+    listen_registry: Option<SocketAddr>,
     #[command(flatten)]
     images: PullOptions,
 }
@@ -68,11 +69,10 @@ pub(crate) struct RevokeKit {
 }
 
 pub(super) async fn create(client: &Client, options: CreateKit, output: &mut Output) -> Result<()> {
-    let (cluster, file) = (&options.cluster, options.agent_binary.display());
-    let binary = fs::read(&options.agent_binary).with_context(|| format!("cannot read the agent's binary {file}"))?;
-    ensure!(binary.starts_with(ELF_MAGIC), "{file} is not a Linux executable; pass the unpacked file windlass-agent");
-    warnings::check_binary(&binary, &options.images.platforms).with_context(|| format!("cannot use {file}"))?;
-    let keys = KitKeys::generate()?;
+    let (cluster, keys) = (&options.cluster, KitKeys::generate()?);
+    let binary = warnings::read_agent(&options.agent_binary, &options.images.platforms)?;
+    let registry = serves_default_mirror(&binary).then(|| options.listen_registry.unwrap_or(REGISTRY_DEFAULT));
+    let settings = registry.map(|address| built_in_settings(address, false, &keys.registry_password()));
     let (id, recipient) = (keys.id()?, keys.age_key()?.recipient().to_string());
     let request = |is_dry_run: bool| json!({"id": id, "recipient": recipient, "replaceAgent": options.replace_agent, "dryRun": is_dry_run});
     let (endpoint, refused) = (kit_path(cluster), || format!("cannot create a kit for cluster '{cluster}'"));
@@ -89,7 +89,7 @@ pub(super) async fn create(client: &Client, options: CreateKit, output: &mut Out
         output.print_message(format!("change since the site's last report: {}", clean(change)));
     }
 
-    let written = Box::pin(write(client, &options, (keys, binary), site.root_pin, output)).await;
+    let written = Box::pin(write(client, &options, (keys, binary, registry), site.root_pin, output)).await;
     if written.is_err() {
         // This fails if the export was not finished anyway.
         let _ = ExportWriter::withdraw(&options.output);
@@ -104,8 +104,18 @@ pub(super) async fn create(client: &Client, options: CreateKit, output: &mut Out
     output.line(format!("Kit:        {}", id.short()))?;
     output.line(format!("Checksum:   {checksum}"))?;
     output.line(format!("Passphrase: {}", passphrase.expose()))?;
+    match settings {
+        Some(settings) => {
+            let when = "Configure the nodes before `install`, unless the site already has an agent or a registry.";
+            format!("\n{when}\n{settings}\n").lines().try_for_each(|line| output.line(line))?;
+        }
+        None => output.print_message(
+            "warning: the agent's binary is too old to take the registry's address and password from a kit; pass \
+             --listen-registry to `install`, which prints the nodes' settings",
+        ),
+    }
     output.print_message(format!(
-        "Wrote the kit to {}. Send the checksum and the passphrase separately from the drive; the passphrase is not \
+        "Wrote the kit to {}. Send the lines above separately from the drive; the passphrase is not \
          stored anywhere. At the site, run as root in that directory:",
         options.output.display()
     ));
@@ -120,7 +130,7 @@ pub(super) async fn create(client: &Client, options: CreateKit, output: &mut Out
 async fn write(
     client: &Client,
     options: &CreateKit,
-    (keys, binary): (KitKeys, Vec<u8>),
+    (keys, binary, registry): (KitKeys, Vec<u8>, Option<SocketAddr>),
     root_pin: String,
     output: &mut Output,
 ) -> Result<(String, Passphrase)> {
@@ -142,6 +152,7 @@ async fn write(
         keys,
         binary: Digest::of(&binary),
         unit: Digest::of(UNIT.as_bytes()),
+        registry,
     };
     let passphrase = Passphrase::from_random(random);
     Ok((Kit { secrets, binary, unit: UNIT.to_owned() }.write(directory, &passphrase)?, passphrase))

@@ -2,7 +2,10 @@
 
 use anyhow::Result;
 use clap::Args;
-use windlass_airgap::report::AGENT_STOPPED_FACT;
+use windlass_airgap::report::{
+    AGENT_STOPPED_FACT,
+    problems::{self, CREDENTIAL_EXPIRY_FACT},
+};
 use windlass_formats::{json, time::Millis};
 use windlass_model::{
     resource::{ClusterPhase, Kind},
@@ -40,8 +43,10 @@ pub(super) async fn run(client: &Client, options: Status, output: &mut Output) -
         cluster.spec().is_air_gapped() && (!options.needs_export || cluster.status().air_gap().needs_export())
     });
     clusters.sort_by_cached_key(list::plain_name);
-    let columns =
-        Columns { narrow: &["NAME", "STATE", "LAST EXPORT", "LAST REPORT", "MESSAGE"], wide: &["DEADLINE", "LABELS"] };
+    let columns = Columns {
+        narrow: &["NAME", "STATE", "LAST EXPORT", "LAST REPORT", "MESSAGE"],
+        wide: &["DEADLINE", "LABELS", "CREDENTIAL EXPIRES"],
+    };
     let now = now();
     list::print(output, options.output, &columns, clusters, list::plain_name, |object| {
         row(ClusterRef::new(object), now)
@@ -70,8 +75,17 @@ fn row(cluster: ClusterRef<'_>, now: Millis) -> Vec<String> {
     let awaited = if air_gap.needs_export() { air_gap.needs_export_reason() } else { air_gap.awaits_report_reason() };
     let was_stopped = json::at(cluster.as_json(), &["status", "facts", AGENT_STOPPED_FACT]).is_some();
     let stopped = if was_stopped { "the agent was not running, so the last report has older statuses" } else { "" };
-    let messages =
-        [air_gap.transit_warning(), hold.as_str(), stopped, air_gap.report_warning(), awaited, air_gap.problem()];
+    let facts = cluster.status().facts().as_json();
+    let problems = problems::of_facts(facts, now).join("; ");
+    let messages = [
+        problems.as_str(),
+        air_gap.transit_warning(),
+        hold.as_str(),
+        stopped,
+        air_gap.report_warning(),
+        awaited,
+        air_gap.problem(),
+    ];
     vec![
         cluster.metadata().name().to_owned(),
         state(cluster.status()).to_owned(),
@@ -80,6 +94,7 @@ fn row(cluster: ClusterRef<'_>, now: Millis) -> Vec<String> {
         messages.into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join("; "),
         air_gap.report_deadline().to_owned(),
         view::labels(cluster.metadata().labels()),
+        json::text(facts, &[CREDENTIAL_EXPIRY_FACT]).to_owned(),
     ]
 }
 

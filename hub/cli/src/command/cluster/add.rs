@@ -186,8 +186,12 @@ async fn show_enrolment_by_file(client: &Client, name: &str, verb: &str, output:
     let preview = airgap::export::preview(client, name).await;
     let preview = preview.with_context(|| format!("cluster '{name}' {verb}, but the hub cannot export it"))?;
     output.print_message(format!(
-        "cluster '{name}' {verb}; at the site, start the agent with --air-gapped and run this command with its --data; \
-         then enrol the site with `windlass airgap import {name}.report`:"
+        "cluster '{name}' {verb}; create its Applications, and then the drive that starts the site: `windlass airgap kit \
+         --cluster {name} --agent-binary FILE -o DIR`"
+    ));
+    output.print_message(format!(
+        "without a kit, start the agent with --air-gapped and run this command with its --data; then enrol the site \
+         with `windlass airgap import {name}.report`:"
     ));
     output.line(format!(
         "windlass-agent report --data /var/lib/windlass-agent --cluster {name} --root-pin {} -o {name}.report",

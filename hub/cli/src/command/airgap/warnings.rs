@@ -1,8 +1,8 @@
-//! Finds the reasons why a kit will not do its job, because finding one at the site costs a journey.
+//! Finds the reasons why a kit or an agent's binary will not do its job, because finding one at the site costs a journey.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fs, path::Path};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::Value;
 use windlass_airgap::{export::SiteIndex, kit::knows_kits};
 use windlass_formats::json;
@@ -22,9 +22,19 @@ use crate::client::{Client, Query, path};
 /// The position of the CPU architecture in an ELF file, and the names of its values in images.
 const MACHINE_OFFSET: usize = 18;
 const MACHINES: [(u8, &str); 3] = [(0x3e, "amd64"), (0xb7, "arm64"), (0x28, "arm")];
+/// The first bytes of a Linux executable.
+const ELF_MAGIC: &[u8] = b"\x7fELF";
+
+/// Returns the content of the file in `--agent-binary`.
+pub(super) fn read_agent(path: &Path, platforms: &[Platform]) -> Result<Vec<u8>> {
+    let file = path.display();
+    let binary = fs::read(path).with_context(|| format!("cannot read the agent's binary {file}"))?;
+    ensure!(binary.starts_with(ELF_MAGIC), "{file} is not a Linux executable; pass the unpacked file windlass-agent");
+    check_binary(&binary, platforms).map(|()| binary).with_context(|| format!("cannot use {file}"))
+}
 
 /// Checks that the agent's binary can install the kit.
-pub(super) fn check_binary(binary: &[u8], platforms: &[Platform]) -> Result<()> {
+fn check_binary(binary: &[u8], platforms: &[Platform]) -> Result<()> {
     ensure!(knows_kits(binary), "it is not a windlass-agent that can install a kit; use that of this Windlass version");
     if let Some((_, name)) = MACHINES.iter().find(|(code, _)| binary.get(MACHINE_OFFSET) == Some(code))
         && !platforms.is_empty()

@@ -1,0 +1,263 @@
+//! `windlass-agent upgrade`: replaces the installed agent with the binary in an export.
+//!
+//! The command verifies the export itself, with the roots in the agent's identity, so it also replaces an agent that cannot run.
+//!
+//! Invariant: from before the binary is replaced until the new agent has started, the earlier binary and a complete copy of
+//! its data are on disk. A repeated command continues an interrupted one with that copy.
+
+use std::{
+    fs::{self, File},
+    io,
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    process::Stdio,
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use rustix::process::{Pid, Signal, kill_process};
+use serde::Deserialize;
+use tokio::{
+    process::Command,
+    time::{sleep, timeout},
+};
+use windlass_airgap::{
+    export::{Anchor, Export, Site, SiteIndex},
+    kit::read_binary,
+};
+use windlass_formats::semver::Version;
+use windlass_transport::identity::TrustBundle;
+
+use super::service::{self, AgentService, SERVICE, START_DEADLINE, START_POLL, replace_file};
+use crate::{
+    config::Config,
+    control::{self, Client, Request},
+    identity::IdentityStorage,
+};
+
+/// The directory in the data directory with the earlier agent's copy.
+const BACKUP: &str = "before-upgrade";
+/// The entries of the data directory that are not copied. The images are large, and only an import or a report changes them.
+const NOT_COPIED: [&str; 4] = [BACKUP, "registry", "control.sock", "lost+found"];
+/// The time for which the new agent must keep running. It loads its manifests in that time.
+const TRIAL_TIME: Duration = Duration::from_secs(5);
+
+const EXAMPLES: &str = "\
+Examples:
+  # Install the agent that `windlass airgap export --agent-binary` has added to an export
+  windlass-agent upgrade /media/usb/out";
+
+/// The arguments of `windlass-agent upgrade`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct UpgradeArgs {
+    /// Directory that `windlass airgap export --agent-binary` wrote.
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    /// Accept an older version, and keep a new agent that runs but reports a problem.
+    #[arg(long)]
+    force: bool,
+    /// The --prefix with which the agent was installed.
+    #[arg(long, value_name = "DIR")]
+    prefix: Option<PathBuf>,
+}
+
+/// The part of a site's status that agents of all versions return.
+#[derive(Deserialize)]
+struct TrialStatus {
+    problems: Vec<String>,
+}
+
+/// The upgrade of one host.
+struct HostUpgrade {
+    service: AgentService,
+    config: Config,
+    /// The path of the earlier binary, which exists only while its copy of the data is complete.
+    previous: PathBuf,
+    is_forced: bool,
+}
+
+pub(in crate::commands) async fn run(args: UpgradeArgs, config: Config) -> Result<String> {
+    let (service, _) = AgentService::locate(args.prefix.as_deref(), &config)?;
+    let path = service.binary.display().to_string();
+    let absent =
+        || format!("`windlass-agent install` has put no agent at {path}; check --prefix, or upgrade it manually");
+    let lock = File::open(&service.settings).with_context(absent)?;
+    lock.try_lock().context("another upgrade is running")?;
+    let binary = read_verified(&args.directory, &service.data).await.context("nothing was changed")?;
+    let is_installed = fs::read(&service.binary).with_context(absent)? == binary;
+    let previous = service.binary.with_added_extension("previous");
+    if is_installed && !previous.exists() {
+        return Ok(format!("{path} is already the export's agent."));
+    }
+    ensure!(
+        is_installed || !previous.exists() || fs::read(&previous)? == fs::read(&service.binary)?,
+        "an earlier upgrade was interrupted; repeat it with its export, or delete {path}.previous to keep its agent"
+    );
+    let config = Config { data: service.data.clone(), ..config };
+    let upgrade = HostUpgrade { service, config, previous, is_forced: args.force };
+    let version = Box::pin(upgrade.check_version(&binary)).await.context("nothing was changed")?;
+    upgrade.stop().await?;
+    if !is_installed && let Err(error) = upgrade.replace(&binary) {
+        return Err(error.context(format!("the agent was not upgraded ({})", upgrade.finish().await?)));
+    }
+    if let Err(error) = Box::pin(upgrade.try_agent()).await {
+        let restored = upgrade.restore().await;
+        restored
+            .with_context(|| format!("the new agent failed ({error:#}); repeat the command with {path}.previous"))?;
+        let next = upgrade.finish().await?;
+        bail!("the new agent did not start: {error:#}. The earlier agent and its data were restored. {next}");
+    }
+    Ok(format!("Upgraded {path} to version {version}. {}", upgrade.finish().await?))
+}
+
+/// Returns the export's binary, if the site's own hubs have signed it for this Cluster.
+async fn read_verified(directory: &Path, data: &Path) -> Result<Vec<u8>> {
+    let enrolment = IdentityStorage::Folder(data.to_owned()).enrolment().await?;
+    let enrolment = enrolment.context("the agent has not enrolled; install a kit instead")?;
+    let (export, name) = (Export::open(directory)?, enrolment.cluster.as_str());
+    let roots = TrustBundle::from_pem(&enrolment.roots)?;
+    let site = Site {
+        anchor: Anchor::Roots(&roots),
+        agent_key: export.key_of(name).with_context(|| format!("the export is not for cluster {name}"))?,
+        cluster: Some(name),
+        cluster_uid: Some(&enrolment.cluster_uid),
+        imported: None,
+        desired: Default::default(),
+    };
+    let index = SiteIndex::authenticate(&export.index_for(&site.agent_key, site.cluster)?, &site)?;
+    let digest =
+        index.agent_binary.context("the export has no agent; run `windlass airgap export` with --agent-binary")?;
+    Ok(read_binary(directory, digest)?)
+}
+
+impl HostUpgrade {
+    /// Returns a command that runs as the agent's user.
+    fn command(&self, binary: &Path) -> Result<Command> {
+        let (owner, mut command) = (fs::metadata(&self.config.data)?, Command::new(binary));
+        if rustix::process::geteuid().as_raw() != owner.uid() {
+            command.uid(owner.uid()).gid(owner.gid());
+        }
+        command.stdin(Stdio::null()).kill_on_drop(true);
+        Ok(command)
+    }
+
+    async fn version(&self, binary: &Path) -> Result<Version> {
+        let output = timeout(START_DEADLINE, self.command(binary)?.arg("--version").output()).await??;
+        ensure!(output.status.success(), "{}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim());
+        Ok(Version::parse(String::from_utf8_lossy(&output.stdout).split_whitespace().nth(1).unwrap_or_default())?)
+    }
+
+    /// Checks that the binary runs on this host, and that an old drive does not downgrade the agent.
+    async fn check_version(&self, binary: &[u8]) -> Result<Version> {
+        let trial = self.service.binary.with_added_extension("trial");
+        replace_file(&trial, binary, (0o755, None)).with_context(|| format!("cannot write {}", trial.display()))?;
+        let new = self.version(&trial).await;
+        fs::remove_file(&trial)?;
+        let new =
+            new.context("the export's agent does not run on this host; export the binary for its architecture")?;
+        if let Ok(old) = self.version(&self.service.binary).await {
+            let is_allowed = self.is_forced || new.precedence(&old).is_ge();
+            ensure!(
+                is_allowed,
+                "the export's agent {new} is older than the installed {old}; to downgrade, pass --force"
+            );
+        }
+        Ok(new)
+    }
+
+    async fn stop(&self) -> Result<()> {
+        if self.service.unit.is_ok() {
+            service::run("systemctl", &["stop", SERVICE])?;
+        }
+        let is_running = control::is_served(&self.config.data).await?;
+        ensure!(!is_running, "an agent that systemd has not started is running; stop it, and run the command again");
+        Ok(())
+    }
+
+    fn replace(&self, binary: &[u8]) -> Result<()> {
+        self.remove_backup()?;
+        fs::create_dir(self.config.data.join(BACKUP))?;
+        copy_data(&self.config.data, &self.config.data.join(BACKUP))?;
+        fs::hard_link(&self.service.binary, &self.previous)?;
+        Ok(replace_file(&self.service.binary, binary, (0o755, None))?)
+    }
+
+    async fn restore(&self) -> Result<()> {
+        self.stop().await?;
+        copy_data(&self.config.data.join(BACKUP), &self.config.data)?;
+        Ok(fs::rename(&self.previous, &self.service.binary)?)
+    }
+
+    fn remove_backup(&self) -> io::Result<()> {
+        remove(&self.previous).and_then(|()| remove(&self.config.data.join(BACKUP)))
+    }
+
+    /// Deletes the copy and starts the installed agent. Returns the service's state, or the user's next step.
+    async fn finish(&self) -> Result<String> {
+        self.remove_backup()?;
+        if self.service.unit.is_ok() {
+            // systemd refuses to start a service that has failed too often.
+            let _ = service::run("systemctl", &["reset-failed", SERVICE]);
+        }
+        let next = self.service.start(&self.config, false, &mut Vec::new()).await?;
+        Ok(next.unwrap_or_else(|| format!("The service {SERVICE} is running")))
+    }
+
+    /// Starts the new agent and checks it. Without systemd, it runs only for that check.
+    async fn try_agent(&self) -> Result<()> {
+        if self.service.unit.is_ok() {
+            service::run("systemctl", &["start", SERVICE])?;
+            return self.watch().await.map_err(|error| anyhow!("{error:#}; see `journalctl --unit {SERVICE}`"));
+        }
+        let mut agent = self.command(&self.service.binary)?.arg("--config").arg(&self.service.settings).spawn()?;
+        let result = tokio::select! {
+            status = agent.wait() => bail!("it ended with {}", status?),
+            result = self.watch() => result,
+        };
+        if let Some(pid) = agent.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
+            kill_process(pid, Signal::TERM)?;
+        }
+        if timeout(START_DEADLINE, agent.wait()).await.is_err() {
+            agent.kill().await?;
+        }
+        result
+    }
+
+    /// Checks that one process returns the site's status before and after [`TRIAL_TIME`].
+    async fn watch(&self) -> Result<()> {
+        let watch = async {
+            while !control::is_served(&self.config.data).await? {
+                sleep(START_POLL).await;
+            }
+            let mut control = Box::pin(Client::open(self.config.clone(), None)).await?;
+            control.call::<TrialStatus>(Request::Status).await?;
+            sleep(TRIAL_TIME).await;
+            control.call(Request::Status).await
+        };
+        let status = timeout(START_DEADLINE, Box::pin(watch)).await;
+        let TrialStatus { problems } = status.map_err(|_| anyhow!("no response within {START_DEADLINE:?}"))??;
+        ensure!(self.is_forced || problems.is_empty(), "{} (--force accepts this)", problems.join("; "));
+        Ok(())
+    }
+}
+
+/// Durably replaces the entries of `to` with those of `from`, including their owners and modes.
+fn copy_data(from: &Path, to: &Path) -> Result<()> {
+    for entry in fs::read_dir(from)? {
+        let name = entry?.file_name();
+        if !NOT_COPIED.iter().any(|skipped| name == *skipped) {
+            remove(&to.join(&name))?;
+            service::run("cp", &["-a", &from.join(&name).to_string_lossy(), &to.to_string_lossy()])?;
+        }
+    }
+    service::run("sync", &["-f", &to.to_string_lossy()]).map(drop)
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    match fs::symlink_metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
+        _ => fs::remove_file(path),
+    }
+}
