@@ -99,7 +99,14 @@ async fn over_ssh_with_a_submodule(desk: &Fixture) -> Result<()> {
     desk.runs("outer", "blue").await?;
     desk.shows("cert list --cert-type ssh", "ssh-ed25519  SHA256:").await?;
     desk.windlass("cert rm [127.0.0.1]:*")?.expect_success()?;
-    desk.shows("app get outer", "is not in argocd-ssh-known-hosts-cm").await
+    desk.shows("app get outer", "is not in argocd-ssh-known-hosts-cm").await?;
+
+    let own =
+        format!("--ssh-private-key-path {key} --ssh-known-hosts-path {}", desk.file("hosts", &sshd.known("ed25519")?)?);
+    desk.windlass("proj create team")?.expect_success()?;
+    desk.windlass(&format!("repo add {url} --project team {own}"))?.expect_success()?;
+    desk.shows(&format!("repo get {url} --project team"), "Successful").await?;
+    desk.windlass(&format!("repo add {url}"))?.expect_failure(&["cert add-ssh"])
 }
 
 async fn with_certificates(desk: &Fixture) -> Result<()> {

@@ -2,6 +2,7 @@
 //! with the new hub.
 
 mod lost_edits;
+mod named_resources;
 pub(crate) mod older_hub;
 mod parents;
 mod rendering;

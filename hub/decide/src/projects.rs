@@ -22,7 +22,7 @@ use windlass_hub_core::State;
 pub use windlass_model::repository_url::{MASKED_QUERY, without_password};
 use windlass_model::{
     ids::NamespacedName,
-    permitted::Permitted,
+    permitted::{ClusterResourcePattern, Permitted},
     resource::{AppProjectSpec, ApplicationSpec, Destination, Kind, TENANT_ANNOTATION},
     status::{Condition, conditions},
 };
@@ -197,10 +197,23 @@ pub fn permitted(project_name: &str, project: &AppProjectSpec, destination: &Res
         namespaces: namespaces(project_name, project, destination),
         ..Permitted::default()
     };
+    let mut allowed = project.cluster_resource_whitelist.clone();
+    let is_own = is_project_scoped(project_name, destination) && !destination.is_in_cluster();
+    let own = project.own_cluster_resources.as_ref().filter(|_| is_own).and_then(|it| it.0.as_str());
+    for entry in own.unwrap_or_default().split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
+        let (group, kind) = entry.split_once('/').unwrap_or(("", entry));
+        // Only one entry is lifted, so that the same denial of a global project remains.
+        match permitted.namespace_deny.iter().position(|it| it.group == group && it.kind == kind) {
+            Some(index) => drop(permitted.namespace_deny.remove(index)),
+            None => {
+                allowed.push(ClusterResourcePattern { group: group.into(), kind: kind.into(), name: String::new() })
+            }
+        }
+    }
     let is_on_hub = project.is_tenant && destination.is_in_cluster();
     // A tenant's namespace on the hub gives it nothing in the hub's cluster.
     if !is_on_hub || is_cluster_permitted(project_name, project, destination) {
-        permitted.set_cluster_resources(&project.cluster_resource_whitelist, &project.cluster_resource_blacklist);
+        permitted.set_cluster_resources(&allowed, &project.cluster_resource_blacklist);
     }
     if is_on_hub {
         permitted.set_hub_namespace(project_name);

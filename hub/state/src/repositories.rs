@@ -218,6 +218,9 @@ impl Repositories {
             repository.credentials = credentials(&field);
             repository.chart = charts(&field).or(repository.chart);
             take_keys(&mut repository.access, &access);
+            if RepositoryUrl::new(url).credential_scope().is_some_and(|wanted| wanted.is_ssh()) {
+                repository.access.known_hosts = self.known_hosts(Some(&access));
+            }
         } else {
             access.identity = None;
         }
@@ -276,6 +279,15 @@ impl Repositories {
             .or_else(|| self.secrets_for(wanted).find(|entry| entry.credentials.is_some()))
     }
 
+    /// Returns the hub's SSH host keys, and those that were given with the private key of `login`. A tenant's host keys
+    /// therefore never decide where the key of another project or an administrator is used.
+    fn known_hosts(&self, login: Option<&Access>) -> Arc<str> {
+        match login.filter(|it| !it.ssh_key.is_empty() && !it.known_hosts.is_empty()) {
+            Some(own) => format!("{}\n{}", self.trusted.known_hosts, own.known_hosts).into(),
+            None => Arc::clone(&self.trusted.known_hosts),
+        }
+    }
+
     fn with_credentials(&self, mut repository: Repository, wanted: Option<CredentialScope>) -> Repository {
         let Some(wanted) = wanted else { return repository };
         let exact = || self.exact.iter().filter(|entry| entry.reach.is(&wanted));
@@ -301,7 +313,7 @@ impl Repositories {
         repository.access.roots = self.trusted.roots.get(wanted.host()).cloned().unwrap_or_default();
         repository.access.host_roots = Arc::clone(&self.trusted.roots);
         if wanted.is_ssh() {
-            repository.access.known_hosts = Arc::clone(&self.trusted.known_hosts);
+            repository.access.known_hosts = self.known_hosts(login.map(|entry| &entry.access));
         }
         repository.access.is_host_trusted =
             self.secrets_for(&wanted).any(|entry| entry.sets_route() && !entry.is_restricted);
@@ -393,6 +405,7 @@ fn access(field: &dyn Fn(&str) -> String) -> Access {
         proxy: field("proxy"),
         no_proxy: field("noProxy"),
         ssh_key: field("sshPrivateKey").into(),
+        known_hosts: field("sshKnownHosts").into(),
         installation: installation.map(Arc::new),
         // As in Argo CD, a password or a token takes precedence.
         service_account: account

@@ -68,6 +68,12 @@ pub enum NotPermitted {
          allow it with `windlass proj allow-cluster-resource {project} '' Namespace {name}`"
     )]
     ForeignNamespace { name: String, project: String },
+    /// Only a rule for names permits the resource, and [these are deferred](Permitted::defer_names).
+    #[error(
+        "resource {group}:{kind} {name} is permitted by its name only with an agent of 0.3.0 or later, and an upgrade deploys \
+         nothing: after the agent's upgrade, run `windlass app sync` or commit a change to the manifests"
+    )]
+    Deferred { group: String, kind: String, name: String },
 }
 
 impl Permitted {

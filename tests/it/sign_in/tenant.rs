@@ -17,7 +17,7 @@ use windlass_tests::{
 
 use crate::{
     backup::{CommandOutput, run, text},
-    fleet::{AgentOptions, Fleet, Site, same},
+    fleet::{AgentOptions, Fleet, Hub, Site, same},
 };
 
 struct Tenant {
@@ -116,6 +116,7 @@ impl Tenant {
         let template = format!("repocreds add {} --username shop --password secret", self.git.url());
         self.run(&template)?.expect_failure(&["--project"])?;
         self.succeed(&format!("{template} --project shop"))?;
+        self.run(&format!("repo add {}", repository.url()))?.expect_failure(&["--project"])?;
         self.succeed(&format!("repo add {} --project shop", repository.url()))?;
         Ok((site, repository))
     }
@@ -176,11 +177,45 @@ impl Tenant {
         self.until_printed("app get shop/web-shared", "windlass.io/check-endpoints").await
     }
 
+    async fn select_the_shared_cluster(&self, repository: &GitRepo) -> Result<()> {
+        self.fleet.hub.kubectl.run(&["label", "cluster", "shared", "env=prod"]).await?;
+        for (selection, has_own) in [("", true), (" shared", false), (" -l env=prod", false)] {
+            let rules = self.succeed(&format!("cluster recipients{selection}"))?;
+            ensure!(rules.contains("cluster:shared") && rules.contains("cluster:own") == has_own, "{rules}");
+        }
+        for (env, warns) in [("prod", false), ("prdo", true)] {
+            let spec = application("", &source(repository, "web"), ["{{name}}", "shop-web"])["spec"].take();
+            let set = json!({
+                "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet", "metadata": {"name": "new"},
+                "spec": {"generators": [{"clusters": {"selector": {"matchLabels": {"env": env}}}}],
+                    "template": {"metadata": {"name": "new"}, "spec": spec}},
+            });
+            let ended = self
+                .run(&format!("appset generate -n shop {}", text(&self.folder.write("set.json", set.to_string())?)?))?;
+            ensure!(ended.code == 0 && ended.err.contains("matches no cluster") == warns, "{env}: {}", ended.err);
+        }
+        Ok(())
+    }
+
+    async fn limit_only_its_own_cluster(&self, own: &Site, repository: &GitRepo) -> Result<()> {
+        repository
+            .write("quota/all.json", r#"{"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "all"}}"#)?;
+        repository.commit_and_push("add a quota")?;
+        for cluster in ["own", "shared"] {
+            self.apply(&application(cluster, &source(repository, "quota"), [cluster, "shop-quota"]))?
+                .expect_success()?;
+        }
+        own.look.until("resourcequotas", "shop-quota", "all", |_| Ok(())).await?;
+        self.until_printed("app get shop/shared", "ResourceQuota is not permitted").await
+    }
+
     fn edit_windows_and_tokens(&self) -> Result<()> {
         let window = ["--kind", "deny", "--schedule", "0 0 1 7 *", "--duration", "1m", "--applications", "none"];
         run("windlass", &self.kubeconfig, &[&["proj", "windows", "add", "shop"], &window[..]].concat())?
             .expect_success()?;
-        let token = self.succeed("proj role create-token shop ci --token-only")?;
+        let token = self.succeed("proj role create-token shop ci --token-only -n shop")?;
+        self.succeed(&format!("rollout get web -n shop --token {}", token.trim()))?;
+        ensure!(self.succeed("proj list -n shop")?.contains("shop"));
         self.succeed(&format!("app sync shop/root --token {}", token.trim()))?;
         for line in [
             "proj role create-token shop owner",
@@ -200,12 +235,20 @@ impl Tenant {
             child["metadata"]["namespace"] = json!("argocd");
             child.to_string()
         })?;
+        let mut child = application("cycle", &source(repository, "cycle"), ["in-cluster", "shop"]);
+        repository.write("cycle/child.json", &child.to_string())?;
+        child["spec"]["project"] = json!("default");
+        child["metadata"]["name"] = json!("child");
+        repository.write("project/child.json", &child.to_string())?;
         repository.commit_and_push("try to leave")?;
         for (name, path, destination, words) in [
             ("foreign", "foreign", ["shared", "shop-web"], "allow-cluster-resource shop '' Namespace bank"),
             ("neighbour", "web", ["shared", "bank"], "add-destination shop shared bank --name"),
             ("control", "hub", ["in-cluster", "argocd"], "must have the destination namespace shop"),
             ("escape", "hub", ["in-cluster", "shop"], "namespace argocd is not permitted"),
+            ("settings", "web", ["in-cluster", "shop"], "windlass apply -n shop"),
+            ("cycle", "cycle", ["in-cluster", "shop"], "remove its manifest from the source"),
+            ("project", "project", ["in-cluster", "shop"], "outside the tenant"),
         ] {
             self.apply(&application(name, &source(repository, path), destination))?.expect_success()?;
             self.until_printed(&format!("app get shop/{name}"), words).await?;
@@ -234,7 +277,7 @@ fn a_tenant_needs_one_command_of_the_administrator() -> Result<()> {
         let create = "proj create shop --tenant --group developers --dest shared,shop-*";
         let printed = administrator(&format!("{create} --dry-run -o yaml"))?.expect_success()?;
         ensure!(
-            printed.contains("kind: Namespace")
+            ["kind: Namespace", "sops-shared-keys: cluster", "own-*"].iter().all(|it| printed.contains(it))
                 && tenant.fleet.hub.look.find("namespaces", "", "shop").await?.is_none()
         );
         let created = administrator(create)?;
@@ -247,6 +290,8 @@ fn a_tenant_needs_one_command_of_the_administrator() -> Result<()> {
         let (own, repository) = Box::pin(tenant.add_cluster_and_repository()).await?;
         Box::pin(tenant.roll_out_through_a_parent(&own, &repository)).await.context("the rollout")?;
         tenant.edit_windows_and_tokens()?;
+        Box::pin(tenant.select_the_shared_cluster(&repository)).await?;
+        Box::pin(tenant.limit_only_its_own_cluster(&own, &repository)).await?;
         Box::pin(tenant.stay_inside(&repository)).await?;
 
         let quota = json!({"data": {"windlass.project-quotas": "shop: {clusters: 3}"}}).to_string();
@@ -254,5 +299,33 @@ fn a_tenant_needs_one_command_of_the_administrator() -> Result<()> {
         administrator(&format!("{create} --group testers --upsert"))?.expect_success()?;
         tenant.until_printed("proj get shop", "deny 0 0 1 7 *").await?;
         tenant.until_printed("proj get shop -n shop", "clusters: 1 of 3").await
+    })
+}
+
+#[test]
+fn the_administrator_learns_of_overlaps_and_of_the_remains_of_a_tenant() -> Result<()> {
+    scenario(async {
+        let hub = Box::pin(Hub::start()).await?;
+        let warnings = |line: &str| {
+            let ended = run("windlass", &hub.kubeconfig, &line.split(' ').collect::<Vec<_>>())?;
+            ensure!(ended.code == 0, "{line}: {}{}", ended.out, ended.err);
+            Ok(ended.err)
+        };
+        let (metadata, data) =
+            (json!({"name": "argocd-rbac-cm", "namespace": "argocd"}), json!({"policy.matchMode": "regex"}));
+        hub.apply(&json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data})).await?;
+        warnings("proj create shop --tenant --group developers --dest eu,shop-*")?;
+        warnings("proj create outlet --dest eu,shop-outlet")?;
+        ensure!(warnings("proj lint shop")?.contains("overlaps project outlet"));
+        ensure!(warnings("proj delete outlet --yes")?.is_empty());
+
+        warnings("repocreds add https://git.invalid --username shop --password secret --project shop")?;
+        let printed = warnings("proj delete shop --yes")?;
+        for command in printed.lines().filter_map(|line| line.strip_prefix("  kubectl ")) {
+            hub.kubectl.run(&command.split(' ').collect::<Vec<_>>()).await?;
+        }
+        ensure!(hub.look.find("namespaces", "", "shop").await?.is_none(), "{printed}");
+        ensure!(!hub.windlass(&["repocreds", "list"]).await?.1.contains("git.invalid"), "{printed}");
+        Ok(())
     })
 }

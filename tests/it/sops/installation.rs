@@ -181,6 +181,7 @@ impl Installation {
         group("add", &["east"]).await?;
         hub.settled("ring", &first).await?;
 
+        ensure!(group("rotate", &["--confirm-members", "other"]).await.is_err(), "an unconfirmed member got the key");
         group("rotate", &[]).await?;
         let rotated = windlass(hub, &["key-group", "recipients", "ring"]).await?;
         ensure!(rotated != config);

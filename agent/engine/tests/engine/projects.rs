@@ -108,6 +108,7 @@ fn a_foreign_namespace_is_updated_only_if_it_was_tracked_before_the_upgrade_and_
     driver.run(MINUTE);
     assert_eq!(tier(&driver, "tools"), Some(json!("2")));
     assert!(visible(&driver).contains("never deleted"), "{}", visible(&driver));
+    assert!(driver.reconciler.managed().values().all(|it| it.live.is_some()), "a diff shows the Namespace as missing");
 
     for name in ["bank", "new"] {
         driver.release(&[namespace(name, "2"), config("kept", "1")]);

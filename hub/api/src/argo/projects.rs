@@ -2,12 +2,17 @@
 
 use axum::body::Body;
 use serde_json::{Value, json};
-use windlass_decide::quotas::{self, QUOTA_NAMES, Quotas};
+use windlass_decide::{
+    access::Need,
+    projects::{self, ClusterEntry},
+    quotas::{self, QUOTA_NAMES, Quotas},
+};
 use windlass_formats::json;
 use windlass_hub_state::calendar;
 use windlass_model::{
     repository_settings::SecretType,
-    resource::Kind,
+    resource::{AppProjectSpec, Kind},
+    views::ClusterRef,
     windows::{is_open, read},
 };
 
@@ -149,10 +154,29 @@ async fn detailed(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let clusters: Vec<Value> = clusters::all(gate).await?.into_iter().filter(own).collect();
     let repositories: Vec<Value> =
         repositories::all(gate, SecretType::Repository).await?.into_iter().filter(own).collect();
+    let shared = shared_clusters(gate, name).await?;
     Ok(request::json(&json!({
         "project": project, "globalProjects": global_projects(gate, &project), "clusters": clusters, "repositories": repositories,
-        "quotas": quotas_of(gate, name),
+        "quotas": quotas_of(gate, name), "sharedClusters": shared,
     })))
+}
+
+/// Returns the name, labels and public key of the other Clusters to which a tenant can deploy. Only its owners get them,
+/// whose cluster generators see the same names and labels. This is a Windlass extension.
+async fn shared_clusters(gate: &ArgoRequest<'_>, name: &str) -> Result<Vec<Value>, ArgoError> {
+    let (identity, state) = (gate.identity().await?, gate.api.context.replica.state());
+    let rights = gate.api.policies.rights(&state, identity);
+    let is_owner = Need::parse("namespaces", "get", name).is_ok_and(|need| rights.allow(&need));
+    let spec = projects::effective_spec(&state, name).and_then(|spec| AppProjectSpec::from_json(&spec));
+    let Some(spec) = spec.filter(|spec| spec.is_tenant && is_owner) else { return Ok(Vec::new()) };
+    let shared = state.objects(Kind::Cluster, None).filter_map(|(key, record)| {
+        let cluster = ClusterEntry::stored(&state, &key.name.name).destination();
+        (cluster.project != name && projects::is_cluster_permitted(name, &spec, &cluster)).then(|| {
+            let status = json!({"recipient": ClusterRef::new(&record.value()).status().recipient()});
+            json!({"metadata": {"name": cluster.name, "labels": *record.labels}, "status": status})
+        })
+    });
+    Ok(shared.collect())
 }
 
 /// Returns the limit and the use of each quota that applies to a project. This is a Windlass extension.
@@ -170,7 +194,7 @@ fn quotas_of(gate: &ArgoRequest<'_>, name: &str) -> Vec<Value> {
 /// Returns the projects that a project inherits from. As in Argo CD, read access to the inheriting project is enough.
 fn global_projects(gate: &ArgoRequest<'_>, project: &Value) -> Vec<Value> {
     let state = gate.api.context.replica.state();
-    let globals = windlass_decide::projects::GlobalProjects::of(&state);
+    let globals = projects::GlobalProjects::of(&state);
     let records =
         globals.names_for(project).filter_map(|name| state.object(&state.control_key(Kind::AppProject, name)));
     records.map(|record| record.value()).collect()

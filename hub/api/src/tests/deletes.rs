@@ -184,7 +184,7 @@ async fn deleting_a_namespace_deletes_its_contents() {
 }
 
 /// Creates an Application with these finalizers, and assigns it to the cluster with this UID.
-async fn deploy(hub: &Hub, name: &str, finalizers: &[&str], cluster: &str) {
+pub(super) async fn deploy(hub: &Hub, name: &str, finalizers: &[&str], cluster: &str) {
     let mut body = application(name);
     body["metadata"]["finalizers"] = json!(finalizers);
     let uid = hub.create(APPLICATIONS, &body).await["metadata"]["uid"].as_str().unwrap().to_owned();

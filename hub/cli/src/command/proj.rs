@@ -9,6 +9,7 @@ mod exposure;
 mod lint;
 mod lists;
 mod options;
+mod overlaps;
 mod role;
 mod show;
 mod signature;
@@ -19,7 +20,12 @@ mod window;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use windlass_model::{chart_signatures, manifest, resource::Kind};
+use windlass_model::{
+    chart_signatures, manifest,
+    repository_settings::SecretType,
+    resource::{Kind, is_tenant},
+    views::ClusterRef,
+};
 
 use crate::{
     client::{Client, Query, path},
@@ -53,7 +59,8 @@ pub(crate) enum Proj {
     Set(Box<create::Set>),
     /// Delete projects
     ///
-    /// A project cannot be deleted while Applications use it.
+    /// A project cannot be deleted while Applications use it. Its repository Secrets and clusters, and a tenant's hub namespace,
+    /// are kept. The command prints how to delete them.
     #[command(visible_alias = "rm")]
     Delete(Delete),
     /// Add a repository to the project's allowed sources
@@ -192,7 +199,7 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
 
 async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result<()> {
     for name in &options.names {
-        let (namespace, name) = client.qualified(name);
+        let (namespace, name) = client.project(name).await?;
         if !options.yes && !output.confirm_deletion(&format!("Are you sure you want to delete project '{name}'?"))? {
             output.print_message(format!("cancelled: project {name} was not deleted"));
             continue;
@@ -208,8 +215,32 @@ async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result
             return Err(Failure::new(message).into());
         }
         let body = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
-        client.delete(&path(Kind::AppProject, Some(&namespace), Some(&name)), &body).await?;
+        let address = path(Kind::AppProject, Some(&namespace), Some(&name));
+        let commands = Box::pin(cleanup_commands(client, &address, &name)).await.join("\n  ");
+        client.delete(&address, &body).await?;
         output.line(format!("project '{name}' deleted"))?;
+        if !commands.is_empty() {
+            output.print_message(format!(
+                "warning: Secrets or clusters of {name} remain on the hub, and a new project with that name would get them. To \
+                 delete them, run:\n  {commands}"
+            ));
+        }
     }
     Ok(())
+}
+
+/// Returns the commands that delete the objects that outlive a project, as far as the user may read them.
+async fn cleanup_commands(client: &Client, address: &str, name: &str) -> Vec<String> {
+    let has_namespace = client.get(address).await.is_ok_and(|project| is_tenant(&project));
+    let mut commands = Vec::from_iter(has_namespace.then(|| format!("kubectl delete namespace {name}")));
+    let control = client.control_namespace().await.unwrap_or_default();
+    for kind in [SecretType::Repository, SecretType::CredentialTemplate] {
+        let entries = super::repository::entries(client, kind).await.unwrap_or_default();
+        let own = entries.iter().filter(|entry| entry.text("project") == name);
+        commands.extend(own.map(|entry| format!("kubectl delete secret {} -n {control}", entry.secret_name)));
+    }
+    let clusters = client.list(Kind::Cluster, None, &Query::default()).await.unwrap_or_default();
+    let own = clusters.iter().filter(|cluster| ClusterRef::new(cluster).spec().project() == name);
+    commands.extend(own.map(|cluster| format!("windlass cluster rm {}", manifest::name(cluster))));
+    commands
 }

@@ -41,6 +41,9 @@ pub(crate) struct CredentialOptions {
     /// File with an SSH private key
     #[arg(long, value_name = "FILE")]
     ssh_private_key_path: Option<PathBuf>,
+    /// File with SSH host keys, as ssh-keyscan prints them, that are trusted only with this private key
+    #[arg(long, value_name = "FILE", requires = "ssh_private_key_path")]
+    ssh_known_hosts_path: Option<PathBuf>,
     /// File with a TLS client certificate (PEM)
     #[arg(long, value_name = "FILE", requires = "tls_client_cert_key_path")]
     tls_client_cert_path: Option<PathBuf>,
@@ -127,6 +130,7 @@ impl CredentialOptions {
         put("password", self.password(output)?);
         put("bearerToken", self.bearer_token.clone());
         put("sshPrivateKey", read(self.ssh_private_key_path.as_ref())?);
+        put("sshKnownHosts", read(self.ssh_known_hosts_path.as_ref())?);
         put("tlsClientCertData", read(self.tls_client_cert_path.as_ref())?);
         put("tlsClientCertKey", read(self.tls_client_cert_key_path.as_ref())?);
         put("githubAppID", self.github_app_id.map(|id| id.to_string()));

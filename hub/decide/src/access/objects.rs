@@ -328,7 +328,16 @@ impl Authorizer<'_> {
             any.extend(Some(projects.collect::<Vec<_>>()).filter(|all| !all.is_empty()).map(Permission::All));
         }
         any.push(all);
-        any.extend((verb == Verb::Get).then(|| self.on_some(verb, Kind::Application, namespace)));
+        if verb == Verb::Get && namespace == Some(self.state.control_namespace()) {
+            // A tenant's `shop/shop/*` starts like the names in the control namespace, but matches none of them.
+            let in_project = |name: &str| match self.policy.projects.get(name).is_some_and(|it| it.spec.is_tenant) {
+                true => Permission::WholeProject("get", name.to_owned()),
+                false => Permission::Prefixed(Resource::Applications, "get", format!("{name}/")),
+            };
+            any.extend(self.policy.projects_in(self.state.control_namespace()).chain([""]).map(in_project));
+        } else if verb == Verb::Get {
+            any.push(self.on_some(verb, Kind::Application, namespace));
+        }
         Permission::Any(any)
     }
 

@@ -13,7 +13,7 @@ use windlass_model::{
     repository_settings::certificates::TLS_CERTS_CONFIG_MAP,
     resource::{
         CHECK_ENDPOINTS_ANNOTATION, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, DECISION_ANNOTATION, Decision,
-        Kind, SETTINGS_CONFIG_MAP, TENANT_ANNOTATION,
+        Kind, OWN_CLUSTER_RESOURCES_ANNOTATION, SETTINGS_CONFIG_MAP, TENANT_ANNOTATION,
     },
     sops::GroupMembership,
 };
@@ -215,9 +215,13 @@ impl Authorizer<'_> {
             ));
         }
         all.extend([on_grants(old, new), self.on_tracking(old, new)]);
-        for annotation in
-            [CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, TENANT_ANNOTATION, CHECK_ENDPOINTS_ANNOTATION]
-        {
+        for annotation in [
+            CLUSTER_ALIAS_ANNOTATION,
+            CLUSTER_MADE_ANNOTATION,
+            TENANT_ANNOTATION,
+            CHECK_ENDPOINTS_ANNOTATION,
+            OWN_CLUSTER_RESOURCES_ANNOTATION,
+        ] {
             if manifest::annotation(old, annotation) != manifest::annotation(new, annotation) {
                 all.push(
                     Permission::administrators().because(format!("the write changes the annotation {annotation}")),

@@ -539,6 +539,9 @@ pub fn change_to_propose(state: &State, record: &ObjectRecord, mut change: Targe
     if let Some(stored) = stored.filter(|it| it.uid == change.uid && Some(&it.cluster) == change.cluster.as_ref()) {
         change.policy.permitted.keep_tracked_namespaces(&stored.policy.permitted);
     }
+    if change.policy.permitted.has_names() && crate::rules::older_agents::defers_names(state, record, &change) {
+        change.policy.permitted.defer_names();
+    }
     if let Some(message) = crate::rollouts::oversized_rules_message(state, &change) {
         change = TargetChange { cluster: None, target: None, conditions: vec![invalid(message)], ..change };
     }

@@ -319,6 +319,13 @@ pub fn takes_deferred_manifests(record: &ObjectRecord, sync: &SyncOperation) -> 
     may_release(quarantine, if sync.dry_run { ReleaseAction::DryRun } else { ReleaseAction::ManualSync }).is_ok()
 }
 
+/// Returns whether a sync ends the wait of the resources that are permitted by name. It must not also accept a change that
+/// was rolled back.
+#[must_use]
+pub fn takes_deferred_names(status: &StatusInputs<'_>, record: &ObjectRecord) -> bool {
+    status.assignment.is_some_and(|it| it.policy.permitted.defers_names()) && !keeps_rejected_change(record)
+}
+
 /// Gives the sources of a history entry the query that the spec now has for the same repository. The query is a
 /// credential, so the recorded one may have expired.
 fn renew_signatures(restored: &mut [ApplicationSource], current: &[ApplicationSource]) {

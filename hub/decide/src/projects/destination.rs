@@ -69,6 +69,12 @@ impl ClusterEntry {
         Self { name: manifest::name(cluster).to_owned(), servers: spec.servers, project: spec.project, alias }
     }
 
+    /// Returns the destination of an Application that names this Cluster.
+    #[must_use]
+    pub fn destination(&self) -> ResolvedDestination {
+        resolved(self, None)
+    }
+
     /// Reads the stored Cluster with this name. A missing one has only that name.
     #[must_use]
     pub fn stored(state: &State, name: &str) -> Self {

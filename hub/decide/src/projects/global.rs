@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use windlass_formats::{json, yaml};
 use windlass_hub_core::state::{ObjectRecord, State};
-use windlass_model::resource::{Kind, LabelSelector, TENANT_ANNOTATION, is_tenant};
+use windlass_model::resource::{Kind, LabelSelector, OWN_CLUSTER_RESOURCES_ANNOTATION, TENANT_ANNOTATION, is_tenant};
 
 /// The key of `argocd-cm` that lists the global projects.
 pub(crate) const GLOBAL_PROJECTS: &str = "globalProjects";
@@ -85,6 +85,10 @@ impl GlobalProjects {
         json::remove(&mut spec, &[TENANT_ANNOTATION]);
         if is_tenant(project) {
             json::set(&mut spec, &[TENANT_ANNOTATION], Value::Bool(true));
+        }
+        json::remove(&mut spec, &[OWN_CLUSTER_RESOURCES_ANNOTATION]);
+        if let Some(kinds) = json::at(project, &["metadata", "annotations", OWN_CLUSTER_RESOURCES_ANNOTATION]) {
+            json::set(&mut spec, &[OWN_CLUSTER_RESOURCES_ANNOTATION], kinds.clone());
         }
         spec
     }

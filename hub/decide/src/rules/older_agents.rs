@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use windlass_formats::json;
 use windlass_hub_core::{
-    ObjectKey, ObjectRecord, State, cluster_modes::observe::ObservedCluster, state::AssignmentRecord,
+    ObjectKey, ObjectRecord, State, app_of_apps, cluster_modes::observe::ObservedCluster, command::TargetChange,
+    state::AssignmentRecord,
 };
 use windlass_model::{ids::NamespacedName, resource::Kind};
 use windlass_protocol::{
@@ -38,6 +39,23 @@ pub fn may_have_older_agent(state: &State, cluster: &str) -> bool {
 pub(crate) fn predates_prune_approvals(cluster: &ObjectRecord) -> bool {
     let value = cluster.value();
     ["0.1.", "0.2."].iter().any(|release| json::text(&value, &["status", "facts", "agentVersion"]).starts_with(release))
+}
+
+/// Returns whether the resources that a project permits only by name must stay refused. An agent from before 0.3.0 refuses
+/// them, and after its upgrade they wait for a sync or other manifests. The hub decides that, because an upgrade usually
+/// discards the agent's checkpoint.
+pub(crate) fn defers_names(state: &State, application: &ObjectRecord, change: &TargetChange) -> bool {
+    let part = state.on_agent(&change.application).map(|it| &it.cluster);
+    let cluster = change.cluster.as_ref().filter(|it| *it != app_of_apps::CLUSTER).or(part);
+    let key = cluster.and_then(|uid| Some(ObjectKey::new(Kind::Cluster, "", state.cluster(uid)?.name.as_str())));
+    if key.and_then(|key| state.object(&key)).is_some_and(|it| predates_prune_approvals(it)) {
+        return true;
+    }
+    let stored = state.assignment(&change.application).filter(|it| it.policy.permitted.defers_names());
+    let Some(stored) = stored else { return false };
+    let [old, new] = [&stored.target, &change.target].map(|it| it.as_ref().map(|bundle| bundle.digest));
+    let is_dry_run = || json::at(&application.value(), &["operation", "sync", "dryRun"]).is_some_and(|it| it == true);
+    (new.is_none() || new == old) && (!application.has_operation() || is_dry_run())
 }
 
 /// Makes agents that lack observe mode skip every Application of an observed cluster.

@@ -33,6 +33,7 @@ pub(super) const REPOSITORY_FIELDS: &[Field] = &[
     ("password", &[]),
     ("project", &[]),
     ("proxy", &[]),
+    ("sshKnownHosts", &[]),
     ("sshPrivateKey", &[]),
     ("tlsClientCertData", &[]),
     ("tlsClientCertKey", &[]),
@@ -71,8 +72,11 @@ pub(super) fn address_field(secret: &Value) -> Option<&'static str> {
 /// Returns a warning if a repository or cluster Secret has no URL, since the hub then skips it.
 pub(super) fn missing_address(secret: &Value) -> Option<String> {
     let field = address_field(secret)?;
-    let is_missing = ["stringData", "data"].iter().all(|section| json::text(secret, &[section, field]).is_empty());
-    is_missing.then(|| format!("the Secret has no effect: the field {field} is missing"))
+    is_missing(secret, field).then(|| format!("the Secret has no effect: the field {field} is missing"))
+}
+
+fn is_missing(secret: &Value, field: &str) -> bool {
+    ["stringData", "data"].iter().all(|section| json::text(secret, &[section, field]).is_empty())
 }
 
 /// Returns the warnings about the fields of a repository or cluster Secret.
@@ -90,6 +94,9 @@ pub(super) fn check(secret: &Value) -> Vec<SettingWarning> {
         let (subject, value) = (format!("field {} of a {noun} Secret", shorten(name)), value.trim());
         let warning = |problem: String| SettingWarning::unsupported(&[section, name], format!("{subject} {problem}"));
         match fields.iter().find(|(known, _)| known == name) {
+            Some(("sshKnownHosts", _)) if !value.is_empty() && is_missing(secret, "sshPrivateKey") => {
+                warnings.push(warning("has no effect without sshPrivateKey in the same Secret".to_owned()));
+            }
             Some((_, values)) if values.is_empty() || value.is_empty() || values.contains(&value) => {}
             Some(_) if is_templated(value) => {}
             Some((_, values)) => {

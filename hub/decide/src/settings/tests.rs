@@ -92,6 +92,7 @@ fn keys_of_argocd_cm_are_implemented_or_reported() {
 #[test]
 fn fields_of_secrets_are_implemented_or_reported() {
     expect(Kind::Secret, &secret("repository", &json!({"password": "p", "type": "helm", "insecure": "True"})), &[]);
+    expect(Kind::Secret, &secret("repo-creds", &json!({"sshKnownHosts": "k"})), &["without sshPrivateKey"]);
     expect(Kind::Secret, &secret("repo-creds", &json!({"sshPrivatekey": "k"})), &["did you mean `sshPrivateKey`?"]);
     expect(Kind::Secret, &secret("repository", &json!({"enableLfs": "yes"})), &["must be true or false"]);
     expect(Kind::Secret, &secret("repo-write-creds", &json!({})), &["`repo-write-creds` is not supported"]);
@@ -189,6 +190,7 @@ fn unimplemented_spec_fields_are_reported() {
         destination_service_accounts: _,
         signature_keys: _,
         is_tenant: _,
+        own_cluster_resources: _,
     } = AppProjectSpec::default();
     let ApplicationSpec {
         project: _,

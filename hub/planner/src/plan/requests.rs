@@ -326,7 +326,7 @@ impl Planner {
         };
         let later = || Ok(ResolvedOperation::Later);
         if matches!(source, SyncSource::Shown | SyncSource::Newest)
-            && requests::takes_deferred_manifests(record, sync)
+            && (requests::takes_deferred_manifests(record, sync) || requests::takes_deferred_names(&status, record))
             && !self.accept_deferred(application, record, since)?
         {
             return later();

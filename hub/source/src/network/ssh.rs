@@ -58,7 +58,7 @@ impl client::Handler for HostCheck {
         let problem = if self.keys.is_empty() { "is not in" } else { "differs from the key in" };
         Err(SshError::Refused(format!(
             "the SSH host key of {} ({} {}) {problem} {KNOWN_HOSTS_CONFIG_MAP}, or is revoked there; if you trust \
-             this key, add it with `windlass cert add-ssh`",
+             this key, add it with `windlass cert add-ssh`, or for one repository with `--ssh-known-hosts-path`",
             self.name,
             key.algorithm(),
             key.fingerprint(HashAlg::Sha256)

@@ -221,3 +221,16 @@ fn a_restricted_authors_route_gets_no_password_from_a_url_if_it_could_reveal_it(
     let disguised = r"https://git.test\@other.test/shop";
     assert_eq!(scope::without_credentials(disguised), disguised);
 }
+
+#[test]
+fn the_host_keys_of_a_secret_apply_only_to_its_own_private_key() {
+    let url = "ssh://git@git.test/acme/gitops.git";
+    for (owner, key, expected) in
+        [("team", "own", ("own", "host")), ("team", "", ("global", "")), ("bank", "own", ("global", ""))]
+    {
+        let scoped = json!({"url": url, "project": owner, "sshPrivateKey": key, "sshKnownHosts": "host"});
+        let found =
+            registered(&[scoped, json!({"url": url, "sshPrivateKey": "global"})]).repository(url, &project("*"));
+        assert_eq!((&*found.access.ssh_key, found.access.known_hosts.trim()), expected, "{owner} {key}");
+    }
+}

@@ -15,6 +15,8 @@ const NAMESPACE: &str = "Namespace";
 const CONFINED: &str = "windlass.io/confined";
 /// The group of the flag with which an Application still updates the other Namespaces that it tracks.
 const TRACKED: &str = "windlass.io/tracked";
+/// The group of the flag with which a name permits nothing that an agent of 0.2.0 has refused.
+const DEFERRED: &str = "windlass.io/names-deferred";
 /// The group of the flag whose kind is a tenant's namespace on the hub.
 const HUB_NAMESPACE: &str = "windlass.io/hub-namespace";
 const HUB_KINDS: [(&str, &str); 3] =
@@ -119,13 +121,33 @@ impl Permitted {
         self.flag(TRACKED).is_some()
     }
 
-    /// Checks a resource that is only shown. Unlike [`Self::check_key`], it passes a Namespace that may be tracked.
+    /// Returns whether an entry of the lists of cluster-scoped resources applies only to some names.
+    #[must_use]
+    pub fn has_names(&self) -> bool {
+        self.cluster_allow.iter().chain(&self.cluster_deny).any(|it| it.kind.contains('/') && !it.kind.ends_with("/*"))
+    }
+
+    /// Keeps refusing the resources that an agent of 0.2.0 refuses, so that its upgrade does not deploy them.
+    pub fn defer_names(&mut self) {
+        if !self.defers_names() {
+            self.add_flag(DEFERRED, "");
+        }
+    }
+
+    #[must_use]
+    pub fn defers_names(&self) -> bool {
+        self.flag(DEFERRED).is_some()
+    }
+
+    /// Checks a resource that is only shown. Unlike [`Self::check_key`], it passes a deferred resource, and a Namespace that
+    /// may be tracked.
     ///
     /// # Errors
     /// Returns the first violation.
     pub fn check_shown(&self, key: &ResourceKey) -> Result<(), NotPermitted> {
         match self.check_key(key) {
             Err(NotPermitted::ForeignNamespace { .. }) if self.keeps_tracked_namespaces() => Ok(()),
+            Err(NotPermitted::Deferred { .. }) => Ok(()),
             result => result,
         }
     }
@@ -135,7 +157,7 @@ impl Permitted {
     pub fn has_same_rules(&self, other: &Self) -> bool {
         let rules = |all: &Self| {
             let mut rules = all.clone();
-            rules.cluster_deny.retain(|entry| entry.group != TRACKED);
+            rules.cluster_deny.retain(|entry| entry.group != TRACKED && entry.group != DEFERRED);
             rules
         };
         self == other || rules(self) == rules(other)
@@ -166,6 +188,10 @@ impl Permitted {
             && (name.is_empty() || !self.permits_namespace(name));
         if is_foreign {
             return Err(NotPermitted::ForeignNamespace { name: name.clone(), project: self.project.clone() });
+        }
+        let has_kind = |list: &[KindPattern]| list.iter().any(|entry| entry.matches(group, kind));
+        if self.defers_names() && (!has_kind(&self.cluster_allow) || has_kind(&self.cluster_deny)) {
+            return Err(NotPermitted::Deferred { group: group.clone(), kind: kind.clone(), name: name.clone() });
         }
         Ok(())
     }
@@ -266,5 +292,18 @@ mod tests {
         for earlier in [current.clone(), project("", ""), project("*:*:", ""), project(":Namespace:*", "")] {
             assert!(!follows(&earlier, current.clone()).keeps_tracked_namespaces(), "{earlier:?}");
         }
+    }
+
+    #[test]
+    fn deferred_names_permit_only_what_an_older_agent_has_permitted() {
+        for (allow, deny, expected) in
+            [(":Node:shop", "", ""), (":Node:", ":Node:bank", ""), (":Node:* :Namespace:a", "", "shop bank tools")]
+        {
+            let mut deferred = project(allow, deny);
+            deferred.defer_names();
+            assert!(deferred.has_names() && deferred.has_same_rules(&project(allow, deny)));
+            assert_eq!(permitted_names(&deferred, "Node"), expected, "{allow} without {deny}");
+        }
+        assert!(!project(":Node:* :Namespace:", "").has_names());
     }
 }

@@ -39,7 +39,7 @@ impl Field {
 }
 
 /// Every field except `url`.
-const FIELDS: [Field; 30] = {
+const FIELDS: [Field; 31] = {
     use CheckPlace::{Absent, Credentials, Spec};
     use ValueType::{Confidential, Flag, Number, Text};
     [
@@ -49,6 +49,7 @@ const FIELDS: [Field; 30] = {
         Field::argo("tlsClientCertData", Confidential, Credentials),
         Field::argo("tlsClientCertKey", Confidential, Credentials),
         Field::argo("sshPrivateKey", Confidential, Credentials),
+        Field::native("sshKnownHosts", Text, Credentials),
         Field::argo("githubAppID", Number, Credentials),
         Field::argo("githubAppInstallationID", Number, Credentials),
         Field::argo("githubAppPrivateKey", Confidential, Credentials),

@@ -11,6 +11,8 @@ use crate::permitted::{ClusterResourcePattern, KindPattern};
 pub const TENANT_ANNOTATION: &str = "windlass.io/tenant";
 /// The annotation with the endpoints that a project's own RolloutPolicies may query.
 pub const CHECK_ENDPOINTS_ANNOTATION: &str = "windlass.io/check-endpoints";
+/// The annotation with the kinds, as `GROUP/KIND` or `KIND`, that a project may also deploy to its project-scoped clusters.
+pub const OWN_CLUSTER_RESOURCES_ANNOTATION: &str = "windlass.io/own-cluster-resources";
 
 /// Returns whether an AppProject, or the manifest of its hub Namespace, is that of a tenant.
 #[must_use]
@@ -64,6 +66,9 @@ pub struct AppProjectSpec {
     /// Whether the project has [`TENANT_ANNOTATION`]. The hub sets this when it computes the effective spec.
     #[serde(rename = "windlass.io/tenant", skip_serializing_if = "std::ops::Not::not")]
     pub is_tenant: bool,
+    /// The value of [`OWN_CLUSTER_RESOURCES_ANNOTATION`], which the hub sets likewise.
+    #[serde(rename = "windlass.io/own-cluster-resources", skip_serializing_if = "Option::is_none")]
+    pub own_cluster_resources: Option<Json>,
 }
 
 /// An entry of an AppProject's `spec.syncWindows`.

@@ -108,3 +108,25 @@ async fn ending_or_overriding_a_freeze_needs_the_reach_of_its_author() {
     hub.allows("PATCH", &dry_run, &sync).await;
     hub.allows("DELETE", &path_of(&freeze), &Value::Null).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_application_cannot_take_over_or_delete_the_namespace_of_a_frozen_one() {
+    let hub = Hub::shared(&["applications, *, default/*"]).await;
+    let cluster = hub.create(CLUSTERS, &json!({"metadata": {"name": "c"}, "spec": {}})).await;
+    crate::tests::deletes::deploy(&hub, "till", &[], cluster["metadata"]["uid"].as_str().unwrap()).await;
+    hub.merge(&format!("{APPLICATIONS}/till"), &json!({"metadata": {"labels": {"tier": "prod"}}})).await;
+    hub.create(APPLICATIONS, &application("other")).await;
+    hub.create(FREEZES, &json!({"reason": "sale", "selector": "tier=prod"})).await;
+    for (namespace, is_refused) in [("shop", true), ("elsewhere", false)] {
+        let operation = json!({"sync": {"syncOptions": [windlass_model::resource::OVERRIDE_OPTION]}});
+        let sync = json!({"spec": {"destination": {"namespace": namespace}}, "operation": operation});
+        let resource =
+            format!("/api/v1/applications/other/resource?version=v1&kind=Namespace&resourceName={namespace}");
+        for (method, path, body) in
+            [("PATCH", format!("{APPLICATIONS}/other?dryRun=All"), sync), ("DELETE", resource, Value::Null)]
+        {
+            let response = hub.guest(method, &path, &body).await;
+            assert_eq!(response.code == 403, is_refused, "{method} {namespace}: {}", response.body);
+        }
+    }
+}

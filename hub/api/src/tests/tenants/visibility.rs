@@ -103,3 +103,27 @@ async fn masked_annotations_stay_masked_on_clusters() {
     hub.grant(OWNER).await;
     assert_eq!(hub.allows("GET", &own, &Value::Null).await["metadata"]["annotations"]["api-key"], "hunter2");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_reads_its_shared_clusters_but_no_policy_of_the_control_namespace() {
+    let hub = Hub::shared(&["applications, *, shop/shop/*", "namespaces, *, shop", "projects, *, shop"]).await;
+    let (project, details) = (format!("{PROJECTS}/shop"), "/api/v1/projects/shop/detailed");
+    let spec = json!({"destinations": [{"name": "eu", "namespace": "shop"}]});
+    hub.merge(&project, &json!({"metadata": {"annotations": {"windlass.io/tenant": "true"}}, "spec": spec})).await;
+    hub.create(CLUSTERS, &json!({"metadata": {"name": "eu", "labels": {"env": "prod"}}, "spec": {}})).await;
+    let policies = |scope: &str| format!("/apis/windlass.io/v1alpha1{scope}/rolloutpolicies");
+    for scope in ["/namespaces/argocd", "/namespaces/shop"] {
+        hub.create(&policies(scope), &json!({"metadata": {"name": "slow"}, "spec": {"steps": [{"name": "all"}]}}))
+            .await;
+    }
+    assert_eq!(hub.sees(&policies("")).await, ["shop/slow"]);
+    hub.refuses("GET", &policies("/namespaces/argocd"), &Value::Null, "").await;
+    let shared = json!([{"metadata": {"name": "eu", "labels": {"env": "prod"}}, "status": {"recipient": ""}}]);
+    assert_eq!(hub.allows("GET", details, &Value::Null).await["sharedClusters"], shared);
+    let widened = json!({"metadata": {"annotations": {"windlass.io/own-cluster-resources": "*/*"}}});
+    hub.refuses("PATCH", &project, &widened, "administrator").await;
+
+    hub.grant(&["applications, get, bank/bank", "projects, get, shop"]).await;
+    assert_eq!(hub.sees(&policies("")).await[0], "argocd/slow");
+    assert_eq!(hub.allows("GET", details, &Value::Null).await["sharedClusters"], json!([]));
+}

@@ -9,6 +9,7 @@ use windlass_model::resource::{IN_CLUSTER_NAME, Kind, LabelSelector, SECRET_TYPE
 
 use crate::{
     client::{Client, Query},
+    command::cluster::recipients::shared_clusters,
     output::{Output, clean},
     view,
 };
@@ -21,7 +22,8 @@ pub(super) async fn check_against_hub(client: &Client, set: &Value, output: &mut
         return false;
     }
     let Ok(clusters) = client.list(Kind::Cluster, None, &Query::default()).await else { return false };
-    let clusters: Vec<ClusterView> = clusters.iter().map(ClusterView::of_cluster).collect();
+    let shared = Box::pin(shared_clusters(client)).await.unwrap_or_default();
+    let clusters: Vec<ClusterView> = clusters.iter().chain(shared.values()).map(ClusterView::of_cluster).collect();
     // The hub lists only the clusters that the user may read, so the message does not claim more than that.
     let advice = "that you can see. Compare the selector with the labels in `windlass cluster list -o wide`";
     warn_about_unmatched(set, &clusters, advice, output)

@@ -6,12 +6,12 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_model::resource::{CHECK_ENDPOINTS_ANNOTATION, Kind, TENANT_ANNOTATION};
+use windlass_model::resource::Kind;
 
 use super::{
     edit::{self, Change},
     options::SpecOptions,
-    tenant::{Tenant, TenantOptions},
+    tenant::{self, Tenant, TenantOptions},
 };
 use crate::{
     client::{Client, path},
@@ -125,7 +125,7 @@ async fn store(
     if let Some(spec) = patch::three_way(live.get("spec"), spec(wanted), spec(&live)) {
         json::set(&mut update, &["spec"], spec);
     }
-    for annotation in [TENANT_ANNOTATION, CHECK_ENDPOINTS_ANNOTATION] {
+    for annotation in tenant::ANNOTATIONS {
         let field = ["metadata", "annotations", annotation];
         if let Some(value) = json::at(wanted, &field).filter(|value| Some(*value) != json::at(&live, &field)) {
             json::set(&mut update, &field, value.clone());

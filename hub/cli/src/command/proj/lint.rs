@@ -22,7 +22,7 @@ use windlass_model::{
     status::conditions,
 };
 
-use super::exposure;
+use super::{exposure, overlaps};
 use crate::{
     client::{Client, Query, path},
     failure::Failure,
@@ -60,17 +60,16 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
     let is_regex =
         policy.ok().flatten().is_some_and(|it| json::text(&it, &["data", "policy.matchMode"]).trim() == "regex");
     let match_mode = json!({"data": {"policy.matchMode": if is_regex { "regex" } else { "glob" }}});
-    let globals =
-        projects::GlobalProjects::parse(json::text(&settings, &["data", "globalProjects"])).unwrap_or_default();
-    let stored = if globals.is_empty() {
-        Vec::new()
-    } else {
-        client.list(Kind::AppProject, Some(control), &Query::default()).await?
+    let mut stored = match client.list(Kind::AppProject, Some(control), &Query::default()).await {
+        Err(error) if error.is_forbidden() => Vec::new(),
+        listed => listed?,
     };
     for project in &mut projects {
         json::set(project, &["metadata", "namespace"], json!(control));
     }
-    let objects: Vec<&Value> = clusters.iter().flatten().chain([&settings]).chain(&stored).chain(&projects).collect();
+    stored.retain(|it| projects.iter().all(|project| manifest::name(project) != manifest::name(it)));
+    stored.extend(projects.iter().cloned());
+    let objects: Vec<&Value> = clusters.iter().flatten().chain([&settings]).chain(&stored).collect();
     let mut admission = Admission::of_objects(control, &objects);
     let mut found: Vec<[String; 3]> = Vec::new();
     for project in &projects {
@@ -89,6 +88,9 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
         let denied = exposure::denied_sets(name, &sets, &applications).into_iter();
         found.extend(denied.map(|(set, message)| [name.to_owned(), set, message]));
         print_warnings((project, &spec), &applications, control, output);
+        for overlap in overlaps::find(project, &stored, clusters.as_deref().unwrap_or_default()) {
+            output.print_message(format!("warning: project {name} {overlap}"));
+        }
     }
     if let Some(format) = options.output {
         let items =

@@ -7,7 +7,7 @@ use windlass_hub_core::app_of_apps::patterns;
 use windlass_model::{
     chart_signatures::{ChartPolicy, ChartSigners},
     manifest,
-    resource::CHECK_ENDPOINTS_ANNOTATION,
+    resource::{CHECK_ENDPOINTS_ANNOTATION, OWN_CLUSTER_RESOURCES_ANNOTATION},
 };
 
 use crate::{
@@ -73,14 +73,16 @@ pub(super) fn page(output: &mut Output, project: &Value, details: &Value) -> Res
         ("Orphaned Resources", vec![orphaned(project)]),
     ];
     let charts = chart_signatures(project).map(|lines| ("Chart signatures", lines));
-    let endpoints = manifest::annotation(project, CHECK_ENDPOINTS_ANNOTATION)
-        .map(|_| ("Check Endpoints", patterns(project, CHECK_ENDPOINTS_ANNOTATION)));
+    let annotated =
+        [("Check Endpoints", CHECK_ENDPOINTS_ANNOTATION), ("Own Cluster Resources", OWN_CLUSTER_RESOURCES_ANNOTATION)]
+            .into_iter()
+            .filter_map(|(title, key)| manifest::annotation(project, key).map(|_| (title, patterns(project, key))));
     let quota = |it: &Value| {
         let [used, limit] = ["used", "limit"].map(|field| it.get(field).and_then(Value::as_u64).unwrap_or_default());
         format!("{}: {used} of {limit}", json::text(it, &["name"]))
     };
     let quotas = ("Quota", view::items(details, &["quotas"]).map(quota).collect());
-    for (key, lines) in rows.into_iter().chain(charts).chain(endpoints).chain([quotas]) {
+    for (key, lines) in rows.into_iter().chain(charts).chain(annotated).chain([quotas]) {
         let shown = if lines.is_empty() { vec!["<none>".to_owned()] } else { lines };
         for (index, line) in shown.iter().enumerate() {
             let key = if index == 0 { format!("{key}:") } else { String::new() };

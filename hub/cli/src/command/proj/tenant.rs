@@ -8,26 +8,33 @@ use windlass_decide::{
     parameters::{APPLICATION_NAMESPACES, PARAMETERS_CONFIG_MAP, SET_NAMESPACES},
     projects::{self, GlobalProjects, ResolvedDestination},
 };
-use windlass_formats::{
-    glob::{self, Dialect},
-    json,
-};
+use windlass_formats::json;
 use windlass_model::{
     manifest,
-    resource::{AppProjectSpec, CHECK_ENDPOINTS_ANNOTATION, Destination, Kind, SETTINGS_CONFIG_MAP, TENANT_ANNOTATION},
+    resource::{
+        AppProjectSpec, CHECK_ENDPOINTS_ANNOTATION, Kind, OWN_CLUSTER_RESOURCES_ANNOTATION, SETTINGS_CONFIG_MAP,
+        TENANT_ANNOTATION,
+    },
+    sops::{PRIVILEGED_ANNOTATIONS, SHARED_KEYS_ANNOTATION},
 };
 
+use super::overlaps;
 use crate::{
     client::{Client, Query, path},
     failure::Failure,
     view,
 };
 
+/// The annotations that the command sets on a project.
+pub(super) const ANNOTATIONS: [&str; 4] =
+    [TENANT_ANNOTATION, CHECK_ENDPOINTS_ANNOTATION, OWN_CLUSTER_RESOURCES_ANNOTATION, SHARED_KEYS_ANNOTATION];
+/// The endpoints that every tenant may query. It can give such names only in the agents that it configures itself.
+const OWN_ENDPOINTS: &str = "own-*";
 const CI_ROLE: &str = "ci";
 /// The maximum length of a namespace's name.
 const NAME_CHARS_MAX: usize = 63;
 
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 #[command(next_help_heading = "Tenant")]
 pub(super) struct TenantOptions {
     /// Create a self-service tenant, with a hub namespace of the same name and the roles owner and ci
@@ -36,9 +43,12 @@ pub(super) struct TenantOptions {
     /// Single sign-on group or user that owns the tenant; can be repeated
     #[arg(long, value_name = "GROUP", requires = "tenant")]
     group: Vec<String>,
-    /// Agent endpoint that the tenant's rollout checks may query; can be repeated [default: none with --dest, otherwise all]
+    /// Agent endpoint that the tenant's rollout checks may query, in addition to own-*; can be repeated [default: none with --dest, otherwise all]
     #[arg(long, value_name = "NAME", requires = "tenant")]
     check_endpoint: Vec<String>,
+    /// Cluster-scoped resource kind to allow only on the tenant's own clusters; can be repeated
+    #[arg(long, value_name = "GROUP/KIND", requires = "tenant")]
+    allow_own_cluster_resource: Vec<String>,
 }
 
 /// A new tenant, with what the hub's other objects mean for it.
@@ -79,6 +89,11 @@ impl Tenant {
         if let Some(windows) = windows.filter(|_| json::at(project, &["spec", "syncWindows"]).is_none()) {
             json::set(project, &["spec", "syncWindows"], windows.clone());
         }
+        // As a shared key, a cluster's key decrypts a file only into the namespaces that the file names.
+        let has_keys = |it: &Value| PRIVILEGED_ANNOTATIONS.iter().any(|key| manifest::annotation(it, key).is_some());
+        if !has_keys(project) && !own.is_some_and(has_keys) {
+            json::set(project, &["metadata", "annotations", SHARED_KEYS_ANNOTATION], json!("cluster"));
+        }
         let parameters = config_map(client, PARAMETERS_CONFIG_MAP).await?;
         let extended = |key: &'static str| {
             let list = json::at(&parameters, &["data", key])?.as_str()?;
@@ -89,7 +104,8 @@ impl Tenant {
         let parameters = [APPLICATION_NAMESPACES, SET_NAMESPACES].into_iter().filter_map(extended).collect();
         let others = stored.iter().filter(|other| manifest::name(other) != name && reaches_clusters_of(other, &name));
         let intruders = others.map(|other| manifest::name(other).to_owned()).collect();
-        let mut risks = risks(project, &stored, control);
+        let clusters = client.list(Kind::Cluster, None, &Query::default()).await?;
+        let mut risks = [overlaps::find(project, &stored, &clusters), risks(project, control)].concat();
         risks.extend(inherited_risks(project, &policy, &config_map(client, SETTINGS_CONFIG_MAP).await?));
         Ok(Some(Self { name, parameters, intruders, risks }))
     }
@@ -159,7 +175,7 @@ fn check_namespace_is_free(name: &str, projects: &[Value]) -> Result<()> {
 }
 
 /// Returns whether a project has a destination for a cluster that a tenant can name or address as it likes.
-fn reaches_clusters_of(project: &Value, tenant: &str) -> bool {
+pub(super) fn reaches_clusters_of(project: &Value, tenant: &str) -> bool {
     let spec = project.get("spec").and_then(AppProjectSpec::from_json).unwrap_or_default();
     spec.destinations.iter().any(|entry| {
         let is_open = |pattern: &String| pattern.starts_with('!') || pattern.contains(['*', '?']);
@@ -175,24 +191,10 @@ fn reaches_clusters_of(project: &Value, tenant: &str) -> bool {
 }
 
 /// Returns the ways in which a tenant's destinations and kinds reach beyond its own namespaces.
-fn risks(project: &Value, others: &[Value], control: &str) -> Vec<String> {
-    let read = |project: &Value| project.get("spec").and_then(AppProjectSpec::from_json).unwrap_or_default();
-    let (name, spec) = (manifest::name(project), read(project));
-    let overlap =
-        |a: &str, b: &str| !a.is_empty() && (glob::matches(a, b, Dialect::Text) || glob::matches(b, a, Dialect::Text));
+fn risks(project: &Value, control: &str) -> Vec<String> {
+    let (name, spec) =
+        (manifest::name(project), project.get("spec").and_then(AppProjectSpec::from_json).unwrap_or_default());
     let mut risks = Vec::new();
-    for other in others.iter().filter(|it| manifest::name(it) != name && !reaches_clusters_of(it, name)) {
-        let is_shared = |own: &&Destination| {
-            read(other).destinations.iter().any(|it| {
-                (overlap(&own.name, &it.name) || overlap(&own.server, &it.server))
-                    && overlap(&own.namespace, &it.namespace)
-            })
-        };
-        risks.extend(spec.destinations.iter().find(is_shared).map(|own| {
-            let (pattern, other) = (&own.namespace, manifest::name(other));
-            format!("can change and delete the namespaces of project {other}, because {pattern} overlaps them: narrow --dest")
-        }));
-    }
     if reaches_clusters_of(project, "") {
         risks.push("can deploy to the clusters of other tenants: name each cluster in --dest".to_owned());
     }
@@ -202,7 +204,8 @@ fn risks(project: &Value, others: &[Value], control: &str) -> Vec<String> {
     let has_other_kinds = spec.cluster_resource_whitelist.iter().any(|it| it.kind != "Namespace");
     if has_other_kinds && spec.destinations.iter().any(|it| it.namespace != "*") {
         risks.push(
-            "can take over a shared cluster with cluster-scoped resources: omit --allow-cluster-resource".to_owned(),
+            "can take over a shared cluster with cluster-scoped resources: use --allow-own-cluster-resource instead"
+                .to_owned(),
         );
     }
     risks
@@ -226,16 +229,19 @@ fn add_defaults(project: &mut Value, options: &TenantOptions, uses_regex: bool) 
     let is_shared = view::items(project, &["spec", "destinations"]).next().is_some();
     json::set(project, &["metadata", "annotations", TENANT_ANNOTATION], json!("true"));
     if is_shared || !options.check_endpoint.is_empty() {
-        let endpoints = json!(options.check_endpoint.join(","));
+        let endpoints = json!([&options.check_endpoint[..], &[OWN_ENDPOINTS.to_owned()]].concat().join(","));
         json::set(project, &["metadata", "annotations", CHECK_ENDPOINTS_ANNOTATION], endpoints);
     }
     let kinds = |names: &[&str]| names.iter().map(|kind| json!({"group": "", "kind": kind})).collect::<Vec<_>>();
     // On a shared cluster, the administrator's limits must stay out of the tenant's reach.
-    let limits = if is_shared { kinds(&["LimitRange", "ResourceQuota"]) } else { Vec::new() };
+    let limits: &[&str] = if is_shared { &["LimitRange", "ResourceQuota"] } else { &[] };
+    let own: Vec<&str> =
+        limits.iter().copied().chain(options.allow_own_cluster_resource.iter().map(String::as_str)).collect();
+    json::set(project, &["metadata", "annotations", OWN_CLUSTER_RESOURCES_ANNOTATION], json!(own.join(",")));
     for (field, defaults) in [
         ("sourceNamespaces", vec![json!(name)]),
         ("clusterResourceWhitelist", kinds(&["Namespace"])),
-        ("namespaceResourceBlacklist", limits),
+        ("namespaceResourceBlacklist", kinds(limits)),
         ("roles", roles(&name, &options.group, uses_regex).into()),
     ] {
         let mut all: Vec<Value> = view::items(project, &["spec", field]).cloned().collect();
@@ -291,7 +297,7 @@ mod tests {
     fn the_owner_gets_its_own_objects_in_both_match_modes() {
         for mode in ["glob", "regex"] {
             let mut project = json!({"metadata": {"name": "shop"}, "spec": {}});
-            let options = TenantOptions { tenant: true, group: vec!["ann".to_owned()], check_endpoint: Vec::new() };
+            let options = TenantOptions { tenant: true, group: vec!["ann".to_owned()], ..TenantOptions::default() };
             add_defaults(&mut project, &options, mode == "regex");
             let policy = Policy::new(&json!({"data": {"policy.matchMode": mode}}), [project]);
             assert_eq!(policy.problems(), []);
@@ -314,15 +320,10 @@ mod tests {
     #[test]
     fn a_destination_that_reaches_others_is_named() {
         let project = |name: &str, cluster: &str, namespace: &str| json!({"metadata": {"name": name}, "spec": {"destinations": [{"name": cluster, "namespace": namespace}]}});
-        for (cluster, namespace, expected) in [
-            ("eu-1", "shop-web", ""),
-            ("eu-2", "shop-*", ""),
-            ("eu-1", "shop-*", "project outlet"),
-            ("eu-*", "web", "other tenants"),
-            ("in-cluster", "*", "own namespace"),
-        ] {
-            let found =
-                risks(&project("shop", cluster, namespace), &[project("outlet", "eu-1", "shop-eu-*")], "argocd");
+        for (cluster, namespace, expected) in
+            [("eu-1", "shop-web", ""), ("eu-*", "web", "other tenants"), ("in-cluster", "*", "own namespace")]
+        {
+            let found = risks(&project("shop", cluster, namespace), "argocd");
             assert!(
                 found.is_empty() == expected.is_empty() && found.concat().contains(expected),
                 "{cluster}: {found:?}"
@@ -343,5 +344,35 @@ mod tests {
             project["spec"]["permitOnlyProjectScopedClusters"] = json!(true);
             assert!(!reaches_clusters_of(&project, "shop"));
         }
+    }
+
+    #[test]
+    fn the_limits_of_a_shared_cluster_do_not_bind_the_tenants_own() {
+        let mut project =
+            json!({"metadata": {"name": "shop"}, "spec": {"destinations": [{"name": "eu", "namespace": "shop"}]}});
+        let options = TenantOptions { allow_own_cluster_resource: vec!["*/*".to_owned()], ..TenantOptions::default() };
+        add_defaults(&mut project, &options, false);
+        let global = json!({"spec": {"namespaceResourceBlacklist": [{"group": "", "kind": "LimitRange"}]}});
+        let spec =
+            GlobalProjects::parse("[{projectName: all}]").unwrap().merged_spec(&project, |_| Some(global.clone()));
+        for (name, owner, is_own) in
+            [("eu", "", false), ("eu", "bank", false), ("in-cluster", "shop", false), ("us", "shop", true)]
+        {
+            let cluster =
+                ResolvedDestination { name: name.into(), project: owner.into(), ..ResolvedDestination::default() };
+            let permitted = projects::permitted("shop", &AppProjectSpec::from_json(&spec).unwrap(), &cluster);
+            let permits = |kind| permitted.permits_kind("", kind, manifest::scope("", kind).unwrap());
+            assert_eq!(["ResourceQuota", "Node", "LimitRange"].map(permits), [is_own, is_own, false], "{name} {owner}");
+        }
+    }
+
+    #[test]
+    fn a_default_role_and_a_global_project_are_named() {
+        let (policy, settings) = (
+            json!({"data": {"policy.default": "role:readonly"}}),
+            json!({"data": {"globalProjects": "[{projectName: all}]"}}),
+        );
+        let found = inherited_risks(&json!({}), &policy, &settings).concat();
+        assert!(found.contains("role:readonly") && found.contains("proj get all"), "{found}");
     }
 }
