@@ -61,7 +61,7 @@ fn installation(url: &str, server: &str, commit: &str) -> Vec<Value> {
         argo("Application", "north", spec(url, "shop")),
         argo("ApplicationSet", "regions", json!({"generators": generators, "template": template})),
         core("ConfigMap", "argocd-cmd-params-cm", json!({"application.namespaces": "team-*"})),
-        core("ConfigMap", "argocd-cm", json!({"ga.anonymizeusers": "true"})),
+        core("ConfigMap", "argocd-cm", json!({"kustomize.path.v3": "/bin/kustomize"})),
         core("Secret", "argocd-secret", json!({"webhook.github.secret": PASSWORD})),
     ]);
     let empty = ["argocd-rbac-cm", "argocd-ssh-known-hosts-cm", "argocd-tls-certs-cm"];
@@ -101,7 +101,7 @@ async fn export(argocd: &Path, plane: &ControlPlane, file: &str) -> Result<()> {
 /// Runs `migrate check`, and returns the names of the objects with their results.
 async fn check(hub: &Hub, source: &[&str]) -> Result<Value> {
     let (code, printed) = hub.windlass(&[&["migrate", "check", "-o", "json"][..], source].concat()).await?;
-    ensure!(code == 1, "ga.anonymizeusers is unsupported, but the exit code is {code}");
+    ensure!(code == 1, "kustomize.path.v3 is unsupported, but the exit code is {code}");
     ensure!(!printed.contains(PASSWORD), "the report contains a secret");
     let report: Value = serde_json::from_str(&printed)?;
     let objects = report["objects"].as_array().context("no objects")?.iter();
@@ -144,7 +144,8 @@ fn an_argo_cd_installation_is_checked_and_imported() -> Result<()> {
 
         import(&hub, &[&file, "--dry-run"]).await?;
         ensure!(hub.look.find("namespaces", "", "team-a").await?.is_none(), "a dry run has written");
-        import(&hub, &[&file]).await?;
+        let imported = crate::backup::run("windlass", &hub.kubeconfig, &["admin", "import", &file])?;
+        ensure!(imported.code == 0 && imported.err.matches("kustomize.path.v3").count() == 1, "{}", imported.err);
         hub.look.get("applications", "team-a", "own").await?;
         hub.look.get("clusters", "", "in-cluster").await?;
         same(&hub.look.get("configmaps", "argocd", "argocd-cm").await?, "/data/windlass.trustedProjects", "default")?;
@@ -184,5 +185,32 @@ fn an_argo_cd_installation_is_checked_and_imported() -> Result<()> {
         same(&hub.look.get("clusters", "", "east").await?, "/spec/mode", "Observe")?;
         let again = hub.until("north", |north| same(north, "/spec/source/path", "north")).await?;
         same(&again, "/metadata/uid", north["metadata"]["uid"].clone())
+    })
+}
+
+#[test]
+fn the_check_needs_no_permission_for_an_image_updater_that_is_not_installed() -> Result<()> {
+    scenario(async {
+        let (plane, dir) = (ControlPlane::start("east").await?, Workdir::new("argo-check")?);
+        install(&plane, &installation("https://git.invalid/shop", plane.url(), "main")).await?;
+        for line in [
+            "create serviceaccount reader -n argocd",
+            "create clusterrole reader --verb=get,list --resource=configmaps,secrets,applications,applicationsets,appprojects",
+            "create clusterrolebinding reader --clusterrole=reader --serviceaccount=argocd:reader",
+        ] {
+            plane.kubectl(&line.split(' ').collect::<Vec<_>>()).await?;
+        }
+        let mut config: Value =
+            serde_json::from_str(&plane.kubectl(&["config", "view", "--flatten", "-o", "json"]).await?)?;
+        config["users"][0]["user"] =
+            json!({"token": plane.kubectl(&["create", "token", "reader", "-n", "argocd"]).await?.trim()});
+        let file = dir.write("reader", config.to_string())?;
+        let ended = crate::backup::run(
+            "windlass",
+            &file,
+            &["migrate", "check", "--argocd-kubeconfig", crate::backup::text(&file)?],
+        )?;
+        ensure!(ended.code == 1 && !ended.out.contains("ImageUpdater"), "{}{}", ended.out, ended.err);
+        Ok(())
     })
 }

@@ -48,6 +48,8 @@ pub(crate) struct Client {
     control_namespace: Arc<OnceCell<String>>,
     timeout: Duration,
     is_strict: bool,
+    /// The server's warnings that have been printed, if each is printed only once.
+    warnings: Option<Arc<std::sync::Mutex<std::collections::BTreeSet<String>>>>,
 }
 
 /// Filters for a list request.
@@ -81,6 +83,19 @@ impl Client {
     /// leader.
     pub(crate) fn strict(&self) -> Self {
         Self { is_strict: true, ..self.clone() }
+    }
+
+    /// Returns a client that prints each warning once, for a command that writes an object several times.
+    pub(crate) fn without_repeated_warnings(self) -> Self {
+        Self { warnings: Some(Arc::default()), ..self }
+    }
+
+    /// Prints the `Warning` headers of a response to stderr.
+    fn print_warnings(&self, headers: &http::HeaderMap) {
+        let mut printed = self.warnings.as_ref().and_then(|it| it.lock().ok());
+        let all = headers.get_all(header::WARNING).into_iter().map(|it| it.to_str().unwrap_or_default());
+        all.filter(|it| printed.as_mut().is_none_or(|printed| printed.insert((*it).to_owned())))
+            .for_each(print_warning);
     }
 
     /// Fails over to another hub if the current hub does not respond. Returns a message about the
@@ -174,7 +189,7 @@ impl Client {
         self.members.observe(response.headers());
         let status = response.status();
         if status.is_success() {
-            print_warnings(response.headers());
+            self.print_warnings(response.headers());
             return Ok(response.into_body());
         }
         let body = self.with_timeout(Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect()).await?;
@@ -318,7 +333,7 @@ impl Client {
             }
             _ => {}
         }
-        print_warnings(response.headers());
+        self.print_warnings(response.headers());
         let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         let bytes = body.map_err(|error| ApiError::Body { server: server.clone(), reason: error.to_string() })?;
         let bytes = bytes.to_bytes();
@@ -368,13 +383,6 @@ fn with_kind(mut item: Value, api_version: &str, kind: &str) -> Value {
         map.entry("kind").or_insert_with(|| json!(kind));
     }
     item
-}
-
-/// Prints the `Warning` headers of a response to stderr.
-fn print_warnings(headers: &http::HeaderMap) {
-    for warning in headers.get_all(header::WARNING) {
-        print_warning(warning.to_str().unwrap_or_default());
-    }
 }
 
 /// Prints a warning to stderr. Accepts plain text or the value of an HTTP `Warning` header (`299 - "text"`).

@@ -39,7 +39,7 @@ use crate::{
 
 /// The Applications, AppProjects and rollout policies that the repository defines.
 pub(crate) struct Fleet<'r> {
-    /// The namespace of the repository's `argocd-cm` or AppProjects, which take effect only in the control namespace.
+    /// The namespace in which the repository's `argocd-cm` and AppProjects take effect.
     pub(crate) control_namespace: &'r str,
     /// The rules of a hub with the repository's projects, clusters and settings.
     pub(crate) admission: Admission,
@@ -99,9 +99,7 @@ impl<'r> Fleet<'r> {
         notes: &mut Vec<String>,
     ) -> Self {
         let documents = || repository.of_kind("argoproj.io", "AppProject");
-        let settings = settings(repository);
-        let mut namespaces = settings.into_iter().chain(documents()).map(|it| it.text(&["metadata", "namespace"]));
-        let control_namespace = namespaces.find(|name| !name.is_empty()).unwrap_or(CONTROL_NAMESPACE);
+        let control_namespace = control_namespace(repository);
         let objects = hub_objects(repository);
         let mut admission = Admission::of_objects(control_namespace, &objects);
         let own = documents().filter(|it| ["", control_namespace].contains(&it.text(&["metadata", "namespace"])));
@@ -284,6 +282,28 @@ impl<'r> Application<'r> {
 /// so Helm charts are assumed to be enabled.
 fn build_options<'r>(repository: &'r Repository<'_>) -> &'r str {
     settings(repository).map_or("--enable-helm", |settings| settings.text(&["data", "kustomize.buildOptions"]))
+}
+
+/// Returns the namespace in which Argo CD runs. Settings and projects often get theirs from Kustomize or a parent, so it is
+/// otherwise the one with the most Applications, except for those that a project lists in `sourceNamespaces`.
+fn control_namespace<'r>(repository: &'r Repository<'_>) -> &'r str {
+    let namespace =
+        |document: Document<'r>| Some(document.text(&["metadata", "namespace"])).filter(|it| !it.is_empty());
+    let of_kind = |kind| repository.of_kind("argoproj.io", kind);
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for name in of_kind("Application").chain(of_kind("ApplicationSet")).filter_map(namespace) {
+        *counts.entry(name).or_default() += 1;
+    }
+    let lists = of_kind("AppProject").filter_map(|it| json::at(it.value, &["spec", "sourceNamespaces"])?.as_array());
+    let listed: Vec<&str> = lists.flatten().filter_map(Value::as_str).collect();
+    let unlisted = counts
+        .keys()
+        .copied()
+        .filter(|name| !listed.iter().any(|it| windlass_decide::projects::matches_namespace(it, name)));
+    let named = settings(repository).into_iter().chain(of_kind("AppProject")).filter_map(namespace);
+    let rank = |name: &&str| std::cmp::Reverse(counts.get(name).copied());
+    let guess = || unlisted.min_by_key(|name| (*name != CONTROL_NAMESPACE, rank(name)));
+    named.min_by_key(rank).or_else(guess).unwrap_or(CONTROL_NAMESPACE)
 }
 
 /// Returns the repository's `argocd-cm`, if it has one.

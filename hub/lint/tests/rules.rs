@@ -387,3 +387,20 @@ fn projects_and_applications_are_checked_as_they_are_built() {
         assert_eq!(findings_for(&files, "project/destination").len(), count, "{files:?}");
     }
 }
+
+#[test]
+fn the_control_namespace_follows_from_the_applications_if_no_project_names_it() {
+    let object = |kind: &str, metadata: &str, spec: &str| {
+        format!("---\n{{apiVersion: argoproj.io/v1alpha1, kind: {kind}, metadata: {{{metadata}}}, spec: {{{spec}}}}}\n")
+    };
+    let spec = "project: team, source: {repoURL: r, path: absent}, destination: {name: in-cluster, namespace: web}";
+    let mut text =
+        object("AppProject", "name: team", "sourceRepos: ['*'], destinations: [{name: '*', namespace: '*'}]");
+    for (metadata, count) in
+        [("name: a, namespace: gitops", 0), ("name: b, namespace: gitops", 0), ("name: c, namespace: apps", 1)]
+    {
+        text += &object("Application", metadata, spec);
+        let files = Files::from([("all.yaml".to_owned(), text.clone())]);
+        assert_eq!(findings_for(&files, "project/destination").len(), count, "{metadata}");
+    }
+}

@@ -91,6 +91,7 @@ pub(super) async fn client_from_entries(
         control_namespace: Arc::default(),
         timeout: Duration::from_secs(timeout_seconds.max(1)),
         is_strict: false,
+        warnings: None,
     })
 }
 

@@ -26,9 +26,9 @@ pub(crate) enum Migrate {
     /// Report which objects of an Argo CD installation work with Windlass
     ///
     /// The command reads a file that `argocd admin export` wrote, or a running Argo CD. It needs no hub and writes
-    /// nothing. Each object works, needs an action, or has an unsupported setting.
+    /// nothing. Each object works, needs an action, or has an unsupported setting. Applications are not rendered.
     ///
-    /// The exit code is 1 if a setting is unsupported, and 20 if the installation cannot be read.
+    /// The exit code is 1 if something would deploy differently or not at all, and 20 if the installation cannot be read.
     Check(check::Check),
     /// List the Applications whose manifests or status differ from a running Argo CD's
     ///

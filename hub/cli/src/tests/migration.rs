@@ -34,7 +34,7 @@ async fn each_finding_names_its_next_step() {
         "data": {"dex.config": "connectors: [{config: {clientSecret: $github:secret}}]"},
     });
     for (object, code, expected) in [
-        (application(&["spec", "project"], json!("a")), 0, "works         Application web"),
+        (application(&["spec", "project"], json!("a")), 0, "not rendered  Application web"),
         (application(&["spec", "source", "plugin"], json!({"name": "tanka"})), 0, "the plugin tanka: run its sidecar"),
         (application(&["spec", "source", "plugin"], json!({"name": "ksops"})), 0, "uses SOPS"),
         (application(&["spec", "source", "helm"], json!({"valueFiles": ["secrets://v.yaml"]})), 0, "uses SOPS"),
@@ -43,7 +43,7 @@ async fn each_finding_names_its_next_step() {
         (application(resources, resource("", "ConfigMap", "argocd-cm")), 0, "`windlass proj trust ops`"),
         (application(resources, resource("apps", "StatefulSet", "a-application-controller")), 0, "installs Argo CD"),
         (application(resources, resource("bitnami.com", "SealedSecret", "repo")), 0, "in-cluster/argocd"),
-        (application(resources, json!([{"requiresPruning": true, "hook": true}])), 0, "works         Application web"),
+        (application(resources, json!([{"requiresPruning": true, "hook": true}])), 0, "not rendered  Application web"),
         (
             application(&["metadata", "annotations", "argocd.argoproj.io/skip-reconcile"], json!("true")),
             0,
@@ -143,7 +143,11 @@ async fn settings_that_cannot_matter_are_one_note() {
     assert!(ended.code == 0 && ended.stdout.lines().count() == 2 && ended.stdout.contains("redis.server"), "{ended:?}");
     let operator = json!({"ga.trackingid": "", "ga.anonymizeusers": "false", "repositories": ""});
     assert_eq!(check(&config_map("argocd-cm", &operator)).await.code, 0);
-    for (key, code, advice) in [("server.insecure", 0, "listen_http"), ("server.disable.auth", 1, "authentication")] {
+    for (key, code, advice) in [
+        ("server.insecure", 0, "listen_http"),
+        ("server.disable.auth", 0, "authentication"),
+        ("hydrator.enabled", 1, "hydrator"),
+    ] {
         let ended = check(&config_map("argocd-cmd-params-cm", &json!({key: "true"}))).await;
         assert!(ended.code == code && ended.stdout.contains(advice), "{ended:?}");
     }
@@ -206,4 +210,21 @@ async fn plain_manifests_are_checked_as_the_import_reads_them() {
     };
     let ended = check(&format!("{}\n---\n{}", secret("eu.1"), secret("eu-1"))).await;
     assert!(ended.code == 1 && ended.stdout.contains("would get the name eu-1"), "{ended:?}");
+}
+
+#[tokio::test]
+async fn only_a_setting_that_can_change_a_deployment_fails_the_check() {
+    let setting = |key: &str| config_map("argocd-cm", &json!({key: "x"}));
+    let field = |path: &[&str], value: Value| application(path, value).to_string();
+    for (object, code, named) in [
+        (field(&["spec", "syncPolicy", "syncOptions"], json!(["SelfHeal=true"])), 0, "SelfHeal"),
+        (field(&["metadata", "annotations", "argocd.argoproj.io/sync-wav"], json!("1")), 0, "sync-wav"),
+        (field(&["status", "conditions"], json!([{"type": "ComparisonError"}])), 0, "cannot render"),
+        (setting("ga.trackingid"), 0, "ga.trackingid"),
+        (setting("resource.compareoptions"), 0, "compareoptions"),
+        (setting("kustomize.path.v3"), 1, "kustomize.path"),
+    ] {
+        let ended = check(&object).await;
+        assert!(ended.code == code && ended.stdout.contains(named), "{named}: {ended:?}");
+    }
 }

@@ -107,7 +107,7 @@ struct Importer<'a> {
 }
 
 pub(super) async fn run(global: &Global, options: &Import, output: &mut Output) -> Result<()> {
-    let client = Client::new(global).await?;
+    let client = Client::new(global).await?.without_repeated_warnings();
     let mut installation = migrate::read(global, options.source.as_deref(), &options.argocd, output).await?;
     installation.manifests.retain(|manifest| !is_accounts(&manifest.object));
     if installation.manifests.is_empty() {

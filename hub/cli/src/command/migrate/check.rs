@@ -45,12 +45,23 @@ pub(super) async fn run(global: &Global, options: &Check, output: &mut Output) -
         None => reports.iter().try_for_each(|report| print(report, output))?,
     }
     output.flush()?;
-    output.print_message(format!("works: {works}, needs action: {actions}, unsupported: {unsupported}"));
+    let unrendered = reports.iter().filter(|it| it.result == Support::Works && it.is_unrendered).count();
+    if reports.iter().any(|report| report.is_unrendered) {
+        output.print_message(
+            "This check reads no repository. To check the manifests, run `windlass lint` in each one, and `windlass migrate \
+             compare` after the import.",
+        );
+    }
+    let works = works - unrendered;
+    output.print_message(format!(
+        "works: {works}, needs action: {actions}, unsupported: {unsupported}, not rendered: {unrendered}"
+    ));
     if unsupported > 0 { Err(Failure::quiet(1).into()) } else { Ok(()) }
 }
 
 fn print(report: &ObjectReport, output: &mut Output) -> Result<()> {
     let (word, colour) = match report.result {
+        Support::Works if report.is_unrendered => ("not rendered", Colour::Yellow),
         Support::Works => ("works", Colour::Green),
         Support::NeedsAction => ("needs action", Colour::Yellow),
         Support::Unsupported => ("unsupported", Colour::Red),

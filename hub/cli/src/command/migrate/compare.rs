@@ -1,14 +1,19 @@
 //! `migrate compare`: lists the Applications whose manifests or status differ between a running Argo CD and the hub.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 use anyhow::{Context as _, Result, anyhow};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::Args;
 use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
+use windlass_engine::Customizations;
 use windlass_formats::{json, percent};
-use windlass_model::{manifest, resource::Kind};
+use windlass_interpreter::Scripts;
+use windlass_model::{
+    manifest,
+    resource::{Kind, SETTINGS_CONFIG_MAP},
+};
 
 use super::{
     differences,
@@ -88,11 +93,23 @@ async fn compare_all(global: &Global, options: &Compare) -> Result<BTreeMap<Stri
     let is_selected =
         |application: &Value| fleet.cluster_of(application).is_some_and(|it| fleet.clusters.contains_key(&it));
     pairs.retain(|_, pair| options.clusters.is_empty() || pair.argo.into_iter().chain(pair.hub).any(is_selected));
-    let comparisons: Vec<_> = pairs.into_iter().map(|(name, pair)| compare(&argo, &hub, name, pair)).collect();
+    let settings = match hub.find(&hub.control_path(Kind::ConfigMap, Some(SETTINGS_CONFIG_MAP)).await?).await {
+        Err(error) if error.is_forbidden() => None,
+        found => found?.and_then(|mut it| serde_json::from_value(json::remove(&mut it, &["data"])?).ok()),
+    };
+    let settings = Scripts::new(Arc::new(Customizations::new(&settings.unwrap_or_default())), Arc::default());
+    let comparisons: Vec<_> =
+        pairs.into_iter().map(|(name, pair)| compare(&argo, &hub, &settings, name, pair)).collect();
     Ok(stream::iter(comparisons).buffer_unordered(PARALLEL_COMPARISONS).collect().await)
 }
 
-async fn compare(argo: &Client, hub: &Client, name: String, pair: Counterparts<'_>) -> (String, Vec<String>) {
+async fn compare(
+    argo: &Client,
+    hub: &Client,
+    settings: &Scripts,
+    name: String,
+    pair: Counterparts<'_>,
+) -> (String, Vec<String>) {
     let (theirs, ours) = match (pair.argo, pair.hub) {
         (Some(theirs), Some(ours)) => (theirs, ours),
         (Some(_), None) => return (name, vec!["the Application exists only in Argo CD".to_owned()]),
@@ -105,8 +122,13 @@ async fn compare(argo: &Client, hub: &Client, name: String, pair: Counterparts<'
     let differing = statuses.into_iter().filter(|(_, theirs, ours)| theirs != ours);
     let mut found: Vec<String> =
         differing.map(|(what, theirs, ours)| format!("{what}: {theirs} in Argo CD, {ours} in Windlass")).collect();
+    if let Some(line) = found.first_mut().filter(|_| view::sync_status(theirs) != view::sync_status(ours)) {
+        *line = format!("{line}, because {}", differences::sync_reason(theirs, ours));
+    }
     match Box::pin(manifests(argo, hub, ours)).await {
-        Ok((rendered_by_argo, rendered)) => found.extend(differences::of_manifests(ours, rendered_by_argo, rendered)),
+        Ok((rendered_by_argo, rendered)) => {
+            found.extend(differences::of_manifests(ours, settings, rendered_by_argo, rendered))
+        }
         Err(error) => found.push(format!("the manifests were not compared: {error:#}")),
     }
     (name, found)

@@ -5,23 +5,38 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
+use windlass_engine::diff::IgnoreRules;
 use windlass_formats::json;
-use windlass_model::manifest::{self, OWNER_LABEL, ResourceKey, TRACKING_ANNOTATION};
+use windlass_interpreter::Scripts;
+use windlass_model::{
+    application_status::ApplicationStatus,
+    manifest::{self, OWNER_LABEL, ResourceKey, TRACKING_ANNOTATION},
+};
+
+use crate::view;
 
 /// The maximum number of fields that are named for one resource.
 const FIELDS_SHOWN_MAX: usize = 5;
 /// The annotations that a server adds to a rendered manifest.
 const ADDED_ANNOTATIONS: [&str; 2] = [TRACKING_ANNOTATION, "argocd.argoproj.io/installation-id"];
 
-/// Returns one line for each resource that differs. `application` is the hub's Application.
-pub(super) fn of_manifests(application: &Value, argo: Vec<Value>, hub: Vec<Value>) -> Vec<String> {
+/// Returns one line for each resource that differs. `application` is the hub's Application. Fields that it or the hub's
+/// `settings` ignore are not compared.
+pub(super) fn of_manifests(application: &Value, settings: &Scripts, argo: Vec<Value>, hub: Vec<Value>) -> Vec<String> {
     let namespace = json::text(application, &["spec", "destination", "namespace"]);
     let (mut argo, mut hub) = (by_key(argo, namespace), by_key(hub, namespace));
     let name = manifest::name(application);
     let instances = [json!(name), json!(format!("{}_{name}", manifest::namespace(application)))];
     let keys: BTreeSet<ResourceKey> = argo.keys().chain(hub.keys()).cloned().collect();
+    let rules = IgnoreRules::new(
+        view::items(application, &["spec", "ignoreDifferences"]).chain(settings.customizations().ignored()),
+    );
     let describe = |key: ResourceKey| match (argo.remove(&key), hub.remove(&key)) {
-        (Some(mut theirs), Some(ours)) => {
+        (Some(mut theirs), Some(mut ours)) => {
+            let namespace = if key.namespace.is_empty() { namespace } else { &key.namespace }.to_owned();
+            if rules.of(&ResourceKey { namespace, ..key.clone() }).strip(&mut theirs, &mut ours, settings).is_err() {
+                return Some(format!("{key} was not compared, because a jq expression of ignoreDifferences fails"));
+            }
             // With tracking by label, Argo CD adds the Application's name under a configurable key.
             if let Some(Value::Object(labels)) = theirs.pointer_mut("/metadata/labels") {
                 labels.retain(|label, value| !instances.contains(value) || manifest::label(&ours, label).is_some());
@@ -36,6 +51,22 @@ pub(super) fn of_manifests(application: &Value, argo: Vec<Value>, hub: Vec<Value
         (None, _) => Some(format!("{key} is rendered only by Windlass")),
     };
     keys.into_iter().filter_map(describe).collect()
+}
+
+/// Returns the reason why two Applications have different sync statuses.
+pub(super) fn sync_reason(argo: &Value, hub: &Value) -> String {
+    let (application, is_hub) = if view::sync_status(hub) == "Synced" { (argo, false) } else { (hub, true) };
+    let (status, (system, program)) =
+        (ApplicationStatus::of(application), if is_hub { ("Windlass", "windlass") } else { ("Argo CD", "argocd") });
+    let error = status.conditions().find(|it| it.kind().ends_with("Error")).map(|it| format!("has a {}", it.kind()));
+    let resource = status.resources().iter().find(|it| !["", "Synced"].contains(&json::text(it, &["status"])));
+    let resource = resource.map(|it| {
+        let [kind, name, status] = ["kind", "name", "status"].map(|field| json::text(it, &[field]));
+        format!("reports {kind} {name} as {status}")
+    });
+    let reason =
+        error.or(resource).unwrap_or_else(|| "has not compared the newest manifests with the cluster".to_owned());
+    format!("{system} {reason}: see `{program} app get {}`", view::qualified(application))
 }
 
 /// Returns the fields in which the specs of two Applications differ, or `None` if they have the same meaning.
@@ -121,8 +152,10 @@ mod tests {
     use super::*;
 
     fn compare(argo: Value, hub: Value) -> String {
-        let application = json!({"metadata": {"name": "shop"}, "spec": {"destination": {"namespace": "web"}}});
-        of_manifests(&application, vec![argo], vec![hub]).join("\n")
+        let ignored = json!([{"kind": "ConfigMap", "namespace": "web", "jsonPointers": ["/data/caBundle"]}]);
+        let spec = json!({"destination": {"namespace": "web"}, "ignoreDifferences": ignored});
+        of_manifests(&json!({"metadata": {"name": "shop"}, "spec": spec}), &Scripts::default(), vec![argo], vec![hub])
+            .join("\n")
     }
 
     #[test]
@@ -151,5 +184,18 @@ mod tests {
         assert!(compare(pod("a", "one"), pod("a", "two")).ends_with("a differs in .spec.containers[0].image"));
         let lines = compare(pod("a", "one"), pod("b", "one"));
         assert!(lines.contains("a is rendered only by Argo CD") && lines.contains("b is rendered only by Windlass"));
+    }
+
+    #[test]
+    fn ignored_fields_are_not_compared() {
+        let map = |value: &str| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"caBundle": value, "url": value}});
+        assert!(compare(map("one"), map("two")).ends_with("differs in .data.url"));
+    }
+
+    #[test]
+    fn a_different_sync_status_names_its_resource() {
+        let with = |status: &str| json!({"status": {"sync": {"status": status}, "resources": [{"kind": "Job", "name": "a", "status": status}]}});
+        assert!(sync_reason(&with("Synced"), &with("OutOfSync")).starts_with("Windlass reports Job a as OutOfSync"));
+        assert!(sync_reason(&with("OutOfSync"), &with("Synced")).starts_with("Argo CD reports Job a as OutOfSync"));
     }
 }

@@ -15,16 +15,21 @@ use windlass_decide::{
     settings::{self, WarningKind, is_unset, kind_of},
     validate::{Scope, validate},
 };
-use windlass_formats::json;
+use windlass_formats::{
+    glob::{self, Dialect},
+    json,
+};
 use windlass_hub_core::ObjectKey;
 use windlass_model::{
     application,
+    application_status::ApplicationStatus,
     ids::NamespacedName,
     manifest,
     resource::{
         ApplicationSpec, CONTROL_NAMESPACE, ClusterSecret, IN_CLUSTER_NAME, Kind, SETTINGS_CONFIG_MAP,
         SKIP_RECONCILE_ANNOTATION, parse,
     },
+    status::conditions,
 };
 
 use super::{
@@ -38,6 +43,13 @@ use crate::view;
 const INSTALL_AGENT: &str =
     "the cluster needs an agent: after the import, run `windlass cluster add --waiting --image IMAGE`";
 const LIVE_IMPORT: &str = "`windlass admin import --argocd-kube-context CONTEXT`";
+/// The keys of Argo CD's ConfigMaps for its API, sign-in, web UI, monitoring and diffs. Any other key may affect manifests.
+const UNRELATED_KEYS: [&str; 4] = [
+    "{accounts,admin,exec,extension,ga,notificationscontroller,oidc,server,statusbadge,ui,users,webhook}.*",
+    "{additionalUrls,passwordPattern,resource.compareoptions,resource.customLabels,resource.respectRBAC}",
+    "resource.customizations.knownTypeFields.*",
+    "*.metrics.*",
+];
 
 /// How well an object or a setting works, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -66,12 +78,21 @@ pub(crate) struct ObjectReport {
     /// The worst result of the findings.
     pub(crate) result: Support,
     pub(crate) findings: Vec<Finding>,
+    /// Whether the object has manifests, which the result does not cover.
+    #[serde(rename = "notRendered", skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_unrendered: bool,
 }
 
 impl ObjectReport {
     fn new(kind: &str, name: String, findings: Vec<Finding>) -> Self {
         let result = findings.iter().map(|finding| finding.result).max().unwrap_or(Support::Works);
-        Self { kind: kind.to_owned(), name, result, findings }
+        Self {
+            kind: kind.to_owned(),
+            name,
+            result,
+            findings,
+            is_unrendered: ["Application", "ApplicationSet"].contains(&kind),
+        }
     }
 }
 
@@ -218,9 +239,11 @@ fn by_hub_rules(kind: Kind, object: &Value) -> Vec<Finding> {
     {
         match warning.kind {
             WarningKind::Unnecessary => unneeded.extend(warning.path.last().map(|name| settings::shorten(name))),
-            WarningKind::Replaced => findings.push(by_hub(Support::NeedsAction, warning.to_string())),
-            WarningKind::Unsupported | WarningKind::SyncOption => {
+            WarningKind::Unsupported if may_change_deployments(kind, &warning.path) => {
                 findings.push(by_hub(Support::Unsupported, warning.to_string()));
+            }
+            WarningKind::Replaced | WarningKind::Unsupported | WarningKind::SyncOption => {
+                findings.push(by_hub(Support::NeedsAction, warning.to_string()));
             }
         }
     }
@@ -228,6 +251,13 @@ fn by_hub_rules(kind: Kind, object: &Value) -> Vec<Finding> {
         findings.push(by_hub(Support::Works, format!("not needed with Windlass: {}", unneeded.join(", "))));
     }
     findings
+}
+
+/// Returns whether a setting that Windlass ignores can make Argo CD deploy differently. Windlass has the annotations, labels
+/// and fields of Secrets that can.
+fn may_change_deployments(kind: Kind, path: &[String]) -> bool {
+    let is_unrelated = |key: &String| UNRELATED_KEYS.iter().any(|pattern| glob::matches(pattern, key, Dialect::Text));
+    kind != Kind::Secret && path.iter().all(|field| field != "metadata") && !path.get(1).is_some_and(is_unrelated)
 }
 
 /// Returns the findings about the plugins and encrypted files of an Application or a template.
@@ -321,6 +351,11 @@ fn of_status(installation: &Installation, application: &Value) -> Vec<Finding> {
     let mut findings = Vec::new();
     if application.get("operation").is_some_and(Value::is_object) {
         findings.push(action("a sync is in progress, and is not imported: let it finish in Argo CD"));
+    }
+    // The condition's message may quote a secret value.
+    if ApplicationStatus::of(application).conditions().any(|it| it.kind() == conditions::COMPARISON_ERROR) {
+        findings
+            .push(action("Argo CD cannot render or compare it: fix the ComparisonError that `argocd app get` shows"));
     }
     // Argo CD also sets `requiresPruning` on hooks, but never prunes them.
     let is_set = |resource: &Value, field: &str| resource.get(field) == Some(&Value::Bool(true));

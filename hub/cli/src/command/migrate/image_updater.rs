@@ -8,7 +8,10 @@ use windlass_formats::{
 };
 use windlass_model::{manifest, resource::LabelSelector};
 
-use crate::{client::Client, view};
+use crate::{
+    client::{ApiError, Client},
+    view,
+};
 
 pub(super) const ADVICE: &str = "relies on Argo CD Image Updater, whose version 1.x cannot use the hub: update its images with \
      Kargo, Renovate or CI (how-to/promote-images.md)";
@@ -19,13 +22,12 @@ const API: &str = "/apis/argocd-image-updater.argoproj.io/v1alpha1";
 /// `None` if they cannot be listed.
 pub(super) async fn read(client: &Client, namespace: &str) -> Option<Vec<Value>> {
     for scope in [String::new(), format!("/namespaces/{namespace}")] {
-        match client.get(&format!("{API}{scope}/imageupdaters")).await {
-            Ok(list) => return Some(view::items(&list, &["items"]).cloned().collect()),
-            Err(error) if error.is_not_found() => return Some(Vec::new()),
-            Err(_) => {}
+        if let Ok(list) = client.get(&format!("{API}{scope}/imageupdaters")).await {
+            return Some(view::items(&list, &["items"]).cloned().collect());
         }
     }
-    None
+    // Kubernetes checks the permission before it looks for the CRD, but every user may read the discovery document.
+    matches!(client.get(API).await, Err(ApiError::UnknownPath { .. })).then(Vec::new)
 }
 
 /// Returns whether an Application or a template has the updater's annotation, or one of `updaters` selects it.

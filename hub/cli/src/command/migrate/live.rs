@@ -15,7 +15,7 @@ use windlass_model::{
 use super::installation::{ALWAYS_EXPORTED, Installation, NEVER_EXPORTED};
 use crate::{
     args::Global,
-    client::{Client, Query, path},
+    client::{ApiError, Client, Query, path},
     failure::Failure,
     kubeconfig::{self, Files},
     manifest::Manifest,
@@ -109,7 +109,7 @@ async fn read_objects(client: &Client, namespace: &str) -> Result<Vec<Value>> {
         let scope = patterns.trim().is_empty().then_some(namespace);
         let listed = match client.list(kind, scope, &Query::default()).await {
             // Argo CD runs without this CustomResourceDefinition.
-            Err(error) if kind == Kind::ApplicationSet && error.is_not_found() => Vec::new(),
+            Err(ApiError::UnknownPath { .. } | ApiError::NotFound { .. }) if kind == Kind::ApplicationSet => Vec::new(),
             listed => listed?,
         };
         let is_managed =
