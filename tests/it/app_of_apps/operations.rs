@@ -136,3 +136,24 @@ fn the_agent_obeys_the_strategy_and_the_options_of_a_request() -> Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn a_wait_for_a_missing_crd_names_it_and_can_be_terminated() -> Result<()> {
+    scenario(async {
+        let setting = start("PostSync", json!({})).await?;
+        let annotations = json!({"argocd.argoproj.io/sync-options": "SkipDryRunOnMissingResource=true"});
+        let metadata = json!({"name": "blue", "namespace": "default", "annotations": annotations});
+        let widget = json!({"apiVersion": "example.com/v1", "kind": "Widget", "metadata": metadata});
+        setting.repository.write("apps/widget.yaml", &widget.to_string())?;
+        setting.repository.commit("a resource without a CRD")?;
+        sync(&setting, "first", json!({})).await?;
+        let names_it = |it: &Value| {
+            let message = text(it, "/status/operationState/message");
+            ensure!(message.contains("Widget") && !message.contains("/Part/"), "{message}");
+            is(it, PHASE, "Running")
+        };
+        setting.until("platform", names_it).await?;
+        setting.group.request_until_accepted(Method::DELETE, "/api/v1/applications/platform/operation", None).await?;
+        setting.until("platform", |it| is(it, PHASE, "Failed")).await.map(drop)
+    })
+}

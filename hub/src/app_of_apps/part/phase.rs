@@ -53,6 +53,8 @@ impl AgentLink {
 pub(super) struct OperationHistory<'a> {
     /// Whether the operation has sent a wave to the agent.
     pub(super) has_sent: bool,
+    /// Whether a termination reaches the operation's wave. A wave that runs afterwards is then a self-heal.
+    pub(super) can_stop_wave: bool,
     /// The last committed report on the same operation.
     pub(super) shown: Option<&'a OperationReport>,
 }
@@ -80,7 +82,7 @@ pub(super) fn follow_wave(
     if operation.phase != OperationPhase::Succeeded {
         // Before state version 8, a termination that races with the release of a wave does not reach the agent.
         let is_ending = operation.message == terminated && history.shown.is_none_or(|it| !it.phase.is_final());
-        if is_ending && wave != WaveState::Stopping && part.may_deploy_wave(wave) {
+        if is_ending && !history.can_stop_wave && wave != WaveState::Stopping && part.may_deploy_wave(wave) {
             let message = format!("{WAITS} to finish its sync wave, which cannot be stopped during a hub upgrade");
             set(operation, OperationPhase::Terminating, &message);
         }
@@ -103,6 +105,14 @@ pub(super) fn follow_wave(
         WaveState::Waiting | WaveState::Idle if history.has_sent => set(operation, OperationPhase::Failed, NOT_APPLIED),
         WaveState::Waiting | WaveState::Idle => {}
     }
+}
+
+/// Replaces the name of a synthetic `Part` in a message with the agent's `reason` for its wait.
+pub(super) fn explain_wait(message: &str, reason: &str) -> String {
+    let reason = if reason.is_empty() { String::new() } else { format!(" ({reason})") };
+    let (part, resources) =
+        (format!("{GROUP}/{KIND}/"), format!("the resources in the Cluster named in-cluster{reason}"));
+    Vec::from_iter(message.split(' ').map(|word| if word.starts_with(&part) { &resources } else { word })).join(" ")
 }
 
 /// Returns whether the operation in `view` has sent a wave to the agent.

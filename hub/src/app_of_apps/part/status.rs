@@ -2,7 +2,7 @@
 
 use windlass_decide::rules::older_agents::may_have_older_agent;
 use windlass_engine::{Reconciler, StatusView, health, may_delete::Override};
-use windlass_hub_core::{State, app_of_apps::WaveState, state::AssignmentRecord};
+use windlass_hub_core::{State, app_of_apps::WaveState, feature::Feature, state::AssignmentRecord};
 use windlass_model::status::{Condition, HealthStatus, OperationPhase, SyncStatus, blocker::Blocker, conditions};
 use windlass_protocol::message::{Assignment, AssignmentReceipt, Detail, OperationReport};
 
@@ -26,9 +26,22 @@ fn merge_operation(
     let Some(operation) = view.operation.as_mut() else { return };
     let identify = |it: &OperationReport| (it.id, it.started_at, it.bundle);
     let shown = state.assignment(&view.application).and_then(|record| record.receipt.as_ref()?.operation.as_ref());
-    let history = OperationHistory { has_sent, shown: shown.filter(|it| identify(it) == identify(operation)) };
+    let history = OperationHistory {
+        has_sent,
+        can_stop_wave: state.has(Feature::ParentSettings),
+        shown: shown.filter(|it| identify(it) == identify(operation)),
+    };
     match part.filter(|(part, _)| part.released.is_some()) {
         Some((part, wave)) => {
+            let reason = match wave {
+                WaveState::Running(theirs) => theirs.message.as_str(),
+                WaveState::Applied => part.receipt.as_ref().map_or("", |it| &it.message),
+                WaveState::Waiting | WaveState::Idle => "its agent has not reported a sync",
+                WaveState::Failed(_) | WaveState::Stopping | WaveState::Terminated => "",
+            };
+            if !operation.phase.is_final() {
+                operation.message = phase::explain_wait(&operation.message, reason);
+            }
             phase::follow_wave(operation, (part, wave, AgentLink::of(state, part)), history);
             // Rollouts and dependants wait for the applied bundle.
             let lacks_hooks = phase::require_hooks(operation, skipped, history);

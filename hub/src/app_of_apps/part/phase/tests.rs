@@ -16,7 +16,7 @@ use windlass_protocol::message::{
 use super::*;
 use crate::older_agents::hooks::{self, HookRecord};
 
-const SENT: OperationHistory<'static> = OperationHistory { has_sent: true, shown: None };
+const SENT: OperationHistory<'static> = OperationHistory { has_sent: true, can_stop_wave: false, shown: None };
 
 fn wave() -> Digest {
     Digest::of(b"wave")
@@ -167,7 +167,7 @@ fn a_sync_ends_as_error_and_names_the_hooks_of_each_wave_without_a_reported_sync
         assert_eq!(require_hooks(&mut own, skipped.as_deref(), SENT), !has_run);
         assert_eq!(own.phase, if has_run { Succeeded } else { Error });
         // A self-heal of the hub's own objects does not make the bundle count as applied.
-        let healing = OperationHistory { has_sent: false, shown: None };
+        let healing = OperationHistory { has_sent: false, ..SENT };
         assert_eq!(require_hooks(&mut report(Succeeded, 60), skipped.as_deref(), healing), !has_run);
         assert_eq!(own.message.contains("no run of the hooks Job/migrate-, so they may not have run"), !has_run);
         let mut later = report(Succeeded, 50);
@@ -243,4 +243,13 @@ fn removing_the_cluster_fails_only_an_operation_that_waits_for_its_agent() {
         assert_eq!((ended.phase, ended.message.as_str()), (Failed, REMOVED));
         assert_eq!(after(own, &ended), ended);
     }
+}
+
+#[test]
+fn a_wave_from_after_a_termination_does_not_keep_the_operation_terminating() {
+    let part =
+        AssignmentRecord { receipt: receipt(2, SyncStatus::OutOfSync, Some(report(Running, 60))), ..repeated(None) };
+    let (mut own, history) = (terminated(), OperationHistory { can_stop_wave: true, ..SENT });
+    follow_wave(&mut own, (&part, part.wave_state(false), AgentLink::Connected), history);
+    assert_eq!(own, terminated());
 }
