@@ -234,6 +234,10 @@ impl Backend for NodeBackend {
         })
     }
 
+    fn images(&self, bundle: Digest) -> BoxFuture<'_, Option<Arc<[windlass_decide::images::Image]>>> {
+        Box::pin(self.bundles.images(bundle))
+    }
+
     fn bundle<'a>(&'a self, digest: &'a Digest) -> BoxFuture<'a, Result<Vec<Value>, BackendError>> {
         Box::pin(async move {
             self.bundles.manifests(digest).await.map_err(|error| BackendError::Unavailable(error.to_string()))

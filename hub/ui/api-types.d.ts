@@ -773,6 +773,22 @@ declare namespace Api {
     unconfirmed: { cluster: string; reason: string }[];
   }
 
+  interface ImageReport {
+    requireVerifiedImages: boolean;
+    steps: { name: string; images: StepImage[] }[];
+  }
+
+  /** One version of an image or chart in one rollout step. */
+  interface StepImage {
+    repository: string;
+    chart?: boolean;
+    tag?: string;
+    digest?: string;
+    state: "Unverified" | "Pending" | "Verified" | "Soaking" | "Failed" | "RolledBack";
+    clusters: number;
+    desiredBy: string[];
+  }
+
   /** A hub problem that requires action from an operator. */
   interface HubProblem {
     reason: string;

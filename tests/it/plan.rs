@@ -4,6 +4,7 @@ mod caveats;
 mod confinement;
 mod equivalence;
 mod gates;
+mod images;
 mod reports;
 
 use std::process::Stdio;

@@ -7,6 +7,7 @@ pub(crate) mod export;
 pub(crate) mod fleet_tokens;
 pub(crate) mod freezes;
 pub(crate) mod generate;
+mod images;
 pub(crate) mod join_token;
 pub(crate) mod live;
 pub(crate) mod manifests;

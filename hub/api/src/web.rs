@@ -70,6 +70,7 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
     "views/freezes.js",
     "views/history.js",
     "views/hubs.js",
+    "views/images.js",
     "views/join.js",
     "views/links.js",
     "views/login.js",

@@ -129,6 +129,9 @@ pub(crate) enum Command {
     /// rollout proceeds in steps and can roll back automatically.
     #[command(subcommand, visible_alias = "rollouts")]
     Rollout(command::rollout::Rollout),
+    /// List the versions of images by rollout step, and promote them
+    #[command(subcommand, visible_alias = "images")]
+    Image(command::image::ImageCommand),
     /// Stop the automatic syncs, prunes and deletions of Applications
     ///
     /// Self-heal and rollbacks continue. Without --selector and --project, the freeze covers the Applications of all

@@ -15,6 +15,7 @@ pub(crate) mod freeze;
 pub(crate) mod gpg;
 pub(crate) mod helm;
 pub(crate) mod hub;
+pub(crate) mod image;
 pub(crate) mod key_group;
 pub(crate) mod lint;
 pub(crate) mod login;
@@ -78,6 +79,7 @@ async fn dispatch(Arguments { global, command }: Arguments, output: &mut Output)
         Command::KeyGroup(command) => Box::pin(key_group::run(&client().await?, command, output)).await,
         Command::Airgap(command) => Box::pin(airgap::run(&client().await?, command, output)).await,
         Command::Rollout(command) => rollout::run(&client().await?, command, output).await,
+        Command::Image(command) => Box::pin(image::run(&client().await?, command, output)).await,
         Command::Freeze(options) => Box::pin(freeze::run(&client().await?, options, output)).await,
         Command::Unfreeze(options) => Box::pin(freeze::unfreeze(&client().await?, options, output)).await,
         Command::Audit(command) => audit::run(&global, command, output).await,

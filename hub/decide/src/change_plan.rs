@@ -8,6 +8,7 @@
 mod builder;
 mod dependencies;
 mod draft;
+mod images;
 mod report;
 mod rollouts;
 #[cfg(test)]

@@ -33,6 +33,7 @@
 //! | which facts the rollout rules read | `rollouts/fleet.rs` |
 //! | why a Rollout is waiting, and how to continue it | `rollouts/messages.rs`; `rollouts/explain.rs` for each member |
 //! | which steps of a policy select no Application, and which sets nothing orders | `step_coverage.rs` |
+//! | whether a step has verified an image, and which step must | `images/evidence.rs`, `images/pipeline.rs` |
 //! | which problems the hubs have, and when a hub hands over | `fitness.rs`, `fitness/handover.rs` |
 //! | what resuming a held object would change, and whether it must wait | `recovery.rs`; `planner/sets/held.rs` for ApplicationSets |
 //! | which evidence a member of a key group needs to get keys after a restart | `key_groups.rs` |
@@ -50,6 +51,7 @@ pub mod event_objects;
 pub mod explain;
 pub mod fitness;
 pub mod freezes;
+pub mod images;
 mod legacy;
 pub mod parameters;
 pub mod planner;

@@ -14,6 +14,7 @@ mod evidence;
 mod explain;
 mod fleet;
 pub(crate) mod holds;
+mod image_checks;
 mod jobs;
 mod kept_changes;
 mod kept_fields;
@@ -46,6 +47,7 @@ pub use self::{
     causes::HealthQuestion,
     controller::{Controller, JoinWork, Work},
     diff::{DiffBuilder, DiffGroup, DiffMember, ResourceDiff, RolloutDiff, States, changed_resources, rule_states},
+    image_checks::ImageMemory,
     outlook::Outlook,
     rollbacks::{ApplicationNames, RollbackGroup, RollbackPreview, RollbackStatus, StepRollback},
     view::{PendingChange, RequestOutcome, RolloutView},

@@ -27,6 +27,7 @@ use serde_json::Value;
 use windlass_decide::{
     access::PlanAccess,
     change_plan::{ChangePlan, Draft, PlanBuilder, PlanRequest, PlannedChange, dependency_findings},
+    images::{ImageIndex, ImageReader},
     planner::{Applications, Renders},
     projects::{PermittedPlugins, SourceRules},
     rollouts::Controller,
@@ -62,6 +63,8 @@ const IN_FLIGHT: usize = 32;
 const CANDIDATES_MAX: usize = 200;
 /// The maximum number of rounds of such comparisons. The result of one can make the rules request another.
 const COMPARISON_ROUNDS_MAX: usize = 3;
+/// The maximum number of checks of the images. They request the running versions, the earlier steps and the own step in turn.
+const IMAGE_ROUNDS_MAX: usize = 5;
 
 /// The reason why no plan could be made. Problems of single objects are part of the plan instead.
 #[derive(Debug, thiserror::Error)]
@@ -221,7 +224,7 @@ impl PlanRun {
         for (key, findings) in findings.into_iter().filter(|(key, _)| living(draft.state(), key).is_some()) {
             builder.add_findings(&key, findings);
         }
-        let (mut changed, mut candidates) = (BTreeSet::new(), BTreeMap::new());
+        let (mut changed, mut candidates, mut images) = (BTreeSet::new(), BTreeMap::new(), ImageIndex::new());
         let reports = affected.into_iter().map(|name| Box::pin(Arc::clone(&self).report(stage.clone(), name)));
         let mut reports = stream::iter(reports.collect::<Vec<_>>()).buffered(IN_FLIGHT);
         while let Some(report) = reports.next().await {
@@ -238,6 +241,10 @@ impl PlanRun {
             let has_room = candidates.len() < CANDIDATES_MAX;
             candidates.extend(report.candidate.filter(|_| has_room));
             if let Some(change) = report.change {
+                if let Some(((versions, _), found)) = change.diff.as_ref().zip(change.entry.images.as_ref()) {
+                    let found = found.iter().filter(|image| !image.chart).cloned();
+                    images.insert(versions.to.bundle.digest, Some(found.collect()));
+                }
                 builder.add_application(&stage.state, change);
             }
         }
@@ -253,6 +260,8 @@ impl PlanRun {
                 inputs.repetitions.extend(self.answer(comparison, &candidates).await?.map(|it| (comparison, it)));
             }
         }
+        let inputs = Arc::new(inputs);
+        self.warn_of_images(&mut builder, &inputs, images).await?;
         off_thread(move || {
             for (name, findings) in dependency_findings(&self.live.state, &stage.state) {
                 if self.access.may_plan(&[&self.live.state, &stage.state], &name) {
@@ -263,6 +272,31 @@ impl PlanRun {
             builder.finish()
         })
         .await
+    }
+
+    /// Adds the warnings about unverified images. `index` has the images of the planned manifests.
+    async fn warn_of_images(
+        self: &Arc<Self>,
+        builder: &mut PlanBuilder,
+        inputs: &Arc<RolloutInputs>,
+        mut index: ImageIndex,
+    ) -> Result<(), PlanError> {
+        for round in 1..=IMAGE_ROUNDS_MAX {
+            let (run, inputs, known) = (Arc::clone(self), Arc::clone(inputs), index.clone());
+            let (warnings, unread) = off_thread(move || {
+                let reader = ImageReader::new(&known);
+                (run.planned(&inputs, |change| change.image_warnings(&reader)), reader.take_unread())
+            })
+            .await?;
+            if unread.is_empty() || round == IMAGE_ROUNDS_MAX {
+                warnings.into_iter().for_each(|(key, warning)| builder.add_findings(&key, vec![warning]));
+                break;
+            }
+            for bundle in unread {
+                index.insert(bundle, self.services.renderer.images(bundle).await);
+            }
+        }
+        Ok(())
     }
 
     fn planned<T>(&self, inputs: &RolloutInputs, evaluate: impl FnOnce(&PlannedChange<'_>) -> T) -> T {

@@ -420,6 +420,11 @@ impl Renderer {
         self.bundles.fetch_detail(digest).await
     }
 
+    /// Returns the container images of a stored bundle, or `None` if it cannot be read.
+    pub(crate) async fn images(&self, bundle: Digest) -> Option<Arc<[windlass_decide::images::Image]>> {
+        self.bundles.images(bundle).await
+    }
+
     /// Returns the manifests of a stored bundle.
     pub(crate) async fn manifests(&self, bundle: &Digest) -> Result<Vec<serde_json::Value>, BundleError> {
         self.bundles.manifests(bundle).await

@@ -37,6 +37,8 @@ const RETRY: Duration = Duration::from_secs(1);
 const SCOPES_IN_FLIGHT: usize = 32;
 /// The maximum number of comparisons whose manifests are in memory at the same time.
 const COMPARISONS_IN_FLIGHT: usize = 4;
+/// The time after which the next pass runs, although more bundles must be read for their images.
+const IMAGE_READING_MAX: Duration = Duration::from_millis(250);
 
 type Joined = (JoinWork, Vec<(NamespacedName, JoinRender)>);
 
@@ -89,10 +91,18 @@ impl RolloutLoop {
             for work in joins.into_iter().filter(|work| joining.insert((work.set.clone(), work.rollout))) {
                 rendering.spawn(render(self.joins.clone(), work));
             }
-            let is_complete = comparisons.is_empty() && questions.is_empty();
+            let unread = controller.images.take_unread();
+            let is_complete = comparisons.is_empty() && questions.is_empty() && unread.is_empty();
             let delay = if is_complete { (!commands.is_empty()).then_some(RETRY) } else { Some(Duration::ZERO) };
             stream::iter(commands).for_each_concurrent(SCOPES_IN_FLIGHT, |it| propose(&self.replica, it)).await;
             self.compare(&mut controller, comparisons).await;
+            let began = Instant::now();
+            for bundle in unread {
+                controller.images.remember(bundle, self.renderer.images(bundle).await);
+                if began.elapsed() >= IMAGE_READING_MAX {
+                    break;
+                }
+            }
             let renderer = self.renderer.clone();
             let answers = stream::iter(questions).map(move |question| answer(renderer.clone(), question));
             let answers: Vec<_> = answers.buffer_unordered(COMPARISONS_IN_FLIGHT).collect().await;

@@ -134,6 +134,11 @@ pub trait Fleet {
         None
     }
 
+    /// Returns whether the images of a rollout's step allow it to start without an approval.
+    fn image_gate(&self, _rollout: RolloutId, _step: usize) -> ImageGate {
+        ImageGate::Open
+    }
+
     /// Returns the track that an Application still has in another scope, with that scope.
     fn previous_track(&self, _application: &NamespacedName) -> Option<(&crate::Scope, &crate::Track)> {
         None
@@ -153,6 +158,15 @@ pub trait Fleet {
     fn failed_revision(&self, _application: &NamespacedName) -> Option<&str> {
         None
     }
+}
+
+/// The effect of `requireVerifiedImages` on a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ImageGate {
+    Open,
+    Closed,
+    /// The step's images have not been checked yet.
+    Unknown,
 }
 
 /// The current facts about one Application.

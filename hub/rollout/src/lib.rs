@@ -34,12 +34,12 @@ mod track_state;
 pub use windlass_ledger::*;
 
 pub use self::{
-    facts::{Comparison, Facts, Fleet, Link, Repetition, Report, Restrained, SiteFacts},
+    facts::{Comparison, Facts, Fleet, ImageGate, Link, Repetition, Report, Restrained, SiteFacts},
     fields::{KeptFields, kept_fields},
     order::{Order, Peer, PeerApplication, Precedence},
     pass::{
         DEGRADED_MAX, Decided, Event, EventKind, FINISHED_MAX, JoinRequest, KeptChange, RENDER_WAIT_MAX, Transition,
-        WAITING_MAX, decide, preview,
+        WAITING_MAX, decide, has_waived_gates, preview,
     },
     track_state::final_block,
 };

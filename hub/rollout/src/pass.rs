@@ -13,6 +13,7 @@ mod failures;
 mod guards;
 mod holds;
 mod idle_steps;
+mod images;
 mod jobs;
 mod joining;
 mod masking;
@@ -46,7 +47,8 @@ use windlass_model::{
 };
 
 pub use self::{
-    attempts::KeptChange, observe::DEGRADED_MAX, retention::FINISHED_MAX, start::RENDER_WAIT_MAX, start::WAITING_MAX,
+    attempts::KeptChange, images::has_waived_gates, observe::DEGRADED_MAX, retention::FINISHED_MAX,
+    start::RENDER_WAIT_MAX, start::WAITING_MAX,
 };
 use crate::{
     Action, Comparison, Deploy, Entry, Facts, Fleet, Member, MemberState, Outcome, Report, Rollout, RolloutId, Scope,
@@ -84,6 +86,13 @@ pub struct Transition {
 }
 
 impl Transition {
+    /// Returns a transition without writes, with which a Rollout object alone can be updated.
+    #[must_use]
+    pub fn empty(scope: &Scope) -> Self {
+        let (writes, events, kept_changes) = Default::default();
+        Self { serial: scope.serial(), writes, events, kept_changes, scope: scope.clone() }
+    }
+
     /// Returns the part of the transition that state version 7 can store, if any. Rollouts then continue while the
     /// hubs are upgraded one by one.
     #[must_use]

@@ -29,6 +29,7 @@ mod details;
 mod fetch;
 mod gate;
 mod hold;
+mod images;
 mod index_cache;
 mod leases;
 mod measure;
@@ -54,7 +55,7 @@ use std::{
 use bytes::Bytes;
 use serde_json::Value;
 use tokio::sync::{Notify, Semaphore, watch};
-use windlass_decide::report_facts::ReportFacts;
+use windlass_decide::{images::Image, report_facts::ReportFacts};
 use windlass_hub_core::State;
 use windlass_model::{
     ids::Digest,
@@ -145,6 +146,7 @@ struct SharedBundleState {
     repair_needed: Notify,
     /// The total size of the manifests of the bundles that a quota has counted.
     sizes: Mutex<BTreeMap<Digest, usize>>,
+    images: Mutex<BTreeMap<Digest, Arc<[Image]>>>,
     /// The summary of each detailed status report of the last scrape.
     report_facts: Mutex<BTreeMap<Digest, Arc<ReportFacts>>>,
     /// The summaries of the recently read reports of parents.
@@ -216,6 +218,7 @@ impl Bundles {
             unfetched: Mutex::default(),
             repair_needed: Notify::new(),
             sizes: Mutex::default(),
+            images: Mutex::default(),
             report_facts: Mutex::default(),
             parent_facts: Mutex::default(),
         };

@@ -283,6 +283,9 @@ export const terminalRefusal = (query) => send("GET", "/terminal", { query }).th
 /** @param {Query} query @returns {Promise<Api.List<Api.AuditRecord>>} */
 export const auditRecords = (query) => call("GET", `${WINDLASS_API}/auditrecords`, { query });
 
+/** @param {Query} query @returns {Promise<{status: Api.ImageReport}>} */
+export const images = (query) => call("GET", `${WINDLASS_API}/images`, { query });
+
 /** @returns {Promise<{items: Api.Freeze[]}>} */
 export const freezes = () => call("GET", `${WINDLASS_API}/freezes`);
 

@@ -33,6 +33,7 @@ import { define, every, memo, View } from "../lib/view.js";
 import { count, countdown, filterBySearch, formatMessage, number } from "../lib/words.js";
 import { yaml } from "../lib/yaml.js";
 import { appTable } from "./application-table.js";
+import { images } from "./images.js";
 import { rolloutsOf, rolloutTable } from "./rollouts.js";
 
 const KIND = "applicationsets";
@@ -143,6 +144,7 @@ class ApplicationSet extends View {
             Applications: () => appTable(apps, "This ApplicationSet has not generated any Applications."),
             Generators: () => generators(fullSet),
             Rollouts: () => rolloutTable(rolloutsOf("ApplicationSet", found), "No rollouts yet."),
+            Images: () => images({ applicationSet: `${found.namespace}/${found.name}` }),
             Manifest: () => manifest({ ...fullSet, status: undefined }),
           }),
         ],

@@ -1,16 +1,17 @@
 // The Settings view: projects, repositories, rollout policies, accounts and the hub's ConfigMaps.
 
-import { param } from "../lib/address.js";
+import { param, urlWith } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { deleteButton, editButton, newButton, viewButton } from "../lib/editor.js";
-import { actions, heading, renderResult, row, search, table, tabs, tags } from "../lib/parts.js";
+import { actions, heading, renderResult, row, search, section, table, tabs, tags } from "../lib/parts.js";
 import { may } from "../lib/rights.js";
 import { asArray } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 import { filterBySearch } from "../lib/words.js";
 import { yaml } from "../lib/yaml.js";
 import { accounts } from "./accounts.js";
+import { images } from "./images.js";
 import { projectLinks } from "./links.js";
 import { repositories } from "./repositories.js";
 import { settingWarnings } from "./warnings.js";
@@ -82,6 +83,7 @@ class Settings extends View {
 
   #projects() {
     return [
+      param("images") !== "" && section(`Images of project ${param("images")}`, images({ project: param("images") })),
       row(
         h("p.dim", {}, "A project restricts the repositories, destinations, resource kinds and sync windows of its Applications."),
         actions(search("Search projects"), newButton("New project", "appprojects", PROJECT)),
@@ -95,6 +97,11 @@ class Settings extends View {
             "Sync windows",
             ({ spec }) => tags(asArray(spec?.syncWindows).map((one) => `${one.kind} ${one.schedule} for ${one.duration}`)),
             "minor",
+          ],
+          [
+            "Images",
+            ({ metadata }) =>
+              metadata.annotations?.["windlass.io/rollout-policy"] && h("a", { href: urlWith({ images: metadata.name }) }, "By step"),
           ],
           ["Roles", ({ spec }) => tags(asArray(spec?.roles).map(({ name }) => name)), "minor"],
           ["Description", (project) => [project.spec?.description, projectLinks(project)], "minor prose"],

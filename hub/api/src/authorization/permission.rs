@@ -96,6 +96,8 @@ impl Route {
             Self::RecoveryReview | Self::RecoveryResume => {
                 some_application().or(objects.on_some(Verb::Get, Kind::ApplicationSet, None))
             }
+            // The report is made from the Applications that the caller may read.
+            Self::Images => some_application(),
             Self::Plan => PlanAccess::permission(),
             Self::RepositoryCheck => objects
                 .on_repository_check(input.body.get("spec").filter(|spec| spec.is_object()).unwrap_or(input.body)),

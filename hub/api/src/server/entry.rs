@@ -291,6 +291,7 @@ impl ApiServer {
             Route::Plan => self.plan(&request, body).await,
             Route::RecoveryReview => Box::pin(self.review_holds(&request, body)).await,
             Route::RecoveryResume => Box::pin(self.resume_holds(&request, body)).await,
+            Route::Images => Box::pin(self.images(&request)).await,
             Route::RolloutDecisions => self.rollout_decisions(&request).await,
             Route::AuditRecords => self.audit_records(&request).await,
             Route::NotificationDeliveries => self.notification_deliveries(&request).await,

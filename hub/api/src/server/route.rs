@@ -106,6 +106,8 @@ pub(crate) enum Route {
     RepositoryCheck,
     /// The plan of an unmerged change, at `/apis/windlass.io/v1alpha1/plans`.
     Plan,
+    /// The images of an ApplicationSet or a project by step, at `/apis/windlass.io/v1alpha1/images`.
+    Images,
     /// The changes that resuming the held objects would make, at `/apis/windlass.io/v1alpha1/recovery/review`.
     RecoveryReview,
     RecoveryResume,
@@ -267,6 +269,7 @@ impl Route {
             ["apis", "windlass.io", "v1alpha1", "hubtokens"] => Some(Self::HubToken),
             ["apis", "windlass.io", "v1alpha1", "repositorychecks"] => Some(Self::RepositoryCheck),
             ["apis", "windlass.io", "v1alpha1", "plans"] => Some(Self::Plan),
+            ["apis", "windlass.io", "v1alpha1", "images"] => Some(Self::Images),
             ["apis", "windlass.io", "v1alpha1", "recovery", "review"] => Some(Self::RecoveryReview),
             ["apis", "windlass.io", "v1alpha1", "recovery", "resume"] => Some(Self::RecoveryResume),
             ["apis", "windlass.io", "v1alpha1", "rolloutdecisions"] => Some(Self::RolloutDecisions),

@@ -96,6 +96,7 @@ routes! {
     Route::RolloutDiff { .. } => Admin ["/apis/windlass.io/v1alpha1/namespaces/a/rollouts/b/diff"],
     Route::AuditRecords => Admin ["/apis/windlass.io/v1alpha1/auditrecords"],
     Route::NotificationDeliveries => Admin ["/apis/windlass.io/v1alpha1/notificationdeliveries"],
+    Route::Images => Admin ["/apis/windlass.io/v1alpha1/images"],
     Route::RolloutDecisions => Admin ["/apis/windlass.io/v1alpha1/rolloutdecisions"],
     Route::Credential(_) => Admin [
         "/apis/windlass.io/v1alpha1/accounts",

@@ -246,6 +246,10 @@ impl Backend for Stub {
         Box::pin(async { Ok(vec![secret]) })
     }
 
+    fn images(&self, bundle: Digest) -> BoxFuture<'_, Option<Arc<[windlass_decide::images::Image]>>> {
+        Box::pin(async move { Some([windlass_decide::images::Image::parse(&format!("web@{bundle}"))].into()) })
+    }
+
     fn bundle<'a>(&'a self, digest: &'a Digest) -> BoxFuture<'a, Result<Vec<Value>, BackendError>> {
         let data = json!({"a": digest.to_string()});
         Box::pin(async move {

@@ -1,6 +1,6 @@
 //! `windlass plan`: shows what merging a branch, or the files in a local checkout, would do to the fleet.
 
-mod local;
+pub(super) mod local;
 mod markdown;
 mod outline;
 
@@ -71,14 +71,17 @@ pub(crate) async fn run(global: &Global, options: Plan, output: &mut Output) -> 
 
 async fn show(global: &Global, options: &Plan, output: &mut Output) -> Result<ChangePlan> {
     let response = request(&Client::new(global).await?, &spec(options)?).await?;
-    let plan = ChangePlan::deserialize(response.get("status").unwrap_or(&Value::Null))
-        .context("cannot read the hub's plan")?;
+    let plan = parse(&response)?;
     match options.output {
         Format::Json => output.document(Document::Json, &response)?,
         Format::Markdown => output.file(&markdown::render(&plan, usize::try_from(options.max_bytes)?))?,
         Format::Text => print_text(&plan, output)?,
     }
     Ok(plan)
+}
+
+pub(super) fn parse(response: &Value) -> Result<ChangePlan> {
+    ChangePlan::deserialize(response.get("status").unwrap_or(&Value::Null)).context("cannot read the hub's plan")
 }
 
 fn spec(options: &Plan) -> Result<PlanRequest> {
@@ -95,7 +98,7 @@ fn spec(options: &Plan) -> Result<PlanRequest> {
     Ok(spec)
 }
 
-async fn request(client: &Client, spec: &PlanRequest) -> Result<Value> {
+pub(super) async fn request(client: &Client, spec: &PlanRequest) -> Result<Value> {
     let object = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Plan", "spec": spec});
     let body = client.create_stream(PLANS, &object).await.map_err(|error| explain_size(error, spec))?;
     let bytes = client.with_timeout(Limited::new(body, RESPONSE_BYTES_MAX).collect()).await?;

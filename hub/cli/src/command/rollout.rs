@@ -9,7 +9,7 @@ mod jobs;
 mod labels;
 mod rollback;
 mod show;
-mod watch;
+pub(super) mod watch;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};

@@ -4,17 +4,17 @@ use super::{colour_of, painted};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Table {
-    headers: Vec<&'static str>,
+    headers: Vec<String>,
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
     pub(crate) fn new(headers: &[&'static str]) -> Self {
-        Self { headers: headers.to_vec(), rows: Vec::new() }
+        Self { headers: Vec::new(), rows: Vec::new() }.columns(headers)
     }
 
-    pub(crate) fn columns(mut self, headers: &[&'static str]) -> Self {
-        self.headers.extend_from_slice(headers);
+    pub(crate) fn columns(mut self, headers: &[&str]) -> Self {
+        self.headers.extend(headers.iter().map(|header| clean(header)));
         self
     }
 
@@ -27,8 +27,7 @@ impl Table {
     pub(crate) fn render(&self, colour: bool) -> String {
         let (rows, widths) = self.measured();
         let mut text = String::new();
-        let headers: Vec<String> = self.headers.iter().map(|header| (*header).to_owned()).collect();
-        append(&mut text, &headers, &widths, false);
+        append(&mut text, &self.headers, &widths, false);
         for row in &rows {
             append(&mut text, row, &widths, colour);
         }

@@ -6,7 +6,9 @@ use serde::Deserialize as _;
 use serde_json::{Map, Value};
 use windlass_formats::{suggest, time::Millis};
 use windlass_model::{
-    resource::{FieldError, LabelSelector, OnFailure, PolicyStep, StepWindow, Unreachable, parse},
+    resource::{
+        FieldError, LabelSelector, OnFailure, PolicyStep, REQUIRE_VERIFIED_IMAGES, StepWindow, Unreachable, parse,
+    },
     windows::Calendar,
 };
 
@@ -89,6 +91,10 @@ impl Policy {
                 Vec::new()
             }
         };
+        if top.remove(REQUIRE_VERIFIED_IMAGES).is_some_and(|value| !value.is_boolean() && !value.is_null()) {
+            let path = format!("spec.{REQUIRE_VERIFIED_IMAGES}");
+            problems.push(FieldError::new(path, "Invalid value: must be true or false"));
+        }
         let defaults = strict("spec", &Value::Object(top), problems);
         let PolicyStep { name, clusters, applications, group_by, order, take, .. } = &defaults;
         let of_steps = [
@@ -276,7 +282,10 @@ fn closest_field(path: &str) -> Option<&'static str> {
     let (parent, field) = path.rsplit_once('.')?;
     // The last part of the parent's path, without its list index.
     let fields = match parent.rsplit('.').next()?.split('[').next()? {
-        "spec" => "steps maxUpdate approval window soak minReady maxFailures deadline unreachable onFailure checks",
+        "spec" => {
+            "steps maxUpdate approval window soak minReady maxFailures deadline unreachable onFailure checks \
+             requireVerifiedImages"
+        }
         "steps" => {
             "name clusters applications groupBy order take maxUpdate approval window soak minReady maxFailures deadline \
              unreachable onFailure checks"

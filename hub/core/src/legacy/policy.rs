@@ -2,13 +2,15 @@
 //! every hub must reject them until all are upgraded.
 
 use serde_json::Value;
-use windlass_model::resource::FieldError;
+use windlass_model::resource::{FieldError, REQUIRE_VERIFIED_IMAGES};
 
 use crate::State;
 
 const NEW_FIELD: &str = "minReady";
 /// A name that no policy has, and that sorts like [`NEW_FIELD`].
 const UNKNOWN_FIELD: &str = "minReady\u{1}";
+/// The same for a field that exists only next to `steps`.
+const UNKNOWN_TOP_FIELD: &str = "requireVerifiedImages\u{1}";
 
 /// Returns `spec` with the newer fields made unknown, or `None` if the state version supports them.
 pub(crate) fn without_new_fields(state: &State, spec: &Value) -> Option<Value> {
@@ -20,10 +22,17 @@ pub(crate) fn without_new_fields(state: &State, spec: &Value) -> Option<Value> {
     let mut spec = state.has_legacy_rollouts().then(|| spec.clone())?;
     spec.get_mut("steps").and_then(Value::as_array_mut).into_iter().flatten().for_each(hide);
     hide(&mut spec);
+    if let Some(fields) = spec.as_object_mut() {
+        let hidden = fields.remove(REQUIRE_VERIFIED_IMAGES);
+        fields.extend(hidden.map(|value| (UNKNOWN_TOP_FIELD.to_owned(), value)));
+    }
     Some(spec)
 }
 
 /// Restores the field name in an error about the result of [`without_new_fields`].
 pub(crate) fn with_field_names(error: FieldError) -> FieldError {
-    FieldError::new(error.path.replace(UNKNOWN_FIELD, NEW_FIELD), error.message)
+    FieldError::new(
+        error.path.replace(UNKNOWN_FIELD, NEW_FIELD).replace(UNKNOWN_TOP_FIELD, REQUIRE_VERIFIED_IMAGES),
+        error.message,
+    )
 }

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_model::manifest::ResourceKey;
 
+use crate::images::Image;
+
 /// The change to plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
@@ -101,6 +103,9 @@ pub struct ChangedApplication {
     /// The rollout step that updates or deletes the Application.
     pub step: Option<String>,
     pub resources: Vec<ChangedResource>,
+    /// The images and charts after the change, if the manifests change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub images: Option<Vec<Image>>,
 }
 
 impl ChangedApplication {

@@ -37,6 +37,7 @@ fn entry(name: &str, cluster: &str, resources: &[(ResourceAction, &str)]) -> Cha
         manual_sync: false,
         group: None,
         step: None,
+        images: None,
         resources: resources.iter().map(resource).collect(),
     }
 }

@@ -234,6 +234,11 @@ fn why_waiting(
                     format!("{what}, which does not update Applications automatically (maxUpdate: 0): run `{sync}`");
                 return view.blocker(Reason::RolloutDecision, message).ended_by(sync);
             }
+            if view.awaits_images() {
+                let (why, approve) = (view.image_warning().why, view.command(Decision::Approve));
+                let message = format!("{what}: {why}. Let the earlier step verify it, or run `{approve}`");
+                return view.blocker(Reason::UnverifiedImage, message).ended_by(approve);
+            }
             view.step_blocker([Reason::RolloutStep, Reason::RolloutDecision], member.step, &what)
         }
         _ => obstacle(state, scope, application, sync),

@@ -22,7 +22,8 @@ use windlass_model::{
     windows::Calendar,
 };
 use windlass_rollout::{
-    Comparison, Cursor, Decided, JoinRender, JoinRequest, KeptFields, Recipe, RolloutId, Scope, ScopeId, Track, decide,
+    Comparison, Cursor, Decided, JoinRender, JoinRequest, KeptFields, Recipe, RolloutId, Scope, ScopeId, Track,
+    Transition, decide,
 };
 
 pub(super) use self::applications::ApplicationEntry;
@@ -31,11 +32,17 @@ pub(crate) use self::preview::Preview;
 use super::{
     causes::HealthQuestion,
     fleet::{HubFleet, Surroundings},
-    holds, kept_fields, objects,
+    holds,
+    image_checks::{ImageChecks, ImageMemory},
+    kept_fields, objects,
     orders::{Orders, ScopeMembers},
     wanted_removals::WantedRemovals,
 };
-use crate::{planner::Renders, windows};
+use crate::{
+    images::{ImageReader, Pipelines},
+    planner::Renders,
+    windows,
+};
 
 /// The maximum number of remembered comparisons of bundles. Beyond that, those that are still needed are made again.
 const REPETITIONS_MAX: usize = 200_000;
@@ -46,6 +53,8 @@ const ANSWERS_MAX: usize = 100_000;
 #[derive(Debug)]
 pub struct Controller {
     memory: Memory,
+    /// The bundles whose images a pass needs. After reading any of them, run another pass.
+    pub images: ImageMemory,
     applications: GatedApplications,
     /// The selection hashes of the scopes whose tracks have the current gates. Applying a policy in every pass would be
     /// slow.
@@ -98,7 +107,13 @@ impl Controller {
             joins: BTreeMap::new(),
             removals: WantedRemovals::default(),
         };
-        Self { memory, applications: GatedApplications::default(), recorded_gates: BTreeSet::new(), is_ungated: false }
+        Self {
+            memory,
+            images: ImageMemory::default(),
+            applications: GatedApplications::default(),
+            recorded_gates: BTreeSet::new(),
+            is_ungated: false,
+        }
     }
 
     /// Returns whether a pass depends on statuses, renders or the time. If not, only a change to the definition of an
@@ -130,6 +145,8 @@ impl Controller {
         let hub = Surroundings { state, renders, policies, calendar, memory, new_uid, has_windows, deadlocked, orders };
         let (mut is_joining, mut recorded_gates) = (false, BTreeSet::new());
         let (handing_over, is_ungated) = (handing_over(state, &scopes), scopes.is_empty());
+        let reader = ImageReader::new(&self.images.index);
+        let checks = ImageChecks::new(state, Pipelines::new(state, policies, &reader), &self.images);
         for (id, members) in scopes {
             let rest = objects::remaining_parts(state, id);
             if rest.is_some() || handing_over.contains(id) {
@@ -138,7 +155,10 @@ impl Controller {
                 continue;
             }
             let scope = state.ledger().scope(id).cloned().unwrap_or_default();
+            let images = checks.review(id);
+            let image_gate = |rollout, step| checks.gate(&images, &members, (rollout, step));
             let mut fleet = HubFleet::new(hub, id, &members);
+            fleet.image_gate = &image_gate;
             let selection = fleet.selection_hash(self.applications.selection_hash, &members);
             // Earlier state versions cannot store the gates.
             fleet.are_gates_recorded =
@@ -158,9 +178,12 @@ impl Controller {
                 Some(transition) if !state.has(Feature::LedgerExtensions) => transition.positional(&scope),
                 other => other,
             };
-            work.commands.extend(transition.map(|transition| objects::commands(hub, id, &scope, transition)));
+            let transition = transition.or_else(|| (!images.changed.is_empty()).then(|| Transition::empty(&scope)));
+            work.commands.extend(transition.map(|it| objects::commands(hub, id, &scope, it, &images.changed)));
         }
+        let (settled, unread) = (checks.into_settled(), reader.take_unread());
         work.commands.extend(Some(holds::commands(state, renders, calendar)).filter(|it| !it.is_empty()));
+        self.images.end_pass(state, settled, unread);
         (self.recorded_gates, self.is_ungated) = (recorded_gates, is_ungated);
         if !is_joining {
             self.memory.joins.clear();

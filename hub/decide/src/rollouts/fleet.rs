@@ -29,9 +29,9 @@ use windlass_protocol::{
     message::{AssignmentPolicy, BundleRef},
 };
 use windlass_rollout::{
-    CheckProgress, CheckRules, CheckState, Comparison, Cursor, DependencyState, Facts, Fleet, JoinRender, Link, Order,
-    PinnedRevision, Plan, Recipe, Render, Repetition, Report, Restrained, RolloutId, Scope, ScopeId, SyncRules, Track,
-    Version,
+    CheckProgress, CheckRules, CheckState, Comparison, Cursor, DependencyState, Facts, Fleet, ImageGate, JoinRender,
+    Link, Order, PinnedRevision, Plan, Recipe, Render, Repetition, Report, Restrained, RolloutId, Scope, ScopeId,
+    SyncRules, Track, Version,
 };
 
 use super::{
@@ -74,6 +74,7 @@ pub(super) struct HubFleet<'a> {
     pub(super) are_gates_recorded: bool,
     /// The questions that a rule has asked, and whose answers are not known.
     pub(super) questions: RefCell<BTreeSet<HealthQuestion>>,
+    pub(super) image_gate: &'a dyn Fn(RolloutId, usize) -> ImageGate,
 }
 
 impl<'a> HubFleet<'a> {
@@ -91,7 +92,15 @@ impl<'a> HubFleet<'a> {
             ((*name).clone(), hub.facts(name, entry, track, &mut denied))
         });
         let (applications, is_consistent, questions) = (facts.collect(), OnceCell::new(), RefCell::default());
-        Self { hub, scope, applications, is_consistent, are_gates_recorded: false, questions }
+        Self {
+            hub,
+            scope,
+            applications,
+            is_consistent,
+            are_gates_recorded: false,
+            questions,
+            image_gate: &|_, _| ImageGate::Open,
+        }
     }
 
     /// Returns the fleet as it will be once the planner has committed its results, and rendered nothing else.
@@ -532,6 +541,10 @@ impl Fleet for HubFleet<'_> {
         // Leave room for the suffix within the limit of 253 characters for a name.
         let stem: String = self.scope.name.name.chars().take(240).collect();
         NamespacedName::new(self.scope.name.namespace.clone(), format!("{stem}-{suffix}"))
+    }
+
+    fn image_gate(&self, rollout: RolloutId, step: usize) -> ImageGate {
+        (self.image_gate)(rollout, step)
     }
 
     fn is_open(&self, window: &StepWindow) -> bool {

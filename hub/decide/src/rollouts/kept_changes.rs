@@ -55,9 +55,13 @@ impl RolloutView<'_> {
         ApprovalRequest::stored(self.state, self.name).is_some_and(|request| request.needs_override)
     }
 
+    pub(super) fn approval_request(&self) -> Option<ApprovalRequest> {
+        self.request.map_or_else(|| ApprovalRequest::stored(self.state, self.name), Clone::clone)
+    }
+
     /// Returns the clause that explains an approval for a kept change, or an empty string.
     pub(super) fn kept_change_reason(&self) -> String {
-        let request = self.request.map_or_else(|| ApprovalRequest::stored(self.state, self.name), Clone::clone);
+        let request = self.approval_request();
         let Some(ApprovalRequest { application, applications, rollout, fields, needs_override }) = request else {
             return String::new();
         };

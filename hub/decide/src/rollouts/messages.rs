@@ -51,7 +51,7 @@ impl RolloutView<'_> {
 
     /// Returns what the rollout is doing or waiting for.
     pub(crate) fn wait(&self) -> Wait {
-        self.wait_or_pause().and(&self.removal_note())
+        self.wait_or_pause().and(&self.removal_note()).and(&self.image_warning())
     }
 
     fn wait_or_pause(&self) -> Wait {

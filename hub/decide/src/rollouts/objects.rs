@@ -28,6 +28,7 @@ use windlass_rollout::{
 use super::{
     RolloutView,
     fleet::Surroundings,
+    image_checks::{self, ImageNotes},
     kept_changes::{self, ApprovalRequest},
     removals::COUNTED,
 };
@@ -56,9 +57,17 @@ pub(super) fn remaining_parts(state: &State, scope: &ScopeId) -> Option<Vec<Comm
     )
 }
 
-pub(super) fn commands(hub: Surroundings<'_>, id: &ScopeId, before: &Scope, transition: Transition) -> Vec<Command> {
+pub(super) fn commands(
+    hub: Surroundings<'_>,
+    id: &ScopeId,
+    before: &Scope,
+    transition: Transition,
+    images: &BTreeMap<RolloutId, ImageNotes>,
+) -> Vec<Command> {
     let Transition { serial, writes, events, kept_changes, scope } = transition;
-    let mut changed: BTreeSet<RolloutId> = BTreeSet::new();
+    let mut changed: BTreeSet<RolloutId> = images.keys().copied().collect();
+    // Without writes, the requests for approvals stay as they are stored.
+    let is_decided = !writes.is_empty();
     for write in &writes {
         if let Write::Rollout(rollout, _) | Write::Member(rollout, ..) = write {
             changed.insert(*rollout);
@@ -77,8 +86,8 @@ pub(super) fn commands(hub: Surroundings<'_>, id: &ScopeId, before: &Scope, tran
     let requests = kept_changes.iter().map(|(id, kept)| (*id, ApprovalRequest::new(hub.memory, &scope, kept)));
     let requests: BTreeMap<RolloutId, Option<ApprovalRequest>> = requests.collect();
     let view = |rollout: RolloutId| {
-        let request = Some(requests.get(&rollout).unwrap_or(&None));
-        Some(RolloutView { request, ..RolloutView::new(hub.state, id, &scope, rollout)? })
+        let request = is_decided.then(|| requests.get(&rollout).unwrap_or(&None));
+        Some(RolloutView { request, images: images.get(&rollout), ..RolloutView::new(hub.state, id, &scope, rollout)? })
     };
     let mut parts = Parts::default();
     for write in writes {
@@ -213,7 +222,8 @@ impl RolloutView<'_> {
         );
         let repository = shown_repositories(&self.scope_id.repository);
         set("repository", Some(repository).filter(|it| !it.is_empty()).map(Value::from));
-        set(kept_changes::FIELD, self.request.and_then(Option::as_ref).map(|request| json!(request)));
+        set(kept_changes::FIELD, self.approval_request().map(|request| json!(request)));
+        set(image_checks::FIELD, self.image_notes().map(|notes| json!(notes)));
         set("pausedBy", self.pause().map(|pause| json!(pause.by)));
         set("waitingFor", rollout.is_open().then(|| json!(waiting_for(&rollout.stage, &rollout.wait))));
         set(

@@ -12,6 +12,7 @@ mod fixes;
 mod freezes;
 mod holds;
 mod idleness;
+mod images;
 mod jobs;
 mod order;
 mod placement;

@@ -11,7 +11,7 @@ use windlass_rollout::{
     Action, Halt, Member, MemberClass, MemberState, Pause, Rollout, RolloutId, Scope, ScopeId, Stage, Version, refusal,
 };
 
-use super::kept_changes::ApprovalRequest;
+use super::{image_checks::ImageNotes, kept_changes::ApprovalRequest};
 use crate::removal_gate::deletes_resources;
 
 /// The maximum number of members that are searched for one with an earlier revision.
@@ -27,6 +27,8 @@ pub struct RolloutView<'a> {
     pub rollout: &'a Rollout,
     /// The request for an approval, while the Rollout object has yet to get it.
     pub(super) request: Option<&'a Option<ApprovalRequest>>,
+    /// The same for the notes about its images.
+    pub(super) images: Option<&'a ImageNotes>,
 }
 
 /// The change that an Application gets when its step starts.
@@ -83,7 +85,7 @@ impl<'a> RolloutView<'a> {
 
     pub(super) fn new(state: &'a State, scope_id: &'a ScopeId, scope: &'a Scope, id: RolloutId) -> Option<Self> {
         let rollout = scope.rollout(id)?;
-        Some(Self { state, scope_id, scope, id, name: rollout.name.as_ref()?, rollout, request: None })
+        Some(Self { state, scope_id, scope, id, name: rollout.name.as_ref()?, rollout, request: None, images: None })
     }
 
     #[must_use]

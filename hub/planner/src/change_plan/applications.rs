@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde_json::{Value, json};
 use windlass_decide::{
     change_plan::{ApplicationAction, ApplicationChange, ChangedApplication, Finding, ProblemType, SourceUse},
+    images::Image,
     planner::{ApplicationRender, PreparedApplication, RenderableApplication},
     projects::{PLAN_PLUGINS_ANNOTATION, SourceRules},
     rollouts::{PendingChange, changed_resources},
@@ -436,6 +437,9 @@ impl PlanRun {
             manual_sync: planned.is_some() && comparison.as_ref().is_some_and(|it| it.policy.automated.is_none()),
             group: None,
             step: None,
+            images: comparison.as_ref().and_then(|it| {
+                Some([Image::in_manifests(&it.after).to_vec(), Image::charts_of(it.to.as_ref()?)].concat())
+            }),
             resources: comparison.as_ref().map(resources::changes).unwrap_or_default(),
         };
         let diff = version.filter(|_| planned.is_some()).map(|to| {

@@ -122,6 +122,11 @@ impl PlanRenderer {
         self.real.bundles.manifests(bundle).await
     }
 
+    /// Returns the container images of a stored bundle, or `None` if it cannot be read.
+    pub(crate) async fn images(&self, bundle: Digest) -> Option<Arc<[windlass_decide::images::Image]>> {
+        self.real.images(bundle).await
+    }
+
     /// Returns an agent's detailed status report, if this hub has it.
     pub(crate) async fn detail(&self, digest: Digest) -> Option<Value> {
         let bundles = self.real.bundles.clone();

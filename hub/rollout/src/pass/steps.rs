@@ -101,7 +101,8 @@ impl Pass<'_> {
         if (is_unapproved && has_change) || self.awaits_consent(id, rollout, rules) {
             return Some(Wait::Approval);
         }
-        (is_gated && rules.window.as_ref().is_some_and(|window| !self.fleet.is_open(window))).then_some(Wait::Window)
+        let is_closed = is_gated && rules.window.as_ref().is_some_and(|window| !self.fleet.is_open(window));
+        self.image_wait(id, rollout).or_else(|| is_closed.then_some(Wait::Window))
     }
 
     /// Returns the unfinished work that the current step must not start beside.

@@ -10,6 +10,8 @@ use super::LabelSelector;
 pub const ROLLOUT_POLICY_ANNOTATION: &str = "windlass.io/rollout-policy";
 /// The RolloutPolicy annotation whose value `false` lets ApplicationSets and parents delete Applications without a rollout.
 pub const GATE_DELETIONS_ANNOTATION: &str = "windlass.io/gate-deletions";
+/// The field of a RolloutPolicy's `spec` that makes a step wait until an earlier one has verified its new images.
+pub const REQUIRE_VERIFIED_IMAGES: &str = "requireVerifiedImages";
 /// The Rollout annotation through which a user submits a [`Decision`]. The hub acts on it and then removes it.
 pub const DECISION_ANNOTATION: &str = "windlass.io/decision";
 

@@ -13,7 +13,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 /// The maximum total size of the changed files. The hub's own limit on a request is usually lower.
 const UPLOAD_BYTES_MAX: u64 = 64 << 20;
 
-fn git(directory: &Path, arguments: &[&str]) -> Result<String> {
+pub(crate) fn git(directory: &Path, arguments: &[&str]) -> Result<String> {
     let result = Command::new("git").arg("-C").arg(directory).args(arguments).output().context("cannot run git")?;
     let (command, error) = (arguments.join(" "), String::from_utf8_lossy(&result.stderr));
     ensure!(result.status.success(), "`git {command}` failed in {}: {}", directory.display(), error.trim());
@@ -21,14 +21,14 @@ fn git(directory: &Path, arguments: &[&str]) -> Result<String> {
 }
 
 /// Returns the URL of the remote `origin`, without the credentials that CI systems put into it.
-pub(super) fn origin_url(directory: &Path) -> Result<String> {
+pub(crate) fn origin_url(directory: &Path) -> Result<String> {
     let url = git(directory, &["config", "--get", "remote.origin.url"]);
     let url = url.context("cannot determine the repository from the remote \"origin\": specify --repo")?;
     Ok(windlass_decide::access::without_password(url.trim()))
 }
 
 /// Returns the files that differ from the commit at which the checkout left the base branch. A deleted file is `None`.
-pub(super) fn changed_files(directory: &Path, base: Option<&str>) -> Result<BTreeMap<String, Option<String>>> {
+pub(crate) fn changed_files(directory: &Path, base: Option<&str>) -> Result<BTreeMap<String, Option<String>>> {
     let root = git(directory, &["rev-parse", "--show-toplevel"])?;
     let root = Path::new(root.trim_end_matches('\n'));
     let branches =

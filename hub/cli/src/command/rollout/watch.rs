@@ -214,7 +214,7 @@ fn is_rollout_due(app: &Value) -> bool {
 
 /// Returns the Rollout to watch. If the name is an owner, first refreshes from Git and waits briefly for the latest
 /// commit's Rollout to start.
-async fn newest(client: &Client, named: &str, output: &mut Output) -> Result<Value> {
+pub(crate) async fn newest(client: &Client, named: &str, output: &mut Output) -> Result<Value> {
     let (namespace, name) = client.qualified(named);
     let (_, applications) = owner_and_applications(client, &namespace, &name).await?;
     let Some(first) = applications.first() else { return latest_or_fail(client, named).await };

@@ -3,8 +3,9 @@
 //! A bundle's content such as `bad+2` lists the versions of its objects. It is unhealthy if the first one is `bad`.
 //! Commas separate the fields of one object. A last object such as `@x` comes from the cluster value `x` instead of a file.
 //! An object `job` is a Job template, and `reference` is a Secret with references.
+//! An object such as `web:1` is a container image.
 
-use std::{cell::Cell, collections::BTreeMap};
+use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 
 use serde_json::{Value, json};
 use windlass_formats::time::Millis;
@@ -28,6 +29,7 @@ use windlass_protocol::{
 use windlass_rollout::Input;
 
 use crate::{
+    images::Image,
     planner::{self, ApplicationRender, PlanLimits, Plans, Renders, SetOutcome, SetRender},
     rollouts::{Controller, Work},
     tests::apply::{Hub, change},
@@ -289,6 +291,12 @@ impl Site {
         self.contents.get(&bundle).into_iter().flat_map(|it| it.split('+').enumerate().map(manifest)).collect()
     }
 
+    /// Returns the images of a bundle. Those of the content `lost` cannot be read.
+    pub(crate) fn images(&self, bundle: Digest) -> Option<Arc<[Image]>> {
+        let content = self.contents.get(&bundle).filter(|content| *content != "lost")?;
+        Some(content.split('+').filter(|object| object.contains(':')).map(Image::parse).collect())
+    }
+
     /// Runs one pass of the controller, without doing its work.
     pub(crate) fn pass(&mut self) -> Work {
         let new_uid = || format!("uid-{}", self.uids.replace(self.uids.get() + 1));
@@ -300,10 +308,19 @@ impl Site {
         for _ in 0..ROUNDS_MAX {
             let Work { commands, comparisons, joins, questions } = self.pass();
             let commands: Vec<Command> = commands.into_iter().flatten().chain(self.planner_command()).collect();
-            if commands.is_empty() && comparisons.is_empty() && joins.is_empty() && questions.is_empty() {
+            let unread = self.controller.images.take_unread();
+            if unread.is_empty()
+                && commands.is_empty()
+                && comparisons.is_empty()
+                && joins.is_empty()
+                && questions.is_empty()
+            {
                 return;
             }
             commands.into_iter().for_each(|command| drop(self.hub.apply(command).unwrap()));
+            for bundle in unread {
+                self.controller.images.remember(bundle, self.images(bundle));
+            }
             for comparison in comparisons {
                 let bundles = Controller::bundles(&comparison);
                 assert!(bundles.iter().all(|bundle| self.state().bundles().any(|kept| kept == *bundle)));

@@ -65,6 +65,7 @@ reasons! {
     UnappliedEdits, User, UNAPPLIED_EDITS, "resources lack edits from before an upgrade or a cutover";
     RolloutStep, Wait, ROLLOUT_PENDING, "the revision waits for its rollout step";
     RolloutDecision, User, ROLLOUT_PENDING, "the rollout waits for an approval, a resume, a manual sync or a valid policy";
+    UnverifiedImage, User, ROLLOUT_PENDING, "the rollout step waits until an earlier step has verified an image, or for an approval";
     SyncPending, Wait, SYNC_PENDING, "the agent cannot start the sync yet";
     SyncWindow, Wait, SYNC_PENDING, "a sync window blocks the sync";
     Dependency, Wait, SYNC_PENDING, "a dependency is not synced and healthy yet";

@@ -23,7 +23,7 @@ pub struct ReleasePermit(());
 use ReleaseAction::{AutomaticSync, DryRun, ManualSync, Rollback, SelfHeal};
 
 /// The actions that each reason stops. Any other reason stops none.
-pub const RELEASE_RULES: [(Reason, &[ReleaseAction]); 14] = [
+pub const RELEASE_RULES: [(Reason, &[ReleaseAction]); 15] = [
     (Reason::Paused, &ReleaseAction::ALL),
     (Reason::ObserveMode, &ReleaseAction::ALL),
     (Reason::SyncWindow, &ReleaseAction::ALL),
@@ -36,6 +36,7 @@ pub const RELEASE_RULES: [(Reason, &[ReleaseAction]); 14] = [
     (Reason::Quarantined, &[AutomaticSync, ManualSync]),
     (Reason::RolloutStep, &[AutomaticSync]),
     (Reason::RolloutDecision, &[AutomaticSync]),
+    (Reason::UnverifiedImage, &[AutomaticSync]),
     (Reason::RenderingChanged, &[AutomaticSync]),
     (Reason::Throttled, &[AutomaticSync]),
 ];

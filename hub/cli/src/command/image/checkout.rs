@@ -1,0 +1,138 @@
+//! Finds and replaces versions in the text of a checkout's files. All other bytes stay as they are.
+//!
+//! The search does not parse the files, because a version can be in a template, a patch or inline values. It only proposes
+//! places, and a render decides among them.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    io::Write as _,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use windlass_formats::yaml;
+
+use crate::command::plan::local::git;
+
+/// The endings of the names of the files that are searched.
+const ENDINGS: [&str; 8] = [".yaml", ".yml", ".json", ".jsonnet", ".libsonnet", ".env", ".tpl", "Kustomization"];
+/// The maximum size of a searched file. The hub accepts no larger upload.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+/// The parts of the keys under which a version such as `2` or `main` is looked for.
+const VERSION_KEYS: [&str; 8] = ["tag", "version", "image", "revision", "release", "value", "build", "chart"];
+/// The length from which a version is unlikely to mean anything else: that of a short commit SHA.
+const DISTINCT_BYTES_MIN: usize = 7;
+
+/// The text of files, by their path in the repository.
+pub(super) type Files = BTreeMap<String, String>;
+
+/// One occurrence of a version.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct VersionPlace {
+    pub(super) path: String,
+    offset: usize,
+}
+
+/// A Git checkout with edits that are not written yet.
+pub(super) struct Checkout {
+    root: PathBuf,
+    /// The files in which a version was found, as they are on disk.
+    pub(super) original: Files,
+    pub(super) edited: Files,
+}
+
+impl Checkout {
+    pub(super) fn open(directory: &Path) -> Result<Self> {
+        let root = git(directory, &["rev-parse", "--show-toplevel"])?;
+        Ok(Self { root: root.trim_end_matches('\n').into(), original: Files::new(), edited: Files::new() })
+    }
+
+    /// Returns the places that may set a version.
+    pub(super) fn find(&mut self, version: &str) -> Result<Vec<VersionPlace>> {
+        let paths = git(&self.root, &["ls-files", "--cached", "--others", "--exclude-standard", "-z"])?;
+        let mut places = Vec::new();
+        for path in paths.split('\0').filter(|path| ENDINGS.iter().any(|ending| path.ends_with(ending))) {
+            let file = self.root.join(path);
+            if !fs::symlink_metadata(&file).is_ok_and(|it| it.is_file() && it.len() <= FILE_BYTES_MAX) {
+                continue;
+            }
+            let bytes = fs::read(&file).with_context(|| format!("cannot read {}", file.display()))?;
+            let Ok(text) = String::from_utf8(bytes) else { continue };
+            let offsets =
+                find_version(self.edited.get(path).or_else(|| self.original.get(path)).unwrap_or(&text), version);
+            if !offsets.is_empty() {
+                self.original.entry(path.to_owned()).or_insert(text);
+            }
+            places.extend(offsets.into_iter().map(|offset| VersionPlace { path: path.to_owned(), offset }));
+        }
+        // Git lists a file with a merge conflict several times.
+        places.sort();
+        places.dedup();
+        Ok(places)
+    }
+
+    /// Returns all edited files after replacing `old` in sorted places. `new` gets the index of the place.
+    pub(super) fn with(&self, places: &[VersionPlace], old: &str, new: impl Fn(usize) -> String) -> Files {
+        let mut files = self.edited.clone();
+        for (index, VersionPlace { path, offset }) in places.iter().enumerate().rev() {
+            let text =
+                files.entry(path.clone()).or_insert_with(|| self.original.get(path).cloned().unwrap_or_default());
+            *text = replace_version(path, text, *offset, old, &new(index));
+        }
+        files
+    }
+
+    /// Writes the edited files. It replaces none of them until all are prepared.
+    pub(super) fn write(&self) -> Result<()> {
+        let prepare = |path: &String, text: &String| {
+            let file = self.root.join(path);
+            ensure!(
+                self.original.get(path) == Some(&fs::read_to_string(&file)?),
+                "it has changed; run the command again"
+            );
+            let mut new = tempfile::NamedTempFile::new_in(file.parent().unwrap_or(&self.root))?;
+            new.write_all(text.as_bytes())?;
+            new.as_file().set_permissions(fs::metadata(&file)?.permissions())?;
+            Ok((new.into_temp_path(), file))
+        };
+        let prepared =
+            self.edited.iter().map(|(path, text)| prepare(path, text).with_context(|| format!("cannot write {path}")));
+        for (new, file) in prepared.collect::<Result<Vec<_>>>()? {
+            new.persist(&file).with_context(|| format!("cannot write {}", file.display()))?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the offsets at which a version is a whole value, or the end of an image name, outside comments.
+pub(super) fn find_version(text: &str, version: &str) -> Vec<usize> {
+    let is_part = |c: char| c.is_alphanumeric() || "._-+/".contains(c);
+    let is_distinct = version.contains(['.', '-']) || version.len() >= DISTINCT_BYTES_MIN;
+    let is_place = |offset: &usize| {
+        let (before, after) = surroundings(text, *offset, version);
+        let line = before.rsplit('\n').next().unwrap_or_default().trim_start_matches(['\u{feff}', ' ', '\t']);
+        let is_in_name = line.strip_suffix([':', '@', '=']).is_some_and(|name| name.ends_with(is_part));
+        let key = line.rsplit([',', '{']).next().unwrap_or_default().to_lowercase().replace("apiversion", "");
+        let is_whole = !line.ends_with(is_part) && !after.starts_with(is_part) && !after.starts_with(':');
+        // An odd number of quotes shows that the sign is part of a string.
+        let is_comment =
+            line.starts_with('#') || line.split_once(" #").is_some_and(|(code, _)| code.matches('"').count() % 2 == 0);
+        is_whole && !is_comment && (is_distinct || is_in_name || VERSION_KEYS.iter().any(|it| key.contains(it)))
+    };
+    text.match_indices(version).map(|(offset, _)| offset).filter(is_place).collect()
+}
+
+/// Replaces the version at an offset. It adds quotes only if the value would not be a string, as with `1.10`.
+pub(super) fn replace_version(path: &str, text: &str, offset: usize, old: &str, new: &str) -> String {
+    let (before, after) = surroundings(text, offset, old);
+    let is_bare = (before.ends_with([' ', '\t']) || before.ends_with("\":"))
+        && after.chars().next().is_none_or(|next| next.is_whitespace() || ",}]".contains(next));
+    let needs_quotes = is_bare && (path.ends_with(".json") || !yaml::value(new).is_ok_and(|it| it == new));
+    let quote = if needs_quotes { "\"" } else { "" };
+    format!("{before}{quote}{new}{quote}{after}")
+}
+
+fn surroundings<'t>(text: &'t str, offset: usize, version: &str) -> (&'t str, &'t str) {
+    (text.get(..offset).unwrap_or_default(), text.get(offset + version.len()..).unwrap_or_default())
+}

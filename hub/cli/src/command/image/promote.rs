@@ -1,0 +1,187 @@
+//! `windlass image promote`: waits for the verification, edits the checkout and prints the diff.
+
+use std::{path::PathBuf, time::Duration};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use serde_json::json;
+use tokio::time::Instant;
+use windlass_decide::{
+    change_plan::PlanRequest,
+    images::{Image, ImageState},
+};
+use windlass_formats::unified;
+use windlass_model::resource::Kind;
+
+use super::{
+    Subject,
+    checkout::Checkout,
+    listed,
+    selection::{ApplicationImages, Promotion, Selection, desired_images},
+    trials::Trials,
+};
+use crate::{
+    client::{ApiError, Client, path},
+    command::{plan::local, rollout::watch},
+    follow::{RETRY_TIME_MIN, RetryBudget},
+    output::Output,
+    view,
+};
+
+/// The interval at which `--wait` reads the states of the versions.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+#[derive(Args, Debug)]
+pub(crate) struct Promote {
+    #[command(flatten)]
+    subject: Subject,
+    #[command(flatten)]
+    selection: Selection,
+    /// Promote versions even if they are not verified
+    #[arg(long, conflicts_with = "wait")]
+    force: bool,
+    /// Wait until the versions are verified, and fail if one of them fails
+    #[arg(long)]
+    wait: bool,
+    /// Fail if the versions are not verified after this many seconds; 0 waits indefinitely
+    #[arg(long, value_name = "SECONDS", default_value_t = 0, requires = "wait")]
+    timeout: u64,
+    /// Print the diff without writing any file
+    #[arg(long)]
+    dry_run: bool,
+    /// Git checkout to edit
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    local: PathBuf,
+    /// URL of the Git repository [default: the remote "origin" of the checkout]
+    #[arg(long, value_name = "URL")]
+    repo: Option<String>,
+    /// Branch that the target step deploys [default: the repository's default branch]
+    #[arg(long, value_name = "BRANCH")]
+    base: Option<String>,
+}
+
+pub(super) async fn run(client: &Client, options: &Promote, output: &mut Output) -> Result<()> {
+    let checkout = Checkout::open(&options.local)?;
+    let request = PlanRequest {
+        repo_url: options.repo.clone().map_or_else(|| local::origin_url(&options.local), Ok)?,
+        base: options.base.clone().unwrap_or_default(),
+        files: local::changed_files(&options.local, options.base.as_deref())?,
+        ..PlanRequest::default()
+    };
+    if options.wait {
+        refresh_source(client, options, output).await?;
+    }
+    let mut trials = Trials::start(client, request, checkout).await?;
+    let promotions = verified_promotions(client, options, &mut trials, output).await?;
+    let before = trials.images();
+    for promotion in &promotions {
+        trials
+            .promote(promotion)
+            .await
+            .with_context(|| format!("cannot promote {}, so no file was written", promotion.to))?;
+    }
+    if let Some(effect) = side_effect(&promotions, &before, &trials.images()) {
+        let files = listed(trials.checkout.edited.keys());
+        bail!(
+            "no file was written, because a version in {files} is shared or ambiguous: {effect}. Promote the images together, or give each a value of its own"
+        );
+    }
+    if trials.plan.partial && !promotions.is_empty() {
+        output.print_message("Warning: Applications that you may not read were not checked for changes.");
+    }
+    if !options.dry_run {
+        trials.checkout.write()?;
+    }
+    print(options, &promotions, &trials.checkout, output)
+}
+
+/// Lets the hub read a commit that was just pushed for the earlier step.
+async fn refresh_source(client: &Client, options: &Promote, output: &mut Output) -> Result<()> {
+    let report = options.subject.report(client).await?;
+    let Some((first, _)) = desired_images(&[options.selection.steps(&report)?.0]).pop_first() else { return Ok(()) };
+    let (namespace, name) = client.qualified(&first);
+    let application = client.get(&path(Kind::Application, Some(&namespace), Some(&name))).await?;
+    let set = view::items(&application, &["metadata", "ownerReferences"]).find_map(|it| it.get("name")?.as_str());
+    // Only the refresh and its wait are needed, so it is no error if there is no rollout.
+    _ = watch::newest(client, &format!("{namespace}/{}", set.unwrap_or(&name)), output).await;
+    Ok(())
+}
+
+/// Returns the promotions once their versions are verified.
+async fn verified_promotions(
+    client: &Client,
+    options: &Promote,
+    trials: &mut Trials<'_>,
+    output: &mut Output,
+) -> Result<Vec<Promotion>> {
+    let (began, mut shown, mut retries) = (Instant::now(), String::new(), RetryBudget::new(RETRY_TIME_MIN));
+    loop {
+        let report = match options.subject.report(client).await {
+            Ok(report) => report,
+            Err(error) => match error.downcast_ref::<ApiError>() {
+                Some(refused) if options.wait && retries.should_retry(client, refused, output).await => continue,
+                _ => return Err(error),
+            },
+        };
+        retries.reset();
+        let (source, targets) = options.selection.steps(&report)?;
+        trials.stored = desired_images(&targets);
+        let promotions = options.selection.promotions(source, &trials.images())?;
+        let may_pass = |it: &&Promotion| matches!(it.state, ImageState::Pending | ImageState::Soaking);
+        let Some(worst) = promotions.iter().filter(|it| it.state != ImageState::Verified).min_by_key(may_pass) else {
+            return Ok(promotions);
+        };
+        let why = format!("{} {} in step {}", worst.to, worst.state.predicate(), source.name);
+        if options.force {
+            output.print_message(format!("Warning: {why}."));
+            return Ok(promotions);
+        }
+        ensure!(may_pass(&worst), "{why}: choose other images or versions with --image, or pass --force");
+        ensure!(options.wait, "{why}: pass --wait to wait for its verification, or --force");
+        let timeout = options.timeout;
+        ensure!(timeout == 0 || began.elapsed().as_secs() < timeout, "timed out after {timeout} s: {why}");
+        if why != shown {
+            output.print_message(format!("Waiting: {why}."));
+            shown = why;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Describes the first change of an image that is not one of the promotions. A new chart brings its own images.
+pub(super) fn side_effect(
+    promotions: &[Promotion],
+    before: &ApplicationImages,
+    after: &ApplicationImages,
+) -> Option<String> {
+    before.iter().find_map(|(name, old)| {
+        let new = after.get(name)?;
+        let own = || promotions.iter().filter(|it| it.applications.contains(name));
+        let is_expected =
+            |image: &Image| own().any(|it| it.from == *image || it.to == *image || (it.to.chart && !image.chart));
+        let other = new.symmetric_difference(old).find(|image| !is_expected(image));
+        let missing = own().find(|it| !new.contains(&it.to)).map(|it| format!("{name} would not get {}", it.to));
+        other.map(|it| format!("{} would change too in {name}", it.repository)).or(missing)
+    })
+}
+
+fn print(options: &Promote, promotions: &[Promotion], checkout: &Checkout, output: &mut Output) -> Result<()> {
+    let diffs = checkout.edited.iter().filter_map(|(path, new)| {
+        let header = vec![format!("--- a/{path}"), format!("+++ b/{path}")];
+        Some((path, [header, unified::diff(checkout.original.get(path)?, new)].concat()))
+    });
+    if let Some(format) = options.subject.output {
+        let files = Vec::from_iter(diffs.map(|(path, lines)| json!({"path": path, "diff": lines.join("\n") + "\n"})));
+        return output.document(format, &json!({"dryRun": options.dry_run, "promotions": promotions, "files": files}));
+    }
+    diffs.flat_map(|(_, lines)| lines).try_for_each(|line| output.diff_line(&line))?;
+    output.flush()?;
+    for Promotion { from, to, applications, .. } in promotions {
+        let note = if options.dry_run { " (dry run)" } else { "" };
+        output.print_message(format!("{from} -> {} for {}{note}", to.version(), listed(applications)));
+    }
+    if promotions.is_empty() {
+        output.print_message(format!("Nothing to promote: no version differs from step {}.", options.selection.from));
+    }
+    Ok(())
+}

@@ -1,0 +1,49 @@
+//! Warns of the images in a plan that the earlier step has not verified.
+
+use std::collections::BTreeMap;
+
+use windlass_hub_core::{ObjectKey, gating::PolicyIndex};
+use windlass_rollout::Render;
+
+use super::{Finding, PlannedChange, ProblemType};
+use crate::images::{ImageChange, ImageReader, Pipelines};
+
+impl PlannedChange<'_> {
+    /// Returns the warnings for each Application. They are valid only if `reader` has no unread bundles afterwards.
+    #[must_use]
+    pub fn image_warnings(&self, reader: &ImageReader<'_>) -> Vec<(ObjectKey, Finding)> {
+        let (state, policies) = (self.draft, PolicyIndex::of(self.draft));
+        let rendered = self.changed.iter().filter_map(|name| {
+            let render = self.renders.render(name, state.object(&ObjectKey::application(name))?);
+            if let Render::Done(version) = render { Some((name, version)) } else { None }
+        });
+        let rendered: Vec<_> = rendered.collect();
+        let mut pipelines = Pipelines::new(state, &policies, reader);
+        pipelines.planned = rendered.iter().map(|(name, version)| (*name, &**version)).collect();
+        let mut groups: BTreeMap<ObjectKey, Vec<ImageChange<'_>>> = BTreeMap::new();
+        for (application, to) in &rendered {
+            let Some(owner) = pipelines.owner(application) else { continue };
+            let from = state.ledger().track(application).and_then(|(.., track)| Some(&*track.running()?.version));
+            groups.entry(owner).or_default().push(ImageChange { application, from, to, is_canary: false });
+        }
+        let mut warnings = Vec::new();
+        for changes in groups.values() {
+            let Some(first) = changes.first().map(|change| change.application) else { continue };
+            let Some(pipeline) = pipelines.of(first) else { continue };
+            let Ok(found) = pipeline.new_images(changes).and_then(|new| pipeline.check(&new, None)) else {
+                warnings
+                    .push((first, "the images cannot be checked, because some manifests cannot be read".to_owned()));
+                continue;
+            };
+            for (name, finding) in found {
+                let effect = match pipelines.is_required([name].into_iter()) {
+                    true => "; the step will wait for the verification or an approval (requireVerifiedImages)",
+                    false => "",
+                };
+                warnings.push((name, format!("{finding}{effect}")));
+            }
+        }
+        let warnings = warnings.into_iter();
+        warnings.map(|(name, text)| (ObjectKey::application(name), Finding::new(ProblemType::Warning, text))).collect()
+    }
+}

@@ -1,0 +1,218 @@
+//! Arranges the Applications that one policy orders into steps, and checks a change against the earlier steps.
+
+use std::{
+    cell::{OnceCell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    rc::Rc,
+};
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use windlass_hub_core::{
+    ObjectKey, State,
+    gating::{PolicyIndex, named_by},
+    state::Owner,
+};
+use windlass_model::{
+    ids::NamespacedName,
+    resource::{Kind, REQUIRE_VERIFIED_IMAGES},
+};
+use windlass_rollout::{RolloutId, ScopeId, Step, Version};
+
+use super::{Image, ImageGap, ImageReader, ImageState, evidence::StepEvidence};
+
+/// The pipelines of one state. Each is built when it is first needed.
+pub(crate) struct Pipelines<'a> {
+    state: &'a State,
+    policies: &'a PolicyIndex,
+    reader: &'a ImageReader<'a>,
+    /// For a plan, the new versions of Applications, which may have no track yet.
+    pub(crate) planned: BTreeMap<&'a NamespacedName, &'a Version>,
+    built: RefCell<BTreeMap<ObjectKey, Option<Rc<Pipeline<'a>>>>>,
+    /// The policies with `requireVerifiedImages`.
+    strict: OnceCell<BTreeSet<&'a NamespacedName>>,
+}
+
+/// The steps of one policy with their Applications. A canary belongs to the step that it is drawn from.
+pub(crate) struct Pipeline<'a> {
+    state: &'a State,
+    reader: &'a ImageReader<'a>,
+    pub(super) steps: Vec<(Step, OnceCell<StepEvidence<'a>>)>,
+    /// The index of each Application's step.
+    pub(super) places: BTreeMap<&'a NamespacedName, usize>,
+}
+
+/// A new version of one Application.
+pub(crate) struct ImageChange<'a> {
+    pub(crate) application: &'a NamespacedName,
+    pub(crate) from: Option<&'a Version>,
+    pub(crate) to: &'a Version,
+    /// Whether the Application may be updated before the steps that precede its own.
+    pub(crate) is_canary: bool,
+}
+
+/// A version that `step` would get although the earlier step `source` has not verified it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct ImageFinding {
+    pub(crate) step: String,
+    image: Image,
+    source: String,
+    pub(crate) state: ImageState,
+}
+
+impl fmt::Display for ImageFinding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { step, image, source, state } = self;
+        let kind = if image.chart { "chart" } else { "image" };
+        write!(f, "step {step} gets the {kind} {image}, which {} in step {source}", state.predicate())
+    }
+}
+
+impl<'a> Pipelines<'a> {
+    pub(crate) fn new(state: &'a State, policies: &'a PolicyIndex, reader: &'a ImageReader<'a>) -> Self {
+        Self { state, policies, reader, planned: BTreeMap::new(), built: RefCell::default(), strict: OnceCell::new() }
+    }
+
+    /// Returns whether the policy of an Application, or one that adds gates to it, has `requireVerifiedImages`.
+    pub(crate) fn is_required<'n>(&self, mut applications: impl Iterator<Item = &'n NamespacedName>) -> bool {
+        let state = self.state;
+        let strict = self.strict.get_or_init(|| {
+            let is_strict = |spec: Value| spec.get(REQUIRE_VERIFIED_IMAGES) == Some(&Value::Bool(true));
+            let policies = state.objects(Kind::RolloutPolicy, None);
+            policies.filter(|(_, it)| it.spec().is_some_and(is_strict)).map(|(key, _)| &key.name).collect()
+        });
+        let mut seen = BTreeSet::new();
+        !strict.is_empty()
+            && applications.any(|name| {
+                let Some(record) = state.object(&ObjectKey::application(name)) else { return false };
+                let keys = [ObjectKey::application(name), state.control_key(Kind::AppProject, record.project())];
+                let keys = keys.into_iter().chain(self.scope_owner(name)).filter(|key| seen.insert(key.clone()));
+                keys.filter_map(|key| named_by(&key, state.object(&key)?)).any(|policy| strict.contains(&policy))
+            })
+    }
+
+    fn scope_owner(&self, name: &NamespacedName) -> Option<ObjectKey> {
+        let tracked = self.state.ledger().track(name).map(|(id, ..)| Owner::from(id));
+        tracked.or_else(|| Some(self.policies.of_application(self.state, name)?.0)).map(|owner| owner.key)
+    }
+
+    /// Returns an Application's project if that has a policy with steps, and otherwise the owner of its rollouts.
+    pub(crate) fn owner(&self, name: &NamespacedName) -> Option<ObjectKey> {
+        let state = self.state;
+        let project = state.control_key(Kind::AppProject, state.object(&ObjectKey::application(name))?.project());
+        let has_steps = || {
+            let name = named_by(&project, state.object(&project)?)?;
+            let spec = state.object(&ObjectKey { kind: Kind::RolloutPolicy, name })?.spec()?;
+            spec.get("steps")?.get(0).map(drop)
+        };
+        if has_steps().is_some() { Some(project) } else { self.scope_owner(name) }
+    }
+
+    /// Returns the pipeline of an Application, or `None` if its policy is missing or invalid.
+    pub(crate) fn of(&self, name: &NamespacedName) -> Option<Rc<Pipeline<'a>>> {
+        let mut built = self.built.borrow_mut();
+        built.entry(self.owner(name)?).or_insert_with_key(|owner| self.build(owner, name).map(Rc::new)).clone()
+    }
+
+    fn build(&self, owner: &ObjectKey, example: &NamespacedName) -> Option<Pipeline<'a>> {
+        let (state, none) = (self.state, BTreeMap::new());
+        let policy = self.policies.policy_for(state, example).ok()?;
+        let is_in_project = |name: &NamespacedName| {
+            owner.kind == Kind::AppProject
+                && state.object(&ObjectKey::application(name)).is_some_and(|it| it.project() == owner.name.name)
+        };
+        let scopes = state.ledger().scopes();
+        let scopes =
+            scopes.filter(|(id, it)| Owner::from(*id).key == *owner || it.tracks().any(|it| is_in_project(it.0)));
+        let tracks = scopes.flat_map(|(_, scope)| scope.tracks());
+        let mut members: BTreeMap<&'a NamespacedName, &Version> = tracks
+            .filter_map(|(name, it)| Some((name, &**it.target.as_ref().or_else(|| Some(&it.running()?.version))?)))
+            .collect();
+        let is_own = |name: &NamespacedName| is_in_project(name) || self.scope_owner(name).as_ref() == Some(owner);
+        members.extend(self.planned.iter().filter(|(name, _)| is_own(name)));
+        let labels = |key: ObjectKey| state.object(&key).map_or(&none, |record| &*record.labels);
+        let selected = members.iter().map(|(name, version)| {
+            let cluster = state.cluster(&version.placement.cluster).map_or("", |cluster| cluster.name.as_str());
+            (labels(ObjectKey::new(Kind::Cluster, "", cluster)), labels(ObjectKey::application(name)))
+        });
+        let plan = policy.plan(&selected.collect::<Vec<_>>(), &|_| true);
+        let places = members.into_keys().zip(&plan.selections).filter_map(|(name, it)| Some((name, *it.last()?)));
+        let steps = plan.steps.into_iter().map(|step| (step, OnceCell::new())).collect();
+        Some(Pipeline { state, reader: self.reader, steps, places: places.collect() })
+    }
+}
+
+impl<'a> Pipeline<'a> {
+    /// Returns the evidence of the wanted Applications of a step.
+    pub(super) fn collect(&self, step: usize, is_wanted: &dyn Fn(&NamespacedName) -> bool) -> StepEvidence<'a> {
+        // Plain RollingSync waits for failed Applications instead of tolerating them.
+        let tolerated = self.steps.get(step).map(|(it, _)| it.rules.max_failures).filter(|most| *most < usize::MAX);
+        let mut evidence = StepEvidence { max_failures: tolerated.unwrap_or_default(), ..StepEvidence::default() };
+        for (name, _) in self.places.iter().filter(|(name, place)| **place == step && is_wanted(name)) {
+            evidence.add(self.state, self.reader, name);
+        }
+        evidence
+    }
+
+    /// Returns the new images of each change, with the index of its step.
+    pub(crate) fn new_images<'c>(
+        &self,
+        changes: &'c [ImageChange<'a>],
+    ) -> Result<Vec<(&'c ImageChange<'a>, usize, Image)>, ImageGap> {
+        let (mut new, mut gap, first) = (Vec::new(), None, self.places.values().min());
+        // The first step has nothing to be compared with, so no manifests are read for it alone.
+        if changes.iter().all(|change| self.places.get(change.application) <= first) {
+            return Ok(new);
+        }
+        for (change, step) in changes.iter().filter_map(|it| Some((it, *self.places.get(it.application)?))) {
+            let old = change.from.map(|from| self.reader.images(from, &mut gap)).unwrap_or_default();
+            let images = self.reader.images(change.to, &mut gap).into_iter();
+            new.extend(images.filter(|it| !old.iter().any(|old| it.refers_to(old))).map(|it| (change, step, it)));
+        }
+        gap.map_or(Ok(new), Err)
+    }
+
+    /// Returns the results of [`Self::new_images`] that the nearest earlier step with their repository has not verified,
+    /// and does not get first with the same change. The releases of the rollout `ignored` are treated as not made yet.
+    pub(crate) fn check(
+        &self,
+        new: &[(&ImageChange<'a>, usize, Image)],
+        ignored: Option<(&ScopeId, RolloutId)>,
+    ) -> Result<Vec<(&'a NamespacedName, ImageFinding)>, ImageGap> {
+        let coming: BTreeSet<(usize, &Image)> = new.iter().map(|(_, step, image)| (*step, image)).collect();
+        let mut gap = None;
+        let mut evidence = |index: usize| {
+            let (step, known) = self.steps.get(index)?;
+            let known = known.get_or_init(|| self.collect(index, &|_| true));
+            gap = gap.max(known.gap);
+            Some((&step.name, known))
+        };
+        let mut find = |step: usize, image: &Image, is_canary: bool| {
+            for earlier in (0..step).rev() {
+                match coming.iter().any(|(at, other)| *at == earlier && image.refers_to(other)) {
+                    true if is_canary => continue,
+                    true => return None,
+                    false => {}
+                }
+                let Some((source, there)) = evidence(earlier).filter(|(_, it)| it.uses_repository(image)) else {
+                    continue;
+                };
+                let state = Some(there.state(image)).filter(|state| *state != ImageState::Verified)?;
+                let (step, here) = evidence(step)?;
+                let same = here.versions(image).filter(|(known, _)| image.refers_to(known));
+                let has_run = same.flat_map(|(_, it)| &it.releases).any(|release| Some(*release) != ignored);
+                let (step, source) = (step.clone(), source.clone());
+                return (!has_run).then(|| ImageFinding { step, image: image.clone(), source, state });
+            }
+            None
+        };
+        let (mut known, mut findings) = (BTreeMap::new(), Vec::new());
+        for (change, step, image) in new {
+            let is_canary = change.is_canary;
+            let finding = known.entry((step, image, is_canary)).or_insert_with(|| find(*step, image, is_canary));
+            findings.extend(finding.clone().map(|finding| (change.application, finding)));
+        }
+        gap.map_or(Ok(findings), Err)
+    }
+}

@@ -1,0 +1,233 @@
+//! Checks the images of open rollouts on the leader, for their warnings and for the gate `requireVerifiedImages`.
+//!
+//! Only the leader reads the manifests, so it stores the findings in the Rollout's status. A warning delays no rollout.
+
+use std::{
+    cell::RefCell,
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use serde::{Deserialize, Serialize};
+use windlass_formats::{json, time::Millis};
+use windlass_hub_core::state::{ObjectKey, State, Wait};
+use windlass_model::{
+    ids::{Digest, NamespacedName},
+    resource::Kind,
+};
+use windlass_rollout::{ImageGate, Member, MemberState, Rollout, RolloutId, Scope, ScopeId, Stage};
+
+use super::{RolloutView, controller::ApplicationEntry};
+use crate::images::{Image, ImageChange, ImageFinding, ImageGap, ImageIndex, Pipelines};
+
+/// The field of a Rollout's status with its [`ImageNotes`].
+pub(super) const FIELD: &str = "unverifiedImages";
+/// The maximum number of findings that a Rollout shows.
+const FINDINGS_MAX: usize = 5;
+/// The interval at which unused bundles are forgotten, and unreadable ones are tried again.
+const SWEEP_INTERVAL: Millis = Millis::from_secs(300);
+
+/// A rollout with its step, whether that has started, and its number of members.
+type CheckKey = (NamespacedName, usize, bool, usize);
+
+/// The leader's cache of the images in bundles.
+#[derive(Debug, Default)]
+pub struct ImageMemory {
+    pub(super) index: ImageIndex,
+    unread: BTreeSet<Digest>,
+    /// The checks whose result is stored and cannot change.
+    settled: BTreeSet<CheckKey>,
+    swept_at: Millis,
+}
+
+impl ImageMemory {
+    /// Returns the bundles to answer with [`Self::remember`] before the next pass.
+    pub fn take_unread(&mut self) -> BTreeSet<Digest> {
+        std::mem::take(&mut self.unread)
+    }
+
+    /// Records the images of a bundle, or `None` if it cannot be read.
+    pub fn remember(&mut self, bundle: Digest, images: Option<Arc<[Image]>>) {
+        self.index.insert(bundle, images);
+    }
+
+    pub(super) fn end_pass(&mut self, state: &State, settled: BTreeSet<CheckKey>, unread: BTreeSet<Digest>) {
+        (self.settled, self.unread) = (settled, unread);
+        if !self.index.is_empty() && self.swept_at.plus(SWEEP_INTERVAL) <= state.meta().now {
+            let used: BTreeSet<Digest> = state.ledger().bundles().collect();
+            self.index.retain(|bundle, images| images.is_some() && used.contains(bundle));
+            self.swept_at = state.meta().now;
+        }
+    }
+}
+
+/// The unverified images of a rollout.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct ImageNotes {
+    findings: Vec<ImageFinding>,
+    /// Whether the policy or some manifests cannot be read.
+    unchecked: bool,
+    /// The index of the step that needs an approval because of `requireVerifiedImages`.
+    blocked_step: Option<usize>,
+}
+
+impl ImageNotes {
+    /// Returns `None` if the Rollout object does not exist.
+    fn stored(state: &State, rollout: &NamespacedName) -> Option<Self> {
+        let object = state.object(&ObjectKey { kind: Kind::Rollout, name: rollout.clone() })?.brief_status();
+        Some(json::at(&object, &["status", FIELD]).and_then(|it| Self::deserialize(it).ok()).unwrap_or_default())
+    }
+}
+
+/// The checks of one pass. They read the stored ledger, so a step is checked in the pass after it was reached.
+pub(super) struct ImageChecks<'a> {
+    state: &'a State,
+    pipelines: Pipelines<'a>,
+    memory: &'a ImageMemory,
+    settled: RefCell<BTreeSet<CheckKey>>,
+}
+
+/// The results for one scope.
+#[derive(Debug, Default)]
+pub(super) struct ScopeImages {
+    /// The gate of each rollout's current step, if it is known.
+    gates: BTreeMap<(RolloutId, usize), ImageGate>,
+    /// The notes that differ from the stored ones.
+    pub(super) changed: BTreeMap<RolloutId, ImageNotes>,
+}
+
+impl<'a> ImageChecks<'a> {
+    pub(super) fn new(state: &'a State, pipelines: Pipelines<'a>, memory: &'a ImageMemory) -> Self {
+        Self { state, pipelines, memory, settled: RefCell::default() }
+    }
+
+    pub(super) fn into_settled(self) -> BTreeSet<CheckKey> {
+        self.settled.take()
+    }
+
+    /// Returns the gate of a rollout's step. Only a policy that requires verified images waits for the check.
+    pub(super) fn gate(
+        &self,
+        images: &ScopeImages,
+        members: &[(&NamespacedName, &ApplicationEntry)],
+        step: (RolloutId, usize),
+    ) -> ImageGate {
+        match images.gates.get(&step) {
+            Some(gate) => *gate,
+            None if self.pipelines.is_required(members.iter().map(|(name, _)| *name)) => ImageGate::Unknown,
+            None => ImageGate::Open,
+        }
+    }
+
+    pub(super) fn review(&self, scope_id: &ScopeId) -> ScopeImages {
+        let mut result = ScopeImages::default();
+        let Some(scope) = self.state.ledger().scope(scope_id) else { return result };
+        for (id, rollout) in scope.rollouts().filter(|(_, rollout)| rollout.is_open()) {
+            let Some(name) = &rollout.name else { continue };
+            let has_started = rollout.stage != Stage::Waiting;
+            let key = (name.clone(), rollout.step, has_started, scope.count_members(id, |_| true));
+            let mut gate = ImageGate::Open;
+            if self.memory.settled.contains(&key) {
+                self.settled.borrow_mut().insert(key);
+            } else {
+                let stored = ImageNotes::stored(self.state, name);
+                let known = stored.clone().unwrap_or_default();
+                let Some((notes, is_final)) = self.check((scope_id, scope), (id, rollout), known) else { continue };
+                gate = notes.blocked_step.map_or(gate, |_| ImageGate::Closed);
+                if stored.is_some_and(|stored| stored != notes) {
+                    result.changed.insert(id, notes);
+                } else if is_final {
+                    self.settled.borrow_mut().insert(key);
+                }
+            }
+            result.gates.extend((!has_started).then_some(((id, rollout.step), gate)));
+        }
+        result
+    }
+
+    /// Returns a rollout's notes, and whether they are final for its step. Returns `None` until the manifests are read.
+    fn check(
+        &self,
+        (scope_id, scope): (&ScopeId, &'a Scope),
+        (id, rollout): (RolloutId, &Rollout),
+        stored: ImageNotes,
+    ) -> Option<(ImageNotes, bool)> {
+        let has_started = rollout.stage != Stage::Waiting;
+        let changes: Vec<_> = scope.members(id).filter_map(|it| change_of(scope, (id, rollout), it)).collect();
+        let Some(first) = changes.first() else { return Some((ImageNotes { blocked_step: None, ..stored }, false)) };
+        let checked = self.pipelines.of(first.application).ok_or(ImageGap::Unreadable).and_then(|pipeline| {
+            let new = pipeline.new_images(&changes)?;
+            Ok((pipeline.check(&new, has_started.then_some((scope_id, id)))?, has_started || new.is_empty()))
+        });
+        let is_gated = || !has_started && self.pipelines.is_required(scope.tracks().map(|(name, _)| name));
+        let (mut found, is_final) = match checked {
+            Ok(checked) => checked,
+            Err(ImageGap::Unread) => return None,
+            Err(ImageGap::Unreadable) => {
+                // Deleting the policy must not open its gate.
+                let unchecked = is_gated() || (!has_started && stored.blocked_step == Some(rollout.step));
+                return Some((
+                    ImageNotes { unchecked, blocked_step: unchecked.then_some(rollout.step), ..stored },
+                    false,
+                ));
+            }
+        };
+        let is_due =
+            |name: &NamespacedName| scope.member(id, name).is_some_and(|it| it.selection.contains(&rollout.step));
+        let blocked_step = (found.iter().any(|(name, _)| is_due(name)) && is_gated()).then_some(rollout.step);
+        found.sort_by_cached_key(|(name, it)| (!is_due(name), Reverse(it.state), it.clone()));
+        let is_past = |it: &ImageFinding| rollout.steps.iter().take(rollout.step).any(|step| step.name == it.step);
+        let mut findings = Vec::new();
+        for finding in found.into_iter().map(|(_, it)| it).chain(stored.findings.into_iter().filter(is_past)) {
+            if findings.len() < FINDINGS_MAX && !findings.contains(&finding) {
+                findings.push(finding);
+            }
+        }
+        Some((ImageNotes { findings, unchecked: false, blocked_step }, is_final))
+    }
+}
+
+/// Returns the change of a member whose own step has yet to pass.
+fn change_of<'a>(
+    scope: &'a Scope,
+    (id, rollout): (RolloutId, &Rollout),
+    (application, member): (&'a NamespacedName, &'a Arc<Member>),
+) -> Option<ImageChange<'a>> {
+    use MemberState::{Deferred, Failed, Updating, Verified, Waiting};
+    let own = *member.selection.last().filter(|own| **own >= rollout.step)?;
+    let is_deployed = matches!(member.state, Waiting | Deferred | Updating | Verified | Failed);
+    let to = member.version.as_deref().filter(|_| is_deployed)?;
+    let from = scope.track(application)?.history.iter().rfind(|entry| entry.rollout != id).map(|it| &*it.version);
+    Some(ImageChange {
+        application,
+        from,
+        to,
+        is_canary: own > rollout.step && member.selection.contains(&rollout.step),
+    })
+}
+
+impl RolloutView<'_> {
+    pub(super) fn image_notes(&self) -> Option<ImageNotes> {
+        let notes = self.images.cloned().or_else(|| ImageNotes::stored(self.state, self.name));
+        notes.filter(|notes| *notes != ImageNotes::default())
+    }
+
+    /// Returns whether the pending approval is for images that are not verified.
+    pub(super) fn awaits_images(&self) -> bool {
+        self.rollout.wait == windlass_rollout::Wait::Approval
+            && self.image_notes().is_some_and(|notes| notes.blocked_step == Some(self.rollout.step))
+    }
+
+    /// Returns the warning about unverified images, unless the rollout was stopped.
+    pub(super) fn image_warning(&self) -> Wait {
+        let is_shown = self.rollout.is_open() || self.rollout.has_succeeded();
+        let Some(notes) = is_shown.then(|| self.image_notes()).flatten() else { return Wait::default() };
+        let mut parts: Vec<String> = notes.findings.iter().map(ToString::to_string).collect();
+        let unchecked = "the images cannot be checked, because the RolloutPolicy or some manifests cannot be read";
+        parts.extend(notes.unchecked.then(|| unchecked.to_owned()));
+        let title = if self.awaits_images() { "the policy requires verified images, but" } else { "warning:" };
+        Wait::new(format!("{title} {}", parts.join(", and ")))
+    }
+}

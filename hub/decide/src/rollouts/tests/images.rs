@@ -1,0 +1,142 @@
+//! Tests of verified images. `a` is in the step `staging`, and the other Applications in `production`.
+
+use windlass_model::status::blocker::Reason;
+use windlass_rollout::FINISHED_MAX;
+
+use super::*;
+use crate::images::{Image, ImageIndex, ImageReader, ImageReport, ImageState, ImageState::*};
+
+const STRICT: &str = r#"{"requireVerifiedImages": true, "minReady": "0s", "steps": [
+    {"name": "staging", "applications": {"matchLabels": {"ring": "canary"}}, "soak": "20s"}, {"name": "production"}]}"#;
+const STAGING: &[&str] = &["a"];
+const PRODUCTION: &[&str] = &["b", "c", "d"];
+
+fn shop(policy: &str) -> Site {
+    let mut site = site(policy);
+    site.give(&[], "web:1");
+    assert_eq!((site.content("d"), site.message().as_str()), ("web:1", ""));
+    site
+}
+
+impl Site {
+    fn give(&mut self, names: &[&str], content: &str) {
+        self.push(names, content);
+        self.work(80);
+    }
+
+    /// Returns whether production gets a content at once, under a new leader.
+    fn admits(&self, content: &str) -> bool {
+        let mut site = self.copy();
+        site.push(PRODUCTION, content);
+        site.run();
+        site.content("b") == content
+    }
+
+    fn in_staging(&self, image: &str) -> ImageState {
+        let index: ImageIndex = self.state().bundles().map(|it| (it, self.images(it))).collect();
+        let set = ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet");
+        let report = ImageReport::of(self.state(), &ImageReader::new(&index), &set, &|_| true).unwrap();
+        report.steps[0].images.iter().find(|it| it.image == Image::parse(image)).map_or(Unverified, |it| it.state)
+    }
+}
+
+#[test]
+fn the_blocker_ends_with_the_verification_or_an_approval() {
+    let mut site = shop(STRICT);
+    site.give(PRODUCTION, "web:2");
+    assert_eq!(crate::rollouts::blocker(site.state(), &app("b")).unwrap().reason, Reason::UnverifiedImage);
+    let mut approved = site.copy();
+    approved.decide("approve");
+    assert_eq!(approved.content("b"), "web:2");
+
+    site.push(STAGING, "web:2+staging");
+    site.work(20);
+    assert_eq!((site.in_staging("web:2"), site.content("b")), (Soaking, "web:1"));
+    site.work(60);
+    assert_eq!((site.in_staging("web:2"), site.content("b")), (Verified, "web:2"));
+}
+
+#[test]
+fn without_the_requirement_a_rollout_only_warns() {
+    let mut site = shop(&STRICT.replace("true", "false"));
+    site.give(STAGING, "bad+web:2");
+    site.give(PRODUCTION, "web:2");
+    assert_eq!((site.content("b"), site.phase().as_str()), ("web:2", "Succeeded"));
+    assert!(site.message().contains("web:2, which has failed in step staging"), "{}", site.message());
+}
+
+#[test]
+fn a_later_failure_or_rollback_withdraws_the_verification() {
+    let mut site = shop(STRICT);
+    site.give(STAGING, "web:2+staging");
+    site.restart_from_snapshot();
+    assert!(site.admits("web:2"));
+    let after = |event: &dyn Fn(&mut Site)| {
+        let mut site = site.copy();
+        event(&mut site);
+        (site.in_staging("web:2"), site.admits("web:2"))
+    };
+    assert_eq!(after(&|site| site.report("a", Degraded)), (Failed, false));
+    assert_eq!(after(&|site| site.decide("rollback")), (RolledBack, false));
+    assert_eq!(
+        after(&|site| assert_eq!(site.operate("a", Site::operation(Some("web:1"), true)), None)),
+        (RolledBack, false)
+    );
+    // The failure of another change, and a newer version, withdraw nothing.
+    assert_eq!(after(&|site| site.give(STAGING, "bad+web:2")), (Verified, true));
+    assert_eq!(after(&|site| site.give(STAGING, "web:3")), (Verified, true));
+}
+
+#[test]
+fn waived_gates_and_forgotten_versions_verify_nothing() {
+    for (decision, expected) in [(None, Verified), (Some("promote"), Unverified), (Some("emergency"), Unverified)] {
+        let mut site = shop(STRICT);
+        site.give(STAGING, "web:2+staging");
+        site.push(STAGING, "web:3+staging");
+        site.work(20);
+        decision.into_iter().for_each(|decision| site.decide(decision));
+        site.work(40);
+        assert_eq!(site.in_staging("web:3"), expected, "{decision:?}");
+        (0..=FINISHED_MAX).for_each(|round| site.give(&["d"], &format!("web:1+{round}")));
+        assert_eq!((site.in_staging("web:2"), site.in_staging("web:3")), (Unverified, expected), "{decision:?}");
+    }
+}
+
+#[test]
+fn own_images_running_versions_and_reverts_are_not_checked() {
+    let mut site = shop(STRICT);
+    assert!(site.admits("web:1+own:1") && !site.admits("web:9"));
+    site.give(&["d"], "web:9");
+    site.decide("approve");
+    site.work(20);
+    assert!(site.admits("web:9"));
+    site.give(&[], "web:2");
+    assert!(site.admits("web:9"));
+}
+
+#[test]
+fn a_canary_is_checked_like_its_own_step() {
+    let mut site = shop(&STRICT.replace(r#""steps": ["#, r#""steps": [{"name": "first", "take": 2},"#));
+    site.give(&[], "web:2");
+    site.give(PRODUCTION, "web:3");
+    assert_eq!(site.runs(), ["web:2"; 4].join(" "));
+}
+
+#[test]
+fn the_gate_stays_closed_without_its_manifests_or_policy() {
+    let mut site = shop(STRICT);
+    assert!(!site.admits("lost"));
+    site.give(PRODUCTION, "web:2");
+    site.delete(Kind::RolloutPolicy, "careful");
+    site.work(20);
+    assert_eq!(site.content("b"), "web:1");
+}
+
+#[test]
+fn legacy_rollouts_reject_the_field_like_any_unknown_one() {
+    let error = |field: &str| {
+        let site = Site::new(6, &json!({field: true}).to_string());
+        windlass_hub_core::gating::PolicyIndex::of(site.state()).policy_for(site.state(), &app("a")).err().unwrap().why
+    };
+    assert_eq!(error("requireVerifiedImages"), error("unheard").replace("unheard", "requireVerifiedImages"));
+}

@@ -1,0 +1,50 @@
+//! Keeps a step from starting with images that the earlier step has not verified, if its policy requires that.
+
+use windlass_formats::time::Millis;
+use windlass_model::resource::Decision;
+
+use super::Pass;
+use crate::{Action, ImageGate, Member, MemberState, Rollout, RolloutId, Stage, Wait};
+
+impl Pass<'_> {
+    /// Returns the wait of a step whose images are not verified, or have not been checked yet.
+    pub(super) fn image_wait(&self, id: RolloutId, rollout: &Rollout) -> Option<Wait> {
+        let is_waived = rollout.run.is_approved || rollout.run.is_promoted || rollout.is_emergency();
+        if is_waived || rollout.stage != Stage::Waiting {
+            return None;
+        }
+        let wait = match self.fleet.image_gate(id, rollout.step) {
+            ImageGate::Open => return None,
+            ImageGate::Closed => Wait::Approval,
+            ImageGate::Unknown => rollout.wait.clone(),
+        };
+        let is_due = |it: &Member| {
+            matches!(it.state, MemberState::Waiting | MemberState::Deferred) && it.selection.contains(&rollout.step)
+        };
+        self.scope.members(id).any(|(_, member)| is_due(member)).then_some(wait)
+    }
+
+    /// Returns whether a rollout is the record that an Application's last healthy version did not pass the gates.
+    pub(super) fn records_waived_gates(&self, id: RolloutId) -> bool {
+        let Some(rollout) = self.scope.rollout(id).filter(|it| !it.decisions.is_empty()) else { return false };
+        self.scope.members(id).any(|(name, member)| {
+            let healthy = self.scope.track(name).and_then(|track| track.history.iter().rfind(|it| it.is_healthy));
+            matches!(member.state, MemberState::Verified | MemberState::Superseded)
+                && healthy.is_some_and(|entry| member.deploys(&entry.version))
+                && has_waived_gates(rollout, member)
+        })
+    }
+}
+
+/// Returns whether a user has waived the soak and checks of a member's step. A decision does not record its step, so
+/// after a `promote`, the rollout's approved steps count as waived too.
+#[must_use]
+pub fn has_waived_gates(rollout: &Rollout, member: &Member) -> bool {
+    let promote = Action::Decide(Decision::Promote);
+    let is_promoted = rollout.decisions.iter().any(|it| it.action == promote && it.refusal.is_none());
+    let steps = member.selection.last().into_iter().chain([&member.step]);
+    steps.filter_map(|index| rollout.steps.get(*index)).any(|step| {
+        let is_ungated = step.rules.soak.max(step.rules.min_ready) == Millis(0) && step.rules.checks.is_empty();
+        (is_promoted && rollout.extension.approvers.contains_key(&step.name)) || (is_ungated && rollout.is_emergency())
+    })
+}
