@@ -83,15 +83,15 @@ fn an_application_that_was_deleted_since_the_backup_is_installed_only_when_git_h
         let (site, delivery) = (Site::join(&group, "in-cluster").await?, Delivery::new(&group, "green")?);
         let apps = group.folder().join("repository/apps");
         fs::create_dir(&apps)?;
+        fs::write(apps.join("README.md"), "Git has no empty directories.")?;
         let mut child = application(&group, "shop", ".", "default");
         child["metadata"]["finalizers"] = json!(["resources-finalizer.argocd.argoproj.io"]);
         // The confirmation is lost with the restore, so the second deletion waits.
         child["metadata"]["annotations"] = json!({"argocd.argoproj.io/sync-options": "Prune=confirm"});
-        let project = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": {"name": "spare"}, "spec": {}});
-        delivery.add_manifest("apps/project", &project)?;
         delivery.add_manifest("apps/shop", &child)?;
         delivery.commit("green")?;
-        let root = application(&group, "root", "apps", "argocd");
+        let mut root = application(&group, "root", "apps", "argocd");
+        root["spec"]["syncPolicy"]["automated"]["allowEmpty"] = json!(true);
         group.request_until_accepted(Method::POST, APPLICATIONS, Some(&root)).await?;
         site.has_color("green").await?;
         let mut runbook = Runbook::read("backup-and-restore.md", "## Restore a backup", &group)?;
@@ -103,7 +103,9 @@ fn an_application_that_was_deleted_since_the_backup_is_installed_only_when_git_h
         until("windlass admin backup hub.windlass-backup").await?;
         fs::remove_file(apps.join("shop.yaml"))?;
         delivery.commit("green")?;
-        until("windlass app get root --refresh | grep confirm-deletion; windlass app confirm-deletion root").await?;
+        let waits = until("windlass app get root --refresh | grep -C 99 confirm-deletion").await?;
+        ensure!(!waits.contains("UnknownReceiver"), "the search for a receiver has ended: {waits}");
+        until("windlass app confirm-deletion root").await?;
         until("! windlass app get shop").await?;
 
         group.kill(0)?;
@@ -113,9 +115,10 @@ fn an_application_that_was_deleted_since_the_backup_is_installed_only_when_git_h
         group.ready(0).await?;
         site.connected(&group, None).await?;
         until("windlass recovery resume --all --confirm-deletions").await?;
-        let shown = until("windlass app get root --refresh; windlass app get shop | grep RemovedFromGit").await?;
+        let shown = until("windlass app get shop --refresh | grep -C 99 RemovedFromGit").await?;
         runbook.shell("! windlass app wait shop --health --timeout 3", 0).await?;
         ensure!(site.settings().is_none(), "the Application was installed again: {shown}");
+        ensure!(!shown.contains("RolloutStep"), "{shown}");
 
         delivery.add_manifest("apps/shop", &child)?;
         delivery.commit("blue")?;

@@ -85,7 +85,13 @@ impl PruneGuard {
             view.cache.inventory().contains_key(key) && !comparison.desires(key) && !is_gone
         };
         self.blocked.retain(|key, _| is_left(key));
-        self.blockers.retain(|blocker| record.running.is_none() || blocker.resources.iter().any(is_left));
+        // A running sync keeps the blockers of its start, and can outlast their causes.
+        self.blockers.retain(|blocker| match blocker.reason {
+            _ if record.running.is_none() => true,
+            Reason::UnknownReceiver if !view.inputs.rules.has_pending_prune => false,
+            Reason::BrokenReceiver if !view.inputs.rules.has_delayed_prune => false,
+            _ => blocker.resources.iter().any(is_left),
+        });
         record.update(|point| {
             let lists = [&mut point.waiting_prunes, &mut point.large_prune, &mut point.replaced_claims].into_iter();
             let forget = |keys: &mut BTreeSet<ResourceKey>| keys.extract_if(.., |key| !is_left(key)).count();

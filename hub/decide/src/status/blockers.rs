@@ -68,6 +68,10 @@ pub fn collect(
     blockers.extend(pending.map(|(it, cluster)| of_cluster(Reason::AgentPending, it.message, &cluster.name)));
     let is_gated = blockers.iter().any(|it| it.reason == Reason::DeletionPending);
     blockers.extend(owners.blocker(key, record).filter(|it| !is_gated || it.reason != Reason::RemovedFromGit));
+    if state.has_due_change(name) && blockers.iter().any(|it| it.reason == Reason::RemovedFromGit) {
+        // The planner does not install such an Application after a hold.
+        blockers.retain(|it| it.reason != Reason::RolloutStep);
+    }
     merge_reported(&mut blockers, of_agent);
     if let Some(assignment) = inputs.assignment {
         let operation = of_operation(name, assignment).filter(|operation| !is_repetition(operation, &blockers));
