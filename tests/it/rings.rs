@@ -187,7 +187,7 @@ fn tag(deployment: &Value) -> String {
 #[test]
 fn a_bad_image_stays_in_its_ring_and_is_rolled_back_after_a_leader_change() -> Result<()> {
     scenario(async {
-        let mut fleet = RingFleet::start().await?;
+        let mut fleet = Box::pin(RingFleet::start()).await?;
         fleet.commit("1")?;
         fleet.create_set().await?;
         fleet.rollout_is("Succeeded").await?;
