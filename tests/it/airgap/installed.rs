@@ -5,7 +5,7 @@ use std::{fs, os::unix::fs::PermissionsExt as _};
 use anyhow::{Context as _, Result, ensure};
 use windlass_tests::{Binaries, ControlPlane, WAIT_DEADLINE, Workdir, scenario, wait_until};
 
-use super::{Centre, Plant, text};
+use super::{Centre, Plant, output, text};
 
 struct InstalledSite {
     centre: Centre,
@@ -113,7 +113,14 @@ fn only_a_signed_agent_that_starts_replaces_the_installed_one() -> Result<()> {
         fs::write(update.join("windlass-agent"), "changed")?;
         site.refuses_upgrade("was changed").await?;
 
-        site.write_binary(&fs::read(Binaries::locate()?.path("windlass-agent")?)?)?;
+        // A debug build takes long to hash, so the export carries a small executable that runs it.
+        let agent = Binaries::locate()?.path("windlass-agent")?;
+        let source =
+            format!("#include <unistd.h>\nint main(int n, char **words) {{ return execv({agent:?}, words); }}");
+        let mut compile = tokio::process::Command::new("cc");
+        compile.arg(site.centre.files.write("agent.c", source)?).current_dir(site.centre.files.path());
+        output(compile).await?;
+        site.write_binary(&fs::read(site.centre.files.join("a.out"))?)?;
         site.centre.export_when(&site.plant, "update", &flags, |_| true).await?;
         site.refuses_upgrade("stop it").await?;
         site.plant.stop().await?;
