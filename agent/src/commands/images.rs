@@ -38,7 +38,8 @@ pub(super) struct RegistryArgs {
     #[arg(long = "skip-image", value_name = "GLOB", value_parser = parse_glob)]
     unchecked: Vec<Glob>,
     /// The share of the built-in registry's disk that must stay free, so that the kubelet evicts no Pods.
-    #[arg(long, value_name = "PERCENT", default_value_t = EVICTION_PERCENT, value_parser = clap::value_parser!(u64).range(..=100))]
+    #[arg(long, env = "WINDLASS_EVICTION_THRESHOLD", value_name = "PERCENT", default_value_t = EVICTION_PERCENT)]
+    #[arg(value_parser = clap::value_parser!(u64).range(..=100))]
     pub(super) eviction_threshold: u64,
     /// Store the images even if less than --eviction-threshold stays free.
     #[arg(long)]
