@@ -59,6 +59,8 @@ fn the_blocker_ends_with_the_verification_or_an_approval() {
 #[test]
 fn without_the_requirement_a_rollout_only_warns() {
     let mut site = shop(&STRICT.replace("true", "false"));
+    // From here on, the steps share no file.
+    site.give(STAGING, "staging+web:1");
     site.give(STAGING, "bad+web:2");
     site.give(PRODUCTION, "web:2");
     assert_eq!((site.content("b"), site.phase().as_str()), ("web:2", "Succeeded"));
@@ -74,6 +76,7 @@ fn a_later_failure_or_rollback_withdraws_the_verification() {
     let after = |event: &dyn Fn(&mut Site)| {
         let mut site = site.copy();
         event(&mut site);
+        site.run();
         (site.in_staging("web:2"), site.admits("web:2"))
     };
     assert_eq!(after(&|site| site.report("a", Degraded)), (Failed, false));
