@@ -149,7 +149,7 @@ fn a_wait_for_a_missing_crd_names_it_and_can_be_terminated() -> Result<()> {
         sync(&setting, "first", json!({})).await?;
         let names_it = |it: &Value| {
             let message = text(it, "/status/operationState/message");
-            ensure!(message.contains("Widget") && !message.contains("/Part/"), "{message}");
+            ensure!(message.contains("Widget") && !it["status"].to_string().contains("in-cluster-wave"), "{message}");
             is(it, PHASE, "Running")
         };
         setting.until("platform", names_it).await?;

@@ -178,7 +178,7 @@ impl Tenant {
     }
 
     async fn select_the_shared_cluster(&self, repository: &GitRepo) -> Result<()> {
-        self.fleet.hub.kubectl.run(&["label", "cluster", "shared", "env=prod"]).await?;
+        self.fleet.hub.kubectl.run(&["label", "cluster", "shared", "env=prod", "--overwrite"]).await?;
         for (selection, has_own) in [("", true), (" shared", false), (" -l env=prod", false)] {
             let rules = self.succeed(&format!("cluster recipients{selection}"))?;
             ensure!(rules.contains("cluster:shared") && rules.contains("cluster:own") == has_own, "{rules}");

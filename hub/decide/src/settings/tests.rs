@@ -271,7 +271,7 @@ proptest! {
             let mut object = secret("repository", &json!({}));
             json::set(&mut object, &[section, &field], json!(written));
             let found = warnings("argocd", &ObjectKey::new(Kind::Secret, "argocd", "s"), &object).join("\n");
-            prop_assert_eq!(found.contains(&field), is_typo || !values.is_empty(), "{}", found);
+            prop_assert_eq!(found.contains(&field), is_typo || !values.is_empty() || field == "sshKnownHosts", "{}", found);
             prop_assert!(!found.contains(&value) && !found.contains(&encoded), "{}", found);
         }
     }

@@ -3,7 +3,9 @@
 use windlass_decide::rules::older_agents::may_have_older_agent;
 use windlass_engine::{Reconciler, StatusView, health, may_delete::Override};
 use windlass_hub_core::{State, app_of_apps::WaveState, feature::Feature, state::AssignmentRecord};
-use windlass_model::status::{Condition, HealthStatus, OperationPhase, SyncStatus, blocker::Blocker, conditions};
+use windlass_model::status::{
+    Condition, HealthStatus, OperationPhase, ResourceStatus, SyncStatus, blocker::Blocker, conditions,
+};
 use windlass_protocol::message::{Assignment, AssignmentReceipt, Detail, OperationReport};
 
 use super::{
@@ -150,6 +152,9 @@ impl AgentWaves {
         view.conditions.extend(warning.map(|message| Condition::new(conditions::AGENT_VERSION_WARNING, message)));
         let Some((part, wave)) = part else { return };
         merge_report(view, part, wave);
+        for key in view.resources.iter().map(ResourceStatus::key).filter(is_part) {
+            view.message = view.message.replace(&format!("{key} "), "a sync wave for the Cluster named in-cluster ");
+        }
         view.resources.retain(|line| !is_part(&line.key()));
         view.blockers.retain_mut(|blocker| {
             blocker.resources.extract_if(.., |key| is_part(key)).count() == 0 || !blocker.resources.is_empty()

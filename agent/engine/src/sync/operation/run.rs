@@ -227,6 +227,14 @@ impl Runner<'_> {
         from
     }
 
+    /// Returns the message for the first task that waits until the API server serves its kind.
+    fn missing_crd_message(&self, operation: &Operation) -> Option<String> {
+        let mut waiting =
+            operation.tasks().iter().filter(|it| it.waiting_since.is_some() && it.state == TaskState::Pending);
+        let task = waiting.find(|it| !self.observer.serves(&crate::GroupKind::of(&it.key), &it.version))?;
+        Some(format!("waiting for the CRD of {} with the version {}", task.key, task.version))
+    }
+
     /// Issues the next task of a wave: prunes first, then applies in the order of kinds.
     fn step_groups(&mut self, operation: &mut Operation, stage: Stage, now: Millis) -> OperationStep {
         let open =
@@ -239,7 +247,8 @@ impl Runner<'_> {
             "Sync operation blocked by sync window".clone_into(&mut operation.message);
             return OperationStep::Wait;
         }
-        operation.message = operation.timeout_message().unwrap_or_else(|| "one or more tasks are running".to_owned());
+        let reason = operation.timeout_message().or_else(|| self.missing_crd_message(operation));
+        operation.message = reason.unwrap_or_else(|| "one or more tasks are running".to_owned());
         if operation.yields_after_timeout() {
             return OperationStep::Wait;
         }
