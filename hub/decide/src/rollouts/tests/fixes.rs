@@ -165,7 +165,8 @@ fn a_fix_for_production_alone_needs_only_the_approval_after_a_users_rollback() {
     site.work(50);
     site.commit_with_overlay("v2+1", &["b", "c", "d"], "v2+2");
     assert!(site.needs_override(), "{}", site.message());
-    assert!(site.annotate(&site.newest(), "skip").is_err());
+    site.annotate(&site.newest(), "skip").unwrap();
+    site.work(50);
     assert_eq!(site.runs(), ["v1+1"; 4].join(" "));
     site.decide("approve");
     site.work(50);
