@@ -139,6 +139,11 @@ fn states_of(
         } else if member.selection.last().is_some_and(|own| *own < rollout.step) {
             let has_passed = matches!(member.state, MemberState::Verified | MemberState::Superseded)
                 && track.history.iter().any(|entry| entry.is_healthy && member.deploys(&entry.version));
+            if let Some(reverted) = reverted_by(track, id) {
+                let (undone, kept) = (reader.images(&reverted.version, gap), reader.images(version, gap));
+                states
+                    .extend(undone.into_iter().filter(|it| !kept.contains(it)).map(|it| (it, ImageState::RolledBack)));
+            }
             if has_passed && !has_waived_gates(rollout, member) {
                 states.extend(reader.images(version, gap).into_iter().map(|image| (image, ImageState::Verified)));
             }
@@ -149,6 +154,16 @@ fn states_of(
         }
     }
     states
+}
+
+/// Returns the version that a rollout has replaced with the manifests from before it.
+fn reverted_by(track: &Track, id: RolloutId) -> Option<&Entry> {
+    track.history.windows(3).find_map(|entries| match entries {
+        [before, reverted, after] if after.rollout == id && after.version.has_same_manifests(&before.version) => {
+            Some(reverted)
+        }
+        _ => None,
+    })
 }
 
 /// Returns the last version that passed its step, if its rollout is no longer stored. A rollout whose gates were waived

@@ -79,6 +79,9 @@ impl<'a> RolloutView<'a> {
             Reason::Updating | Reason::Reports | Reason::ReportsOverdue if let Some(wait) = self.blocked_release() => {
                 Advice::Elsewhere(wait)
             }
+            Reason::Approval if self.awaits_images() => {
+                manual("let the earlier step pass a rollout with the images, or fix or revert the commit")
+            }
             Reason::Approval
             | Reason::ManualSync
             | Reason::Misconfigured

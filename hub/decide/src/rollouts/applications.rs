@@ -236,7 +236,9 @@ fn why_waiting(
             }
             if view.awaits_images() {
                 let (why, approve) = (view.image_warning().why, view.command(Decision::Approve));
-                let message = format!("{what}: {why}. Let the earlier step verify it, or run `{approve}`");
+                let message = format!(
+                    "{what}: {why}. Let the earlier step pass a rollout with it. To deploy it anyway, run `{approve}`"
+                );
                 return view.blocker(Reason::UnverifiedImage, message).ended_by(approve);
             }
             view.step_blocker([Reason::RolloutStep, Reason::RolloutDecision], member.step, &what)

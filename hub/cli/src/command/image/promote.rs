@@ -126,7 +126,15 @@ async fn verified_promotions(
         retries.reset();
         let (source, targets) = options.selection.steps(&report)?;
         trials.stored = desired_images(&targets);
-        let promotions = options.selection.promotions(source, &trials.images())?;
+        let images = trials.images();
+        let mut promotions = options.selection.promotions(source, &images)?;
+        promotions.retain(|it| {
+            let Some(doubt) = options.selection.doubt(it, &images) else { return true };
+            if shown.is_empty() {
+                output.print_message(doubt);
+            }
+            false
+        });
         let may_pass = |it: &&Promotion| matches!(it.state, ImageState::Pending | ImageState::Soaking);
         let Some(worst) = promotions.iter().filter(|it| it.state != ImageState::Verified).min_by_key(may_pass) else {
             return Ok(promotions);
@@ -181,7 +189,10 @@ fn print(options: &Promote, promotions: &[Promotion], checkout: &Checkout, outpu
         output.print_message(format!("{from} -> {} for {}{note}", to.version(), listed(applications)));
     }
     if promotions.is_empty() {
-        output.print_message(format!("Nothing to promote: no version differs from step {}.", options.selection.from));
+        output.print_message(format!(
+            "Nothing to promote from step {}. Only the repositories that both steps use are compared.",
+            options.selection.from
+        ));
     }
     Ok(())
 }

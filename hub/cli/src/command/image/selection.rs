@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use serde::Serialize;
 use windlass_decide::images::{Image, ImageReport, ImageState, StepImage, StepImages};
+use windlass_formats::semver::Version;
 
 use super::listed;
 
@@ -63,7 +64,14 @@ impl Selection {
         }
         let mut promotions = Vec::new();
         for (from, applications) in users {
-            let versions = Vec::from_iter(offered.iter().filter(|it| it.image.has_repository_of(from)));
+            let mut versions = Vec::from_iter(offered.iter().filter(|it| it.image.has_repository_of(from)));
+            // Two services can use different major versions of one image, such as a database.
+            if versions.iter().any(|it| has_same_major(&it.image, from)) {
+                versions.retain(|it| {
+                    has_same_major(&it.image, from)
+                        || !targets.values().flatten().any(|used| has_same_major(used, &it.image))
+                });
+            }
             // A version that both steps have is not the replacement of another one, unless it is the only version.
             let is_new = |it: &&&&StepImage| !targets.values().any(|images| images.contains(&it.image));
             let is_current =
@@ -88,8 +96,7 @@ impl Selection {
             }
         }
         // An Application with two versions of one repository needs both, unless the user has chosen the version.
-        let is_chosen = |image: &Image| self.image.iter().any(|text| Image::parse(text).refers_to(image));
-        for one in promotions.iter().filter(|it| !is_chosen(&it.to)) {
+        for one in promotions.iter().filter(|it| !self.is_chosen(&it.to)) {
             let is_merged = |it: &&Promotion| {
                 it.to == one.to && it.from != one.from && !it.applications.is_disjoint(&one.applications)
             };
@@ -104,6 +111,26 @@ impl Selection {
         }
         promotions.sort_by_key(|it| !it.to.chart);
         Ok(promotions)
+    }
+
+    fn is_chosen(&self, image: &Image) -> bool {
+        self.image.iter().any(|text| Image::parse(text).refers_to(image))
+    }
+
+    /// Returns the warning for a replacement that is left out, because it is probably not meant.
+    pub(super) fn doubt(&self, Promotion { from, to, .. }: &Promotion, targets: &ApplicationImages) -> Option<String> {
+        let version = |image: &Image| Version::parse(&image.tag).ok().filter(|_| image.tag.contains('.'));
+        let (old, new) = version(from).zip(version(to)).filter(|_| !self.is_chosen(to))?;
+        // A suffix is often a commit, which has no order.
+        let is_same_release = from.tag.split('-').next() == to.tag.split('-').next();
+        let why = if new.precedence(&old).is_lt() && !is_same_release {
+            "it is newer"
+        } else if !has_same_major(from, to) && targets.values().flatten().any(|it| has_same_major(it, to)) {
+            "the step uses both major versions"
+        } else {
+            return None;
+        };
+        Some(format!("Warning: {from} stays, because {why}. To replace it, pass --image {to}"))
     }
 
     /// Returns the versions that Git specifies for the earlier step, or those that `--image` selects.
@@ -129,6 +156,11 @@ impl Selection {
         });
         Ok(offered.collect())
     }
+}
+
+fn has_same_major(one: &Image, other: &Image) -> bool {
+    let both = one.tag.split_once('.').zip(other.tag.split_once('.'));
+    one.has_repository_of(other) && both.is_some_and(|((one, _), (other, _))| one == other)
 }
 
 /// Returns the images that Git specifies for the Applications of these steps, as far as the hub has read it.

@@ -85,3 +85,21 @@ fn a_value_that_sets_two_images_is_a_side_effect() {
     assert_eq!(side_effect(&promotions, &before, &images("web:2 worker:1")), None);
     assert!(side_effect(&promotions, &before, &images("web:2 worker:2")).is_some());
 }
+
+#[test]
+fn a_hotfix_and_another_major_version_are_replaced_only_by_name() {
+    for (source, target, image, expected) in [
+        ("web:1.0.0", "web:1.0.1", None, ""),
+        ("web:1.0.0", "web:1.0.1", Some("web:1.0.0"), "1.0.1>1.0.0"),
+        ("web:1.0.0-a1", "web:1.0.0-f2", None, "1.0.0-f2>1.0.0-a1"),
+        ("web:2.0.0", "web:1.9.0", None, "1.9.0>2.0.0"),
+        ("db:16.2", "db:12.9 db:16.2", None, ""),
+        ("db:13.5 db:16.3", "db:13.4 db:16.2", None, "13.4>13.5 16.2>16.3"),
+    ] {
+        let selection = Selection { image: Vec::from_iter(image.map(str::to_owned)), ..Selection::default() };
+        let images = desired_images(&[&step("b", target)]);
+        let mut all = selection.promotions(&step("a", source), &images).unwrap();
+        all.retain(|it| selection.doubt(it, &images).is_none());
+        assert_eq!(Vec::from_iter(all.iter().map(|it| format!("{}>{}", it.from.tag, it.to.tag))).join(" "), expected);
+    }
+}

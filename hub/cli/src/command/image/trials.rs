@@ -174,7 +174,8 @@ impl<'a> Trials<'a> {
     }
 }
 
-const NOT_FOUND: &str = "Pull the newest commit, or write the exact version into a UTF-8 file that the hub renders";
+const NOT_FOUND: &str = "Pull the branch that the step deploys, and name it with --base. If a template or a chart's dependency \
+                         sets the version, edit that manually, and promote the other images with --image";
 
 /// Returns the strings to replace. A tag and its digest can be in separate fields.
 fn replacements(from: &Image, to: &Image) -> Result<Vec<(String, String)>> {

@@ -45,6 +45,8 @@ fn the_blocker_ends_with_the_verification_or_an_approval() {
     let mut site = shop(STRICT);
     site.give(PRODUCTION, "web:2");
     assert_eq!(crate::rollouts::blocker(site.state(), &app("b")).unwrap().reason, Reason::UnverifiedImage);
+    let advice = crate::rollouts::RolloutView::find(site.state(), &site.newest()).unwrap().advice();
+    assert!(matches!(advice, crate::rollouts::advice::Advice::Manual(_)), "{advice:?}");
     let mut approved = site.copy();
     approved.decide("approve");
     assert_eq!(approved.content("b"), "web:2");
@@ -85,6 +87,7 @@ fn a_later_failure_or_rollback_withdraws_the_verification() {
         after(&|site| assert_eq!(site.operate("a", Site::operation(Some("web:1"), true)), None)),
         (RolledBack, false)
     );
+    assert_eq!(after(&|site| site.give(STAGING, "web:1")), (RolledBack, false));
     // The failure of another change, and a newer version, withdraw nothing.
     assert_eq!(after(&|site| site.give(STAGING, "bad+web:2")), (Verified, true));
     assert_eq!(after(&|site| site.give(STAGING, "web:3")), (Verified, true));
