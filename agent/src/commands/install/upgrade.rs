@@ -51,7 +51,7 @@ Examples:
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct UpgradeArgs {
-    /// Directory that `windlass airgap export --agent-binary` wrote.
+    /// Directory of an export that was created with --agent-binary.
     #[arg(value_name = "DIR")]
     directory: PathBuf,
     /// Accept an older version, and keep a new agent that runs but reports a problem.
