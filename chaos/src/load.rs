@@ -11,12 +11,13 @@
 //! | `monitor` | the latency of API reads, and the leader, during a measurement |
 //! | `synced` | a watch that records when Applications are Synced |
 //! | `usage` | the CPU time, memory and disk space of processes |
-//! | `sessions`, `commit`, `rollout`, `reports`, `soak`, `idle`, `objects` | the measurements |
+//! | `sessions`, `commit`, `rollout`, `reports`, `soak`, `churn`, `idle`, `objects` | the measurements |
 //! | `cli` | command-line arguments |
 
 mod agent;
 mod agent_pool;
 pub mod benchmark;
+mod churn;
 pub mod cli;
 pub mod commit;
 mod cost;

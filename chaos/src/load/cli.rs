@@ -7,6 +7,7 @@ use clap::{Args, Subcommand, builder::RangedU64ValueParser};
 
 use super::{
     benchmark::{Benchmark, Figures},
+    churn,
     commit::{self, CommitOptions},
     fleet::{AgentType, FleetOptions},
     idle,
@@ -103,6 +104,13 @@ enum LoadCommand {
         #[arg(long, default_value_t = 30, value_parser = count_parser())]
         minutes: usize,
     },
+    /// Show the memory and disk usage of a hub with two clusters, a commit every second, and Applications that come and go
+    #[command(after_help = examples(&[("Run for ten minutes", "load churn --minutes 10")]))]
+    Churn {
+        /// Duration of the run
+        #[arg(long, default_value_t = 60, value_parser = count_parser())]
+        minutes: usize,
+    },
     /// Measure the time for the API to show drift in all Applications of one cluster
     #[command(after_help = examples(&[("Measure with 500 Applications", "load reports --applications 500")]))]
     Reports {
@@ -178,6 +186,7 @@ async fn measure(arguments: &LoadArguments, programs: Programs, print: &mut dyn 
             Box::pin(rollout::measure(hubs, FleetOptions { agents, agent_type }, commits, run)).await
         }
         LoadCommand::Soak { minutes } => Box::pin(soak::measure(hubs, agents, minutes, run)).await,
+        LoadCommand::Churn { minutes } => Box::pin(churn::measure(hubs, minutes, run)).await,
         LoadCommand::Reports { applications } => Box::pin(reports::measure(hubs, applications, run)).await,
     }?;
     Ok(benchmark.finish())

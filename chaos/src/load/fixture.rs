@@ -84,7 +84,7 @@ impl LoadFixture {
         Ok(metrics)
     }
 
-    fn url(&self) -> String {
+    pub(super) fn url(&self) -> String {
         format!("file://{}", self.repository.display())
     }
 

@@ -348,6 +348,7 @@ impl Planner {
         self.start_review(&repositories).await;
         self.watches.end();
         self.admission.take();
+        self.renderer.fit_caches(self.application_index.count());
     }
 
     /// Shows the head of the branch in the status of the next Applications that it does not change.

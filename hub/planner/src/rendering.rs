@@ -247,6 +247,13 @@ impl Renderer {
         &self.bundles
     }
 
+    /// Shrinks the caches to the size that this number of Applications needs.
+    pub(crate) fn fit_caches(&self, applications: usize) {
+        self.cache.fit(applications);
+        plugin_jobs::lock(&self.reads).fit(applications);
+        self.plugins.iter().for_each(|plugins| plugins.fit_cache(applications));
+    }
+
     /// Returns the number of workers that are not rendering.
     #[must_use]
     pub fn idle_workers(&self) -> usize {

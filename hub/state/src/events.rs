@@ -9,6 +9,7 @@ use std::{
     sync::Arc,
 };
 
+use windlass_formats::time::Millis;
 use windlass_hub_core::{Change, ChangeType, ObjectKey, ObjectRecord, state::KeptRevision};
 use windlass_model::{ids::StateRevision, resource::Kind};
 
@@ -17,6 +18,12 @@ use windlass_model::{ids::StateRevision, resource::Kind};
 pub const EVENTS_PER_KIND_MAX: usize = 100_000;
 /// Maximum total size of the buffered objects per kind. It limits memory use when objects are large.
 pub const EVENT_BYTES_PER_KIND_MAX: usize = 64 * 1024 * 1024;
+/// How long a change is kept, as in Kubernetes. With only the limits above, a small hub would grow to the size of the largest.
+const HISTORY_TIME: Millis = Millis::from_secs(300);
+/// The size per kind below which no change expires, so that a client can resume the watch of a quiet kind at any time.
+const HISTORY_BYTES_MIN: usize = 4 * 1024 * 1024;
+/// The resolution with which the age of a change is known.
+const MARK_INTERVAL: Millis = Millis::from_secs(10);
 /// Maximum total size of the objects in the changes that are kept whole, per kind.
 const WHOLE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
@@ -26,6 +33,8 @@ pub struct EventRing {
     kinds: BTreeMap<Kind, Ring>,
     /// The revision at which the buffer was last reset. Changes up to this revision are not available.
     started: StateRevision,
+    /// The state's revision at recent times, oldest first.
+    marks: VecDeque<(Millis, StateRevision)>,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +70,16 @@ impl OlderChange {
 }
 
 impl Ring {
+    /// Evicts the oldest changes for as long as `is_surplus` accepts the ring and the revision of its oldest change.
+    fn evict(&mut self, is_surplus: impl Fn(&Self, StateRevision) -> bool) {
+        while self.older.front().is_some_and(|oldest| is_surplus(self, oldest.revision))
+            && let Some(oldest) = self.older.pop_front()
+        {
+            self.bytes -= oldest.bytes;
+            self.dropped = oldest.revision;
+        }
+    }
+
     fn push_older(&mut self, change: &Change) {
         let (key, object) = (change.key.clone(), Arc::clone(&change.object).into());
         let previous = change.previous.as_ref().map(|previous| self.share_replaced(previous, &object));
@@ -101,16 +120,27 @@ impl EventRing {
             ring.newest_bytes -= size(&change);
             ring.push_older(&change);
         }
-        while ring.older.len() + ring.newest.len() > EVENTS_PER_KIND_MAX || ring.bytes > EVENT_BYTES_PER_KIND_MAX {
-            let Some(oldest) = ring.older.pop_front() else { break };
-            ring.bytes -= oldest.bytes;
-            ring.dropped = oldest.revision;
+        ring.evict(|ring, _| {
+            ring.older.len() + ring.newest.len() > EVENTS_PER_KIND_MAX || ring.bytes > EVENT_BYTES_PER_KIND_MAX
+        });
+    }
+
+    /// Notes that the state has `revision` at the time `now`, and evicts the changes that have expired.
+    pub fn advance(&mut self, now: Millis, revision: StateRevision) {
+        if self.marks.back().is_none_or(|(time, _)| now.since(*time) >= MARK_INTERVAL) {
+            self.marks.push_back((now, revision));
+        }
+        while let Some((_, expired)) = self.marks.pop_front_if(|(time, _)| now.since(*time) >= HISTORY_TIME) {
+            for ring in self.kinds.values_mut() {
+                ring.evict(|ring, oldest| oldest <= expired && ring.bytes > HISTORY_BYTES_MIN);
+            }
         }
     }
 
     /// Clears the buffer after the state has been replaced by a snapshot at `revision`.
     pub fn restart(&mut self, revision: StateRevision) {
         self.kinds.clear();
+        self.marks.clear();
         self.started = revision;
     }
 
@@ -138,7 +168,7 @@ fn size(change: &Change) -> usize {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use windlass_formats::{json::Json, time::Millis};
+    use windlass_formats::json::Json;
     use windlass_hub_core::{
         Command, Effect, Envelope, State,
         command::{SessionChange, Write},
@@ -179,6 +209,23 @@ mod tests {
         let revisions: Vec<u64> = after(3).unwrap().iter().map(|change| change.revision.0).collect();
         assert_eq!(revisions, [4, 5]);
         assert!(after(5).unwrap().is_empty());
+    }
+
+    #[test]
+    fn changes_expire_after_five_minutes_except_for_the_newest() {
+        const BYTES: usize = 100_000;
+        let mut ring = EventRing::default();
+        let kept = |ring: &EventRing| ring.kinds[&Kind::ConfigMap].bytes / (BYTES + 256);
+        for second in 1..=600 {
+            ring.push(change(second, BYTES));
+            ring.advance(Millis::from_secs(second), StateRevision(second));
+        }
+        assert!((300..=310).contains(&kept(&ring)), "{} changes", kept(&ring));
+        assert_eq!(ring.after(Kind::ConfigMap, StateRevision(300), usize::MAX).unwrap().len(), 300);
+        assert!(ring.after(Kind::ConfigMap, StateRevision(280), 1).is_err());
+
+        (601..=2_000).for_each(|second| ring.advance(Millis::from_secs(second), StateRevision(600)));
+        assert_eq!(kept(&ring), HISTORY_BYTES_MIN / (BYTES + 256));
     }
 
     #[test]

@@ -151,6 +151,7 @@ impl LiveState {
                     events.push(change.clone());
                 }
             }
+            events.advance(state.meta().now, revision);
             // Update the state while the buffer is locked, so that a watch can always start from the revision of a
             // list.
             self.state.swap(Arc::new(state))

@@ -117,6 +117,12 @@ impl ApplicationIndex {
         self.generated_bytes
     }
 
+    /// Returns the number of Applications.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.applications.len()
+    }
+
     /// Returns the size of an Application's spec, labels and annotations, in bytes of JSON.
     pub fn stored_bytes(&self, application: &NamespacedName) -> Option<usize> {
         self.applications.get(application).map(|known| known.bytes)

@@ -121,6 +121,12 @@ impl RenderCache {
         lock(&self.results).entries().collect()
     }
 
+    /// Applies [`Memo::fit`].
+    pub(super) fn fit(&self, applications: usize) {
+        lock(&self.results).fit(applications);
+        lock(&self.read_sets).fit(applications);
+    }
+
     pub(super) fn count(&self) -> usize {
         lock(&self.results).count()
     }

@@ -1,6 +1,6 @@
 //! A cache of render results, limited by the number of entries and by their total size.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 
 use windlass_model::ids::Digest;
 
@@ -9,6 +9,10 @@ const ENTRIES_MAX: usize = 100_000;
 /// The maximum total size of the render cache, which fits [`ENTRIES_MAX`] entries of about 5 KiB. One entry can be far
 /// larger, since it lists every path that its render read.
 const BYTES_MAX: usize = 512 << 20;
+/// The number of entries that [`Memo::fit`] allows in a hub of any size.
+const ENTRIES_MIN: usize = 1_000;
+/// The number of further entries that it allows for each Application, such as those of earlier specs.
+const ENTRIES_PER_APPLICATION: usize = 4;
 
 /// A size-limited cache keyed by digest. It evicts in key order, which is effectively random.
 #[derive(Debug)]
@@ -25,6 +29,8 @@ struct MemoEntry<T> {
     bytes: usize,
     /// The number of the insertion that stored the value.
     number: u64,
+    /// The number of the latest insertion when the value was last read or stored.
+    used: Cell<u64>,
 }
 
 impl<T> Memo<T> {
@@ -33,7 +39,9 @@ impl<T> Memo<T> {
     }
 
     pub(super) fn get(&self, key: &Digest) -> Option<Arc<T>> {
-        self.entries.get(key).map(|entry| Arc::clone(&entry.value))
+        let entry = self.entries.get(key)?;
+        entry.used.set(self.latest);
+        Some(Arc::clone(&entry.value))
     }
 
     pub(super) fn entries(&self) -> impl Iterator<Item = (Digest, Arc<T>)> {
@@ -61,13 +69,26 @@ impl<T> Memo<T> {
     /// Stores a value that takes `bytes` of memory.
     pub(super) fn insert(&mut self, key: Digest, value: impl Into<Arc<T>>, bytes: usize) {
         self.latest = self.latest.saturating_add(1);
-        let entry = MemoEntry { value: value.into(), bytes, number: self.latest };
+        let entry = MemoEntry { value: value.into(), bytes, number: self.latest, used: Cell::new(self.latest) };
         let replaced = self.entries.insert(key, entry).map_or(0, |entry| entry.bytes);
         self.bytes = self.bytes.saturating_sub(replaced).saturating_add(bytes);
         while (self.entries.len() > ENTRIES_MAX || self.bytes > BYTES_MAX)
             && let Some((_, evicted)) = self.entries.pop_first()
         {
             self.bytes = self.bytes.saturating_sub(evicted.bytes);
+        }
+    }
+
+    /// Evicts the least recently used half of the entries if there are more than `applications` can use. Nothing else removes
+    /// the entries of deleted Applications from a small hub.
+    pub(super) fn fit(&mut self, applications: usize) {
+        if self.entries.len() <= ENTRIES_MIN + applications.saturating_mul(ENTRIES_PER_APPLICATION) {
+            return;
+        }
+        let mut uses = Vec::from_iter(self.entries.iter().map(|(key, entry)| (entry.used.get(), *key)));
+        uses.sort_unstable();
+        for (_, key) in uses.iter().take(uses.len() / 2) {
+            self.bytes = self.bytes.saturating_sub(self.entries.remove(key).map_or(0, |entry| entry.bytes));
         }
     }
 }
@@ -83,6 +104,17 @@ mod tests {
             memo.insert(Digest::of(&(number % 50).to_le_bytes()), number, BYTES_MAX / (number % 17 + 2));
             assert_eq!(memo.bytes, memo.entries.values().map(|entry| entry.bytes).sum::<usize>());
             assert!(memo.bytes <= BYTES_MAX && !memo.entries.is_empty());
+        }
+    }
+
+    #[test]
+    fn the_entries_of_deleted_applications_go_and_those_in_use_stay() {
+        let (mut memo, key) = (Memo::<usize>::new(), |number: usize| Digest::of(&number.to_le_bytes()));
+        for number in 0..10 * ENTRIES_MIN {
+            memo.insert(key(number), number, 1);
+            assert!(memo.get(&key(0)).is_some(), "evicted after {number} insertions");
+            memo.fit(2);
+            assert!(memo.count() <= ENTRIES_MIN + 2 * ENTRIES_PER_APPLICATION && memo.bytes == memo.count());
         }
     }
 

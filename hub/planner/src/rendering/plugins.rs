@@ -57,6 +57,12 @@ pub(super) struct PluginRenders {
     remotes: Mutex<Memo<Option<Digest>>>,
 }
 
+impl PluginRenders {
+    pub(super) fn fit_cache(&self, applications: usize) {
+        lock(&self.observed).fit(applications);
+    }
+}
+
 /// An Application with at least one source that a plugin may render.
 #[derive(Clone)]
 struct PluginWork {
