@@ -5,12 +5,11 @@ use std::{fs, path::Path, process::Command};
 use anyhow::{Context as _, Result};
 use kube::{Client, Config};
 use serde_json::{Value, json};
-use windlass_tests::{ArgoCdInstallation, ArgoCdOptions, ControlPlane, Tools};
+use windlass_tests::{ArgoCdInstallation, ArgoCdOptions, ControlPlane, Tools, built};
 
 use crate::{
     Arguments,
-    clusters::Clusters,
-    product::{Product, WEBHOOK_SECRET, wait_for_path},
+    product::{ApplicationApi, Control, Product, WEBHOOK_SECRET, wait_for_path},
 };
 
 /// Returns the version of an `argocd` binary, such as `v3.4.3`.
@@ -23,11 +22,15 @@ pub(crate) fn version(argocd: &Path) -> Result<String> {
 }
 
 /// Starts Argo CD, which stores its objects in `home`, and registers the clusters.
-pub(crate) async fn start(arguments: &Arguments, home: &ControlPlane, clusters: &Clusters) -> Result<Product> {
+pub(crate) async fn start(arguments: &Arguments, home: &ControlPlane, planes: &[ControlPlane]) -> Result<Product> {
     let options = ArgoCdOptions {
         argocd: arguments.argocd.clone(),
         redis: arguments.redis.clone(),
-        renderers: vec![Tools::locate()?.path("kustomize")?],
+        renderers: vec![if arguments.platform.is_some() {
+            built("helm", "helm")?
+        } else {
+            Tools::locate()?.path("kustomize")?
+        }],
         repo_server_flags: "",
         controller_flags: "--status-processors 50 --operation-processors 25 --kubectl-parallelism-limit 50",
         // Client-side rate limits must not be the reason for a slow result.
@@ -35,13 +38,14 @@ pub(crate) async fn start(arguments: &Arguments, home: &ControlPlane, clusters: 
         webhook_secret: WEBHOOK_SECRET,
     };
     let ArgoCdInstallation { url, processes, home: directory } = ArgoCdInstallation::start(home, &options).await?;
-    for plane in &clusters.planes {
+    for plane in planes {
         home.apply(&cluster_secret(plane)?.to_string()).await?;
     }
     let (api, webhooks) = (home.client(), Client::try_from(Config::new(url.parse()?))?);
     wait_for_path(&webhooks, "/healthz").await?;
     wait_for_path(&api, "/apis/argoproj.io/v1alpha1/namespaces/argocd/appprojects/default").await?;
-    Ok(Product { name: "Argo CD", api, webhooks, processes, _directory: directory })
+    let control = Control::Applications(ApplicationApi { api, webhooks });
+    Ok(Product { name: "Argo CD", control, processes, _directory: directory })
 }
 
 fn cluster_secret(plane: &ControlPlane) -> Result<Value> {

@@ -77,10 +77,9 @@ impl Clusters {
         self.observer.wait_for(1, |_, object| object.fields.overlay == change.value).await
     }
 
-    /// Edits one object in each of the first `count` Applications, and returns the time at which the last edit was
-    /// reverted. Half of the edits change a ConfigMap, and the others scale a Deployment.
-    pub(crate) async fn edit_and_wait_for_healing(&self, count: usize) -> Result<Instant> {
-        let begun = Instant::now();
+    /// Edits one object in each of the first `count` Applications. Half of the edits change a ConfigMap, and the others scale
+    /// a Deployment.
+    pub(crate) async fn edit(&self, count: usize) -> Result<()> {
         for number in 0..count {
             let namespace = application_name(number);
             let (path, patch) = if number % 4 < 2 {
@@ -91,6 +90,11 @@ impl Clusters {
             let request = http::Request::patch(path).header("Content-Type", "application/merge-patch+json");
             self.plane_of(number)?.client().request_text(request.body(patch.to_string().into_bytes())?).await?;
         }
+        Ok(())
+    }
+
+    /// Returns the time at which the last of `count` edits since `begun` was reverted.
+    pub(crate) async fn wait_for_healing(&self, count: usize, begun: Instant) -> Result<Instant> {
         // An object that changed since the start and has no edited value must have been edited and then healed.
         self.observer
             .wait_for(count, |kind, object| {

@@ -1,23 +1,30 @@
-//! Compares Windlass with Argo CD on the same Git repository and the same two Kubernetes API servers.
+//! Compares Windlass with Argo CD and Flux on the same Git repository and the same two Kubernetes API servers.
 //!
-//! `tests/compare/run` installs the peers, builds the binaries and starts this program. kubectl, Argo CD and Windlass
-//! take turns, and each turn starts on empty clusters.
+//! `tests/compare/run` installs the peers, builds the binaries and starts this program. kubectl and the products take
+//! turns, and each turn starts on empty clusters.
 
 mod argocd;
 mod baseline;
 mod clusters;
+mod flux;
 mod observer;
+mod platform;
 mod product;
 mod report;
 mod repository;
 mod steps;
 mod windlass;
 
-use std::{path::PathBuf, process::ExitCode, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+    slice,
+    time::Duration,
+};
 
 use anyhow::Result;
 use clap::Parser;
-use windlass_tests::{Binaries, ControlPlane, scenario};
+use windlass_tests::{Binaries, ControlPlane, built, scenario};
 
 use crate::{clusters::Clusters, report::Report, repository::Repository};
 
@@ -34,6 +41,12 @@ struct Arguments {
     /// Duration of the idle measurement. The default includes one Git poll of each product
     #[arg(long, default_value_t = 180, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     idle_seconds: u64,
+    /// Also run Flux, whose controllers are built from source the first time
+    #[arg(long)]
+    flux: bool,
+    /// Deploy 15 public Helm charts instead, from subdirectories such as DIR/dexidp__dex/chart
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["applications", "flux"])]
+    platform: Option<PathBuf>,
     /// Path of the argocd binary
     #[arg(long, env = "WINDLASS_ARGOCD")]
     argocd: PathBuf,
@@ -47,7 +60,10 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     // `scenario` prints the error and the logs.
     scenario(async {
-        println!("{}", Box::pin(compare(&arguments)).await?);
+        match &arguments.platform {
+            Some(charts) => println!("{}", Box::pin(compare_platform(&arguments, charts)).await?),
+            None => println!("{}", Box::pin(compare(&arguments)).await?),
+        }
         Ok(())
     })
     .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
@@ -59,6 +75,7 @@ async fn compare(arguments: &Arguments) -> Result<Report> {
     let binaries = Binaries::locate()?;
     let (hub, agent) = (binaries.path("windlass-hub")?, binaries.path("windlass-agent")?);
     let version = argocd::version(&arguments.argocd)?;
+    let flux = arguments.flux.then(|| built("flux", "")).transpose()?;
     eprintln!("starting two Kubernetes control planes");
     let clusters = Clusters::start().await?;
     let mut repository = Repository::create(applications).await?;
@@ -68,13 +85,39 @@ async fn compare(arguments: &Arguments) -> Result<Report> {
 
     eprintln!("starting Argo CD and its own control plane");
     let home = ControlPlane::start("argocd").await?;
-    let product = argocd::start(arguments, &home, &clusters).await?;
+    let product = argocd::start(arguments, &home, &clusters.planes).await?;
     let argocd = steps::measure(product, &clusters, &mut repository, idle).await?;
     drop(home);
     clusters.clear().await?;
 
     eprintln!("starting Windlass");
-    let product = windlass::start(&hub, &agent, &clusters).await?;
+    let product = windlass::start(&hub, &agent, &clusters.planes).await?;
     let windlass = steps::measure(product, &clusters, &mut repository, idle).await?;
-    Ok(Report { version, applications, kubectl, argocd, windlass })
+
+    // Flux is last, because its CRDs and Events stay in the clusters.
+    let mut report = Report { version, applications, kubectl, argocd, flux: None, windlass };
+    if let Some(programs) = flux {
+        clusters.clear().await?;
+        eprintln!("starting Flux");
+        let product = flux::start(&programs, &clusters.planes, repository.git.url()).await?;
+        report.flux = Some(steps::measure(product, &clusters, &mut repository, idle).await?);
+    }
+    Ok(report)
+}
+
+/// Gives each product a new cluster, because the charts leave CRDs and other cluster resources behind.
+async fn compare_platform(arguments: &Arguments, charts: &Path) -> Result<String> {
+    let (binaries, idle) = (Binaries::locate()?, Duration::from_secs(arguments.idle_seconds));
+    let (hub, agent) = (binaries.path("windlass-hub")?, binaries.path("windlass-agent")?);
+    let version = argocd::version(&arguments.argocd)?;
+    let windlass = {
+        eprintln!("starting Windlass and a cluster");
+        let plane = ControlPlane::start("east").await?;
+        let product = windlass::start(&hub, &agent, slice::from_ref(&plane)).await?;
+        platform::measure(product, &plane, charts, idle).await?
+    };
+    eprintln!("starting Argo CD, its own control plane and a cluster");
+    let (home, plane) = (ControlPlane::start("argocd").await?, ControlPlane::start("east").await?);
+    let product = argocd::start(arguments, &home, slice::from_ref(&plane)).await?;
+    Ok(platform::report(&version, &platform::measure(product, &plane, charts, idle).await?, &windlass))
 }

@@ -1,4 +1,4 @@
-//! A running product, which is controlled and measured in the same way whether it is Argo CD or Windlass.
+//! A running product, which is controlled and measured in the same way whether it is Argo CD, Flux or Windlass.
 
 use std::time::Duration;
 
@@ -9,12 +9,13 @@ use kube::{
 };
 use ring::hmac;
 use serde_json::{Value, json};
-use windlass_tests::{Process, Workdir, wait_until};
+use windlass_tests::{GitRepo, Process, Workdir, wait_until};
 
 use crate::{
-    clusters::wait_for_quiet,
+    clusters::{CLUSTER_NAMES, cluster_of, wait_for_quiet},
+    flux::Flux,
     observer::STEP_TIMEOUT,
-    repository::{Change, Repository},
+    repository::{Change, Repository, application_name},
 };
 
 pub(crate) const WEBHOOK_SECRET: &str = "compare";
@@ -24,12 +25,23 @@ const QUIET_CPU_TIME: Duration = Duration::from_millis(200);
 /// The processes and the API clients of a product. Dropping it stops the processes.
 pub(crate) struct Product {
     pub(crate) name: &'static str,
+    pub(crate) control: Control,
+    pub(crate) processes: Vec<Process>,
+    pub(crate) _directory: Workdir,
+}
+
+/// The API through which a product gets its work.
+pub(crate) enum Control {
+    Applications(ApplicationApi),
+    Flux(Flux),
+}
+
+/// The API of Argo CD, which Windlass serves too.
+pub(crate) struct ApplicationApi {
     /// The client of the API that stores Applications.
     pub(crate) api: Client,
     /// The client of the server that receives webhooks.
     pub(crate) webhooks: Client,
-    pub(crate) processes: Vec<Process>,
-    pub(crate) _directory: Workdir,
 }
 
 impl Product {
@@ -49,10 +61,71 @@ impl Product {
     }
 
     /// Fails if a process has exited, because the measurements would then be wrong.
-    pub(crate) fn ensure_running(&mut self) -> Result<()> {
+    fn ensure_running(&mut self) -> Result<()> {
         self.processes.iter_mut().try_for_each(Process::ensure_running)
     }
 
+    /// Makes the product clone the repository and read both clusters, before the measurements.
+    pub(crate) async fn warm_up(&self, repository: &Repository) -> Result<()> {
+        for cluster in CLUSTER_NAMES {
+            match &self.control {
+                Control::Applications(api) => api.create(repository.warm_up_application(cluster)).await?,
+                Control::Flux(flux) => flux.create(cluster, "warm-up", "warm-up").await?,
+            }
+        }
+        self.wait_until_settled(CLUSTER_NAMES.len()).await.map(drop)
+    }
+
+    /// Deploys every overlay.
+    pub(crate) async fn deploy(&self, repository: &Repository) -> Result<()> {
+        match &self.control {
+            Control::Applications(api) => api.create(repository.application_set()).await,
+            Control::Flux(flux) => {
+                for (number, name) in (0..repository.applications).map(application_name).enumerate() {
+                    flux.create(cluster_of(number), &name, &format!("overlays/{name}")).await?;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Pushes a commit, and notifies the product.
+    pub(crate) async fn publish(&self, git: &GitRepo, change: &Change) -> Result<()> {
+        git.push()?;
+        match &self.control {
+            Control::Applications(api) => api.send_webhook(git.url(), change).await,
+            Control::Flux(flux) => flux.fetch(&change.after).await,
+        }
+    }
+
+    /// Waits until the product is idle and shows `count` Applications as Synced and Healthy. Returns its CPU time from
+    /// before that last list request, which is not part of the product's work.
+    pub(crate) async fn wait_until_settled(&self, count: usize) -> Result<Duration> {
+        wait_until(STEP_TIMEOUT, format!("the Applications of {}", self.name), async || {
+            wait_for_quiet(self.name, QUIET_CPU_TIME, || self.cpu_time()).await?;
+            let cpu_time = self.cpu_time()?;
+            let settled = match &self.control {
+                Control::Applications(api) => api.count_settled().await?,
+                Control::Flux(flux) => flux.count_settled().await?,
+            };
+            ensure!(settled == count, "{settled} of {count} are Synced and Healthy");
+            Ok(Some(cpu_time))
+        })
+        .await
+    }
+
+    /// Returns the CPU time that the product uses in `period`.
+    pub(crate) async fn measure_idle(&mut self, period: Duration) -> Result<Duration> {
+        eprintln!("{}: idle for {} s", self.name, period.as_secs());
+        let before = self.cpu_time()?;
+        // This period is the measurement, not a wait for an event.
+        tokio::time::sleep(period).await;
+        self.ensure_running()?;
+        Ok(self.cpu_time()?.saturating_sub(before))
+    }
+}
+
+impl ApplicationApi {
     /// Creates an Application or an ApplicationSet.
     pub(crate) async fn create(&self, object: Value) -> Result<()> {
         let kind = object.get("kind").and_then(Value::as_str).context("the object has no kind")?;
@@ -60,10 +133,8 @@ impl Product {
         Ok(())
     }
 
-    /// Pushes a commit, and sends the webhook that GitHub would send.
-    pub(crate) async fn publish(&self, repository: &Repository, change: &Change) -> Result<()> {
-        repository.git.push()?;
-        let url = repository.git.url();
+    /// Sends the webhook that GitHub would send.
+    async fn send_webhook(&self, url: &str, change: &Change) -> Result<()> {
         let event = json!({
             "ref": "refs/heads/main", "before": change.before, "after": change.after,
             "repository": {"clone_url": url, "html_url": url.trim_end_matches(".git"), "default_branch": "main"},
@@ -81,25 +152,17 @@ impl Product {
             .into_iter()
             .fold(http::Request::post("/api/webhook"), |request, (name, value)| request.header(name, value));
         let response = self.webhooks.request_text(request.body(body)?).await;
-        response.map(drop).with_context(|| format!("{} rejected the webhook", self.name))
+        response.map(drop).context("the webhook was rejected")
     }
 
-    /// Waits until the product is idle and shows `count` Applications as Synced and Healthy. Returns its CPU time from
-    /// before that last list request, which is not part of the product's work.
-    pub(crate) async fn wait_until_settled(&self, count: usize) -> Result<Duration> {
-        wait_until(STEP_TIMEOUT, format!("the Applications of {}", self.name), async || {
-            wait_for_quiet(self.name, QUIET_CPU_TIME, || self.cpu_time()).await?;
-            let cpu_time = self.cpu_time()?;
-            let applications = self.resource("Application").list(&ListParams::default()).await?;
-            let is_settled = |application: &&DynamicObject| {
-                let read = |pointer: &str| application.data.pointer(pointer).and_then(Value::as_str);
-                (read("/status/sync/status"), read("/status/health/status")) == (Some("Synced"), Some("Healthy"))
-            };
-            let settled = applications.iter().filter(is_settled).count();
-            ensure!(settled == count, "{settled} of {count} are Synced and Healthy");
-            Ok(Some(cpu_time))
-        })
-        .await
+    /// Returns the number of Applications that are Synced and Healthy, and whose hooks have finished.
+    async fn count_settled(&self) -> Result<usize> {
+        let is_settled = |application: &&DynamicObject| {
+            let read = |pointer: &str| application.data.pointer(pointer).and_then(Value::as_str);
+            (read("/status/sync/status"), read("/status/health/status")) == (Some("Synced"), Some("Healthy"))
+                && read("/status/operationState/phase") != Some("Running")
+        };
+        Ok(self.resource("Application").list(&ListParams::default()).await?.iter().filter(is_settled).count())
     }
 
     fn resource(&self, kind: &str) -> Api<DynamicObject> {

@@ -57,44 +57,27 @@ pub(crate) struct Report {
     pub(crate) applications: usize,
     pub(crate) kubectl: BaselineCosts,
     pub(crate) argocd: ProductCosts,
+    pub(crate) flux: Option<ProductCosts>,
     pub(crate) windlass: ProductCosts,
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { version, applications, kubectl, argocd, windlass } = self;
-        let deployments = [
-            ("new ApplicationSet", argocd.creation, windlass.creation, kubectl.creation),
-            ("shared base changed", argocd.base, windlass.base, kubectl.base),
-            ("one overlay changed", argocd.overlay, windlass.overlay, kubectl.overlay),
-        ];
-        let healed = format!("{} manual edits healed", argocd.edits);
-        let steps = deployments.iter().map(|(name, theirs, ours, _)| (*name, *theirs, *ours));
+        let Self { version, applications, kubectl, argocd, flux, windlass } = self;
         writeln!(out, "Argo CD {version} and Windlass, with {applications} Applications on two clusters\n")?;
-        writeln!(out, "| step | measurement | Argo CD | Windlass | ratio |\n|---|---|--:|--:|--:|")?;
-        for (name, theirs, ours) in steps.chain([(healed.as_str(), argocd.healing, windlass.healing)]) {
-            writeln!(out, "| {name} | time | {} |", compare(theirs.time, ours.time))?;
-            writeln!(out, "| {name} | CPU time | {} |", compare(theirs.cpu, ours.cpu))?;
+        write_products(out, "Argo CD", argocd, windlass)?;
+        if let Some(flux) = flux {
+            writeln!(out, "\nFlux and Windlass, with the same workload\n")?;
+            write_products(out, "Flux", flux, windlass)?;
         }
-        let idle = argocd.idle.as_secs();
-        writeln!(out, "| idle for {idle} s | CPU time | {} |", compare(argocd.idle_cpu, windlass.idle_cpu))?;
-        let (resident, anonymous) =
-            ([argocd.memory_kib, windlass.memory_kib], [argocd.anonymous_kib, windlass.anonymous_kib]);
-        for (name, memory) in [("resident", resident), ("anonymous", anonymous)] {
-            let [theirs, ours] = memory.map(|kib| f64::from(u32::try_from(kib).unwrap_or(u32::MAX)) / 1024.0);
-            writeln!(
-                out,
-                "| at the end | {name} memory | {theirs:.0} MiB | {ours:.0} MiB | {} |",
-                ratio(theirs, ours)
-            )?;
-        }
-
         writeln!(
             out,
             "\nkubectl apply --server-side of the changed objects, and the CPU time of Kubernetes meanwhile\n"
         )?;
         writeln!(out, "| step | measurement | kubectl | Windlass | ratio |\n|---|---|--:|--:|--:|")?;
-        for (name, _, ours, theirs) in deployments {
+        for ((name, ours), theirs) in
+            windlass.steps().into_iter().zip([kubectl.creation, kubectl.base, kubectl.overlay])
+        {
             writeln!(out, "| {name} | time | {} |", compare(theirs.time, ours.time))?;
             let cpu = compare(theirs.kubernetes_cpu, ours.kubernetes_cpu);
             writeln!(out, "| {name} | CPU time of Kubernetes | {cpu} |")?;
@@ -103,8 +86,41 @@ impl fmt::Display for Report {
     }
 }
 
+impl ProductCosts {
+    fn steps(&self) -> [(String, Cost); 4] {
+        [
+            ("new ApplicationSet".to_owned(), self.creation),
+            ("shared base changed".to_owned(), self.base),
+            ("one overlay changed".to_owned(), self.overlay),
+            (format!("{} manual edits healed", self.edits), self.healing),
+        ]
+    }
+}
+
+fn write_products(
+    out: &mut fmt::Formatter<'_>,
+    name: &str,
+    peer: &ProductCosts,
+    windlass: &ProductCosts,
+) -> fmt::Result {
+    writeln!(out, "| step | measurement | {name} | Windlass | ratio |\n|---|---|--:|--:|--:|")?;
+    for ((step, theirs), (_, ours)) in peer.steps().into_iter().zip(windlass.steps()) {
+        writeln!(out, "| {step} | time | {} |", compare(theirs.time, ours.time))?;
+        writeln!(out, "| {step} | CPU time | {} |", compare(theirs.cpu, ours.cpu))?;
+    }
+    writeln!(out, "| idle for {} s | CPU time | {} |", peer.idle.as_secs(), compare(peer.idle_cpu, windlass.idle_cpu))?;
+    writeln!(out, "| at the end | resident memory | {} |", compare_memory(peer.memory_kib, windlass.memory_kib))?;
+    writeln!(out, "| at the end | anonymous memory | {} |", compare_memory(peer.anonymous_kib, windlass.anonymous_kib))
+}
+
+/// Returns three table cells: both sizes, which are given in KiB, and their ratio.
+pub(crate) fn compare_memory(theirs: u64, ours: u64) -> String {
+    let [theirs, ours] = [theirs, ours].map(|kib| f64::from(u32::try_from(kib).unwrap_or(u32::MAX)) / 1024.0);
+    format!("{theirs:.0} MiB | {ours:.0} MiB | {}", ratio(theirs, ours))
+}
+
 /// Returns three table cells: both durations and their ratio.
-fn compare(theirs: Duration, ours: Duration) -> String {
+pub(crate) fn compare(theirs: Duration, ours: Duration) -> String {
     let (theirs, ours) = (theirs.as_secs_f64(), ours.as_secs_f64());
     format!("{theirs:.2} s | {ours:.2} s | {}", ratio(theirs, ours))
 }

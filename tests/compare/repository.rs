@@ -118,7 +118,7 @@ impl Repository {
 }
 
 /// Returns the annotation with which Argo CD skips the Applications that a commit does not affect.
-fn generate_paths(paths: &str) -> Value {
+pub(crate) fn generate_paths(paths: &str) -> Value {
     json!({"argocd.argoproj.io/manifest-generate-paths": paths})
 }
 

@@ -3,11 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use tokio::time::sleep;
 
 use crate::{
     clusters::{CLUSTER_NAMES, Clusters},
-    product::Product,
+    product::{Control, Product},
     report::{Cost, ProductCosts},
     repository::Repository,
 };
@@ -24,23 +23,20 @@ pub(crate) async fn measure(
     repository: &mut Repository,
     idle: Duration,
 ) -> Result<ProductCosts> {
-    for cluster in CLUSTER_NAMES {
-        product.create(repository.warm_up_application(cluster)).await?;
-    }
-    product.wait_until_settled(CLUSTER_NAMES.len()).await?;
+    product.warm_up(repository).await?;
     let count = repository.applications;
     let turn = Turn { product: &product, clusters, applications: count + CLUSTER_NAMES.len() };
 
     let creation = turn
         .measure("new ApplicationSet", async {
-            product.create(repository.application_set()).await?;
+            product.deploy(repository).await?;
             clusters.wait_for_all(count).await
         })
         .await?;
     let change = repository.change_base()?;
     let base = turn
         .measure("shared base changed", async {
-            product.publish(repository, &change).await?;
+            product.publish(&repository.git, &change).await?;
             clusters.wait_for_base(count, &change).await
         })
         .await?;
@@ -48,20 +44,23 @@ pub(crate) async fn measure(
     for number in 0..OVERLAY_COMMITS {
         let change = repository.change_overlay(number % count)?;
         let step = async {
-            product.publish(repository, &change).await?;
+            product.publish(&repository.git, &change).await?;
             clusters.wait_for_overlay(&change).await
         };
         overlays.push(turn.measure("one overlay changed", step).await?);
     }
     let edits = count.min(EDITS_MAX);
-    let healing = turn.measure("manual edits healed", clusters.edit_and_wait_for_healing(edits)).await?;
+    let healing = async {
+        let begun = Instant::now();
+        clusters.edit(edits).await?;
+        if let Control::Flux(flux) = &product.control {
+            flux.heal(edits).await?;
+        }
+        clusters.wait_for_healing(edits, begun).await
+    };
+    let healing = turn.measure("manual edits healed", healing).await?;
 
-    eprintln!("{}: idle for {} s", product.name, idle.as_secs());
-    let before = product.cpu_time()?;
-    // This period is the measurement, not a wait for an event.
-    sleep(idle).await;
-    let idle_cpu = product.cpu_time()?.saturating_sub(before);
-    product.ensure_running()?;
+    let idle_cpu = product.measure_idle(idle).await?;
     let (memory_kib, anonymous_kib) = (product.memory_kib()?, product.anonymous_kib()?);
     Ok(ProductCosts {
         creation,

@@ -9,16 +9,13 @@ use kube::{
 };
 use serde_json::{Value, json};
 use windlass_chaos::cluster::agent::Join;
-use windlass_tests::{Process, Workdir, free_port};
+use windlass_tests::{ControlPlane, Process, Workdir, free_port};
 
-use crate::{
-    clusters::Clusters,
-    product::{Product, WEBHOOK_SECRET, wait_for_path},
-};
+use crate::product::{ApplicationApi, Control, Product, WEBHOOK_SECRET, wait_for_path};
 
 const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
 
-pub(crate) async fn start(hub: &Path, agent: &Path, clusters: &Clusters) -> Result<Product> {
+pub(crate) async fn start(hub: &Path, agent: &Path, planes: &[ControlPlane]) -> Result<Product> {
     let (directory, address) = (Workdir::new("windlass")?, format!("127.0.0.1:{}", free_port()?));
     let (data, secret) = (directory.join("hub"), directory.write("webhook.secret", WEBHOOK_SECRET)?);
     let settings = [
@@ -38,7 +35,7 @@ pub(crate) async fn start(hub: &Path, agent: &Path, clusters: &Clusters) -> Resu
     let api = Client::try_from(Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?)?;
     wait_for_path(&api, "/readyz").await?;
 
-    for plane in &clusters.planes {
+    for plane in planes {
         let name = plane.name();
         let cluster = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": name}});
         post(&api, CLUSTERS, &cluster).await?;
@@ -47,7 +44,8 @@ pub(crate) async fn start(hub: &Path, agent: &Path, clusters: &Clusters) -> Resu
         command.arg("--kubeconfig").arg(plane.kubeconfig());
         processes.push(Process::start(&format!("agent-{name}"), directory.path(), command)?);
     }
-    Ok(Product { name: "Windlass", webhooks: api.clone(), api, processes, _directory: directory })
+    let control = Control::Applications(ApplicationApi { webhooks: api.clone(), api });
+    Ok(Product { name: "Windlass", control, processes, _directory: directory })
 }
 
 async fn post(api: &Client, path: &str, body: &Value) -> Result<Value> {
