@@ -15,6 +15,7 @@ mod airgap_images;
 mod airgap_report;
 mod app_of_apps;
 mod argo_import;
+mod argo_rollouts;
 mod argo_settings;
 mod argocd_cli;
 mod backup;
