@@ -74,7 +74,7 @@ pub(super) async fn run(args: RollbackArgs, control: &mut Client) -> anyhow::Res
             (true, _) if after.get(name).is_some_and(|view| view.needs_sync) => {
                 format!("{name}: rollback cancelled; run `windlass-agent sync {name}` to deploy {released} again")
             }
-            (true, _) => format!("{name}: rollback cancelled; the agent deploys {released} again, unless `windlass-agent status` shows a hold"),
+            (true, _) => format!("{name}: rollback cancelled. The agent will deploy {released} again; follow it with `windlass-agent status`"),
             (false, Some(SiteRollbackProgress::Applied)) => format!("{name}: already rolled back to {previous}"),
             (false, _) if view.is_undeployed => {
                 let verb = if args.dry_run { "would block" } else { "blocked" };

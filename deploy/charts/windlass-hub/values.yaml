@@ -1,4 +1,4 @@
-# Values of the chart windlass-hub. The manual describes them in reference/hub-chart.md, and has examples in
+# Values of the chart windlass-hub. The manual lists them in reference/hub-chart.md, and has examples in
 # how-to/install-on-kubernetes.md.
 
 # Number of hubs, at most 7. Three hubs tolerate one failure, and five tolerate two.

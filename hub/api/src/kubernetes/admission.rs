@@ -218,8 +218,8 @@ fn unsupported_termination(state: &State, key: &ObjectKey, new: &Value, old: Opt
     let is_terminating =
         |value: &Value| ApplicationStatus::of(value).operation_state().phase() == Some(OperationPhase::Terminating);
     let is_requested = key.kind == Kind::Application && is_terminating(new) && !old.is_some_and(is_terminating);
-    let message = "Forbidden: the agent of the Cluster named in-cluster has a sync wave that cannot be stopped before state \
-                   version 8; wait for the wave, or upgrade all hubs first";
+    let message = "Forbidden: this sync cannot be terminated until all hubs are upgraded, because its current wave is already \
+                   running in the cluster. Wait for the wave to finish, or finish the upgrade";
     (is_requested && state.has_unstoppable_wave(&key.name))
         .then(|| FieldError::new("status.operationState.phase", message))
 }

@@ -65,7 +65,7 @@ pub(crate) enum Rollout {
     /// For an owner, approves the newest rollout that waits for an approval. The approval stays with that rollout, and
     /// does not apply to newer commits.
     Approve(decide::Approve),
-    /// Bypass the approval, window and soak time of a rollout's current step
+    /// Bypass the approval, window, soak time and checks of a rollout's current step
     ///
     /// The Applications in the step must still become healthy.
     Promote(Promote),

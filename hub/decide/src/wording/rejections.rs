@@ -116,11 +116,11 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
     // The deletion safeguard of ApplicationSets (`deletion_safeguard.rs`).
     (
         "~Applications|, the budget is {allowed}",
-        "Applications would be deleted or moved, but the deletion budget is {allowed}",
+        "Applications have deployed resources and would be deleted or moved, but the deletion budget is {allowed}",
     ),
     (
         "~Applications| after {earlier} in the last 24 hours|, the budget is {allowed}",
-        "Applications would be deleted or moved in addition to {earlier} in the last 24 hours, but the deletion budget is {allowed}",
+        "Applications have deployed resources and would be deleted or moved, in addition to {earlier} in the last 24 hours, but the deletion budget is {allowed}",
     ),
     ("no Application of the set would be left", "all Applications of the ApplicationSet would be deleted"),
     (

@@ -118,12 +118,12 @@ pub(crate) fn failure_error(label: &str, subject: Option<&str>, failure: &Failur
 fn refusal(subject: Option<&str>, status: StatusCode) -> String {
     match (subject, status.as_u16()) {
         (Some(subject), 401) => format!("the server refuses the credentials of {subject}"),
-        (None, 401) => "the server requires credentials, but none are configured for this repository, or the \
-                        project's sourceRepos does not permit it, or a Secret with the annotation \
-                        windlass.io/author has a proxy or TLS options that could reveal them (an administrator \
-                        approves it with `kubectl annotate secret NAME windlass.io/author-`); some servers also \
-                        respond this way if the repository does not exist"
-            .to_owned(),
+        (None, 401) => {
+            "the server requires credentials, and the hub has none that this project may use. Check the URL, and \
+                        add credentials with `windlass repo add`. If they exist, see \"Credentials are not used\" in \
+                        the troubleshooting guide"
+                .to_owned()
+        }
         (Some(subject), status) => format!("the server denied access to {subject} (HTTP {status})"),
         (None, status) => format!("the server denied access without credentials (HTTP {status})"),
     }

@@ -272,4 +272,4 @@ const UNTRACKED_MESSAGE: &str = "the resource is no longer managed, but was not 
          over";
 /// The prune result for a Namespace or CRD that has moved, or whose contents are still in Git.
 const NEEDED_MESSAGE: &str =
-    "not pruned: the resource now belongs to another Application, or resources in Git still need it";
+    "removed from this Application, but kept in the cluster: another Application or resources in Git still need it";

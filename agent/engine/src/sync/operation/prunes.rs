@@ -35,7 +35,8 @@ use crate::{
 };
 
 /// The prune result for a resource that has moved to another Application.
-pub(super) const MOVED_MESSAGE: &str = "not pruned: the resource now belongs to another Application";
+pub(super) const MOVED_MESSAGE: &str =
+    "removed from this Application, but kept in the cluster: another Application now manages it";
 
 /// The longest time for which a sync waits for a prune. It then finishes without it, because a parent may create the
 /// receiving Application only after this sync. It outlasts the hub's wait for unrelated Applications.

@@ -58,14 +58,19 @@ pub(super) async fn agent_hints(client: &Client, apps: Vec<&Value>) -> Vec<Strin
     apps.into_iter().filter_map(|app| disconnected_hint(app, &clusters)).collect()
 }
 
-/// Describes the state of the Application's cluster, or returns `None` if the cluster is connected or not in `clusters`.
-fn disconnected_hint(app: &Value, clusters: &[Value]) -> Option<String> {
+/// Returns the Application's cluster, if it is in `clusters`.
+pub(super) fn destination<'a>(app: &Value, clusters: &'a [Value]) -> Option<ClusterRef<'a>> {
     let text = |field: &str| json::text(app, &["spec", "destination", field]);
     let (name, server) = (text("name"), text("server"));
-    let cluster = clusters.iter().map(ClusterRef::new).find(|cluster| {
+    clusters.iter().map(ClusterRef::new).find(|cluster| {
         (!name.is_empty() && cluster.metadata().name() == name)
             || (!server.is_empty() && cluster.spec().servers().contains(&server))
-    })?;
+    })
+}
+
+/// Describes the state of the Application's cluster, or returns `None` if the cluster is connected or not in `clusters`.
+fn disconnected_hint(app: &Value, clusters: &[Value]) -> Option<String> {
+    let cluster = destination(app, clusters)?;
     let phase = cluster.status().phase();
     if phase.is_missing() || phase == ClusterPhase::Connected {
         return None;

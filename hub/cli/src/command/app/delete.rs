@@ -10,7 +10,7 @@ use windlass_formats::{json, percent};
 use windlass_model::{application_status::ApplicationStatus, manifest, resource::RESOURCES_FINALIZER};
 
 use super::{
-    TargetApps, app_path, key,
+    TargetApps, app_path, connection, key,
     wait::{limit, until},
 };
 use crate::{
@@ -103,9 +103,16 @@ pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -
         }
         if options.cascade_query().is_none() && !json::text(app, &["metadata", "deletionTimestamp"]).is_empty() {
             output.print_message(format!(
-                "{name}: its deletion had already begun, so only the remaining resources are kept. An export to an \
-                 air-gapped site may still delete them: see `windlass airgap status`"
+                "{name}: its deletion had already begun, so only the remaining resources are kept"
             ));
+            // A user who may not list clusters gets the warning too.
+            if connection::destination(app, &connection::clusters(client).await)
+                .is_none_or(|it| it.spec().is_air_gapped())
+            {
+                output.print_message(format!(
+                    "{name}: an earlier air-gap export may still delete them: see `windlass airgap status`"
+                ));
+            }
         }
         let silence = ApplicationStatus::of(app).health().message();
         if options.cascade_query().is_some() && view::health(app) == "Unknown" && !silence.is_empty() {

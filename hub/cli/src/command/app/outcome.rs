@@ -205,7 +205,9 @@ pub(super) fn failed(app: &Value) -> Option<String> {
     let has_failed = !is_operating(app) && matches!(phase, "Failed" | "Error");
     has_failed.then(|| {
         let whole = if message.contains('…') { failed_resource_lines(app) } else { String::new() };
-        format!("operation has completed with phase {phase}{colon}{message}{whole}")
+        let is_immutable = message.contains(IMMUTABLE_FIELD) || whole.contains(IMMUTABLE_FIELD);
+        let advice = if is_immutable { IMMUTABLE_ADVICE } else { "" };
+        format!("operation has completed with phase {phase}{colon}{message}{whole}{advice}")
     })
 }
 
@@ -243,6 +245,10 @@ fn failed_resource_lines(app: &Value) -> String {
     resources.take(FAILED_RESOURCES_MAX).map(line).collect()
 }
 
+/// The API server's words for a change that needs a new object.
+const IMMUTABLE_FIELD: &str = "field is immutable";
+const IMMUTABLE_ADVICE: &str = "\nKubernetes cannot change this field. Revert the change, or let the sync delete and recreate the \
+                                resource: annotate it with `argocd.argoproj.io/sync-options: Force=true`";
 /// The maximum number of failed resources listed in an error message. The resource table shows all of them.
 const FAILED_RESOURCES_MAX: usize = 5;
 /// The maximum number of characters of each failed resource's message in an error message.
@@ -358,6 +364,16 @@ mod tests {
                 assert_eq!(tracker.replacement(app), has_missed_request.then_some(Replacement::AutomatedSync));
             }
         }
+    }
+
+    #[test]
+    fn only_an_immutable_field_gets_the_advice_to_recreate() {
+        let advises = |message: &str| {
+            let app = json!({"status": {"operationState": {"phase": "Failed", "message": message}}});
+            failed(&app).unwrap().contains("Force=true")
+        };
+        assert!(advises(r#"Job.batch "migrate" is invalid: spec.template: Invalid value: {}: field is immutable"#));
+        assert!(!advises(r#"Job.batch "migrate" is invalid: spec.template: Required value"#));
     }
 
     #[test]

@@ -119,7 +119,7 @@ impl<'a> Withdrawals<'a> {
         let new = (made > 0).then(|| format!("would create new Applications ({made})"));
         let what: Vec<String> = deleted.into_iter().chain(moved).chain(new).collect();
         let what = if what.is_empty() { "would change Applications".to_owned() } else { what.join("; ") };
-        Some(format!("the generators' result {what}. Reason: {}", reasons.join("; ")))
+        Some(format!("the generators' result {what}. It is waiting because {}", reasons.join("; ")))
     }
 
     /// Returns one [`Command::Withdraw`] for each part.
