@@ -131,7 +131,10 @@ fn a_verified_image_is_promoted_and_a_rolled_back_one_is_blocked() -> Result<()>
         ensure!(fixture.has_production("1.0.0"));
         fixture.promote(&["-o", "json"], 0, "production/config.json").await?;
         ensure!(fixture.has_production("2.0.0"));
+        // A large untracked file does not stop the command.
+        fixture.repository.write("tool", &"x".repeat(3 << 20))?;
         fixture.promote(&[], 0, "Nothing to promote").await?;
+        fixture.repository.remove("tool")?;
         fixture.push("main")?;
         fixture.shows(&list, "worker 2.0.0 Verified (1) 2.0.0 Verified (1)").await?;
 

@@ -1,5 +1,6 @@
 //! `windlass image`: shows the versions of images in each rollout step, and promotes them to the next step.
 
+mod applications;
 mod checkout;
 mod promote;
 mod selection;

@@ -4,10 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use windlass_hub_core::State;
-use windlass_model::{ids::NamespacedName, status::HealthStatus};
+use windlass_model::{ids::NamespacedName, older_peers, status::HealthStatus};
 use windlass_rollout::{Entry, Member, MemberState, RolloutId, Scope, ScopeId, Track, has_waived_gates};
 
 use super::{Image, ImageGap, ImageReader};
+
+/// The kinds whose failure after a step withdraws a verification. A failed nightly Job or certificate says nothing about an image.
+const SERVING_KINDS: [&str; 5] = ["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "Rollout"];
 
 /// The state of a version in a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -42,6 +45,8 @@ impl ImageState {
 pub(super) struct ImageUse<'a> {
     /// The number of Applications in each state.
     states: BTreeMap<ImageState, usize>,
+    /// The same for the Applications that run the version, or for which Git specifies it.
+    current_states: BTreeMap<ImageState, usize>,
     /// The UID of the cluster of each Application that runs the version.
     pub(super) running: BTreeMap<&'a NamespacedName, &'a str>,
     /// The Applications for which Git specifies the version.
@@ -71,11 +76,15 @@ impl<'a> StepEvidence<'a> {
         }
         self.gap = self.gap.max(earlier_gap.filter(|gap| *gap == ImageGap::Unread));
         if let Some(running) = track.running() {
-            // After its step, no rollout watches an Application any more.
-            let has_failed = running.is_healthy && is_degraded(state, name);
+            // After its step, no rollout watches an Application any more, and the next one ignores what is already unhealthy.
+            let (is_release_degraded, was_degraded) = degradation(state, name);
+            let previous = track.history.iter().nth_back(1).filter(|_| was_degraded);
+            let suspects = previous.map(|it| reader.images(&it.version, &mut self.gap)).unwrap_or_default();
             for image in reader.images(&running.version, &mut self.gap) {
                 let known = states.entry(image.clone()).or_insert(ImageState::Unverified);
-                *known = if has_failed { ImageState::Failed } else { *known };
+                if (running.is_healthy && is_release_degraded) || suspects.contains(&image) {
+                    *known = ImageState::Failed;
+                }
                 self.uses.entry(image).or_default().running.insert(name, &running.version.placement.cluster);
             }
         }
@@ -84,7 +93,11 @@ impl<'a> StepEvidence<'a> {
             self.uses.entry(image).or_default().desired.insert(name);
         }
         for (image, state) in states {
-            *self.uses.entry(image).or_default().states.entry(state).or_default() += 1;
+            let it = self.uses.entry(image).or_default();
+            *it.states.entry(state).or_default() += 1;
+            if it.running.contains_key(name) || it.desired.contains(name) {
+                *it.current_states.entry(state).or_default() += 1;
+            }
         }
     }
 
@@ -94,16 +107,20 @@ impl<'a> StepEvidence<'a> {
         self.uses.range(first..).take_while(move |(known, _)| known.has_repository_of(image))
     }
 
+    /// Returns whether the step uses the repository of `image`, or has stopped because that version did not work.
     pub(super) fn uses_repository(&self, image: &Image) -> bool {
         self.versions(image).any(|(_, it)| !it.running.is_empty() || !it.desired.is_empty())
+            || self.state(image) >= ImageState::Failed
     }
 
     /// Returns the state of a version in the whole step, which tolerates `maxFailures` as its rollouts do.
     pub(super) fn state(&self, image: &Image) -> ImageState {
         use ImageState::{Failed, Pending, RolledBack, Soaking, Unverified, Verified};
+        let same = || self.versions(image).filter(|(known, _)| image.refers_to(known)).map(|(_, it)| it);
+        // A service that has dropped a shared sidecar together with its own bad change does not block those that run it.
+        let is_in_use = same().any(|it| it.current_states.contains_key(&Verified));
         let count = |state: &ImageState| -> usize {
-            let same = self.versions(image).filter(|(known, _)| image.refers_to(known));
-            same.filter_map(|(_, it)| it.states.get(state)).sum()
+            same().filter_map(|it| if is_in_use { &it.current_states } else { &it.states }.get(state)).sum()
         };
         if count(&Failed) > self.max_failures {
             return Failed;
@@ -124,6 +141,9 @@ fn states_of(
         states.extend(reader.images(&entry.version, gap).into_iter().map(|image| (image, ImageState::Verified)));
     }
     for (id, rollout) in scope.rollouts().filter(|(_, rollout)| rollout.name.is_some()) {
+        if let Some(index) = track.history.iter().rposition(|entry| entry.rollout == id && !entry.is_manual) {
+            withdraw_reverted(reader, track.history.get(..=index).unwrap_or_default(), &mut states, gap);
+        }
         let Some((member, version)) = scope.member(id, name).and_then(|it| Some((it, it.version.as_ref()?))) else {
             continue;
         };
@@ -139,11 +159,6 @@ fn states_of(
         } else if member.selection.last().is_some_and(|own| *own < rollout.step) {
             let has_passed = matches!(member.state, MemberState::Verified | MemberState::Superseded)
                 && track.history.iter().any(|entry| entry.is_healthy && member.deploys(&entry.version));
-            if let Some(reverted) = reverted_by(track, id) {
-                let (undone, kept) = (reader.images(&reverted.version, gap), reader.images(version, gap));
-                states
-                    .extend(undone.into_iter().filter(|it| !kept.contains(it)).map(|it| (it, ImageState::RolledBack)));
-            }
             if has_passed && !has_waived_gates(rollout, member) {
                 states.extend(reader.images(version, gap).into_iter().map(|image| (image, ImageState::Verified)));
             }
@@ -153,17 +168,28 @@ fn states_of(
             states.extend(images.into_iter().map(|image| (image, ImageState::Soaking)));
         }
     }
+    if track.running().is_some_and(|entry| entry.is_manual) {
+        withdraw_reverted(reader, &track.history, &mut states, gap);
+    }
     states
 }
 
-/// Returns the version that a rollout has replaced with the manifests from before it.
-fn reverted_by(track: &Track, id: RolloutId) -> Option<&Entry> {
-    track.history.windows(3).find_map(|entries| match entries {
-        [before, reverted, after] if after.rollout == id && after.version.has_same_manifests(&before.version) => {
-            Some(reverted)
+/// Withdraws the versions that the last entry of `history` has left by returning to an earlier one of their repository.
+fn withdraw_reverted(
+    reader: &ImageReader<'_>,
+    history: &[Entry],
+    states: &mut BTreeMap<Image, ImageState>,
+    gap: &mut Option<ImageGap>,
+) {
+    let all = Vec::from_iter(history.iter().map(|entry| reader.images(&entry.version, gap)));
+    let Some((newest, earlier)) = all.split_last() else { return };
+    for restored in newest {
+        let Some(index) = earlier.iter().rposition(|images| images.contains(restored)) else { continue };
+        let left = earlier.iter().skip(index + 1).flatten().filter(|it| it.has_repository_of(restored));
+        for image in left.filter(|it| !newest.contains(it)) {
+            states.insert(image.clone(), ImageState::RolledBack);
         }
-        _ => None,
-    })
+    }
 }
 
 /// Returns the last version that passed its step, if its rollout is no longer stored. A rollout whose gates were waived
@@ -175,7 +201,7 @@ fn passed_in_expired_rollout<'t>(scope: &Scope, name: &NamespacedName, track: &'
         scope.member(id, name).is_some_and(|it| it.deploys(&entry.version) && has_waived_gates(rollout, it))
     });
     let is_expired = entry.rollout != RolloutId::default() && scope.rollout(entry.rollout).is_none();
-    (is_expired && !is_by_user && !is_waived).then_some(entry)
+    (is_expired && entry.is_settled && !is_by_user && !is_waived).then_some(entry)
 }
 
 /// Returns the state of a member's new images if it has failed or was rolled back.
@@ -191,12 +217,21 @@ fn withdrawal(member: &Member) -> Option<ImageState> {
     }
 }
 
-/// Returns whether an Application is Degraded, apart from resources that were unhealthy before its release.
-fn is_degraded(state: &State, name: &NamespacedName) -> bool {
-    let health = state.assignment(name).and_then(|record| {
-        let receipt = record.receipt.as_ref().filter(|receipt| receipt.ordinal == record.ordinal)?;
-        let observation = state.observation(name).filter(|it| it.ordinal == record.ordinal);
-        Some(observation.and_then(|it| it.release.as_ref()).map_or(receipt.health, |release| release.health))
-    });
-    health == Some(HealthStatus::Degraded)
+/// Returns whether a workload is Degraded that the running release answers for, and whether one was Degraded before it.
+fn degradation(state: &State, name: &NamespacedName) -> (bool, bool) {
+    let Some((record, receipt)) = state.assignment(name).and_then(|it| Some((it, it.receipt.as_ref()?))) else {
+        return (false, false);
+    };
+    let is_serving = |message| older_peers::unhealthy_kind(message).is_none_or(|kind| SERVING_KINDS.contains(&kind));
+    let is_degraded = receipt.health == HealthStatus::Degraded && is_serving(&receipt.message);
+    if receipt.ordinal != record.ordinal {
+        return (false, is_degraded);
+    }
+    match state.observation(name).filter(|it| it.ordinal == record.ordinal).and_then(|it| it.release.as_ref()) {
+        Some(release) => (
+            release.health == HealthStatus::Degraded && is_serving(&release.message),
+            is_degraded && release.new_health != HealthStatus::Degraded,
+        ),
+        None => (is_degraded, false),
+    }
 }

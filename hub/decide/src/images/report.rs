@@ -42,7 +42,10 @@ pub struct StepImage {
 /// The reason why there is no report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReportError {
-    #[error("no ApplicationSet or project of that name has a rollout policy and an Application that you may read")]
+    #[error(
+        "name an ApplicationSet with a rollout policy, or a project whose policy has steps. It needs an Application that you \
+         may read"
+    )]
     NotFound,
     #[error("its RolloutPolicy is missing or invalid: run `windlass lint` on the policy")]
     InvalidPolicy,

@@ -79,9 +79,10 @@ impl<'a> RolloutView<'a> {
             Reason::Updating | Reason::Reports | Reason::ReportsOverdue if let Some(wait) = self.blocked_release() => {
                 Advice::Elsewhere(wait)
             }
-            Reason::Approval if self.awaits_images() => {
-                manual("let the earlier step pass a rollout with the images, or fix or revert the commit")
-            }
+            Reason::Approval if self.awaits_images() => manual(
+                "commit the images to the earlier step and wait for its soak, or revert the commit. If that step already runs \
+                     them, any change to its manifests verifies them",
+            ),
             Reason::Approval
             | Reason::ManualSync
             | Reason::Misconfigured

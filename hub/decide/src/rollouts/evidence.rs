@@ -265,7 +265,9 @@ impl<'a> RolloutView<'a> {
     pub(super) fn idle_steps_message(&self) -> Wait {
         let last = self.steps_with_members().pop_last().unwrap_or_default().min(self.rollout.step);
         let passed = self.idle_steps(IdleReason::Unaffected).into_iter().filter(|(index, _)| *index < last);
-        let passed = passed.map(|(_, name)| format!("step {name} passed because the change does not affect it"));
+        let passed = passed
+            .filter(|_| !self.awaits_images())
+            .map(|(_, name)| format!("step {name} passed because the change does not affect it"));
         let empty = self.idle_steps(IdleReason::Empty).into_iter().map(|(_, name)| {
             format!("warning: step {name} selects no Application of {} {}", self.scope_id.kind, self.scope_id.name)
         });

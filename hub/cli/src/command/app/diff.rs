@@ -118,7 +118,8 @@ async fn compare(client: &Client, options: &Diff, output: &mut Output) -> Result
         }
     }
     let app = client.get(&address).await?;
-    if !options.elsewhere.is_set() {
+    // While new manifests wait since an upgrade, an error may be that of the earlier release.
+    if !options.elsewhere.is_set() && messages(&app, &[conditions::RENDERING_CHANGED]).is_empty() {
         require_rendered(&app)?;
         warn_comparison_errors(&app, output);
         if !messages(&app, &[conditions::ROLLOUT_PENDING]).is_empty() {
@@ -169,7 +170,7 @@ pub(super) fn warn_comparison_errors(app: &Value, output: &mut Output) {
 }
 
 /// Fails with the Application's error conditions if its manifests could not be rendered.
-pub(super) fn require_rendered(app: &Value) -> Result<()> {
+pub(crate) fn require_rendered(app: &Value) -> Result<()> {
     let problems = messages(app, &[conditions::COMPARISON_ERROR, conditions::INVALID_SPEC_ERROR]);
     if problems.is_empty() || ApplicationStatus::of(app).sync().status() != Some(SyncStatus::Unknown) {
         return Ok(());

@@ -18,7 +18,7 @@ use crate::command::plan::local::git;
 /// The endings of the names of the files that are searched.
 const ENDINGS: [&str; 8] = [".yaml", ".yml", ".json", ".jsonnet", ".libsonnet", ".env", ".tpl", "Kustomization"];
 /// The maximum size of a searched file. The hub accepts no larger upload.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+pub(super) const FILE_BYTES_MAX: usize = 1 << 20;
 /// The parts of the keys under which a version such as `2` or `main` is looked for.
 const VERSION_KEYS: [&str; 8] = ["tag", "version", "image", "revision", "release", "value", "build", "chart"];
 /// The length from which a version is unlikely to mean anything else: that of a short commit SHA.
@@ -54,7 +54,9 @@ impl Checkout {
         let mut places = Vec::new();
         for path in paths.split('\0').filter(|path| ENDINGS.iter().any(|ending| path.ends_with(ending))) {
             let file = self.root.join(path);
-            if !fs::symlink_metadata(&file).is_ok_and(|it| it.is_file() && it.len() <= FILE_BYTES_MAX) {
+            if !fs::symlink_metadata(&file)
+                .is_ok_and(|it| it.is_file() && usize::try_from(it.len()).is_ok_and(|bytes| bytes <= FILE_BYTES_MAX))
+            {
                 continue;
             }
             let bytes = fs::read(&file).with_context(|| format!("cannot read {}", file.display()))?;
@@ -81,6 +83,12 @@ impl Checkout {
             *text = replace_version(path, text, *offset, old, &new(index));
         }
         files
+    }
+
+    /// Returns the same files as `edited`, with only the edits so far.
+    pub(super) fn before(&self, edited: &Files) -> Files {
+        let text = |path: &String| self.edited.get(path).or_else(|| self.original.get(path)).cloned();
+        edited.keys().filter_map(|path| Some((path.clone(), text(path)?))).collect()
     }
 
     /// Writes the edited files. It replaces none of them until all are prepared.

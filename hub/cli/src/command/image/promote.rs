@@ -11,21 +11,20 @@ use windlass_decide::{
     images::{Image, ImageState},
 };
 use windlass_formats::unified;
-use windlass_model::resource::Kind;
 
 use super::{
     Subject,
-    checkout::Checkout,
+    applications::StepApplications,
+    checkout::{Checkout, FILE_BYTES_MAX},
     listed,
     selection::{ApplicationImages, Promotion, Selection, desired_images},
-    trials::Trials,
+    trials::{Trials, VersionNotFound},
 };
 use crate::{
-    client::{ApiError, Client, path},
-    command::{plan::local, rollout::watch},
+    client::{ApiError, Client},
+    command::plan::local,
     follow::{RETRY_TIME_MIN, RetryBudget},
     output::Output,
-    view,
 };
 
 /// The interval at which `--wait` reads the states of the versions.
@@ -62,23 +61,38 @@ pub(crate) struct Promote {
 
 pub(super) async fn run(client: &Client, options: &Promote, output: &mut Output) -> Result<()> {
     let checkout = Checkout::open(&options.local)?;
+    let mut files = local::changed_files(&options.local, options.base.as_deref())?;
+    // The hub accepts no such file, which is usually a tool that a CI job has downloaded.
+    files.retain(|_, base64| base64.as_ref().is_none_or(|it| it.len() / 4 * 3 <= FILE_BYTES_MAX));
     let request = PlanRequest {
         repo_url: options.repo.clone().map_or_else(|| local::origin_url(&options.local), Ok)?,
         base: options.base.clone().unwrap_or_default(),
-        files: local::changed_files(&options.local, options.base.as_deref())?,
+        files,
         ..PlanRequest::default()
     };
-    if options.wait {
-        refresh_source(client, options, output).await?;
-    }
+    let applications = refreshed_applications(client, options, &request.repo_url, output).await?;
     let mut trials = Trials::start(client, request, checkout).await?;
-    let promotions = verified_promotions(client, options, &mut trials, output).await?;
-    let before = trials.images();
-    for promotion in &promotions {
-        trials
-            .promote(promotion)
-            .await
-            .with_context(|| format!("cannot promote {}, so no file was written", promotion.to))?;
+    for (name, error) in applications.broken() {
+        output.print_message(format!(
+            "Warning: the newest commit of {name} is left out, because it cannot be rendered: {error}"
+        ));
+        trials.left_out.insert(name.clone());
+    }
+    let candidates = verified_promotions(client, options, &mut trials, output).await?;
+    let (before, mut promotions) = (trials.images(), Vec::new());
+    for it in candidates {
+        match trials.promote(&it).await {
+            Err(error) if error.is::<VersionNotFound>() && applications.are_elsewhere(&it.applications) => {
+                let (to, names) = (&it.to, listed(&it.applications));
+                output.print_message(format!(
+                    "Warning: {to} is left out. Promote it in a checkout of the repository of {names}."
+                ));
+            }
+            result => {
+                result.with_context(|| format!("cannot promote {}, so no file was written", it.to))?;
+                promotions.push(it);
+            }
+        }
     }
     if let Some(effect) = side_effect(&promotions, &before, &trials.images()) {
         let files = listed(trials.checkout.edited.keys());
@@ -95,16 +109,18 @@ pub(super) async fn run(client: &Client, options: &Promote, output: &mut Output)
     print(options, &promotions, &trials.checkout, output)
 }
 
-/// Lets the hub read a commit that was just pushed for the earlier step.
-async fn refresh_source(client: &Client, options: &Promote, output: &mut Output) -> Result<()> {
+/// Returns the Applications of both steps, after the hub has read the commits that were just pushed.
+async fn refreshed_applications(
+    client: &Client,
+    options: &Promote,
+    repo_url: &str,
+    output: &mut Output,
+) -> Result<StepApplications> {
     let report = options.subject.report(client).await?;
-    let Some((first, _)) = desired_images(&[options.selection.steps(&report)?.0]).pop_first() else { return Ok(()) };
-    let (namespace, name) = client.qualified(&first);
-    let application = client.get(&path(Kind::Application, Some(&namespace), Some(&name))).await?;
-    let set = view::items(&application, &["metadata", "ownerReferences"]).find_map(|it| it.get("name")?.as_str());
-    // Only the refresh and its wait are needed, so it is no error if there is no rollout.
-    _ = watch::newest(client, &format!("{namespace}/{}", set.unwrap_or(&name)), output).await;
-    Ok(())
+    let (source, mut steps) = options.selection.steps(&report)?;
+    steps.push(source);
+    StepApplications::read(client, &steps, repo_url).await?.refresh(client, output).await;
+    StepApplications::read(client, &steps, repo_url).await
 }
 
 /// Returns the promotions once their versions are verified.
@@ -126,6 +142,7 @@ async fn verified_promotions(
         retries.reset();
         let (source, targets) = options.selection.steps(&report)?;
         trials.stored = desired_images(&targets);
+        trials.stored.retain(|name, _| !trials.left_out.contains(name));
         let images = trials.images();
         let mut promotions = options.selection.promotions(source, &images)?;
         promotions.retain(|it| {
@@ -190,7 +207,7 @@ fn print(options: &Promote, promotions: &[Promotion], checkout: &Checkout, outpu
     }
     if promotions.is_empty() {
         output.print_message(format!(
-            "Nothing to promote from step {}. Only the repositories that both steps use are compared.",
+            "Nothing to promote: step {} has no other version of an image that the target step uses in this checkout.",
             options.selection.from
         ));
     }

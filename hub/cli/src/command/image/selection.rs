@@ -1,12 +1,14 @@
 //! Chooses the steps, Applications and versions of a promotion.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Ordering,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use serde::Serialize;
 use windlass_decide::images::{Image, ImageReport, ImageState, StepImage, StepImages};
-use windlass_formats::semver::Version;
 
 use super::listed;
 
@@ -119,14 +121,21 @@ impl Selection {
 
     /// Returns the warning for a replacement that is left out, because it is probably not meant.
     pub(super) fn doubt(&self, Promotion { from, to, .. }: &Promotion, targets: &ApplicationImages) -> Option<String> {
-        let version = |image: &Image| Version::parse(&image.tag).ok().filter(|_| image.tag.contains('.'));
-        let (old, new) = version(from).zip(version(to)).filter(|_| !self.is_chosen(to))?;
-        // A suffix is often a commit, which has no order.
-        let is_same_release = from.tag.split('-').next() == to.tag.split('-').next();
-        let why = if new.precedence(&old).is_lt() && !is_same_release {
+        let (old, new) = TagParts::of(from).zip(TagParts::of(to)).filter(|_| !self.is_chosen(to))?;
+        let order = new.numbers.iter().zip(&old.numbers).map(|(new, old)| new.cmp(old)).find(|it| it.is_ne());
+        let is_other_variant = old.variant != new.variant && !PRERELEASES.contains(&old.variant);
+        // A tag of one bare number is usually a build number.
+        let has_major = old.numbers.len() > 1 || !old.variant.is_empty();
+        let is_other_line = (has_major && old.numbers.first() != new.numbers.first())
+            || (is_other_variant && !old.variant.is_empty() && !new.variant.is_empty());
+        let mut used = targets.values().flatten().filter(|it| it.has_repository_of(to)).filter_map(TagParts::of);
+        let why = if order.is_some_and(Ordering::is_lt) {
             "it is newer"
-        } else if !has_same_major(from, to) && targets.values().flatten().any(|it| has_same_major(it, to)) {
-            "the step uses both major versions"
+        } else if order.is_none() && is_other_variant {
+            "it is another variant of that version"
+        } else if is_other_line && used.any(|it| (it.numbers.first(), it.variant) == (new.numbers.first(), new.variant))
+        {
+            "the step uses both major versions or variants"
         } else {
             return None;
         };
@@ -155,6 +164,29 @@ impl Selection {
             texts => texts.iter().any(|text| is_selected(text, it)),
         });
         Ok(offered.collect())
+    }
+}
+
+/// The variants that precede their version.
+const PRERELEASES: [&str; 5] = ["alpha", "beta", "rc", "pre", "dev"];
+/// The length from which a tag of only digits may be a commit, which has no order.
+const COMMIT_DIGITS_MIN: usize = 7;
+
+/// The parts of a tag such as `v1.25-alpine3`.
+struct TagParts<'a> {
+    numbers: Vec<u64>,
+    /// The first word after the numbers, without its digits. Empty if that may be a commit.
+    variant: &'a str,
+}
+
+impl<'a> TagParts<'a> {
+    fn of(image: &'a Image) -> Option<Self> {
+        let (version, suffix) = image.tag.split_once(['-', '+', '_']).unwrap_or((&image.tag, ""));
+        let numbers = version.trim_start_matches('v').split('.').map(|it| it.parse().ok()).collect::<Option<_>>()?;
+        let word = suffix.split(['-', '.']).next().unwrap_or_default();
+        let is_commit = word.trim_start_matches('g').chars().all(|c| c.is_ascii_hexdigit());
+        let variant = if is_commit { "" } else { word.trim_end_matches(|c: char| c.is_ascii_digit()) };
+        (version.contains('.') || version.len() < COMMIT_DIGITS_MIN).then_some(Self { numbers, variant })
     }
 }
 

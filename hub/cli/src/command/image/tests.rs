@@ -94,6 +94,15 @@ fn a_hotfix_and_another_major_version_are_replaced_only_by_name() {
         ("web:1.0.0-a1", "web:1.0.0-f2", None, "1.0.0-f2>1.0.0-a1"),
         ("web:2.0.0", "web:1.9.0", None, "1.9.0>2.0.0"),
         ("db:16.2", "db:12.9 db:16.2", None, ""),
+        ("db:16-alpine", "db:12-alpine db:16-alpine", None, ""),
+        ("web:1.27-alpine", "web:1.25-perl web:1.27-alpine", None, ""),
+        ("web:120", "web:121", None, ""),
+        ("web:121", "web:120 web:121", None, "120>121"),
+        ("web:0123456", "web:9876543", None, "9876543>0123456"),
+        ("web:1.4.0-rc.1", "web:1.4.0", None, ""),
+        ("web:1.4.0", "web:1.4.0-hotfix.1", None, ""),
+        ("web:1.4.0", "web:1.4.0-rc.1", None, "1.4.0-rc.1>1.4.0"),
+        ("web:1.5.0", "web:1.4.0-hotfix.1", None, "1.4.0-hotfix.1>1.5.0"),
         ("db:13.5 db:16.3", "db:13.4 db:16.2", None, "13.4>13.5 16.2>16.3"),
     ] {
         let selection = Selection { image: Vec::from_iter(image.map(str::to_owned)), ..Selection::default() };

@@ -33,7 +33,14 @@ pub(super) struct Trials<'a> {
     pub(super) plan: ChangePlan,
     /// The images of the target steps on the hub.
     pub(super) stored: ApplicationImages,
+    /// The Applications that are not promoted, because they cannot be rendered.
+    pub(super) left_out: BTreeSet<String>,
 }
+
+/// The error for a version that no edit of the checkout changes.
+#[derive(Debug, thiserror::Error)]
+#[error("no file in the checkout sets {0} for {1}. {NOT_FOUND}")]
+pub(super) struct VersionNotFound(Image, String);
 
 impl<'a> Trials<'a> {
     pub(super) async fn start(client: &'a Client, request: PlanRequest, checkout: Checkout) -> Result<Self> {
@@ -46,7 +53,7 @@ impl<'a> Trials<'a> {
         if let Some(problem) = problem(&plan) {
             bail!("cannot render the checkout's own changes: {problem}. See `windlass plan --local .`");
         }
-        Ok(Self { client, request, checkout, plan, stored: ApplicationImages::new() })
+        Ok(Self { client, request, checkout, plan, stored: ApplicationImages::new(), left_out: BTreeSet::new() })
     }
 
     /// Returns the images of the target steps after the edits so far.
@@ -82,12 +89,14 @@ impl<'a> Trials<'a> {
             let candidates = self.checkout.find(&old)?;
             let places = self.locate(&candidates, (from, &intended), (&old, &new)).await?;
             let edited = self.checkout.with(&places, &old, |_| new.clone());
+            // Both plans must upload the same files at the same time, or another commit would look like an effect of the edit.
+            let baseline = self.render(&self.checkout.before(&edited)).await?;
             let plan = self.render(&edited).await?;
             let files = listed(BTreeSet::from_iter(places.iter().map(|place| &place.path)));
             if let Some(problem) = problem(&plan) {
                 bail!("the edit of {files} cannot be rendered: {problem}");
             }
-            let others = self.unintended(&plan, &intended);
+            let others = unintended(&baseline, &plan, &intended);
             ensure!(
                 others.is_empty(),
                 "{files} is shared: the edit would also change {}. Set the version in a file of the target step, or name \
@@ -147,31 +156,30 @@ impl<'a> Trials<'a> {
         if let Some((place, problem)) = obstacle.filter(|_| found.is_empty()) {
             bail!("the edit of {} cannot be rendered: {problem}", place.path);
         }
-        ensure!(!found.is_empty(), "no file in the checkout sets {image} for {}. {NOT_FOUND}", listed(intended));
+        ensure!(!found.is_empty(), VersionNotFound(image.clone(), listed(intended)));
         found.sort();
         Ok(found)
     }
+}
 
-    /// Returns the Applications that differ between the current plan and `new`, other than by an intended update.
-    fn unintended<'p>(&'p self, new: &'p ChangePlan, intended: &BTreeSet<String>) -> BTreeSet<&'p String> {
-        let is_allowed = |it: &ChangedApplication| {
-            let is_child =
-                |kind: &str| [Kind::Application, Kind::ApplicationSet].iter().any(|it| it.info().name == kind);
-            // A parent only passes the version on, and the plan lists its children separately.
-            let is_parent = !it.resources.is_empty()
-                && it.resources.iter().all(|it| it.action == ResourceAction::Update && is_child(&it.key.kind));
-            it.action == ApplicationAction::Update
-                && it.previous_cluster.is_none()
-                && (intended.contains(&it.name) || is_parent)
-        };
-        let is_in = |plan: &ChangePlan, one: &ChangedApplication| {
-            plan.applications
-                .iter()
-                .any(|it| it.name == one.name && it.resources == one.resources && it.images == one.images)
-        };
-        let all = new.applications.iter().chain(&self.plan.applications).filter(|it| !is_allowed(it));
-        all.filter(|it| !is_in(new, it) || !is_in(&self.plan, it)).map(|it| &it.name).collect()
-    }
+/// Returns the Applications that differ between two plans, other than by an intended update.
+fn unintended<'p>(old: &'p ChangePlan, new: &'p ChangePlan, intended: &BTreeSet<String>) -> BTreeSet<&'p String> {
+    let is_allowed = |it: &ChangedApplication| {
+        let is_child = |kind: &str| [Kind::Application, Kind::ApplicationSet].iter().any(|it| it.info().name == kind);
+        // A parent only passes the version on, and the plan lists its children separately.
+        let is_parent = !it.resources.is_empty()
+            && it.resources.iter().all(|it| it.action == ResourceAction::Update && is_child(&it.key.kind));
+        it.action == ApplicationAction::Update
+            && it.previous_cluster.is_none()
+            && (intended.contains(&it.name) || is_parent)
+    };
+    let is_in = |plan: &ChangePlan, one: &ChangedApplication| {
+        plan.applications
+            .iter()
+            .any(|it| it.name == one.name && it.resources == one.resources && it.images == one.images)
+    };
+    let all = new.applications.iter().chain(&old.applications).filter(|it| !is_allowed(it));
+    all.filter(|it| !is_in(new, it) || !is_in(old, it)).map(|it| &it.name).collect()
 }
 
 const NOT_FOUND: &str = "Pull the branch that the step deploys, and name it with --base. If a template or a chart's dependency \

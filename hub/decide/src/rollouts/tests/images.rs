@@ -1,6 +1,7 @@
 //! Tests of verified images. `a` is in the step `staging`, and the other Applications in `production`.
 
-use windlass_model::status::blocker::Reason;
+use windlass_model::status::{HealthStatus::Healthy, blocker::Reason};
+use windlass_protocol::message::{AssignmentReceipt, Receipt, ReleaseHealth};
 use windlass_rollout::FINISHED_MAX;
 
 use super::*;
@@ -91,6 +92,47 @@ fn a_later_failure_or_rollback_withdraws_the_verification() {
     // The failure of another change, and a newer version, withdraw nothing.
     assert_eq!(after(&|site| site.give(STAGING, "bad+web:2")), (Verified, true));
     assert_eq!(after(&|site| site.give(STAGING, "web:3")), (Verified, true));
+}
+
+#[test]
+fn a_revert_withdraws_a_version_across_other_commits() {
+    let mut site = shop(STRICT);
+    for content in ["web:2+staging", "web:3+staging", "web:3+edited", "web:1+edited"] {
+        site.give(STAGING, content);
+    }
+    assert_eq!(["web:1", "web:2", "web:3"].map(|it| site.in_staging(it)), [Verified, RolledBack, RolledBack]);
+    assert!(!site.admits("web:3"));
+}
+
+#[test]
+fn only_a_degraded_workload_withdraws_a_version_and_another_commit_does_not_restore_it() {
+    let mut site = shop(STRICT);
+    site.give(STAGING, "web:2+staging");
+    let degraded = |message: &str| {
+        let mut site = site.copy();
+        site.send("a", Receipt::V1(AssignmentReceipt { message: message.to_owned(), ..site.receipt("a", Degraded) }));
+        site
+    };
+    assert!(degraded("batch/CronJob shop/nightly: the last run has failed").admits("web:2"));
+
+    let mut site = degraded("apps/Deployment shop/web: deadline exceeded");
+    site.push(STAGING, "web:2+edited");
+    site.run();
+    assert_eq!((site.content("a"), site.in_staging("web:2")), ("web:2+edited", Failed));
+    let release = ReleaseHealth { health: Healthy, worst_health: Healthy, new_health: Healthy, message: String::new() };
+    site.send("a", Receipt::V2(site.receipt("a", Degraded), release));
+    assert!(!site.admits("web:2"));
+    site.report("a", Healthy);
+    assert!(site.admits("web:2"));
+}
+
+#[test]
+fn a_failed_image_stays_blocked_after_staging_has_dropped_its_repository() {
+    let mut site = shop(STRICT);
+    for content in ["staging+web:1", "bad+web:1+worker:1", "fixed+web:1"] {
+        site.give(STAGING, content);
+    }
+    assert!(!site.admits("web:1+worker:1") && site.admits("web:1+own:1"));
 }
 
 #[test]
