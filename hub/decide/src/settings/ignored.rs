@@ -45,6 +45,8 @@ const PARAMETERS: &[Group] = &[
             "*.parallelism.limit",
             "*.concurrent.reconciliations.max",
             "*.k8sclient.*",
+            "*.k8s.*",
+            "controller.grpc.*",
             "*.profile.enabled",
             "controller.sharding.*",
             "controller.self.heal.*",

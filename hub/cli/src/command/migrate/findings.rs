@@ -44,10 +44,11 @@ const INSTALL_AGENT: &str =
     "the cluster needs an agent: after the import, run `windlass cluster add --waiting --image IMAGE`";
 const LIVE_IMPORT: &str = "`windlass admin import --argocd-kube-context CONTEXT`";
 /// The keys of Argo CD's ConfigMaps for its API, sign-in, web UI, monitoring and diffs. Any other key may affect manifests.
-const UNRELATED_KEYS: [&str; 4] = [
+const UNRELATED_KEYS: [&str; 5] = [
     "{accounts,admin,exec,extension,ga,notificationscontroller,oidc,server,statusbadge,ui,users,webhook}.*",
     "{additionalUrls,passwordPattern,resource.compareoptions,resource.customLabels,resource.respectRBAC}",
-    "resource.customizations.knownTypeFields.*",
+    "resource.customizations.{knownTypeFields,useOpenLibs}.*",
+    "{application.allowedNodeLabels,commit.author.*,*.requeue.after,*.user.agent}",
     "*.metrics.*",
 ];
 
@@ -247,6 +248,7 @@ fn by_hub_rules(kind: Kind, object: &Value) -> Vec<Finding> {
             }
         }
     }
+    unneeded.dedup();
     if !unneeded.is_empty() {
         findings.push(by_hub(Support::Works, format!("not needed with Windlass: {}", unneeded.join(", "))));
     }
@@ -310,25 +312,32 @@ fn of_admission(installation: &Installation, admission: &Admission, application:
             "no cluster Secret describes the destination: run `windlass cluster add {cluster} --observe`"
         ));
     }
+    let mut refusals = BTreeSet::new();
     for denial in &result.denials {
         let is_missing = denial.rule == ProjectRule::Project && installation.find(Kind::AppProject, project).is_none();
-        messages.insert(if is_missing {
-            format!("refers to the AppProject {project}, which was not found: create it")
+        if is_missing {
+            messages.insert(format!("refers to the AppProject {project}, which was not found: create it"));
         } else {
-            format!("the hub will not deploy it: {denial}; correct the Application or its AppProject")
-        });
+            refusals.insert(format!("the hub will not deploy it: {denial}; correct the Application or its AppProject"));
+        }
     }
     if let Some(permitted) = result.permitted.as_ref().filter(|_| result.denials.is_empty()) {
         let fields =
             resources(application).map(|it| ["group", "kind", "namespace"].map(|field| json::text(it, &[field])));
         let denied = fields.filter_map(|resource| resource_denial(permitted, &destination.namespace, resource));
-        messages.extend(
+        refusals.extend(
             denied.map(|denied| {
                 format!("its sync will fail: {denied}; permit it in the AppProject and the cluster Secret")
             }),
         );
     }
-    messages.into_iter().map(action).collect()
+    messages.into_iter().map(action).chain(refusals.into_iter().map(|it| refusal(application, it))).collect()
+}
+
+/// Returns the finding for an Application that the hub would not sync. It fails the check if Argo CD does sync it.
+fn refusal(application: &Value, message: String) -> Finding {
+    let is_deployed = view::sync_status(application) == "Synced";
+    finding(if is_deployed { Support::Unsupported } else { Support::NeedsAction }, message)
 }
 
 fn of_parent(parents: &Parents<'_>, application: &Value) -> Option<Finding> {
@@ -342,7 +351,7 @@ fn of_parent(parents: &Parents<'_>, application: &Value) -> Option<Finding> {
                  {project}, as `windlass proj trust {project}` does"
             ),
         )),
-        ParentAccess::Denied(denied) => Some(action(format!("its sync will fail: {denied}"))),
+        ParentAccess::Denied(denied) => Some(refusal(application, format!("its sync will fail: {denied}"))),
     }
 }
 
