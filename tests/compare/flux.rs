@@ -11,11 +11,7 @@ use kube::{
 use serde_json::{Value, json};
 use windlass_tests::{ControlPlane, Process, Workdir, free_port};
 
-use crate::{
-    clusters::cluster_of,
-    product::{Control, Product},
-    repository::application_name,
-};
+use crate::{clusters::cluster_of, repository::application_name};
 
 /// The namespace of Flux's objects.
 const NAMESPACE: &str = "default";
@@ -27,7 +23,11 @@ const COMMON_FLAGS: &str = "--metrics-addr=0 --health-addr=0 --kube-api-qps=500 
 pub(crate) struct Flux(Vec<(String, Client)>);
 
 /// Starts the controllers in the directory `programs`, and gives each cluster the repository at `url`.
-pub(crate) async fn start(programs: &Path, planes: &[ControlPlane], url: &str) -> Result<Product> {
+pub(crate) async fn start(
+    programs: &Path,
+    planes: &[ControlPlane],
+    url: &str,
+) -> Result<(Flux, Vec<Process>, Workdir)> {
     let (directory, mut processes) = (Workdir::new("flux")?, Vec::new());
     let crds = programs.join("crds");
     for plane in planes {
@@ -47,7 +47,7 @@ pub(crate) async fn start(programs: &Path, planes: &[ControlPlane], url: &str) -
         apply(&plane.client(), SOURCE, "compare", json!({"spec": spec})).await?;
     }
     let clients = planes.iter().map(|plane| (plane.name().to_owned(), plane.client()));
-    Ok(Product { name: "Flux", control: Control::Flux(Flux(clients.collect())), processes, _directory: directory })
+    Ok((Flux(clients.collect()), processes, directory))
 }
 
 impl Flux {

@@ -26,7 +26,12 @@ use anyhow::Result;
 use clap::Parser;
 use windlass_tests::{Binaries, ControlPlane, built, scenario};
 
-use crate::{clusters::Clusters, report::Report, repository::Repository};
+use crate::{
+    clusters::Clusters,
+    product::{Control, Product},
+    report::Report,
+    repository::Repository,
+};
 
 /// Run Argo CD and Windlass in turn on the same workload, and print the ratios of their times, CPU times and memory
 #[derive(Debug, Parser)]
@@ -99,7 +104,8 @@ async fn compare(arguments: &Arguments) -> Result<Report> {
     if let Some(programs) = flux {
         clusters.clear().await?;
         eprintln!("starting Flux");
-        let product = flux::start(&programs, &clusters.planes, repository.git.url()).await?;
+        let (flux, processes, directory) = flux::start(&programs, &clusters.planes, repository.git.url()).await?;
+        let product = Product { name: "Flux", control: Control::Flux(flux), processes, _directory: directory };
         report.flux = Some(steps::measure(product, &clusters, &mut repository, idle).await?);
     }
     Ok(report)

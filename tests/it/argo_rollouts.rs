@@ -13,8 +13,9 @@ use crate::{
 
 fn push_canary(repository: &GitRepo, image: &str) -> Result<()> {
     let labels = json!({"app": "web"});
+    let pauses = [(20, json!({})), (60, json!({"duration": "1h"})), (80, json!({}))];
     let steps =
-        json!([{"setWeight": 20}, {"pause": {}}, {"setWeight": 60}, {"pause": {"duration": "1h"}}, {"pause": {}}]);
+        Vec::from_iter(pauses.iter().flat_map(|(weight, it)| [json!({"setWeight": weight}), json!({"pause": it})]));
     let rollout = json!({
         "apiVersion": "argoproj.io/v1alpha1", "kind": "Rollout", "metadata": {"name": "web"},
         "spec": {
@@ -70,20 +71,20 @@ fn a_paused_canary_waits_for_its_actions_and_an_abort_rolls_back() -> Result<()>
         run_action(&fleet, "resume").await?;
         until_canary(&fleet, "web:2", "Paused", 3).await?;
         run_action(&fleet, "skip-current-step").await?;
-        until_canary(&fleet, "web:2", "Paused", 4).await?;
+        until_canary(&fleet, "web:2", "Paused", 5).await?;
         run_action(&fleet, "promote-full").await?;
         until_phase(&fleet, "Succeeded", 2).await?;
-        let stable = until_canary(&fleet, "web:2", "Healthy", 5).await?["status"]["stableRS"].clone();
+        let stable = until_canary(&fleet, "web:2", "Healthy", 6).await?["status"]["stableRS"].clone();
 
         push_canary(&repository, "web:3")?;
         until_canary(&fleet, "web:3", "Paused", 1).await?;
         run_action(&fleet, "abort").await?;
         until_phase(&fleet, "RolledBack", 1).await?;
-        same(&until_canary(&fleet, "web:2", "Healthy", 5).await?, "/status/stableRS", stable)?;
+        same(&until_canary(&fleet, "web:2", "Healthy", 6).await?, "/status/stableRS", stable)?;
 
         run_action(&fleet, "restart").await?;
         wait_until(WAIT_DEADLINE, "the restart", async || {
-            Ok(until_canary(&fleet, "web:2", "Healthy", 5).await?.pointer("/status/restartedAt").cloned())
+            Ok(until_canary(&fleet, "web:2", "Healthy", 6).await?.pointer("/status/restartedAt").cloned())
         })
         .await?;
         Ok(())
