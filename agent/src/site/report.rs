@@ -106,9 +106,10 @@ pub(crate) async fn write(
     } else {
         let mut journal = site.checkpoint.run(Checkpoint::journal::<Journal>).await?;
         add_applications(&mut report, &mut journal, &site.checkpoint, acknowledged).await?;
-        if let Some(error) = &outage {
-            report.applications.iter_mut().for_each(|status| mark_unobserved(&mut status.current, error));
-        }
+    }
+    // The term outlasts the start of an outage.
+    if let Some(error) = &outage {
+        report.applications.iter_mut().for_each(|status| mark_unobserved(&mut status.current, error));
     }
     Box::pin(add_contents(&mut report, site)).await?;
     if !facts_fit(&report.facts) {

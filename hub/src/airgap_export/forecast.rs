@@ -105,7 +105,12 @@ impl Forecast {
                         let label = |key| name.filter(|_| key == "value").unwrap_or(key);
                         pending.extend(fields.iter().map(|(key, value)| (label(key.as_str()), value)));
                     }
-                    Value::Array(items) => pending.extend(items.iter().map(|item| (key, item))),
+                    Value::Array(items) => {
+                        // An argument is the value of the flag before it.
+                        let flags =
+                            items.iter().map(|it| it.as_str().filter(|it| it.starts_with('-') && !it.contains('=')));
+                        pending.extend(std::iter::once(None).chain(flags).map(|flag| flag.unwrap_or(key)).zip(items));
+                    }
                     Value::String(text) if is_image_field(key, text) => found.push(text.clone()),
                     Value::String(text) => found.extend(images_in_text(text)),
                     _ => {}
@@ -180,11 +185,17 @@ fn split_image(key: &str, object: &Value) -> Option<String> {
     is_image_field(key, &image).then_some(image)
 }
 
-/// Returns whether a field has a name such as `image` or `imageName`, and a value with a tag, a digest or a path.
+/// Returns whether a field has a name such as `image` or `RELATED_IMAGE_PROXY`, and a value with a tag, a digest or a path.
 fn is_image_field(key: &str, value: &str) -> bool {
     let key = key.to_ascii_lowercase();
-    ["image", "images", "imagename", "imageref"].iter().any(|ending| key.ends_with(ending))
-        && value.contains(['/', ':'])
+    let has_ending = ["image", "images", "imagename", "imageref"].iter().any(|ending| key.ends_with(ending));
+    // Other names, such as `IMAGE_SERVER`, often have a host and a port.
+    let has_tag = || {
+        value
+            .rsplit_once(':')
+            .is_some_and(|(_, tag)| !tag.is_empty() && !tag.contains('/') && tag.parse::<u16>().is_err())
+    };
+    ((has_ending && value.contains(['/', ':'])) || (key.contains("image") && has_tag()))
         && !value.starts_with(['/', '.'])
         && !value.contains("://")
         && value.chars().all(|c| c.is_ascii_alphanumeric() || "._-/:@".contains(c))
@@ -207,7 +218,9 @@ fn images_in_text(text: &str) -> impl Iterator<Item = String> {
         .filter(|word| !word.is_empty() && *word != ":");
     let previous = std::iter::once("").chain(words.clone());
     let images = words.zip(previous).filter(move |(word, name)| {
-        !word.ends_with(':') && (is_qualified(word) || is_image_field(name.trim_end_matches(':'), word))
+        let name = name.trim_end_matches(':');
+        !word.ends_with(':')
+            && (is_qualified(word) || is_image_field(if name == "repository" { "image" } else { name }, word))
     });
     images.map(|(word, _)| word.to_owned())
 }
@@ -232,17 +245,21 @@ mod tests {
         let container = json!({
             "name": "main", "image": "local/own:1", "imagePullPolicy": "Never",
             "env": [{"name": "RELATED_IMAGE_A", "value": "r.example/a:1"}, {"name": "B_IMAGE", "value": "b:2"},
+                {"name": "IMAGE_HELPER", "value": "e:1.3"}, {"name": "IMAGE_SERVER", "value": "cdn:8080"},
                 {"name": "URL", "value": "http://db.example/x:1"}, {"name": "PEER", "value": "db.example:5432/shop"}],
-            "args": ["--sidecar-image=c:3", "--listen=0.0.0.0:80", "--image=/etc/logo.png"],
+            "args": ["--sidecar-image=c:3", "--listen=0.0.0.0:80", "--image=/etc/logo.png", "--image", "f:5"],
         });
-        let data = json!({"values.yaml": "proxy:\n  image: \"acme/d:4\"\n  image:\n    tag: 1\n  type: apps/v1"});
+        let data = json!({"values.yaml": "proxy:\n  image: \"acme/d:4\"\n  image:\n    tag: 1\n  type: apps/v1\n  repository: acme/g"});
         let mut forecast = Forecast::new(&State::default(), "plant", Millis(0));
         forecast.note_image_fields(&[
             json!({"kind": "Pod", "spec": {"containers": [container]}}),
             json!({"kind": "ConfigMap", "data": data}),
             json!({"kind": "Secret", "data": {"image": "r.example/secret:1"}}),
         ]);
-        assert_eq!(Vec::from_iter(forecast.image_fields.keys()), ["acme/d:4", "b:2", "c:3", "r.example/a:1"]);
+        assert_eq!(
+            Vec::from_iter(forecast.image_fields.keys()),
+            ["acme/d:4", "acme/g", "b:2", "c:3", "e:1.3", "f:5", "r.example/a:1"]
+        );
     }
 
     #[test]

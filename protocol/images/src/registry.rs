@@ -213,7 +213,8 @@ impl Registry {
             _ if kind == FailureKind::Invalid => return ImageError::Response { registry, reason },
             (Cause::UnknownIssuer(_), ..) => ". Pass the certificate of its CA with --registry-ca",
             (Cause::Connection, ..) if self.has_tls => {
-                ". Check that it is reachable and uses TLS. A self-signed certificate needs --registry-ca"
+                ". Check that it is reachable. A self-signed certificate needs --registry-ca. Without TLS, pass --plain-http HOST \
+                 to an export, or --registry http://HOST at a site"
             }
             _ => "",
         };

@@ -223,7 +223,7 @@ pub enum ValueProblem {
     #[error("the ConfigMap {} in the agent's namespace has no such key", VALUES_CONFIG_MAP)]
     MissingKey,
     #[error(
-        "a value must have 1 to {} letters, digits or characters of ._:/@=+-,* (an agent of 0.2 refuses , and *)",
+        "a value must have 1 to {} characters: letters, digits and `._:/@=+-`, but no spaces. Commas and `*` need agent 0.3.0",
         VALUE_BYTES_MAX
     )]
     Invalid,

@@ -7,7 +7,7 @@
 
 use std::{
     fs::{self, File},
-    io,
+    io::{self, Write as _},
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     process::Stdio,
@@ -101,14 +101,21 @@ pub(in crate::commands) async fn run(args: UpgradeArgs, config: Config) -> Resul
     if !is_installed && let Err(error) = upgrade.replace(&binary) {
         return Err(error.context(format!("the agent was not upgraded ({})", upgrade.finish().await?)));
     }
+    let _ = writeln!(
+        io::stderr(),
+        "Trying version {version} for up to {START_DEADLINE:?}. If this is interrupted, repeat the command with {path}.previous"
+    );
     if let Err(error) = Box::pin(upgrade.try_agent()).await {
         let restored = upgrade.restore().await;
         restored
             .with_context(|| format!("the new agent failed ({error:#}); repeat the command with {path}.previous"))?;
         let next = upgrade.finish().await?;
-        bail!("the new agent did not start: {error:#}. The earlier agent and its data were restored. {next}");
+        bail!("the new agent does not work: {error:#}. The earlier agent and its data were restored. {next}");
     }
-    Ok(format!("Upgraded {path} to version {version}. {}", upgrade.finish().await?))
+    Ok(format!(
+        "Upgraded {path} to version {version}. This command does not import the export. {}",
+        upgrade.finish().await?
+    ))
 }
 
 /// Returns the export's binary, if the site's own hubs have signed it for this Cluster.
@@ -171,7 +178,10 @@ impl HostUpgrade {
             service::run("systemctl", &["stop", SERVICE])?;
         }
         let is_running = control::is_served(&self.config.data).await?;
-        ensure!(!is_running, "an agent that systemd has not started is running; stop it, and run the command again");
+        ensure!(
+            !is_running,
+            "the agent is running, and systemd does not manage it; stop it, and run the command again"
+        );
         Ok(())
     }
 

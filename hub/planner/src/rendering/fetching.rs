@@ -65,7 +65,7 @@ impl Renderer {
                 Ok(Err(error)) => (error.to_string(), error.is_transient()),
                 Err(_) => ("the download is still in progress".to_owned(), true),
             };
-            let problem = format!("failed to fetch the remote Kustomize resource \"{url}\": {reason}");
+            let problem = format!("failed to fetch the remote resource \"{url}\": {reason}");
             return Err(NotRendered::new(vec![mask_url(problem, url)], is_transient));
         }
         Ok(versions)

@@ -77,6 +77,8 @@ fn row(cluster: ClusterRef<'_>, now: Millis) -> Vec<String> {
     let stopped = if was_stopped { "the agent was not running, so the last report has older statuses" } else { "" };
     let facts = cluster.status().facts().as_json();
     let problems = problems::of_facts(facts, now).join("; ");
+    // Agents report the expiry from version 0.3 on.
+    let lacks_expiry = ["0.1.", "0.2."].iter().any(|it| json::text(facts, &["agentVersion"]).starts_with(it));
     let messages = [
         problems.as_str(),
         air_gap.transit_warning(),
@@ -94,7 +96,7 @@ fn row(cluster: ClusterRef<'_>, now: Millis) -> Vec<String> {
         messages.into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join("; "),
         air_gap.report_deadline().to_owned(),
         view::labels(cluster.metadata().labels()),
-        json::text(facts, &[CREDENTIAL_EXPIRY_FACT]).to_owned(),
+        if lacks_expiry { "unknown" } else { json::text(facts, &[CREDENTIAL_EXPIRY_FACT]) }.to_owned(),
     ]
 }
 
@@ -115,6 +117,14 @@ mod tests {
         assert_eq!(state(ClusterRef::new(&cluster("AirGapped", false, true)).status()), "AwaitsReport");
         assert_eq!(state(ClusterRef::new(&cluster("AirGapped", false, false)).status()), "UpToDate");
         assert_eq!(state(ClusterRef::new(&cluster("Pending", false, false)).status()), "AwaitsEnrolment");
+    }
+
+    #[test]
+    fn an_older_agent_is_not_shown_with_a_credential_that_never_expires() {
+        let expiry = |version: &str| {
+            row(ClusterRef::new(&json!({"status": {"facts": {"agentVersion": version}}})), Millis(0)).pop().unwrap()
+        };
+        assert_eq!([expiry("0.2.0"), expiry("0.3.0")], ["unknown", ""]);
     }
 
     #[test]

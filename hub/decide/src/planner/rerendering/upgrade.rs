@@ -23,9 +23,8 @@ use windlass_rollout::Input;
 use crate::planner::RenderableApplication;
 
 /// The start of the condition of a source that the earlier version could not reach. Only the condition records that.
-const NEWLY_REACHABLE: &str = "since the upgrade, Windlass trusts the CA of a server that these manifests need";
-const RENDERS_DIFFERENTLY: &str =
-    "since the upgrade, Windlass renders other manifests from the same source, to match Argo CD";
+const NEWLY_REACHABLE: &str = "since the upgrade, Windlass can fetch this source, because it uses your added CA";
+const RENDERS_DIFFERENTLY: &str = "since the upgrade, Windlass gets other manifests from the same source";
 
 /// A leader's knowledge of its own last render of an Application. It separates a user's changes from the upgrade.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -142,7 +141,7 @@ impl UpgradeCheck {
         change.conditions.extend(self.waiting.map(|digest| {
             let cause = if self.was_unreachable { NEWLY_REACHABLE } else { RENDERS_DIFFERENTLY };
             let message = format!(
-                "{cause}. They are not deployed automatically: review them with `windlass app diff {application}`, then \
+                "{cause}. The new manifests are not deployed automatically: review them with `windlass app diff {application}`, then \
                  run `windlass app sync {application}` or commit a change to them (bundle {digest})"
             );
             Condition::new(RENDERING_CHANGED, message)

@@ -200,7 +200,10 @@ impl TargetCluster {
     /// Returns the message with which Kubernetes has refused to create the agent's Pod, if it has.
     pub(super) async fn pod_refusal(&self) -> Result<Option<String>> {
         let deployment = self.find(&format!("/apis/apps/v1/namespaces/{NAMESPACE}/deployments/{DEPLOYMENT}")).await?;
-        let mut conditions = deployment.iter().flat_map(|it| view::items(it, &["status", "conditions"]));
+        // The condition stays for as long as an earlier ReplicaSet is refused.
+        let has_pod = |it: &&Value| json::at(it, &["status", "updatedReplicas"]).and_then(Value::as_u64) > Some(0);
+        let mut conditions =
+            deployment.iter().filter(|it| !has_pod(it)).flat_map(|it| view::items(it, &["status", "conditions"]));
         let failure = conditions.find(|it| json::text(it, &["type"]) == "ReplicaFailure");
         Ok(failure.map(|it| json::text(it, &["message"]).to_owned()))
     }
