@@ -29,7 +29,7 @@ const CHARTS: [&str; 15] = [
     "external-secrets__external-secrets",
     "falcosecurity__falco",
     "fluxcd__flagger",
-    "kubernetes-sigs__aws-ebs-csi-driver",
+    "grafana__promtail",
     "kubernetes-sigs__secrets-store-csi-driver",
     "oauth2-proxy__oauth2-proxy",
     "open-policy-agent__gatekeeper",

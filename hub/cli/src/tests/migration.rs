@@ -222,9 +222,21 @@ async fn only_a_setting_that_can_change_a_deployment_fails_the_check() {
         (field(&["status", "conditions"], json!([{"type": "ComparisonError"}])), 0, "cannot render"),
         (setting("ga.trackingid"), 0, "ga.trackingid"),
         (setting("resource.compareoptions"), 0, "compareoptions"),
+        (config_map("argocd-cmd-params-cm", &json!({"controller.k8s.client.qps": "50"})), 0, "client.qps"),
         (setting("kustomize.path.v3"), 1, "kustomize.path"),
     ] {
         let ended = check(&object).await;
         assert!(ended.code == code && ended.stdout.contains(named), "{named}: {ended:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_fails_the_check_only_if_argo_cd_deploys_the_application() {
+    let project =
+        json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": {"name": "ops"}, "spec": {}});
+    for (status, code) in [("Synced", 1), ("Unknown", 0)] {
+        let ended =
+            check(&format!("{project}\n---\n{}", application(&["status", "sync", "status"], json!(status)))).await;
+        assert!(ended.code == code && ended.stdout.contains("the hub will not deploy it"), "{ended:?}");
     }
 }

@@ -206,10 +206,7 @@ fn print(options: &Promote, promotions: &[Promotion], checkout: &Checkout, outpu
         output.print_message(format!("{from} -> {} for {}{note}", to.version(), listed(applications)));
     }
     if promotions.is_empty() {
-        output.print_message(format!(
-            "Nothing to promote: step {} has no other version of an image that the target step uses in this checkout.",
-            options.selection.from
-        ));
+        output.print_message(format!("Nothing to promote from step {}. No file was changed.", options.selection.from));
     }
     Ok(())
 }
