@@ -176,6 +176,11 @@ fn a_rollback_without_a_policy_needs_no_git_and_outlasts_other_commits() -> Resu
 
         run(&fleet, "app rollback shop 0", 0, "one").await?;
         fleet.hub.settled("shop", &commit("fixed", "first")?).await?;
+        run(&fleet, "proj deny-namespace-resource default * ConfigMap", 0, "fixed").await?;
+        ensure!(run(&fleet, "app rollback shop 0", 1, "fixed").await?.contains("cannot roll back"));
+        let refused = fleet.hub.look.get("applications", "argocd", "shop").await?;
+        ensure!(!refused["status"].to_string().contains("Quarantined"), "{refused}");
+        run(&fleet, "proj allow-namespace-resource default * ConfigMap", 0, "fixed").await?;
         run(&fleet, "proj add-source default https://git.example/other", 0, "fixed").await?;
         fleet.git.process().kill()?;
         run(&fleet, "app rollback shop 0", 0, "one").await.map(drop)

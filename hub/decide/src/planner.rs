@@ -55,7 +55,7 @@ pub use self::{
     application_index::ApplicationIndex,
     applications::{
         Applications, PreparedApplication, RenderableApplication, RenderedSources, allows_unresolved_secrets,
-        build_options, change_to_propose, initial_skipped_status, unrecordable_feature, with_sources,
+        build_options, change_to_propose, initial_skipped_status, rollback_denial, unrecordable_feature, with_sources,
     },
     cluster_cache::ClusterCache,
     cluster_values::{awaiting_agent_values, awaiting_site_values},

@@ -717,6 +717,16 @@ fn condition(kind: &str, message: String) -> Condition {
     Condition::new(kind, format!("{start}…{end}"))
 }
 
+/// Returns why the project does not permit the manifests of a rollback. The agent would refuse them only after the hub has
+/// quarantined the running revision.
+#[must_use]
+pub fn rollback_denial(render: &RenderableApplication, manifests: &[Value]) -> Option<String> {
+    let keys = manifests.iter().map(windlass_model::manifest::ResourceKey::of);
+    let kinds = Vec::from_iter(keys.map(|key| (key.group, key.kind, key.namespace)));
+    let denied = denied_kinds(&render.change().policy, &render.change().namespace, &kinds);
+    (!denied.is_empty()).then(|| format!("cannot roll back: {}", denied.join("; ")))
+}
+
 /// Returns an error for each kind or namespace that the project does not permit. `destination` is the default
 /// namespace.
 fn denied_kinds(policy: &AssignmentPolicy, destination: &str, kinds: &[(String, String, String)]) -> Vec<String> {

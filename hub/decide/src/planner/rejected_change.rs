@@ -3,6 +3,7 @@
 //! The rollback quarantines the target, and a new target would end that. Manifests that keep a part of the rolled-back change
 //! therefore do not become the target. Every leader derives this from the assignment, so only the condition is stored.
 
+use serde_json::Value;
 use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State};
 use windlass_model::{
@@ -33,10 +34,11 @@ impl RejectedChange {
         let (key, (released, target)) =
             (ObjectKey::application(application), record.released.as_ref().zip(record.target.as_ref())?);
         let quarantine = state.quarantine(&key, &target.digest)?;
-        // A revision that only the last deployment has is a hotfix, which the next commit is meant to replace.
+        // A revision that only the last deployments have is a hotfix, which the next commit is meant to replace.
         let object = state.object(&key)?.value();
-        let mut earlier = ApplicationStatus::of(&object).history().iter().rev().skip(1);
-        let applies = earlier.any(|entry| json::text(entry, &["revision"]) == released.revision)
+        let is_released = |entry: &Value| json::text(entry, &["revision"]) == released.revision;
+        let mut earlier = ApplicationStatus::of(&object).history().iter().rev().skip_while(|it| is_released(it));
+        let applies = (released.revision == target.revision || earlier.any(is_released))
             && render.change().policy.automated.is_some()
             && render.cluster() == Some(&record.cluster)
             && !state.is_tracked(application)

@@ -175,8 +175,8 @@ pub(super) fn quarantine_reason(view: &RolloutView<'_>, revision: &str, cause: B
         }
         BlockCause::Dependent => {
             format!(
-                "revision {revision} still contains a change that failed on another Application in rollout \
-                 {name}"
+                "revision {revision} still contains a change that failed or was rolled back on another Application in \
+                 rollout {name}"
             )
         }
         BlockCause::Aborted => {

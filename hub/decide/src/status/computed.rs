@@ -156,8 +156,10 @@ fn hotfix_revision<'a>(inputs: &StatusInputs<'a>) -> Option<&'a str> {
     let application = state.object(&ObjectKey::application(name))?.value();
     let history = ApplicationStatus::of(&application).history();
     let is_of = |revision: &str, entry: &serde_json::Value| json::text(entry, &["revision"]) == revision;
-    let (last, earlier) = history.split_last()?;
-    let is_new = is_of(&released.revision, last) && !earlier.iter().any(|entry| is_of(&released.revision, entry));
+    // A user may have synced the hotfix several times.
+    let repeats = history.iter().rev().take_while(|entry| is_of(&released.revision, entry)).count();
+    let earlier = history.get(..history.len() - repeats)?;
+    let is_new = repeats > 0 && !earlier.iter().any(|entry| is_of(&released.revision, entry));
     (is_new && !earlier.is_empty() && !history.iter().any(|entry| is_of(&target.revision, entry)))
         .then_some(&released.revision)
 }

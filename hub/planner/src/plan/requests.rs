@@ -346,6 +346,10 @@ impl Planner {
                 }
                 let found = self.other_bundle((record, asked), render, (&named, since), repositories).await?;
                 let Some(bundle) = found else { return later() };
+                if sync.resources.is_empty() && is_rollback(&record.value(), &serde_json::json!(sync)) {
+                    let manifests = self.renderer.manifests(&bundle.digest).await.unwrap_or_default();
+                    planner::rollback_denial(render, &manifests).map_or(Ok(()), Err)?;
+                }
                 begin(Some(bundle.clone()), None)?.with_values(&requested, &status, bundle.digest)
             }
             SyncSource::Newest => {
