@@ -167,7 +167,7 @@ async fn errors_for_wrong_credentials_contain_no_secret() {
     let error2 = sources.resolve(&embedded, "main").await.unwrap_err();
     assert!(!format!("{error} {error:?} {error2} {error2:?}").contains("hunter2"));
     let error = sources.resolve(&server.repository(), "main").await.unwrap_err();
-    assert!(error.to_string().contains("none are configured"), "{error}");
+    assert!(error.to_string().contains("the hub has none that this project may use"), "{error}");
 }
 
 #[tokio::test]
