@@ -7,6 +7,11 @@ steps:
 - operation: Succeeded
 - kubectl: [create, -f, $folder/vault.yaml]
 - commit: second
+# The prune also waits while the hub evaluates the Applications that the other cases keep creating.
+- lasting:
+    seconds: 45
+    expect:
+    - {get: namespace/containers-kept, path: .status.phase, is: Active}
 # Each step has its own deadline: Kubernetes removes a Namespace slowly, and the sync then waits for a blocker.
 - expect:
   - {get: namespace/containers-empty, path: .status.phase, is-not: Active}
