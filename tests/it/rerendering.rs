@@ -39,6 +39,20 @@ fn write_chart(repository: &GitRepo, name: &str, expression: &str) -> Result<()>
     repository.write(&format!("{name}/templates/a.yaml"), &template)
 }
 
+/// A hook that leaves one object for each of its runs.
+const HOOK: &str = "{apiVersion: v1, kind: ConfigMap, metadata: {generateName: hook-, annotations: \
+    {argocd.argoproj.io/hook: PreSync, argocd.argoproj.io/hook-delete-policy: HookFailed}}}";
+
+async fn sync_runs_the_hook_once(fleet: &Fleet, name: &str) -> Result<()> {
+    let (plane, list) = (&fleet.first()?.plane, ["get", "configmaps", "-n", name, "-o", "name"]);
+    let before = plane.kubectl(&list).await?.matches("hook-").count();
+    ensure!(fleet.hub.windlass(&["app", "sync", name]).await?.0 == 0, "the sync of {name} has failed");
+    deploys(fleet, name, "new").await?;
+    let after = plane.kubectl(&list).await?;
+    ensure!(after.matches("hook-").count() == before + 1, "{name} had {before} hooks, and now has {after}");
+    Ok(())
+}
+
 fn has_conditions(application: &Value, expected: &[&str]) -> Result<()> {
     let found: Vec<&str> = ApplicationStatus::of(application).conditions().map(|it| it.kind()).collect();
     ensure!(found == expected, "the conditions are {found:?}");
@@ -83,6 +97,8 @@ fn manifests_of_a_new_renderer_version_wait_for_a_sync_or_an_edit() -> Result<()
         let repository = fleet.repository("charts")?;
         WAITING.iter().try_for_each(|(name, expression, _)| write_chart(&repository, name, expression))?;
         write_chart(&repository, "later", "print `old`")?;
+        repository.write("changed-synced/templates/hook.yaml", &format!("---\n{HOOK}"))?;
+        repository.write("failing-synced/templates/hook.yaml", &format!("---\n{HOOK}"))?;
         repository.commit_and_push("first")?;
         for (name, _, deployed) in WAITING.into_iter().chain([("later", "", Some("old"))]) {
             fleet.hub.apply(&fleet.application(name, &repository, name, automated(true, true))?).await?;
@@ -118,9 +134,10 @@ fn manifests_of_a_new_renderer_version_wait_for_a_sync_or_an_edit() -> Result<()
         all_wait(&fleet).await?;
 
         for name in ["changed-synced", "failing-synced"] {
-            ensure!(fleet.hub.windlass(&["app", "sync", name]).await?.0 == 0, "the sync of {name} has failed");
-            deploys(&fleet, name, "new").await?;
+            sync_runs_the_hook_once(&fleet, name).await?;
         }
+        // Automated sync works again after the user's sync.
+        write_chart(&repository, "changed-synced", &format!("{CHANGED} | upper"))?;
         // The release would render `later` as before, but a user has changed it.
         write_chart(&repository, "later", CHANGED)?;
         write_chart(&repository, "changed-edited", &format!("{CHANGED} | upper"))?;
@@ -132,7 +149,7 @@ fn manifests_of_a_new_renderer_version_wait_for_a_sync_or_an_edit() -> Result<()
         {
             deploys(&fleet, name, mode).await?;
         }
-        Ok(())
+        deploys(&fleet, "changed-synced", "NEW").await
     })
 }
 

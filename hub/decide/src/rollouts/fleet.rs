@@ -231,7 +231,7 @@ impl Surroundings<'_> {
             report,
             is_observed: !is_quiet && record.is_some_and(|it| ObservedCluster::with_uid(state, &it.cluster).is_some()),
             is_governed: entry.owner.is_some(),
-            is_held: record.is_none() || is_pinned || entry.has_rollback_request,
+            is_held: record.is_none() || is_pinned || entry.has_rollback_request || self.renders.awaits_sync(name),
             is_denied: self.has_windows && !is_quiet && self.is_denied(name, object, denied) && !may_roll_back(),
             is_waiting: !is_quiet && record.is_some_and(|it| awaits_user_or_prune(object, it) || awaits_children(it)),
             is_lost_after_apply: outage == Some(Outage::Lasting) && record.is_some_and(has_applied),

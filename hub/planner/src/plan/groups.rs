@@ -224,6 +224,9 @@ impl Planner {
     async fn stage_result(&mut self, commit: &mut GroupCommit, result: PlanResult) {
         let PlanResult { mut outcome, lease, rerendered, removed, awaited_room } = result;
         commit.proposals.add_rerendered(rerendered);
+        if self.waiting.accepts_deferred(&outcome.name) {
+            outcome.await_sync(&commit.state);
+        }
         if self.tracker.is_paused(&outcome.name) {
             commit.proposals.keep(lease);
         } else if let Some((mut change, found)) = outcome.change.take() {

@@ -180,7 +180,13 @@ impl Planner {
             }
         }
         let WaitingRequests { since, accepting, .. } = &mut self.waiting;
-        accepting.retain(|name| since.contains_key(&(name.clone(), RequestKind::Operation)));
+        for name in accepting.extract_if(.., |name| !since.contains_key(&(name.clone(), RequestKind::Operation))) {
+            if state.object(&ObjectKey::application(&name)).is_some_and(|record| !record.deleting) {
+                // The next plan restores the automatic deployments that have waited for the request.
+                self.tracker.invalidate(&name);
+                self.watches.schedule_pass();
+            }
+        }
     }
 
     async fn begin_operation(

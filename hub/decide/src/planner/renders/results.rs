@@ -41,6 +41,8 @@ pub struct ApplicationRender {
     pub(super) is_waiting: bool,
     /// Whether the Application was paused, so that the result is not in its assignment.
     pub(super) is_unstored: bool,
+    /// Whether a user's sync is about to deploy the result, so that no rollout may.
+    pub(in crate::planner) awaits_sync: bool,
 }
 
 impl ApplicationRender {
@@ -61,6 +63,7 @@ impl ApplicationRender {
             spec_inputs: Inputs::default(),
             revisions: Arc::default(),
             is_unstored: false,
+            awaits_sync: false,
             is_waiting: false,
         }
     }

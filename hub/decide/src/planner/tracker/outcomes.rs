@@ -8,7 +8,8 @@ use std::{
 
 use windlass_hub_core::{
     command::TargetChange,
-    state::{HeadId, ObjectRecord},
+    operations::has_rollback_request,
+    state::{HeadId, ObjectRecord, State},
 };
 use windlass_model::{
     ids::NamespacedName,
@@ -242,6 +243,22 @@ impl<S: SourceTypes> PlanOutcome<S> {
     pub fn set_upgrade_check(&mut self, check: UpgradeCheck) {
         if let (Some((change, SourceResolution::Commit(revision))), Some(seen)) = (&mut self.change, &mut self.seen) {
             seen.last_render = check.finish(change, revision);
+        }
+    }
+
+    /// Leaves the deployment to the sync that has accepted these manifests. The target and the operation are separate commands,
+    /// and an automatic sync between them would run the hooks too. Plan the Application again once the request is gone.
+    pub fn await_sync(&mut self, state: &State) {
+        let Some((change, _)) = self.change.as_mut().filter(|it| it.0.target.is_some()) else { return };
+        // Under a policy or a restraint, automated sync would return only with a later release.
+        let is_gated =
+            state.is_tracked(&self.name) || state.restraint(&self.name).is_some() || state.has_legacy_rollouts();
+        // A request that names a revision already keeps the target from being released.
+        if !is_gated && !has_rollback_request(&self.record) {
+            change.policy.automated = None;
+        }
+        if let Some(result) = &mut self.result {
+            result.awaits_sync = self.record.status_flags().has_changed_rendering;
         }
     }
 
