@@ -10,6 +10,7 @@ use tokio::{
 };
 use windlass_model::{
     application_status::ApplicationStatus,
+    cluster_values::ValueProblem,
     status::conditions::{COMPARISON_ERROR, RENDERING_CHANGED},
 };
 use windlass_tests::{Binaries, GitRepo, WAIT_DEADLINE, Workdir, scenario, wait_until, workspace_root};
@@ -244,5 +245,37 @@ fn a_source_that_only_the_upgrade_unblocks_waits_for_a_sync() -> Result<()> {
         }
         ensure!(fleet.hub.windlass(&["cluster", "get", "east"]).await?.1.contains(" a,*\n"), "the value is not shown");
         deploys(&fleet, "list", "a,*").await
+    })
+}
+
+#[test]
+fn a_value_that_is_added_after_a_restart_of_the_hub_is_deployed() -> Result<()> {
+    scenario(async {
+        let mut fleet = Fleet::start_around(Hub::start(), ["east"], AgentOptions::default()).await?;
+        let values = |data: &str| {
+            format!(
+                "---\n{{apiVersion: v1, kind: Namespace, metadata: {{name: windlass-system}}}}\n---\n\
+                 {{apiVersion: v1, kind: ConfigMap, metadata: {{name: windlass-values, namespace: windlass-system}}, data: {data}}}"
+            )
+        };
+        ensure!(fleet.hub.windlass(&["cluster", "set", "east", "--publish-values"]).await?.0 == 0);
+        fleet.first()?.plane.apply(&values("{OTHER: a}")).await?;
+        let repository = fleet.repository("charts")?;
+        write_chart(&repository, "late", "quote .Values.mode")?;
+        repository.commit_and_push("first")?;
+        let mut application = fleet.application("late", &repository, "late", automated(true, true))?;
+        // Only the current renderer version knows the type.
+        application["spec"]["source"]["clusterValues"] =
+            json!({"helm": [{"key": "LATE:boolean", "parameter": "mode"}]});
+        fleet.hub.apply(&application).await?;
+        let missing = ValueProblem::MissingKey.to_string();
+        let is_missing = |it: &Value| ApplicationStatus::of(it).conditions().any(|it| it.message().contains(&missing));
+        fleet.hub.until("late", |it| is_missing(it).then_some(()).context("the missing key")).await?;
+
+        fleet.hub.process.kill()?;
+        fleet.hub.restart().await?;
+        ensure!(fleet.hub.windlass(&["app", "get", "late", "--hard-refresh"]).await?.0 == 0);
+        fleet.first()?.plane.apply(&values("{LATE: 'false'}")).await?;
+        deploys(&fleet, "late", "false").await
     })
 }

@@ -12,10 +12,11 @@ use windlass_hub_core::{
 };
 use windlass_model::{
     application_status::ApplicationStatus,
+    cluster_values::{ValueProblem, ValueReferences},
     ids::Digest,
     older_peers::is_unknown_ca_of_release_02,
     renderer::RendererVersion,
-    status::{Condition, conditions::RENDERING_CHANGED},
+    status::{ComparisonReason, Condition, conditions::RENDERING_CHANGED},
 };
 use windlass_protocol::message::BundleRef;
 use windlass_rollout::Input;
@@ -90,7 +91,7 @@ impl UpgradeCheck {
             target: assignment.and_then(|it| Some(it.target.as_ref()?.digest)),
             released: assignment.and_then(|it| Some(it.released.as_ref()?.digest)),
             failed_revision: failure
-                .filter(|_| last != LastRender::Failed && is_unedited())
+                .filter(|_| last != LastRender::Failed && is_unedited() && !lacks_cluster_value(render))
                 .map(|it| it.revision.clone()),
             condition: stored_condition(record),
             was_unreachable: last == LastRender::Unknown && lacked_ca(record) && is_unedited(),
@@ -146,11 +147,13 @@ impl UpgradeCheck {
             );
             Condition::new(RENDERING_CHANGED, message)
         }));
+        // If the current version refuses a signature too, only a user can end the failure.
+        let is_unverified = change.conditions.iter().any(|it| it.kind == ComparisonReason::UnverifiedSignature.code());
         if self.renderer != RendererVersion::CURRENT {
             LastRender::Unknown
         } else if change.target.is_some() || self.waiting.is_some() {
             LastRender::Rendered(self.inputs.finish())
-        } else if self.has_failed_at(revision) {
+        } else if self.has_failed_at(revision) && !is_unverified {
             LastRender::Unknown
         } else {
             LastRender::Failed
@@ -177,6 +180,17 @@ pub(in crate::planner) fn keep_waiting(record: &ObjectRecord, change: &mut Targe
     if change.target.is_none() && change.conditions.iter().all(|condition| condition.kind != RENDERING_CHANGED) {
         change.conditions.extend(stored_condition(record));
     }
+}
+
+/// Returns whether a render fails in every version, because the cluster does not have a value. An invalid value is not such a
+/// cause, because an upgraded agent may accept it.
+fn lacks_cluster_value(render: &RenderableApplication) -> bool {
+    let Some(values) = &render.cluster_values else { return false };
+    let references = render.sources.iter().filter_map(|source| source.cluster_values.as_ref());
+    let absent = [ValueProblem::MissingKey, ValueProblem::NoConfigMap, ValueProblem::NotEnabled];
+    references
+        .flat_map(ValueReferences::keys)
+        .any(|key| values.get(key).is_err_and(|problem| absent.contains(&problem)))
 }
 
 fn lacked_ca(record: &ObjectRecord) -> bool {
