@@ -38,6 +38,8 @@ async fn each_finding_names_its_next_step() {
         (application(&["spec", "source", "plugin"], json!({"name": "tanka"})), 0, "the plugin tanka: run its sidecar"),
         (application(&["spec", "source", "plugin"], json!({"name": "ksops"})), 0, "uses SOPS"),
         (application(&["spec", "source", "helm"], json!({"valueFiles": ["secrets://v.yaml"]})), 0, "uses SOPS"),
+        (application(&["spec", "source", "helm"], json!({"valueFiles": ["s3://a/v.yaml"]})), 1, "cannot read s3://"),
+        (application(&["spec", "source", "helm"], json!({"valueFiles": ["https://a/v"]})), 0, "Application web"),
         (application(&["status", "sourceType"], json!("Plugin")), 0, "a discovered plugin"),
         (application(&["spec", "destination", "name"], json!("west")), 0, "`windlass cluster add west --observe`"),
         (application(resources, resource("", "ConfigMap", "argocd-cm")), 0, "`windlass proj trust ops`"),

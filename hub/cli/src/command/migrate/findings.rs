@@ -276,14 +276,23 @@ fn of_sources(application: &Value) -> Vec<Finding> {
         plugins.push("");
     }
     let is_sops = |name: &str| name.contains("sops") || name.contains("helm-secrets");
-    let mut value_files = sources.iter().flat_map(|source| view::items(source, &["helm", "valueFiles"]));
-    let is_encrypted = |file: &Value| file.as_str().is_some_and(|it| it.starts_with("secrets") && it.contains("://"));
+    let value_files = sources.iter().flat_map(|source| view::items(source, &["helm", "valueFiles"]));
+    // A scheme can follow a source's `ref`, as in `$values/secrets://a.yaml`.
+    let schemes = value_files.filter_map(|file| file.as_str()?.split_once("://")?.0.rsplit('/').next());
+    let (encrypted, others): (BTreeSet<&str>, BTreeSet<&str>) = schemes.partition(|it| it.starts_with("secrets"));
     let mut findings = Vec::new();
     if plugins.iter().any(|name| is_sops(name)) {
         findings.push(action("uses SOPS through a plugin: remove spec.source.plugin and let the agent decrypt (how-to/use-sops.md), or run the plugin's sidecar (how-to/use-plugins.md)"));
     }
-    if value_files.any(is_encrypted) {
+    if !encrypted.is_empty() {
         findings.push(action("uses SOPS for Helm values: store the project's key in the hub (how-to/use-sops.md)"));
+    }
+    // The scheme of a template or a variable is unknown.
+    for scheme in others.into_iter().filter(|it| !["http", "https"].contains(it) && !it.contains(['}', '$'])) {
+        let message = format!(
+            "the hub cannot read {scheme}:// in valueFiles, because it runs no Helm plugins: use a file in Git, or an https:// URL"
+        );
+        findings.push(finding(Support::Unsupported, message));
     }
     for name in plugins.into_iter().filter(|name| !is_sops(name)) {
         let plugin = if name.is_empty() { "a discovered plugin".to_owned() } else { format!("the plugin {name}") };
