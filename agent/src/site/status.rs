@@ -32,7 +32,7 @@ pub(crate) struct SiteSummary {
 
 pub(crate) async fn read(site: &Site) -> anyhow::Result<SiteSummary> {
     let (term, outage) = site.observe().await?;
-    let (applications, hold) = match term {
+    let (mut applications, hold) = match term {
         Some(_) => {
             let applications = site.ask_executor(|reply| Command::Site(SiteCommand::Status(reply))).await?;
             (applications, site.hold.current.borrow().clone())
@@ -40,6 +40,12 @@ pub(crate) async fn read(site: &Site) -> anyhow::Result<SiteSummary> {
         // The hold of an agent in a Pod is in the cluster.
         None => (unobserved_applications(site).await?, site.hold.load().await.ok().flatten()),
     };
+    // The term outlasts the start of an outage.
+    if outage.is_some() {
+        for application in &mut applications {
+            (application.sync, application.health) = (SyncStatus::Unknown, HealthStatus::Unknown);
+        }
+    }
     let disk_error = site.checkpoint.disk_error().borrow().clone();
     let behind = site.running.as_ref().and_then(|running| running.writer.behind_message());
     // The status is most needed when something is wrong, so a failing disk only hides the export.

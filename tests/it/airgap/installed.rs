@@ -105,6 +105,20 @@ fn a_site_reports_an_expiry_and_an_outage_and_recovers_from_both() -> Result<()>
 }
 
 #[test]
+fn a_running_agent_shows_no_earlier_health_at_the_start_of_an_outage() -> Result<()> {
+    scenario(async {
+        let mut site = Box::pin(InstalledSite::install()).await?;
+        site.plane.stop_api_server()?;
+        let printed = site.plant.run(&["status"]).await?;
+        ensure!(printed.contains("Unknown") && !printed.contains("Healthy"), "{printed}");
+        site.centre.carry_report(&site.plant, &[]).await?;
+        let status = &site.centre.hub.look.get("applications", "argocd", "north").await?["status"];
+        ensure!(status["sync"]["status"] == "Unknown" && status["health"]["status"] == "Unknown", "{status}");
+        Ok(())
+    })
+}
+
+#[test]
 fn only_a_signed_agent_that_starts_replaces_the_installed_one() -> Result<()> {
     scenario(async {
         let mut site = Box::pin(InstalledSite::install()).await?;
