@@ -200,12 +200,7 @@ impl TargetCluster {
     /// Returns the message with which Kubernetes has refused to create the agent's Pod, if it has.
     pub(super) async fn pod_refusal(&self) -> Result<Option<String>> {
         let deployment = self.find(&format!("/apis/apps/v1/namespaces/{NAMESPACE}/deployments/{DEPLOYMENT}")).await?;
-        // The condition stays for as long as an earlier ReplicaSet is refused.
-        let has_pod = |it: &&Value| json::at(it, &["status", "updatedReplicas"]).and_then(Value::as_u64) > Some(0);
-        let mut conditions =
-            deployment.iter().filter(|it| !has_pod(it)).flat_map(|it| view::items(it, &["status", "conditions"]));
-        let failure = conditions.find(|it| json::text(it, &["type"]) == "ReplicaFailure");
-        Ok(failure.map(|it| json::text(it, &["message"]).to_owned()))
+        Ok(deployment.as_ref().and_then(refusal_of_newest_pod).map(str::to_owned))
     }
 
     async fn apply(&self, object: &Value) -> Result<()> {
@@ -221,6 +216,14 @@ impl TargetCluster {
     async fn find(&self, path: &str) -> Result<Option<Value>> {
         self.0.find(path).await.map_err(describe)
     }
+}
+
+fn refusal_of_newest_pod(deployment: &Value) -> Option<&str> {
+    // The condition stays for as long as an earlier ReplicaSet is refused.
+    let has_pod = json::at(deployment, &["status", "updatedReplicas"]).and_then(Value::as_u64) > Some(0);
+    let mut conditions = view::items(deployment, &["status", "conditions"]);
+    let failure = conditions.find(|it| !has_pod && json::text(it, &["type"]) == "ReplicaFailure")?;
+    Some(json::text(failure, &["message"]))
 }
 
 fn objects(manifests: &str) -> Result<Vec<Value>> {
@@ -264,5 +267,18 @@ fn describe(error: ApiError) -> anyhow::Error {
         ApiError::Forbidden { message } => anyhow!("{message}; installing the agent needs cluster-admin"),
         ApiError::UnknownPath { server, .. } => anyhow!("{server} is not a Kubernetes API server"),
         other => other.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_refusal_of_an_earlier_replica_set_is_ignored() {
+        let mut deployment = json!({"status": {"conditions": [{"type": "ReplicaFailure", "message": "no quota"}]}});
+        assert_eq!(refusal_of_newest_pod(&deployment), Some("no quota"));
+        json::set(&mut deployment, &["status", "updatedReplicas"], json!(1));
+        assert_eq!(refusal_of_newest_pod(&deployment), None);
     }
 }
