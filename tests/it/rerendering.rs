@@ -226,10 +226,7 @@ fn a_source_that_only_the_upgrade_unblocks_waits_for_a_sync() -> Result<()> {
             fleet.hub.restart().await?;
             for name in names {
                 ensure!(fleet.hub.windlass(&["app", "get", name, "--hard-refresh"]).await?.0 == 0);
-                // A refused signature stays until a verified revision becomes the target.
-                let unverified = ["UnverifiedSignature", RENDERING_CHANGED, COMPARISON_ERROR];
-                let expected: &[&str] = if name == "provenance" { &unverified } else { &[RENDERING_CHANGED] };
-                fleet.hub.until(name, |it| has_conditions(it, expected)).await?;
+                fleet.hub.until(name, |it| has_conditions(it, &[RENDERING_CHANGED])).await?;
                 ensure!(
                     fleet.first()?.plane.kubectl(&["get", "namespace", name, "--ignore-not-found"]).await?.is_empty()
                 );

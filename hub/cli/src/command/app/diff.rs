@@ -118,8 +118,7 @@ async fn compare(client: &Client, options: &Diff, output: &mut Output) -> Result
         }
     }
     let app = client.get(&address).await?;
-    // While new manifests wait since an upgrade, an error may be that of the earlier release.
-    if !options.elsewhere.is_set() && messages(&app, &[conditions::RENDERING_CHANGED]).is_empty() {
+    if !options.elsewhere.is_set() {
         require_rendered(&app)?;
         warn_comparison_errors(&app, output);
         if !messages(&app, &[conditions::ROLLOUT_PENDING]).is_empty() {
