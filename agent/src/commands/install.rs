@@ -81,8 +81,9 @@ pub(super) async fn run(args: InstallArgs, config: Config) -> Result<String> {
     let checked = Box::pin(check(&args, config)).await;
     let (kit, index, host) = checked.context("nothing was installed")?;
     if args.dry_run {
-        return Box::pin(dry_run::run(args, (kit, index), &host)).await.context("nothing was installed");
+        return Box::pin(dry_run::run(args, (&kit, index), &host)).await.context("nothing was installed");
     }
+    Box::pin(dry_run::check_new_host(&args, (&kit, &index), &host)).await.context("nothing was installed")?;
     let mut done = Vec::new();
     match Box::pin(install(args, (kit, index), &host, &mut done)).await {
         Ok(text) => Ok(format!("{}\n\n{text}", done.join("\n"))),
