@@ -234,8 +234,11 @@ impl Backend for NodeBackend {
         })
     }
 
-    fn images(&self, bundle: Digest) -> BoxFuture<'_, Option<Arc<[windlass_decide::images::Image]>>> {
-        Box::pin(self.bundles.images(bundle))
+    fn images(
+        &self,
+        query: windlass_decide::images::ImageQuery,
+    ) -> BoxFuture<'_, Option<Arc<[windlass_decide::images::Image]>>> {
+        Box::pin(self.bundles.images(query))
     }
 
     fn bundle<'a>(&'a self, digest: &'a Digest) -> BoxFuture<'a, Result<Vec<Value>, BackendError>> {

@@ -17,21 +17,38 @@ use std::{
 use windlass_model::ids::Digest;
 use windlass_rollout::Version;
 
-pub(crate) use self::pipeline::{ImageChange, ImageFinding, Pipelines};
 pub use self::{
     evidence::ImageState,
     report::{ImageReport, ReportError, StepImage, StepImages},
     version::Image,
 };
+pub(crate) use self::{
+    pipeline::{ImageChange, ImageFinding, Pipelines},
+    version::may_declare,
+};
 
-/// The images of the bundles that have been read. A bundle that cannot be read has `None`.
-pub type ImageIndex = BTreeMap<Digest, Option<Arc<[Image]>>>;
+/// The images that have been read. A query that cannot be answered has `None`.
+pub type ImageIndex = BTreeMap<ImageQuery, Option<Arc<[Image]>>>;
 
-/// Looks up the images of versions, and collects the bundles that must be read before a result is valid.
+/// The request for the images of a bundle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ImageQuery {
+    pub bundle: Digest,
+    /// A detailed status report. If it is set, the answer is [`Image::of_degraded_workloads`].
+    pub degraded_in: Option<Digest>,
+}
+
+impl From<Digest> for ImageQuery {
+    fn from(bundle: Digest) -> Self {
+        Self { bundle, degraded_in: None }
+    }
+}
+
+/// Looks up the images of versions, and collects the queries that must be answered before a result is valid.
 #[derive(Debug)]
 pub struct ImageReader<'a> {
     index: &'a ImageIndex,
-    unread: RefCell<BTreeSet<Digest>>,
+    unread: RefCell<BTreeSet<ImageQuery>>,
 }
 
 /// The reason why the images of a version are not known.
@@ -47,22 +64,23 @@ impl<'a> ImageReader<'a> {
         Self { index, unread: RefCell::default() }
     }
 
-    /// Returns the bundles to add to the index before the next attempt.
+    /// Returns the queries to add to the index before the next attempt.
     #[must_use]
-    pub fn take_unread(&self) -> BTreeSet<Digest> {
+    pub fn take_unread(&self) -> BTreeSet<ImageQuery> {
         self.unread.take()
+    }
+
+    fn read(&self, query: ImageQuery) -> Result<&'a [Image], ImageGap> {
+        let Some(answer) = self.index.get(&query) else {
+            self.unread.borrow_mut().insert(query);
+            return Err(ImageGap::Unread);
+        };
+        answer.as_deref().ok_or(ImageGap::Unreadable)
     }
 
     /// Returns the images and charts of a version. If they are not known, it returns none and sets `gap`.
     fn images(&self, version: &Version, gap: &mut Option<ImageGap>) -> Vec<Image> {
-        match self.index.get(&version.bundle.digest) {
-            Some(Some(images)) => return images.iter().cloned().chain(Image::charts_of(version)).collect(),
-            Some(None) => *gap = (*gap).max(Some(ImageGap::Unreadable)),
-            None => {
-                self.unread.borrow_mut().insert(version.bundle.digest);
-                *gap = Some(ImageGap::Unread);
-            }
-        }
-        Vec::new()
+        let images = self.read(version.bundle.digest.into()).inspect_err(|cause| *gap = (*gap).max(Some(*cause)));
+        images.map(|images| images.iter().cloned().chain(Image::charts_of(version)).collect()).unwrap_or_default()
     }
 }

@@ -243,7 +243,7 @@ impl PlanRun {
             if let Some(change) = report.change {
                 if let Some(((versions, _), found)) = change.diff.as_ref().zip(change.entry.images.as_ref()) {
                     let found = found.iter().filter(|image| !image.chart).cloned();
-                    images.insert(versions.to.bundle.digest, Some(found.collect()));
+                    images.insert(versions.to.bundle.digest.into(), Some(found.collect()));
                 }
                 builder.add_application(&stage.state, change);
             }
@@ -292,8 +292,8 @@ impl PlanRun {
                 warnings.into_iter().for_each(|(key, warning)| builder.add_findings(&key, vec![warning]));
                 break;
             }
-            for bundle in unread {
-                index.insert(bundle, self.services.renderer.images(bundle).await);
+            for query in unread {
+                index.insert(query, self.services.renderer.images(query).await);
             }
         }
         Ok(())

@@ -427,9 +427,12 @@ impl Renderer {
         self.bundles.fetch_detail(digest).await
     }
 
-    /// Returns the container images of a stored bundle, or `None` if it cannot be read.
-    pub(crate) async fn images(&self, bundle: Digest) -> Option<Arc<[windlass_decide::images::Image]>> {
-        self.bundles.images(bundle).await
+    /// Returns the container images that a query asks for, or `None` if they cannot be read.
+    pub(crate) async fn images(
+        &self,
+        query: windlass_decide::images::ImageQuery,
+    ) -> Option<Arc<[windlass_decide::images::Image]>> {
+        self.bundles.images(query).await
     }
 
     /// Returns the manifests of a stored bundle.

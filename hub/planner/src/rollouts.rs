@@ -97,8 +97,8 @@ impl RolloutLoop {
             stream::iter(commands).for_each_concurrent(SCOPES_IN_FLIGHT, |it| propose(&self.replica, it)).await;
             self.compare(&mut controller, comparisons).await;
             let began = Instant::now();
-            for bundle in unread {
-                controller.images.remember(bundle, self.renderer.images(bundle).await);
+            for query in unread {
+                controller.images.remember(query, self.renderer.images(query).await);
                 if began.elapsed() >= IMAGE_READING_MAX {
                     break;
                 }

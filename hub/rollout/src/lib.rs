@@ -39,7 +39,7 @@ pub use self::{
     order::{Order, Peer, PeerApplication, Precedence},
     pass::{
         DEGRADED_MAX, Decided, Event, EventKind, FINISHED_MAX, JoinRequest, KeptChange, RENDER_WAIT_MAX, Transition,
-        WAITING_MAX, decide, has_waived_gates, preview,
+        WAITING_MAX, decide, has_waived_gates, is_chosen_by_user, preview,
     },
     track_state::final_block,
 };

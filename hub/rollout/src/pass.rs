@@ -47,8 +47,12 @@ use windlass_model::{
 };
 
 pub use self::{
-    attempts::KeptChange, images::has_waived_gates, observe::DEGRADED_MAX, retention::FINISHED_MAX,
-    start::RENDER_WAIT_MAX, start::WAITING_MAX,
+    attempts::KeptChange,
+    images::{has_waived_gates, is_chosen_by_user},
+    observe::DEGRADED_MAX,
+    retention::FINISHED_MAX,
+    start::RENDER_WAIT_MAX,
+    start::WAITING_MAX,
 };
 use crate::{
     Action, Comparison, Deploy, Entry, Facts, Fleet, Member, MemberState, Outcome, Report, Rollout, RolloutId, Scope,

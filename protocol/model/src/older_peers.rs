@@ -35,13 +35,6 @@ impl OperationWait {
     }
 }
 
-/// Returns the kind of the resource whose health a status report describes, unless it is in the core group.
-/// `AssignmentReceipt` is a released bincode type.
-#[must_use]
-pub fn unhealthy_kind(message: &str) -> Option<&str> {
-    Some(message.split_once(' ')?.0.split_once('/')?.1).filter(|kind| kind.starts_with(char::is_uppercase))
-}
-
 /// Returns whether a running operation with this message waits for a blocked prune. `OperationReport` is a released
 /// bincode type.
 #[must_use]

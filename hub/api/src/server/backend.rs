@@ -63,8 +63,11 @@ pub trait Backend: Send + Sync {
     /// Returns the manifests of a stored bundle. Secret values are not masked: the API masks them.
     fn bundle<'a>(&'a self, digest: &'a Digest) -> BoxFuture<'a, Result<Vec<Value>, BackendError>>;
 
-    /// Returns the container images of a stored bundle, or `None` if it cannot be read.
-    fn images(&self, bundle: Digest) -> BoxFuture<'_, Option<Arc<[windlass_decide::images::Image]>>>;
+    /// Returns the container images that a query asks for, or `None` if they cannot be read.
+    fn images(
+        &self,
+        query: windlass_decide::images::ImageQuery,
+    ) -> BoxFuture<'_, Option<Arc<[windlass_decide::images::Image]>>>;
 
     /// Renders an Application's manifests at `revision`, or at its own target revision if `revision` is empty. Nothing
     /// is stored, and Secret values are not masked.

@@ -42,10 +42,10 @@ impl ApiServer {
                 Ok((report, reader.take_unread()))
             })
         };
-        // The first attempt names all bundles that the report needs.
+        // The first attempt names all images that the report needs.
         let mut index = ImageIndex::new();
-        for bundle in attempt(ImageIndex::new()).await?.1 {
-            index.insert(bundle, self.context.backend.images(bundle).await);
+        for query in attempt(ImageIndex::new()).await?.1 {
+            index.insert(query, self.context.backend.images(query).await);
         }
         let report = attempt(index).await?.0.map_err(|error| {
             let message = format!("cannot list the images of {}: {error}", subject.name.name);

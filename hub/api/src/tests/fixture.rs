@@ -246,8 +246,11 @@ impl Backend for Stub {
         Box::pin(async { Ok(vec![secret]) })
     }
 
-    fn images(&self, bundle: Digest) -> BoxFuture<'_, Option<Arc<[windlass_decide::images::Image]>>> {
-        Box::pin(async move { Some([windlass_decide::images::Image::parse(&format!("web@{bundle}"))].into()) })
+    fn images(
+        &self,
+        query: windlass_decide::images::ImageQuery,
+    ) -> BoxFuture<'_, Option<Arc<[windlass_decide::images::Image]>>> {
+        Box::pin(async move { Some([windlass_decide::images::Image::parse(&format!("web@{}", query.bundle))].into()) })
     }
 
     fn bundle<'a>(&'a self, digest: &'a Digest) -> BoxFuture<'a, Result<Vec<Value>, BackendError>> {

@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use windlass_hub_core::State;
-use windlass_model::{ids::NamespacedName, older_peers, status::HealthStatus};
-use windlass_rollout::{Entry, Member, MemberState, RolloutId, Scope, ScopeId, Track, has_waived_gates};
+use windlass_model::{ids::NamespacedName, status::HealthStatus};
+use windlass_rollout::{
+    Entry, Member, MemberState, RolloutId, Scope, ScopeId, Track, has_waived_gates, is_chosen_by_user,
+};
 
-use super::{Image, ImageGap, ImageReader};
-
-/// The kinds whose failure after a step withdraws a verification. A failed nightly Job or certificate says nothing about an image.
-const SERVING_KINDS: [&str; 5] = ["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "Rollout"];
+use super::{Image, ImageGap, ImageQuery, ImageReader};
 
 /// The state of a version in a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -77,12 +76,11 @@ impl<'a> StepEvidence<'a> {
         self.gap = self.gap.max(earlier_gap.filter(|gap| *gap == ImageGap::Unread));
         if let Some(running) = track.running() {
             // After its step, no rollout watches an Application any more, and the next one ignores what is already unhealthy.
-            let (is_release_degraded, was_degraded) = degradation(state, name);
-            let previous = track.history.iter().nth_back(1).filter(|_| was_degraded);
-            let suspects = previous.map(|it| reader.images(&it.version, &mut self.gap)).unwrap_or_default();
+            let degraded = degraded_images(state, reader, name, &mut self.gap);
             for image in reader.images(&running.version, &mut self.gap) {
                 let known = states.entry(image.clone()).or_insert(ImageState::Unverified);
-                if (running.is_healthy && is_release_degraded) || suspects.contains(&image) {
+                let is_blamed = degraded.is_none_or(|it| it.contains(&image) || (image.chart && !it.is_empty()));
+                if is_blamed && (running.is_healthy || *known == ImageState::Verified) {
                     *known = ImageState::Failed;
                 }
                 self.uses.entry(image).or_default().running.insert(name, &running.version.placement.cluster);
@@ -192,16 +190,15 @@ fn withdraw_reverted(
     }
 }
 
-/// Returns the last version that passed its step, if its rollout is no longer stored. A rollout whose gates were waived
-/// stays stored for that version.
+/// Returns the last version that passed its step, if its rollout is no longer stored. It stays stored if its gates were
+/// waived, or if a user has chosen the version.
 fn passed_in_expired_rollout<'t>(scope: &Scope, name: &NamespacedName, track: &'t Track) -> Option<&'t Entry> {
     let entry = track.history.iter().rfind(|entry| entry.is_healthy)?;
-    let is_by_user = track.extension.is_rolled_back_by_user || track.running()?.is_manual;
     let is_waived = scope.rollouts().any(|(id, rollout)| {
         scope.member(id, name).is_some_and(|it| it.deploys(&entry.version) && has_waived_gates(rollout, it))
     });
     let is_expired = entry.rollout != RolloutId::default() && scope.rollout(entry.rollout).is_none();
-    (is_expired && entry.is_settled && !is_by_user && !is_waived).then_some(entry)
+    (is_expired && entry.is_settled && !is_chosen_by_user(track) && !is_waived).then_some(entry)
 }
 
 /// Returns the state of a member's new images if it has failed or was rolled back.
@@ -217,21 +214,16 @@ fn withdrawal(member: &Member) -> Option<ImageState> {
     }
 }
 
-/// Returns whether a workload is Degraded that the running release answers for, and whether one was Degraded before it.
-fn degradation(state: &State, name: &NamespacedName) -> (bool, bool) {
-    let Some((record, receipt)) = state.assignment(name).and_then(|it| Some((it, it.receipt.as_ref()?))) else {
-        return (false, false);
-    };
-    let is_serving = |message| older_peers::unhealthy_kind(message).is_none_or(|kind| SERVING_KINDS.contains(&kind));
-    let is_degraded = receipt.health == HealthStatus::Degraded && is_serving(&receipt.message);
-    if receipt.ordinal != record.ordinal {
-        return (false, is_degraded);
-    }
-    match state.observation(name).filter(|it| it.ordinal == record.ordinal).and_then(|it| it.release.as_ref()) {
-        Some(release) => (
-            release.health == HealthStatus::Degraded && is_serving(&release.message),
-            is_degraded && release.new_health != HealthStatus::Degraded,
-        ),
-        None => (is_degraded, false),
-    }
+/// Returns the images of an Application's Degraded workloads, or `None` if any of its workloads may be one.
+fn degraded_images<'r>(
+    state: &State,
+    reader: &ImageReader<'r>,
+    name: &NamespacedName,
+    gap: &mut Option<ImageGap>,
+) -> Option<&'r [Image]> {
+    let receipt = state.assignment(name).and_then(|record| record.receipt.as_ref());
+    let Some(receipt) = receipt.filter(|it| it.health == HealthStatus::Degraded) else { return Some(&[]) };
+    let images = reader.read(ImageQuery { bundle: receipt.applied?, degraded_in: Some(receipt.detail?) });
+    *gap = (*gap).max(images.err().filter(|cause| *cause == ImageGap::Unread));
+    images.ok()
 }

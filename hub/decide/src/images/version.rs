@@ -5,7 +5,12 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_model::{images, sources};
+use windlass_model::{
+    images,
+    manifest::ResourceKey,
+    sources,
+    status::{HealthStatus, ResourceStatus},
+};
 use windlass_rollout::{Sources, Version};
 
 use crate::projects::without_password;
@@ -40,10 +45,25 @@ impl Image {
 
     /// Returns the distinct container images of manifests.
     #[must_use]
-    pub fn in_manifests(manifests: &[Value]) -> Arc<[Self]> {
-        let names = manifests.iter().flat_map(images::find).filter(|name| name.len() <= NAME_BYTES_MAX);
+    pub fn in_manifests<'m>(manifests: impl IntoIterator<Item = &'m Value>) -> Arc<[Self]> {
+        let names = manifests.into_iter().flat_map(images::find).filter(|name| name.len() <= NAME_BYTES_MAX);
         let or_latest = |it: Self| if it.version().is_empty() { Self { tag: "latest".to_owned(), ..it } } else { it };
         names.map(|name| or_latest(Self::parse(&name))).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// Returns the images of the manifests whose resources are Degraded. A failed nightly Job says nothing about an image.
+    #[must_use]
+    pub fn of_degraded_workloads(manifests: &[Value], resources: &[ResourceStatus]) -> Arc<[Self]> {
+        let is_degraded = |it: &&ResourceStatus| {
+            it.health.as_ref().is_some_and(|health| health.status == HealthStatus::Degraded)
+                && !it.hook
+                && !matches!(it.kind.as_str(), "Job" | "CronJob" | "CronWorkflow")
+        };
+        let degraded = Vec::from_iter(resources.iter().filter(is_degraded).map(ResourceStatus::key));
+        Self::in_manifests(manifests.iter().filter(|manifest| {
+            let key = ResourceKey::of(manifest);
+            degraded.iter().any(|live| may_declare(&key, live))
+        }))
     }
 
     /// Returns the charts that are sources of a version, each with the version that its range was resolved to.
@@ -80,6 +100,12 @@ impl Image {
     }
 }
 
+/// Returns whether a manifest can be that of a live resource. A manifest need not name its namespace.
+pub(crate) fn may_declare(manifest: &ResourceKey, live: &ResourceKey) -> bool {
+    (&manifest.group, &manifest.kind, &manifest.name) == (&live.group, &live.kind, &live.name)
+        && (manifest.namespace.is_empty() || live.namespace.is_empty() || manifest.namespace == live.namespace)
+}
+
 impl fmt::Display for Image {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}{}", self.repository, if self.tag.is_empty() { '@' } else { ':' }, self.version())
@@ -102,6 +128,27 @@ mod tests {
             let image = Image { repository, chart: false, tag, digest };
             prop_assert_eq!(Image::parse(&image.to_string()), image);
         }
+    }
+
+    #[test]
+    fn only_the_images_of_degraded_workloads_are_blamed() {
+        let all = [("Deployment", "web", false), ("Deployment", "legacy", true), ("CronJob", "nightly", true)];
+        let manifests = all.map(|(kind, name, _)| {
+            let containers = [serde_json::json!({"image": format!("{name}:1")})];
+            serde_json::json!({"kind": kind, "metadata": {"name": name}, "spec": {"containers": containers}})
+        });
+        let resources = all.map(|(kind, name, is_degraded)| {
+            let status = if is_degraded { HealthStatus::Degraded } else { HealthStatus::Healthy };
+            let health = Some(windlass_model::status::Health::new(status, ""));
+            ResourceStatus {
+                kind: kind.into(),
+                namespace: "shop".into(),
+                name: name.into(),
+                health,
+                ..Default::default()
+            }
+        });
+        assert_eq!(*Image::of_degraded_workloads(&manifests, &resources), [Image::parse("legacy:1")]);
     }
 
     #[test]

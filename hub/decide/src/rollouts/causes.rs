@@ -58,11 +58,7 @@ impl HealthQuestion {
     }
 }
 
-/// Returns the digests of the manifests that can be a live resource. A manifest need not name its namespace.
+/// Returns the digests of the manifests that can be a live resource.
 fn digests(bundle: &[ResourceRef], live: &ResourceKey) -> Vec<Digest> {
-    let is_it = |key: &ResourceKey| {
-        (&key.group, &key.kind, &key.name) == (&live.group, &live.kind, &live.name)
-            && (key.namespace.is_empty() || live.namespace.is_empty() || key.namespace == live.namespace)
-    };
-    bundle.iter().filter(|it| is_it(&it.key)).map(|it| it.digest).collect()
+    bundle.iter().filter(|it| crate::images::may_declare(&it.key, live)).map(|it| it.digest).collect()
 }

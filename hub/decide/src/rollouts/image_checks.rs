@@ -12,14 +12,11 @@ use std::{
 use serde::{Deserialize, Serialize};
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::state::{ObjectKey, State, Wait};
-use windlass_model::{
-    ids::{Digest, NamespacedName},
-    resource::Kind,
-};
+use windlass_model::{ids::NamespacedName, resource::Kind};
 use windlass_rollout::{ImageGate, Member, MemberState, Rollout, RolloutId, Scope, ScopeId, Stage};
 
 use super::{RolloutView, controller::ApplicationEntry};
-use crate::images::{Image, ImageChange, ImageFinding, ImageGap, ImageIndex, Pipelines};
+use crate::images::{Image, ImageChange, ImageFinding, ImageGap, ImageIndex, ImageQuery, Pipelines};
 
 /// The field of a Rollout's status with its [`ImageNotes`].
 pub(super) const FIELD: &str = "unverifiedImages";
@@ -35,28 +32,28 @@ type CheckKey = (NamespacedName, usize, bool, usize);
 #[derive(Debug, Default)]
 pub struct ImageMemory {
     pub(super) index: ImageIndex,
-    unread: BTreeSet<Digest>,
+    unread: BTreeSet<ImageQuery>,
     /// The checks whose result is stored and cannot change.
     settled: BTreeSet<CheckKey>,
     swept_at: Millis,
 }
 
 impl ImageMemory {
-    /// Returns the bundles to answer with [`Self::remember`] before the next pass.
-    pub fn take_unread(&mut self) -> BTreeSet<Digest> {
+    /// Returns the queries to answer with [`Self::remember`] before the next pass.
+    pub fn take_unread(&mut self) -> BTreeSet<ImageQuery> {
         std::mem::take(&mut self.unread)
     }
 
-    /// Records the images of a bundle, or `None` if it cannot be read.
-    pub fn remember(&mut self, bundle: Digest, images: Option<Arc<[Image]>>) {
-        self.index.insert(bundle, images);
+    /// Records the answer to a query, or `None` if it cannot be read.
+    pub fn remember(&mut self, query: ImageQuery, images: Option<Arc<[Image]>>) {
+        self.index.insert(query, images);
     }
 
-    pub(super) fn end_pass(&mut self, state: &State, settled: BTreeSet<CheckKey>, unread: BTreeSet<Digest>) {
+    pub(super) fn end_pass(&mut self, state: &State, settled: BTreeSet<CheckKey>, unread: BTreeSet<ImageQuery>) {
         (self.settled, self.unread) = (settled, unread);
         if !self.index.is_empty() && self.swept_at.plus(SWEEP_INTERVAL) <= state.meta().now {
-            let used: BTreeSet<Digest> = state.ledger().bundles().collect();
-            self.index.retain(|bundle, images| images.is_some() && used.contains(bundle));
+            let used: BTreeSet<ImageQuery> = state.ledger().bundles().map(ImageQuery::from).collect();
+            self.index.retain(|query, images| images.is_some() && used.contains(query));
             self.swept_at = state.meta().now;
         }
     }

@@ -122,9 +122,12 @@ impl PlanRenderer {
         self.real.bundles.manifests(bundle).await
     }
 
-    /// Returns the container images of a stored bundle, or `None` if it cannot be read.
-    pub(crate) async fn images(&self, bundle: Digest) -> Option<Arc<[windlass_decide::images::Image]>> {
-        self.real.images(bundle).await
+    /// Returns the container images that a query asks for, or `None` if they cannot be read.
+    pub(crate) async fn images(
+        &self,
+        query: windlass_decide::images::ImageQuery,
+    ) -> Option<Arc<[windlass_decide::images::Image]>> {
+        self.real.images(query).await
     }
 
     /// Returns an agent's detailed status report, if this hub has it.

@@ -4,7 +4,7 @@ use windlass_formats::time::Millis;
 use windlass_model::resource::Decision;
 
 use super::Pass;
-use crate::{Action, ImageGate, Member, MemberState, Rollout, RolloutId, Stage, Wait};
+use crate::{Action, ImageGate, Member, MemberState, Rollout, RolloutId, Stage, Track, Wait};
 
 impl Pass<'_> {
     /// Returns the wait of a step whose images are not verified, or have not been checked yet.
@@ -24,16 +24,24 @@ impl Pass<'_> {
         self.scope.members(id).any(|(_, member)| is_due(member)).then_some(wait)
     }
 
-    /// Returns whether a rollout is the record that an Application's last healthy version did not pass the gates.
-    pub(super) fn records_waived_gates(&self, id: RolloutId) -> bool {
-        let Some(rollout) = self.scope.rollout(id).filter(|it| !it.decisions.is_empty()) else { return false };
+    /// Returns whether only a rollout shows if an Application's last healthy version has passed the gates. The history
+    /// alone does not show that if they were waived, or if a user has chosen the version.
+    pub(super) fn records_verification(&self, id: RolloutId) -> bool {
+        let Some(rollout) = self.scope.rollout(id) else { return false };
         self.scope.members(id).any(|(name, member)| {
-            let healthy = self.scope.track(name).and_then(|track| track.history.iter().rfind(|it| it.is_healthy));
+            let Some(track) = self.scope.track(name) else { return false };
+            let has_later_step = member.selection.last().is_some_and(|own| own + 1 < rollout.steps.len());
             matches!(member.state, MemberState::Verified | MemberState::Superseded)
-                && healthy.is_some_and(|entry| member.deploys(&entry.version))
-                && has_waived_gates(rollout, member)
+                && track.history.iter().rfind(|it| it.is_healthy).is_some_and(|it| member.deploys(&it.version))
+                && (has_waived_gates(rollout, member) || (has_later_step && is_chosen_by_user(track)))
         })
     }
+}
+
+/// Returns whether a user has synced or restored the version that an Application runs.
+#[must_use]
+pub fn is_chosen_by_user(track: &Track) -> bool {
+    track.extension.is_rolled_back_by_user || track.running().is_some_and(|entry| entry.is_manual)
 }
 
 /// Returns whether a user has waived the soak and checks of a member's step. A decision does not record its step, so

@@ -44,7 +44,7 @@ impl Pass<'_> {
             needed.extend(track.is_deferred.then(|| self.offer(name, track)).flatten());
         }
         needed.extend(old.iter().filter(|id| self.has_latent_rejection(**id)));
-        needed.extend(old.iter().filter(|id| self.holds_unrendered(**id) || self.records_waived_gates(**id)));
+        needed.extend(old.iter().filter(|id| self.holds_unrendered(**id) || self.records_verification(**id)));
         for id in old.into_iter().filter(|id| !needed.contains(id)) {
             self.scope.store(&Write::RemoveRollout(id));
         }

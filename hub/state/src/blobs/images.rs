@@ -2,8 +2,7 @@
 
 use std::sync::{Arc, PoisonError};
 
-use windlass_decide::images::Image;
-use windlass_model::ids::Digest;
+use windlass_decide::images::{Image, ImageQuery};
 
 use super::{Bundles, blocking};
 
@@ -11,8 +10,12 @@ use super::{Bundles, blocking};
 const CACHED_BUNDLES_MAX: usize = 130_000;
 
 impl Bundles {
-    /// Returns the container images of a bundle, or `None` if it cannot be read.
-    pub async fn images(&self, bundle: Digest) -> Option<Arc<[Image]>> {
+    /// Returns the container images that a query asks for, or `None` if they cannot be read.
+    pub async fn images(&self, ImageQuery { bundle, degraded_in }: ImageQuery) -> Option<Arc<[Image]>> {
+        if let Some(detail) = degraded_in {
+            let (resources, manifests) = (self.fetch_detail(detail).await?.resources, self.manifests(&bundle).await);
+            return blocking(move || Ok(Image::of_degraded_workloads(&manifests?, &resources))).await.ok();
+        }
         let cache = || self.shared.images.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = cache().get(&bundle) {
             return Some(Arc::clone(known));

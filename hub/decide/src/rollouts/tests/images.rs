@@ -33,9 +33,17 @@ impl Site {
         site.content("b") == content
     }
 
+    /// Returns staging's report that one object of its manifests is Degraded.
+    fn degraded_object(&self, index: usize) -> AssignmentReceipt {
+        let detail = Some(windlass_model::ids::Digest::of(index.to_string().as_bytes()));
+        AssignmentReceipt { detail, ..self.receipt("a", Degraded) }
+    }
+
     fn in_staging(&self, image: &str) -> ImageState {
-        let index: ImageIndex = self.state().bundles().map(|it| (it, self.images(it))).collect();
-        let set = ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet");
+        let (set, empty) = (ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet"), ImageIndex::new());
+        let first = ImageReader::new(&empty);
+        drop(ImageReport::of(self.state(), &first, &set, &|_| true));
+        let index: ImageIndex = first.take_unread().into_iter().map(|it| (it, self.images(it))).collect();
         let report = ImageReport::of(self.state(), &ImageReader::new(&index), &set, &|_| true).unwrap();
         report.steps[0].images.iter().find(|it| it.image == Image::parse(image)).map_or(Unverified, |it| it.state)
     }
@@ -108,22 +116,48 @@ fn a_revert_withdraws_a_version_across_other_commits() {
 fn only_a_degraded_workload_withdraws_a_version_and_another_commit_does_not_restore_it() {
     let mut site = shop(STRICT);
     site.give(STAGING, "web:2+staging");
-    let degraded = |message: &str| {
-        let mut site = site.copy();
-        site.send("a", Receipt::V1(AssignmentReceipt { message: message.to_owned(), ..site.receipt("a", Degraded) }));
-        site
-    };
-    assert!(degraded("batch/CronJob shop/nightly: the last run has failed").admits("web:2"));
+    let mut other = site.copy();
+    other.send("a", Receipt::V1(other.degraded_object(1)));
+    assert!(other.admits("web:2"));
 
-    let mut site = degraded("apps/Deployment shop/web: deadline exceeded");
+    site.send("a", Receipt::V1(site.degraded_object(0)));
     site.push(STAGING, "web:2+edited");
     site.run();
     assert_eq!((site.content("a"), site.in_staging("web:2")), ("web:2+edited", Failed));
     let release = ReleaseHealth { health: Healthy, worst_health: Healthy, new_health: Healthy, message: String::new() };
-    site.send("a", Receipt::V2(site.receipt("a", Degraded), release));
+    site.send("a", Receipt::V2(site.degraded_object(0), release));
     assert!(!site.admits("web:2"));
     site.report("a", Healthy);
     assert!(site.admits("web:2"));
+}
+
+#[test]
+fn a_long_broken_workload_does_not_withdraw_the_images_of_the_others() {
+    let mut site = shop(STRICT);
+    site.give(STAGING, "web:2+legacy:1");
+    site.send("a", Receipt::V1(site.degraded_object(1)));
+    site.push(STAGING, "web:2+legacy:1+edited");
+    site.run();
+    let release = ReleaseHealth { health: Healthy, worst_health: Healthy, new_health: Healthy, message: String::new() };
+    site.send("a", Receipt::V2(site.degraded_object(1), release));
+    assert_eq!((site.in_staging("web:2"), site.in_staging("legacy:1")), (Verified, Failed));
+    assert!(site.admits("web:2"));
+}
+
+#[test]
+fn a_version_that_a_user_has_restored_stays_verified_while_other_rollouts_expire() {
+    for is_by_rollout in [true, false] {
+        let mut site = shop(STRICT);
+        site.give(STAGING, "web:2+staging");
+        site.give(STAGING, "web:3+staging");
+        match is_by_rollout {
+            true => site.decide("rollback"),
+            false => assert_eq!(site.operate("a", Site::operation(Some("web:2+staging"), true)), None),
+        }
+        site.work(40);
+        (0..=FINISHED_MAX).for_each(|round| site.give(&["d"], &format!("web:1+{round}")));
+        assert_eq!((site.content("a"), site.in_staging("web:2")), ("web:2+staging", Verified), "{is_by_rollout}");
+    }
 }
 
 #[test]

@@ -291,10 +291,15 @@ impl Site {
         self.contents.get(&bundle).into_iter().flat_map(|it| it.split('+').enumerate().map(manifest)).collect()
     }
 
-    /// Returns the images of a bundle. Those of the content `lost` cannot be read.
-    pub(crate) fn images(&self, bundle: Digest) -> Option<Arc<[Image]>> {
-        let content = self.contents.get(&bundle).filter(|content| *content != "lost")?;
-        Some(content.split('+').filter(|object| object.contains(':')).map(Image::parse).collect())
+    /// Returns the images of a bundle. Those of the content `lost` cannot be read. A test names the Degraded object by its
+    /// index, in place of a detailed report.
+    pub(crate) fn images(&self, query: crate::images::ImageQuery) -> Option<Arc<[Image]>> {
+        let content = self.contents.get(&query.bundle).filter(|content| *content != "lost")?;
+        let is_wanted =
+            |index: usize| query.degraded_in.is_none_or(|it| it == Digest::of(index.to_string().as_bytes()));
+        let objects =
+            content.split('+').enumerate().filter(|(index, object)| is_wanted(*index) && object.contains(':'));
+        Some(objects.map(|(_, object)| Image::parse(object)).collect())
     }
 
     /// Runs one pass of the controller, without doing its work.
@@ -318,8 +323,8 @@ impl Site {
                 return;
             }
             commands.into_iter().for_each(|command| drop(self.hub.apply(command).unwrap()));
-            for bundle in unread {
-                self.controller.images.remember(bundle, self.images(bundle));
+            for query in unread {
+                self.controller.images.remember(query, self.images(query));
             }
             for comparison in comparisons {
                 let bundles = Controller::bundles(&comparison);
