@@ -23,6 +23,7 @@ pub mod breakages;
 mod cluster_cache;
 pub mod cluster_secrets;
 mod cluster_values;
+mod denials;
 pub mod deployments;
 mod generated;
 pub mod inputs;

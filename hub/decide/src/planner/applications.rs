@@ -41,9 +41,9 @@ use windlass_protocol::{
 use super::{
     Admission, AdmissionResult,
     cluster_values::{self, ValueSources},
+    denials::{denied_kinds, tenant_parent_rule},
     receivers::Reach,
     rerendering::upgrade::{keep_waiting, renderer_version},
-    resource_denial,
     routes::ApplicationRoutes,
 };
 use crate::projects::{self, SourceRules, verification::Requirement};
@@ -591,7 +591,14 @@ fn keep_namespace(state: &State, change: &mut TargetChange) {
 /// such as an unreachable repository, verifies nothing and must not lift it.
 fn keep_failed_verification(state: &State, record: &ObjectRecord, change: &mut TargetChange) {
     let reason = ComparisonReason::UnverifiedSignature;
-    if change.target.is_some() || change.conditions.iter().any(|condition| condition.kind == reason.code()) {
+    let has = |kind: &str| change.conditions.iter().any(|condition| condition.kind == kind);
+    let has_applied_release = || {
+        state.assignment(&change.application).is_none_or(|it| {
+            it.released.as_ref().map(|bundle| bundle.digest) == it.receipt.as_ref().and_then(|receipt| receipt.applied)
+        })
+    };
+    // Manifests that wait since an upgrade have passed the verification, but an earlier release may not have.
+    if change.target.is_some() || has(reason.code()) || (has(conditions::RENDERING_CHANGED) && has_applied_release()) {
         return;
     }
     let stored = state.object(&ObjectKey::application(&change.application));
@@ -725,34 +732,6 @@ pub fn rollback_denial(render: &RenderableApplication, manifests: &[Value]) -> O
     let kinds = Vec::from_iter(keys.map(|key| (key.group, key.kind, key.namespace)));
     let denied = denied_kinds(&render.change().policy, &render.change().namespace, &kinds);
     (!denied.is_empty()).then(|| format!("cannot roll back: {}", denied.join("; ")))
-}
-
-/// Returns an error for each kind or namespace that the project does not permit. `destination` is the default
-/// namespace.
-fn denied_kinds(policy: &AssignmentPolicy, destination: &str, kinds: &[(String, String, String)]) -> Vec<String> {
-    let mut denied: Vec<String> = kinds
-        .iter()
-        .filter_map(|(group, kind, namespace)| {
-            Some(
-                resource_denial(&policy.permitted, destination, [group, kind, namespace].map(String::as_str))?
-                    .to_string(),
-            )
-        })
-        .collect();
-    denied.sort();
-    denied.dedup();
-    denied.extend(tenant_parent_rule(policy, destination).filter(|_| !denied.is_empty()));
-    denied
-}
-
-/// Returns what an Application may contain if it is a tenant's app-of-apps.
-fn tenant_parent_rule(policy: &AssignmentPolicy, destination: &str) -> Option<String> {
-    let tenant =
-        policy.permitted.hub_namespace().filter(|it| *it == destination && !policy.permitted.permits_namespace(it))?;
-    Some(format!(
-        "a tenant's app-of-apps can contain only Applications, ApplicationSets and RolloutPolicies in the namespace {tenant}. \
-         Create its Secrets and ConfigMaps with `windlass apply -n {tenant}`"
-    ))
 }
 
 fn assignment_policy(spec: &ApplicationSpec, permitted: Permitted) -> AssignmentPolicy {
