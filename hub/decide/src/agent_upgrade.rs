@@ -15,7 +15,11 @@ use windlass_hub_core::{
 use windlass_model::{
     ids::{Digest, Generation, NamespacedName},
     resource::Kind,
-    status::{Condition, conditions},
+    status::{
+        Condition,
+        blocker::{Reason, ReleaseAction, may_release},
+        conditions,
+    },
 };
 use windlass_protocol::{agent_feature::AgentFeature, message::Delta};
 
@@ -186,10 +190,12 @@ pub fn missing_for_manifests(state: &State, cluster: &str) -> Vec<AgentFeature> 
 #[must_use]
 pub fn sync_rejection(cluster: &str, missing: &[AgentFeature], manifests: &[serde_json::Value]) -> Option<String> {
     let feature = AgentFeature::needed_by(manifests).into_iter().find(|feature| missing.contains(feature))?;
-    Some(format!(
-        "cannot sync: the manifests need the feature {}, which the agent of cluster {cluster} lacks; upgrade the agent",
-        feature.name()
-    ))
+    may_release([Reason::AgentTooOld], ReleaseAction::ManualSync).is_err().then(|| {
+        format!(
+            "cannot sync: the manifests need the feature {}, which the agent of cluster {cluster} lacks; upgrade the agent",
+            feature.name()
+        )
+    })
 }
 
 /// Checks a sync of a bundle that the hub cannot read. An assigned bundle already has a record of its features, and the agent

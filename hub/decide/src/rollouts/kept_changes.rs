@@ -9,7 +9,7 @@ use windlass_hub_core::state::{ObjectKey, State};
 use windlass_model::{ids::NamespacedName, resource::Kind};
 use windlass_rollout::{KeptChange, Member, MemberClass, MemberState, Scope};
 
-use super::{RolloutView, controller::Memory};
+use super::{RolloutView, controller::Memory, messages::some};
 
 /// The field of a Rollout's status with its [`ApprovalRequest`].
 pub(super) const FIELD: &str = "keptChange";
@@ -78,6 +78,16 @@ impl RolloutView<'_> {
     /// that has completed without them reports them instead.
     pub(super) fn kept_back(&self) -> impl Iterator<Item = &NamespacedName> {
         let is_complete = self.rollout.has_succeeded();
+        self.quarantined_members(move |_| is_complete)
+    }
+
+    /// Returns the clause that names the members which the pending approval would not update, or an empty string.
+    pub(super) fn approval_exceptions(&self) -> String {
+        let names = some(self.quarantined_members(|class| class.step == self.rollout.step));
+        names.map(|names| format!("; a quarantine keeps {names} out of the step")).unwrap_or_default()
+    }
+
+    fn quarantined_members(&self, is_wanted: impl Fn(MemberClass) -> bool) -> impl Iterator<Item = &NamespacedName> {
         let is_behind = move |(name, member): &(&NamespacedName, &Member)| {
             let Some(track) = self.scope.track(name).filter(|it| !it.is_leaving()) else { return false };
             let Some(target) = track.pending() else { return false };
@@ -88,7 +98,8 @@ impl RolloutView<'_> {
             (is_hotfixed || (member.state == MemberState::Quarantined && track.reached <= self.id))
                 && !later.any(|(id, _)| self.scope.member(id, name).is_some())
         };
-        self.members_where(move |class| is_complete && may_be_kept_back(class)).filter(is_behind).map(|(name, _)| name)
+        let members = self.members_where(move |class| is_wanted(class) && may_be_kept_back(class));
+        members.filter(is_behind).map(|(name, _)| name)
     }
 }
 

@@ -187,7 +187,8 @@ impl RolloutView<'_> {
         let or_skip = |why: String| self.offer(Wait::new(why), Decision::Skip, "continues the rollout anyway");
         match &self.rollout.wait {
             Reason::Approval => {
-                let why = format!("{step} waits for an approval{}", self.kept_change_reason());
+                let why =
+                    format!("{step} waits for an approval{}{}", self.kept_change_reason(), self.approval_exceptions());
                 self.offer(Wait::new(why), Decision::Approve, "")
             }
             Reason::Window => {
@@ -479,8 +480,10 @@ impl RolloutView<'_> {
                 Some(_) if self.scope.header().gathering_since.is_some() => return None,
                 Some(block) => {
                     let failed = Self::new(self.state, self.scope_id, self.scope, block.rollout)?;
+                    let is_own = revision == self.rollout.revision;
                     Wait::new(format!(
-                        "a newer commit is blocked: {}{}",
+                        "{} is blocked: {}{}",
+                        if is_own { name.to_string() } else { "a newer commit".to_owned() },
                         quarantine_reason(&failed, &revision, block.cause),
                         failed.retry_hint(name)
                     ))

@@ -11,7 +11,7 @@ use windlass_model::{
     application_status::ApplicationStatus,
     ids::NamespacedName,
     status::{
-        Condition,
+        Condition, OperationPhase,
         blocker::{Blocker, Reason},
         conditions,
     },
@@ -121,6 +121,12 @@ fn compute(inputs: &StatusInputs<'_>, now: Millis, why_waiting: fn(&State, &Name
 /// Returns the message of the `Quarantined` condition after a user's rollback.
 fn rollback_message(inputs: &StatusInputs<'_>, held: &QuarantineRecord, is_legacy: bool) -> String {
     let QuarantineRecord { revision, by, .. } = held;
+    if has_rollback_failed(inputs) {
+        return format!(
+            "The sync with which {by} tried to replace revision {revision} has failed, so that revision may still run. It \
+             is not synced or self-healed. Fix the cause and repeat the sync, or sync manually to keep revision {revision}"
+        );
+    }
     if is_value_rollback(inputs) {
         return format!(
             "The cluster values of revision {revision} were rolled back by {by} and will not be synced \
@@ -147,6 +153,17 @@ fn rollback_message(inputs: &StatusInputs<'_>, held: &QuarantineRecord, is_legac
         "Revision {revision} was rolled back by {by} and will not be synced automatically. Push a commit \
          that changes the manifests. To deploy this revision anyway, sync manually"
     )
+}
+
+/// Returns whether the sync of the bundle that a user chose has failed, and the quarantined target was applied last.
+fn has_rollback_failed(inputs: &StatusInputs<'_>) -> bool {
+    inputs.assignment.is_some_and(|record| {
+        let [released, target] = [&record.released, &record.target].map(|it| it.as_ref().map(|bundle| bundle.digest));
+        let operation = record.receipt.as_ref().filter(|it| it.applied == target).and_then(|it| it.operation.as_ref());
+        operation.is_some_and(|it| {
+            Some(it.bundle) == released && it.phase.is_final() && it.phase != OperationPhase::Succeeded
+        })
+    })
 }
 
 /// Returns the released revision if the Application has never run the target, so that no user has rolled that back.

@@ -10,7 +10,10 @@ use std::{
     sync::Arc,
 };
 
-use windlass_model::ids::NamespacedName;
+use windlass_model::{
+    ids::NamespacedName,
+    status::blocker::{Reason, ReleaseAction, may_release},
+};
 
 use super::Pass;
 use crate::{
@@ -267,10 +270,13 @@ impl Pass<'_> {
         for id in open {
             for (name, member) in scope.members(id).filter(|(_, member)| member.state == MemberState::Waiting) {
                 let Some((track, version)) = scope.track(name).zip(member.version.as_ref()) else { continue };
-                let is_held = self.facts(name).is_some_and(|facts| facts.is_held);
+                let quarantine = || {
+                    let is_held = self.facts(name).is_some_and(|facts| facts.is_held);
+                    (is_held || self.block(name, version, Some(id)).is_some()).then_some(Reason::Quarantined)
+                };
                 if track.reached > id {
                     self.set_state(id, name, MemberState::Superseded);
-                } else if !track.runs(version) && (is_held || self.block(name, version, Some(id)).is_some()) {
+                } else if !track.runs(version) && may_release(quarantine(), ReleaseAction::AutomaticSync).is_err() {
                     self.set_state(id, name, MemberState::Quarantined);
                 } else if !member.is_first && !scope.carries_values(name, version) && self.goes_first(id, name, member)
                 {

@@ -4,11 +4,20 @@ use std::sync::Arc;
 
 use windlass_model::{
     ids::NamespacedName,
-    status::blocker::{Reason, ReleaseAction},
+    status::blocker::{Reason, ReleaseAction, may_release},
 };
 
 use super::{EventKind, Pass};
 use crate::{Cause, Link, Member, MemberState, Outcome, Rollout, RolloutId, Rules, Stage, StepRun, Wait};
+
+/// A closed gate of a step, with the wait that the rollout shows for it.
+struct Gate(Reason, Wait);
+
+impl AsRef<Reason> for Gate {
+    fn as_ref(&self) -> &Reason {
+        &self.0
+    }
+}
 
 impl Pass<'_> {
     pub(super) fn advance_steps(&mut self) {
@@ -98,11 +107,15 @@ impl Pass<'_> {
         }
         let is_gated = has_change && !rollout.run.is_promoted;
         let is_unapproved = rules.approval && !rollout.run.is_approved && !rollout.run.is_promoted;
-        if (is_unapproved && has_change) || self.awaits_consent(id, rollout, rules) {
-            return Some(Wait::Approval);
-        }
+        let awaits_approval = (is_unapproved && has_change) || self.awaits_consent(id, rollout, rules);
         let is_closed = is_gated && rules.window.as_ref().is_some_and(|window| !self.fleet.is_open(window));
-        self.image_wait(id, rollout).or_else(|| is_closed.then_some(Wait::Window))
+        let gates = [
+            awaits_approval.then_some(Gate(Reason::RolloutDecision, Wait::Approval)),
+            self.image_wait(id, rollout).map(|wait| Gate(Reason::UnverifiedImage, wait)),
+            is_closed.then_some(Gate(Reason::RolloutStep, Wait::Window)),
+        ];
+        let closed = may_release(gates.into_iter().flatten(), ReleaseAction::AutomaticSync).err()?;
+        closed.into_iter().next().map(|Gate(_, wait)| wait)
     }
 
     /// Returns the unfinished work that the current step must not start beside.

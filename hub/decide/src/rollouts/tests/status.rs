@@ -107,6 +107,20 @@ fn the_name_of_a_user_does_not_turn_a_manual_rollback_into_a_rollouts() {
 }
 
 #[test]
+fn a_manual_rollback_that_has_failed_is_not_reported_as_done() {
+    let mut site = site(CANARY);
+    site.commit("v2");
+    site.work(100);
+    let applied = site.receipt("b", Healthy).applied;
+    site.operate("b", Site::operation(Some("v1"), false));
+    let mut receipt = AssignmentReceipt { applied, ..site.receipt("b", Healthy) };
+    receipt.operation.as_mut().unwrap().phase = windlass_model::status::OperationPhase::Failed;
+    site.send("b", Receipt::V1(receipt));
+    let condition = site.condition("b", "Quarantined");
+    assert!(condition.contains("has failed, so that revision may still run"), "{condition}");
+}
+
+#[test]
 fn a_manual_rollback_lasts_until_the_render_of_the_next_commit_is_published() {
     let mut site = site(CANARY);
     for content in ["v2", "v3"] {

@@ -2,7 +2,8 @@
 //! syncs and the agent all call [`may_release`], each with the facts that it has.
 //!
 //! Invariant: a mechanism only reports its blocker, and [`RELEASE_RULES`] says what that blocker stops. A new guard is one
-//! [`Reason`] and one row. The manual's table is generated from the rows.
+//! [`Reason`] and one row. The manual's table is generated from the rows. `Throttled` and `RenderingChanged` reach no caller,
+//! because the hub has no new target to release during those waits.
 
 use super::{Blocker, Reason};
 
