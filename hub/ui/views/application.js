@@ -118,7 +118,7 @@ function overview(app, fullApp, links) {
 /** Returns the reasons of the blockers that the notices below show, with their buttons. @param {ApplicationRow} app */
 const shownReasons = (app) => [
   ...(disconnectedNotice(app) ? ["AgentDisconnected"] : []),
-  ...(app.activity === "Syncing" ? ["SyncRunning", "Confirmation"] : []),
+  ...(app.activity === "Syncing" ? ["SyncRunning", "SyncRetrying", "Confirmation"] : []),
   ...(app.activity === "SyncFailed" ? ["SyncFailed"] : []),
 ];
 
@@ -141,7 +141,8 @@ function disconnectedNotice(app) {
 
 /** Renders a notice if a sync is running or the last sync failed. @param {ApplicationRow} app @param {Api.Application} fullApp */
 function syncNotice(app, fullApp) {
-  const message = formatMessage(fullApp.status?.operationState?.message ?? "");
+  const wait = asArray(fullApp.status?.blockers).find(({ reason }) => reason === "SyncRetrying" || reason === "SyncRunning");
+  const message = formatMessage(fullApp.status?.operationState?.message || wait?.message || "");
   const details = h("a.button", { href: urlWith({ tab: "operation" }) }, "Details");
   if (app.activity === "SyncFailed") return notice("bad", "The last sync failed", message, details);
   const stop = () => api.argo("DELETE", ["applications", app.name, "operation"], { query: { appNamespace: app.namespace } });
@@ -152,10 +153,10 @@ function syncNotice(app, fullApp) {
       "Resources that were already applied are kept. The remaining resources will not be applied.",
       stop,
     );
-  return (
-    app.activity === "Syncing" &&
-    notice("busy", "A sync is running", message, details, mayApp("sync", app) && button("Terminate", openDialog, "danger"))
-  );
+  if (app.activity !== "Syncing") return false;
+  const terminate = mayApp("sync", app) && button("Terminate", openDialog, "danger");
+  if (wait?.reason === "SyncRetrying") return notice("bad", "The sync has failed and is being retried", message, details, terminate);
+  return notice("busy", "A sync is running", message, details, terminate);
 }
 
 /**

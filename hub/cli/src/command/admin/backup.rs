@@ -280,6 +280,12 @@ async fn list(client: &Client, options: &ListBackups, output: &mut Output) -> Re
         for name in text("backups").lines() {
             output.line(name)?;
         }
+        if text("lastAddresses").lines().all(|address| !address.starts_with("s3://")) && !text("backups").is_empty() {
+            output.print_message(
+                "Note: these files were in the leader's backup directory at the last backup. If a hub has lost its disk \
+                 since, check that they still exist",
+            );
+        }
     }
     if !text("retentionError").is_empty() {
         output.print_message(format!("Warning: old backups were not deleted: {}", text("retentionError")));
