@@ -1,8 +1,9 @@
 //! Benchmarks an agent's peak memory on a real API server, with a few large objects and with many small ones.
 //!
 //! Run `tests/tools/build`, then `cargo bench -p windlass-tests --bench memory`. For each workload, a new agent syncs
-//! it, syncs a change to every object, and restarts from its checkpoint. The budget is 40 MiB plus four times the size
-//! of the manifests. It is not enforced for debug builds, which map several times as much code.
+//! it, syncs a change to every object, and restarts from its checkpoint. The budget is the estimate with which
+//! the agent admits a revision: 40 MiB, four times the size of the manifests, and 10 KiB per resource. It is not enforced for
+//! debug builds, which map several times as much code.
 
 #![allow(clippy::print_stdout, reason = "benchmarks print their results")]
 #![allow(dead_code, unused_imports, reason = "this benchmark uses only part of the shared fleet module")]
@@ -19,6 +20,7 @@ use self::fleet::Fleet;
 
 const BASE_BUDGET_KIB: u64 = 40 * 1024;
 const BUDGET_PER_MANIFEST_BYTE: u64 = 4;
+const BUDGET_PER_RESOURCE_KIB: u64 = 10;
 /// The sampling interval for anonymous memory, whose peak the kernel does not record.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
 const RESTART_DEADLINE: Duration = Duration::from_secs(300);
@@ -56,7 +58,8 @@ async fn measure(workload: &Workload) -> Result<bool> {
     let (idle, _) = fleet.first()?.agent.memory_kib()?;
     let idle_anonymous = anonymous_kib(&fleet.first()?.agent);
     let kib = commit(&repository, workload, 0)? / 1024;
-    let budget = BASE_BUDGET_KIB + BUDGET_PER_MANIFEST_BYTE * kib;
+    let budget =
+        BASE_BUDGET_KIB + BUDGET_PER_MANIFEST_BYTE * kib + BUDGET_PER_RESOURCE_KIB * u64::try_from(workload.count)?;
     println!("{} {}, {kib} KiB; budget {budget} KiB", workload.count, workload.name);
     println!("  idle: resident {idle} KiB, anonymous {idle_anonymous} KiB");
     let policy = json!({"syncOptions": ["CreateNamespace=true"]});
