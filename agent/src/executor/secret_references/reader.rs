@@ -121,7 +121,7 @@ pub(crate) enum SourceProblem {
     Chained,
     #[error("references are not supported in the agent's own namespace")]
     OwnNamespace,
-    #[error("references are not supported in the namespace that the hub mirrors")]
+    #[error("references are not supported in the namespace whose Secrets the hub mirrors (windlass.mirrorSecrets)")]
     MirroredNamespace,
     #[error("the Secret has no namespace: set spec.destination.namespace")]
     NoNamespace,

@@ -24,8 +24,8 @@ pub(crate) enum Admin {
     /// The backup is encrypted with the operator key, the key with which hubs encrypt stored data. You need that key to
     /// restore the backup.
     ///
-    /// If the hub lacks stored manifests, the file name gets the suffix .incomplete, no file is replaced, and the command
-    /// exits with 1.
+    /// If the rendered manifests of some Applications are missing from the hub's storage, the backup is incomplete. The
+    /// command then adds .incomplete to the file name, replaces no existing file, and exits with 1.
     Backup(backup::Backup),
     /// Export the hub's objects as YAML
     ///

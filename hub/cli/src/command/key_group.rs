@@ -466,8 +466,10 @@ async fn remove(
         keys.save(&key_file)?;
         output.print_message(format!("{} records the removal; replace its other copies.", key_file.display()));
     } else if let Err(error) = recorded {
-        output
-            .print_message(format!("warning: only the hub records this removal, so rotate the key at once: {error:#}"));
+        output.print_message(format!(
+            "warning: cannot record the removal on this machine: {error:#}. Rotate the key now, because restoring \
+             the hub from a backup would undo the removal"
+        ));
     }
     if record.is_some() {
         let mut data = Value::Object(members.iter().map(|cluster| (holder_key(cluster), Value::Null)).collect());

@@ -34,8 +34,11 @@ pub(crate) enum Recovery {
     Review(Review),
     /// Resume held Applications and ApplicationSets
     ///
-    /// A resumed Application keeps its manifests until those in Git have passed its gates. The command exits with 1 if
-    /// a selected object stays held.
+    /// After a restore, the hub holds Applications: it deploys nothing to them until they are resumed. Run
+    /// `windlass recovery review` first to see what would change.
+    ///
+    /// Resuming does not bypass rollouts: an Application keeps its current manifests until its rollout step deploys
+    /// those in Git. The command exits with 1 if a selected object stays held.
     Resume(Resume),
 }
 

@@ -62,8 +62,8 @@ pub(crate) enum Rollout {
     Diff(diff::Diff),
     /// Approve the rollout step that is waiting for approval
     ///
-    /// For an owner, approves the newest rollout that waits for an approval. The approval stays with that rollout, and
-    /// does not apply to newer commits.
+    /// If you name an ApplicationSet, Application or AppProject, the command approves its newest rollout that is
+    /// waiting for approval. The approval applies only to that rollout, not to newer commits.
     Approve(decide::Approve),
     /// Bypass the approval, window, soak time and checks of a rollout's current step
     ///
@@ -82,8 +82,9 @@ pub(crate) enum Rollout {
     Resume(RolloutName),
     /// Roll back the Applications that a rollout has updated
     ///
-    /// For an owner, undoes the newest rollout that was deployed and is not undone yet, even if it has succeeded. Each
-    /// Application returns to the revision that it last ran healthy, without a soak or an approval.
+    /// If you name an ApplicationSet, Application or AppProject, the command undoes its newest rollout that was
+    /// deployed and is not undone yet, even if it has succeeded. Each Application returns to the revision that it last
+    /// ran healthy, without a soak or an approval.
     ///
     /// The command lists the steps that it leaves unchanged. Use --step to undo the rollout that one of them runs.
     ///

@@ -295,12 +295,14 @@ impl fmt::Display for Awaited {
                 write!(f, "Application {parent} has synced {child}, to which the resources may have moved")
             }
             Self::Repair(key) => {
-                write!(f, "{key}, to which the resources may have moved, no longer fails or waits for a user")
+                write!(f, "{key}, to which the resources may have moved, is fixed or unblocked")
             }
             Self::Evaluation(key) => {
                 write!(f, "the hub has evaluated the newest commit for {key}, to which the resources may have moved")
             }
-            Self::EarlierStep(name) => write!(f, "Application {name} in an earlier rollout step has pruned them"),
+            Self::EarlierStep(name) => {
+                write!(f, "Application {name}, which is in an earlier rollout step, has pruned the same resources")
+            }
             Self::Others => f.write_str("the hub has checked whether the resources have moved to another Application"),
         }
     }

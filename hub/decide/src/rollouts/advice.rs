@@ -169,11 +169,11 @@ impl<'a> RolloutView<'a> {
                 return Some(obstacle);
             }
             // Another project shares only the name and state of a dependency, not its rollouts and ApplicationSets.
-            let wait = Wait::new(format!("the rollout of {dependency} needs a user of its project"));
+            let wait = Wait::new(format!("the rollout of {dependency} needs action from a user of its project"));
             Some(wait.or(format!("windlass rollout explain {dependency}"), "shows what it needs"))
         });
         obstacle.or_else(|| {
-            let wait = Wait::new(format!("{name} cannot sync without a user: {reason}"));
+            let wait = Wait::new(format!("{name} cannot sync until a user acts: {reason}"));
             dependant.needs_user().then(|| wait.or(format!("windlass app get {name}"), "lists the dependencies"))
         })
     }

@@ -88,8 +88,8 @@ fn dry_run_rejection(application: &NamespacedName, track: &Track, target: &Versi
             .then_some("its new ignoreDifferences")?
     };
     Some(format!(
-        "cannot do a dry run: a sync of Application {application} would also deploy {what}, which a rollout has yet to \
-         release. Run `windlass rollout diff` with the name of that rollout to see the change"
+        "cannot do a dry run: a sync of Application {application} would also deploy {what}, which is waiting for a \
+         rollout. Run `windlass rollout diff` with the name of that rollout to see the change"
     ))
 }
 
@@ -205,7 +205,7 @@ fn why_waiting(
         scope.rollout_before_values(application, track).and_then(|it| RolloutView::new(state, id, scope, it))
     {
         let message =
-            format!("has new cluster values, which get a rollout of their own when rollout {} has ended", view.name);
+            format!("has new cluster values, which a separate rollout deploys after rollout {} ends", view.name);
         return view.blocker(Reason::RolloutStep, message);
     }
     let (view, sync) = (RolloutView::new(state, id, scope, track.last), format!("windlass app sync {application}"));
@@ -218,7 +218,8 @@ fn why_waiting(
         }
         Some((view, member)) if member.state == MemberState::Quarantined && view.rollout.is_open() => {
             let message = format!(
-                "keeps a change that failed on this Application, and gets an approval of its own when rollout {} has ended",
+                "still contains a change that failed on this Application. After rollout {} ends, a separate rollout \
+                 will request approval to deploy it",
                 view.name
             );
             view.blocker(Reason::RolloutStep, message).ended_by(sync)
@@ -239,7 +240,7 @@ fn why_waiting(
             if view.awaits_images() {
                 let (why, approve) = (view.image_warning().why, view.command(Decision::Approve));
                 let message = format!(
-                    "{what}: {why}. Let the earlier step pass a rollout with it. To deploy it anyway, run `{approve}`"
+                    "{what}: {why}. Roll out the image to the earlier step first. To deploy it anyway, run `{approve}`"
                 );
                 return view.blocker(Reason::UnverifiedImage, message).ended_by(approve);
             }

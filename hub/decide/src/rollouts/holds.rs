@@ -134,28 +134,28 @@ fn obstacle(state: &State, application: &NamespacedName, hold: &Hold) -> String 
     }
     let record = state.assignment(application).filter(|_| state.has_fresh_target(application));
     let Some(record) = record else {
-        return "Its source has not been rendered since the hold began, which a pause or an error prevents".to_owned();
+        return "A pause or an error has kept the hub from rendering its source since the hold began".to_owned();
     };
     let cluster = record.cluster.as_str();
     let reason = match &hold.agent {
-        _ if cluster == app_of_apps::CLUSTER => "It continues once a sync would change nothing",
+        _ if cluster == app_of_apps::CLUSTER => "It resumes automatically once a sync would change nothing",
         AgentReport::Runs(running) if running.assignment.uid != hold.uid => {
-            "It would take over the resources of another Application of its name"
+            "Resuming would take over the resources of another Application with the same name"
         }
         AgentReport::Runs(_) => match hold.running_bundle() {
             Some(own) if record.target.as_ref().is_some_and(|target| target.digest == own.digest) => {
-                "Its agent has Git's manifests, but other settings, or a sync or rollout that has not succeeded"
+                "Its agent has the manifests in Git, but its settings differ, or a sync or rollout has not succeeded"
             }
             Some(own) => return format!("Its agent runs revision {}, whose manifests differ from Git's", own.revision),
-            None => "Its agent has no release of it",
+            None => "Its agent has no revision of the Application to deploy",
         },
-        AgentReport::Absent => "Its agent does not have it, and neither syncs nor heals it",
+        AgentReport::Absent => "Its agent does not know the Application, and does not sync or self-heal it",
         AgentReport::Unknown if state.offline_site(cluster).is_some() => {
             "The site must import a new export, and then report which release it runs"
         }
         AgentReport::Unknown if state.has_no_session(cluster) => "Its agent has not connected since the hold began",
         AgentReport::Unknown => {
-            "Its agent has not reported its release. An agent of an earlier version is paused: upgrade it"
+            "Its agent has not reported which revision it runs. If the agent is older than the hub, upgrade it"
         }
     };
     reason.to_owned()

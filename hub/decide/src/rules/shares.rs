@@ -44,7 +44,7 @@ pub(super) fn shrink(state: &State, cluster: &str, rules: &mut ClusterRules) {
         }
         rules.projects.remove(project);
         let reason =
-            format!("the settings of project {project} exceed its share of this cluster: shorten its AppProject");
+            format!("the settings of project {project} are too large to send to the agent: shorten its AppProject");
         for (name, uid) in members {
             let new = || ApplicationRules { uid: uid.to_owned(), ..ApplicationRules::default() };
             let own = rules.applications.entry(name).or_insert_with(new);

@@ -199,14 +199,14 @@ fn add_sync_wait(
         )),
         _ if is_requested || has_cause || receipt.is_none() || offers_prune => None,
         (_, None) if !is_applied && prunes() => {
-            let message = "automated sync is off, and Git no longer contains some resources, which the command deletes";
+            let message = "automated sync is off, and some resources were removed from Git; --prune deletes them";
             Some(Blocker::new(Reason::ManualSync, message).ended_by(sync + " --prune"))
         }
         (_, None) if !is_applied => Some(Blocker::of(Reason::ManualSync).ended_by(sync)),
         (_, Some(_)) if !is_applied => None,
         _ if !blockers.is_empty() => None,
         (_, Some(automated)) if automated.self_heal => {
-            let message = format!("self-heal has not removed a difference yet: see `windlass app diff {name}`");
+            let message = format!("self-heal has not corrected the drift yet: see `windlass app diff {name}`");
             Some(Blocker::new(Reason::Drift, message))
         }
         (_, Some(_) | None) => Some(Blocker::of(Reason::Drift).ended_by(sync)),

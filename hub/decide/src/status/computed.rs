@@ -200,8 +200,9 @@ fn is_value_rollback(inputs: &StatusInputs<'_>) -> bool {
 /// Returns the blocker of a release whose cluster values the agent does not report.
 fn values_blocker(inputs: &StatusInputs<'_>) -> Option<Blocker> {
     let ((state, name), record) = inputs.stored.zip(inputs.assignment)?;
-    let message = "The release is withheld, because it has cluster values that the cluster's agent does not report. Check \
-                   the ConfigMap windlass-values, or sync manually to deploy the current values";
+    let message = "The manifests are not deployed, because they were rendered with cluster values that the agent \
+                   does not report. Check the ConfigMap windlass-values on the cluster, or sync manually to deploy \
+                   the current values";
     crate::planner::awaits_agent_values(state, name, record)
         .then(|| Blocker::new(Reason::RolloutDecision, message).ended_by(format!("windlass app sync {name}")))
 }

@@ -51,7 +51,10 @@ pub(super) async fn run(client: &Client, options: Manifests, output: &mut Output
                 let app = client.get(&address).await?;
                 // After a restore without Git, the backup's manifests are all that the user can still read.
                 if ApplicationStatus::of(&app).conditions().any(|it| it.kind() == conditions::HELD) {
-                    output.print_message("Warning: the Application is held, so its cluster may run other manifests");
+                    output.print_message(
+                        "Warning: the Application is held, so its cluster may run other manifests than these: see \
+                         `windlass recovery review`",
+                    );
                 } else {
                     diff::require_rendered(&app)?;
                 }

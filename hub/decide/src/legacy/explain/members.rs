@@ -119,7 +119,8 @@ impl GatedExplainer<'_> {
         match gates.stage {
             Stage::Succeeded | Stage::Superseded => None,
             Stage::Aborted => Some(Wait::new(
-                "not updated; it gets the change only when a later commit changes its manifests without reverting it",
+                "not updated, because the rollout was aborted; the next commit that changes the Application's \
+                 manifests also deploys this change, unless that commit reverts it",
             )),
             Stage::RolledBack | Stage::Returning | Stage::Stranded => {
                 Some(Wait::new("not updated, because the rollout was rolled back"))

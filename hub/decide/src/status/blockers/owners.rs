@@ -83,7 +83,7 @@ impl<'a> Owners<'a> {
         let unknown = || {
             let (reason, problem) = problem?;
             let see = format!("see `windlass app explain {name}`");
-            Some(Blocker::new(reason, format!("the parent {name} {problem}, so Git may have a change of {key}: {see}")))
+            Some(Blocker::new(reason, format!("the parent {name} {problem}, so {key} may be behind Git: {see}")))
         };
         Some(known.or_else(unknown)?.caused_by(Kind::Application.info().name, name))
     }
@@ -104,7 +104,7 @@ impl<'a> Owners<'a> {
         (receipt.applied != Some(target.digest) && facts.outdated_children.contains(key)).then(|| {
             let revision = &target.revision;
             let message =
-                format!("the parent {name} has not applied the change of {key} in revision {revision}: {see}");
+                format!("the parent {name} has not applied the change to {key} in revision {revision}: {see}");
             let command = parent.policy.automated.is_none().then(|| format!("windlass app sync {name}"));
             Blocker { command, ..Blocker::new(Reason::OwnerPending, message) }
         })
@@ -117,7 +117,7 @@ fn of_set(key: &ObjectKey, set: &Value) -> (Blocker, Vec<String>) {
     let items = |field| json::at(set, &["status", field]).and_then(Value::as_array).into_iter().flatten();
     let names: Vec<String> = items(OUTDATED_APPLICATIONS).filter_map(Value::as_str).map(str::to_owned).collect();
     let (reason, problem) = if names.is_empty() {
-        (Reason::OwnerFailing, "does not update its Applications, so Git may have a change of this one")
+        (Reason::OwnerFailing, "is not updating its Applications, so this Application may be behind Git")
     } else {
         (Reason::OwnerPending, "has not updated or deleted this Application")
     };
