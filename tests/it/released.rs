@@ -33,6 +33,11 @@ const KEPT: [&str; 7] = [
 /// The fields of a freeze that do not depend on the agents.
 const KEPT_IN_FREEZE: [&str; 7] = ["id", "at", "by", "reason", "selector", "applications", "coversNewApplications"];
 
+/// The file in an unpacked archive that has the archive's name.
+const ARCHIVE_NAME: &str = "name";
+/// The archive whose hub sent agents the sync windows of one week, without the definitions to compute later weeks.
+const EXPIRED_WINDOWS: &str = "2688384.tar.gz";
+
 /// Unpacks each archive into a temporary directory.
 fn archives() -> Result<Vec<Workdir>> {
     let mut unpacked = Vec::new();
@@ -42,6 +47,7 @@ fn archives() -> Result<Vec<Workdir>> {
             let folder = Workdir::new("released")?;
             let tar = Command::new("tar").arg("-xzf").arg(&path).arg("-C").arg(folder.path()).status()?;
             ensure!(tar.success(), "{} cannot be unpacked", path.display());
+            fs::write(folder.join(ARCHIVE_NAME), path.file_name().unwrap_or_default().as_encoded_bytes())?;
             unpacked.push(folder);
         }
     }
@@ -146,16 +152,21 @@ fn an_agent_resumes_from_a_released_checkpoint() -> Result<()> {
             let config = Config::embedded(archive.join("agent"), vec!["127.0.0.1:1".to_owned()], None, None);
             let (cluster, shutdown) = (EmbeddedCluster::new(1), CancellationToken::new());
             let agent = tokio::spawn(run_with_cluster(config, Arc::new(cluster.clone()), shutdown.clone()));
+            let is_blocked = fs::read_to_string(archive.join(ARCHIVE_NAME))? == EXPIRED_WINDOWS;
             wait_until(WAIT_DEADLINE, "the resources from the checkpoint", async || {
                 // shop-west is in its undelete period, during which the agent does not self-heal it.
                 for site in ["shop-east", "shop-north"] {
+                    if is_blocked {
+                        reports_expired_windows(&archive, site).await?;
+                    }
                     let key = ResourceKey {
                         group: "apps".to_owned(),
                         kind: "Deployment".to_owned(),
                         namespace: site.to_owned(),
                         name: "web".to_owned(),
                     };
-                    ensure!(cluster.with(|cluster| cluster.get(&key).is_some()), "{key} is missing");
+                    let exists = cluster.with(|cluster| cluster.get(&key).is_some());
+                    ensure!(exists != is_blocked, "{key} {}", if exists { "was created" } else { "is missing" });
                 }
                 Ok(Some(()))
             })
@@ -165,6 +176,16 @@ fn an_agent_resumes_from_a_released_checkpoint() -> Result<()> {
         }
         Ok(())
     })
+}
+
+/// Checks that the running agent of an archive explains why it does not heal an Application.
+async fn reports_expired_windows(archive: &Workdir, application: &str) -> Result<()> {
+    let mut status = tokio::process::Command::new(Binaries::locate()?.path("windlass-agent")?);
+    let output = status.args(["status", "--data"]).arg(archive.join("agent")).output().await?;
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let note = printed.lines().skip_while(|line| *line != format!("argocd/{application}:")).nth(1);
+    ensure!(note.is_some_and(|note| note.contains("sync window schedule has expired")), "{output:?}");
+    Ok(())
 }
 
 /// Copies an archived data directory to `folder`, and adds the operator key and kubeconfig, which a restored directory
