@@ -118,9 +118,9 @@ impl Authorizer<'_> {
                     ("configMapName", Some(name)) => {
                         all.push(self.on_name(Verb::Get, &ObjectKey::new(Kind::ConfigMap, namespace, name)))
                     }
-                    _ if is_template(field) => {
-                        all.push(Permission::administrators().because("a field name in the generator is templated"))
-                    }
+                    _ if is_template(field) => all.push(Permission::administrators().because(
+                        "a key in the generator contains a template, which can hide the Secrets that it reads",
+                    )),
                     _ => rest.push(value),
                 }
             }

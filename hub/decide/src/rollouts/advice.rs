@@ -114,7 +114,7 @@ impl<'a> RolloutView<'a> {
             Reason::Disconnected => manual("reconnect the clusters of the step"),
             Reason::Unhealthy => manual("fix the Applications that are not healthy"),
             Reason::Unverified(_) => self.evidence_advice().map_or_else(
-                || manual("make an Application of the step available, so that it tests the change"),
+                || manual("make an Application of the step available, for example by reconnecting its cluster"),
                 Advice::Manual,
             ),
         }

@@ -2,11 +2,11 @@
 
 use windlass_hub_core::{
     gating::PolicyIndex,
-    state::{ObjectKey, State, Wait},
+    state::{ObjectKey, ObjectRecord, State, Wait},
 };
 use windlass_model::{
     ids::NamespacedName,
-    resource::Decision,
+    resource::{Decision, Kind, WITHHELD_ANNOTATION},
     status::blocker::{Blocker, Ending, Reason},
 };
 use windlass_rollout::{Member, MemberState, Removal, Scope, ScopeId};
@@ -40,7 +40,9 @@ pub(super) fn blocker(
         view.blocker(PENDING, format!("is blocked, because {} has paused the rollouts: run `{resume}`", pause.by))
             .ended_by(resume)
     } else if let Some(release) = &removal.release {
-        Blocker::new(PENDING, format!("was released by rollout {}, and {NOT_BEGUN}", release.rollout))
+        let wait = released_wait(state, application);
+        let message = format!("was released by rollout {}, and {}", release.rollout, wait.why);
+        Blocker { command: wait.ways.into_iter().next().map(|way| way.command), ..Blocker::new(PENDING, message) }
     } else if let Some(view) = removal.stopped_by.and_then(view) {
         let retry = view.command(Decision::Retry);
         let message = format!("is blocked, because rollout {} was aborted or rolled back: run `{retry}`", view.name);
@@ -71,7 +73,22 @@ pub(super) fn blocker(
     Blocker { message, ends: if why.command.is_some() { Ending::Manually } else { why.ends }, ..why }
 }
 
-/// The reasons for which a released deletion has not begun. The text continues "the deletion".
+/// Returns why a released deletion has not begun. The text continues "the deletion".
+fn released_wait(state: &State, application: &NamespacedName) -> Wait {
+    let record = state.object(&ObjectKey::application(application));
+    let withholds = |set: &ObjectRecord| {
+        record.is_some_and(|it| it.owners.contains(&set.uid)) && set.has_annotation(WITHHELD_ANNOTATION)
+    };
+    match state.objects(Kind::ApplicationSet, Some(&application.namespace)).find(|(_, set)| withholds(set)) {
+        Some((set, _)) => {
+            Wait::new(format!("needs an approval, because the deletion safeguard of {set} has stopped it"))
+                .or(format!("windlass appset approve {}", set.name), "")
+        }
+        None => Wait::new(NOT_BEGUN),
+    }
+}
+
+/// The causes that can delay a released deletion without a user.
 const NOT_BEGUN: &str = "begins when the deletion budget allows it, its data cannot have moved to another Application (see \
      the conditions of its ApplicationSet or parent) and, if a parent prunes a whole ApplicationSet or parent, all \
      Applications in it are released";
@@ -95,7 +112,9 @@ impl<'a> RolloutView<'a> {
         let waiting = names(MemberProgress::Waiting).map(|names| format!("the rollout deletes {names}"));
         let released = names(MemberProgress::Progressing).map(|names| format!("the deletion of {names} has not begun"));
         let stopped = names(MemberProgress::NotUpdated).map(|names| format!("the rollout has not deleted {names}"));
-        Wait::new(waiting.into_iter().chain(released).chain(stopped).collect::<Vec<_>>().join("; "))
+        let note = waiting.into_iter().chain(released).chain(stopped).collect::<Vec<_>>().join("; ");
+        let due = self.removals().find(|(name, it)| self.removal_progress(name, it) == MemberProgress::Progressing);
+        Wait { ways: due.map(|(name, _)| released_wait(self.state, name).ways).unwrap_or_default(), ..Wait::new(note) }
     }
 
     /// Returns the number of deletions that a step, or all steps, have in these states.
@@ -121,7 +140,9 @@ impl<'a> RolloutView<'a> {
             let (state, step) = (self.removal_progress(name, member), self.step_name(member.step));
             let why = match state {
                 MemberProgress::Waiting => format!("will be deleted when step {step} starts"),
-                MemberProgress::Progressing => format!("the deletion is released, and {NOT_BEGUN}"),
+                MemberProgress::Progressing => {
+                    format!("the deletion is released, and {}", released_wait(self.state, name).why)
+                }
                 MemberProgress::NotUpdated => "not deleted, because a rollout was aborted or rolled back".to_owned(),
                 _ => String::new(),
             };

@@ -1,7 +1,7 @@
 //! Collects all reasons why an Application lacks a change, for `status.blockers` and for the metrics.
 //!
-//! Invariant: an Application that stays OutOfSync has a blocker. The hub computes some on read, the planner stores others
-//! as conditions, and the agent reports the rest.
+//! Invariant: an Application that stays OutOfSync or is being deleted has a blocker. The hub computes some on read, the
+//! planner stores others as conditions, and the agent reports the rest.
 
 mod owners;
 
@@ -77,6 +77,11 @@ pub fn collect(
         let operation = of_operation(name, assignment).filter(|operation| !is_repetition(operation, &blockers));
         blockers.extend(operation);
         add_sync_wait(&mut blockers, (owners, name), &inputs, assignment);
+    }
+    if record.deleting && blockers.is_empty() {
+        let message = "the Application is being deleted, and waits for its agent to report that the resources are gone, \
+                       or for a finalizer";
+        blockers.push(Blocker::new(Reason::DeletionBlocked, message));
     }
     for blocker in blockers.iter_mut().filter(|it| it.command.is_none()) {
         blocker.command = usual_command(blocker, name);

@@ -29,7 +29,8 @@ pub(super) fn running_version(live: &State, name: &NamespacedName) -> Option<Arc
 pub(super) fn behind_base(live: &State, name: &NamespacedName) -> Option<Finding> {
     let track = track(live, name)?;
     if track.is_leaving() {
-        let message = "its deletion waits for a rollout, so it gets the change only if Git contains it again";
+        let message = "the Application was removed from Git, and a rollout will delete it. It gets this change only if \
+                       you add it to Git again";
         return Some(Finding::new(ProblemType::Warning, message));
     }
     let is_rolled_back = live.quarantine(&ObjectKey::application(name), &track.pending()?.bundle.digest).is_some();

@@ -8,22 +8,31 @@ use serde_json::{Value, json};
 use windlass_generate::{GeneratedApplication, GeneratorRun};
 use windlass_hub_core::{
     Command, Envelope, ObjectKey, STATE_VERSION, app_of_apps,
-    command::TargetChange,
+    command::{TargetChange, Write},
     holds::{HoldCommand, Resumption},
 };
 use windlass_model::{
     ids::{Digest, Incarnation},
     manifest::TRACKING_ANNOTATION,
     resource::{ApplicationSetSpec, ApplicationsSync, GATE_DELETIONS_ANNOTATION, Kind, RESOURCES_FINALIZER},
-    status::{SyncStatus, conditions::DELETION_PENDING},
+    status::{
+        SyncStatus,
+        blocker::{Ending, Reason},
+        conditions::DELETION_PENDING,
+    },
 };
 
 use super::{APPROVAL, Site, app, site};
 use crate::{
     explain::MemberProgress,
     planner::{SetOutcome, SetRender, sets},
+    quotas::Unmeasured,
     removal_gate::{Dependents, RemovalGate},
     rollouts::{RolloutView, WantedRemovals},
+    status::{
+        ComputedConditions as _,
+        blockers::{self, Owners, SetBlockers},
+    },
     tests::apply::{at, change},
 };
 
@@ -187,6 +196,34 @@ fn an_application_that_was_deleted_since_the_backup_is_not_installed_again() {
 }
 
 #[test]
+fn a_released_deletion_beyond_the_budget_names_the_approval_that_it_needs() {
+    let mut site = Site::new(STATE_VERSION, APPROVAL);
+    site.edit(Kind::ApplicationSet, "fleet", |set| {
+        set["metadata"]["annotations"]["windlass.io/deletion-budget"] = json!("0");
+    });
+    site.generate(&WITHOUT_D);
+    site.decide("approve");
+    site.generate(&WITHOUT_D);
+    let approve = "windlass appset approve argocd/fleet";
+    let blockers = site.state().status_inputs(&app("d"), "d").findings(site.hub.clock).blockers;
+    let blocker = blockers.iter().find(|it| it.reason == Reason::DeletionPending).unwrap();
+    assert_eq!((blocker.command.as_deref(), blocker.ends), (Some(approve), Ending::Manually), "{blocker:?}");
+    assert!(site.is_living("d") && site.message().contains(approve), "{}", site.message());
+}
+
+#[test]
+fn an_application_has_a_blocker_until_its_agent_reports_its_deletion() {
+    let mut site = unlimited(STATE_VERSION);
+    site.edit(Kind::Application, "d", |it| it["metadata"]["finalizers"] = json!([RESOURCES_FINALIZER]));
+    let key = ObjectKey::application(&app("d"));
+    site.hub.apply(Command::Write { writes: vec![Write::Delete { key: key.clone() }] }).unwrap();
+    let (record, sets) = (site.state().object(&key).unwrap(), SetBlockers::default());
+    let owners = Owners::new(site.state(), &Unmeasured, &sets);
+    let found = blockers::collect(&owners, (&key, record), blockers::stored(&record.value()), Vec::new());
+    assert_eq!(Vec::from_iter(found.iter().map(|it| it.reason)), [Reason::DeletionBlocked]);
+}
+
+#[test]
 fn the_prune_of_a_set_names_the_approval_of_its_applications() {
     let mut site = unlimited(STATE_VERSION);
     site.generate(&WITHOUT_D);
@@ -294,10 +331,7 @@ fn some_deletions_need_no_rollout() {
     });
     let mut without_cluster = unlimited(STATE_VERSION);
     let key = ObjectKey::new(Kind::Cluster, "", "d");
-    without_cluster
-        .hub
-        .apply(Command::Write { writes: vec![windlass_hub_core::command::Write::Delete { key }] })
-        .unwrap();
+    without_cluster.hub.apply(Command::Write { writes: vec![Write::Delete { key }] }).unwrap();
     let mut rolling = unlimited(STATE_VERSION);
     rolling.edit(Kind::ApplicationSet, "fleet", |set| {
         set["metadata"]["annotations"] = json!({"windlass.io/deletion-budget": "unlimited"});
