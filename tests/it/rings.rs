@@ -115,11 +115,11 @@ impl RingFleet {
         .await
     }
 
-    /// Waits until an Application reports `commit` as quarantined because it still contains a failed change.
+    /// Waits until an Application reports `commit` as quarantined.
     async fn wait_for_quarantine(&self, application: &str, commit: &str) -> Result<()> {
         let is_quarantine = |condition: &Value| {
             let message = json::text(condition, &["message"]);
-            condition["type"] == "Quarantined" && message.contains(commit) && message.contains("still contains")
+            condition["type"] == "Quarantined" && message.contains(commit)
         };
         let check = |application: &Value| {
             let mut conditions = application["status"]["conditions"].as_array().into_iter().flatten();
@@ -204,12 +204,14 @@ fn a_bad_image_stays_in_its_ring_and_is_rolled_back_after_a_leader_change() -> R
         ensure!(changes == 1, "production was changed {changes} times: {rollout}");
         fleet.group.restart(leader)?;
 
-        // An unrelated commit still contains the crashing image, so it must not be deployed.
+        // Any other manifests may be a fix, so the first ring tries them. They still contain the crashing image.
         let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "notes"}});
         fleet.repository.write("web/notes.yaml", &map.to_string())?;
         let commit = fleet.repository.commit("notes")?;
         fleet.wait_for_quarantine("lab", &commit).await?;
+        let rollout = fleet.rollout_is("RolledBack").await?;
         fleet.all_run("1").await?;
+        ensure!(deployment(&fleet.america).await?["metadata"]["generation"] == 1, "production was changed: {rollout}");
 
         fleet.commit("2")?;
         fleet.rollout_is("Succeeded").await?;
@@ -239,7 +241,6 @@ async fn check_preexisting_failure(fleet: &RingFleet) -> Result<()> {
     })
     .await?;
     follow(json!({"windlass.io/rollout-policy": "rings"})).await?;
-    // The image that failed earlier is still quarantined, so this is another one.
     for (image, phase) in [("shop/web:3", "Succeeded"), ("shop/next:broken", "RolledBack")] {
         fleet.repository.write("web/web.yaml", &workload("web", image).to_string())?;
         fleet.repository.commit(image)?;

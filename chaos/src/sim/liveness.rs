@@ -1,12 +1,14 @@
 //! The liveness phase. Faults stop, a final commit changes every manifest, and the hub state, clusters and agent disks
 //! must converge within a time limit.
 
+use serde_json::Value;
+use windlass_decide::status::blockers::OUTDATED_APPLICATIONS;
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, status};
 use windlass_model::{
     application_status::ApplicationStatus,
     ids::{NamespacedName, RequestId},
-    resource::{ApplicationSpec, Kind, parse},
+    resource::{ApplicationSpec, Kind, WITHHELD_ANNOTATION, parse},
     status::{HealthStatus, SyncStatus},
 };
 use windlass_protocol::message::Assignment;
@@ -20,6 +22,20 @@ const BOUND: Millis = Millis::from_secs(900);
 const CONVERGENCE_CHECK_INTERVAL: Millis = Millis::from_secs(5);
 /// The pause before the final commit, which lets pending user and planner proposals complete.
 const QUIET: Millis = Millis::from_secs(20);
+
+/// Returns whether an Application was never installed, and its deletion waits for its ApplicationSet's approval. After a hold, the
+/// hub does not install such an Application.
+fn is_dropped_before_installation(state: &State, key: &ObjectKey) -> bool {
+    let withholds = |set: &ObjectRecord| {
+        let value = set.value();
+        let mut outdated =
+            json::at(&value, &["status", OUTDATED_APPLICATIONS]).and_then(Value::as_array).into_iter().flatten();
+        set.has_annotation(WITHHELD_ANNOTATION) && outdated.any(|name| *name == key.name.name)
+    };
+    state.has_due_change(&key.name)
+        && state.assignment(&key.name).is_some_and(|record| record.released.is_none())
+        && state.objects(Kind::ApplicationSet, None).any(|(_, set)| withholds(set))
+}
 
 impl World {
     /// Stops injecting faults and waits for the fleet to converge.
@@ -126,7 +142,7 @@ impl World {
             self.cluster_converged(state, name, uid)?;
         }
         for (key, record) in state.objects(Kind::Application, None) {
-            if self.waits_for_bad(state, key, record) {
+            if self.waits_for_bad(state, key, record) || is_dropped_before_installation(state, key) {
                 continue;
             }
             if record.deleting {

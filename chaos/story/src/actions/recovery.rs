@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::Result;
-use serde_json::json;
+use serde_json::{Value, json};
 use windlass_test_support::Random;
 
 use super::{
@@ -165,6 +165,9 @@ fn resume_with(world: &mut World, flags: &[&str]) -> Result<bool> {
         let summary = held.iter().map(|it| ["/name", "/effect", "/obstacle"].map(|field| text(it, field)).join(" "));
         world.record(Event::Noted(format!("  held: {}", Vec::from_iter(summary).join("; "))));
         world.run(Request::Resume, &[&["recovery", "resume", "--all", "-o", "json"], flags].concat())?;
+        // A forced resume of unknown changes asks for the confirmation too.
+        let is_unconfirmed = |it: &Value| text(it, "/obstacle") == "DeletionUnconfirmed";
+        let needs_confirmation = items(&world.last_json(), "/status/items").iter().any(is_unconfirmed);
         // To confirm the deletion of an Application that Git still has is to delete it.
         let applications = world.history.tenants(world.history.now());
         let is_deleted = |tenant: &&str| {
@@ -174,7 +177,7 @@ fn resume_with(world: &mut World, flags: &[&str]) -> Result<bool> {
             let arguments = ["recovery", "resume", &application(tenant), "--confirm-deletions"];
             world.run(Request::Delete(Some(tenant.to_owned())), &arguments)?;
         }
-        if held.iter().any(|it| text(it, "/effect") == "Deletion") {
+        if needs_confirmation || held.iter().any(|it| text(it, "/effect") == "Deletion") {
             let arguments = ["recovery", "resume", "--all", "--confirm-deletions", "-o", "json"];
             world.run(Request::Resume, &[&arguments, flags].concat())?;
         }
