@@ -94,13 +94,13 @@ impl RingFleet {
         self.group.request_until_accepted(Method::POST, SETS, Some(&set)).await.map(drop)
     }
 
-    fn commit(&self, tag: &str) -> Result<()> {
+    fn commit(&self, tag: &str) -> Result<String> {
         self.repository.write("web/web.yaml", &workload("web", &format!("shop/web:{tag}")).to_string())?;
-        self.repository.commit(tag).map(drop)
+        self.repository.commit(tag)
     }
 
-    /// Waits until the newest Rollout is in `phase`, and returns it.
-    async fn rollout_is(&self, phase: &str) -> Result<Value> {
+    /// Waits until the newest Rollout is that of `commit` and is in `phase`, and returns it.
+    async fn rollout_is(&self, commit: &str, phase: &str) -> Result<Value> {
         wait_until(DEADLINE, format!("a rollout that is {phase}"), async || {
             let list = self.group.request_until_accepted(Method::GET, ROLLOUTS, None).await?;
             let rollouts = list["items"].as_array().cloned().unwrap_or_default();
@@ -109,6 +109,7 @@ impl RingFleet {
                 (text("creationTimestamp"), text("resourceVersion").parse::<u64>().ok())
             };
             let newest = rollouts.into_iter().max_by_key(age).context("no rollout yet")?;
+            same(&newest, "/spec/revision", commit)?;
             ensure!(json::text(&newest, &["status", "phase"]) == phase, "{}", newest["status"]);
             Ok(Some(newest))
         })
@@ -188,17 +189,17 @@ fn tag(deployment: &Value) -> String {
 fn a_bad_image_stays_in_its_ring_and_is_rolled_back_after_a_leader_change() -> Result<()> {
     scenario(async {
         let mut fleet = Box::pin(RingFleet::start()).await?;
-        fleet.commit("1")?;
+        let commit = fleet.commit("1")?;
         fleet.create_set().await?;
-        fleet.rollout_is("Succeeded").await?;
+        fleet.rollout_is(&commit, "Succeeded").await?;
         fleet.all_run("1").await?;
 
-        fleet.commit("broken")?;
-        fleet.rollout_is("Degraded").await?;
+        let commit = fleet.commit("broken")?;
+        fleet.rollout_is(&commit, "Degraded").await?;
         let leader = fleet.group.leader().await.context("a leader")?;
         fleet.group.kill(leader)?;
         fleet.group.leader_other_than(Some(leader), START_DEADLINE).await?;
-        let rollout = fleet.rollout_is("RolledBack").await?;
+        let rollout = fleet.rollout_is(&commit, "RolledBack").await?;
         fleet.all_run("1").await?;
         let changes = deployment(&fleet.america).await?["metadata"]["generation"].clone();
         ensure!(changes == 1, "production was changed {changes} times: {rollout}");
@@ -209,12 +210,12 @@ fn a_bad_image_stays_in_its_ring_and_is_rolled_back_after_a_leader_change() -> R
         fleet.repository.write("web/notes.yaml", &map.to_string())?;
         let commit = fleet.repository.commit("notes")?;
         fleet.wait_for_quarantine("lab", &commit).await?;
-        let rollout = fleet.rollout_is("RolledBack").await?;
+        let rollout = fleet.rollout_is(&commit, "RolledBack").await?;
         fleet.all_run("1").await?;
         ensure!(deployment(&fleet.america).await?["metadata"]["generation"] == 1, "production was changed: {rollout}");
 
-        fleet.commit("2")?;
-        fleet.rollout_is("Succeeded").await?;
+        let commit = fleet.commit("2")?;
+        fleet.rollout_is(&commit, "Succeeded").await?;
         fleet.all_run("2").await?;
         check_preexisting_failure(&fleet).await
     })
@@ -243,8 +244,8 @@ async fn check_preexisting_failure(fleet: &RingFleet) -> Result<()> {
     follow(json!({"windlass.io/rollout-policy": "rings"})).await?;
     for (image, phase) in [("shop/web:3", "Succeeded"), ("shop/next:broken", "RolledBack")] {
         fleet.repository.write("web/web.yaml", &workload("web", image).to_string())?;
-        fleet.repository.commit(image)?;
-        let rollout = fleet.rollout_is(phase).await?;
+        let commit = fleet.repository.commit(image)?;
+        let rollout = fleet.rollout_is(&commit, phase).await?;
         fleet.all_run("3").await?;
         ensure!(!json::text(&rollout, &["status", "message"]).contains("ancient"), "{rollout}");
     }
