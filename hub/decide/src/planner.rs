@@ -42,6 +42,7 @@ mod renders;
 pub mod requests;
 mod rerendering;
 mod restored_release;
+pub mod retention;
 pub mod reviewed;
 mod revision_sweep;
 mod routes;

@@ -1,5 +1,6 @@
 //! Garbage collection by owner references. Proposes the writes that [`owners::collect`] computes: deleting dependents
-//! whose owners are gone, foreground and orphan deletion, and Namespace deletion.
+//! whose owners are gone, foreground and orphan deletion, and Namespace deletion. It also deletes the oldest Rollouts of
+//! deleted owners.
 //!
 //! Runs on the leader after a deletion or a change to an object with owners, and periodically in case a change was
 //! missed.
@@ -8,7 +9,10 @@ use std::time::Duration;
 
 use tokio::{sync::broadcast::error::RecvError, time::Instant};
 use tokio_util::sync::CancellationToken;
-use windlass_decide::planner::owners::{self, CollectionStep};
+use windlass_decide::planner::{
+    owners::{self, CollectionStep},
+    retention,
+};
 use windlass_hub_core::{Command, Effect};
 use windlass_hub_state::replica::{CommandError, Replica};
 
@@ -33,6 +37,7 @@ pub async fn collect_owned(replica: Replica, shutdown: CancellationToken) {
     let mut effects = replica.live().effects();
     let mut leadership = replica.raft().leadership();
     let (mut due, mut looked, mut led) = (Instant::now(), Duration::ZERO, false);
+    let mut led_since = replica.state().meta().now;
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return,
@@ -50,6 +55,9 @@ pub async fn collect_owned(replica: Replica, shutdown: CancellationToken) {
             () = tokio::time::sleep_until(due) => {}
         }
         due = Instant::now() + PERIOD;
+        if !led {
+            led_since = replica.state().meta().now;
+        }
         led = replica.is_leader();
         if !led {
             continue;
@@ -62,7 +70,8 @@ pub async fn collect_owned(replica: Replica, shutdown: CancellationToken) {
         effects = effects.resubscribe();
         let begun = Instant::now();
         let state = replica.state();
-        let Ok(steps) = tokio::task::spawn_blocking(move || owners::collect(&state)).await else { continue };
+        let pass = move || [owners::collect(&state), retention::excess_rollouts(&state, led_since)].concat();
+        let Ok(steps) = tokio::task::spawn_blocking(pass).await else { continue };
         looked = begun.elapsed();
         if !steps.is_empty() {
             // Run again soon: completed steps can enable further ones, and failed steps must be retried.

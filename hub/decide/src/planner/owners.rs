@@ -286,7 +286,7 @@ fn namespace(state: &State, key: &ObjectKey, record: &ObjectRecord) -> Vec<Colle
     if empty { vec![step(key, record, vec![Write::Delete { key: key.clone() }])] } else { Vec::new() }
 }
 
-fn step(key: &ObjectKey, record: &ObjectRecord, writes: Vec<Write>) -> CollectionStep {
+pub(super) fn step(key: &ObjectKey, record: &ObjectRecord, writes: Vec<Write>) -> CollectionStep {
     let (uid, revision) = (record.uid.clone(), Some(record.revision));
     CollectionStep { preconditions: vec![Precondition::Object { key: key.clone(), uid, revision }], writes }
 }

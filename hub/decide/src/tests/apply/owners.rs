@@ -1,11 +1,15 @@
 //! Tests of garbage collection by owner references, of foreground and orphan deletion, and of deleting Namespaces.
 
 use serde_json::{Value, json};
+use windlass_formats::time::Millis;
 use windlass_hub_core::{Command, ObjectKey, Rejection, command::Write, ownership::ORPHAN_FINALIZER};
 use windlass_model::resource::{Kind, RESOURCES_FINALIZER};
 
 use super::Hub;
-use crate::planner::owners::{self, FOREGROUND_FINALIZER};
+use crate::planner::{
+    owners::{self, FOREGROUND_FINALIZER},
+    retention::{OWNERLESS_MAX, excess_rollouts},
+};
 
 const MAP: Kind = Kind::ConfigMap;
 
@@ -186,4 +190,29 @@ fn reverse_deletion_starts_with_the_last_step() {
         settle(&mut hub);
         assert!(hub.state.object(&set).is_none(), "{finalizer:?}");
     }
+}
+
+#[test]
+fn only_the_newest_rollouts_of_deleted_applications_are_kept() {
+    let mut hub = Hub::new();
+    let led_since = hub.state.meta().now;
+    for number in 0..OWNERLESS_MAX + 3 {
+        let name = format!("preview-{number}");
+        hub.clock = hub.clock.plus(Millis::from_secs(1));
+        hub.apply(Command::Tick { elapsed: Millis::from_secs(1) }).unwrap();
+        hub.application(&name, &name, &[]);
+        hub.target(&name, &name, "v1", false).unwrap();
+        if number > 0 {
+            hub.delete(&name);
+        }
+    }
+    assert_eq!(excess_rollouts(&hub.state, hub.state.meta().now), [], "a new leader deletes nothing by itself");
+    for step in excess_rollouts(&hub.state, led_since) {
+        let envelope = hub.envelope(Command::Write { writes: step.writes }, step.preconditions);
+        hub.state.apply(&envelope).result.unwrap();
+    }
+    let owners: Vec<&str> = hub.state.rollouts().map(|(_, rollout)| rollout.spec.owner.name.as_str()).collect();
+    let is_kept = |number: usize| owners.contains(&format!("preview-{number}").as_str());
+    assert_eq!([0, 1, 2, 3].map(is_kept), [true, false, false, true]);
+    assert_eq!(hub.state.objects(Kind::Rollout, None).count(), OWNERLESS_MAX + 1);
 }
