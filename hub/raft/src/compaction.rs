@@ -9,6 +9,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::{log::LogStore, replicated::Replicated, snapshot::SnapshotFolder, types::Raft};
 
+/// The size of the log, as a multiple of the last snapshot's size, at which the next snapshot is due. The log of a small
+/// state then stays small, and snapshots add only a fraction to the writes.
+const SNAPSHOT_SIZES: u64 = 4;
+/// The size of the log below which that rule does not apply.
+const LOG_BYTES_MIN: u64 = 4 << 20;
+
 pub(super) struct Compaction {
     pub(super) raft: Raft,
     pub(super) log: LogStore,
@@ -19,6 +25,12 @@ pub(super) struct Compaction {
 }
 
 impl Compaction {
+    /// Returns whether a log of this size since the last snapshot needs another snapshot.
+    fn is_large(&self, bytes: u64) -> bool {
+        let snapshot_bytes = || self.folder.newest().map_or(0, |(_, file)| file.length);
+        bytes >= self.bytes_max || (bytes >= LOG_BYTES_MIN && bytes / SNAPSHOT_SIZES >= snapshot_bytes())
+    }
+
     /// Triggers snapshots and purges the log until `stop` is cancelled or the node stops. Both conditions are checked
     /// whenever the Raft metrics change.
     pub(super) async fn run(self, stop: CancellationToken) {
@@ -33,7 +45,7 @@ impl Compaction {
                 (index(&metrics.last_applied), index(&metrics.snapshot), index(&metrics.purged))
             };
             let is_due = applied > snapshot
-                && (self.log.bytes_after(snapshot) >= self.bytes_max
+                && (self.is_large(self.log.bytes_after(snapshot))
                     || self.replicated.changes_since_snapshot() >= self.changes_max
                     || self.replicated.has_new_rules());
             if is_due && asked_after != Some(snapshot) {

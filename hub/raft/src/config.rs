@@ -19,7 +19,7 @@ pub struct RaftConfig {
     /// seconds.
     pub compact_entries: u64,
     /// Log size in bytes after which a snapshot is taken, if `compact_entries` is not reached first. The default is 64
-    /// MiB.
+    /// MiB. A small state gets its snapshots earlier.
     ///
     /// Expect twice this size on disk: the log since the previous snapshot is kept in case the newest one is damaged.
     pub compact_bytes: u64,

@@ -236,6 +236,19 @@ async fn acknowledged_writes_survive_a_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_small_state_gets_a_snapshot_long_before_the_log_reaches_its_limit() {
+    let directory = tempfile::tempdir().unwrap();
+    let (node, _machine) = start_alone(config(directory.path())).await;
+    node.bootstrap(members(&[1])).await.unwrap();
+    lead(&node).await;
+    for _ in 0..9 {
+        node.propose(vec![0; 512 << 10]).await.unwrap();
+    }
+    until(&node, "takes a snapshot", |status| status.snapshot.is_some()).await;
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_recovers_from_a_damaged_newest_snapshot() {
     let directory = tempfile::tempdir().unwrap();
     let (node, _machine) = start_alone(compacting(directory.path())).await;
