@@ -45,7 +45,7 @@ pub struct SourceConfig {
     /// The maximum size of a Git object that is decoded. This protects against decompression bombs.
     pub max_object_bytes: u64,
     /// The number of pack files above which a mirror is cloned again. Each pack slows down lookups, and gix cannot
-    /// repack.
+    /// repack. A commit from a local repository counts as one pack.
     pub max_packs: usize,
     /// The maximum size of a file that a [`CommitTree`](super::CommitTree) reads.
     pub max_file_bytes: u64,

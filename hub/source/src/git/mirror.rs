@@ -18,7 +18,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex, PoisonError, Weak,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -96,6 +96,8 @@ pub(crate) struct Generation {
     repository: gix::ThreadSafeRepository,
     damaged: AtomicBool,
     obsolete: AtomicBool,
+    /// The number of commits that were copied from a local repository since the hub started. They are not in packs.
+    copies: AtomicUsize,
     damage: Arc<Notify>,
     /// The cache of the open trees. It is freed with the last of them, because a hub has thousands of idle mirrors.
     objects: Mutex<Weak<ObjectCache>>,
@@ -322,6 +324,7 @@ impl Mirror {
             repository,
             damaged: AtomicBool::new(false),
             obsolete: AtomicBool::new(false),
+            copies: AtomicUsize::new(0),
             damage: Arc::clone(&self.damage),
             objects: Mutex::default(),
         }))
@@ -419,6 +422,18 @@ impl Generation {
 
     pub(crate) fn is_damaged(&self) -> bool {
         self.damaged.load(Ordering::Relaxed)
+    }
+
+    /// Records that a commit was copied from a local repository.
+    pub(crate) fn count_copy(&self) {
+        self.copies.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns whether a new generation should replace this one, which has this usage.
+    pub(crate) fn needs_rebuild(&self, usage: Usage, config: &SourceConfig) -> bool {
+        self.is_damaged()
+            || usage.packs + self.copies.load(Ordering::Relaxed) > config.max_packs
+            || usage.bytes >= config.max_repository_bytes
     }
 
     /// Returns the number of pack files and the total size of all objects.

@@ -239,10 +239,9 @@ impl Job {
         let edition = self.mirror.generation()?;
         let usage = edition.usage();
         let depth = if self.mirror.needs_full_fetch() { Depth::Whole } else { depth };
-        let full = usage.packs > self.config.max_packs || usage.bytes >= self.config.max_repository_bytes;
         // A mirror without a free pack slot must be cloned again now, regardless of `rebuild_interval`.
         let crowded = usage.packs + 1 >= usize::from(PACKS_MAX);
-        if crowded || ((edition.is_damaged() || full) && self.mirror.may_rebuild()) {
+        if crowded || (edition.needs_rebuild(usage, &self.config) && self.mirror.may_rebuild()) {
             return self.clone_again(server, specs, depth);
         }
         match server.fetch(&edition.repository(), specs, depth, self.allowance(usage.bytes)?) {
@@ -321,16 +320,16 @@ impl Job {
         edition: &Generation,
         commit: &CommitId,
     ) -> Result<(), SourceError> {
-        let limit = self.config.max_repository_bytes;
         let entries = self.config.max_tree_entries;
-        let used = edition.usage().bytes;
-        if (edition.is_damaged() || used >= limit) && self.mirror.may_rebuild() {
+        let usage = edition.usage();
+        if edition.needs_rebuild(usage, &self.config) && self.mirror.may_rebuild() {
             let draft = self.mirror.start_generation()?;
             local.copy(commit, &draft.repository(), self.allowance(0)?, entries)?;
             self.mirror.replace(draft)?;
             return Ok(());
         }
-        local.copy(commit, &edition.repository(), self.allowance(used)?, entries)
+        edition.count_copy();
+        local.copy(commit, &edition.repository(), self.allowance(usage.bytes)?, entries)
     }
 
     fn in_mirror(&self, commit: &CommitId) -> bool {

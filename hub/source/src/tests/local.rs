@@ -1,6 +1,6 @@
 //! Tests of repositories on the local disk, and of reading commit trees.
 
-use std::{os::unix::fs::symlink, sync::Arc};
+use std::{os::unix::fs::symlink, sync::Arc, time::Duration};
 
 use windlass_render::{Entry, EntryKind, Tree, TreeError};
 
@@ -240,4 +240,20 @@ async fn no_path_leads_into_a_private_directory() {
         }
     }
     assert!(sources.resolve(&work.local(), "main").await.is_ok());
+}
+
+#[tokio::test]
+async fn a_mirror_forgets_old_commits_and_copies_them_again_on_demand() {
+    let (work, dir) = (Work::new(), tempfile::tempdir().unwrap());
+    let sources = start_in(SourceConfig { max_packs: 2, rebuild_interval: Duration::ZERO, ..config(dir.path()) });
+    let (repository, first) = (work.local(), work.commit("app.yaml", "first"));
+    assert_eq!(sources.resolve(&repository, "main").await.as_ref(), Ok(&first));
+    for round in 0..10 {
+        let commit = work.commit("app.yaml", format!("round {round}"));
+        assert_eq!(sources.resolve(&repository, "main").await, Ok(commit));
+    }
+    let mirror = std::fs::read_dir(dir.path().join("git")).unwrap().next().unwrap().unwrap();
+    assert!(!mirror.path().join("gen-1").exists());
+    let tree = sources.tree(&repository, &first).await.unwrap();
+    assert_eq!(tree.read("app.yaml").unwrap().as_deref(), Some(&b"first"[..]));
 }
