@@ -14,7 +14,6 @@ mod registry;
 mod review;
 pub(crate) mod rules;
 mod session;
-mod shared_frames;
 mod watch;
 
 use std::{
@@ -70,7 +69,6 @@ pub struct Gateway {
     fitness: Fitness,
     outbox: Arc<Outbox>,
     rules: Arc<RulesCache>,
-    frames: Arc<shared_frames::SharedFrames>,
     /// Whether this hub has been without a leader for too long. No agents are admitted while it is set.
     cut_off: Arc<AtomicBool>,
 }
@@ -100,7 +98,6 @@ impl Gateway {
             fitness,
             outbox,
             rules: Arc::default(),
-            frames: Arc::default(),
             cut_off: Arc::default(),
         }
     }

@@ -10,7 +10,7 @@
 //! | `fetch`, `hold`, `serve` | Transfers blobs between hubs ([`Bundles::serve_peer`]) |
 //! | `details`, `push` | Batches, pushes and caches detailed status reports ([`Bundles::put_detail`]) |
 //! | `read` | Reads for agents and the API, fetching missing blobs on demand |
-//! | `recent` | Caches small new manifests and indexes |
+//! | `recent`, `frames`, `cache` | Caches small new manifests and indexes, and their compressed forms |
 //! | `leases` | Protects replicated blobs from garbage collection until they are referenced |
 //! | `repair` | Fetches referenced blobs that are missing ([`Bundles::repair`], [`Bundles::completeness`]) |
 //! | `gate` | Delays snapshot installation until the snapshot's manifests are present |
@@ -23,10 +23,12 @@
 
 pub mod group;
 
+mod cache;
 mod cluster_apis;
 mod contents;
 mod details;
 mod fetch;
+mod frames;
 mod gate;
 mod hold;
 mod images;
@@ -71,13 +73,14 @@ use windlass_store::blobs::{BlobActivity, BlobDigest, BlobError, BlobLease, Blob
 
 pub use self::{
     contents::Contents,
+    frames::EncodedBlob,
     group::{BlobGroup, Hubs, NoQuorum, ReferencedBlobs},
     repair::{Completeness, RepairResult},
     write::{BundleSizes, EncodedBundle},
 };
 use self::{
-    details::Details, group::Group, index_cache::IndexCache, leases::TemporaryLeases, push::PushRefusals,
-    recent::RecentBlobs, replicate::ReplicationQueue, write::WriteQueue,
+    details::Details, frames::SharedFrames, group::Group, index_cache::IndexCache, leases::TemporaryLeases,
+    push::PushRefusals, recent::RecentBlobs, replicate::ReplicationQueue, write::WriteQueue,
 };
 use crate::sealing::{SealError, Sealer};
 
@@ -127,7 +130,8 @@ struct SharedBundleState {
     waiting: Mutex<ReplicationQueue>,
     writing: Mutex<WriteQueue>,
     details: Details,
-    recent: Mutex<RecentBlobs>,
+    recent: RecentBlobs,
+    frames: SharedFrames,
     push_refusals: PushRefusals,
     /// Remaining capacity of the write queue, with one permit per byte.
     write_room: Arc<Semaphore>,
@@ -206,7 +210,8 @@ impl Bundles {
             waiting: Mutex::default(),
             writing: Mutex::default(),
             details: Details::default(),
-            recent: Mutex::default(),
+            recent: RecentBlobs::default(),
+            frames: SharedFrames::default(),
             push_refusals: PushRefusals::default(),
             write_room: Arc::new(Semaphore::new(write::QUEUED_BYTES_MAX)),
             parsers: Arc::new(Semaphore::new(PARSERS_MAX)),
@@ -359,7 +364,12 @@ impl Bundles {
             .unwrap_or_else(PoisonError::into_inner)
             .retain(|digest| bundles.contains(digest));
         self.indexes.lock().unwrap_or_else(PoisonError::into_inner).retain(|digest| keep.contains(digest));
-        Ok(self.blobs.collect(&|digest| keep.contains(&Digest(digest.0)))?)
+        let collected = self.blobs.collect(&|digest| keep.contains(&Digest(digest.0)))?;
+        let is_stored = |digest: &Digest| self.blobs.has(&BlobDigest(digest.0));
+        self.shared.recent.retain(is_stored);
+        self.shared.details.cache.retain(is_stored);
+        self.shared.frames.retain(|(digest, _)| is_stored(digest));
+        Ok(collected)
     }
 
     fn group(&self) -> Option<Group> {

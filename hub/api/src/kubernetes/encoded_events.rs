@@ -24,6 +24,8 @@ use crate::server::{error::ApiError, media::Representation};
 
 /// The maximum number of cached events. It covers about one second of changes on a busy hub, in a few representations.
 const TEXTS_MAX: usize = 4_096;
+/// The number of later changes after which an event is dropped, so that the cache of a quiet hub stays small.
+const REVISIONS_MAX: u64 = 10_000;
 /// The maximum total size of the cached events.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 
@@ -69,7 +71,9 @@ impl EncodedEvents {
             if let Some(old) = kept.texts.insert(text_key(presentation, key.kind.info(), record), text.clone()) {
                 kept.bytes -= old.len();
             }
-            while kept.texts.len() > TEXTS_MAX || kept.bytes > BYTES_MAX {
+            let is_old = |(revision, ..): &TextKey| record.revision.0.saturating_sub(revision.0) > REVISIONS_MAX;
+            while kept.texts.len() > TEXTS_MAX || kept.bytes > BYTES_MAX || kept.texts.keys().next().is_some_and(is_old)
+            {
                 let Some((_, oldest)) = kept.texts.pop_first() else { break };
                 kept.bytes -= oldest.len();
             }

@@ -17,15 +17,15 @@ use windlass_model::ids::Digest;
 use windlass_raft::NodeId;
 use windlass_store::blobs::{BlobDigest, BlobLease};
 
-use super::{BundleError, Bundles, blocking, missed_details::MissedDetails};
+use super::{BundleError, Bundles, blocking, cache::BlobCache, missed_details::MissedDetails};
 use crate::batch_pace::BatchPace;
 
 /// The maximum size of a batch. A larger detail is stored alone.
 const BATCH_BYTES_MAX: usize = 8 << 20;
 /// The maximum number of details that are queued or being stored in batches. Further callers wait.
 const QUEUED_DETAILS_MAX: usize = 16_384;
-/// The maximum number of cached details.
-const CACHED_DETAILS_MAX: usize = 16_384;
+/// The least size that a cached detail counts for, which limits their number.
+const CACHED_DETAIL_BYTES_MIN: usize = 1 << 10;
 /// The maximum total size of the cached details.
 const CACHE_BYTES_MAX: usize = 16 << 20;
 /// The maximum size of one cached detail.
@@ -36,7 +36,7 @@ const CACHED_DETAIL_BYTES_MAX: usize = 1 << 20;
 pub(super) struct Details {
     queue: Mutex<DetailQueue>,
     room: Arc<Semaphore>,
-    cache: Mutex<DetailCache>,
+    pub(super) cache: BlobCache<Digest, CachedDetail, CACHE_BYTES_MAX>,
     pub(super) missed: MissedDetails,
 }
 
@@ -55,16 +55,8 @@ struct QueuedDetail {
     _room: OwnedSemaphorePermit,
 }
 
-#[derive(Debug, Default)]
-struct DetailCache {
-    entries: BTreeMap<Digest, CachedDetail>,
-    /// The digests of the entries, oldest first.
-    order: VecDeque<Digest>,
-    bytes: usize,
-}
-
-#[derive(Debug)]
-struct CachedDetail {
+#[derive(Clone, Debug)]
+pub(super) struct CachedDetail {
     content: Bytes,
     replicated: Option<Arc<Replication>>,
 }
@@ -81,7 +73,7 @@ impl Default for Details {
         Self {
             queue: Mutex::default(),
             room: Arc::new(Semaphore::new(QUEUED_DETAILS_MAX)),
-            cache: Mutex::default(),
+            cache: BlobCache::default(),
             missed: MissedDetails::default(),
         }
     }
@@ -92,13 +84,18 @@ impl Details {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn cache(&self) -> MutexGuard<'_, DetailCache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    fn insert(&self, digest: Digest, content: Bytes, replicated: Option<Arc<Replication>>) {
+        let bytes = content.len().max(CACHED_DETAIL_BYTES_MIN);
+        if bytes <= CACHED_DETAIL_BYTES_MAX {
+            self.cache.insert(digest, CachedDetail { content, replicated }, bytes);
+        }
     }
 
     /// Caches a detail whose content is known to match its digest.
     pub(super) fn remember(&self, digest: Digest, content: Bytes) {
-        self.cache().insert(digest, content, None);
+        if self.cache.get(&digest).is_none() {
+            self.insert(digest, content, None);
+        }
     }
 
     /// Removes the next batch from the queue. Returns `None`, and ends the task's turn, if the queue is empty.
@@ -112,25 +109,6 @@ impl Details {
         let count = queue.waiting.iter().take_while(fits).count().max(1).min(queue.waiting.len());
         queue.is_busy = count > 0;
         (count > 0).then(|| queue.waiting.drain(..count).collect())
-    }
-}
-
-impl DetailCache {
-    fn insert(&mut self, digest: Digest, content: Bytes, replicated: Option<Arc<Replication>>) {
-        if let Some(known) = self.entries.get_mut(&digest) {
-            known.replicated = replicated.or_else(|| known.replicated.take());
-            return;
-        }
-        if content.len() > CACHED_DETAIL_BYTES_MAX {
-            return;
-        }
-        self.bytes += content.len();
-        self.entries.insert(digest, CachedDetail { content, replicated });
-        self.order.push_back(digest);
-        while self.bytes > CACHE_BYTES_MAX || self.order.len() > CACHED_DETAILS_MAX {
-            let Some(oldest) = self.order.pop_front().and_then(|digest| self.entries.remove(&digest)) else { break };
-            self.bytes -= oldest.content.len();
-        }
     }
 }
 
@@ -177,13 +155,13 @@ impl Bundles {
     /// Returns a detail that is both in memory and stored on this hub. It does not read the disk.
     #[must_use]
     pub fn cached_detail(&self, digest: &Digest) -> Option<Bytes> {
-        let content = self.shared.details.cache().entries.get(digest)?.content.clone();
+        let content = self.shared.details.cache.get(digest)?.content;
         self.blobs.has(&BlobDigest(digest.0)).then_some(content)
     }
 
     /// Returns whether a majority of the current voters has just stored a detail, so that their leases still protect it.
     fn is_replicated(&self, digest: &Digest) -> bool {
-        let known = self.shared.details.cache().entries.get(digest).and_then(|entry| entry.replicated.clone());
+        let known = self.shared.details.cache.get(digest).and_then(|entry| entry.replicated);
         let Some(known) = known else { return false };
         known.started.elapsed() < self.shared.timing.trusted()
             && known.quorums == self.quorums()
@@ -235,9 +213,8 @@ impl Bundles {
         let lease = blocking(move || Ok(store.put_batch(all)?)).await?;
         let replication = Arc::new(Replication { started: Instant::now(), quorums: self.quorums() });
         self.replicate_pushing(details.keys().copied().collect(), new).await?;
-        let mut cache = self.shared.details.cache();
         for (digest, content) in details {
-            cache.insert(digest, content, Some(Arc::clone(&replication)));
+            self.shared.details.insert(digest, content, Some(Arc::clone(&replication)));
         }
         Ok(lease)
     }
@@ -246,21 +223,4 @@ impl Bundles {
 /// Releases the unused capacity of a buffer, which the cache would keep without counting it.
 fn exact_bytes(content: Vec<u8>) -> Bytes {
     Bytes::from(content.into_boxed_slice())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_cache_keeps_the_newest_details_within_its_limits() {
-        let digest = |number: usize| Digest::of(&number.to_le_bytes());
-        for (bytes, kept) in [(1, CACHED_DETAILS_MAX), (CACHED_DETAIL_BYTES_MAX, 16), (CACHED_DETAIL_BYTES_MAX + 1, 0)]
-        {
-            let (mut cache, content) = (DetailCache::default(), Bytes::from(vec![0; bytes]));
-            (0..=kept).for_each(|number| cache.insert(digest(number), content.clone(), None));
-            assert_eq!((cache.entries.len(), cache.bytes), (kept, kept * bytes));
-            assert!(!cache.entries.contains_key(&digest(0)));
-        }
-    }
 }

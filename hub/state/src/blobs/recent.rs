@@ -6,17 +6,14 @@
 //! Invariant: cached content hashes to its digest, so the cache has no Secrets, and re-encryption cannot outdate it. It
 //! is returned only while the store has the blob too.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::{MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use windlass_model::ids::Digest;
 use windlass_protocol::message::{DeltaBase, ResourceRef, WantedBlob};
 use windlass_store::blobs::BlobDigest;
 
-use super::Bundles;
+use super::{Bundles, cache::BlobCache};
 
 /// The maximum size of a cached blob.
 const BLOB_BYTES_MAX: usize = 16 << 10;
@@ -28,35 +25,14 @@ const ENTRY_BYTES: usize = 160;
 const EXPECTED_MANIFESTS_MAX: usize = 16;
 
 /// The cached blobs by digest.
-#[derive(Debug, Default)]
-pub(super) struct RecentBlobs {
-    contents: BTreeMap<Digest, Bytes>,
-    oldest_first: VecDeque<Digest>,
-    bytes: usize,
-}
-
-impl RecentBlobs {
-    fn insert(&mut self, digest: Digest, content: Bytes) {
-        if self.contents.contains_key(&digest) {
-            return;
-        }
-        self.bytes += content.len() + ENTRY_BYTES;
-        self.contents.insert(digest, content);
-        self.oldest_first.push_back(digest);
-        while self.bytes > CACHE_BYTES_MAX
-            && let Some(oldest) = self.oldest_first.pop_front().and_then(|digest| self.contents.remove(&digest))
-        {
-            self.bytes -= oldest.len() + ENTRY_BYTES;
-        }
-    }
-}
+pub(super) type RecentBlobs = BlobCache<Digest, Bytes, CACHE_BYTES_MAX>;
 
 impl Bundles {
     /// Returns a small blob that this hub has recently stored, unless it is a Secret. It does not read the disk, and does
     /// not check whether a cluster may read the blob.
     #[must_use]
     pub fn recent_blob(&self, digest: &Digest) -> Option<Bytes> {
-        let content = self.recent().contents.get(digest)?.clone();
+        let content = self.shared.recent.get(digest)?;
         self.blobs.has(&BlobDigest(digest.0)).then_some(content)
     }
 
@@ -82,30 +58,9 @@ impl Bundles {
 
     /// Caches a blob if it is small and hashes to its digest.
     pub(super) fn remember_blob(&self, digest: Digest, content: &[u8]) {
-        let is_wanted = content.len() <= BLOB_BYTES_MAX && !self.recent().contents.contains_key(&digest);
+        let is_wanted = content.len() <= BLOB_BYTES_MAX && self.shared.recent.get(&digest).is_none();
         if is_wanted && Digest::of(content) == digest {
-            self.recent().insert(digest, Bytes::copy_from_slice(content));
+            self.shared.recent.insert(digest, Bytes::copy_from_slice(content), content.len() + ENTRY_BYTES);
         }
-    }
-
-    fn recent(&self) -> MutexGuard<'_, RecentBlobs> {
-        self.shared.recent.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_oldest_blobs_make_room() {
-        let digest = |number: usize| Digest::of(&number.to_le_bytes());
-        let (mut cache, content) = (RecentBlobs::default(), Bytes::from(vec![0; BLOB_BYTES_MAX]));
-        let kept = CACHE_BYTES_MAX / (BLOB_BYTES_MAX + ENTRY_BYTES);
-        for number in (0..=kept).flat_map(|number| [number, number]) {
-            cache.insert(digest(number), content.clone());
-        }
-        assert_eq!((cache.contents.len(), cache.bytes), (kept, kept * (BLOB_BYTES_MAX + ENTRY_BYTES)));
-        assert!(!cache.contents.contains_key(&digest(0)));
     }
 }

@@ -9,7 +9,7 @@ use windlass_model::ids::Digest;
 use windlass_protocol::message::{AttachedBlob, Delta};
 
 use super::fetch::{DIRECT_BYTES_MAX, shared_frame};
-use crate::gateway::{Gateway, shared_frames::SharedFrames};
+use crate::gateway::Gateway;
 
 /// The maximum total size of the attached frames. They delay the delta, by a second on a link of 16 kbit/s.
 const FRAME_BYTES_MAX: usize = 2 << 10;
@@ -24,7 +24,7 @@ pub(in crate::gateway) fn for_delta(gateway: &Gateway, state: &State, parts: &[D
         let bundles = [&assignment.target, &assignment.released, &assignment.last_good];
         step(bundles.map(|it| it.as_ref().map(|it| it.digest)), reported)
     });
-    encode(&gateway.frames, &gateway.bundles, steps)
+    encode(&gateway.bundles, steps)
 }
 
 /// Returns the earlier bundle of an assignment and its target, unless the agent has the target already.
@@ -33,15 +33,11 @@ fn step([target, released, last_good]: [Option<Digest>; 3], reported: Option<Dig
     earlier.zip(target).filter(|_| last_good != target && reported != target)
 }
 
-fn encode(
-    frames: &SharedFrames,
-    bundles: &Bundles,
-    steps: impl Iterator<Item = (Digest, Digest)>,
-) -> Vec<AttachedBlob> {
+fn encode(bundles: &Bundles, steps: impl Iterator<Item = (Digest, Digest)>) -> Vec<AttachedBlob> {
     let (mut input_room, mut room) = (DIRECT_BYTES_MAX, FRAME_BYTES_MAX);
     let requests = steps.flat_map(|(old, new)| bundles.expected_requests(old, new));
     let blobs = requests.map_while(|wanted| {
-        let blob = shared_frame(frames, bundles, &wanted, &mut input_room)?;
+        let blob = shared_frame(bundles, &wanted, &mut input_room)?;
         room = room.checked_sub(blob.frame.len() + size_of::<AttachedBlob>())?;
         Some(AttachedBlob { digest: blob.digest, encoding: blob.encoding, frame: blob.frame.clone() })
     });
@@ -55,6 +51,7 @@ mod tests {
     use serde_json::json;
     use windlass_hub_state::{blobs::BundleLimits, sealing::Sealer};
     use windlass_model::manifest;
+    use windlass_protocol::message::{DeltaBase, WantedBlob};
     use windlass_store::blobs::{BlobOptions, BlobStore};
 
     use super::*;
@@ -92,11 +89,20 @@ mod tests {
         };
         let (old, new) = (save("b2xk").await, save("bmV3").await);
 
-        let attached = encode(&SharedFrames::default(), &bundles, [(old.0, new.0)].into_iter());
+        let attached = encode(&bundles, [(old.0, new.0)].into_iter());
 
         let sent: Vec<_> = attached.iter().map(|blob| (blob.encoding.base, blob.digest)).collect();
         assert_eq!(sent, [(Some(old.0), new.0), (Some(Digest::of(&old.1)), Digest::of(&new.1))]);
         assert_eq!(windlass_compression::decompress_delta(&old.1, &attached[1].frame, 1_000).unwrap(), new.1);
         assert_eq!(bundles.activity().reads, 0);
+
+        let wanted = bundles.expected_requests(old.0, new.0).remove(0);
+        assert!(bundles.cached_frame(&wanted).is_some());
+        for base in [None, Some(DeltaBase::new(old.0, b"a guess"))] {
+            assert!(bundles.cached_frame(&WantedBlob { base, ..wanted }).is_none(), "a delta needs its base's proof");
+        }
+        drop((old, new));
+        bundles.collect(&State::default()).unwrap();
+        assert!(bundles.cached_frame(&wanted).is_none(), "the frame outlasts its blob");
     }
 }

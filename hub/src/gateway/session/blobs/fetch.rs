@@ -8,14 +8,11 @@ use std::{
 };
 
 use anyhow::Context as _;
-use windlass_hub_state::blobs::Bundles;
+use windlass_hub_state::blobs::{Bundles, EncodedBlob};
 use windlass_model::ids::Digest;
 use windlass_protocol::message::{BlobEncoding, BlobReply, FETCH_BYTES_MAX, FetchRequest, WantedBlob};
 
-use crate::gateway::{
-    Gateway,
-    shared_frames::{EncodedBlob, SharedFrames},
-};
+use crate::gateway::Gateway;
 
 /// The maximum number of partly sent blobs that a session keeps in memory. Others are compressed again for each range.
 const CACHED_BLOBS_MAX: usize = 2;
@@ -58,7 +55,7 @@ pub(super) async fn respond(
         if own.is_some() || !shareable.contains(&wanted.digest) {
             return own;
         }
-        shared_frame(&gateway.frames, &bundles, wanted, &mut room)
+        shared_frame(&bundles, wanted, &mut room)
     };
     if let Some(blobs) = request.blobs.iter().map(ready).collect::<Option<Vec<Arc<EncodedBlob>>>>() {
         let mut blobs = blobs.into_iter();
@@ -66,7 +63,7 @@ pub(super) async fn respond(
     }
     let contents: BTreeMap<Digest, Option<Arc<Vec<u8>>>> =
         bundles.clone().serve(state, cluster, digests).await?.into_iter().collect();
-    let (frames, mut moved) = (Arc::clone(&gateway.frames), std::mem::take(cache));
+    let mut moved = std::mem::take(cache);
     let task = tokio::task::spawn_blocking(move || {
         let own: Vec<Option<Arc<EncodedBlob>>> =
             request.blobs.iter().map(|wanted| moved.0.get(moved.find(wanted)?).cloned()).collect();
@@ -78,7 +75,7 @@ pub(super) async fn respond(
             let Some(Some(content)) = contents.get(&wanted.digest) else { return Ok(None) };
             let blob = Arc::new(encode(&bundles, wanted, content)?);
             if shareable.contains(&wanted.digest) {
-                frames.insert(wanted, &blob);
+                bundles.remember_frame(wanted, &blob);
             }
             Ok(Some(blob))
         };
@@ -116,15 +113,10 @@ fn replies(
 }
 
 /// Returns the frame of a blob that the cluster may read, if it is cached or [`encode_recent`] can make it.
-pub(super) fn shared_frame(
-    frames: &SharedFrames,
-    bundles: &Bundles,
-    wanted: &WantedBlob,
-    room: &mut usize,
-) -> Option<Arc<EncodedBlob>> {
-    frames.find(wanted).or_else(|| {
+pub(super) fn shared_frame(bundles: &Bundles, wanted: &WantedBlob, room: &mut usize) -> Option<Arc<EncodedBlob>> {
+    bundles.cached_frame(wanted).or_else(|| {
         let blob = Arc::new(encode_recent(bundles, wanted, room)?);
-        frames.insert(wanted, &blob);
+        bundles.remember_frame(wanted, &blob);
         Some(blob)
     })
 }
