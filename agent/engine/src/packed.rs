@@ -5,10 +5,10 @@
 //! [`Metadata`], which needs no parsing.
 
 mod canonical;
-mod compression;
 mod edit;
 mod header;
 mod narrow;
+mod printer;
 
 use std::{
     borrow::Cow,
@@ -17,6 +17,7 @@ use std::{
 };
 
 use serde_json::Value;
+use windlass_compression::{compress_for_memory, decompress};
 
 pub use self::canonical::CanonicalJson;
 pub(crate) use self::narrow::parse_for_comparison;
@@ -52,7 +53,7 @@ struct PackedObject {
 
 enum Content {
     Plain(Box<str>),
-    Deflated {
+    Compressed {
         bytes: Box<[u8]>,
         text_len: usize,
     },
@@ -74,8 +75,9 @@ impl Packed {
     }
 
     fn new(header: Header, text: &str) -> Self {
-        let content = match (text.len() >= COMPRESSED_FROM).then(|| compression::deflate(text)).flatten() {
-            Some(bytes) => Content::Deflated { bytes, text_len: text.len() },
+        let frame = (text.len() >= COMPRESSED_FROM).then(|| compress_for_memory(text.as_bytes()).ok()).flatten();
+        let content = match frame.filter(|frame| frame.len() < text.len()) {
+            Some(frame) => Content::Compressed { bytes: frame.into(), text_len: text.len() },
             None => Content::Plain(text.into()),
         };
         Self(Arc::new(PackedObject { header, content }))
@@ -112,7 +114,12 @@ impl Packed {
     pub fn text(&self) -> Cow<'_, str> {
         match &self.0.content {
             Content::Plain(text) => Cow::Borrowed(text),
-            Content::Deflated { bytes, text_len } => Cow::Owned(compression::inflate(bytes, *text_len)),
+            Content::Compressed { bytes, text_len } => {
+                // This process compressed the text, so the frame is valid.
+                let text = decompress(bytes, *text_len).ok().and_then(|text| String::from_utf8(text).ok());
+                debug_assert!(text.is_some());
+                Cow::Owned(text.unwrap_or_default())
+            }
             Content::Edited(edited) => Cow::Owned(edited.1.apply(&edited.0.text())),
         }
     }
@@ -122,7 +129,7 @@ impl Packed {
     pub fn text_len(&self) -> usize {
         match &self.0.content {
             Content::Plain(text) => text.len(),
-            Content::Deflated { text_len, .. } => *text_len,
+            Content::Compressed { text_len, .. } => *text_len,
             Content::Edited(edited) => edited.1.new_len(edited.0.text_len()),
         }
     }

@@ -395,10 +395,10 @@ impl Performer {
         let controlled = |pod: &Packed| {
             let pod = pod.parse_fields(&["metadata"]);
             let owners = json::at(&pod, &["metadata", "ownerReferences"]).and_then(Value::as_array);
-            is_selected || owners.is_some_and(|owners| owners.iter().any(|owner| json::text(owner, &["uid"]) == uid))
+            owners.is_some_and(|owners| owners.iter().any(|owner| json::text(owner, &["uid"]) == uid))
         };
         match listed.await {
-            Ok(pods) => Outcome::Observed(pods.into_iter().filter(controlled).collect()),
+            Ok(pods) => Outcome::Observed(pods.into_iter().filter(|pod| is_selected || controlled(pod)).collect()),
             Err(error) => Outcome::Failed(failure(&error)),
         }
     }

@@ -20,8 +20,10 @@ pub use self::messages::{Compressible, MessageHistory, UnpackError};
 const LEVEL: i32 = 6;
 /// The level for messages, and for large content that changes often. It is faster, and finds long repetitions as well.
 const QUICK_LEVEL: i32 = 3;
-/// The level for content that never leaves the process.
-const MEMORY_LEVEL: i32 = -1;
+/// The level for content that never leaves the process. It is the fastest at which base64 data shrinks.
+const MEMORY_LEVEL: i32 = 1;
+/// The maximum number of unused contexts that are kept for that level. Each takes up to 0.6 MiB.
+const MEMORY_CONTEXTS_MAX: usize = 4;
 /// The base 2 logarithm of the smallest window that zstd supports.
 const WINDOW_LOG_MIN: u32 = 10;
 /// The base 2 logarithm of the largest window that zstd decoders accept by default.
@@ -36,6 +38,9 @@ const DICTIONARY_MAGIC: [u8; 4] = 0xEC30_A437_u32.to_le_bytes();
 
 /// A decompression context that is not in use. Creating one takes longer than decompressing a small message.
 static SPARE_CONTEXT: Mutex<Option<DCtx<'static>>> = Mutex::new(None);
+/// The unused contexts of [`compress_for_memory`]. If one were freed after each use, glibc would put the frame into the
+/// hole and could not use the rest for the next context, so the heap would grow by a context for every frame.
+static MEMORY_CONTEXTS: Mutex<Vec<CCtx<'static>>> = Mutex::new(Vec::new());
 
 /// The reason why content could not be compressed or decompressed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -58,7 +63,15 @@ pub fn compress(content: &[u8]) -> Result<Vec<u8>, CompressionError> {
 
 /// Like [`compress`], but for a frame that is only kept in memory, where time matters more than size.
 pub fn compress_for_memory(content: &[u8]) -> Result<Vec<u8>, CompressionError> {
-    compress_at(MEMORY_LEVEL, LONG_BASE_BYTES, &[], content)
+    let spares = || MEMORY_CONTEXTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let spare = spares().pop();
+    let mut context = spare.or_else(CCtx::try_create).ok_or(CompressionError::Failed("out of memory"))?;
+    // A copy of the exact size leaves no unused tail between long-lived allocations.
+    let frame = compress_with(&mut context, MEMORY_LEVEL, content)?.as_slice().to_vec();
+    let mut spares = spares();
+    spares.push(context);
+    spares.truncate(MEMORY_CONTEXTS_MAX);
+    Ok(frame)
 }
 
 /// Returns the content of a frame from [`compress`], if it has at most `limit` bytes.
@@ -77,20 +90,28 @@ pub fn compress_delta_quickly(base: &[u8], content: &[u8]) -> Result<Vec<u8>, Co
 }
 
 fn compress_at(level: i32, long_base_bytes: usize, base: &[u8], content: &[u8]) -> Result<Vec<u8>, CompressionError> {
-    let failed = |code| CompressionError::Failed(zstd_safe::get_error_name(code));
     let mut context = CCtx::try_create().ok_or(CompressionError::Failed("out of memory"))?;
-    context.set_parameter(CParameter::CompressionLevel(level)).map_err(failed)?;
-    context.set_parameter(CParameter::ChecksumFlag(true)).map_err(failed)?;
     if !base.is_empty() {
         let window = window_log(base.len().saturating_add(content.len()));
         context.set_parameter(CParameter::WindowLog(window)).map_err(failed)?;
         context.set_parameter(CParameter::EnableLongDistanceMatching(base.len() > long_base_bytes)).map_err(failed)?;
         context.ref_prefix(base).map_err(failed)?;
     }
-    let mut frame: Vec<u8> = Vec::with_capacity(zstd_safe::compress_bound(content.len()));
-    context.compress2(&mut frame, content).map_err(failed)?;
+    let mut frame = compress_with(&mut context, level, content)?;
     frame.shrink_to_fit();
     Ok(frame)
+}
+
+fn compress_with(context: &mut CCtx<'_>, level: i32, content: &[u8]) -> Result<Vec<u8>, CompressionError> {
+    context.set_parameter(CParameter::CompressionLevel(level)).map_err(failed)?;
+    context.set_parameter(CParameter::ChecksumFlag(true)).map_err(failed)?;
+    let mut frame: Vec<u8> = Vec::with_capacity(zstd_safe::compress_bound(content.len()));
+    context.compress2(&mut frame, content).map_err(failed)?;
+    Ok(frame)
+}
+
+fn failed(code: zstd_safe::ErrorCode) -> CompressionError {
+    CompressionError::Failed(zstd_safe::get_error_name(code))
 }
 
 /// Returns the content of a frame from [`compress_delta`] with the same `base`, if it has at most `limit` bytes.

@@ -48,7 +48,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "windlass-sops",
         ],
     ),
-    ("windlass-engine", &["windlass-protocol"]),
+    ("windlass-engine", &["windlass-protocol", "windlass-compression"]),
     ("windlass-interpreter", &["windlass-protocol", "windlass-engine"]),
     ("windlass-store", &["windlass-protocol"]),
     ("windlass-raft", &["windlass-protocol", "windlass-transport", "windlass-store"]),

@@ -2,17 +2,13 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use serde::{
-    Deserialize, Deserializer,
-    de::{MapAccess, SeqAccess, Visitor},
-};
 use serde_json::{Value, value::RawValue};
 
 use super::parse_text;
 
 /// JSON text with sorted keys and no whitespace, exactly as [`Value`] prints it. Equal values have equal text.
 #[derive(Clone, PartialEq, Eq)]
-pub struct CanonicalJson(String);
+pub struct CanonicalJson(pub(super) String);
 
 impl CanonicalJson {
     #[must_use]
@@ -25,8 +21,11 @@ impl CanonicalJson {
     #[must_use]
     pub fn into_live_object(self, api_version: &str, kind: &str) -> Self {
         let Some(mut fields) = member_texts(&self.0) else { return self };
-        let (api_version, kind) = (Value::from(api_version).to_string(), Value::from(kind).to_string());
         let metadata = fields.get("metadata").and_then(|metadata| without_subresource_managers(metadata));
+        if metadata.is_none() && fields.contains_key("apiVersion") && fields.contains_key("kind") {
+            return self;
+        }
+        let (api_version, kind) = (quote(api_version), quote(kind));
         fields.entry("apiVersion".to_owned()).or_insert(&api_version);
         fields.entry("kind".to_owned()).or_insert(&kind);
         fields.extend(metadata.as_deref().map(|metadata| ("metadata".to_owned(), metadata)));
@@ -41,11 +40,12 @@ impl fmt::Debug for CanonicalJson {
     }
 }
 
-/// Returns `metadata` without the `managedFields` entries of subresources, or `None` if it has no such list.
+/// Returns `metadata` without the `managedFields` entries of subresources, or `None` if it cannot have any.
 fn without_subresource_managers(metadata: &str) -> Option<String> {
-    let mut fields = member_texts(metadata)?;
+    let may_be_of_subresource = |text: &str| text.contains(r#""subresource":"#);
+    let mut fields = may_be_of_subresource(metadata).then(|| member_texts(metadata))??;
     let is_for_whole_object = |entry: &&str| {
-        let entry = members(entry).unwrap_or_default();
+        let entry = may_be_of_subresource(entry).then(|| members(entry)).flatten().unwrap_or_default();
         entry.get("subresource").is_none_or(|name| parse_text(name.get()).as_str().is_none_or(str::is_empty))
     };
     let entries = elements(fields.get("managedFields")?)?;
@@ -75,8 +75,8 @@ fn member_texts(text: &str) -> Option<BTreeMap<String, &str>> {
     Some(members(text)?.into_iter().map(|(name, raw)| (name, raw.get())).collect())
 }
 
-fn join_members(members: &BTreeMap<String, impl AsRef<str>>) -> String {
-    let length: usize = members.iter().map(|(name, value)| name.len() + value.as_ref().len() + r#""":,"#.len()).sum();
+fn join_members(members: &BTreeMap<String, &str>) -> String {
+    let length: usize = members.iter().map(|(name, value)| name.len() + value.len() + r#""":,"#.len()).sum();
     let mut text = String::with_capacity(length + "{}".len());
     text.push('{');
     for (index, (name, value)) in members.iter().enumerate() {
@@ -85,7 +85,7 @@ fn join_members(members: &BTreeMap<String, impl AsRef<str>>) -> String {
         }
         text.push_str(&quote(name));
         text.push(':');
-        text.push_str(value.as_ref());
+        text.push_str(value);
     }
     text.push('}');
     text
@@ -125,65 +125,4 @@ pub(super) fn tree_bytes(text: &str) -> usize {
         previous = byte;
     }
     total
-}
-
-impl<'de> Deserialize<'de> for CanonicalJson {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(CanonicalVisitor).map(Self)
-    }
-}
-
-/// Prints each value as soon as it is read.
-struct CanonicalVisitor;
-
-impl<'de> Visitor<'de> for CanonicalVisitor {
-    type Value = String;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a JSON value")
-    }
-
-    fn visit_unit<E>(self) -> Result<String, E> {
-        Ok("null".to_owned())
-    }
-
-    fn visit_bool<E>(self, value: bool) -> Result<String, E> {
-        Ok(value.to_string())
-    }
-
-    fn visit_i64<E>(self, value: i64) -> Result<String, E> {
-        Ok(value.to_string())
-    }
-
-    fn visit_u64<E>(self, value: u64) -> Result<String, E> {
-        Ok(value.to_string())
-    }
-
-    fn visit_f64<E>(self, value: f64) -> Result<String, E> {
-        Ok(Value::from(value).to_string())
-    }
-
-    fn visit_str<E>(self, value: &str) -> Result<String, E> {
-        Ok(quote(value))
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<String, A::Error> {
-        let mut text = String::from("[");
-        while let Some(CanonicalJson(element)) = elements.next_element()? {
-            if text.len() > 1 {
-                text.push(',');
-            }
-            text.push_str(&element);
-        }
-        text.push(']');
-        Ok(text)
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<String, A::Error> {
-        let mut members = BTreeMap::new();
-        while let Some((name, CanonicalJson(value))) = entries.next_entry::<String, _>()? {
-            members.insert(name, value);
-        }
-        Ok(join_members(&members))
-    }
 }

@@ -135,6 +135,13 @@ proptest! {
 }
 
 #[test]
+fn keys_are_sorted_without_their_escapes_and_the_last_duplicate_counts() {
+    let text = r#"{"b": 1, "\u0061": {"x": ",", "x": []}, "\n": 1e3, "B": {}, "b": [","]}"#;
+    let json: CanonicalJson = serde_json::from_str(text).unwrap();
+    assert_eq!(json.as_str(), serde_json::from_str::<Value>(text).unwrap().to_string());
+}
+
+#[test]
 fn identical_schemas_are_not_parsed() {
     let desired = definition();
     let mut live = desired.clone();
@@ -172,6 +179,6 @@ fn large_random_data_shrinks_and_is_restored() {
     let random: Vec<u8> = (0..8192_u32).flat_map(|seed| Digest::of(&seed.to_le_bytes()).0).collect();
     let object = json!({"data": {"key": base64::engine::general_purpose::STANDARD.encode(random)}});
     let packed = Packed::of(&object);
-    assert!(matches!(&packed.0.content, Content::Deflated { bytes, text_len } if bytes.len() * 5 < text_len * 4));
+    assert!(matches!(&packed.0.content, Content::Compressed { bytes, text_len } if bytes.len() * 5 < text_len * 4));
     assert_eq!(packed.parse(), object);
 }

@@ -73,7 +73,8 @@ impl ServiceChecks {
         }
         let owner = due?;
         let live = cache.object(&owner)?;
-        let (uid, selector) = (tracking::uid(live).to_owned(), selected_by(&live.parse(), &["spec", "selector"]));
+        let (uid, selector) =
+            (tracking::uid(live).to_owned(), selected_by(&live.parse_fields(&["spec"]), &["spec", "selector"]));
         Some(schedule.start(Work::Pods { owner: owner.clone(), uid, selector }, Purpose::InspectPods(owner)))
     }
 

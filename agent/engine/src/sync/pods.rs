@@ -121,8 +121,10 @@ impl PodChecks {
         }
         let Some(owner) = due else { return self.services.poll(cache, schedule, now) };
         let live = cache.object(&owner)?;
-        let (uid, selector) =
-            (tracking::uid(live).to_owned(), selected_by(&live.parse(), &["spec", "selector", "matchLabels"]));
+        let (uid, selector) = (
+            tracking::uid(live).to_owned(),
+            selected_by(&live.parse_fields(&["spec"]), &["spec", "selector", "matchLabels"]),
+        );
         Some(schedule.start(Work::Pods { owner: owner.clone(), uid, selector }, Purpose::InspectPods(owner)))
     }
 
