@@ -38,6 +38,8 @@ const CHARTS: [&str; 15] = [
 ];
 const NEW_VERSION: &str = "99.0.0";
 const EDITED_IMAGE: &str = "registry.invalid/edited:1";
+/// The time in which a product finds the new CRDs and renders the charts again. That work belongs to the installation.
+const DISCOVERY_PERIOD: Duration = Duration::from_secs(20);
 
 /// The costs of one product's turn.
 pub(crate) struct PlatformCosts {
@@ -70,6 +72,8 @@ pub(crate) async fn measure(
     for name in names() {
         api.create(application(name, git.url(), plane.name())).await?;
     }
+    product.wait_until_settled(CHARTS.len()).await?;
+    tokio::time::sleep(DISCOVERY_PERIOD).await;
     finish("install").await?;
 
     let values = json!({"podAnnotations": {"changed": "yes"}}).to_string();
