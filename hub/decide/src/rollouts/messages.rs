@@ -101,6 +101,9 @@ impl RolloutView<'_> {
                 Wait::new(format!("{}; {done}{exceptions}", self.cause(cause))).and(&self.frozen_children())
             }
             Stage::Ended(Outcome::Succeeded) => self.success(),
+            Stage::Ended(Outcome::Superseded) if self.has_only_deleted_members() => {
+                Wait::new("all Applications of the rollout were deleted")
+            }
             Stage::Ended(Outcome::Superseded) => Wait::new("superseded by a newer change"),
             Stage::Ended(Outcome::Retried) => Wait::new("the change is being retried in a new rollout"),
             Stage::Ended(Outcome::Aborted(by)) => {

@@ -241,6 +241,15 @@ impl<'a> RolloutView<'a> {
         self.scope.count_members(self.id, |class| states.contains(&class.state))
     }
 
+    /// Returns whether the rollout has members, and every one of them was deleted.
+    pub(super) fn has_only_deleted_members(&self) -> bool {
+        let is_deleted = |name: &NamespacedName| {
+            self.state.object(&ObjectKey::application(name)).is_none_or(|record| record.deleting)
+        };
+        let mut members = self.members().peekable();
+        members.peek().is_some() && members.all(|(name, _)| is_deleted(name))
+    }
+
     /// Returns the number of Applications that are healthy with the rollout's version, and wait for no Job.
     pub(super) fn proven(&self) -> usize {
         self.count(&[MemberState::Verified, MemberState::Unchanged]).saturating_sub(self.count_under_test())

@@ -38,6 +38,18 @@ fn every_situation_has_a_message_whose_commands_are_accepted() {
 }
 
 #[test]
+fn a_rollout_whose_applications_were_deleted_blames_no_newer_change() {
+    let mut site = site(APPROVAL);
+    site.commit("v2");
+    for name in ["d", "c", "b", "a"] {
+        site.git.remove(name);
+        site.delete(Kind::Application, name);
+    }
+    assert_eq!(site.phase(), "Superseded");
+    assert_eq!(site.object(&site.newest())["status"]["message"], "all Applications of the rollout were deleted");
+}
+
+#[test]
 fn the_status_and_the_explanation_follow_the_members() {
     let mut site = site(APPROVAL);
     site.commit("v2");
