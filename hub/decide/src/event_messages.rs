@@ -10,7 +10,7 @@ use windlass_hub_core::effect::{Change, ChangeType};
 use windlass_model::{
     application_status::{ApplicationStatus, OperationState},
     deletion_cause::{DeletionOrigin, DeletionReason},
-    resource::Kind,
+    resource::{ClusterPhase, Kind},
 };
 use windlass_protocol::message::SyncResultResource;
 
@@ -92,7 +92,7 @@ pub fn of_change(change: &Change, origin: Option<&DeletionOrigin>) -> Vec<EventC
     let [old, new] = [previous, &change.object].map(|record| record.brief_status());
     let mut notes = match change.kind() {
         Kind::Application => application(&old, &new),
-        Kind::Cluster => phase(&old, &new, |phase| (phase.to_owned(), phase == "Disconnected")),
+        Kind::Cluster => cluster(&old, &new),
         Kind::Rollout => rollout(&old, &new),
         _ => set(&old, &new),
     };
@@ -229,6 +229,12 @@ fn is_same_operation(old: OperationState<'_>, new: OperationState<'_>) -> bool {
         && matches(old.sync_result().revision(), new.sync_result().revision())
 }
 
+fn cluster(old: &Value, new: &Value) -> Vec<EventContent> {
+    // Every new cluster is Disconnected between its enrolment and its first session.
+    let is_new = json::text(old, &["status", "phase"]) == ClusterPhase::Pending.as_str();
+    phase(old, new, |phase| (phase.to_owned(), phase == ClusterPhase::Disconnected.as_str() && !is_new))
+}
+
 fn rollout(old: &Value, new: &Value) -> Vec<EventContent> {
     let mut notes = phase(old, new, |phase| (format!("Rollout{phase}"), phase == "Degraded"));
     let texts = |field| [old, new].map(|value| json::text(value, &["status", field]));
@@ -360,6 +366,13 @@ mod tests {
         let events = of_deletions(&serde_json::from_value::<Vec<SyncResultResource>>(results).unwrap());
         let message = "Deleted resources (removed from the manifests, revision r2): Service shop/a, Namespace b";
         assert_eq!(events, [EventContent::normal("ResourcesDeleted", message)]);
+    }
+
+    #[test]
+    fn an_enrolment_is_no_warning() {
+        let at = |phase: &str| json!({"status": {"phase": phase}});
+        assert!(!cluster(&at("Pending"), &at("Disconnected"))[0].warning);
+        assert!(cluster(&at("Connected"), &at("Disconnected"))[0].warning);
     }
 
     #[test]
