@@ -50,8 +50,9 @@ const ADAPTERS: [Adapter; 19] = [
 ];
 
 /// The source directories of the pure crates, which must do no I/O. Nested crates are not included.
-const PURE_PLACES: [&str; 13] = [
+const PURE_PLACES: [&str; 14] = [
     "protocol/src",
+    "protocol/compression",
     "protocol/formats",
     "protocol/model",
     "protocol/sops",

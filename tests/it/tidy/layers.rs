@@ -210,7 +210,8 @@ const INDEPENDENT: [&str; 3] = ["windlass-story", "windlass-test-host", "windlas
 const ANYTHING: &[&str] = &["*"];
 
 /// The pure crates, which contain deterministic logic and do no I/O.
-pub(super) const PURE: [&str; 17] = [
+pub(super) const PURE: [&str; 18] = [
+    "windlass-compression",
     "windlass-ledger",
     "windlass-decide",
     "windlass-formats",
