@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod broken;
+mod busy_cluster;
 mod deletion;
 mod drift;
 mod in_cluster;
@@ -52,6 +53,11 @@ fn a_commit_reaches_every_cluster() -> Result<()> {
         fleet.sites.iter().try_for_each(|site| site.print_memory())?;
         deletion::check_cluster(&mut fleet).await
     })
+}
+
+#[test]
+fn data_does_not_wait_for_unrelated_changes_after_its_removal() -> Result<()> {
+    scenario(async { busy_cluster::check(&Fleet::start(["east"]).await?).await })
 }
 
 #[test]

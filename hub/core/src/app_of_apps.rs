@@ -153,7 +153,8 @@ pub fn ancestors(state: &State, application: &NamespacedName) -> Vec<NamespacedN
 }
 
 /// Returns the ApplicationSet that owns an Application, or the Application itself if there is none.
-pub(crate) fn owner(state: &State, application: &ObjectKey) -> ObjectKey {
+#[must_use]
+pub fn owner(state: &State, application: &ObjectKey) -> ObjectKey {
     let owners = state.object(application).map(|record| std::sync::Arc::clone(&record.owners)).unwrap_or_default();
     let mut sets = state.objects(Kind::ApplicationSet, Some(&application.name.namespace));
     sets.find(|(_, set)| owners.contains(&set.uid)).map_or_else(|| application.clone(), |(key, _)| key.clone())

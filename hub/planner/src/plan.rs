@@ -118,6 +118,7 @@ pub struct Planner {
     /// retried until the next round of the review.
     unrendered: BTreeMap<NamespacedName, String>,
     pending_prunes: BTreeMap<NamespacedName, data_moves::PendingPrune>,
+    prune_search: receivers::SearchMemory,
     delayed_prunes: delayed_prunes::DelayedPrunes,
     removals: WantedRemovals,
     reviews: Reviews,
@@ -176,6 +177,7 @@ impl Planner {
             awaiting_room: BTreeMap::new(),
             unrendered: BTreeMap::new(),
             pending_prunes: BTreeMap::new(),
+            prune_search: BTreeMap::new(),
             delayed_prunes: delayed_prunes::DelayedPrunes::default(),
             removals: WantedRemovals::default(),
             reviews: Reviews::new(),
@@ -295,6 +297,7 @@ impl Planner {
         self.cluster_secrets.clear();
         self.unrendered.clear();
         self.pending_prunes.clear();
+        self.prune_search.clear();
         self.delayed_prunes = delayed_prunes::DelayedPrunes::default();
         self.background = Background::default();
         self.awaiting_room.clear();

@@ -10,7 +10,7 @@ use windlass_tests::GitRepo;
 use crate::fleet::{Fleet, automated, same};
 
 /// The test clusters provision no volumes, so the claim stays Pending.
-const CLAIM: &str = "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: data, namespace: giver, \
+pub(super) const CLAIM: &str = "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: data, namespace: giver, \
                      annotations: {argocd.argoproj.io/ignore-healthcheck: 'true'}}\n\
                      spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}\n";
 

@@ -5,9 +5,10 @@
 //!
 //! Invariant: data waits for every related receiver whose project or author may deploy it, however long that takes. A
 //! receiver is related if it reads the data's repository or targets its namespace. An unrelated receiver delays the data
-//! only while it is being evaluated, so that no broken Application and no tenant stops the prunes of all others.
+//! only until its first evaluation after the removal, so that no broken or busy Application stops the prunes of all others.
 
 mod inputs;
+mod unsettled;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,6 +36,7 @@ use windlass_model::{
     status::blocker::{Blocker, Reason},
 };
 
+pub use self::unsettled::Unsettled;
 use super::Applications;
 
 /// The longest wait for the evaluation of any other receiver. Without this limit, one tenant's slow repository would stop
@@ -102,6 +104,8 @@ pub enum Reach {
 pub enum Delay {
     /// A poll or a render is in progress.
     Evaluating,
+    /// The same, for a change that was made after the removal.
+    EvaluatingLaterChange,
     /// It cannot be read or rendered, or is paused. Only a user or an outside service can end that.
     Stopped,
     /// Its newest commit cannot be rendered. Its agent knows that, and keeps the data of deleted Applications that
@@ -320,7 +324,7 @@ impl Receiver {
         let event = match &self.delay {
             Delay::UnsyncedBy(parent) => Awaited::Sync { parent: parent.clone(), child: self.key.clone() },
             Delay::Stopped | Delay::Unrendered => Awaited::Repair(self.key.clone()),
-            Delay::Evaluating => Awaited::Evaluation(self.key.clone()),
+            Delay::Evaluating | Delay::EvaluatingLaterChange => Awaited::Evaluation(self.key.clone()),
         };
         let is_kept_by_agent = self.delay == Delay::Unrendered
             && (!place.has_data
@@ -330,14 +334,18 @@ impl Receiver {
         if is_kept_by_agent {
             return None;
         }
-        // An evaluation ends by itself, and may show that the receiver reads the repository, for example as a remote base.
-        let counts_anyway = place.has_data && (place.is_inherited || self.delay == Delay::Evaluating);
+        let counts_anyway = match self.delay {
+            // An evaluation ends by itself, and may show that the receiver reads the repository, for example as a remote base.
+            Delay::Evaluating => place.has_data,
+            Delay::EvaluatingLaterChange => false,
+            Delay::Stopped | Delay::Unrendered | Delay::UnsyncedBy(_) => place.has_data && place.is_inherited,
+        };
         if self.claim.is_related(applications, place) || (counts_anyway && self.claim.may_take(applications, place)) {
             return Some(event);
         }
         // Its evaluation may show that it can read the repository.
         let may_matter = !place.has_data || self.claim.repositories.contains(&place.repository);
-        (may_matter && self.delay == Delay::Evaluating && waited < FOREIGN_WAIT_MAX).then_some(Awaited::Others)
+        (may_matter && matches!(event, Awaited::Evaluation(_)) && waited < FOREIGN_WAIT_MAX).then_some(Awaited::Others)
     }
 }
 

@@ -239,7 +239,8 @@ impl Planner {
         }
         let (state, renderer) = (self.replica.state(), self.renderer.clone());
         let (mut all, mut outdated) = (std::mem::take(&mut self.pending_prunes), Vec::new());
-        let mut search = ReceiverSearch::new(self, &state, repositories);
+        let memory = std::mem::take(&mut self.prune_search);
+        let mut search = ReceiverSearch::new(self, &state, repositories, memory);
         let is_stored = |name: &NamespacedName, pending: &PendingPrune| {
             let target = state.assignment(name).and_then(|known| Some(known.target.as_ref()?.digest));
             pending.bundle.is_none() || target == pending.bundle || pending.start.found.elapsed() > STORED_WITHIN
@@ -279,6 +280,7 @@ impl Planner {
             }
         }
         outdated.extend(search.outdated);
+        self.prune_search = search.memory;
         outdated.extend(follow_earlier_steps(&state, &mut all));
         self.pending_prunes = all;
         self.plan_again(outdated);

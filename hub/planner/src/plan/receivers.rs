@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 use windlass_decide::planner::{
     Applications,
-    receivers::{Awaited, Claim, Delay, Place, Reach, Receiver, project_of, unsynced_children},
+    receivers::{Awaited, Claim, Delay, Place, Reach, Receiver, Unsettled, project_of, unsynced_children},
     references::{RefSnapshot, SourceTypes as _},
     tracker::{RemoteInput, Tracker},
 };
@@ -40,6 +40,9 @@ pub(super) struct WaitStart {
     pub(super) is_inherited: bool,
 }
 
+/// The receivers that the waits of one search still had, by the start of the wait. The next search continues from them.
+pub(super) type SearchMemory = BTreeMap<Instant, Unsettled>;
+
 /// A search in one snapshot of the state. It remembers its results, because many removals share a time and a cluster.
 pub(super) struct ReceiverSearch<'a> {
     state: &'a State,
@@ -56,12 +59,19 @@ pub(super) struct ReceiverSearch<'a> {
     /// The objects that their owner has dropped. They receive nothing, and often fail because their source is gone too.
     dropped: Option<BTreeSet<ObjectKey>>,
     found: BTreeMap<(Reach, Instant), Vec<Receiver>>,
+    previous: SearchMemory,
+    pub(super) memory: SearchMemory,
     /// The receivers with an outdated remote input. No poll plans them, so pass them to [`Planner::plan_again`].
     pub(super) outdated: Vec<NamespacedName>,
 }
 
 impl<'a> ReceiverSearch<'a> {
-    pub(super) fn new(planner: &'a mut Planner, state: &'a State, repositories: &'a Repositories) -> Self {
+    pub(super) fn new(
+        planner: &'a mut Planner,
+        state: &'a State,
+        repositories: &'a Repositories,
+        previous: SearchMemory,
+    ) -> Self {
         let read = |state: &State| repositories.applications(state);
         let (applications, _) = planner.cluster_cache.applications(state, repositories.version, read);
         let Planner { sources, renderer, tracker, sets, watches, .. } = planner;
@@ -79,6 +89,8 @@ impl<'a> ReceiverSearch<'a> {
             unplanned,
             dropped,
             found,
+            previous,
+            memory: SearchMemory::new(),
             outdated,
         }
     }
@@ -182,6 +194,7 @@ impl<'a> ReceiverSearch<'a> {
             let (state, renders) = (self.state, &self.tracker.renders);
             let dropped = self.dropped.get_or_insert_with(|| with_descendants(state, renders.abandoned(state)));
             found.retain(|it| matches!(it.delay, Delay::UnsyncedBy(_)) || !dropped.contains(&it.key));
+            self.memory.entry(since).or_default().record(self.previous.get(&since), state, &key.0, &mut found);
             self.found.insert(key.clone(), found);
         }
         self.found.get(&key).map(Vec::as_slice).unwrap_or_default()

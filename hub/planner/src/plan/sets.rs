@@ -39,7 +39,7 @@ use self::runs::{RunContext, SetRun};
 use super::{
     Planner,
     data_moves::{have_data, with_descendants},
-    receivers::{ReceiverSearch, WaitStart},
+    receivers::{ReceiverSearch, SearchMemory, WaitStart},
     tracked_refs::{Polled, snapshot},
     watch::{RefKey, Watches},
 };
@@ -77,8 +77,8 @@ pub(super) struct SetCache {
     taken: Vec<ObjectKey>,
     /// The moves of the current pass, if they involve this ApplicationSet.
     moves: Arc<Moves>,
-    /// The Applications that the last run wanted to delete, and the start of their wait.
-    deleting: Option<(Vec<ObjectKey>, WaitStart)>,
+    /// The Applications that the last run wanted to delete, the start of their wait, and its last search.
+    deleting: Option<(Vec<ObjectKey>, WaitStart, SearchMemory)>,
     /// The UID and generation of the ApplicationSet in the last run, and its outcome.
     last_run: Option<(String, u64, SetOutcome)>,
     /// Whether the last run generated an invalid Application, which was not written.
@@ -337,22 +337,23 @@ impl Planner {
         if removed.is_empty() || !have_data(&self.renderer, &state, &previous_owners).await {
             return None;
         }
-        let known = earlier.as_ref().filter(|(known, _)| *known == removed).map(|(_, start)| *start);
+        let (known, memory) =
+            earlier.filter(|(known, ..)| *known == removed).map(|(_, start, memory)| (start, memory)).unzip();
         let was_waiting = || state.object(set).is_some_and(|set| sets::has_pending_deletion(set));
         let start = known.unwrap_or_else(|| WaitStart {
             found: Instant::now(),
             is_inherited: cache.last_run.is_none() && was_waiting(),
         });
         previous_owners.insert(set.clone());
-        let mut search = ReceiverSearch::new(self, &state, repositories);
+        let mut search = ReceiverSearch::new(self, &state, repositories, memory.unwrap_or_default());
         let awaited = search.awaited(&previous_owners, &BTreeSet::new(), None, start).await;
-        let outdated = search.outdated;
+        let (outdated, memory) = (search.outdated, search.memory);
         self.plan_again(outdated);
         let awaited = awaited.or_else(|| (known.is_none() && changes_others).then_some(Awaited::Others))?;
         if start.found.elapsed() < EAGER_WAIT_MAX {
             self.watches.schedule_pass();
         }
-        cache.deleting = Some((removed, start));
+        cache.deleting = Some((removed, start, memory));
         Some(awaited)
     }
 

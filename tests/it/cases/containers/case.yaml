@@ -7,7 +7,7 @@ steps:
 - operation: Succeeded
 - kubectl: [create, -f, $folder/vault.yaml]
 - commit: second
-# The prune also waits while the hub evaluates the Applications that the other cases keep creating.
+# The prune first waits until the hub has evaluated the Applications of the other cases once.
 - lasting:
     seconds: 45
     expect:

@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 use serde_json::json;
+use windlass_hub_core::ownership;
 
 use super::*;
 use crate::tests::apply::{CLUSTER, Hub};
@@ -129,7 +130,13 @@ fn receiver((project, url, namespace): (&str, &str, &str), delay: Delay) -> Rece
 
 fn delays() -> impl Strategy<Value = Delay> {
     let parent = NamespacedName::new("argocd", "root");
-    proptest::sample::select(vec![Delay::Evaluating, Delay::Stopped, Delay::Unrendered, Delay::UnsyncedBy(parent)])
+    proptest::sample::select(vec![
+        Delay::Evaluating,
+        Delay::EvaluatingLaterChange,
+        Delay::Stopped,
+        Delay::Unrendered,
+        Delay::UnsyncedBy(parent),
+    ])
 }
 
 proptest! {
@@ -143,7 +150,7 @@ proptest! {
         hours in 1..1_000_u64,
     ) {
         let applications = with_tenant(&json!([{"name": cluster, "namespace": namespace}]));
-        let counts = is_inherited || delay == Delay::Evaluating;
+        let counts = delay == Delay::Evaluating || (is_inherited && delay != Delay::EvaluatingLaterChange);
         let receiver = receiver((project, OWN, "tenant"), delay);
         let waited = Duration::from_secs(hours * 3_600);
         let awaited = receiver.awaited_in(&applications, &Place { is_inherited, ..place() }, waited);
@@ -161,7 +168,8 @@ proptest! {
         let applications = with_tenant(&json!([{"name": cluster, "namespace": namespace}]));
         let receiver = receiver(("tenant", url, "shop"), delay.clone());
         let early = receiver.awaited_in(&applications, &place(), Duration::ZERO);
-        prop_assert_eq!(early, (url == SHOP && delay == Delay::Evaluating).then_some(Awaited::Others));
+        let is_evaluated = matches!(delay, Delay::Evaluating | Delay::EvaluatingLaterChange);
+        prop_assert_eq!(early, (url == SHOP && is_evaluated).then_some(Awaited::Others));
         prop_assert_eq!(receiver.awaited_in(&applications, &place(), FOREIGN_WAIT_MAX), None);
     }
 }
@@ -290,4 +298,59 @@ fn a_receiver_is_related_to_data_in_the_namespace_that_it_targets() {
     };
     assert!(waits("PersistentVolumeClaim", "blog", "data") && waits("Namespace", "", "blog"));
     assert!(!waits("PersistentVolumeClaim", "third", "blog"));
+}
+
+/// Returns the Applications whose evaluation counts in the last of several searches. Each search lists its receivers.
+fn counted_last(state: &State, searches: &[&[&str]]) -> Vec<String> {
+    let (mut previous, mut counted) = (None, Vec::new());
+    for names in searches {
+        let evaluating = |name: &&str| Receiver {
+            key: ObjectKey::new(Kind::Application, "argocd", *name),
+            ..receiver(("default", OWN, "other"), Delay::Evaluating)
+        };
+        let (mut receivers, mut next) = (names.iter().map(evaluating).collect::<Vec<_>>(), Unsettled::default());
+        next.record(previous.as_ref(), state, &Reach::AnyCluster, &mut receivers);
+        counted = receivers.into_iter().filter(|it| it.delay == Delay::Evaluating).map(|it| it.key.name.name).collect();
+        previous = Some(next);
+    }
+    counted
+}
+
+proptest! {
+    #[test]
+    fn an_evaluation_counts_only_if_every_search_has_found_it(
+        searches in proptest::collection::vec(proptest::sample::subsequence(vec!["a", "b", "c"], 0..=3), 1..5),
+    ) {
+        let searches: Vec<&[&str]> = searches.iter().map(Vec::as_slice).collect();
+        let always: Vec<_> = ["a", "b", "c"].into_iter().filter(|it| searches.iter().all(|all| all.contains(it))).collect();
+        prop_assert_eq!(counted_last(&Hub::new().state, &searches), always);
+    }
+}
+
+#[test]
+fn an_application_counts_if_an_owner_above_it_was_unknown() {
+    let mut hub = Hub::new();
+    let tracking = json!({"argocd.argoproj.io/tracking-id": "root:argoproj.io/ApplicationSet:argocd/set"});
+    let set = json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet",
+        "metadata": {"name": "set", "namespace": "argocd", "annotations": tracking},
+        "spec": {"generators": [], "template": {}},
+    });
+    hub.create(Kind::ApplicationSet, "argocd", "set", "set-uid", set).unwrap();
+    let mut own = child(OWN, "a", "east", "other");
+    own["metadata"]["ownerReferences"] =
+        ownership::by_set(&ObjectKey::new(Kind::ApplicationSet, "argocd", "set"), "set-uid");
+    hub.create(Kind::Application, "argocd", "child", "child-uid", own).unwrap();
+
+    assert_eq!(counted_last(&hub.state, &[&["root"], &["child", "other"], &["child", "other"]]), ["child"]);
+    assert!(counted_last(&hub.state, &[&["root"], &[], &["child"]]).is_empty());
+}
+
+#[test]
+fn the_first_search_in_a_cluster_counts_every_evaluation() {
+    let (hub, mut previous) = (Hub::new(), Unsettled::default());
+    previous.record(None, &hub.state, &Reach::AnyCluster, &mut []);
+    let mut receivers = [receiver(("default", OWN, "other"), Delay::Evaluating)];
+    Unsettled::default().record(Some(&previous), &hub.state, &Reach::Cluster(CLUSTER.to_owned()), &mut receivers);
+    assert_eq!(receivers[0].delay, Delay::Evaluating);
 }
