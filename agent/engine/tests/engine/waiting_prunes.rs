@@ -126,6 +126,22 @@ fn an_approval_ends_the_wait_of_data_only_if_it_names_the_resource() {
 }
 
 #[test]
+fn the_message_of_a_sync_stays_the_same_while_several_prunes_wait() {
+    let kept = configs("kept", 3);
+    let mut driver =
+        synced(ALL, &[kept.clone(), vec![claim("one", "1Gi"), claim("two", "1Gi"), claim("three", "1Gi")]].concat());
+    driver.reconciler.handle_rules(ApplicationRules { has_pending_prune: true, ..ApplicationRules::default() });
+    driver.release(&kept);
+    driver.run(Millis(2_000));
+    let first = driver.phase();
+    assert!(first.1.contains("may have moved"), "{first:?}");
+    for _ in 0..80 {
+        driver.run(Millis(250));
+        assert_eq!(driver.phase(), first);
+    }
+}
+
+#[test]
 fn a_new_prefix_needs_an_approval_that_stops_no_later_prune() {
     let mut driver = synced(ALL, &configs("old", 7));
     driver.release(&configs("new", 7));

@@ -241,6 +241,15 @@ pub(super) fn wave_after_others(task: &Task, tasks: &[Task]) -> i64 {
     others.map(|other| other.wave.saturating_add(1)).fold(task.wave, i64::max)
 }
 
+/// Returns the operation's message while the task at `index` waits. Waiting prunes take turns in the last wave, so the
+/// first of them stands for all: each new message costs a status report.
+pub(super) fn wait_message(tasks: &[Task], index: usize) -> Option<String> {
+    let task = tasks.get(index).filter(|task| !task.message.is_empty())?;
+    let waits = |it: &&Task| it.state == TaskState::Pending && it.waiting_since.is_some() && !it.message.is_empty();
+    let named = tasks.iter().filter(waits).find(|other| task.is_prune() && other.is_prune()).unwrap_or(task);
+    Some(format!("waiting for {}: {}", named.key, named.message))
+}
+
 /// Returns a kubectl-style result such as `configmap/a created`. It compares with the object from before the request,
 /// because a watch event may update the cache before the response arrives.
 fn applied_message(task: &Task, object: &Packed) -> String {

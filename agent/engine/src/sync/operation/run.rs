@@ -22,6 +22,7 @@ use windlass_protocol::{message::RetryPolicy, retry::OperationRetry};
 use super::{
     Operation, OperationStep, Runner,
     finish::OperationResult,
+    outcome::wait_message,
     task::{Stage, Task, TaskState},
 };
 use crate::{
@@ -257,7 +258,7 @@ impl Runner<'_> {
             self.await_move(operation, index, now);
             let Some(task) = operation.task_mut(index) else { continue };
             if !task.message.is_empty() {
-                waits = Some(format!("waiting for {}: {}", task.key, task.message));
+                waits = Some(index);
             }
             if task.is_final() {
                 changed = true;
@@ -286,10 +287,10 @@ impl Runner<'_> {
             }
             changed |= task.state != TaskState::Pending;
             if !task.message.is_empty() && task.state == TaskState::Pending {
-                waits = Some(format!("waiting for {}: {}", task.key, task.message));
+                waits = Some(index);
             }
         }
-        if let Some(message) = waits.filter(|_| !changed) {
+        if let Some(message) = waits.filter(|_| !changed).and_then(|index| wait_message(operation.tasks(), index)) {
             operation.message = message;
         }
         if let Some(message) = unconfirmed(operation.tasks()) {
