@@ -3,13 +3,16 @@
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
-use windlass_model::{application_status::ApplicationStatus, status::conditions};
+use windlass_model::{
+    application_status::ApplicationStatus,
+    status::{blocker::Reason, conditions},
+};
 
 use super::late_poll::CLAIM;
 use crate::fleet::{Fleet, automated};
 
-fn has_condition(application: &Value, kind: &str, text: &str) -> bool {
-    ApplicationStatus::of(application).conditions().any(|it| it.kind() == kind && it.message().contains(text))
+fn has_condition(application: &Value, kind: &str) -> bool {
+    ApplicationStatus::of(application).conditions().any(|it| it.kind() == kind)
 }
 
 pub(super) async fn check(fleet: &Fleet) -> Result<()> {
@@ -32,7 +35,9 @@ pub(super) async fn check(fleet: &Fleet) -> Result<()> {
     repository.remove("claim.yaml")?;
     repository.commit_and_push("remove the claim")?;
     hub.until("busy", |it| {
-        ensure!(has_condition(it, conditions::PRUNE_PENDING, "busy-earlier"), "the prune does not wait");
+        let blockers = ApplicationStatus::of(it).blockers().into_iter();
+        let mut receivers = blockers.filter(|it| it.reason == Reason::UnknownReceiver).filter_map(|it| it.object);
+        ensure!(receivers.any(|it| it.name == "busy-earlier"), "the prune does not wait");
         Ok(())
     })
     .await?;
@@ -40,11 +45,11 @@ pub(super) async fn check(fleet: &Fleet) -> Result<()> {
     let _later = add_slow("busy-later").await?;
     drop(earlier);
     hub.until("busy", |it| {
-        ensure!(!has_condition(it, conditions::PRUNE_PENDING, ""), "the prune still waits");
+        ensure!(!has_condition(it, conditions::PRUNE_PENDING), "the prune still waits");
         Ok(())
     })
     .await?;
     let later = hub.look.get("applications", "argocd", "busy-later").await?;
-    ensure!(!has_condition(&later, conditions::COMPARISON_ERROR, ""), "the prune waited for a later Application");
+    ensure!(!has_condition(&later, conditions::COMPARISON_ERROR), "the prune waited for a later Application");
     fleet.first()?.look.until_gone("persistentvolumeclaims", "busy", "data").await
 }
