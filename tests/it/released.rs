@@ -3,21 +3,23 @@
 //!
 //! `tests/data/released/README.md` describes the archives.
 
+mod archives;
 mod fixture;
+mod permissions;
 mod resuming;
 mod safeguards;
 
-use std::{fs, path::Path, process::Command, sync::Arc};
+use std::{fs, path::Path, process::Command, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 use windlass_agent::{Config, cluster::EmbeddedCluster, run_with_cluster};
 use windlass_hub_core::{State, command::ENVELOPE_BYTES_MAX, snapshot};
-use windlass_model::manifest::ResourceKey;
 use windlass_protocol::codec;
-use windlass_tests::{Binaries, WAIT_DEADLINE, Workdir, scenario, wait_until, workspace_root};
+use windlass_tests::{Binaries, WAIT_DEADLINE, Workdir, wait_until};
 
+use self::archives::{for_each_archive, for_each_archive_after, unpack};
 use crate::fleet::{Hub, same};
 
 /// JSON pointers to the fields that an upgrade must not change: user-written content and object identity.
@@ -33,26 +35,15 @@ const KEPT: [&str; 7] = [
 /// The fields of a freeze that do not depend on the agents.
 const KEPT_IN_FREEZE: [&str; 7] = ["id", "at", "by", "reason", "selector", "applications", "coversNewApplications"];
 
-/// The file in an unpacked archive that has the archive's name.
-const ARCHIVE_NAME: &str = "name";
 /// The archive whose hub sent agents the sync windows of one week, without the definitions to compute later weeks.
 const EXPIRED_WINDOWS: &str = "2688384.tar.gz";
 
-/// Unpacks each archive into a temporary directory.
-fn archives() -> Result<Vec<Workdir>> {
-    let mut unpacked = Vec::new();
-    for entry in fs::read_dir(workspace_root().join("tests/data/released"))? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "gz") {
-            let folder = Workdir::new("released")?;
-            let tar = Command::new("tar").arg("-xzf").arg(&path).arg("-C").arg(folder.path()).status()?;
-            ensure!(tar.success(), "{} cannot be unpacked", path.display());
-            fs::write(folder.join(ARCHIVE_NAME), path.file_name().unwrap_or_default().as_encoded_bytes())?;
-            unpacked.push(folder);
-        }
-    }
-    ensure!(!unpacked.is_empty(), "no archive");
-    Ok(unpacked)
+/// Selects every archive.
+const ALL: fn(&Workdir) -> bool = |_| true;
+
+/// Returns whether an archive is from Windlass 0.3.0 or later, and so has a tenant, a waiting prune and verified images.
+fn has_tenant(archive: &Workdir) -> bool {
+    archive.join("tenant.token").exists()
 }
 
 /// Returns whether an archive is from state version 8 or later, and so has a freeze, holds, a Job check and a kit.
@@ -62,15 +53,14 @@ fn has_safeguards(archive: &Workdir) -> bool {
 
 #[test]
 fn released_hub_data_opens_without_loss() -> Result<()> {
-    scenario(async {
-        for archive in archives()? {
-            for (data, objects) in [("hub", "objects"), ("restored", "objects"), ("held/hub", "held/objects")] {
-                if data == "held/hub" && !has_safeguards(&archive) {
-                    continue;
-                }
-                let hub = Hub::start_with(|_, folder| take_over(&archive, data, folder)).await?;
-                holds_everything(&hub, &archive, objects).await.with_context(|| format!("the folder {data}"))?;
+    for_each_archive(ALL, async {
+        let archive = unpack()?;
+        for (data, objects) in [("hub", "objects"), ("restored", "objects"), ("held/hub", "held/objects")] {
+            if data == "held/hub" && !has_safeguards(&archive) {
+                continue;
             }
+            let hub = Hub::start_with(|_, folder| take_over(&archive, data, folder)).await?;
+            holds_everything(&hub, &archive, objects).await.with_context(|| format!("the folder {data}"))?;
         }
         Ok(())
     })
@@ -78,25 +68,24 @@ fn released_hub_data_opens_without_loss() -> Result<()> {
 
 #[test]
 fn released_backups_restore_without_loss() -> Result<()> {
-    scenario(async {
-        for archive in archives()? {
-            let (backup, key) = (archive.join("group.windlass-backup"), archive.join("hub/operator.key"));
-            let hub = Hub::start_with(|config, folder| {
-                fs::create_dir_all(folder)?;
-                fs::copy(&key, folder.join("operator.key"))?;
-                let mut restore = Command::new(Binaries::locate()?.path("windlass")?);
-                restore.args(["admin", "restore"]).arg(&backup).arg("--config").arg(config);
-                let output = restore.output()?;
-                let advice = String::from_utf8_lossy(&output.stderr);
-                ensure!(output.status.success(), "{advice}");
-                // From state version 8 on, an incident names its installation, so the warning is not needed.
-                ensure!(advice.contains("cannot resolve the incidents") != has_safeguards(&archive), "{advice}");
-                fs::copy(archive.join("hub/admin.kubeconfig"), folder.join("admin.kubeconfig"))?;
-                Ok(())
-            })
-            .await?;
-            holds_everything(&hub, &archive, "objects").await?;
-        }
+    for_each_archive(ALL, async {
+        let archive = unpack()?;
+        let (backup, key) = (archive.join("group.windlass-backup"), archive.join("hub/operator.key"));
+        let hub = Hub::start_with(|config, folder| {
+            fs::create_dir_all(folder)?;
+            fs::copy(&key, folder.join("operator.key"))?;
+            let mut restore = Command::new(Binaries::locate()?.path("windlass")?);
+            restore.args(["admin", "restore"]).arg(&backup).arg("--config").arg(config);
+            let output = restore.output()?;
+            let advice = String::from_utf8_lossy(&output.stderr);
+            ensure!(output.status.success(), "{advice}");
+            // From state version 8 on, an incident names its installation, so the warning is not needed.
+            ensure!(advice.contains("cannot resolve the incidents") != has_safeguards(&archive), "{advice}");
+            fs::copy(archive.join("hub/admin.kubeconfig"), folder.join("admin.kubeconfig"))?;
+            Ok(())
+        })
+        .await?;
+        holds_everything(&hub, &archive, "objects").await?;
         Ok(())
     })
 }
@@ -106,7 +95,8 @@ fn released_backups_restore_without_loss() -> Result<()> {
 /// During an upgrade, hubs of two versions apply the same entries, and a hub whose state differs stops.
 #[test]
 fn replaying_released_logs_gives_the_same_state() -> Result<()> {
-    for archive in archives()? {
+    for_each_archive(ALL, async {
+        let archive = unpack()?;
         for entry in fs::read_dir(archive.join("logs"))? {
             let (path, mut state) = (entry?.path(), State::default());
             let (log, mut at, mut applied, mut compared) = (fs::read(&path)?, 0, 0, 0);
@@ -140,42 +130,48 @@ fn replaying_released_logs_gives_the_same_state() -> Result<()> {
             }
             ensure!(compared > 40, "only {compared} states were compared");
         }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 #[test]
 fn an_agent_resumes_from_a_released_checkpoint() -> Result<()> {
-    scenario(async {
-        for archive in archives()? {
-            // No hub listens on this port and the cluster is empty, so all resources must come from the checkpoint.
-            let config = Config::embedded(archive.join("agent"), vec!["127.0.0.1:1".to_owned()], None, None);
-            let (cluster, shutdown) = (EmbeddedCluster::new(1), CancellationToken::new());
-            let agent = tokio::spawn(run_with_cluster(config, Arc::new(cluster.clone()), shutdown.clone()));
-            let is_blocked = fs::read_to_string(archive.join(ARCHIVE_NAME))? == EXPIRED_WINDOWS;
-            wait_until(WAIT_DEADLINE, "the resources from the checkpoint", async || {
-                // shop-west is in its undelete period, during which the agent does not self-heal it.
-                for site in ["shop-east", "shop-north"] {
-                    if is_blocked {
-                        reports_expired_windows(&archive, site).await?;
-                    }
-                    let key = ResourceKey {
-                        group: "apps".to_owned(),
-                        kind: "Deployment".to_owned(),
-                        namespace: site.to_owned(),
-                        name: "web".to_owned(),
-                    };
-                    let exists = cluster.with(|cluster| cluster.get(&key).is_some());
-                    ensure!(exists != is_blocked, "{key} {}", if exists { "was created" } else { "is missing" });
-                }
-                Ok(Some(()))
-            })
-            .await?;
-            shutdown.cancel();
-            agent.await??;
+    for_each_archive(
+        ALL,
+        with_offline_agent(async |_, site, is_deployed| {
+            ensure!(is_deployed, "the Deployment of {site} is missing");
+            Ok(())
+        }),
+    )
+}
+
+#[test]
+fn an_agent_stops_healing_when_its_released_sync_windows_have_expired() -> Result<()> {
+    let test = with_offline_agent(async |archive, site, is_deployed| {
+        ensure!(!is_deployed, "the Deployment of {site} was created");
+        reports_expired_windows(archive, site).await
+    });
+    for_each_archive_after(Duration::from_hours(30 * 24), |path, _| path.ends_with(EXPIRED_WINDOWS), test)
+}
+
+/// Runs the archive's agent until each Application of `shop` passes `check`, which learns whether its Deployment exists.
+async fn with_offline_agent(check: impl AsyncFn(&Workdir, &str, bool) -> Result<()>) -> Result<()> {
+    let archive = unpack()?;
+    // No hub listens on this port and the cluster is empty, so all resources must come from the checkpoint.
+    let config = Config::embedded(archive.join("agent"), vec!["127.0.0.1:1".to_owned()], None, None);
+    let (cluster, shutdown) = (EmbeddedCluster::new(1), CancellationToken::new());
+    let agent = tokio::spawn(run_with_cluster(config, Arc::new(cluster.clone()), shutdown.clone()));
+    wait_until(WAIT_DEADLINE, "the resources from the checkpoint", async || {
+        // shop-west is in its undelete period, during which the agent does not self-heal it.
+        for site in ["shop-east", "shop-north"] {
+            check(&archive, site, fixture::find(&cluster, "Deployment", site).is_some()).await?;
         }
-        Ok(())
+        Ok(Some(()))
     })
+    .await?;
+    shutdown.cancel();
+    agent.await??;
+    Ok(())
 }
 
 /// Checks that the running agent of an archive explains why it does not heal an Application.
@@ -212,7 +208,9 @@ async fn holds_everything(hub: &Hub, archive: &Workdir, objects: &str) -> Result
         let path = entry?.path();
         let resource = path.file_stem().and_then(|stem| stem.to_str()).context("a resource")?.to_owned();
         let before: Value = serde_json::from_slice(&fs::read(&path)?)?;
-        let now: Value = serde_json::from_str(&hub.kubectl.run(&["get", &resource, "-A", "-o", "json"]).await?)?;
+        let (version, plural) = (text(&before, "/items/0/apiVersion"), resource.split('.').next().unwrap_or_default());
+        let prefix = if version == "v1" { "api" } else { "apis" };
+        let now = fixture::read(hub, &format!("/{prefix}/{version}/{plural}")).await?;
         let items = |list: &Value| list.pointer("/items").and_then(Value::as_array).cloned().unwrap_or_default();
         let now = items(&now);
         for object in items(&before) {

@@ -6,12 +6,18 @@ use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 use windlass_agent::{Config, cluster::EmbeddedCluster};
+use windlass_engine::DryRun;
+use windlass_formats::yaml;
 use windlass_model::{manifest::ResourceKey, status::conditions};
 use windlass_tests::{WAIT_DEADLINE, Workdir, wait_until};
 
-use super::{archives, copy_directory, has_safeguards, take_over};
+use super::{
+    archives::{for_each_archive, unpack},
+    copy_directory, has_safeguards, has_tenant, take_over,
+};
 use crate::fleet::{AgentTask, Hub, same};
 
+pub(super) const CLAIM: &str = "PersistentVolumeClaim";
 /// The encrypted value of the Secret `database`.
 const PASSWORD: &str = "only-for-the-archive";
 /// The color of the ConfigMap `settings` in each self-healing namespace of `in-cluster`, when the archive was made.
@@ -38,7 +44,14 @@ impl ConnectedCluster {
     pub(super) async fn start(hub: &Hub, archive: &Workdir, data: &str) -> Result<Self> {
         // The simulated cluster is not in the archive, so the agent first fills it from its checkpoint.
         let (cluster, data) = (EmbeddedCluster::new(1), archive.join(data));
+        if has_tenant(archive) {
+            restore_pruning(archive, &cluster)?;
+        }
         let agent = start_agent(&data, &cluster, None);
+        if has_tenant(archive) {
+            until_image(&cluster, "promoted-canary", 2).await?;
+            until_image(&cluster, "promoted-fleet", 1).await?;
+        }
         for (namespace, color) in COLORS.iter().chain(SAFEGUARD_COLORS.iter().filter(|_| has_safeguards(archive))) {
             until_data(&cluster, namespace, "settings", json!({"color": color})).await?;
         }
@@ -53,7 +66,9 @@ impl ConnectedCluster {
         let agent = start_agent(&data, &cluster, Some(hub));
         // The hub's record of a session survives its restart, so only a response proves that the agent is connected.
         wait_until(WAIT_DEADLINE, "the agent", async || {
-            succeed(hub, &["app", "manifests", "encrypted", "--source", "live"]).await.map(Some)
+            read(hub, "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications/encrypted/managedresources")
+                .await
+                .map(Some)
         })
         .await?;
         Ok(Self { cluster, agent, expected })
@@ -61,20 +76,51 @@ impl ConnectedCluster {
 }
 
 /// Runs `test` with a hub on the directory `data` of each selected archive.
-pub(super) async fn with_hubs(
+pub(super) fn with_hubs(
     data: &str,
-    is_selected: impl Fn(&Workdir) -> bool,
+    is_selected: fn(&Workdir) -> bool,
     test: impl AsyncFn(&Hub, &Workdir) -> Result<()>,
 ) -> Result<()> {
-    let mut archives = archives()?;
-    archives.retain(is_selected);
-    ensure!(!archives.is_empty(), "no archive has this work");
-    for archive in archives {
-        restore_repository(&archive)?;
-        let hub = Hub::start_with(|_, folder| take_over(&archive, data, folder)).await?;
-        test(&hub, &archive).await.with_context(|| format!("the directory {data}"))?;
+    for_each_archive(is_selected, with_hub(data, test))
+}
+
+/// Runs `test` with a hub on the directory `data` of the archive under test.
+pub(super) async fn with_hub(data: &str, test: impl AsyncFn(&Hub, &Workdir) -> Result<()>) -> Result<()> {
+    let archive = unpack()?;
+    restore_repository(&archive)?;
+    let hub = Hub::start_with(|_, folder| take_over(&archive, data, folder)).await?;
+    test(&hub, &archive).await.with_context(|| format!("the directory {data}"))
+}
+
+/// Returns the hub's response to a GET request.
+pub(super) async fn read(hub: &Hub, path: &str) -> Result<Value> {
+    hub.client().request(http::Request::get(path).body(Vec::new())?).await.with_context(|| format!("read {path}"))
+}
+
+/// Creates the objects of the Application `pruning`. Git no longer has its claim, so the agent would not.
+fn restore_pruning(archive: &Workdir, cluster: &EmbeddedCluster) -> Result<()> {
+    let documents = yaml::values(&fs::read(archive.join("pruning.yaml"))?, &yaml::Options::default())?;
+    let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "pruning"}});
+    for mut object in [namespace].into_iter().chain(documents.into_iter().map(|it| it.value)) {
+        for field in ["uid", "resourceVersion", "managedFields"] {
+            windlass_formats::json::remove(&mut object, &["metadata", field]);
+        }
+        cluster.with(|cluster| cluster.apply(&object, "windlass", DryRun::No))?;
     }
     Ok(())
+}
+
+/// Returns the [`contents`] of a namespace's first object of this kind.
+pub(super) fn find(cluster: &EmbeddedCluster, kind: &str, namespace: &str) -> Option<Value> {
+    contents(cluster).into_iter().find(|(key, _)| key.kind == kind && key.namespace == namespace).map(|(_, it)| it)
+}
+
+pub(super) async fn until_image(cluster: &EmbeddedCluster, namespace: &str, tag: u8) -> Result<()> {
+    wait_until(WAIT_DEADLINE, format!("the image of {namespace}"), async || {
+        let (found, image) = (find(cluster, "Deployment", namespace), format!("registry.example.com/api:{tag}"));
+        found.map(|it| same(&it, "/spec/template/spec/containers/0/image", image)).transpose()
+    })
+    .await
 }
 
 pub(super) fn archived_applications(archive: &Workdir) -> Result<Vec<Value>> {
@@ -104,9 +150,9 @@ pub(super) fn start_agent(data: &Path, cluster: &EmbeddedCluster, hub: Option<&H
     AgentTask::start_on(config, cluster)
 }
 
-/// Returns the UID and content of each Secret, ConfigMap, Deployment and Namespace.
+/// Returns the UID and content of each Secret, ConfigMap, Deployment, Namespace and claim.
 pub(super) fn contents(cluster: &EmbeddedCluster) -> BTreeMap<ResourceKey, Value> {
-    let kinds = ["Secret", "ConfigMap", "Deployment", "Namespace"];
+    let kinds = ["Secret", "ConfigMap", "Deployment", "Namespace", CLAIM];
     cluster.with(|cluster| {
         let deployed = cluster.iter().filter(|(key, _)| kinds.contains(&key.kind.as_str()));
         let content = |it: &Value| json!({"uid": it["metadata"]["uid"], "spec": it["spec"], "data": it["data"]});
@@ -132,13 +178,14 @@ pub(super) async fn succeed(hub: &Hub, arguments: &[&str]) -> Result<String> {
     Ok(output)
 }
 
-/// Refreshes every Application, and checks that it can be rendered and that its history has no new entry.
+/// Refreshes every Application, and checks that it renders as before and that its history has no new entry.
 pub(super) async fn refresh_without_a_sync(hub: &Hub, applications: &[Value]) -> Result<()> {
     for before in applications.iter().filter(|it| it["metadata"]["deletionTimestamp"].is_null()) {
         let name = before["metadata"]["name"].as_str().context("no name")?;
-        succeed(hub, &["app", "get", name, "--refresh"]).await?;
-        let application = hub.look.get("applications", "argocd", name).await?;
-        ensure!(!has_condition(&application, conditions::COMPARISON_ERROR), "{application}");
+        let namespace = before["metadata"]["namespace"].as_str().context("no namespace")?;
+        succeed(hub, &["app", "get", &format!("{namespace}/{name}"), "--refresh"]).await?;
+        let application = hub.look.get("applications", namespace, name).await?;
+        ensure!(has_condition(&application, conditions::COMPARISON_ERROR) == (name == "receiver"), "{application}");
         ensure!(!has_condition(&application, conditions::RENDERING_CHANGED), "{application}");
         ensure!(application["status"]["history"] == before["status"]["history"], "{name} was synced: {application}");
     }

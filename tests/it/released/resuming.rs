@@ -6,13 +6,14 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use windlass_agent::cluster::EmbeddedCluster;
 use windlass_model::status::conditions;
-use windlass_tests::{WAIT_DEADLINE, Workdir, scenario, wait_until};
+use windlass_tests::{WAIT_DEADLINE, Workdir, wait_until};
 
 use super::{
+    archives::for_each_archive,
     copy_directory,
     fixture::{
-        ConnectedCluster, archived_applications, contents, has_condition, refresh_without_a_sync, start_agent, succeed,
-        until_data, until_decrypted, with_hubs,
+        ConnectedCluster, archived_applications, contents, has_condition, read, refresh_without_a_sync, start_agent,
+        succeed, until_data, until_decrypted, with_hub,
     },
     has_safeguards,
 };
@@ -23,15 +24,16 @@ use crate::{
 };
 
 /// Runs `test` with a hub on the log, and then on the snapshot, of each archive with unfinished work.
-async fn with_each_hub(test: impl AsyncFn(&Hub, &Workdir) -> Result<()>) -> Result<()> {
-    for data in ["hub", "restored"] {
-        with_hubs(data, |archive| archive.join("repository").exists(), &test).await?;
-    }
-    Ok(())
+fn with_each_hub(test: impl AsyncFn(&Hub, &Workdir) -> Result<()>) -> Result<()> {
+    let has_work = |archive: &Workdir| archive.join("repository").exists();
+    for_each_archive(has_work, async {
+        with_hub("hub", &test).await?;
+        with_hub("restored", &test).await
+    })
 }
 
 async fn is_restored(hub: &Hub) -> Result<bool> {
-    let status: Value = serde_json::from_str(&hub.kubectl.run(&["get", "--raw", "/hub/status"]).await?)?;
+    let status = read(hub, "/hub/status").await?;
     Ok(status["status"]["epoch"].as_u64().context("no epoch")? > 1)
 }
 
@@ -48,7 +50,7 @@ async fn rollout_phases(hub: &Hub) -> Result<Vec<String>> {
 
 #[test]
 fn an_upgrade_deploys_and_deletes_nothing_until_the_rollout_is_approved() -> Result<()> {
-    scenario(with_each_hub(async |hub, archive| {
+    with_each_hub(async |hub, archive| {
         let ConnectedCluster { cluster, agent, mut expected } = ConnectedCluster::start(hub, archive, "agent").await?;
         let mut applications = archived_applications(archive)?;
         refresh_without_a_sync(hub, &applications).await?;
@@ -82,17 +84,19 @@ fn an_upgrade_deploys_and_deletes_nothing_until_the_rollout_is_approved() -> Res
             ensure!(has_condition(&application, conditions::QUARANTINED), "{application}");
         }
         agent.stop().await
-    }))
+    })
 }
 
 #[test]
 fn a_queued_notification_is_delivered_once() -> Result<()> {
-    scenario(with_each_hub(async |hub, archive| {
+    with_each_hub(async |hub, archive| {
         let archived: Vec<Value> = serde_json::from_slice(&fs::read(archive.join("notifications.json"))?)?;
         let service = MockService::start().await?;
         let settings = json!({"url": format!("{}/hook", service.url)}).to_string();
         let patch = json!({"data": {"service.webhook.tracker": settings}}).to_string();
-        hub.kubectl.run(&["patch", "configmap", "argocd-notifications-cm", "-n", "argocd", "-p", &patch]).await?;
+        let request = http::Request::patch("/api/v1/namespaces/argocd/configmaps/argocd-notifications-cm");
+        let request = request.header("Content-Type", "application/merge-patch+json").body(patch.into_bytes())?;
+        hub.client().request_text(request).await?;
         wait_until(WAIT_DEADLINE, "the delivery", async || {
             let listed = succeed(hub, &["notifications", "list", "-o", "json"]).await?;
             let listed: Vec<Value> = serde_json::from_str(&listed)?;
@@ -110,12 +114,12 @@ fn a_queued_notification_is_delivered_once() -> Result<()> {
         let requests = service.accepted("/hook");
         ensure!(requests.len() == archived.len(), "{requests:?}");
         Ok(())
-    }))
+    })
 }
 
 #[test]
 fn an_air_gapped_site_exchanges_files_of_both_versions_and_keeps_its_key_group() -> Result<()> {
-    scenario(with_each_hub(async |hub, archive| {
+    with_each_hub(async |hub, archive| {
         let plant = Plant { name: "plant".to_owned(), agent: None, folder: Workdir::new("plant")? };
         copy_directory(&archive.join("airgap/site"), &plant.folder.join("data"))?;
         let cluster = EmbeddedCluster::new(1);
@@ -152,5 +156,5 @@ fn an_air_gapped_site_exchanges_files_of_both_versions_and_keeps_its_key_group()
         .await?;
         ensure!(contents(&cluster) == deployed, "the site has changed: {:#?}", contents(&cluster));
         agent.stop().await
-    }))
+    })
 }

@@ -6,12 +6,14 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use windlass_agent::cluster::EmbeddedCluster;
 use windlass_model::status::conditions;
-use windlass_tests::{WAIT_DEADLINE, Workdir, scenario, wait_until};
+use windlass_tests::{WAIT_DEADLINE, Workdir, wait_until};
 
 use super::{
+    archives::for_each_archive,
     copy_directory,
     fixture::{
-        ConnectedCluster, contents, has_condition, start_agent, succeed, until_data, until_decrypted, with_hubs,
+        ConnectedCluster, contents, has_condition, start_agent, succeed, until_data, until_decrypted, with_hub,
+        with_hubs,
     },
     has_safeguards,
 };
@@ -35,18 +37,18 @@ async fn stays_blocked(hub: &Hub, site: &ConnectedCluster, name: &str, kind: &st
 
 #[test]
 fn a_commit_waits_until_the_freeze_ends() -> Result<()> {
-    scenario(with_hubs("hub", has_safeguards, async |hub, archive| {
+    with_hubs("hub", has_safeguards, async |hub, archive| {
         let site = ConnectedCluster::start(hub, archive, "agent").await?;
         stays_blocked(hub, &site, "frozen", conditions::FROZEN).await?;
         succeed(hub, &["unfreeze"]).await?;
         until_data(&site.cluster, "frozen", "settings", json!({"color": "blue"})).await?;
         site.agent.stop().await
-    }))
+    })
 }
 
 #[test]
 fn a_held_application_keeps_its_lost_edit_until_it_is_resumed() -> Result<()> {
-    scenario(with_hubs("held/hub", has_safeguards, async |hub, archive| {
+    with_hubs("held/hub", has_safeguards, async |hub, archive| {
         // No agent is connected, so the hub knows the cluster's manifests only from the stored hold.
         wait_until(WAIT_DEADLINE, "the review", async || {
             let (_, review) = hub.windlass(&["recovery", "review", "held", "-o", "json"]).await?;
@@ -60,7 +62,7 @@ fn a_held_application_keeps_its_lost_edit_until_it_is_resumed() -> Result<()> {
         succeed(hub, &["recovery", "resume", "held", "--force", "--confirm-deletions"]).await?;
         until_data(&site.cluster, "held", "settings", json!({"color": "green"})).await?;
         site.agent.stop().await
-    }))
+    })
 }
 
 /// Waits until the check of the rollout `tested` has passed with a Job other than `earlier`, and returns that Job's name.
@@ -78,7 +80,7 @@ async fn until_check_passed(hub: &Hub, earlier: &str) -> Result<String> {
 
 #[test]
 fn a_job_check_keeps_its_result_and_runs_again_only_on_request() -> Result<()> {
-    scenario(with_hubs("hub", has_safeguards, async |hub, archive| {
+    with_hubs("hub", has_safeguards, async |hub, archive| {
         let archived = until_check_passed(hub, "").await?;
         let site = ConnectedCluster::start(hub, archive, "agent").await?;
         let jobs = || -> Vec<String> {
@@ -88,15 +90,17 @@ fn a_job_check_keeps_its_result_and_runs_again_only_on_request() -> Result<()> {
         succeed(hub, &["app", "get", "tested-canary", "--refresh"]).await?;
         ensure!(jobs().is_empty() && until_check_passed(hub, "").await? == archived, "the check ran again");
 
-        if let Err(error) = succeed(hub, &["rollout", "verify", "tested"]).await {
-            return Err(error.context(succeed(hub, &["rollout", "explain", "tested", "-o", "json"]).await?));
-        }
+        // Right after the agent has reconnected, the rollout can briefly refuse the command.
+        wait_until(WAIT_DEADLINE, "an accepted `rollout verify`", async || {
+            succeed(hub, &["rollout", "verify", "tested"]).await.map(Some)
+        })
+        .await?;
         let repeated = until_check_passed(hub, &archived).await?;
         ensure!(jobs() == [repeated], "{:?}", jobs());
         succeed(hub, &["rollout", "approve", "tested"]).await?;
         until_data(&site.cluster, "tested-fleet", "settings", json!({"color": "blue"})).await?;
         site.agent.stop().await
-    }))
+    })
 }
 
 /// The air-gapped site `depot`, which was installed from a kit.
@@ -142,7 +146,7 @@ impl KitSite {
 
 #[test]
 fn a_site_from_a_kit_enrols_and_gets_the_waiting_deletion_with_its_next_export() -> Result<()> {
-    scenario(with_hubs("hub", has_safeguards, async |hub, archive| {
+    with_hubs("hub", has_safeguards, async |hub, archive| {
         let site = KitSite::enrol(hub, archive).await?;
         until_condition(hub, "retired", conditions::DELETION_NOT_SENT).await?;
         ensure!(site.has_kit_key()?, "the agent has lost the kit's key");
@@ -159,14 +163,14 @@ fn a_site_from_a_kit_enrols_and_gets_the_waiting_deletion_with_its_next_export()
         ensure!(contents(&site.cluster) == expected, "the site has other changes: {:#?}", contents(&site.cluster));
         ensure!(!site.has_kit_key()?, "the agent has kept the kit's key");
         site.agent.stop().await
-    }))
+    })
 }
 
 #[test]
 fn the_waiting_deletion_can_be_cancelled() -> Result<()> {
-    scenario(async {
+    for_each_archive(has_safeguards, async {
         for data in ["hub", "restored", "held/hub"] {
-            with_hubs(data, has_safeguards, async |hub, archive| {
+            with_hub(data, async |hub, archive| {
                 let site = KitSite::enrol(hub, archive).await?;
                 let expected = contents(&site.cluster);
                 succeed(hub, &["app", "undelete", "retired"]).await?;
