@@ -63,10 +63,19 @@ impl Binaries {
             Some(name) => name,
         };
         let cargo = env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
-        let status = Command::new(cargo)
+        let mut build = Command::new(cargo);
+        // Cargo sets these variables for the test. Build scripts that watch them would run again.
+        for (name, _) in env::vars_os() {
+            if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+                build.env_remove(name);
+            }
+        }
+        let status = build
             .current_dir(workspace_root())
             .args(["build", "--locked", "--profile", profile])
-            .args(["-p", "windlass-hub", "-p", "windlass-agent", "-p", "windlass"])
+            // These two select the dependency features of `cargo test`, whose libraries are then reused.
+            .args(["--workspace", "--examples"])
+            .args(["--bin", "windlass-hub", "--bin", "windlass-agent", "--bin", "windlass"])
             .arg("--target-dir")
             .arg(target)
             .stdin(Stdio::null())

@@ -37,7 +37,5 @@ pub use crate::oidc::IdentityProvider;
 pub use crate::plane::ControlPlane;
 pub use crate::registry::{OciRegistry, TlsIdentity};
 pub use crate::s3::S3Server;
-pub use crate::tools::{Tools, built, workspace_root};
-pub use windlass_chaos::host::{
-    Process, START_DEADLINE, Signal, WAIT_DEADLINE, Workdir, free_port, scenario, wait_until,
-};
+pub use crate::tools::{Tools, UNSUPPORTED, built, require_programs, scenario, workspace_root};
+pub use windlass_chaos::host::{Process, START_DEADLINE, Signal, WAIT_DEADLINE, Workdir, free_port, wait_until};

@@ -50,6 +50,7 @@ impl S3Server {
         std::fs::create_dir_all(root.join("backups")).context("make the bucket")?;
         std::fs::create_dir_all(&meta).context("make the server's directory")?;
         let address = format!("127.0.0.1:{}", free_port()?);
+        tools::require_programs(&["curl"])?;
         let mut command = Command::new(tools::built("s3", "versitygw")?);
         command.args(["--quiet", "--access", ACCESS_KEY, "--secret", SECRET_KEY, "--port", &address, "posix"]);
         // Store metadata in a sidecar directory, because not every file system supports extended attributes.

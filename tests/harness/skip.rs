@@ -34,6 +34,20 @@ pub fn peer(variable: &str) -> Option<PathBuf> {
     program
 }
 
+/// Returns whether a program is on the search path, and reports a skip if it is not.
+pub fn has_program(name: &str) -> bool {
+    let is_found = is_installed(name);
+    if !is_found {
+        without_peer(&format!("{name} is not installed"));
+    }
+    is_found
+}
+
+/// Returns whether a program is on the search path.
+pub fn is_installed(name: &str) -> bool {
+    env::split_paths(&env::var_os("PATH").unwrap_or_default()).any(|folder| folder.join(name).is_file())
+}
+
 /// Reports a skip because an external tool is missing. Panics instead if `WINDLASS_PEERS=required`, as in `.ci/test`.
 pub fn without_peer(reason: &str) {
     let required = env::var_os("WINDLASS_PEERS").is_some_and(|wish| wish == "required");

@@ -1,16 +1,51 @@
 //! Locates the external tools that the tests need, and builds them with `tests/tools/build` if necessary.
 //!
-//! A missing tool is an error rather than a skip, because a skipped end-to-end test looks like a passed one.
+//! If this machine cannot install a tool, [`scenario`] reports the test as skipped. Any other failure to install it
+//! fails the test.
 
 use std::{
     collections::BTreeMap,
-    env, fs,
+    env, fmt, fs,
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    sync::{Mutex, OnceLock, PoisonError},
+    sync::{Mutex, PoisonError},
 };
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, ensure};
+
+use crate::skip;
+
+/// The exit code with which a script in `tests` reports that this machine lacks a prerequisite.
+pub const UNSUPPORTED: i32 = 77;
+
+/// The error for an external tool that this machine neither has nor can install.
+#[derive(Debug)]
+struct MissingTool(String);
+
+impl fmt::Display for MissingTool {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for MissingTool {}
+
+/// Runs `test` on a new runtime, and prints the logs of its processes if it fails. Reports a skip if it ends because an
+/// external tool is missing.
+pub fn scenario(test: impl Future<Output = Result<()>>) -> Result<()> {
+    let test = Box::pin(test);
+    windlass_chaos::host::scenario(async {
+        test.await.or_else(|error| error.downcast().map(|MissingTool(reason)| skip::without_peer(&reason)))
+    })
+}
+
+/// Fails with the error that [`scenario`] reports as a skip, unless all programs are on the search path.
+pub fn require_programs(names: &[&str]) -> Result<()> {
+    for name in names {
+        ensure!(skip::is_installed(name), MissingTool(format!("{name} is not installed")));
+    }
+    Ok(())
+}
 
 /// A directory that contains the binaries of the external tools.
 #[derive(Debug, Clone)]
@@ -22,8 +57,13 @@ impl Tools {
     /// Returns the directory in `WINDLASS_TOOLS_BIN`. Without that variable, runs `tests/tools/build`, which takes
     /// several minutes the first time.
     pub fn locate() -> Result<Self> {
-        static FOUND: OnceLock<Result<Tools, String>> = OnceLock::new();
-        FOUND.get_or_init(|| Self::find().map_err(|error| format!("{error:#}"))).clone().map_err(|error| anyhow!(error))
+        let bin = match env::var_os("WINDLASS_TOOLS_BIN") {
+            Some(bin) => {
+                fs::canonicalize(&bin).with_context(|| format!("WINDLASS_TOOLS_BIN names {}", bin.display()))?
+            }
+            None => install("tests/tools/build")?,
+        };
+        Ok(Self { bin })
     }
 
     /// Returns the path of `kube-apiserver`, `kube-controller-manager`, `kubectl`, `etcd`, `kwok`, `kustomize` or
@@ -43,29 +83,6 @@ impl Tools {
     pub fn bin(&self) -> &Path {
         &self.bin
     }
-
-    fn find() -> Result<Self> {
-        if let Some(bin) = env::var_os("WINDLASS_TOOLS_BIN") {
-            let bin = fs::canonicalize(&bin).with_context(|| format!("WINDLASS_TOOLS_BIN names {}", bin.display()))?;
-            return Ok(Self { bin });
-        }
-        let script = workspace_root().join("tests/tools/build");
-        // Show the script's progress, because the build can take minutes.
-        let output = Command::new(&script)
-            .stdin(Stdio::null())
-            .stderr(Stdio::inherit())
-            .output()
-            .with_context(|| format!("run {}", script.display()))?;
-        ensure!(
-            output.status.success(),
-            "failed to build the tools for the end-to-end tests with tests/tools/build ({}): it needs bash, Go \
-             and, the first time, the Go module proxy",
-            output.status
-        );
-        let stdout = String::from_utf8(output.stdout).context("tests/tools/build")?;
-        let bin = stdout.lines().last().context("tests/tools/build printed no directory")?;
-        Ok(Self { bin: bin.into() })
-    }
 }
 
 /// Returns the path of a tool that has its own Go module: from `WINDLASS_TOOLS_BIN`, or built once by
@@ -75,25 +92,29 @@ pub fn built(module: &str, name: &str) -> Result<PathBuf> {
     if let Some(program) = given.filter(|program| program.is_file()) {
         return Ok(program);
     }
+    Ok(install(&format!("tests/tools/{module}/build"))?.join(name))
+}
+
+/// Runs an installation script, once per process, and returns the directory that it prints.
+fn install(script: &str) -> Result<PathBuf> {
     static FOUND: Mutex<BTreeMap<String, PathBuf>> = Mutex::new(BTreeMap::new());
     // Keep the lock during the build, so that concurrent tests wait instead of building the tool again.
     let mut found = FOUND.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(folder) = found.get(module) {
-        return Ok(folder.join(name));
+    if let Some(folder) = found.get(script) {
+        return Ok(folder.clone());
     }
-    let script = workspace_root().join("tests/tools").join(module).join("build");
-    let output = Command::new(&script).stdin(Stdio::null()).stderr(Stdio::inherit()).output();
-    let output = output.with_context(|| format!("run {}", script.display()))?;
+    // Show the script's progress, because the build can take minutes.
+    let output = Command::new(workspace_root().join(script)).stdin(Stdio::null()).stderr(Stdio::inherit()).output();
+    let output = output.with_context(|| format!("run {script}"))?;
     ensure!(
-        output.status.success(),
-        "{} failed ({}): it needs bash, Go and, the first time, the Go module proxy",
-        script.display(),
-        output.status
+        output.status.code() != Some(UNSUPPORTED),
+        MissingTool(format!("{script} needs a tool that tests/tools/missing lists"))
     );
-    let printed = String::from_utf8(output.stdout).with_context(|| format!("run {}", script.display()))?;
-    let folder = printed.lines().last().with_context(|| format!("{} printed no directory", script.display()))?;
-    found.insert(module.to_owned(), folder.into());
-    Ok(Path::new(folder).join(name))
+    ensure!(output.status.success(), "{script} failed ({}). Its first run downloads packages", output.status);
+    let printed = String::from_utf8(output.stdout).with_context(|| format!("run {script}"))?;
+    let folder = printed.lines().last().with_context(|| format!("{script} printed no directory"))?;
+    found.insert(script.to_owned(), folder.into());
+    Ok(folder.into())
 }
 
 /// Returns the root directory of the repository.

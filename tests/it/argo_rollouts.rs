@@ -49,8 +49,8 @@ async fn run_action(fleet: &Fleet, action: &str) -> Result<()> {
 
 #[test]
 fn a_paused_canary_waits_for_its_actions_and_an_abort_rolls_back() -> Result<()> {
-    let program = built("rollouts", "rollouts-controller")?;
     scenario(async {
+        let program = built("rollouts", "rollouts-controller")?;
         let (fleet, home) = (Fleet::start(["east"]).await?, Workdir::new("argo-rollouts")?);
         let (plane, repository) = (&fleet.first()?.plane, fleet.repository("shop")?);
         let crds = program.with_file_name("crds");

@@ -9,7 +9,7 @@ use windlass_tests::{ControlPlane, GitRepo, Process, WAIT_DEADLINE, scenario, wa
 
 use crate::{
     fleet::{AgentOptions, Fleet, Hub, agent_program, automated, same},
-    upgrade::released_hub,
+    upgrade::hub_of_0_2,
 };
 
 /// The ConfigMaps of the chart, each with the API that it depends on.
@@ -121,7 +121,7 @@ fn charts_follow_the_apis_that_others_install_and_remove() -> Result<()> {
 
 #[test]
 fn kinds_that_only_the_upgraded_agent_reports_wait_for_a_sync() -> Result<()> {
-    let Some(released) = released_hub() else { return Ok(()) };
+    let Some(released) = hub_of_0_2() else { return Ok(()) };
     let options = AgentOptions { binary: Some(released.with_file_name("windlass-agent")), ..AgentOptions::default() };
     scenario(async {
         let mut fleet = Fleet::start_with(["east"], options).await?;

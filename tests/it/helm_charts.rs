@@ -87,7 +87,7 @@ fn of_kind<'a>(objects: &'a [Value], kind: &'a str) -> impl Iterator<Item = &'a 
 
 #[test]
 fn helm_and_windlass_render_the_same_manifests() -> Result<()> {
-    let Some(helm) = skip::peer("WINDLASS_HELM") else { return Ok(()) };
+    let Some(helm) = skip::peer("WINDLASS_REFERENCE_HELM") else { return Ok(()) };
     for case in ChartCase::list("")? {
         let expected = case.manifests(Command::new(&helm), "windlass")?;
         ensure!(!parse_objects(&expected)?.is_empty(), "{} renders no object", case.values.display());

@@ -13,7 +13,9 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use tokio::time::timeout;
-use windlass_tests::{Binaries, Process, START_DEADLINE, Tools, WAIT_DEADLINE, Workdir, free_port, wait_until};
+use windlass_tests::{
+    Binaries, Process, START_DEADLINE, Tools, WAIT_DEADLINE, Workdir, free_port, require_programs, wait_until,
+};
 
 /// Creates the CA `ca.crt`, and defines `issue DIRECTORY SERIAL DAYS`, which writes a certificate for `localhost`.
 const AUTHORITY: &str = r#"
@@ -34,6 +36,7 @@ struct Shell {
 
 impl Shell {
     fn new() -> Result<Self> {
+        require_programs(&["curl", "openssl"])?;
         let dir = Workdir::new("settings")?;
         let programs = [Binaries::locate()?.path("windlass")?, Tools::locate()?.path("kubectl")?];
         let folders = programs.iter().filter_map(|program| Some(program.parent()?.to_owned()));

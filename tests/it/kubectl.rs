@@ -91,7 +91,7 @@ fn common_kubectl_workflows_work() -> Result<()> {
         conflicts(&kubectl).await?;
         finalizers(&kubectl).await?;
         cascades(&kubectl).await?;
-        files::apply(&kubectl, &place.kubeconfig).await
+        files::apply_bakery(&kubectl, &place.kubeconfig).await
     })
 }
 

@@ -4,10 +4,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 use windlass_test_support::short_or_long;
-use windlass_tests::{Binaries, skip, workspace_root};
-
-/// The exit code with which `tests/node/run` reports that this machine cannot run the node.
-const UNSUPPORTED: i32 = 77;
+use windlass_tests::{Binaries, UNSUPPORTED, skip, workspace_root};
 
 /// Runs `tests/node/SCRIPT` with the directory of the binaries as its argument. The node enforces the deadline.
 fn run_on_node(script: &str) -> Result<()> {
@@ -25,7 +22,7 @@ fn run_on_node(script: &str) -> Result<()> {
         .context("run tests/node/run")?;
     let errors = String::from_utf8_lossy(&output.stderr);
     if output.status.code() == Some(UNSUPPORTED) {
-        skip::skipped(errors.trim());
+        skip::without_peer(errors.trim());
         return Ok(());
     }
     ensure!(output.status.success(), "tests/node/{script} failed ({}):\n{errors}", output.status);

@@ -13,7 +13,7 @@ use windlass_chaos::cluster::{
     group::Group,
 };
 use windlass_formats::{json, yaml};
-use windlass_tests::{WAIT_DEADLINE, scenario, skip, wait_until};
+use windlass_tests::{WAIT_DEADLINE, scenario, wait_until};
 
 use self::mock::MockService;
 use crate::{backup::run, fleet::group};
@@ -72,23 +72,16 @@ async fn kill_leader(group: &mut Group) -> Result<usize> {
 }
 
 #[test]
-fn the_three_triggers_of_the_showcase_arrive_once_across_two_killed_leaders() -> Result<()> {
-    let Some(folder) = skip::shared("showcase/config") else { return Ok(()) };
+fn three_triggers_arrive_once_across_two_killed_leaders() -> Result<()> {
     scenario(async {
-        let read = |name: &str| Ok::<_, anyhow::Error>(yaml::value(&fs::read_to_string(folder.join(name))?)?);
-        let (mut settings, mock) = (read("argocd-notifications-cm.yaml")?, MockService::start().await?);
-        // Only the addresses of the services differ from the showcase.
-        for (key, field, address) in [
-            ("service.slack", "apiURL", format!("{}/slack/", mock.url)),
-            ("service.webhook.chatgpt-ops", "url", format!("{}/hook", mock.url)),
-            ("service.email.gmail", "host", "127.0.0.1".to_owned()),
-        ] {
-            let mut service = yaml::value(settings["data"][key].as_str().context(key)?)?;
-            service[field] = json!(address);
-            settings["data"][key] = json!(service.to_string());
-        }
-        let mut group = group(3).await?;
-        create(&group, &format!("{CONTROL}/secrets"), &read("argocd-notifications-secret.yaml")?).await?;
+        let (mut group, mock) = (group(3).await?, MockService::start().await?);
+        let settings =
+            config_map(&yaml::value(&include_str!("notifications/settings.yaml").replace("MOCK", &mock.url))?);
+        let secret = json!({
+            "apiVersion": "v1", "kind": "Secret", "metadata": {"name": "argocd-notifications-secret"},
+            "stringData": {"token": "from-the-secret"},
+        });
+        create(&group, &format!("{CONTROL}/secrets"), &secret).await?;
         create(&group, &format!("{CONTROL}/configmaps"), &settings).await?;
         let (delivery, site) = (Delivery::new(&group, "blue")?, Site::join(&group, "east").await?);
         create_application(&group, json!({"labels": {"environment": "production"}})).await?;
@@ -112,10 +105,13 @@ fn the_three_triggers_of_the_showcase_arrive_once_across_two_killed_leaders() ->
 
         let (slack, hook) = (mock.accepted("/slack/chat.postMessage"), mock.accepted("/hook"));
         let count = |text: &str| slack.iter().filter(|request| request.field("text").contains(text)).count();
-        ensure!(["deployed successfully", "health degraded", "sync failed"].map(count) == [2, 1, 1], "{slack:?}");
+        ensure!(["east is live", "east is unhealthy", "east is stuck"].map(count) == [2, 1, 1], "{slack:?}");
         let attachments: Value = serde_json::from_str(&slack.last().context("no message")?.field("attachments"))?;
-        ensure!(json::text(&attachments[0]["fields"][2], &["value"]).contains(r#"the "color""#), "{attachments}");
-        ensure!(hook.len() == 4 && hook.iter().all(|request| request.head.contains("Bearer placeholder")), "{hook:?}");
+        ensure!(json::text(&attachments[0]["fields"][0], &["value"]).contains(r#"the "color""#), "{attachments}");
+        ensure!(
+            hook.len() == 4 && hook.iter().all(|request| request.head.contains("Bearer from-the-secret")),
+            "{hook:?}"
+        );
         site.stop().await
     })
 }

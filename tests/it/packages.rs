@@ -44,7 +44,7 @@ fn output(command: &mut Command) -> Result<String> {
 /// Returns the path of buildah, or reports a skip if this test cannot build images.
 fn buildah() -> Option<PathBuf> {
     if !fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0) {
-        skip::skipped("building images needs root");
+        skip::without_peer("building images needs root");
         return None;
     }
     skip::peer("WINDLASS_BUILDAH")
@@ -96,6 +96,9 @@ fn the_release_workflow_uses_the_tested_toolchain_and_tools() -> Result<()> {
 
 #[test]
 fn every_command_has_a_man_page_with_its_flags_and_examples() -> Result<()> {
+    if !skip::has_program("python3") {
+        return Ok(());
+    }
     let (folder, binaries) = (Workdir::new("man")?, Binaries::locate()?);
     for name in NAMES {
         let mut generate = command("deploy/release/manpages");

@@ -10,7 +10,7 @@ use windlass_formats::percent;
 use windlass_tests::{
     GitRepo, WAIT_DEADLINE, Workdir,
     keys::{Gpg, Sshd},
-    scenario, skip, wait_until, workspace_root,
+    require_programs, scenario, skip, wait_until, workspace_root,
 };
 
 use crate::{
@@ -73,6 +73,9 @@ fn keys_and_certificates_decide_what_is_deployed() -> Result<()> {
 
 async fn over_ssh_with_a_submodule(desk: &Fixture) -> Result<()> {
     let Some(program) = skip::peer("WINDLASS_SSHD") else { return Ok(()) };
+    if !skip::has_program("ssh-keygen") {
+        return Ok(());
+    }
     let sshd = Sshd::start(program, "AcceptEnv GIT_PROTOCOL").await?;
     let (outer, inner) = (desk.fleet.repository("outer")?, desk.fleet.repository("inner")?);
     paint(&inner, "blue", None)?;
@@ -115,6 +118,7 @@ async fn with_certificates(desk: &Fixture) -> Result<()> {
     let (root, identity) =
         (desk.file("root", &own.root)?, desk.file("identity", &format!("{}{}", own.certificate, own.key))?);
     let plain = reqwest::Url::parse(repository.remote())?;
+    require_programs(&["python3"])?;
     let mut front = tokio::process::Command::new("python3");
     front.arg(workspace_root().join("tests/tools/tlsfront.py")).args([
         &identity,
@@ -153,6 +157,7 @@ async fn with_certificates(desk: &Fixture) -> Result<()> {
 }
 
 async fn signed(desk: &Fixture) -> Result<()> {
+    require_programs(&["gpg"])?;
     let (gpg, repository, hub) = (Gpg::new()?, desk.fleet.repository("signed")?, &desk.fleet.hub);
     repository.git(&["config", "gpg.program", &gpg.program()?])?;
     let ann = gpg.key("ann", "ed25519")?;

@@ -1,4 +1,4 @@
-//! Tests that an upgrade from the release deploys nothing that only its new renderer version renders.
+//! Tests that an upgrade from release 0.2 deploys nothing that only a newer renderer version renders.
 
 use std::{os::unix::fs::symlink, process::Stdio};
 
@@ -13,12 +13,14 @@ use windlass_model::{
     cluster_values::ValueProblem,
     status::conditions::{COMPARISON_ERROR, RENDERING_CHANGED},
 };
-use windlass_tests::{Binaries, GitRepo, WAIT_DEADLINE, Workdir, scenario, wait_until, workspace_root};
+use windlass_tests::{
+    Binaries, GitRepo, WAIT_DEADLINE, Workdir, require_programs, scenario, wait_until, workspace_root,
+};
 
 use crate::{
     charts::certified,
     fleet::{AgentOptions, Fleet, Hub, automated, same},
-    upgrade::released_hub,
+    upgrade::hub_of_0_2,
 };
 
 /// An expression that the release cannot render, and one that it renders to `old`.
@@ -88,7 +90,7 @@ async fn all_wait(fleet: &Fleet) -> Result<()> {
 
 #[test]
 fn manifests_of_a_new_renderer_version_wait_for_a_sync_or_an_edit() -> Result<()> {
-    let Some(released) = released_hub() else { return Ok(()) };
+    let Some(released) = hub_of_0_2() else { return Ok(()) };
     let folder = Workdir::new("program")?;
     let program = folder.join("windlass-hub");
     symlink(released, &program)?;
@@ -156,6 +158,7 @@ fn manifests_of_a_new_renderer_version_wait_for_a_sync_or_an_edit() -> Result<()
 
 /// Creates the Applications `token`, `provenance` and `list`, which the release refuses. Returns their registry.
 async fn create_refused(fleet: &Fleet, folder: &Workdir) -> Result<Child> {
+    require_programs(&["python3"])?;
     let (own, recording) = (certified()?, workspace_root().join("hub/source/src/tests/data/signed_charts.json"));
     let mut registry = Command::new("python3");
     registry.arg(workspace_root().join("tests/tools/tokenregistry.py"));
@@ -210,7 +213,7 @@ async fn create_refused(fleet: &Fleet, folder: &Workdir) -> Result<Child> {
 
 #[test]
 fn a_source_that_only_the_upgrade_unblocks_waits_for_a_sync() -> Result<()> {
-    let Some(released) = released_hub() else { return Ok(()) };
+    let Some(released) = hub_of_0_2() else { return Ok(()) };
     let folder = Workdir::new("program")?;
     let program = folder.join("windlass-hub");
     symlink(released, &program)?;

@@ -55,6 +55,9 @@ fn seal(programs: &Path, home: &Workdir, certificate: &str, password: &str) -> R
 
 #[test]
 fn a_sealed_secret_is_healthy_only_if_the_controller_can_decrypt_it() -> Result<()> {
+    if !skip::has_program("openssl") {
+        return Ok(());
+    }
     let Some(programs) = skip::peer("WINDLASS_SEALED_SECRETS") else { return Ok(()) };
     if !Command::new("unshare").args(["--map-root-user", "--mount", "true"]).status().is_ok_and(|it| it.success()) {
         skip::skipped("this machine does not allow a mount namespace");

@@ -27,12 +27,12 @@ const WORK: Duration = Duration::from_millis(1_500);
 
 /// Returns the hub binary of the released version. Returns `None` and reports a skip if it is unavailable.
 pub(crate) fn released_hub() -> Option<PathBuf> {
-    let released = skip::peer("WINDLASS_RELEASED_HUB")?;
-    if released.as_os_str() == "none" {
-        skip::skipped("the release's commit is neither in this clone nor available from its origin");
-        return None;
-    }
-    Some(released)
+    skip::peer("WINDLASS_RELEASED_HUB")
+}
+
+/// As [`released_hub`], for the tests that need the faults or the renderer of Windlass 0.2.
+pub(crate) fn hub_of_0_2() -> Option<PathBuf> {
+    skip::peer("WINDLASS_0_2_HUB")
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Tests a whole repository: the Applications that its ApplicationSets generate, and whether its projects permit them.
-//! The repository is `tests/data/bakery`; `guide.rs` does the same for the reference guide, if it is available.
+//! The repository is `tests/data/bakery`; `guide.rs` does the same for an external sample repository, if it is available.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 

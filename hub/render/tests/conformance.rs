@@ -1,4 +1,4 @@
-//! Runs Kustomize's own test cases and the reference guide's overlays, if they are available. `cases.rs` has this
+//! Runs Kustomize's own test cases and a sample repository's overlays, if they are available. `cases.rs` has this
 //! crate's own cases.
 //!
 //! The regression cases in the neighboring `faults` directory must also pass.

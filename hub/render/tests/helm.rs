@@ -2,8 +2,8 @@
 //!
 //! A case is a text archive like the Kustomize cases. `chart` is the chart, `arguments` the command line, and
 //! `expected.yaml` the output of the real `helm`. If that fails, `error.txt` has text that our error must contain. If
-//! `WINDLASS_HELM` points to the binary, every case is also checked against it, and `WINDLASS_CASES=write` records its
-//! output in cases that have neither file.
+//! `WINDLASS_REFERENCE_HELM` points to the binary, every case is also checked against it, and `WINDLASS_CASES=write`
+//! records its output in cases that have neither file.
 
 use std::{fs, path::Path, process::Command};
 
@@ -11,14 +11,23 @@ use crate::{archive::parse, skip, template};
 
 #[test]
 fn small_charts_render_as_helm_renders_them() {
-    let program = skip::peer("WINDLASS_HELM");
+    check_all(None);
+}
+
+#[test]
+fn the_recorded_results_are_those_of_helm() {
+    let Some(program) = skip::peer("WINDLASS_REFERENCE_HELM") else { return };
+    check_all(Some(&program));
+}
+
+fn check_all(program: Option<&Path>) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/charts");
     let mut cases: Vec<_> = fs::read_dir(folder).expect("cases").map(|entry| entry.expect("a case").path()).collect();
     cases.sort();
     let wrong: Vec<String> = cases
         .iter()
         .filter_map(|case| {
-            let why = check(case, program.as_deref()).err()?;
+            let why = check(case, program).err()?;
             Some(format!("{}: {why}", case.file_stem()?.display()))
         })
         .collect();

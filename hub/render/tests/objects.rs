@@ -117,7 +117,7 @@ fn render(helm: &Path, chart: &str, expression: &str) -> [Result<String, String>
 
 #[test]
 fn built_in_objects_have_the_members_that_helm_gives_them() {
-    let Some(helm) = skip::peer("WINDLASS_HELM") else { return };
+    let Some(helm) = skip::peer("WINDLASS_REFERENCE_HELM") else { return };
     let (all, mut wrong) = (expressions(), Vec::new());
     for chart in ["", "charts/sub/"] {
         for expression in &all {

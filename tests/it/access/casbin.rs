@@ -1,13 +1,13 @@
 //! Compares the hub's RBAC decisions with casbin's, using Argo CD's model and built-in roles, on random policies and
 //! requests.
 
-use std::{fs::File, process::Command, sync::Arc};
+use std::{fs::File, path::Path, process::Command, sync::Arc};
 
 use anyhow::{Result, ensure};
 use serde_json::{Map, Value, json};
 use windlass_decide::access::{Identity, Need, Policy, Rights};
 use windlass_test_support::Random;
-use windlass_tests::{Workdir, built};
+use windlass_tests::{Workdir, built, scenario};
 
 const POLICIES: usize = 150;
 const QUESTIONS: usize = 100;
@@ -108,12 +108,16 @@ impl CaseGenerator {
 
 #[test]
 fn rbac_decisions_match_argo_cd() -> Result<()> {
+    scenario(async { compare_with(&built("casbin", "casbin")?) })
+}
+
+fn compare_with(casbin: &Path) -> Result<()> {
     let seed = std::env::var("WINDLASS_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or_default();
     let mut generator = CaseGenerator(Random::new(seed));
     let (cases, policies): (Vec<_>, Vec<_>) = (0..POLICIES).map(|_| generator.case()).unzip();
     let dir = Workdir::new("casbin")?;
     let input = File::open(dir.write("cases.json", json!(cases).to_string())?)?;
-    let output = Command::new(built("casbin", "casbin")?).stdin(input).output()?;
+    let output = Command::new(casbin).stdin(input).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let verdicts: Vec<Vec<bool>> = serde_json::from_slice(&output.stdout)?;
     for ((case, policy), verdicts) in cases.iter().zip(policies.into_iter().map(Arc::new)).zip(&verdicts) {

@@ -1,4 +1,4 @@
-//! Tests the tools around Argo CD: a promotion by Kargo, and the scripts of the reference repository.
+//! Tests the tools around Argo CD: a promotion by Kargo, and scripts for rollbacks and backups.
 
 use std::{
     path::{Path, PathBuf},
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::{process::Command, time::timeout};
 use windlass_tests::{Tools, WAIT_DEADLINE, Workdir, scenario, skip};
 
-use crate::fleet::{Fleet, same};
+use crate::fleet::{Fleet, automated, same};
 
 /// A Deployment that soon becomes Degraded, because no node can run its Pods.
 const UNSCHEDULABLE: &str = r"
@@ -104,28 +104,20 @@ impl Shell {
     }
 }
 
-/// Runs the rollback script and the backup script on the reference repository's Application, which has no project. That repository
-/// has only the requirements of its scripts, which these two follow, without Slack and S3. The Application's source is replaced by
-/// one that needs no controllers.
+/// The Application names no project, so the backup must show the default one.
 #[test]
-fn the_reference_scripts_work_with_the_argocd_cli() -> Result<()> {
+fn rollback_and_backup_scripts_work_with_the_argocd_cli() -> Result<()> {
     const ROLLBACK: &str = include_str!("rollback.sh");
     let Some(argocd) = skip::peer("WINDLASS_ARGOCD") else { return Ok(()) };
-    let Some(folder) = skip::shared("showcase/applications") else { return Ok(()) };
-    if std::process::Command::new("jq").arg("--version").output().is_err() {
-        skip::without_peer("jq is not installed");
+    if !skip::has_program("jq") {
         return Ok(());
     }
     scenario(async {
         let fleet = Box::pin(Fleet::start(["east"])).await?;
         let (repository, shell) = (fleet.repository("shop")?, Shell::new(&argocd, &fleet.hub.kubeconfig)?);
-        let file = std::fs::read_dir(&folder)?.next().context("the reference repository has no Application")??;
-        let mut application = windlass_formats::yaml::value(&std::fs::read_to_string(file.path())?)?;
-        let name = application["metadata"]["name"].as_str().context("the Application has no name")?.to_owned();
-        let own = fleet.application(&name, &repository, "web", Value::Null)?;
-        for field in ["source", "destination"] {
-            application["spec"][field] = own["spec"][field].clone();
-        }
+        let name = "shop";
+        let mut application = fleet.application(name, &repository, "web", automated(true, true))?;
+        windlass_formats::json::remove(&mut application, &["spec", "project"]);
         let (server, password) = super::credentials(&fleet)?;
         shell
             .expect(&format!("argocd login {server} --insecure --username admin --password \"$1\""), &password, 0)
@@ -134,21 +126,21 @@ fn the_reference_scripts_work_with_the_argocd_cli() -> Result<()> {
         repository.write("web/version.yaml", &version(1))?;
         let good = repository.commit_and_push("good")?;
         fleet.hub.apply(&application).await?;
-        fleet.hub.settled(&name, &good).await?;
-        shell.expect(ROLLBACK, &name, 0).await?;
+        fleet.hub.settled(name, &good).await?;
+        shell.expect(ROLLBACK, name, 0).await?;
 
         repository.write("web/version.yaml", &version(2))?;
         repository.write("web/deployment.yaml", UNSCHEDULABLE)?;
         repository.commit_and_push("bad")?;
-        fleet.hub.patch(&name, &json!({"metadata": {"annotations": {"argocd.argoproj.io/refresh": "normal"}}})).await?;
+        fleet.hub.patch(name, &json!({"metadata": {"annotations": {"argocd.argoproj.io/refresh": "normal"}}})).await?;
         let (site, namespace) =
-            (fleet.first()?, own["spec"]["destination"]["namespace"].as_str().context("no namespace")?);
+            (fleet.first()?, application["spec"]["destination"]["namespace"].as_str().context("no namespace")?);
         let has_failed = |it: &Value| {
             ensure!(it["status"]["history"].as_array().is_some_and(|all| all.len() > 1), "the sync is not recorded");
             same(it, "/status/health/status", "Degraded")
         };
-        fleet.hub.until(&name, has_failed).await?;
-        shell.expect(ROLLBACK, &name, 1).await?;
+        fleet.hub.until(name, has_failed).await?;
+        shell.expect(ROLLBACK, name, 1).await?;
         site.look.until("configmaps", namespace, "version", |map| same(map, "/data/number", "1")).await?;
 
         for map in ["argocd-cm", "argocd-rbac-cm", "argocd-notifications-cm"] {

@@ -31,7 +31,7 @@ use tokio::{
     task::JoinHandle,
     time::timeout,
 };
-use windlass_tests::{START_DEADLINE, WAIT_DEADLINE, skip, wait_until, workspace_root};
+use windlass_tests::{START_DEADLINE, WAIT_DEADLINE, built, skip, wait_until, workspace_root};
 
 use super::{COUNTER, SharedState, Store, lock};
 
@@ -255,11 +255,7 @@ pub(crate) fn clients() -> Result<PathBuf> {
     if let Some(made) = env::var_os("WINDLASS_CLIENTS") {
         return Ok(made.into());
     }
-    let script = workspace_root().join("tests/tools/clients/build");
-    let output = std::process::Command::new(&script).stderr(Stdio::inherit()).output().context("run the script")?;
-    ensure!(output.status.success(), "{} failed: {}", script.display(), output.status);
-    let printed = String::from_utf8(output.stdout)?;
-    Ok(printed.lines().last().context("the script printed no directory")?.into())
+    built("clients", "")
 }
 
 /// Returns the path of an executable in the Python virtual environment, or `None` if it is not installed.

@@ -3,7 +3,9 @@
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
-use windlass_tests::{ArgoCdInstallation, ArgoCdOptions, ControlPlane, START_DEADLINE, skip, wait_until};
+use windlass_tests::{
+    ArgoCdInstallation, ArgoCdOptions, ControlPlane, START_DEADLINE, require_programs, skip, wait_until,
+};
 
 use crate::fleet::ObjectReader;
 
@@ -23,6 +25,7 @@ impl ArgoCd {
         else {
             return Ok(None);
         };
+        require_programs(&["curl"])?;
         let options = ArgoCdOptions {
             argocd,
             redis,

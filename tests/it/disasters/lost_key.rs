@@ -9,7 +9,7 @@ use windlass_chaos::cluster::{
     group::Group,
 };
 use windlass_formats::json;
-use windlass_tests::{WAIT_DEADLINE, scenario, wait_until};
+use windlass_tests::{WAIT_DEADLINE, require_programs, scenario, wait_until};
 
 use super::{Runbook, create_secret, expect_secret};
 use crate::{
@@ -24,6 +24,7 @@ const REENCRYPTION_TIME_MAX: Duration = Duration::from_secs(180);
 #[test]
 fn hubs_restart_right_after_the_rotation_and_end_up_without_the_lost_key() -> Result<()> {
     scenario(async {
+        require_programs(&["openssl"])?;
         let mut group = group(2).await?;
         let delivery = Delivery::new(&group, "green")?;
         // A rendered Secret is stored as an encrypted blob.

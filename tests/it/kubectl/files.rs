@@ -6,9 +6,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use windlass_tests::{Binaries, Kubectl, Workdir, skip, workspace_root};
+use windlass_tests::{Binaries, Kubectl, Workdir, scenario, skip, workspace_root};
 
 use super::ensure_contains;
+use crate::fleet::Hub;
 
 /// An unreachable URL that replaces the repository URL in the files, so that the hubs make no network requests.
 const NOWHERE: &str = "https://127.0.0.1:1/none.git";
@@ -22,39 +23,46 @@ struct Repository {
     twice: (&'static str, &'static str),
 }
 
-fn repositories() -> Vec<Repository> {
+/// Applies the files of this project's own sample repository.
+pub(super) async fn apply_bakery(kubectl: &Kubectl, kubeconfig: &Path) -> Result<()> {
     let bakery = Repository {
         root: workspace_root().join("tests/data/bakery"),
         url: "https://git.example.com/bakery.git",
         folders: &["config", "projects", "platform", "platform/applications", "applicationsets"],
         twice: ("applicationsets/ovens.yaml", "ovens"),
     };
-    let guide = skip::shared("showcase").map(|root| Repository {
+    apply(&bakery, kubectl, kubeconfig).await
+}
+
+#[test]
+fn the_files_of_the_showcase_are_applied() -> Result<()> {
+    let Some(root) = skip::shared("showcase") else { return Ok(()) };
+    let showcase = Repository {
         root,
         url: "https://github.com/your-org/chatgpt-apps-gitops",
         folders: &["config", "projects", "applications", "applicationsets"],
         twice: ("applicationsets/chatgpt-mcp-multi-cluster.as-in-guide.yaml", "chatgpt-mcp-multi-cluster"),
-    });
-    [Some(bakery), guide].into_iter().flatten().collect()
+    };
+    scenario(async {
+        let hub = Hub::start().await?;
+        apply(&showcase, &hub.kubectl, &hub.kubeconfig).await
+    })
 }
 
 /// Applies every file with kubectl's strict validation, and checks that `windlass apply` merges duplicate keys that
 /// kubectl drops.
-pub(super) async fn apply(kubectl: &Kubectl, kubeconfig: &Path) -> Result<()> {
-    for repository in repositories() {
-        let folder = Workdir::new("files")?;
-        let files = repository.copy(&folder)?;
-        ensure!(files.len() > repository.folders.len(), "only {} files", files.len());
-        for file in &files {
-            let path = file.to_str().context("the path is not UTF-8")?;
-            let said = kubectl.run(&["apply", "--validate=strict", "-f", path]).await?;
-            ensure!(["created", "configured", "unchanged"].iter().any(|word| said.contains(word)), "{path}: {said}");
-        }
-        let (file, set) = repository.twice;
-        let file = files.iter().find(|path| path.ends_with(file)).context("the file with two policies")?;
-        apply_repeated_key(kubectl, kubeconfig, file.to_str().context("the path is not UTF-8")?, set).await?;
+async fn apply(repository: &Repository, kubectl: &Kubectl, kubeconfig: &Path) -> Result<()> {
+    let folder = Workdir::new("files")?;
+    let files = repository.copy(&folder)?;
+    ensure!(files.len() > repository.folders.len(), "only {} files", files.len());
+    for file in &files {
+        let path = file.to_str().context("the path is not UTF-8")?;
+        let said = kubectl.run(&["apply", "--validate=strict", "-f", path]).await?;
+        ensure!(["created", "configured", "unchanged"].iter().any(|word| said.contains(word)), "{path}: {said}");
     }
-    Ok(())
+    let (file, set) = repository.twice;
+    let file = files.iter().find(|path| path.ends_with(file)).context("the file with two policies")?;
+    apply_repeated_key(kubectl, kubeconfig, file.to_str().context("the path is not UTF-8")?, set).await
 }
 
 impl Repository {

@@ -23,7 +23,7 @@ fn a_kit_installs_the_agent_as_a_service() -> Result<()> {
         return Ok(());
     }
     if fs::metadata("/proc/self")?.uid() != 0 {
-        skip::skipped("systemd-nspawn needs root");
+        skip::without_peer("systemd-nspawn needs root");
         return Ok(());
     }
     let (folder, binaries, tools) = (Workdir::new("kit-machine")?, Binaries::locate()?, Tools::locate()?);

@@ -7,7 +7,7 @@ use windlass_encryption::{AgeKey, Keyring};
 use windlass_formats::yaml;
 use windlass_sops::{SopsError, SopsFile};
 use windlass_test_support::{Random, short_or_long};
-use windlass_tests::keys::Gpg;
+use windlass_tests::{keys::Gpg, skip};
 
 use super::{ALICE, BOB, CAROL, MARKER, Sops, secret};
 
@@ -197,6 +197,9 @@ fn merge_keys_comments_quoted_keys_and_crlf_keep_their_meaning() -> Result<()> {
 
 #[test]
 fn post_quantum_pgp_and_split_keys_decrypt() -> Result<()> {
+    if !skip::has_program("gpg") {
+        return Ok(());
+    }
     let Some(mut sops) = Sops::locate()? else { return Ok(()) };
     let hybrid = AgeKey::generate();
     let text = sops.encrypt_with(&format!("creation_rules: [{{age: {}}}]", hybrid.recipient()), "a.bin", MARKER)?;

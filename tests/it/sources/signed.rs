@@ -174,6 +174,9 @@ fn a_cached_render_does_not_hide_an_unsigned_dependency() -> Result<()> {
 
 #[test]
 fn referrers_of_oci_1_1_and_rsa_with_sha_512_are_accepted() -> Result<()> {
+    if !skip::has_program("openssl") {
+        return Ok(());
+    }
     scenario(async {
         let Some(publisher) = Publisher::start().await? else { return Ok(()) };
         let (folder, chart) = (&publisher.folder, format!("--allow-http-registry {}/web:2.0.0", publisher.url()));

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use windlass_tests::{Workdir, scenario};
 
-use super::released_hub;
+use super::hub_of_0_2;
 use crate::fleet::{AgentOptions, Fleet, agent_program, automated, same};
 
 const CONTEXT: &str = "/spec/template/spec/containers/0/securityContext";
@@ -44,7 +44,7 @@ async fn await_unapplied_edits(fleet: &Fleet, revision: &str) -> Result<()> {
 
 #[test]
 fn a_lost_edit_waits_for_a_manual_sync() -> Result<()> {
-    let Some(released) = released_hub() else { return Ok(()) };
+    let Some(released) = hub_of_0_2() else { return Ok(()) };
     let folder = Workdir::new("lost-edits")?;
     let program = folder.join("windlass-agent");
     symlink(released.with_file_name("windlass-agent"), &program)?;

@@ -1,4 +1,4 @@
-//! The reference guide's ApplicationSets and projects, read from `../shared/showcase` beside the checkout.
+//! A sample repository's ApplicationSets and projects, read from `../shared/showcase` beside the checkout.
 
 use serde_json::Value;
 use windlass_decide::projects::{ResolvedDestination, permitted};

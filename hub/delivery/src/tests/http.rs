@@ -154,6 +154,9 @@ async fn https_needs_a_trusted_certificate_unless_verification_is_off() {
 
 #[tokio::test]
 async fn a_github_app_signs_once_for_several_messages() {
+    if !skip::has_program("openssl") {
+        return;
+    }
     let mock = Mock::start(&Value::Null).await;
     let part = json!({"repoURLPath": "https://git.test/a/b", "revisionPath": "c0ffee", "status": {"state": "success"}});
     let message = Message { part: part.as_object().unwrap().clone(), ..Message::default() };
@@ -176,6 +179,9 @@ async fn a_github_app_signs_once_for_several_messages() {
 
 #[tokio::test]
 async fn the_secondary_rate_limit_of_github_is_a_pause() {
+    if !skip::has_program("openssl") {
+        return;
+    }
     let limit = json!({"message": "You have exceeded a secondary rate limit."});
     let mock = Mock::start(&json!([{"path": "/statuses/", "status": 403, "body": limit}])).await;
     let part = json!({"repoURLPath": "https://git.test/a/b", "revisionPath": "c0ffee", "status": {"state": "success"}});
@@ -191,6 +197,9 @@ async fn the_secondary_rate_limit_of_github_is_a_pause() {
 
 #[tokio::test]
 async fn a_pause_of_github_applies_to_all_recipients_of_the_installation() {
+    if !skip::has_program("openssl") {
+        return;
+    }
     let mock = Mock::start(&json!([{"path": "/statuses/", "status": 429, "headers": {"Retry-After": "600"}}])).await;
     let key = openssl(Path::new("."), "genrsa 2048");
     let settings = json!({"appID": 1, "installationID": 2, "privateKey": key, "enterpriseBaseURL": mock.url("/")});

@@ -35,7 +35,7 @@ impl Drop for Mailpit {
 impl Mailpit {
     /// Starts a server, or reports a skip. `options` can use the file `logins`, with the user `robot:word`.
     pub(super) async fn start(options: &str) -> Option<Self> {
-        let program = skip::peer("WINDLASS_MAILPIT")?;
+        let program = skip::peer("WINDLASS_MAILPIT").filter(|_| skip::has_program("openssl"))?;
         let directory = TempDir::new().unwrap();
         let path = directory.path();
         let new = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2";

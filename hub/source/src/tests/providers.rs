@@ -16,6 +16,7 @@ use super::{
     charts::{chart, hex},
     fixture::{Behaviour, Server, Work, config, start, start_in},
     keys::keygen,
+    skip,
     transports::with,
 };
 use crate::{
@@ -303,6 +304,9 @@ async fn the_azure_identity_opens_a_git_repository_only_on_an_allowed_host() {
 
 #[tokio::test]
 async fn a_service_account_opens_only_its_own_repository() {
+    if !skip::has_program("ssh-keygen") {
+        return;
+    }
     let (mock, work, (dir, sources)) = (Mock::start().await, Work::new(), start());
     let (server, url) = (Server::start(work.dir.path()).await, format!("http://{}", mock.address));
     let azure = |secret: &str| {

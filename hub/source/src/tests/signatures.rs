@@ -7,6 +7,7 @@ use windlass_model::{repository_settings::gpg_keys::PublicKey as _, sources::Sig
 use super::{
     fixture::{Behaviour, Server, Work, start},
     keys::Gpg,
+    skip,
 };
 use crate::{GpgKey, Keyring, Repository, Sources};
 
@@ -48,6 +49,9 @@ impl Signed {
 
 #[tokio::test]
 async fn a_commit_needs_a_listed_key_that_is_valid() {
+    if !skip::has_program("gpg") {
+        return;
+    }
     let it = Signed::new(false).await;
     for algorithm in ["ed25519", "rsa2048", "nistp256"] {
         let key = it.gpg.key(algorithm, &format!("{algorithm} sign 1y")).unwrap();
@@ -96,6 +100,9 @@ async fn a_commit_needs_a_listed_key_that_is_valid() {
 
 #[tokio::test]
 async fn an_annotated_tag_is_verified_by_its_own_signature() {
+    if !skip::has_program("gpg") {
+        return;
+    }
     let mut it = Signed::new(false).await;
     let (ann, unsigned) = (it.gpg.key("ann", "ed25519").unwrap(), it.work.head());
     it.work.git(&["tag", "-u", &ann, "-m", "signed", "v1.0.0"]);
@@ -120,6 +127,9 @@ async fn an_annotated_tag_is_verified_by_its_own_signature() {
 
 #[tokio::test]
 async fn strict_mode_verifies_history_up_to_seal_commits() {
+    if !skip::has_program("gpg") {
+        return;
+    }
     for behaviour in [Some(Behaviour::Serve), Some(Behaviour::Without(&["multi_ack_detailed"])), None] {
         let mut it = Signed::new(true).await;
         match behaviour {

@@ -25,7 +25,8 @@ use super::{
 use crate::{Access, Addresses, Credentials, Installation, Repository, SourceConfig, Sources};
 
 pub(super) async fn over_ssh(work: &Work, settings: &str) -> Option<(Sshd, Repository)> {
-    let sshd = Sshd::start(skip::peer("WINDLASS_SSHD")?, settings).await.unwrap();
+    let program = skip::peer("WINDLASS_SSHD").filter(|_| skip::has_program("ssh-keygen"))?;
+    let sshd = Sshd::start(program, settings).await.unwrap();
     let repository = with(&Repository::new(sshd.url(&work.path())), |access| {
         access.ssh_key = sshd.admit("-t ed25519").unwrap().into();
         access.known_hosts = sshd.known("ed25519").unwrap().into();
@@ -167,6 +168,9 @@ async fn a_repository_has_its_own_proxy() {
 
 #[tokio::test]
 async fn a_github_app_keeps_its_token_until_that_is_refused() {
+    if !skip::has_program("ssh-keygen") {
+        return;
+    }
     let (work, (dir, sources), made) = (Work::new(), start(), Arc::new(AtomicUsize::new(0)));
     let token = move |headers: HeaderMap| async move {
         assert!(headers["authorization"].as_bytes().starts_with(b"Bearer eyJ") && headers.contains_key("user-agent"));

@@ -8,10 +8,10 @@ steps:
 - kubectl: [create, -f, $folder/vault.yaml]
 - commit: second
 # The prune first waits until the hub has evaluated the Applications of the other cases once.
-- lasting:
-    seconds: 45
-    expect:
-    - {get: namespace/containers-kept, path: .status.phase, is: Active}
+- expect:
+  - {get: application/containers, path: .status.sync.revision, is: $commit}
+- expect:
+  - {get: application/containers, path: '.status.blockers[?(@.reason=="UnknownReceiver")].reason', count: 0}
 # Each step has its own deadline: Kubernetes removes a Namespace slowly, and the sync then waits for a blocker.
 - expect:
   - {get: namespace/containers-empty, path: .status.phase, is-not: Active}

@@ -233,8 +233,6 @@ fn is_inert(value: &Json) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, path::Path};
-
     use serde_json::json;
 
     use super::*;
@@ -286,28 +284,24 @@ mod tests {
         }
     }
 
-    /// Uses the charts of the conformance corpus next to the checkout, if it exists.
     #[test]
-    fn fast_path_agrees_with_the_validator_on_real_charts() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/conformance/helm");
-        for chart in fs::read_dir(root).into_iter().flatten() {
-            let chart = chart.unwrap().path().join("chart");
-            let Ok(schema) = fs::read(chart.join("values.schema.json")) else { continue };
-            let schema: Json = serde_json::from_slice(&schema).unwrap();
-            let text = fs::read_to_string(chart.join("values.yaml")).unwrap();
-            let values = windlass_formats::yaml::value(&text).unwrap();
-            let Ok(validator) = jsonschema::options().with_retriever(super::super::PermissiveRetriever).build(&schema)
-            else {
-                assert_eq!(fits(&schema, &values), None, "{chart:?}");
-                continue;
-            };
-            let mut changed = values.clone();
-            for name in values.as_object().unwrap().keys() {
-                for other in [json!(1), json!("x"), json!(null), json!([1]), json!({"x": "y"}), values[name].clone()] {
-                    changed[name] = other;
-                    let short = fits(&schema, &changed);
-                    assert!(short.is_none_or(|fits| fits == validator.is_valid(&changed)), "{chart:?} {name}");
-                }
+    fn fast_path_agrees_with_the_validator_on_pairs_of_keywords() {
+        let keywords = json!([
+            {"type": "object"}, {"type": "number"}, {"type": ["integer", "null"]}, {"enum": ["x", "y"]}, {"const": true},
+            {"required": ["a"]}, {"items": {"type": "string"}}, {"properties": {"a": {"$ref": "#/definitions/name"}}},
+            {"additionalProperties": false}, {"additionalProperties": {"type": "integer"}}, {"not": {"type": "array"}},
+            {"allOf": [{"required": ["a"]}, {"required": ["b"]}]}, {"anyOf": [{"type": "string"}, {"const": null}]},
+            {"oneOf": [{"required": ["a"]}, {"type": "object"}]}, {"dependencies": {"a": {"required": ["b"]}}},
+        ]);
+        let values =
+            json!([null, true, 1, "x", "z", [], ["x", 1], {}, {"a": "x"}, {"a": 1}, {"b": 1}, {"a": "x", "b": 1}]);
+        let keywords = keywords.as_array().unwrap();
+        for pair in keywords.iter().flat_map(|first| keywords.iter().map(move |second| [first, second])) {
+            let mut schema = json!({"$schema": SEVEN, "definitions": {"name": {"type": "string"}}});
+            schema.as_object_mut().unwrap().extend(pair.iter().flat_map(|it| it.as_object().unwrap().clone()));
+            let validator = jsonschema::validator_for(&schema).unwrap();
+            for value in values.as_array().unwrap() {
+                assert_eq!(fits(&schema, value), Some(validator.is_valid(value)), "{schema} with {value}");
             }
         }
     }

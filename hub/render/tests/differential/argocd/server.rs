@@ -39,7 +39,7 @@ impl Peers {
     pub(super) fn find() -> Option<Self> {
         let find = |variable| skip::peer(variable).map(|path| fs::canonicalize(path).expect(variable));
         Some(Self {
-            argocd: find("WINDLASS_ARGOCD")?,
+            argocd: find("WINDLASS_ARGOCD").filter(|_| skip::has_program("curl"))?,
             redis: find("WINDLASS_REDIS")?,
             helm: find("WINDLASS_HELM")?,
             kustomize: find("WINDLASS_KUSTOMIZE")?,

@@ -113,8 +113,7 @@ fn mutate(text: &str, random: &mut Random) -> String {
 }
 
 fn texts(directory: &Path, found: &mut Vec<String>) {
-    let Ok(entries) = fs::read_dir(directory) else { return };
-    let mut paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
+    let mut paths: Vec<_> = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     for path in paths {
         if path.is_dir() {
@@ -137,19 +136,14 @@ fn typical_manifests_use_the_fast_path() {
     assert!(!found.is_empty() && found.iter().all(|text| check(text)));
 }
 
-/// Compares both parsers on mutated manifests from the repository and, if present, from corpora next to the checkout.
+/// Compares both parsers on mutated manifests from the repository.
 /// `WINDLASS_FUZZ_ROUNDS` sets the number of mutations per file.
 #[test]
 fn both_parsers_agree_on_mutated_manifests() {
     let rounds = std::env::var("WINDLASS_FUZZ_ROUNDS").map_or(4, |rounds| rounds.parse().unwrap());
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut found = vec![SAMPLE.to_owned(); 500];
-    for directory in [
-        "../../hub/render/benches",
-        "../../hub/render/tests",
-        "../../../shared/conformance",
-        "../../../shared/showcase",
-    ] {
+    for directory in ["../../hub/render/benches", "../../hub/render/tests", "../../deploy", "../../tests/it"] {
         texts(&root.join(directory), &mut found);
     }
     let mut random = Random::new(1);
