@@ -4,6 +4,7 @@
 
 mod adapters;
 mod affected;
+mod ci;
 mod clocks;
 mod cycles;
 mod deletions;

@@ -85,8 +85,8 @@ fn a_page_that_a_node_script_reads_selects_the_node_tests() {
 #[test]
 fn a_change_names_the_long_parts_that_cover_its_paths() {
     let parts = |path: &str| run_script(".ci/parts", &["affected"], path);
-    assert_eq!(parts("hub/template/src/go.rs"), ["comparisons"]);
-    assert_eq!(parts("hub/store/src/lib.rs"), ["faults"]);
+    assert_eq!(parts("hub/template/src/go.rs"), ["upgrade", "comparisons"]);
+    assert_eq!(parts("hub/store/src/lib.rs"), ["upgrade", "faults"]);
     assert_eq!(parts("deploy/docs/README.md"), [""; 0]);
     assert_eq!(parts("Cargo.lock"), run_script(".ci/parts", &["list"], ""));
 }
