@@ -22,7 +22,7 @@ use tokio::{
     sync::{mpsc, watch},
     task::AbortHandle,
 };
-use windlass_engine::{Packed, Propagation};
+use windlass_engine::{Packed, Propagation, takeover::EDIT_MANAGER};
 use windlass_model::manifest::{self, ResourceKey};
 
 /// The agent's interface to a Kubernetes cluster. Implementations limit their own concurrency and apply a timeout to
@@ -265,13 +265,24 @@ pub enum Write<'a> {
     Operations(&'a Value),
 }
 
-/// The dry-run and field validation options of a write.
+/// The options of a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WriteOptions {
     /// Whether to perform a server-side dry run, which stores nothing.
     pub dry_run: bool,
     /// Whether to reject unknown and duplicate fields instead of dropping them.
     pub strict: bool,
+    /// Whether a user has made the change, which then gets a field manager of its own.
+    pub is_edit: bool,
+}
+
+impl WriteOptions {
+    /// The options of a user's patch or resource action.
+    pub const EDIT: Self = Self { dry_run: false, strict: false, is_edit: true };
+
+    const fn field_manager(self) -> &'static str {
+        if self.is_edit { EDIT_MANAGER } else { manifest::FIELD_MANAGER }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

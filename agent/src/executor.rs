@@ -19,6 +19,7 @@ pub(crate) mod merge;
 mod orphans;
 pub(crate) mod perform;
 mod probe;
+mod recreate;
 pub(crate) mod requested_checks;
 mod scripts;
 mod search;
@@ -449,10 +450,9 @@ impl Executor {
                 for (key, slot) in self.slots.iter_mut().filter(|(key, _)| key.0 == application) {
                     // Watches keep the live objects current, and `app wait` requests a refresh for every commit.
                     if hard {
-                        slot.reconciler.handle_refresh()
-                    } else {
-                        slot.reconciler.handle_retry()
+                        slot.reconciler.handle_refresh();
                     }
+                    slot.reconciler.handle_retry();
                     self.dirty.insert(key.clone());
                 }
             }

@@ -513,6 +513,29 @@ pub struct Detail {
     /// The images of the live resources, for `status.summary.images`. Older agents omit it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub images: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "ComparisonState::is_empty")]
+    pub comparison: ComparisonState,
+}
+
+/// The part of an agent's knowledge about an Application's resources that the cluster does not show. The hub only returns it to
+/// an agent that has lost its checkpoint. Agents before 0.4.0 report none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ComparisonState {
+    /// Whether the report marks every resource with edits from before an upgrade or a cutover.
+    #[serde(rename = "checked", skip_serializing_if = "std::ops::Not::not")]
+    pub is_upgrade_checked: bool,
+    /// The fields from Git that other writers have changed, as the JSON of one `fieldsV1` set per resource.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub displaced: Vec<(ResourceKey, String)>,
+}
+
+impl ComparisonState {
+    /// Returns whether the state equals the default.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        !self.is_upgrade_checked && self.displaced.is_empty()
+    }
 }
 
 /// The result of a sync for one resource.

@@ -26,7 +26,7 @@ use windlass_model::{
 pub use self::held::HoldRules;
 use crate::{
     checks::{AssignedChecks, CheckDefinition, CheckLimits},
-    message::OperationReport,
+    message::{ComparisonState, OperationReport},
 };
 
 /// The maximum size of an encoded rules document. Settings take up to 1 MiB, and 1,000 Applications about 0.5 MiB. A
@@ -314,6 +314,8 @@ pub struct ReportedResources {
     /// The resources with edits that wait for a manual sync, each with its [`ResourceStatus::unapplied`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unapplied: Vec<(ResourceKey, Box<str>)>,
+    #[serde(skip_serializing_if = "ComparisonState::is_empty")]
+    pub comparison: ComparisonState,
 }
 
 impl ReportedResources {
@@ -333,7 +335,15 @@ impl ReportedResources {
         let differing = known.clone().filter(|it| it.status == SyncStatus::OutOfSync && !it.requires_pruning);
         let differing = differing.map(ResourceStatus::key).collect();
         let unapplied = resources.iter().filter_map(|it| Some((it.key(), it.unapplied.clone()?))).collect();
-        Self { desired: keys(false), extraneous: keys(true), created, taken_over, differing, unapplied }
+        Self {
+            desired: keys(false),
+            extraneous: keys(true),
+            created,
+            taken_over,
+            differing,
+            unapplied,
+            comparison: ComparisonState::default(),
+        }
     }
 
     /// Returns whether no resource is listed.

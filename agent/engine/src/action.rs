@@ -14,8 +14,10 @@ use windlass_model::{
     status::blocker::{Blocker, Reason},
 };
 
-pub use crate::options::ApplyMode;
-use crate::{discovery::GroupKind, may_delete::DeletePermit, metadata::Metadata, packed::Packed, resume::ResumePoint};
+use crate::{
+    discovery::GroupKind, may_delete::DeletePermit, metadata::Metadata, options::SyncOptions, packed::Packed,
+    recreate::Recreation, resume::ResumePoint,
+};
 
 /// The ID of an action, unique within one [`crate::Reconciler`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,8 +99,10 @@ impl Work {
     #[must_use]
     pub fn deletion_cause(&self) -> Option<&DeletionCause> {
         match self {
-            Self::Delete { cause, .. }
-            | Self::Apply(Apply { mode: ApplyMode::Recreate(cause), dry_run: DryRun::No, .. }) => Some(cause),
+            Self::Delete { cause, .. } => Some(cause),
+            Self::Apply(Apply { mode: ApplyMode::Recreate(recreation), dry_run: DryRun::No, .. }) => {
+                Some(&recreation.cause)
+            }
             Self::Apply(_)
             | Self::Observe { .. }
             | Self::RefreshKinds
@@ -130,7 +134,7 @@ pub struct Apply<O = Arc<Value>> {
     /// Whether another tool owns fields of the object, so that the caller must send the patch from [`crate::takeover`]
     /// first.
     pub takes_over: bool,
-    /// The fields that have left Git and that users own, for that patch.
+    /// The `fieldsV1` set that the write must remove, if other writers own a part of it.
     pub reclaimed: Option<Arc<Value>>,
 }
 
@@ -161,6 +165,36 @@ impl<O> fmt::Debug for Apply<O> {
             .field("mode", &self.mode)
             .field("dry_run", &self.dry_run)
             .finish_non_exhaustive()
+    }
+}
+
+/// The method used to write an object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ApplyMode {
+    /// Forced server-side apply with the field manager `windlass`.
+    ServerSide,
+    /// A three-way merge with the last-applied annotation, as `kubectl apply` does (`ServerSideApply=false`).
+    ClientSide,
+    /// Replaces the object completely, or creates it if it does not exist (`Replace=true`).
+    Replace,
+    /// Deletes the object, waits until it is gone, and creates it again. Used for `Replace=true,Force=true`, and for a
+    /// forced change of an immutable field.
+    Recreate(Box<Recreation>),
+    /// Creates the object. If it exists, the action fails with [`crate::FailureReason::AlreadyExists`] and the engine reads
+    /// the object.
+    Create,
+}
+
+impl ApplyMode {
+    /// Returns the write method that the sync options select for a resource that is not recreated.
+    pub(crate) fn of(manifest: &impl Metadata, options: &SyncOptions) -> Self {
+        if options.is(manifest, "Replace", "true") {
+            Self::Replace
+        } else if options.is(manifest, "ServerSideApply", "false") {
+            Self::ClientSide
+        } else {
+            Self::ServerSide
+        }
     }
 }
 

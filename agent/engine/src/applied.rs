@@ -15,6 +15,17 @@ use windlass_model::{
     manifest::{self, APPLIED_ANNOTATION},
 };
 
+use crate::metadata::Metadata;
+
+/// The annotation whose value `false` keeps the record off an object. Some operators copy all annotations to their Pods, which
+/// a new record would restart.
+pub const RECORD_ANNOTATION: &str = "windlass.io/record-applied";
+
+/// Returns whether the object of this manifest gets a record.
+pub(crate) fn is_recorded(manifest: &impl Metadata) -> bool {
+    manifest.control_annotation(RECORD_ANNOTATION) != Some("false")
+}
+
 /// The number of hexadecimal digits that identify the key, or one of an object's few selector keys.
 const SHORT_DIGITS: usize = 6;
 

@@ -53,9 +53,20 @@ pub struct FieldDifference {
     /// The digest of the pointer, the manifest's value and the live value.
     pub(crate) digest: Digest,
     pub(crate) kind: DifferenceKind,
+    /// Whether the object lacks the field, although the manifest has more than a zero value for it.
+    pub(crate) is_missing: bool,
 }
 
 impl FieldDifference {
+    pub(crate) fn is_replica_count(&self) -> bool {
+        self.pointer == REPLICAS
+    }
+
+    /// Returns whether the live value is the result of a deployment, so that no other writer has caused the difference.
+    pub(crate) const fn is_owned(&self) -> bool {
+        matches!(self.kind, DifferenceKind::Owned | DifferenceKind::Leftover)
+    }
+
     /// Returns whether one of the two fields is or contains the other.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
         let [own, other] = [self, other].map(|difference| format!("{}/", difference.pointer));
@@ -72,7 +83,7 @@ pub(crate) enum DifferenceKind {
     Unowned,
     /// Windlass owns the field, but the manifest does not set it.
     Leftover,
-    /// Another deployment tool or a user owns the field, and the manifest does not set it. Only a takeover removes it.
+    /// An earlier commit set the field, the manifest does not, and another writer owns it. Only a takeover removes it.
     Inherited,
     /// A user has added the key to a selector.
     ManualSelectorKey,
@@ -80,29 +91,24 @@ pub(crate) enum DifferenceKind {
 
 /// Compares a normalized manifest with a live object. Remove ignored fields from both first.
 ///
-/// `inherited` is the field set of the tool that deployed the object before Windlass ([`crate::takeover::inherited`]).
+/// `deployed` is the field set of the tools that deployed the object, if Windlass has not written it.
 #[must_use]
-pub fn compare(desired: &Value, live: &Value, inherited: Option<&Value>, precision: Precision) -> Vec<FieldDifference> {
-    let walk = |applied, leftover| DiffWalker::run(desired, live, applied, leftover, precision);
-    let mut found = match inherited {
-        Some(inherited) => walk(OwnedFields::of(inherited), DifferenceKind::Inherited),
-        None => walk(fields::owned_by_us(live), DifferenceKind::Leftover),
-    };
-    let by_kubectl = fields::kubectl_applied_fields(live);
-    if by_kubectl.is_known() {
-        found.extend(walk(by_kubectl, DifferenceKind::Inherited).into_iter().filter(is_inherited));
+pub fn compare(desired: &Value, live: &Value, deployed: Option<&Value>, precision: Precision) -> Vec<FieldDifference> {
+    let applied = deployed.map_or_else(|| fields::owned_by_us(live), OwnedFields::of);
+    let mut found = DiffWalker::run(desired, live, applied, DifferenceKind::Leftover, precision);
+    if deployed.is_some() {
+        // Another tool's ownership does not show that Git has ever set a field.
+        found.retain(|difference| difference.kind != DifferenceKind::Leftover);
     }
     found
 }
 
 /// Returns the live fields in the `fieldsV1` set `fields` that the manifest does not set.
 pub(crate) fn leftovers(desired: &Value, live: &Value, fields: &Value, precision: Precision) -> Vec<FieldDifference> {
-    let found = DiffWalker::run(desired, live, OwnedFields::of(fields), DifferenceKind::Inherited, precision);
-    found.into_iter().filter(is_inherited).collect()
-}
-
-fn is_inherited(difference: &FieldDifference) -> bool {
-    difference.kind == DifferenceKind::Inherited
+    let fields = crate::takeover::within(fields, live);
+    let mut found = DiffWalker::run(desired, live, OwnedFields::of(&fields), DifferenceKind::Inherited, precision);
+    found.retain(|difference| difference.kind == DifferenceKind::Inherited);
+    found
 }
 
 /// Escapes a key as one step of a JSON pointer.

@@ -20,12 +20,13 @@
 //! |---|---|
 //! | which resources were already unhealthy | `sync/baseline_health.rs` |
 //! | whether a sync starts or stops | `sync/decide.rs` |
-//! | which operations a local hold blocks | `sync/decide/local_hold.rs`; `agent/src/hold.rs` stores the hold |
+//! | which operations a local hold blocks | `sync/decide/permits.rs`; `agent/src/hold.rs` stores the hold |
 //! | what an observed cluster's agent does instead of syncing | `sync/decide/observe_mode.rs`; `hub/core/src/cluster_modes/observe.rs` stops older agents |
 //! | the order in which resources are applied | `order.rs`, `sync/operation/run.rs` |
 //! | whether a resource is in sync | `sync/verdict.rs`, from the record in `applied.rs` and the fields that `diff.rs` finds |
 //! | which Application tracks an object | `tracking.rs` |
-//! | which fields are taken over from other managers | `takeover.rs` |
+//! | which fields a write removes, although other writers own them | `takeover/earlier.rs` |
+//! | whether a resource is deleted and created again | `recreate.rs` |
 //! | which settings apply to a kind | `customizations.rs` |
 //! | whether an object is pruned or deleted | `may_delete.rs`, from the facts that the next three files supply |
 //! | whether an object's own options allow pruning | `prune.rs` |
@@ -59,6 +60,7 @@ pub mod packed;
 pub mod prepare;
 pub mod prune;
 pub mod quantity;
+pub mod recreate;
 pub mod resource_actions;
 pub mod resume;
 mod retries;

@@ -60,7 +60,9 @@ pub enum DeleteAction {
     Undo,
     /// The Application is being deleted.
     Cascade,
-    /// A user, a hook's policy or a forced sync names the resource.
+    /// A sync deletes the resource in order to create it again.
+    Recreate,
+    /// A user or a hook's policy names the resource.
     Explicit,
 }
 
@@ -115,7 +117,7 @@ const fn rule(
 }
 
 const UNDO: &[DeleteAction] = &[DeleteAction::Undo];
-const CASCADE: &[DeleteAction] = &[DeleteAction::Undo, DeleteAction::Cascade];
+const CASCADE: &[DeleteAction] = &[DeleteAction::Undo, DeleteAction::Cascade, DeleteAction::Recreate];
 const ALL: &[DeleteAction] = &[DeleteAction::Undo, DeleteAction::Cascade, DeleteAction::Explicit];
 const APPROVE_ALL: Override = Override::Command("sync", " --prune --approve-prune");
 const CONFIRM: Override = Override::Command("confirm-deletion", "");

@@ -1,28 +1,9 @@
 //! Sync options from the Application, the operation and the resource. A resource's own options take precedence.
 
-use windlass_model::deletion_cause::DeletionCause;
-
 use crate::metadata::Metadata;
 
 /// The annotation that contains a resource's own sync options.
 pub const OPTIONS_ANNOTATION: &str = "argocd.argoproj.io/sync-options";
-
-/// The method used to write an object.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ApplyMode {
-    /// Forced server-side apply with the field manager `windlass`.
-    ServerSide,
-    /// A three-way merge with the last-applied annotation, as `kubectl apply` does (`ServerSideApply=false`).
-    ClientSide,
-    /// Creates the object, or replaces it completely if it exists (`Replace=true`).
-    Replace,
-    /// Deletes the object, waits until it is gone, and creates it again. Used for `Replace=true,Force=true`, and for a
-    /// forced change of an immutable field.
-    Recreate(Box<DeletionCause>),
-    /// Creates the object. If it exists, the action fails with [`crate::FailureReason::AlreadyExists`] and the engine reads
-    /// the object.
-    Create,
-}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SyncOptions {
@@ -59,17 +40,6 @@ impl SyncOptions {
 /// Returns whether Windlass may take over other tools' fields. `ClientSideApplyMigration=false` disables this.
 pub(crate) fn migrates(desired: &impl Metadata, options: &SyncOptions) -> bool {
     !options.is(desired, "ClientSideApplyMigration", "false")
-}
-
-/// Returns the write method that the sync options select for a resource that is not recreated.
-pub(crate) fn apply_mode(manifest: &impl Metadata, options: &SyncOptions) -> ApplyMode {
-    if options.is(manifest, "Replace", "true") {
-        ApplyMode::Replace
-    } else if options.is(manifest, "ServerSideApply", "false") {
-        ApplyMode::ClientSide
-    } else {
-        ApplyMode::ServerSide
-    }
 }
 
 /// Returns the value of an option in the resource's own `sync-options` annotation.

@@ -44,6 +44,9 @@ pub struct ResumePoint {
     pub baselines: Vec<(SharedKey, Baseline)>,
     /// Whether [`Baseline::assumed`] has been set for the resources of the applied bundle.
     pub has_assumed_manifests: bool,
+    /// Whether every resource has been searched for unapplied edits since the last upgrade or cutover that can reveal some.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_upgrade_checked: bool,
     /// The bundle of the last successful full sync.
     pub applied: Option<BundleRef>,
     /// The ID of the last requested operation that was started, so that it is not started again.
@@ -397,24 +400,50 @@ pub struct Baseline {
     /// The sorted fingerprints of the differences that the API server made, for example by a default or a webhook.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub accepted: Vec<Fingerprint>,
-    /// Whether an autoscaler outside the Application controlled the replica count at the last apply.
+    /// Whether an autoscaler outside the Application controlled the replica count at the last apply or dry run.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_scaled: bool,
     /// The manifests whose dry runs have contributed to `accepted`, newest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tested: Vec<Fingerprint>,
-    /// The manifest that counts as applied to an object without a record, until a comparison confirms that.
+    /// The manifest that counts as applied, until a comparison confirms that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub assumed: Option<Fingerprint>,
-    /// The `fieldsV1` set of the fields that Git has set since the last write, and that users own.
+    /// Whether an earlier agent found no unapplied edit of the `assumed` manifest, so that every difference is drift.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_checked: bool,
+    /// The result of the first comparison of an `assumed` manifest that is not checked.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub reclaimed: Option<Arc<serde_json::Value>>,
+    pub revealed: Option<Box<RevealedEdits>>,
+    /// The `fieldsV1` set of the fields that Git has set, and for which the object may have no evidence at the next write.
+    #[serde(rename = "reclaimed", skip_serializing_if = "Option::is_none")]
+    pub displaced: Option<Arc<serde_json::Value>>,
     /// The drift that the last write did not remove.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lasting: Option<Fingerprint>,
     /// Whether the baseline follows from the object's record and `managedFields`, so that it need not be saved.
     #[serde(skip)]
     pub is_derived: bool,
+}
+
+impl Baseline {
+    pub(crate) fn end_assumption(&mut self) {
+        self.assumed = None;
+        self.is_checked = false;
+        self.revealed = None;
+    }
+}
+
+/// The differences of one resource that an agent before 0.4.0 may have shown as Synced. An upgrade must not deploy them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RevealedEdits {
+    /// Whether other writers own fields that have left Git.
+    pub has_removals: bool,
+    /// The live replica count, if Git has another one.
+    pub replicas: Option<i64>,
+    /// The fingerprints of the values that the API server or a webhook has dropped or altered.
+    pub values: Vec<Fingerprint>,
 }
 
 #[cfg(test)]

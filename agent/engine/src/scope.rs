@@ -161,23 +161,30 @@ pub(crate) fn resolve_packed_bundle(
     if placed.items.len() > reused + reused / REUSED_PER_INSERTION {
         placed.items = std::mem::take(&mut placed.items).into_iter().collect();
     }
-    let autoscalers = placed.items.values().filter(|item| item.key.kind == "HorizontalPodAutoscaler");
+    let autoscalers = placed.items.values().filter(|item| AUTOSCALERS.contains(&(&item.key.group, &item.key.kind)));
     placed.autoscaled = autoscalers.filter_map(|item| autoscaled(&item.manifest.parse())).collect();
     placed.conditions.sort();
     placed.conditions.dedup();
     placed
 }
 
-/// Returns the key of a HorizontalPodAutoscaler's scale target, or `None` for any other object.
-pub(crate) fn autoscaled(object: &Value) -> Option<ResourceKey> {
+/// The groups and kinds of autoscalers. KEDA deletes the HorizontalPodAutoscaler of a paused ScaledObject, but still controls the
+/// replica count.
+pub const AUTOSCALERS: [(&str, &str); 2] = [("autoscaling", "HorizontalPodAutoscaler"), ("keda.sh", "ScaledObject")];
+
+/// Returns the key of an autoscaler's target, or `None` for any other object.
+#[must_use]
+pub fn autoscaled(object: &Value) -> Option<ResourceKey> {
     let key = ResourceKey::of(object);
-    if key.kind != "HorizontalPodAutoscaler" || key.group != "autoscaling" {
+    if !AUTOSCALERS.contains(&(&key.group, &key.kind)) {
         return None;
     }
     let target = json::at(object, &["spec", "scaleTargetRef"])?;
+    // The target of a ScaledObject is a Deployment by default.
+    let has_default_group = key.kind == "ScaledObject" && manifest::api_version(target).is_empty();
     Some(ResourceKey {
-        group: manifest::group_version(target).0.to_owned(),
-        kind: manifest::kind(target).to_owned(),
+        group: if has_default_group { "apps" } else { manifest::group_version(target).0 }.to_owned(),
+        kind: target.get("kind").and_then(Value::as_str).unwrap_or("Deployment").to_owned(),
         namespace: key.namespace,
         name: json::text(target, &["name"]).to_owned(),
     })

@@ -146,6 +146,13 @@ impl SimulatedCluster {
             // As in Kubernetes, a validation error takes precedence over "already exists".
             self.admit(&apply.manifest)?;
         }
+        if apply.takes_over
+            && apply.dry_run == DryRun::No
+            && let Some(live) = self.store.get(&apply.key)
+            && let Some(patch) = crate::takeover::takeover(live, &apply.manifest, apply.reclaimed.as_deref())
+        {
+            self.patch(&apply.key, &patch, FIELD_MANAGER)?;
+        }
         match apply.mode {
             ApplyMode::ServerSide | ApplyMode::ClientSide => self.apply(&apply.manifest, FIELD_MANAGER, apply.dry_run),
             ApplyMode::Create if exists => {
@@ -160,6 +167,7 @@ impl SimulatedCluster {
             }
             ApplyMode::Recreate(_) => {
                 if exists {
+                    self.admit(&apply.manifest)?;
                     self.delete(&apply.key, None, Propagation::Background)?;
                 }
                 self.apply(&apply.manifest, FIELD_MANAGER, apply.dry_run)

@@ -10,7 +10,8 @@ use windlass_model::{
     status::{Condition, DRY_RUN, HealthStatus, ResourceStatus, SyncStatus, blocker::Blocker, conditions},
 };
 use windlass_protocol::message::{
-    Assignment, AssignmentReceipt, OperationReport, RECEIPT_MESSAGE_MAX, Receipt, ReleaseHealth, SyncResultResource,
+    Assignment, AssignmentReceipt, ComparisonState, OperationReport, RECEIPT_MESSAGE_MAX, Receipt, ReleaseHealth,
+    SyncResultResource,
 };
 
 use self::list::write_field;
@@ -59,6 +60,8 @@ pub struct StatusView {
     pub blockers: Vec<Blocker>,
     /// The container images of the live resources, sorted.
     pub images: Vec<String>,
+    /// The state that the hub returns to an agent that has lost its checkpoint.
+    pub comparison: ComparisonState,
     /// The progress of the Application's deletion, or `None` if it is not being deleted.
     pub end: Option<DeletionProgress>,
 }
@@ -98,6 +101,7 @@ impl StatusView {
             conditions: vec![Condition::new(conditions::COMPARISON_ERROR, reason)],
             blockers: Vec::new(),
             images: Vec::new(),
+            comparison: ComparisonState::default(),
             end: None,
         }
     }
@@ -158,6 +162,9 @@ impl StatusView {
             write_field(&mut json, r#","blockers":"#, &self.blockers)?;
         }
         write_field(&mut json, r#","images":"#, &self.images)?;
+        if !self.comparison.is_empty() {
+            write_field(&mut json, r#","comparison":"#, &self.comparison)?;
+        }
         json.push(b'}');
         Ok(json)
     }

@@ -20,8 +20,9 @@
 //! |---|---|---|
 //! | `record` | `Record` | the resume point, and whether it must be saved |
 //! | `schedule` | `Schedule` | actions in flight, the next poll, and the API server's backoff |
-//! | `bundles` | `Bundles` | manifests, and their comparison with the cluster (`compare`, `verdict`) |
+//! | `bundles` | `Bundles` | manifests, and their comparison with the cluster (`compare`, `pair`, `verdict`) |
 //! | `baselines` | `Baselines` | the differences that the API server makes to manifests |
+//! | `rechecks` | `Rechecks` | the next check of whether the cause of each such difference has ended |
 //! | `live_cache` | `LiveCache` | live objects with their `facts`, and the inventory |
 //! | `observe` | `Observer` | API discovery, and requests for live objects |
 //! | `pods`, `endpoints` | `PodChecks` | the Pods of unhealthy workloads and of Services |
@@ -67,7 +68,7 @@
 //! | a hook of an earlier run | `operation::hooks` | the hook's delete policy | `issue_hook` |
 //! | a finished or interrupted hook | `operation::hooks` | the hook's delete policy | `clean_up_hooks` |
 //! | the Job of an earlier check | `job_checks` | `request_for_live_job` | `JobChecks::poll` |
-//! | a resource that is recreated | `operation::issue` | `mode`, `may_recreate` | `issue_apply` |
+//! | a resource that is recreated | `operation::recreation` | [`crate::recreate`] | `issue_apply` |
 
 mod argo_cd;
 mod baseline_health;
@@ -94,12 +95,14 @@ mod managed;
 mod namespace;
 mod observe;
 mod operation;
+mod pair;
 mod placement;
 mod pod_list;
 mod pods;
 mod postponed;
 mod prune_blockers;
 mod pruning;
+mod rechecks;
 mod reconciler;
 mod record;
 mod remarks;

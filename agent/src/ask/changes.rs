@@ -52,7 +52,7 @@ impl RequestHandler {
         if let Some(reason) = masking_violation(&live, &patch) {
             return Err(AskError::new(AskFailure::Invalid, format!("cannot patch {key}: {reason}")));
         }
-        let options = WriteOptions::default();
+        let options = WriteOptions::EDIT;
         let done = match change {
             ObjectChange::Delete { orphan, force } => {
                 let propagation = match (orphan, force) {

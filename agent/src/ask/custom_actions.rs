@@ -13,8 +13,6 @@ use windlass_protocol::ask::{ActionOffer, AskError, AskFailure};
 use super::{RequestHandler, failure};
 use crate::cluster::{Write, WriteOptions};
 
-const WRITE_OPTIONS: WriteOptions = WriteOptions { dry_run: false, strict: false };
-
 impl RequestHandler {
     /// Returns the actions available for an object. Custom actions replace the built-in actions of their kind, unless
     /// they are configured to merge with them.
@@ -72,7 +70,11 @@ impl RequestHandler {
             return Err(AskError::new(AskFailure::Forbidden, message));
         }
         let target = self.target(&key, Some(manifest::group_version(object).1)).await?;
-        self.port.write(&target, Write::Create(object), WRITE_OPTIONS).await.map(drop).map_err(|error| failure(&error))
+        self.port
+            .write(&target, Write::Create(object), WriteOptions::EDIT)
+            .await
+            .map(drop)
+            .map_err(|error| failure(&error))
     }
 
     /// Sends a merge patch for `live`. Writes `status` first if it is a subresource.
@@ -81,7 +83,7 @@ impl RequestHandler {
         let uid = json::text(live, &["metadata", "uid"]);
         if let Some(status) = patch.get("status").cloned() {
             let only = json!({"metadata": {"uid": uid}, "status": status});
-            match self.port.write(&target, Write::MergeStatus(&only), WRITE_OPTIONS).await {
+            match self.port.write(&target, Write::MergeStatus(&only), WriteOptions::EDIT).await {
                 Ok(_) => json::remove(&mut patch, &["status"]),
                 Err(error) if error.is_not_found() => None,
                 Err(error) => return Err(failure(&error)),
@@ -91,7 +93,11 @@ impl RequestHandler {
             return Ok(());
         }
         json::set(&mut patch, &["metadata", "uid"], Value::from(uid));
-        self.port.write(&target, Write::Merge(&patch), WRITE_OPTIONS).await.map(drop).map_err(|error| failure(&error))
+        self.port
+            .write(&target, Write::Merge(&patch), WriteOptions::EDIT)
+            .await
+            .map(drop)
+            .map_err(|error| failure(&error))
     }
 }
 

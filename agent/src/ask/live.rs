@@ -78,11 +78,10 @@ impl RequestHandler {
             return Ok(Vec::new());
         }
         json::text(&target, &["apiVersion"]).rsplit('/').next().unwrap_or_default().clone_into(&mut managed.version);
-        let predicted = match found.dry_run(&managed, &target).await {
+        let reclaimed = found.reclaimed(&managed, &target).await;
+        let predicted = match found.dry_run(&managed, &target, reclaimed.as_ref()).await {
             Ok(predicted) => predicted,
-            Err(error) if is_inconclusive(&error, &live, &target) => {
-                merge::predict(&live, &target, managed.reclaimed.as_deref())
-            }
+            Err(error) if is_inconclusive(&error, &live, &target) => merge::predict(&live, &target, reclaimed.as_ref()),
             Err(error) => {
                 let is_rejected = matches!(error, ClusterError::Refused { .. } | ClusterError::NoKind { .. });
                 let reason = if is_rejected { AskFailure::Invalid } else { AskFailure::Unavailable };
@@ -129,9 +128,14 @@ impl Live {
         live.iter().for_each(|live| managed.keep_selector_keys(&mut target, live));
         // Only the status code is logged: the message may quote a Secret.
         let log = |error: &ClusterError| tracing::debug!(object = %managed.key, code = error.code(), "the dry-run apply failed");
-        let tried = if may_dry_run { self.dry_run(managed, &target).await.inspect_err(log).ok() } else { None };
+        let reclaimed = self.reclaimed(managed, &target).await;
+        let tried = if may_dry_run {
+            self.dry_run(managed, &target, reclaimed.as_ref()).await.inspect_err(log).ok()
+        } else {
+            None
+        };
         let Some(live) = live else { return tried };
-        let mut predicted = tried.unwrap_or_else(|| merge::predict(&live, &target, managed.reclaimed.as_deref()));
+        let mut predicted = tried.unwrap_or_else(|| merge::predict(&live, &target, reclaimed.as_ref()));
         if stable(&predicted) == stable(&live) {
             // The edit adds a value that the API server does not store, such as `hostNetwork: false`.
             merge::with_defaults(&mut predicted, &live, &target);
@@ -139,30 +143,42 @@ impl Live {
         Some(predicted)
     }
 
+    /// Returns [`ManagedObject::reclaimed`], whose jq expressions can take a second.
+    async fn reclaimed(&self, managed: &ManagedObject, target: &Value) -> Option<Value> {
+        let managed = managed.clone();
+        let target = target.clone();
+        let scripts = self.scripts.clone();
+        tokio::task::spawn_blocking(move || managed.reclaimed(&target, &scripts)).await.ok()?
+    }
+
     /// Returns the state of an object after a sync, from a server-side dry run.
-    async fn dry_run(&self, managed: &ManagedObject, target: &Value) -> Result<Value, ClusterError> {
+    async fn dry_run(
+        &self,
+        managed: &ManagedObject,
+        target: &Value,
+        reclaimed: Option<&Value>,
+    ) -> Result<Value, ClusterError> {
         let discovery = self.port.discovery(Freshness::Cached).await?;
         let resource = discovery.find(&managed.key.group, &managed.key.kind, Some(&managed.version))?.clone();
         let place = Target { resource, namespace: managed.key.namespace.clone(), name: managed.key.name.clone() };
         let live = managed.live.as_ref().map(Packed::parse);
         let replicas = |object: &Value| json::at(object, &["spec", "replicas"]).cloned();
-        let is_scaled =
-            replicas(target).is_some() && live.as_ref().is_some_and(|live| replicas(live) != replicas(target));
+        let is_scaled = (replicas(target).is_some() || reclaimed.is_some())
+            && live.as_ref().is_some_and(|live| replicas(live) != replicas(target));
         // A sync keeps the replica count that an autoscaler set, even if the autoscaler is not part of the Application.
         let kept = match is_scaled {
             true => {
-                let performer =
-                    Performer { port: Arc::clone(&self.port), discovery, application: self.application.clone() };
+                let performer = Performer::new(&self.port, discovery, self.application.clone());
                 performer.scaled(&place, target).await.ok().flatten()
             }
             false => None,
         };
         let target = kept.as_ref().unwrap_or(target);
-        let options = WriteOptions { dry_run: true, strict: false };
+        let options = WriteOptions { dry_run: true, ..WriteOptions::default() };
         let mut predicted = self.port.write(&place, Write::Apply(target), options).await?;
         // A sync first takes over the fields that another tool applied, so include that in the prediction.
         if let Some(live) = &live
-            && let Some(patch) = takeover(live, target, managed.reclaimed.as_deref())
+            && let Some(patch) = takeover(live, target, reclaimed)
         {
             merge::without_former(&mut predicted, live, &patch, target);
             if let Some(made) = self.made(&place, target).await {
@@ -179,6 +195,9 @@ impl Live {
         drop(json::remove(&mut manifest, &["metadata", "name"]));
         json::set(&mut manifest, &["metadata", "generateName"], Value::from("windlass-dry-run-"));
         let place = Target { name: String::new(), ..place.clone() };
-        self.port.write(&place, Write::Create(&manifest), WriteOptions { dry_run: true, strict: false }).await.ok()
+        self.port
+            .write(&place, Write::Create(&manifest), WriteOptions { dry_run: true, ..WriteOptions::default() })
+            .await
+            .ok()
     }
 }

@@ -26,7 +26,7 @@ use windlass_engine::{
 };
 use windlass_formats::json;
 use windlass_model::{
-    manifest::{self, FIELD_MANAGER, OWNER_LABEL, ResourceKey},
+    manifest::{self, OWNER_LABEL, ResourceKey},
     status::KUBERNETES_VERSION_FACT,
 };
 
@@ -214,13 +214,17 @@ impl ClusterPort for EmbeddedCluster {
                 Write::ApplyPacked(object) => apply(ApplyMode::ServerSide, &object.parse()),
                 Write::Create(object) => apply(ApplyMode::Create, object),
                 Write::Replace(object) => apply(ApplyMode::Replace, object),
+                // The only merge patches with dry runs are those of client-side applies, which contain the whole manifest.
+                Write::Merge(patch) | Write::Strategic(patch) if options.dry_run => {
+                    apply(ApplyMode::ServerSide, &windlass_engine::normalize::desired(patch))
+                }
                 Write::Operations(patch) => {
-                    let patched = simulated.cluster.patch_by_operations(&target.key(), patch, FIELD_MANAGER);
+                    let patched = simulated.cluster.patch_by_operations(&target.key(), patch, options.field_manager());
                     return patched.map(|object| (*object).clone()).map_err(translate);
                 }
                 // A merge patch replaces whole lists. That is enough here, because the patches contain complete lists.
                 Write::Merge(patch) | Write::MergeStatus(patch) | Write::Strategic(patch) => {
-                    let patched = simulated.cluster.patch(&target.key(), patch, FIELD_MANAGER);
+                    let patched = simulated.cluster.patch(&target.key(), patch, options.field_manager());
                     return patched.map(|object| (*object).clone()).map_err(translate);
                 }
             };

@@ -36,7 +36,7 @@ use tokio::{
 };
 use windlass_engine::{Metadata as _, Packed, Propagation, packed::CanonicalJson};
 use windlass_formats::{json, percent};
-use windlass_model::{manifest::FIELD_MANAGER, status::KUBERNETES_VERSION_FACT};
+use windlass_model::status::KUBERNETES_VERSION_FACT;
 
 use self::{discovery::DiscoveryCache, list::PageEnd};
 use super::{
@@ -189,14 +189,15 @@ impl KubernetesCluster {
         let patch_params = PatchParams {
             dry_run: options.dry_run,
             force: matches!(write, Write::Apply(_) | Write::ApplyPacked(_)),
-            field_manager: Some(FIELD_MANAGER.to_owned()),
+            field_manager: Some(options.field_manager().to_owned()),
             field_validation: match (options.strict, write) {
                 (true, _) => Some(ValidationDirective::Strict),
                 (false, Write::Apply(_) | Write::ApplyPacked(_)) => Some(ValidationDirective::Ignore),
                 (false, _) => None,
             },
         };
-        let post_params = PostParams { dry_run: options.dry_run, field_manager: Some(FIELD_MANAGER.to_owned()) };
+        let post_params =
+            PostParams { dry_run: options.dry_run, field_manager: Some(options.field_manager().to_owned()) };
         let request = match write {
             Write::Apply(manifest) => request.patch(&name, &patch_params, &Patch::Apply(manifest)),
             Write::ApplyPacked(manifest) => RawValue::from_string(manifest.text().into_owned())

@@ -54,13 +54,13 @@ pub(super) fn with_last_applied(object: &Value) -> Value {
 }
 
 /// Returns the three-way strategic merge patch from `live` to `desired`.
-pub(super) fn strategic(live: &Value, desired: &Value) -> Value {
-    merge(&last_applied(live), live, desired, Lists::ByKey)
+pub(super) fn strategic(live: &Value, desired: &Value, reclaimed: Option<&Value>) -> Value {
+    merge(&earlier(live, reclaimed), live, desired, Lists::ByKey)
 }
 
 /// Returns the three-way JSON merge patch from `live` to `desired`, which replaces lists as a whole.
-pub(super) fn plain(live: &Value, desired: &Value) -> Value {
-    merge(&last_applied(live), live, desired, Lists::Whole)
+pub(super) fn plain(live: &Value, desired: &Value, reclaimed: Option<&Value>) -> Value {
+    merge(&earlier(live, reclaimed), live, desired, Lists::Whole)
 }
 
 /// Returns a strategic merge patch that replaces only the port lists, or `None` if `desired` has none.
@@ -105,6 +105,37 @@ enum Lists {
     Whole,
 }
 
+/// Returns the previously applied fields, and the live values of the `fieldsV1` set `reclaimed`.
+fn earlier(live: &Value, reclaimed: Option<&Value>) -> Value {
+    let mut last = last_applied(live);
+    if let Some(reclaimed) = reclaimed {
+        extend("", &mut last, covered(live, reclaimed));
+    }
+    last
+}
+
+/// Adds the fields and list entries of `more` that `object` lacks.
+fn extend(list: &str, object: &mut Value, more: Value) {
+    match (object, more) {
+        (Value::Object(object), Value::Object(more)) => {
+            for (name, value) in more {
+                extend(&name, object.entry(&name).or_insert(Value::Null), value);
+            }
+        }
+        (Value::Array(items), Value::Array(more)) => {
+            let same = same_entry(list);
+            for added in more {
+                match items.iter_mut().find(|item| same(item, &added)) {
+                    Some(item) => extend("", item, added),
+                    None => items.push(added),
+                }
+            }
+        }
+        (object @ Value::Null, more) => *object = more,
+        _ => {}
+    }
+}
+
 /// Returns the previously applied fields, from the last-applied annotation or else from the `managedFields` entry of
 /// Windlass's server-side apply.
 fn last_applied(live: &Value) -> Value {
@@ -140,7 +171,11 @@ fn covered(object: &Value, fields: &Value) -> Value {
                     continue;
                 };
                 let is_it = |item: &&Value| wanted.iter().all(|(name, value)| item.get(name) == Some(value));
-                found.extend(items.iter().find(is_it).map(|item| covered(item, below)));
+                let Some(item) = items.iter().find(is_it) else { continue };
+                // Another manager can own the key of the entry.
+                let mut item = covered(item, below);
+                extend("", &mut item, Value::Object(wanted));
+                found.push(item);
             }
             // A list without keyed entries is treated as one value.
             if found.is_empty() { object.clone() } else { Value::Array(found) }
@@ -369,6 +404,10 @@ const KEYS: [(&str, &str); 17] = [
 mod tests {
     use super::*;
 
+    fn strategic_of(live: &Value, desired: &Value) -> Value {
+        strategic(live, desired, None)
+    }
+
     fn live(last: &Value, mut object: Value) -> Value {
         json::set(&mut object, &["metadata", "annotations", LAST_APPLIED], Value::from(last.to_string()));
         object
@@ -378,7 +417,7 @@ mod tests {
     fn fields_removed_from_the_manifest_are_deleted() {
         let last = json!({"spec": {"a": 1, "b": 2, "c": 3}});
         let live = live(&last, json!({"spec": {"a": 1, "b": 2, "foreign": true}}));
-        assert_eq!(plain(&live, &json!({"spec": {"a": 5}})), json!({"spec": {"a": 5, "b": null}}));
+        assert_eq!(plain(&live, &json!({"spec": {"a": 5}}), None), json!({"spec": {"a": 5, "b": null}}));
     }
 
     #[test]
@@ -395,7 +434,7 @@ mod tests {
             "spec": {"containers": [{"name": "web", "env": env}, {"name": "injected"}]},
         });
         let web = json!([{"name": "web", "env": [{"name": "A", "value": "1"}]}]);
-        let patch = strategic(&live, &json!({"data": {"a": 1}, "spec": {"containers": web}}));
+        let patch = strategic_of(&live, &json!({"data": {"a": 1}, "spec": {"containers": web}}));
         assert_eq!(patch["data"], json!({"a": 1, "b": null}));
         let expected = json!([{"name": "web", "env": [{"name": "A", "value": "1", "valueFrom": null}]}]);
         assert_eq!(patch["spec"]["containers"], expected);
@@ -447,8 +486,8 @@ mod tests {
         let live = live(&last, json!({"containers": [{"name": "a", "x": 1}, {"name": "b"}, {"name": "injected"}]}));
         let desired = json!({"containers": [{"name": "a"}]});
         let expected = json!({"containers": [{"name": "a", "x": null}, {"name": "b", "$patch": "delete"}]});
-        assert_eq!(strategic(&live, &desired), expected);
-        assert_eq!(plain(&live, &desired), desired);
+        assert_eq!(strategic_of(&live, &desired), expected);
+        assert_eq!(plain(&live, &desired, None), desired);
     }
 
     #[test]
@@ -458,7 +497,7 @@ mod tests {
             json!({"volumeMounts": list})
         };
         let live = live(&mounts(&["/a", "/b"]), mounts(&["/a", "/b", "/injected"]));
-        let patch = strategic(&live, &mounts(&["/a"]));
+        let patch = strategic_of(&live, &mounts(&["/a"]));
         assert_eq!(patch["volumeMounts"][1], json!({"$patch": "delete", "mountPath": "/b"}));
     }
 
@@ -468,13 +507,13 @@ mod tests {
         let web = |values: &[&str]| json!({"containers": [{"name": "web", "env": env(values), "ports": [{"containerPort": 80}]}]});
         let live = live(&web(&["1", "2"]), web(&["1", "2"]));
         for values in [&["1", "3"][..], &["1"]] {
-            let patch = strategic(&live, &web(values));
+            let patch = strategic_of(&live, &web(values));
             let (first, rest) = patch["containers"][0]["env"].as_array().unwrap().split_first().unwrap();
             assert_eq!((first, rest), (&json!({"$patch": "replace"}), &*env(values)));
         }
         // A new container has no list to replace.
         let new = json!({"containers": [{"name": "new", "env": env(&["1", "2"]), "ports": [{"containerPort": 81}]}]});
-        assert_eq!(strategic(&live, &new)["containers"][0], new["containers"][0]);
+        assert_eq!(strategic_of(&live, &new)["containers"][0], new["containers"][0]);
     }
 
     #[test]

@@ -2,24 +2,28 @@
 //!
 //! An action may consist of several requests. The engine, not this module, retries a failed action.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{StreamExt as _, stream};
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
 use windlass_engine::{
-    Apply, ApplyMode, DryRun, Failure, FailureReason, Metadata as _, Outcome, Packed, Propagation, action::Validation,
-    diff, may_delete::DeletePermit, takeover::takeover,
+    Apply, ApplyMode, DryRun, Failure, FailureReason, Metadata as _, Outcome, Packed, Propagation,
+    action::Validation,
+    diff,
+    may_delete::DeletePermit,
+    prepare,
+    scope::{AUTOSCALERS, autoscaled},
+    takeover::takeover,
 };
 use windlass_formats::{json, time::Millis};
 use windlass_model::{
     deletion_cause::DeletionCause,
     ids::NamespacedName,
-    manifest::{self, OWNER_LABEL, ResourceKey},
+    manifest::{OWNER_LABEL, ResourceKey},
     secrets,
 };
 
-use super::{conflicting_fields, decryption, merge, write_budget::WriteBudget};
+use super::{conflicting_fields, decryption, merge, recreate::recreate, write_budget::WriteBudget};
 use crate::{
     cluster::{
         ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, ResourceType, Target, Write, WriteOptions,
@@ -29,21 +33,23 @@ use crate::{
 
 /// The maximum number of concurrent reads when fetching the live objects of one type.
 const READS: usize = 8;
-/// The time allowed for an object to be deleted before it is recreated.
-const RECREATE_DEADLINE: Duration = Duration::from_secs(60);
-/// The interval for polling an object until its deletion completes.
-const RECREATE_POLL: Duration = Duration::from_millis(250);
 
 /// Performs sync actions against the cluster, using the API discovery result from when the action started.
 #[derive(Clone, Debug)]
 pub(crate) struct Performer {
     pub(crate) port: Arc<dyn ClusterPort>,
+    /// The client with the identity of the agent. `port` can impersonate the account of a project.
+    pub(crate) own_port: Arc<dyn ClusterPort>,
     pub(crate) discovery: Arc<Discovery>,
     /// The Application whose actions are performed.
     pub(crate) application: NamespacedName,
 }
 
 impl Performer {
+    pub(crate) fn new(port: &Arc<dyn ClusterPort>, discovery: Arc<Discovery>, application: NamespacedName) -> Self {
+        Self { port: Arc::clone(port), own_port: Arc::clone(port), discovery, application }
+    }
+
     /// Reads the live objects of a type that have this owner label, and any other objects in `keys`.
     pub(super) async fn observe(
         &self,
@@ -133,8 +139,11 @@ impl Performer {
     /// a rejected apply parse the manifest.
     async fn try_apply(&self, apply: &Apply<Packed>, budget: &WriteBudget) -> Result<Packed, ClusterError> {
         let target = self.target(&apply.key, Some(apply.manifest.group_version().1))?;
-        let options =
-            WriteOptions { dry_run: apply.dry_run != DryRun::No, strict: apply.validation == Validation::Strict };
+        let options = WriteOptions {
+            dry_run: apply.dry_run != DryRun::No,
+            strict: apply.validation == Validation::Strict,
+            is_edit: false,
+        };
         let mut refusal = None;
         if apply.mode == ApplyMode::ServerSide && !apply.takes_over && !apply.may_be_scaled {
             let _room = budget.reserve(apply.manifest.text_len()).await;
@@ -180,11 +189,12 @@ impl Performer {
         options: WriteOptions,
         refusal: Option<ClusterError>,
     ) -> Result<Value, ClusterError> {
+        let reclaimed = apply.reclaimed.as_deref();
         match &apply.mode {
             ApplyMode::ServerSide => {
                 if apply.takes_over && !options.dry_run {
                     let live = self.port.get_whole(target).await?;
-                    if let Some(patch) = live.and_then(|live| takeover(&live, object, apply.reclaimed.as_deref())) {
+                    if let Some(patch) = live.and_then(|live| takeover(&live, object, reclaimed)) {
                         self.port.write(target, Write::Merge(&patch), WriteOptions::default()).await?;
                     }
                 }
@@ -193,49 +203,53 @@ impl Performer {
                     None => self.port.write(target, Write::Apply(object), options).await,
                 };
                 match applied {
+                    // A dry run cannot take fields over, and the manifest may be valid only without them.
+                    Err(ClusterError::Refused { code: 422, .. }) if options.dry_run && reclaimed.is_some() => {
+                        let mut object = object.clone();
+                        prepare::clear_rolling_update(&mut object);
+                        self.merge(target, &object, reclaimed, options).await
+                    }
                     Err(error) if is_duplicate_port(&error) || is_former_strategy(&error) => {
                         self.apply_after(target, object, options, error).await
                     }
                     Err(error) if is_duplicate_key(&error) && apply.may_merge => {
                         tracing::warn!(object = %target.key(), %error, "server-side apply rejected duplicate list keys; falling back to client-side apply");
-                        self.merge(target, object, options).await
+                        self.merge(target, object, reclaimed, options).await
                     }
                     // With `Validate=false`, server-side apply still rejects unknown fields, but a client-side merge
                     // drops them.
                     Err(error) if !options.strict && is_unknown_field(&error) => {
-                        self.merge(target, object, options).await
+                        self.merge(target, object, reclaimed, options).await
                     }
                     applied => applied,
                 }
             }
-            ApplyMode::ClientSide => self.merge(target, object, options).await,
+            ApplyMode::ClientSide => self.merge(target, object, reclaimed, options).await,
             ApplyMode::Create => self.port.write(target, Write::Create(object), options).await,
             ApplyMode::Replace => self.replace(target, object, options).await,
-            ApplyMode::Recreate(cause) => self.recreate(target, object, options, cause).await,
+            ApplyMode::Recreate(recreation) => Box::pin(recreate(self, target, object, options, recreation)).await,
         }
     }
 
-    /// Returns the manifest with the live replica count if a HorizontalPodAutoscaler targets it. Otherwise returns
-    /// `None`.
+    async fn has_autoscaler(&self, target: &Target) -> Result<bool, ClusterError> {
+        for (group, kind) in AUTOSCALERS {
+            let Ok(resource) = self.discovery.find(group, kind, None) else { continue };
+            let found = match self.port.list(resource, &target.namespace, "").await {
+                Ok(found) => found,
+                // Without permission to list autoscalers, assume that there are none.
+                Err(ClusterError::Refused { code: 403 | 404, .. }) => continue,
+                Err(error) => return Err(error),
+            };
+            if found.iter().any(|it| !it.is_terminating() && autoscaled(it) == Some(target.key())) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns the manifest with the live replica count if an autoscaler targets it. Otherwise returns `None`.
     pub(crate) async fn scaled(&self, target: &Target, object: &Value) -> Result<Option<Value>, ClusterError> {
-        let Ok(autoscaler) = self.discovery.find("autoscaling", "HorizontalPodAutoscaler", None) else {
-            return Ok(None);
-        };
-        let found = match self.port.list(autoscaler, &target.namespace, "").await {
-            Ok(found) => found,
-            // Without permission to list autoscalers, assume that there are none.
-            Err(error @ ClusterError::Refused { .. }) if !error.is_unauthorized() => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        let (group, _) = manifest::group_version(object);
-        let scales = |autoscaler: &Value| {
-            json::at(autoscaler, &["spec", "scaleTargetRef"]).is_some_and(|scaled| {
-                manifest::group_version(scaled).0 == group
-                    && manifest::kind(scaled) == manifest::kind(object)
-                    && json::text(scaled, &["name"]) == target.name
-            })
-        };
-        if !found.iter().any(|autoscaler| !autoscaler.is_terminating() && scales(autoscaler)) {
+        if !self.has_autoscaler(target).await? {
             return Ok(None);
         }
         let Some(live) = self.port.get(target).await? else { return Ok(None) };
@@ -261,77 +275,34 @@ impl Performer {
     }
 
     /// Applies an object by a three-way merge with the last-applied annotation, like client-side `kubectl apply`.
-    async fn merge(&self, target: &Target, object: &Value, options: WriteOptions) -> Result<Value, ClusterError> {
+    async fn merge(
+        &self,
+        target: &Target,
+        object: &Value,
+        reclaimed: Option<&Value>,
+        options: WriteOptions,
+    ) -> Result<Value, ClusterError> {
         let desired = merge::with_last_applied(object);
         let Some(live) = self.port.get(target).await? else {
             return self.port.write(target, Write::Create(&desired), options).await;
         };
         if merge::is_built_in(&target.resource.group) {
-            let patch = merge::strategic(&live, &desired);
+            let patch = merge::strategic(&live, &desired, reclaimed);
             self.port.write(target, Write::Strategic(&patch), options).await
         } else {
-            let patch = merge::plain(&live, &desired);
+            let patch = merge::plain(&live, &desired, reclaimed);
             self.port.write(target, Write::Merge(&patch), options).await
         }
     }
 
     async fn replace(&self, target: &Target, object: &Value, options: WriteOptions) -> Result<Value, ClusterError> {
-        let created = self.port.write(target, Write::Create(object), options).await;
-        match &created {
-            Err(error) if is_already_there(error) || is_taken(error) => {}
-            _ => return created,
-        }
+        let Some(live) = self.port.get_packed(target).await? else {
+            return self.port.write(target, Write::Create(object), options).await;
+        };
+        // Some types require a resourceVersion, which also makes the write conditional on the version just read.
         let mut desired = object.clone();
-        match self.port.get(target).await? {
-            Some(live) => {
-                // Some types require a resourceVersion, which also makes the write conditional on the version just
-                // read.
-                let version = json::text(&live, &["metadata", "resourceVersion"]);
-                json::set(&mut desired, &["metadata", "resourceVersion"], Value::from(version));
-            }
-            None if created.as_ref().is_err_and(is_taken) => return created,
-            None => {}
-        }
+        json::set(&mut desired, &["metadata", "resourceVersion"], Value::from(live.resource_version()));
         self.port.write(target, Write::Replace(&desired), options).await
-    }
-
-    async fn recreate(
-        &self,
-        target: &Target,
-        object: &Value,
-        options: WriteOptions,
-        cause: &DeletionCause,
-    ) -> Result<Value, ClusterError> {
-        if options.dry_run {
-            return match self.port.write(target, Write::Create(object), options).await {
-                // The server reports AlreadyExists only after all other validation has passed.
-                Err(error) if is_already_there(&error) => Ok(object.clone()),
-                // The port or address is presumably the existing object's own, which the deletion will free.
-                Err(error) if is_taken(&error) && self.port.get(target).await?.is_some() => Ok(object.clone()),
-                created => created,
-            };
-        }
-        let deadline = Instant::now() + RECREATE_DEADLINE;
-        let mut asked = None;
-        while let Some(live) = self.port.get(target).await? {
-            let uid = json::text(&live, &["metadata", "uid"]).to_owned();
-            if asked.as_ref() != Some(&uid) {
-                let options =
-                    DeleteOptions { propagation: Propagation::Foreground, uid: Some(uid.clone()), at_once: false };
-                delete_resource(
-                    &*self.port,
-                    DeletePermit::EXPLICIT,
-                    DeleteRequest { application: &self.application, target, options, cause },
-                )
-                .await?;
-                asked = Some(uid);
-            }
-            if Instant::now() >= deadline {
-                return Err(ClusterError::Timeout(RECREATE_DEADLINE.as_secs()));
-            }
-            sleep(RECREATE_POLL).await;
-        }
-        self.port.write(target, Write::Create(object), options).await
     }
 
     pub(super) async fn remove(
@@ -421,16 +392,6 @@ pub(super) fn failure(error: &ClusterError) -> Failure {
         ClusterError::Refused { code, reason, message } => FailureReason::of_status(*code, reason, message),
     };
     Failure::new(reason, error.to_string()).after(Millis(u64::try_from(error.pause().as_millis()).unwrap_or(u64::MAX)))
-}
-
-fn is_already_there(error: &ClusterError) -> bool {
-    matches!(error, ClusterError::Refused { code: 409, reason, .. } if reason == "AlreadyExists")
-}
-
-/// Returns whether the error reports an already allocated port or IP address. An existing object may be conflicting
-/// with its own allocation.
-fn is_taken(error: &ClusterError) -> bool {
-    matches!(error, ClusterError::Refused { code: 422, message, .. } if message.contains("already allocated"))
 }
 
 /// Returns whether a failed dry run of a server-side apply says nothing against the manifest `object`: the agent may not

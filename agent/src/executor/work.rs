@@ -124,7 +124,7 @@ impl Executor {
             }
             return;
         };
-        let performer = Performer { port: Arc::clone(&self.port), discovery, application: key.0.clone() };
+        let performer = Performer::new(&self.port, discovery, key.0.clone());
         let acting = match self.acting(key, &work, &performer) {
             Ok(acting) => acting,
             Err(failure) => return self.finish_later(key, id, Outcome::Failed(failure)),

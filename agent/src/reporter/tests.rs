@@ -27,6 +27,7 @@ fn view(health: HealthStatus) -> StatusView {
         sync_result: Default::default(),
         conditions: Vec::new(),
         blockers: Vec::new(),
+        comparison: Default::default(),
         images: Vec::new(),
         end: None,
     }

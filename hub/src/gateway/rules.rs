@@ -64,7 +64,9 @@ pub(crate) async fn with_reported_resources(
     let add_resources = async {
         for report in &reports {
             let Some(detail) = bundles.fetch_detail(report.detail).await else { continue };
-            omitted -= usize::from(document.add(report, ReportedResources::of(&detail.resources)));
+            let resources =
+                ReportedResources { comparison: detail.comparison.clone(), ..ReportedResources::of(&detail.resources) };
+            omitted -= usize::from(document.add(report, resources));
         }
     };
     let is_late = timeout(REPORTS_DEADLINE, add_resources).await.is_err();

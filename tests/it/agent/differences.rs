@@ -47,7 +47,8 @@ fn only_what_was_changed_differs() -> Result<()> {
 async fn play(port: &dyn ClusterPort, manifest: &Value, random: &mut Random) -> Result<usize> {
     let key = ResourceKey::of(manifest);
     let target = target(port, &key.group, &key.kind, &key.name).await?;
-    let (desired, options) = (normalize::desired(manifest), WriteOptions { dry_run: false, strict: true });
+    let (desired, options) =
+        (normalize::desired(manifest), WriteOptions { dry_run: false, strict: true, is_edit: false });
     let sent = prepare(manifest, &key, "shop");
     let live = port.write(&target, Write::Apply(&sent), options).await?;
     let differences = |live: &Value| -> Vec<String> {

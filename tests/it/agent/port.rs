@@ -64,11 +64,11 @@ async fn the_port_writes_watches_and_deletes(plane: &ControlPlane) -> Result<()>
     let _watch = port.watch(&map.resource, sender);
     ensure!(matches!(next(&mut changes).await?, Change::Complete { .. }), "expected the end of an empty initial list");
 
-    let dry = WriteOptions { dry_run: true, strict: true };
+    let dry = WriteOptions { dry_run: true, strict: true, is_edit: false };
     port.write(&map, Write::Apply(&config_map("one", "a")), dry).await?;
     ensure!(port.get(&map).await?.is_none(), "the dry run stored the object");
 
-    let strict = WriteOptions { dry_run: false, strict: true };
+    let strict = WriteOptions { dry_run: false, strict: true, is_edit: false };
     let applied = port.write(&map, Write::Apply(&config_map("one", "a")), strict).await?;
     ensure!(json::text(&applied, &["data", "key"]) == "a");
     let Change::Present { object, .. } = next(&mut changes).await? else { bail!("expected an event for the creation") };
@@ -145,7 +145,7 @@ async fn the_port_returns_the_api_servers_errors(plane: &ControlPlane) -> Result
     let map = target(&*port, "", "ConfigMap", "bad").await?;
     let mut unknown = config_map("bad", "a");
     json::set(&mut unknown, &["dada"], json!({}));
-    let strict = WriteOptions { dry_run: true, strict: true };
+    let strict = WriteOptions { dry_run: true, strict: true, is_edit: false };
     let error = port.write(&map, Write::Apply(&unknown), strict).await.unwrap_err();
     ensure!(error.to_string().contains("dada"), "{error}");
     let nowhere = Target { namespace: "nowhere".to_owned(), ..map.clone() };

@@ -75,6 +75,7 @@ fn rule_row(rule: &Rule) -> [String; 3] {
     let actions = rule.also_stops.iter().filter_map(|action| match action {
         DeleteAction::Undo => Some("rollbacks"),
         DeleteAction::Cascade => Some("the Application's deletion"),
+        DeleteAction::Recreate => Some("recreations"),
         DeleteAction::Prune | DeleteAction::Explicit => None,
     });
     let command = rule.overridden_by.command(&"NAME", &[]).map(|command| format!("`{command}`"));

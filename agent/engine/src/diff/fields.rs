@@ -6,7 +6,7 @@
 use serde_json::{Map, Value};
 use windlass_model::manifest::FIELD_MANAGER;
 
-use crate::takeover::{KUBECTL_APPLY, entries};
+use crate::takeover::entries;
 
 /// A node in the `fieldsV1` tree of one field manager. It contains `None` if the manager owns nothing at this path.
 #[derive(Clone, Copy, Debug, Default)]
@@ -78,14 +78,6 @@ pub(super) fn applied_by_us(live: &Value) -> OwnedFields<'_> {
 pub(super) fn owned_by_us(live: &Value) -> OwnedFields<'_> {
     let by = |operation: &str| entries(live).find(|entry| is_ours(entry, operation)).and_then(fields);
     OwnedFields(by("Apply").or_else(|| by("Update")))
-}
-
-/// Returns the fields that `kubectl apply` set on an object that Windlass had already applied. As in Argo CD, the next
-/// sync removes them unless they are in Git.
-pub(super) fn kubectl_applied_fields(live: &Value) -> OwnedFields<'_> {
-    let is_kubectl = |entry: &&Value| entry.get("manager").and_then(Value::as_str) == Some(KUBECTL_APPLY);
-    let is_ours_already = entries(live).any(|entry| is_ours(entry, "Apply"));
-    OwnedFields(entries(live).find(is_kubectl).filter(|_| is_ours_already).and_then(fields))
 }
 
 /// Returns whether Windlass set the field at `pointer` with server-side apply.

@@ -9,7 +9,7 @@ use windlass_formats::{
 use windlass_model::manifest::ResourceKey;
 
 use super::fields::{self, OwnedFields};
-use crate::extension::Extension;
+use crate::{extension::Extension, takeover::EarlierFields};
 
 /// The prefix of the error message for a jq path expression that fails.
 const IGNORE_FAILED: &str = "jqPathExpressions ";
@@ -85,6 +85,21 @@ impl IgnoredFields {
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.pointers.is_empty() && self.expressions.is_empty() && self.managers.is_empty()
+    }
+
+    /// Returns the result of [`EarlierFields::to_reclaim`] for the fields that are not ignored. If a jq expression fails, which the
+    /// comparison reports, no field is reclaimed.
+    pub(crate) fn fields_to_reclaim(
+        &self,
+        mut live: Value,
+        manifest: &Value,
+        displaced: Option<&Value>,
+        extension: &dyn Extension,
+    ) -> Option<Value> {
+        if !self.is_empty() {
+            self.strip(&mut live.clone(), &mut live, extension).ok()?;
+        }
+        EarlierFields::of(&live, manifest).to_reclaim(&live, manifest, displaced)
     }
 
     /// Removes the ignored fields from the manifest and from the live object.

@@ -97,6 +97,7 @@ impl SelectorHistory {
                     pointer: format!("{}{field}/{}", selector.pointer, pointer_step(key.name)),
                     digest: Digest::of(format!("{}\0{}", key.id, key.value).as_bytes()),
                     kind: DifferenceKind::ManualSelectorKey,
+                    is_missing: false,
                 });
             }
             is_manual || self.is_of_controller(selector, key, live, record)

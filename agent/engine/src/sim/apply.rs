@@ -52,7 +52,11 @@ pub(super) fn update(live: Option<&Value>, mut object: Value, manager: &str) -> 
             json::set(&mut object, &["metadata", field], value.clone());
         }
     }
-    let mut entries = entries_of(live);
+    // As in Kubernetes, a write that has `managedFields` replaces them.
+    let mut entries = entries_of(&object);
+    if entries.is_empty() {
+        entries = entries_of(live);
+    }
     let changed = changed_fields(live, &object);
     for other in entries.iter_mut().filter(|entry| !is_entry(entry, manager, "Update")) {
         if let Some(Value::Object(owned)) = other.get_mut("fieldsV1") {

@@ -9,21 +9,28 @@ use std::{
 };
 
 use windlass_formats::time::Millis;
-use windlass_model::{ids::Digest, manifest::ResourceKey, secret_references::REFERENCES_ANNOTATION};
+use windlass_model::{
+    ids::Digest, manifest::ResourceKey, secret_references::REFERENCES_ANNOTATION, sops::FIELDS_ANNOTATION,
+};
 use windlass_protocol::rules::LastReportedStatus;
 
-use super::verdict::Criteria;
+use super::{live_cache::LiveCache, pair::Criteria};
 use crate::{
     applied::Fingerprint,
     metadata::Metadata as _,
     resume::Baseline,
     scope::{ResolvedBundle, SharedKey},
+    tracking::Owner,
 };
 
 /// The number of dry-run manifests that one baseline remembers: those of the target, released and applied bundles.
 const TESTED_MAX: usize = 3;
 /// The number of dry runs after which the baselines are saved, so that a restart repeats few.
 const DRY_RUNS_PER_SAVE: usize = 100;
+/// The limits of the displaced fields in a status report: the number of resources, and the bytes of each one's set. A hotfix
+/// displaces few fields, and only until the next sync.
+const DISPLACED_RESOURCES_MAX: usize = 100;
+const DISPLACED_BYTES_MAX: usize = 4096;
 
 /// The baselines of one Application's resources.
 #[derive(Debug, Default)]
@@ -66,10 +73,38 @@ impl Baselines {
         for (key, manifest) in &last.resources.unapplied {
             self.edit(&Arc::new(key.clone()), |baseline| baseline.assumed = Fingerprint::parse(manifest));
         }
+        for (key, fields) in &last.resources.comparison.displaced {
+            self.edit(&Arc::new(key.clone()), |baseline| baseline.displaced = serde_json::from_str(fields).ok());
+        }
         self.recalled = last.target.filter(|_| !has_applied_bundle && last.applied.is_some()).map(|target| {
-            let differing: BTreeSet<&ResourceKey> = last.resources.differing.iter().collect();
+            let mut differing: BTreeSet<&ResourceKey> = last.resources.differing.iter().collect();
+            // After a re-enrolment, their reported fingerprints have another key.
+            for (key, _) in &last.resources.unapplied {
+                differing.remove(key);
+            }
             (target, last.resources.desired.iter().filter(|key| !differing.contains(key)).cloned().collect())
         });
+    }
+
+    /// Returns the displaced fields that a status report carries.
+    pub(super) fn displaced_to_report(&self, cache: &LiveCache) -> Vec<(ResourceKey, String)> {
+        let mut reported = Vec::new();
+        for (key, baseline) in &self.known {
+            let Some(fields) = &baseline.displaced else { continue };
+            let Some(live) = cache.get(key) else { continue };
+            // The key of a list element can be a decrypted value.
+            if live.owner != Owner::Ours || live.object.control_annotation(FIELDS_ANNOTATION).is_some() {
+                continue;
+            }
+            let fields = fields.to_string();
+            if fields.len() <= DISPLACED_BYTES_MAX {
+                reported.push((ResourceKey::clone(key), fields));
+            }
+            if reported.len() == DISPLACED_RESOURCES_MAX {
+                break;
+            }
+        }
+        reported
     }
 
     /// Records which manifests of a newly loaded bundle count as applied: all if `is_applied`, and else the recalled ones.
@@ -77,6 +112,7 @@ impl Baselines {
         &mut self,
         (digest, bundle): (Digest, &ResolvedBundle),
         is_applied: bool,
+        is_upgrade_checked: bool,
         criteria: &Criteria<'_>,
     ) {
         let recalled = self.recalled.take_if(|(target, _)| *target == digest).map(|(_, keys)| keys);
@@ -87,7 +123,11 @@ impl Baselines {
         {
             // The values of a Secret with references change without a new bundle.
             if item.manifest.control_annotation(REFERENCES_ANNOTATION).is_none() {
-                self.edit(&item.key, |baseline| baseline.assumed = Some(criteria.fingerprint(&item.manifest)));
+                self.edit(&item.key, |baseline| {
+                    // The last report has named every resource with unapplied edits, and those are assumed already.
+                    baseline.is_checked = is_upgrade_checked && baseline.assumed.is_none();
+                    baseline.assumed = Some(criteria.fingerprint(&item.manifest));
+                });
             }
         }
     }
@@ -119,7 +159,7 @@ impl Baselines {
         self.complete.insert(Arc::clone(key));
         self.failures.remove(key);
         if self.get(key).is_some_and(|baseline| baseline.assumed == Some(manifest)) {
-            self.edit(key, |baseline| baseline.assumed = None);
+            self.edit(key, Baseline::end_assumption);
         }
     }
 
@@ -129,15 +169,20 @@ impl Baselines {
         self.confirm(key, manifest);
     }
 
-    /// Records that the API server has answered the dry run of a manifest.
-    pub(super) fn note_dry_run(&mut self, key: &SharedKey, manifest: Fingerprint) {
+    /// Records that the API server has answered the dry run of a manifest. `learn` adds the result to the baseline.
+    pub(super) fn note_dry_run(&mut self, key: &SharedKey, manifest: Fingerprint, learn: impl FnOnce(&mut Baseline)) {
         self.failures.remove(key);
-        self.unsaved_dry_runs += 1;
+        let before = self.get(key).cloned();
         self.edit(key, |baseline| {
-            baseline.tested.insert(0, manifest);
-            baseline.tested.truncate(TESTED_MAX);
+            learn(baseline);
+            if !baseline.tested.contains(&manifest) {
+                baseline.tested.insert(0, manifest);
+                baseline.tested.truncate(TESTED_MAX);
+            }
             baseline.is_derived = false;
         });
+        // A periodic check usually changes nothing, and must not wear the disk.
+        self.unsaved_dry_runs += usize::from(before.as_ref() != self.get(key));
     }
 
     pub(super) fn note_failure(&mut self, key: &SharedKey, failure: DryRunFailure) {

@@ -16,18 +16,18 @@ use windlass_protocol::message::BundleRef;
 
 use super::{
     baselines::Baselines,
-    compare::{BundleStage, Comparer, Comparison},
+    compare::{Acceptance, BundleStage, Comparer, Comparison, Remark},
     inputs::Inputs,
     live_cache::LiveCache,
+    pair::Criteria,
     record::Record,
-    verdict::Criteria,
 };
 use crate::{
     diff::IgnoreRules,
     discovery::{GroupKind, Kinds, Scope},
     options::SyncOptions,
     packed::Packed,
-    scope::{self, ResolvedManifest},
+    scope::{self, ResolvedManifest, SharedKey},
 };
 
 /// The bundles of one Application.
@@ -206,7 +206,13 @@ impl Bundles {
         let Inputs { assignment, environment, .. } = inputs;
         let assumed = self.bundle_to_assume(inputs, record);
         let criteria = criteria(&self.ignore, inputs);
-        let mut comparer = Comparer { cache, baselines, criteria: &criteria, stage: BundleStage::Unreleased };
+        let mut comparer = Comparer {
+            cache,
+            baselines,
+            criteria: &criteria,
+            stage: BundleStage::Unreleased,
+            is_takeover: record.applied.is_none() && record.report.is_none(),
+        };
         let [released, applied] = [&assignment.released, &record.applied].map(|it| it.as_ref().map(|it| it.digest));
         let stage_of = |digest: Digest| match (Some(digest) == released, Some(digest) == applied) {
             (false, _) => BundleStage::Unreleased,
@@ -239,7 +245,12 @@ impl Bundles {
             let earlier = self.replaced.as_ref().or_else(|| self.comparisons.values().next());
             let share = |key: ResourceKey| cache.share_key(key);
             let resolved = scope::resolve_packed_bundle(manifests, &destination, earlier.map(|it| &it.placed), &share);
-            comparer.baselines.assume((digest, &resolved), assumed == Some(digest), &criteria);
+            comparer.baselines.assume(
+                (digest, &resolved),
+                assumed == Some(digest),
+                record.is_upgrade_checked,
+                &criteria,
+            );
             record.edit_lazily().has_assumed_manifests |= assumed == Some(digest);
             let customizations = Arc::clone(&environment.customizations);
             comparer.stage = stage_of(digest);
@@ -281,6 +292,19 @@ impl Bundles {
             let needed = comparison.dry_runs().take_while(move |(_, is_urgent)| *is_urgent || with_queued);
             needed.map(|(item, is_urgent)| (*digest, item, is_urgent))
         })
+    }
+
+    /// Returns the resources with accepted differences, each with the first bundle in which it has some.
+    pub(super) fn acceptances(&self) -> BTreeMap<&SharedKey, (Digest, Acceptance)> {
+        let mut found = BTreeMap::new();
+        for (digest, comparison) in &self.comparisons {
+            for (key, remark) in comparison.remarks() {
+                if let Remark::Accepted(acceptance, _) = remark {
+                    found.entry(key).or_insert((*digest, *acceptance));
+                }
+            }
+        }
+        found
     }
 
     /// Returns the comparisons of all loaded bundles.

@@ -11,7 +11,8 @@ use super::{
     baselines::Baselines,
     live_cache::{CacheLookup, LiveCache},
     live_objects::KnownPresence,
-    verdict::{Criteria, ResourceCheck},
+    pair::Criteria,
+    verdict::ResourceCheck,
     walk::lookup_sorted,
 };
 use crate::{
@@ -91,9 +92,18 @@ pub(super) struct Difference {
 pub(super) enum Remark {
     /// The manifest with this fingerprint counts as applied, but the object lacks a part of it.
     Unapplied(Fingerprint, Difference),
-    /// The API server stores other values than the manifest has, for example because of a mutating webhook.
-    Altered(Difference),
+    /// The object lacks values of the manifest, and a write would not restore them. The fields exclude the replica count.
+    Accepted(Acceptance, Difference),
     Approximate(Doubt),
+}
+
+/// The causes of a resource's accepted differences. Without either of these, the cause is a mutating webhook.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Acceptance {
+    /// The live replica count, if an autoscaler outside the Application controls it.
+    pub(super) replicas: Option<i64>,
+    /// Whether the API server drops a field, usually because the CRD does not have it yet.
+    pub(super) has_dropped_field: bool,
 }
 
 /// The reason why a resource was compared without the dry run that it needs.
@@ -116,6 +126,11 @@ impl Difference {
 }
 
 impl Remark {
+    /// Returns whether the resource is shown as OutOfSync, although no automated sync writes it.
+    pub(super) const fn is_out_of_sync(&self) -> bool {
+        matches!(self, Self::Unapplied(..) | Self::Accepted(Acceptance { has_dropped_field: true, .. }, _))
+    }
+
     /// Returns whether the resource has or may have unapplied edits, which only a user's sync writes.
     pub(super) const fn needs_manual_sync(&self) -> bool {
         matches!(self, Self::Unapplied(..) | Self::Approximate(Doubt::Queued | Doubt::Failed(_, Some(_))))
@@ -135,6 +150,8 @@ pub(super) struct Comparer<'a> {
     pub(super) baselines: &'a mut Baselines,
     pub(super) criteria: &'a Criteria<'a>,
     pub(super) stage: BundleStage,
+    /// Whether the Application has never been in sync.
+    pub(super) is_takeover: bool,
 }
 
 /// How far the bundle that is being compared has been deployed.
@@ -301,8 +318,8 @@ impl Comparer<'_> {
         }
         match self.criteria.pair(item, is_autoscaled, &live.object, Some(live)) {
             Ok(pair) => {
-                let (criteria, stage) = (self.criteria, self.stage);
-                ResourceCheck { item, live, criteria, baselines: self.baselines, pair, stage }.run()
+                let Self { criteria, stage, is_takeover, .. } = *self;
+                ResourceCheck { item, live, criteria, baselines: self.baselines, pair, stage, is_takeover }.run()
             }
             Err(error) => (ResourceComparison::Unknown(UnknownReason::IgnoreFailed, error), None),
         }

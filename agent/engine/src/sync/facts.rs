@@ -23,8 +23,8 @@ pub(super) struct LiveFacts {
     pub(super) has_replicas: bool,
     /// Another tool owns fields that a sync would take over.
     pub(super) can_be_taken_over: bool,
-    /// A user has set fields, for example with kubectl.
-    pub(super) has_manual_fields: bool,
+    /// Fields have another owner than Windlass's server-side apply.
+    pub(super) has_other_writers: bool,
     pub(super) has_selector: bool,
 }
 
@@ -37,7 +37,7 @@ impl LiveFacts {
                 == "Delete",
             has_replicas: live.pointer(diff::REPLICAS).is_some(),
             can_be_taken_over: takeover::is_possible(live),
-            has_manual_fields: takeover::entries(live).any(takeover::is_manual),
+            has_other_writers: takeover::has_other_writers(live),
             has_selector: !diff::selector_keys(live).is_empty(),
         }
     }

@@ -29,7 +29,7 @@ use crate::{
     packed::Packed,
     resume::{InventoryItem, InventoryMap, SavedInventory},
     retries,
-    scope::{self, ResolvedManifest, SharedKey},
+    scope::{ResolvedManifest, SharedKey},
     tracking::{self, Owner},
 };
 
@@ -46,8 +46,6 @@ pub(super) struct LiveCache {
     version: u64,
     /// The keys of the objects that changed since the comparisons were last updated.
     changed: BTreeSet<ResourceKey>,
-    /// The workloads whose autoscalers were deleted since then.
-    unscaled: Vec<ResourceKey>,
     /// The hooks that have a hook finalizer.
     held: BTreeSet<ResourceKey>,
     /// The UIDs of recently deleted objects, so that a late response to an earlier write does not restore them in the
@@ -197,12 +195,6 @@ impl LiveCache {
     /// Makes the next comparison include a resource whose object has not changed.
     pub(super) fn mark_changed(&mut self, key: &ResourceKey) {
         self.changed.insert(key.clone());
-    }
-
-    /// Returns the workloads whose autoscalers were deleted since the last call.
-    pub(super) fn take_unscaled(&mut self) -> Vec<ResourceKey> {
-        self.changed.extend(self.unscaled.iter().cloned());
-        std::mem::take(&mut self.unscaled)
     }
 
     pub(super) fn take_changed(&mut self) -> BTreeSet<ResourceKey> {
@@ -543,8 +535,6 @@ impl LiveCache {
     }
 
     fn remove(&mut self, key: &ResourceKey, context: &AssessmentContext<'_>) {
-        let autoscaler = self.object(key).filter(|_| key.kind == "HorizontalPodAutoscaler");
-        self.unscaled.extend(autoscaler.and_then(|autoscaler| scope::autoscaled(&autoscaler.parse())));
         self.live.remove(key);
         self.held.remove(key);
         self.changed.insert(key.clone());

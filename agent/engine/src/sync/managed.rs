@@ -18,6 +18,7 @@ use crate::{
     hook::{self, Role},
     metadata::Metadata as _,
     normalize,
+    options::{self, SyncOptions},
     packed::Packed,
     prepare::into_prepared,
     tracking::Owner,
@@ -59,8 +60,9 @@ pub struct ManagedObject {
     pub modified: bool,
     /// The reason why the live object is not shown; empty if it is shown.
     pub withheld: String,
-    /// The `fieldsV1` set of the users' fields that a sync takes over.
-    pub reclaimed: Option<Arc<Value>>,
+    /// Whether a sync removes fields that other writers own.
+    reclaims: bool,
+    displaced: Option<Arc<Value>>,
     ignored: IgnoredFields,
     selectors: Option<(SelectorHistory, RecordKey)>,
 }
@@ -86,6 +88,15 @@ impl ManagedObject {
         }
     }
 
+    /// Returns the `fieldsV1` set that a sync of `manifest` takes from other writers and removes.
+    #[must_use]
+    pub fn reclaimed(&self, manifest: &Value, extension: &dyn Extension) -> Option<Value> {
+        if !self.reclaims {
+            return None;
+        }
+        self.ignored.fields_to_reclaim(self.live.as_ref()?.parse(), manifest, self.displaced.as_deref(), extension)
+    }
+
     /// Returns the object as it is compared: without `status`, server-managed metadata and ignored fields. A jq
     /// expression that fails is skipped.
     #[must_use]
@@ -101,18 +112,20 @@ impl ManagedObject {
 /// Returns every resource that is in the target bundle or managed by the Application.
 pub(super) fn collect(view: View<'_>, baselines: &Baselines) -> BTreeMap<ResourceKey, ManagedObject> {
     let mut all = BTreeMap::new();
+    let options = SyncOptions::new(&view.inputs.assignment.policy.sync_options);
     let target = view.inputs.assignment.target.as_ref();
     let comparison = target.and_then(|target| view.bundles.comparison(target.digest));
     for (key, item) in comparison.into_iter().flat_map(|comparison| &comparison.placed.items) {
         let verdict = comparison.and_then(|comparison| comparison.verdict(key));
         let remark = comparison.and_then(|comparison| comparison.remarks().get(key));
-        let modified = matches!(remark, Some(Remark::Unapplied(..)))
+        let modified = remark.is_some_and(Remark::is_out_of_sync)
             || !matches!(verdict, None | Some(ResourceComparison::Synced | ResourceComparison::Unknown(..)));
         let tracking_name = Some(view.inputs.assignment.tracking_name.clone());
         let target = DesiredManifest { manifest: item.manifest.clone(), tracking_name };
         let managed = managed_one(view, key, item.version.to_string(), Some(target), modified, false);
-        let reclaimed = baselines.get(key).and_then(|baseline| baseline.reclaimed.clone());
-        all.insert(ResourceKey::clone(key), ManagedObject { reclaimed, ..managed });
+        let displaced = baselines.get(key).and_then(|baseline| baseline.displaced.clone());
+        let reclaims = options::migrates(&item.manifest, &options);
+        all.insert(ResourceKey::clone(key), ManagedObject { reclaims, displaced, ..managed });
     }
     for (item, phases) in comparison.into_iter().flat_map(|comparison| &comparison.placed.hooks) {
         if !item.key.name.is_empty() && phases.iter().any(|phase| phase.is_of_sync()) {
@@ -169,7 +182,8 @@ fn managed_one(
         hook,
         modified,
         withheld: String::new(),
-        reclaimed: None,
+        reclaims: false,
+        displaced: None,
         ignored,
         selectors: live.map(|live| live.selectors.clone()).zip(view.inputs.environment.record_key),
     }

@@ -27,6 +27,7 @@ mod plan;
 mod prediction;
 mod prunes;
 mod recovery;
+mod recreation;
 mod run;
 mod succession;
 mod task;
@@ -56,6 +57,7 @@ use super::{
     observe::Observer,
     pods::PodChecks,
     pruning::PruneGuard,
+    rechecks::Rechecks,
     record::Record,
     schedule::Schedule,
     site_request::is_of_site,
@@ -101,6 +103,7 @@ pub(super) struct Runner<'a> {
     pub(super) record: &'a mut Record,
     pub(super) cache: &'a mut LiveCache,
     pub(super) baselines: &'a mut Baselines,
+    pub(super) rechecks: &'a mut Rechecks,
     pub(super) observer: &'a mut Observer,
     pub(super) schedule: &'a mut Schedule,
 }
@@ -126,6 +129,8 @@ struct Operation {
     is_stuck: bool,
     /// Whether this is a retry or follows a restart. Resources that are in sync are then not written again.
     resumed: bool,
+    /// Whether this process has started the attempt after a failed one.
+    is_retry: bool,
     /// Whether the tasks must be rebuilt, because the destination namespace has been deleted.
     is_outdated: bool,
     /// The number of times that the tasks were rebuilt.

@@ -20,11 +20,12 @@ use super::{
     inputs::Inputs,
     job_checks::JobChecks,
     live_cache::LiveCache,
-    observe::{DueHooks, NeededObjects, Observer, Scan},
+    observe::{self, DueHooks, NeededObjects, Observer, Scan},
     operation::{OperationStep, Operations, Runner},
     placement, pod_list,
     pods::PodChecks,
     pruning::PruneGuard,
+    rechecks::Rechecks,
     record::Record,
     report::Reporter,
     restarts::RestartChecks,
@@ -54,6 +55,7 @@ pub struct Reconciler {
     bundles: Bundles,
     cache: LiveCache,
     baselines: Baselines,
+    rechecks: Rechecks,
     observer: Observer,
     pods: PodChecks,
     restarts: RestartChecks,
@@ -73,6 +75,8 @@ impl Reconciler {
     pub fn new(assignment: Assignment, resume: Option<ResumePoint>, environment: Arc<Environment>) -> Self {
         let mut record = Record::new(resume.filter(|point| point.uid == assignment.uid), &assignment.uid);
         let point = record.edit_lazily();
+        // The comparison of an earlier version has missed differences, which wait for a user.
+        point.has_assumed_manifests &= point.is_upgrade_checked || environment.record_key.is_none();
         let inventory = mem::take(&mut point.inventory);
         let (cache, baselines) = (LiveCache::new(&inventory), Baselines::new(mem::take(&mut point.baselines)));
         let results = mem::take(&mut point.results);
@@ -84,6 +88,7 @@ impl Reconciler {
             bundles: Bundles::new(&inputs),
             cache,
             baselines,
+            rechecks: Rechecks::default(),
             observer: Observer::default(),
             pods: PodChecks::default(),
             restarts: RestartChecks::default(),
@@ -180,7 +185,7 @@ impl Reconciler {
             match self.runner().step(now) {
                 OperationStep::Act(action) => return Some(action),
                 OperationStep::Wait if self.record.is_changed() || self.evaluate_site_release(now) => {}
-                OperationStep::Wait => return self.poll_pods(now),
+                OperationStep::Wait => return self.poll_pods(now).or_else(|| self.runner().poll_recheck(now)),
                 OperationStep::Again => {}
             }
         }
@@ -294,15 +299,15 @@ impl Reconciler {
         let Some(kinds) = self.observer.kinds() else { return };
         // During an operation, the planned resources are already saved, and the rest is saved when it finishes.
         self.record.save_if(self.cache.take_inventory_changed() && !self.operations.is_running());
-        for key in self.cache.take_unscaled() {
-            self.baselines.edit(&self.cache.share_key(key), |baseline| baseline.is_scaled = false);
-        }
         let mut changed = self.cache.take_changed();
         changed.extend(self.bundles.comparisons().flat_map(|comparison| comparison.postponed()).cloned());
         let has_new_bundle =
             self.bundles.compare(&self.inputs, &mut self.record, kinds, (&self.cache, &mut self.baselines), &changed);
         let is_idle = self.bundles.dry_runs(true).all(|(_, item, _)| self.baselines.failure(&item.key).is_some());
         self.record.save_if(self.baselines.take_save(is_idle));
+        if is_idle && !self.record.is_upgrade_checked && self.has_compared_target() {
+            self.record.edit().is_upgrade_checked = true;
+        }
         if has_new_bundle {
             self.observer.rescan();
             self.cache.retain(|key| {
@@ -316,6 +321,15 @@ impl Reconciler {
                 .retain(count, |key| inventory.contains_key(key) || bundles.comparisons().any(|it| it.has(key)));
         }
         self.decisions.note_settled(view_of!(self), &changed, has_new_bundle);
+    }
+
+    /// Returns whether the agent has compared every resource, with the knowledge of which manifests count as applied.
+    fn has_compared_target(&self) -> bool {
+        let Some(target) = &self.inputs.assignment.target else { return false };
+        self.bundles.criteria(&self.inputs).writes_to_cluster()
+            && self.record.has_assumed_manifests
+            && self.bundles.comparisons().all(|comparison| comparison.postponed().is_empty())
+            && observe::is_ready(view_of!(self), &self.record, target.digest)
     }
 
     /// Returns the next request for API discovery or for live objects that have not been read yet.
@@ -383,9 +397,21 @@ impl Reconciler {
     }
 
     const fn runner(&mut self) -> Runner<'_> {
-        let Self { inputs, bundles, pods, pruning, operations, record, cache, baselines, observer, schedule, .. } =
-            self;
-        Runner { inputs, bundles, pods, pruning, operations, record, cache, baselines, observer, schedule }
+        let Self {
+            inputs,
+            bundles,
+            pods,
+            pruning,
+            operations,
+            record,
+            cache,
+            baselines,
+            rechecks,
+            observer,
+            schedule,
+            ..
+        } = self;
+        Runner { inputs, bundles, pods, pruning, operations, record, cache, baselines, rechecks, observer, schedule }
     }
 
     /// Returns `None` unless the Application is being deleted.
@@ -396,9 +422,9 @@ impl Reconciler {
     }
 
     const fn reporter(&self) -> Reporter<'_> {
-        let Self { record, schedule, history, decisions, pruning, operations, deletion, site, .. } = self;
+        let Self { record, baselines, schedule, history, decisions, pruning, operations, deletion, site, .. } = self;
         let (view, deletion) = (view_of!(self), deletion.as_ref());
-        Reporter { view, record, schedule, history, decisions, pruning, operations, deletion, site }
+        Reporter { view, record, baselines, schedule, history, decisions, pruning, operations, deletion, site }
     }
 }
 

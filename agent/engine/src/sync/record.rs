@@ -47,7 +47,13 @@ impl Record {
     pub(super) fn new(point: Option<ResumePoint>, uid: &str) -> Self {
         let is_blank = point.is_none();
         let (known_to_hub, kept_since_upgrade) = (Some(BTreeSet::new()), Some(BTreeSet::new()));
-        let blank = || ResumePoint { uid: uid.to_owned(), known_to_hub, kept_since_upgrade, ..ResumePoint::default() };
+        let blank = || ResumePoint {
+            uid: uid.to_owned(),
+            known_to_hub,
+            kept_since_upgrade,
+            is_upgrade_checked: true,
+            ..ResumePoint::default()
+        };
         let point = point.unwrap_or_else(blank);
         Self { point, is_changed: false, has_unsaved_operation: false, retry_at: Millis(0), disk_error: None, is_blank }
     }

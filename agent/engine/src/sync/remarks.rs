@@ -21,7 +21,12 @@ pub(super) fn describe_difference(difference: &Difference) -> String {
 pub(super) fn describe(remark: &Remark) -> String {
     match remark {
         Remark::Unapplied(_, edits) => format!("differs: {}. These edits wait for a manual sync", edits.fields),
-        Remark::Altered(altered) => {
+        Remark::Accepted(acceptance, dropped) if acceptance.has_dropped_field => format!(
+            "the API server drops these fields: {}. Upgrade the CRD or the cluster, or remove them from Git",
+            dropped.fields
+        ),
+        Remark::Accepted(_, altered) if altered.fields.is_empty() => String::new(),
+        Remark::Accepted(_, altered) => {
             format!("the API server or a webhook stores other values than the manifest has: {}", altered.fields)
         }
         // The Application's condition has the reason, which keeps the status of many resources short.
@@ -35,7 +40,7 @@ pub(super) fn unapplied_manifest(remark: &Remark) -> Option<Box<str>> {
         Remark::Unapplied(manifest, _) | Remark::Approximate(Doubt::Failed(_, Some(manifest))) => {
             Some(manifest.to_string().into())
         }
-        Remark::Altered(_) | Remark::Approximate(_) => None,
+        Remark::Accepted(..) | Remark::Approximate(_) => None,
     }
 }
 
@@ -55,7 +60,7 @@ pub(super) fn conditions(comparison: &Comparison, name: &str) -> impl Iterator<I
     });
     let doubts = remarks.filter_map(|(key, remark)| match remark {
         Remark::Approximate(doubt) => Some((key, doubt)),
-        Remark::Unapplied(..) | Remark::Altered(_) => None,
+        Remark::Unapplied(..) | Remark::Accepted(..) => None,
     });
     let approximate =
         doubts.min_by_key(|(_, doubt)| !matches!(doubt, Doubt::Failed(..))).map(|(key, doubt)| match doubt {

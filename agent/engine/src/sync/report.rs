@@ -13,10 +13,11 @@ use windlass_model::{
         conditions,
     },
 };
-use windlass_protocol::message::{OperationReport, SyncResultResource};
+use windlass_protocol::message::{ComparisonState, OperationReport, SyncResultResource};
 
 use super::{
     baseline_health,
+    baselines::Baselines,
     compare::{Comparison, Remark, ResourceComparison, UnknownReason},
     decide::{Decisions, ON_HOLD},
     deletion::Deletion,
@@ -57,6 +58,7 @@ type KeyedLine<'k> = (&'k ResourceKey, ListEntry<ResourceStatus>);
 pub(super) struct Reporter<'a> {
     pub(super) view: View<'a>,
     pub(super) record: &'a Record,
+    pub(super) baselines: &'a Baselines,
     pub(super) schedule: &'a Schedule,
     pub(super) history: &'a HealthHistory,
     pub(super) decisions: &'a Decisions,
@@ -107,6 +109,10 @@ impl Reporter<'_> {
             conditions,
             blockers,
             images: self.images(),
+            comparison: ComparisonState {
+                is_upgrade_checked: self.record.is_upgrade_checked,
+                displaced: self.baselines.displaced_to_report(self.view.cache),
+            },
             end: self.deletion.map(|deletion| match deletion.progress() {
                 DeletionProgress::Pending(_) | DeletionProgress::Failing(_)
                     if self.view.inputs.rules.skip_reconcile =>
@@ -210,7 +216,7 @@ impl Reporter<'_> {
         let key: &ResourceKey = &item.key;
         let unapplied = remark.and_then(remarks::unapplied_manifest);
         let status = match verdict {
-            ResourceComparison::Synced if matches!(remark, Some(Remark::Unapplied(..))) => SyncStatus::OutOfSync,
+            ResourceComparison::Synced if remark.is_some_and(Remark::is_out_of_sync) => SyncStatus::OutOfSync,
             ResourceComparison::Synced => SyncStatus::Synced,
             ResourceComparison::Missing | ResourceComparison::Different(_) | ResourceComparison::Shared(_) => {
                 SyncStatus::OutOfSync

@@ -20,23 +20,23 @@ const WRITE: &str = "apply apps/Deployment default/web";
 const NONE: [&str; 0] = [];
 
 /// Returns a Deployment with these additional fields in its Pod spec.
-fn web(fields: Value) -> Value {
+pub(crate) fn web(fields: Value) -> Value {
     let mut web = deployment("web", "web:1");
     web["metadata"]["namespace"] = json!("default");
     json_patch::merge(&mut web["spec"]["template"]["spec"], &fields);
     web
 }
 
-fn pod_spec(driver: &Driver) -> Value {
+pub(crate) fn pod_spec(driver: &Driver) -> Value {
     driver.live("Deployment", "web").unwrap()["spec"]["template"]["spec"].clone()
 }
 
-fn edit(driver: &mut Driver, manager: &str, patch: Value) {
+pub(crate) fn edit(driver: &mut Driver, manager: &str, patch: Value) {
     driver.cluster.patch(&ResourceKey::of(&web(json!({}))), &patch, manager).unwrap();
     driver.run(LONG);
 }
 
-fn conditions(driver: &Driver) -> Vec<String> {
+pub(crate) fn conditions(driver: &Driver) -> Vec<String> {
     driver.status().conditions.into_iter().map(|condition| condition.kind).collect()
 }
 
@@ -50,7 +50,7 @@ fn small_edits() -> [(Value, Value); 3] {
     ]
 }
 
-fn deployed(manifests: &[Value]) -> Driver {
+pub(crate) fn deployed(manifests: &[Value]) -> Driver {
     let mut driver = Driver::new(Some(ALL));
     driver.release(manifests);
     driver.run(LONG);
@@ -198,7 +198,7 @@ fn a_commit_during_the_upgrade_leaves_the_lost_edits_of_other_resources() {
     let hardened = web(json!({"automountServiceAccountToken": false}));
     let mut driver = upgraded(&web(json!({})), std::slice::from_ref(&hardened), None);
     let point = driver.disk.as_mut().unwrap();
-    (point.baselines, point.has_assumed_manifests) = (Vec::new(), false);
+    (point.baselines, point.has_assumed_manifests, point.is_upgrade_checked) = (Vec::new(), false, false);
     driver.release(&[hardened, config("a", "1")]);
     driver.restart();
     driver.run(LONG);

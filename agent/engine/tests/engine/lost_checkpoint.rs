@@ -22,7 +22,7 @@ const CLAIM: &str = "PersistentVolumeClaim";
 /// Restarts the agent with nothing but its last status report. `meanwhile` runs while no agent does.
 pub(crate) fn lose_checkpoint(driver: &mut Driver, epoch: u64, meanwhile: impl FnOnce(&mut Driver)) {
     let status = driver.status();
-    let resources = ReportedResources::of(&status.resources);
+    let resources = ReportedResources { comparison: status.comparison, ..ReportedResources::of(&status.resources) };
     let last = LastReportedStatus {
         applied: status.applied,
         target: status.target,

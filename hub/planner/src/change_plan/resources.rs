@@ -9,6 +9,7 @@ use windlass_engine::{
     may_delete::{Consent, DeleteAction, DeleteFacts, may_delete},
     options::SyncOptions,
     prune::{self, DeletionPermission, PruneForecast},
+    recreate::{ForceRequest, RecreateFacts, is_binding, may_recreate},
 };
 use windlass_formats::json;
 use windlass_hub_core::app_of_apps;
@@ -83,7 +84,11 @@ pub(super) fn changes(comparison: &Comparison) -> Vec<ChangedResource> {
     };
     let applied = after.iter().filter_map(|(key, object)| match before.get(key).filter(|_| !is_moved) {
         None => Some(describe(key, object, ResourceAction::Create)),
-        Some(old) => (old != object).then(|| describe(key, object, update(key, old, object, &options))),
+        Some(old) if old == object => None,
+        Some(old) => {
+            let is_data = contains_data(&comparison.data_kinds, key, old);
+            Some(describe(key, object, update(key, old, object, &options, is_data)))
+        }
     });
     let spared = spared(comparison, &before);
     let removed: Resources<'_> = before
@@ -122,17 +127,21 @@ fn spared(comparison: &Comparison, before: &Resources<'_>) -> BTreeSet<ResourceK
     keys
 }
 
-fn update(key: &ResourceKey, old: &Value, new: &Value, options: &SyncOptions) -> ResourceAction {
-    // The agent never recreates these kinds, because that would delete the resources that depend on them.
-    let contains_others = matches!(key.kind.as_str(), "Namespace" | "CustomResourceDefinition");
-    if contains_others || !options.is(new, "Force", "true") {
-        ResourceAction::Update
-    } else if options.is(new, "Replace", "true") {
-        ResourceAction::Recreate
-    } else if old.get("spec") == new.get("spec") {
-        ResourceAction::Update
-    } else {
-        ResourceAction::RecreateIfRefused
+fn update(key: &ResourceKey, old: &Value, new: &Value, options: &SyncOptions, is_data: bool) -> ResourceAction {
+    let facts = RecreateFacts {
+        key,
+        manifest: new,
+        live: old,
+        options,
+        is_data,
+        is_frozen: false,
+        request: ForceRequest::None,
+    };
+    match may_recreate(&facts) {
+        Ok(permit) if permit.is_unconditional => ResourceAction::Recreate,
+        Ok(_) if is_binding(key) && old.get("roleRef") != new.get("roleRef") => ResourceAction::Recreate,
+        Ok(_) if old.get("spec") != new.get("spec") => ResourceAction::RecreateIfRefused,
+        Ok(_) | Err(_) => ResourceAction::Update,
     }
 }
 

@@ -193,10 +193,7 @@ impl Runner<'_> {
             FailureReason::Invalid if rollback::is_running(self.inputs, self.record) => {
                 task.was_rejected_in_dry_run = true
             }
-            FailureReason::Invalid if !self.may_recreate(task, &failure) => {
-                task.state = TaskState::Failed;
-                task.message = failure.message;
-            }
+            FailureReason::Invalid if !self.may_recreate(task, &failure) => self.fail_task(task, failure),
             FailureReason::Unavailable => {
                 operation.trial.open.insert(index);
             }

@@ -4,23 +4,24 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use windlass_formats::{json, time::Millis};
-use windlass_model::{deletion_cause::DeletionReason, ids::Digest, manifest::ResourceKey};
+use windlass_model::{ids::Digest, manifest::ResourceKey};
 
 use super::{
     Runner,
-    task::{RECREATE, Task, TaskState, TaskWork},
+    task::{Task, TaskState, TaskWork},
 };
 use crate::{
-    action::{Apply, ApplyMode, DryRun, Failure, Validation, Work},
+    action::{Apply, ApplyMode, DryRun, Validation, Work},
+    applied,
     diff::{self, WriteMethod},
     discovery::GroupKind,
     metadata::Metadata as _,
     options::{self, SyncOptions},
     packed::Packed,
     prepare,
-    resume::Cause,
+    resume::RevealedEdits,
     status::resource_name,
-    sync::{deletion_cause, live_cache::CacheLookup},
+    sync::live_cache::{CacheLookup, Live},
     takeover, tracking,
 };
 
@@ -197,25 +198,21 @@ impl Runner<'_> {
             (ApplyMode::Replace, Some(live)) => prepare::keep_cluster_assigned_fields(&mut object, live),
             _ => {}
         }
-        let reclaimed = self.baselines.get(&task.key).and_then(|baseline| baseline.reclaimed.as_ref());
-        let reclaimed = reclaimed.and_then(|fields| takeover::removed_fields(fields, &manifest.parse())).map(Arc::new);
-        let takes_over = mode == ApplyMode::ServerSide
-            && known.is_some_and(|live| live.facts.can_be_taken_over || reclaimed.is_some())
-            && options::migrates(manifest, options)
-            && !is_doubled;
-        if let Some(live) = known.filter(|_| has_kept_keys && !takes_over) {
-            // The write must not undo a controller's newer change of those keys.
-            json::set(&mut object, &["metadata", "resourceVersion"], Value::from(live.object.resource_version()));
-        }
         let may_merge = !options.is(manifest, "ServerSideApply", "true");
         let may_be_scaled = !is_autoscaled && live.is_some_and(|live| diff::changes_replicas(&object, live, writing));
-        Apply {
-            may_merge,
-            may_be_scaled,
-            takes_over,
-            reclaimed,
-            ..new_apply(&task.key, Arc::new(object), mode, validation)
+        let migrates = mode == ApplyMode::ServerSide && !is_doubled;
+        let mut apply = Apply { may_merge, may_be_scaled, ..new_apply(&task.key, Arc::new(object), mode, validation) };
+        let Some(known) = known else { return apply };
+        let keeps_removals = self.kept_edits(task).is_some_and(|edits| edits.has_removals);
+        if writing != WriteMethod::Whole && options::migrates(manifest, options) && !keeps_removals {
+            self.reclaim(&mut apply, known, is_autoscaled, migrates);
         }
+        if has_kept_keys && !apply.takes_over {
+            // The write must not undo a controller's newer change of those keys.
+            let version = Value::from(known.object.resource_version());
+            json::set(Arc::make_mut(&mut apply.manifest), &["metadata", "resourceVersion"], version);
+        }
+        apply
     }
 
     /// Adds the record to the object of a write, and the live values that the write must keep. Returns whether those
@@ -246,42 +243,42 @@ impl Runner<'_> {
         });
         match (partial.map(|live| diff::without_unapplied_edits(object, live)), environment.record_key) {
             (Some(partial), _) => *object = partial,
-            (None, Some(key)) => {
+            (None, Some(key)) if applied::is_recorded(manifest) => {
                 let selector_keys = diff::selector_keys(object);
                 key.stamp(object, key.fingerprint(content.as_bytes()), &selector_keys);
             }
-            (None, None) => {}
+            (None, _) => {}
+        }
+        if let Some(live) = live
+            && let Some(replicas) = self.kept_edits(task).and_then(|edits| edits.replicas)
+            && live.pointer(diff::REPLICAS).and_then(Value::as_i64) == Some(replicas)
+        {
+            diff::keep_replicas(object, live);
         }
         let applied =
             live.filter(|_| writing == WriteMethod::Apply).zip(self.cache.get(&task.key)).zip(environment.record_key);
         applied.is_some_and(|((live, known), key)| known.selectors.keep(object, live, key.record(live).as_ref()))
     }
 
-    fn mode(&self, task: &Task, manifest: &Packed, options: &SyncOptions) -> ApplyMode {
-        let replace = options.is(manifest, "Replace", "true");
-        let force = options.is(manifest, "Force", "true") || self.is_forced();
-        // Deleting a Namespace or CRD would delete all the resources that depend on it.
-        let contains_others = matches!(&*task.key.kind, "Namespace" | "CustomResourceDefinition");
-        if task.replacing.as_deref() == Some(RECREATE) || (replace && force && !contains_others) {
-            ApplyMode::Recreate(deletion_cause::new(self.inputs, self.record, DeletionReason::Recreate))
-        } else {
-            options::apply_mode(manifest, options)
+    /// Adds the takeover of the fields that have left Git to a write. `migrates` is whether the write is a server-side apply.
+    fn reclaim(&self, apply: &mut Apply, live: &Live, is_autoscaled: bool, migrates: bool) {
+        let displaced = self.baselines.get(&apply.key).and_then(|baseline| baseline.displaced.as_deref());
+        if live.facts.has_other_writers || displaced.is_some() {
+            let mut ignored = self.bundles.ignore_rules().of(&apply.key);
+            if is_autoscaled {
+                ignored.pointers.push(diff::REPLICAS.to_owned());
+            }
+            let extension = &*self.inputs.environment.extension;
+            apply.reclaimed =
+                ignored.fields_to_reclaim(live.object.parse(), &apply.manifest, displaced, extension).map(Arc::new);
         }
+        apply.may_be_scaled |= apply.reclaimed.as_deref().is_some_and(takeover::has_replicas);
+        apply.takes_over = migrates && (live.facts.can_be_taken_over || apply.reclaimed.is_some());
     }
 
-    /// Returns whether the operation was requested with `--force`.
-    fn is_forced(&self) -> bool {
-        matches!(self.record.running.as_ref().map(|it| &it.cause), Some(Cause::Requested(requested)) if requested.force)
-    }
-
-    /// Returns whether the failure is about an immutable field, and `Force=true` or `--force` allows recreating the
-    /// resource.
-    pub(super) fn may_recreate(&self, task: &Task, failure: &Failure) -> bool {
-        let TaskWork::Apply { manifest, .. } = &task.work else { return false };
-        let contains_others = matches!(&*task.key.kind, "Namespace" | "CustomResourceDefinition");
-        let forced = self.is_forced() || self.inputs.sync_options(self.record).is(manifest, "Force", "true");
-        let is_fixed = IMMUTABLE_FIELD_PHRASES.iter().any(|words| failure.message.contains(words));
-        forced && !contains_others && task.replacing.as_deref() != Some(RECREATE) && is_fixed
+    /// Returns the edits that an upgrade has revealed, if the task's write must leave them out.
+    fn kept_edits(&self, task: &Task) -> Option<&RevealedEdits> {
+        if task.keeps_unapplied_edits { self.baselines.get(&task.key)?.revealed.as_deref() } else { None }
     }
 }
 
@@ -304,6 +301,3 @@ pub(super) fn new_apply(key: &ResourceKey, manifest: Arc<Value>, mode: ApplyMode
 const LOOK_UP_TIMEOUT: Millis = Millis(1_500);
 /// The retry interval after a temporary failure.
 const NOT_YET_RETRY: Millis = Millis(500);
-/// Phrases in API server errors about immutable fields.
-const IMMUTABLE_FIELD_PHRASES: &[&str] =
-    &["immutable", "updates to ", "may not change", "may not be changed", "cannot change", "cannot be changed"];

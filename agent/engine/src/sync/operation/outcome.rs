@@ -182,10 +182,7 @@ impl Runner<'_> {
             | FailureReason::Rejected
             | FailureReason::NotFound
             | FailureReason::Internal
-            | FailureReason::Forbidden => {
-                task.state = TaskState::Failed;
-                task.message = failure.message;
-            }
+            | FailureReason::Forbidden => self.fail_task(task, failure),
         }
     }
 

@@ -45,6 +45,8 @@ pub(super) struct TaskPlanner<'a> {
     pub(super) only: Option<&'a BTreeSet<ResourceKey>>,
     /// The requested operation, if this is its first attempt.
     pub(super) requested: Option<&'a RequestedOperation>,
+    /// Whether the attempt had already started, for example before the agent restarted.
+    pub(super) is_continued: bool,
     /// Whether a user has requested the sync, which then writes unapplied edits too.
     pub(super) is_manual: bool,
     /// The resources that earlier attempts of this operation changed or tried to change.
@@ -105,10 +107,13 @@ impl TaskPlanner<'_> {
             let key: &ResourceKey = &item.key;
             let remark = self.comparison.remarks().get(key);
             let is_applied_now = self.is_manual && matches!(remark, Some(Remark::Unapplied(..)));
-            let synced = *verdict == ResourceComparison::Synced && !is_applied_now;
-            let is_rewritten = match remark.is_some_and(Remark::needs_manual_sync) {
-                true => self.is_manual,
-                false => self.rewrites(key, &item.manifest) || self.takes_over(&known, &item.manifest),
+            let runs_again = !remark.is_some_and(Remark::needs_manual_sync) && self.runs_again(key, &item.manifest);
+            let synced = *verdict == ResourceComparison::Synced && !is_applied_now && !runs_again;
+            let is_rewritten = match remark {
+                Some(remark) if remark.needs_manual_sync() => self.is_manual,
+                // The cause of the difference may have ended since the last check.
+                Some(Remark::Accepted(..) | Remark::Approximate(_)) if self.is_manual => true,
+                Some(_) | None => self.rewrites(key, &item.manifest) || self.takes_over(&known, &item.manifest),
             };
             let in_sync = synced && !is_rewritten;
             let work = TaskWork::Apply { manifest: item.manifest.clone(), in_sync };
@@ -134,15 +139,29 @@ impl TaskPlanner<'_> {
         tasks
     }
 
+    /// Returns whether the resource is a Job that runs in every sync, as a hook does. Argo CD's manual recommends its options for
+    /// that purpose.
+    fn runs_again(&self, key: &ResourceKey, manifest: &Packed) -> bool {
+        matches!((key.group.as_str(), key.kind.as_str()), ("batch", "Job") | ("", "Pod") | ("argoproj.io", "Workflow"))
+            && matches!((self.only, self.hooks), (None, Hooks::All))
+            && !self.is_continued
+            && options::on_object(manifest, "Force") == Some("true")
+            && self.options.is(manifest, "Replace", "true")
+            && self.may_rewrite(manifest)
+    }
+
+    /// Returns whether the options let a sync write a resource that is in sync.
+    fn may_rewrite(&self, manifest: &Packed) -> bool {
+        let first = self.options.value(FROM_WAVE_OPTION).and_then(|wave| wave.parse::<i64>().ok());
+        !self.options.is(manifest, "ApplyOutOfSyncOnly", "true")
+            && first.is_none_or(|first| order::wave(manifest) >= first)
+    }
+
     /// Returns whether a requested sync writes a resource that is already in sync. It does so with `--force` or
     /// `Replace=true`, or to reset ignored fields.
     fn rewrites(&self, key: &ResourceKey, manifest: &Packed) -> bool {
-        let Some(requested) = self.requested.filter(|_| !self.options.is(manifest, "ApplyOutOfSyncOnly", "true"))
-        else {
-            return false;
-        };
-        let first = self.options.value(FROM_WAVE_OPTION).and_then(|wave| wave.parse::<i64>().ok());
-        if first.is_some_and(|first| order::wave(manifest) < first) {
+        let Some(requested) = self.requested else { return false };
+        if !self.may_rewrite(manifest) {
             return false;
         }
         let is = |option: &str| self.options.is(manifest, option, "true");

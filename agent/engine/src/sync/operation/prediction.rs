@@ -12,11 +12,11 @@ use super::{
 use crate::{
     action::{Action, ApplyMode, DryRun, Failure, FailureReason, Outcome, Work},
     discovery::GroupKind,
-    options::{self, SyncOptions},
+    options::SyncOptions,
     order::Phase,
     packed::Packed,
     scope::{ResolvedManifest, SharedKey},
-    sync::{baselines::DryRunFailure, schedule::Purpose, verdict::Pair},
+    sync::{baselines::DryRunFailure, pair::Pair, schedule::Purpose},
 };
 
 /// The delay before a dry run that was refused is repeated. A sync of the resource makes it unnecessary.
@@ -48,20 +48,47 @@ impl Runner<'_> {
             let retry_at = self.baselines.failure(&item.key).map(|failure| failure.retry_at).filter(|at| now < *at);
             retry_at.inspect(|at| self.schedule.wake(*at)).is_none() && !running.iter().any(|(key, _)| *key == item.key)
         })?;
+        self.start_prediction(bundle, item, if is_urgent { DryRun::Server } else { DryRun::Background })
+    }
+
+    /// Returns the next dry run that shows whether the cause of an accepted difference has ended. They run one at a time.
+    pub(in crate::sync) fn poll_recheck(&mut self, now: Millis) -> Option<Action> {
+        let is_busy = self.operations.is_in_flight()
+            || self.schedule.in_flight().any(|purpose| matches!(purpose, Purpose::Prediction { .. }));
+        if is_busy || self.record.is_deleting() || self.inputs.environment.record_key.is_none() {
+            return None;
+        }
+        let acceptances = self.bundles.acceptances();
+        self.rechecks.retain(|key| acceptances.contains_key(key));
+        let (due, key, bundle) = acceptances
+            .into_iter()
+            .map(|(key, (bundle, acceptance))| (self.rechecks.due(key, acceptance, now), key, bundle))
+            .min()?;
+        if now < due {
+            self.schedule.wake(due);
+            return None;
+        }
+        let item = self.manifest_in(bundle, key)?;
+        let action = self.start_prediction(bundle, &item, DryRun::Background)?;
+        self.rechecks.start(key, now);
+        Some(action)
+    }
+
+    fn start_prediction(&mut self, bundle: Digest, item: &ResolvedManifest, dry_run: DryRun) -> Option<Action> {
         let work = TaskWork::Apply { manifest: item.manifest.clone(), in_sync: false };
         let task = Task::new(Arc::clone(&item.key), Arc::clone(&item.version), Phase::Sync, 0, work);
         let options = SyncOptions::new(&self.inputs.assignment.policy.sync_options);
-        let mode = options::apply_mode(&item.manifest, &options);
+        let mode = ApplyMode::of(&item.manifest, &options);
         let mut apply = self.build_apply(&task, &item.manifest, (mode, &options), None);
         if self.inputs.awaits_scripts() {
             return None;
         }
-        apply.dry_run = if is_urgent { DryRun::Server } else { DryRun::Background };
+        apply.dry_run = dry_run;
         // The result describes the manifest, whichever version of the object it was merged into.
         if apply.mode == ApplyMode::ServerSide {
             json::remove(Arc::make_mut(&mut apply.manifest), &["metadata", "resourceVersion"]);
         }
-        let purpose = Purpose::Prediction { key: Arc::clone(&item.key), bundle, is_urgent };
+        let purpose = Purpose::Prediction { key: Arc::clone(&item.key), bundle, is_urgent: dry_run == DryRun::Server };
         Some(self.schedule.start(Work::Apply(apply), purpose))
     }
 
@@ -83,13 +110,9 @@ impl Runner<'_> {
                 let live = self.cache.object(key).map(|live| live.parse_fields(&["metadata"])).unwrap_or_default();
                 let owners = json::at(&live, MANAGED_FIELDS).cloned().unwrap_or_default();
                 json::set(&mut object, MANAGED_FIELDS, owners);
-                let Some(pair) = self.pair(bundle, &item, &Packed::of(&object)) else { return };
-                self.baselines.edit(key, |baseline| pair.accept_prediction(baseline));
-                self.baselines.note_dry_run(key, manifest);
-            }
-            // The live object was accepted, so it differs from a manifest that is not.
-            Outcome::Failed(Failure { reason: FailureReason::Invalid, .. }) => {
-                self.baselines.note_dry_run(key, manifest)
+                let Some(predicted) = self.pair(bundle, &item, &Packed::of(&object)) else { return };
+                let Some(live) = self.cache.object(key).and_then(|live| self.pair(bundle, &item, live)) else { return };
+                self.baselines.note_dry_run(key, manifest, |baseline| live.learn(&predicted, baseline));
             }
             // The general backoff delays the next attempt.
             Outcome::Failed(Failure { reason: FailureReason::Unavailable, .. }) => {}
@@ -105,7 +128,7 @@ impl Runner<'_> {
                 }
             }
             Outcome::Done | Outcome::Deleting | Outcome::Gone | Outcome::Observed(_) => {
-                self.baselines.note_dry_run(key, manifest);
+                self.baselines.note_dry_run(key, manifest, Pair::forget_confirmed);
             }
         }
     }
@@ -115,7 +138,7 @@ impl Runner<'_> {
         for (key, response) in std::mem::take(&mut self.operations.responses) {
             let Some(item) = self.manifest_in(response.bundle, &key) else { continue };
             match self.pair(response.bundle, &item, &response.object) {
-                Some(pair) if response.is_partial && !pair.has_record() => {
+                Some(pair) if response.is_partial && pair.recorded.is_none() => {
                     self.baselines.edit(&key, |it| pair.note_partial_write(it))
                 }
                 Some(pair) => self.baselines.note_write(&key, pair.manifest, pair.written_baseline()),

@@ -131,7 +131,7 @@ impl Runner<'_> {
                 running.bundle = released;
             }
         }
-        *operation = Operation::resumed();
+        *operation = Operation { is_retry: true, ..Operation::resumed() };
         OperationStep::Again
     }
 

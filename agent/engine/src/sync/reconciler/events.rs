@@ -70,6 +70,7 @@ impl Reconciler {
             // Another tool writes the objects of an observed cluster, so no baseline stays complete.
             self.baselines = Baselines::default();
             self.record.edit_lazily().has_assumed_manifests = false;
+            self.record.edit_lazily().is_upgrade_checked = false;
             self.bundles.discard_comparisons();
         }
         self.cache.set_argo_cd_namespace(rules.argo_cd_namespace.clone());
@@ -87,6 +88,7 @@ impl Reconciler {
             let has_applied_bundle = sent.any(|bundle| Some(bundle.digest) == last.applied);
             self.baselines.recall(&last, has_applied_bundle);
             self.record.edit().has_assumed_manifests = !has_applied_bundle;
+            self.record.edit().is_upgrade_checked &= last.resources.comparison.is_upgrade_checked;
             self.operations.recall(&self.inputs, &mut self.record, *last);
         }
         is_new
@@ -232,6 +234,7 @@ impl Reconciler {
     pub fn handle_retry(&mut self) {
         self.cache.retry_failed();
         self.baselines.retry_failed();
+        self.rechecks.expire();
         self.pods.recheck_services();
     }
 

@@ -101,18 +101,19 @@ fn only_automated_pruning_deletes_at_once_and_it_empties_an_application_only_if_
 #[test]
 fn only_force_recreates_a_resource_and_never_a_namespace() {
     let cases = [
-        ("Service", "Replace=true", "spec", Update),
-        ("Service", "Force=true", "data", Update),
-        ("Service", "Force=true", "spec", RecreateIfRefused),
-        ("Service", "Force=true,Replace=true", "data", Recreate),
-        ("Namespace", "Force=true,Replace=true", "spec", Update),
+        ("Service", "Replace=true", "spec", Update, Update),
+        ("Service", "Force=true", "data", Update, Update),
+        ("Service", "Force=true", "spec", RecreateIfRefused, RecreateIfRefused),
+        ("Service", "Force=true,Replace=true", "data", Update, Recreate),
+        ("PersistentVolumeClaim", "Force=true,Replace=true", "spec", Update, Recreate),
+        ("Namespace", "Force=true,Replace=true", "spec", Update, Update),
     ];
-    for (kind, options, field, expected) in cases {
+    for (kind, options, field, of_policy, expected) in cases {
         let (old, mut new) = (object("v1", kind, "a"), object("v1", kind, "a"));
         new[field] = json!({"changed": true});
         let mut by_policy = comparison(std::slice::from_ref(&old), std::slice::from_ref(&new));
         by_policy.policy.sync_options = options.split(',').map(str::to_owned).collect();
-        assert_eq!(actions(&by_policy), [expected], "{kind} {options} {field}");
+        assert_eq!(actions(&by_policy), [of_policy], "{kind} {options} {field}");
         assert_eq!(actions(&comparison(&[old], &[with_options(new, options)])), [expected], "{kind} {options} {field}");
     }
 }

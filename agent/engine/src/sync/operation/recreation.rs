@@ -1,0 +1,100 @@
+//! Collects the facts for [`may_recreate`], and selects the write method of a task.
+
+use windlass_model::{deletion_cause::DeletionReason, manifest::ResourceKey};
+
+use super::{
+    Runner,
+    task::{RECREATE, Task, TaskState, TaskWork},
+};
+use crate::{
+    action::{ApplyMode, Failure, FailureReason},
+    options::SyncOptions,
+    packed::Packed,
+    recreate::{ForceRequest, RecreateFacts, RecreatePermit, RecreateRefusal, Recreation, may_recreate},
+    resume::Cause,
+    sync::{deletion_cause, pruning, view::view_of},
+    tracking,
+};
+
+impl Runner<'_> {
+    pub(super) fn mode(&self, task: &Task, manifest: &Packed, options: &SyncOptions) -> ApplyMode {
+        let mode = ApplyMode::of(manifest, options);
+        let was_refused = task.replacing.as_deref() == Some(RECREATE);
+        if (was_refused || mode == ApplyMode::Replace)
+            && let Some(live) = self.cache.object(&task.key)
+            && let Ok(permit) = self.decide_recreation(&task.key, manifest, live)
+            && (was_refused || permit.is_unconditional)
+        {
+            let cause = *deletion_cause::new(self.inputs, self.record, DeletionReason::Recreate);
+            return ApplyMode::Recreate(Box::new(Recreation { uid: tracking::uid(live).to_owned(), permit, cause }));
+        }
+        mode
+    }
+
+    /// Returns whether a write has failed for an immutable field of a resource that may be recreated.
+    pub(super) fn may_recreate(&self, task: &Task, failure: &Failure) -> bool {
+        matches!(self.decide_after(task, failure), Some(Ok(_)))
+    }
+
+    /// Fails a task. If `Force=true` or `--force` has not recreated its resource, the message gives the reason.
+    pub(super) fn fail_task(&self, task: &mut Task, failure: Failure) {
+        task.state = TaskState::Failed;
+        task.message = match self.decide_after(task, &failure) {
+            Some(Err(refusal @ (RecreateRefusal::Data | RecreateRefusal::Protected))) => {
+                let ResourceKey { group, kind, namespace, name } = &*task.key;
+                let slash = if namespace.is_empty() { "" } else { "/" };
+                // The API server's message comes last, because it can quote the whole spec.
+                format!(
+                    "{} is not recreated, because {refusal}. Revert the change, or delete the resource and its data with \
+                     `windlass app sync {} --force --resource {group}:{kind}:{namespace}{slash}{name}`: {}",
+                    task.key, self.inputs.assignment.application, failure.message
+                )
+            }
+            Some(Err(refusal @ (RecreateRefusal::Container | RecreateRefusal::Frozen))) => {
+                format!("{} is not recreated, because {refusal}: {}", task.key, failure.message)
+            }
+            Some(Ok(_) | Err(RecreateRefusal::NotForced)) | None => failure.message,
+        };
+    }
+
+    /// Returns `None` unless an update has failed for an immutable field.
+    fn decide_after(&self, task: &Task, failure: &Failure) -> Option<Result<RecreatePermit, RecreateRefusal>> {
+        let TaskWork::Apply { manifest, .. } = &task.work else { return None };
+        let is_immutable = failure.reason == FailureReason::Invalid
+            && IMMUTABLE_FIELD_PHRASES.iter().any(|phrase| failure.message.contains(phrase));
+        if !is_immutable || task.replacing.as_deref() == Some(RECREATE) {
+            return None;
+        }
+        Some(self.decide_recreation(&task.key, manifest, self.cache.object(&task.key)?))
+    }
+
+    fn decide_recreation(
+        &self,
+        key: &ResourceKey,
+        manifest: &Packed,
+        live: &Packed,
+    ) -> Result<RecreatePermit, RecreateRefusal> {
+        let cause = self.record.running.as_ref().map(|running| &running.cause);
+        let request = if !matches!(cause, Some(Cause::Requested(requested)) if requested.force) {
+            ForceRequest::None
+        } else if pruning::consent(self.record, key).names {
+            ForceRequest::Named
+        } else {
+            ForceRequest::Unnamed
+        };
+        may_recreate(&RecreateFacts {
+            key,
+            manifest,
+            live,
+            options: &self.inputs.sync_options(self.record),
+            is_data: view_of!(self).may_contain_data(key),
+            // Any other sync during a freeze has been permitted, or had started before it.
+            is_frozen: matches!(cause, Some(Cause::Heal(_))) && self.inputs.rules.freeze.is_some(),
+            request,
+        })
+    }
+}
+
+/// Phrases in API server errors about immutable fields.
+const IMMUTABLE_FIELD_PHRASES: &[&str] =
+    &["immutable", "updates to ", "may not change", "may not be changed", "cannot change", "cannot be changed"];

@@ -1,0 +1,308 @@
+//! A manifest and one version of its object: their differences, and what a baseline learns from them.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+use windlass_formats::json;
+use windlass_model::{manifest, secrets};
+
+use super::live_cache::Live;
+use crate::{
+    applied::{Fingerprint, RecordKey},
+    diff::{self, DifferenceKind, FieldDifference, IgnoreRules, IgnoredFields, Precision},
+    extension::Extension,
+    options::{self, SyncOptions},
+    packed::{self, Packed},
+    resume::{Baseline, RevealedEdits},
+    scope::ResolvedManifest,
+    takeover::{self, EarlierFields},
+};
+
+/// The settings that affect a comparison.
+pub(super) struct Criteria<'a> {
+    pub(super) ignore: &'a IgnoreRules,
+    pub(super) extension: &'a dyn Extension,
+    pub(super) options: SyncOptions,
+    pub(super) record_key: Option<RecordKey>,
+    /// The label with which `argocd-cm` tracks resources, if it has one.
+    pub(super) instance_label: Option<&'a str>,
+    pub(super) is_observed: bool,
+}
+
+/// A manifest and a version of its object, without their ignored fields.
+pub(super) struct Pair {
+    pub(super) desired: Value,
+    /// The manifest before `desired` got the selector keys of other writers, if it can have got any.
+    from_git: Option<Value>,
+    pub(super) live: Value,
+    pub(super) ignored: IgnoredFields,
+    pub(super) manifest: Fingerprint,
+    /// The manifest that the object's record names.
+    pub(super) recorded: Option<Fingerprint>,
+    pub(super) is_written_by_us: bool,
+    /// The fields of the other deployment tools, until Windlass writes the object.
+    deployed: Option<Value>,
+    /// The evidence of earlier commits, if the object has other writers.
+    earlier: Option<EarlierFields>,
+    key: RecordKey,
+    is_secret: bool,
+    /// Whether `key` is secret. Otherwise the fingerprint of a Secret's value would reveal it.
+    has_key: bool,
+    manual_selector_keys: Vec<FieldDifference>,
+}
+
+impl Criteria<'_> {
+    pub(super) fn fingerprint(&self, manifest: &Packed) -> Fingerprint {
+        self.record_key.unwrap_or_default().fingerprint(manifest.text().as_bytes())
+    }
+
+    /// Returns whether the objects are those of a cluster to which Windlass writes. The hub's own objects have no records.
+    pub(super) const fn writes_to_cluster(&self) -> bool {
+        self.record_key.is_some() && !self.is_observed
+    }
+
+    /// Pairs a manifest with `object`, which is the `live` one or the result of a write to it.
+    ///
+    /// # Errors
+    /// Returns a message if a jq expression fails.
+    pub(super) fn pair(
+        &self,
+        item: &ResolvedManifest,
+        is_autoscaled: bool,
+        object: &Packed,
+        live: Option<&Live>,
+    ) -> Result<Pair, String> {
+        let mut ignored = self.ignore.of(&item.key);
+        if is_autoscaled {
+            ignored.pointers.push(diff::REPLICAS.to_owned());
+        }
+        let has_other_writers = live.is_some_and(|live| live.facts.has_other_writers);
+        // A CRD is large, and has its schemas in one atomic list, so its placeholders hide no owner.
+        let needs_all_fields = has_other_writers && item.manifest.defined_kind().is_none();
+        let (mut desired, mut parsed) = if ignored.is_empty() && !needs_all_fields {
+            packed::parse_for_comparison(&item.manifest, object)
+        } else {
+            (item.manifest.parse(), object.parse())
+        };
+        let record = self.record_key.and_then(|key| key.record(&parsed));
+        let is_written_by_us = takeover::entries(&parsed).any(takeover::is_ours);
+        ignored.strip(&mut desired, &mut parsed, self.extension)?;
+        if let Some(label) = self.instance_label
+            && !is_written_by_us
+            && manifest::label(&parsed, label).is_none()
+        {
+            json::remove(&mut desired, &["metadata", "labels", label]);
+        }
+        let has_selector = live.is_some_and(|live| live.facts.has_selector);
+        let from_git = if has_other_writers && has_selector { Some(desired.clone()) } else { None };
+        let manual_selector_keys = match live {
+            Some(live) if self.record_key.is_some() => live.selectors.compare(&mut desired, &parsed, record.as_ref()),
+            Some(_) | None => Vec::new(),
+        };
+        let reclaims = has_other_writers && options::migrates(&item.manifest, &self.options);
+        Ok(Pair {
+            deployed: if is_written_by_us { None } else { Some(takeover::deployed_fields(&parsed)) },
+            earlier: if reclaims { Some(EarlierFields::of(&parsed, &desired)) } else { None },
+            key: self.record_key.unwrap_or_default(),
+            is_secret: secrets::is_secret_key(&item.key),
+            has_key: self.record_key.is_some(),
+            manifest: self.fingerprint(&item.manifest),
+            recorded: record.map(|record| record.manifest),
+            desired,
+            from_git,
+            live: parsed,
+            ignored,
+            manual_selector_keys,
+            is_written_by_us,
+        })
+    }
+}
+
+impl Pair {
+    fn differences(&self, precision: Precision) -> Vec<FieldDifference> {
+        let mut found = diff::compare(&self.desired, &self.live, self.deployed.as_ref(), precision);
+        if let Some(shared) = self.earlier.as_ref().and_then(|earlier| earlier.shared(&self.live)) {
+            found.extend(diff::leftovers(&self.desired, &self.live, &shared, precision));
+        }
+        found.extend(self.manual_selector_keys.iter().cloned());
+        found
+    }
+
+    /// Returns the differences that the baseline accepts, and the others.
+    pub(super) fn split(
+        &self,
+        precision: Precision,
+        baseline: Option<&Baseline>,
+    ) -> (Vec<FieldDifference>, Vec<FieldDifference>) {
+        let mut found = self.differences(precision);
+        let Some(baseline) = baseline else { return (Vec::new(), found) };
+        if let Some(displaced) = &baseline.displaced {
+            found.extend(diff::leftovers(&self.desired, &self.live, displaced, precision));
+        }
+        found.into_iter().partition(|difference| {
+            (baseline.is_scaled && difference.is_replica_count())
+                || baseline.accepted.binary_search(&self.fingerprint(difference)).is_ok()
+        })
+    }
+
+    /// A field that Windlass shares with another writer is both a leftover and inherited. A dry run keeps it, so accepting the
+    /// leftover must not accept the other difference.
+    fn fingerprint(&self, difference: &FieldDifference) -> Fingerprint {
+        if self.has_key && difference.kind == DifferenceKind::Inherited {
+            self.key.fingerprint([difference.digest.0.as_slice(), b"inherited"].concat())
+        } else {
+            self.key.fingerprint(difference.digest.0)
+        }
+    }
+
+    pub(super) fn accept(&self, differences: &[FieldDifference], baseline: &mut Baseline) {
+        for difference in differences {
+            if difference.is_replica_count() {
+                baseline.is_scaled = true;
+            } else if self.has_key || !self.is_secret_data(difference) {
+                baseline.accepted.push(self.fingerprint(difference));
+            }
+        }
+        baseline.accepted.sort_unstable();
+        baseline.accepted.dedup();
+    }
+
+    /// Returns one fingerprint for a set of differences from this manifest.
+    pub(super) fn summary(&self, differences: &[FieldDifference]) -> Fingerprint {
+        let digests = differences.iter().flat_map(|difference| difference.digest.0);
+        self.key.fingerprint(digests.chain(self.manifest.to_string().into_bytes()).collect::<Vec<u8>>())
+    }
+
+    /// Returns the baseline that follows from the response to a write of the manifest.
+    pub(super) fn written_baseline(&self) -> Baseline {
+        // The API server cannot merge a list with duplicate keys, so a wrong value in it is not its own change.
+        let mut unmerged = diff::duplicate_keys(&self.desired);
+        let evident = if unmerged.is_empty() { Vec::new() } else { self.differences(Precision::Approximate) };
+        unmerged.retain(|list| evident.iter().any(|difference| list.contains_pointer(&difference.pointer)));
+        let (lasting, stored): (Vec<_>, Vec<_>) = self.differences(Precision::Exact).into_iter().partition(|it| {
+            it.kind == DifferenceKind::ManualSelectorKey
+                || unmerged.iter().any(|list| list.contains_pointer(&it.pointer))
+        });
+        let mut baseline = Baseline {
+            lasting: (!lasting.is_empty()).then(|| self.summary(&lasting)),
+            is_derived: lasting.is_empty() && self.is_explained_by_ownership(&stored),
+            ..Baseline::default()
+        };
+        self.accept(&stored, &mut baseline);
+        baseline
+    }
+
+    /// Notes the drift that a write without the unapplied edits has left.
+    pub(super) fn note_partial_write(&self, baseline: &mut Baseline) {
+        let (_, drift) = self.split(Precision::Approximate, Some(baseline));
+        baseline.lasting = (!drift.is_empty()).then(|| self.summary(&drift));
+    }
+
+    /// Updates the baseline of this live object from the `predicted` result of a dry run.
+    pub(super) fn learn(&self, predicted: &Self, baseline: &mut Baseline) {
+        self.revoke_ended(predicted, baseline);
+        // A webhook can return a new value in each periodic check, and the baseline must not grow with those.
+        let is_repeated = baseline.tested.contains(&self.manifest);
+        for precision in [Precision::Exact, Precision::Approximate] {
+            let mut stored = predicted.differences(precision);
+            // Only a takeover or a user removes these, so a dry run proves nothing about them.
+            stored.retain(|it| !matches!(it.kind, DifferenceKind::Inherited | DifferenceKind::ManualSelectorKey));
+            if is_repeated {
+                let live = self.differences(precision);
+                stored.retain(|difference| live.contains(difference));
+            }
+            self.accept(&stored, baseline);
+        }
+        Self::forget_confirmed(baseline);
+    }
+
+    /// Returns the values of the manifest that the object evidently lacks. Unlike a default, the cause of each can end.
+    pub(super) fn overridden(&self) -> Vec<FieldDifference> {
+        let mut found = diff::compare(&self.desired, &self.live, self.deployed.as_ref(), Precision::Approximate);
+        found.retain(|it| matches!(it.kind, DifferenceKind::Owned | DifferenceKind::Unowned));
+        found
+    }
+
+    /// Stops accepting each overridden value of this live object that the `predicted` result of a dry run has restored.
+    fn revoke_ended(&self, predicted: &Self, baseline: &mut Baseline) {
+        // Only the field counts, because a webhook that resolves a tag can return another digest each time.
+        let lasting = predicted.overridden();
+        let mut ended = self.overridden();
+        ended.retain(|difference| !lasting.iter().any(|it| it.overlaps(difference)));
+        if ended.iter().any(FieldDifference::is_replica_count) {
+            baseline.is_scaled = false;
+        }
+        let exact = self.differences(Precision::Exact);
+        for difference in exact.iter().chain(&ended).filter(|it| ended.iter().any(|ended| ended.overlaps(it))) {
+            let revoked = self.fingerprint(difference);
+            baseline.accepted.retain(|accepted| *accepted != revoked);
+        }
+    }
+
+    /// Returns the differences that an agent before 0.4.0 may have shown as Synced. `may_drop` is whether the API server can
+    /// have dropped a field.
+    pub(super) fn revealed(
+        &self,
+        accepted: &[FieldDifference],
+        others: &[FieldDifference],
+        may_drop: bool,
+    ) -> RevealedEdits {
+        let overridden = self.overridden();
+        let dropped = others.iter().filter(|it| may_drop && it.is_missing);
+        let values = accepted.iter().chain(dropped).filter(|it| overridden.iter().any(|other| other.overlaps(it)));
+        RevealedEdits {
+            has_removals: others.iter().any(|it| it.kind == DifferenceKind::Inherited),
+            replicas: if overridden.iter().any(FieldDifference::is_replica_count) { self.replicas() } else { None },
+            values: values.filter(|it| !it.is_replica_count()).map(|it| self.fingerprint(it)).collect(),
+        }
+    }
+
+    pub(super) fn is_revealed(&self, difference: &FieldDifference, revealed: &RevealedEdits) -> bool {
+        if difference.kind == DifferenceKind::Inherited {
+            revealed.has_removals
+        } else if difference.is_replica_count() {
+            revealed.replicas.is_some() && revealed.replicas == self.replicas()
+        } else {
+            revealed.values.contains(&self.fingerprint(difference))
+        }
+    }
+
+    /// Forgets the revealed edits that are still accepted after a dry run. Their cause has outlasted the upgrade, so its end is
+    /// ordinary drift.
+    pub(super) fn forget_confirmed(baseline: &mut Baseline) {
+        let Some(revealed) = &mut baseline.revealed else { return };
+        revealed.values.retain(|value| !baseline.accepted.contains(value));
+        if baseline.is_scaled {
+            revealed.replicas = None;
+        }
+    }
+
+    pub(super) fn replicas(&self) -> Option<i64> {
+        self.live.pointer(diff::REPLICAS)?.as_i64()
+    }
+
+    /// Updates the fields of earlier commits that the object cannot be relied on to show. `is_deployed` is whether the manifest
+    /// is one of those commits.
+    pub(super) fn note_displaced(&mut self, is_deployed: bool, baseline: &mut Baseline) {
+        let earlier = self.earlier.get_or_insert_with(|| EarlierFields::of(&self.live, &self.desired));
+        let known = baseline.displaced.as_deref();
+        let displaced = if is_deployed {
+            earlier.displaced(&self.live, self.from_git.as_ref().unwrap_or(&self.desired), known)
+        } else {
+            earlier.pending(&self.live, &self.desired, known)
+        };
+        baseline.is_derived &= displaced.is_none();
+        baseline.displaced = displaced.map(Arc::new);
+    }
+
+    /// Returns whether only the API server can have caused the differences: Windlass wrote this manifest, and a manager that had
+    /// changed a field since would own it. A Secret's `data` can also be changed through `stringData`.
+    pub(super) fn is_explained_by_ownership(&self, differences: &[FieldDifference]) -> bool {
+        let is_explained = |it: &FieldDifference| it.is_owned() && !self.is_secret_data(it);
+        self.recorded == Some(self.manifest) && differences.iter().all(is_explained)
+    }
+
+    fn is_secret_data(&self, difference: &FieldDifference) -> bool {
+        self.is_secret && difference.pointer.starts_with("/data")
+    }
+}

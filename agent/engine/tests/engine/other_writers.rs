@@ -1,0 +1,226 @@
+//! Tests that the cluster matches Git although other writers have a part in its objects, and that an upgrade deploys nothing.
+
+use serde_json::{Value, json};
+use windlass_engine::{
+    DryRun, Propagation, applied::RECORD_ANNOTATION, normalize::LAST_APPLIED_ANNOTATION, options::OPTIONS_ANNOTATION,
+};
+use windlass_formats::{json::Json, time::Millis};
+use windlass_model::{
+    manifest::{self, APPLIED_ANNOTATION, ResourceKey},
+    status::{SyncStatus, conditions::UNAPPLIED_EDITS},
+};
+
+use crate::{
+    driver::*,
+    exact_writes::{conditions, deployed, edit, pod_spec, web},
+    lost_checkpoint::lose_checkpoint,
+};
+
+const LONG: Millis = Millis(600_000);
+const NONE: [&str; 0] = [];
+
+fn spec_patch(fields: Value) -> Value {
+    json!({"spec": {"template": {"spec": fields}}})
+}
+
+fn container(fields: &Value) -> Value {
+    let mut container = json!({"name": "main", "image": "web:1"});
+    json_patch::merge(&mut container, fields);
+    web(json!({"containers": [container]}))
+}
+
+fn commit(driver: &mut Driver, manifest: Value) {
+    driver.release(&[manifest]);
+    driver.run(LONG);
+}
+
+fn sync(driver: &mut Driver) {
+    driver.sync(|_| {});
+    driver.run(LONG);
+}
+
+fn ignore(driver: &mut Driver, pointer: &str) {
+    driver.assignment.policy.ignore_differences =
+        vec![Json(json!({"group": "*", "kind": "*", "jsonPointers": [pointer]}))];
+}
+
+#[test]
+fn a_field_leaves_with_git_whoever_created_the_object() {
+    let variable = |name: &str| json!({"name": name, "value": "1"});
+    let old = container(&json!({"env": [variable("GIT")], "livenessProbe": {"tcpSocket": {"port": 1}}}));
+    let created = container(
+        &json!({"env": [variable("GIT"), variable("THEIRS")], "livenessProbe": {"tcpSocket": {"port": 1}, "timeoutSeconds": 9}}),
+    );
+    for manager in ["helm", "kubectl-create", "provisioner_v3"] {
+        for has_ignore_rule in [false, true] {
+            let mut driver = Driver::new(Some(ALL));
+            if has_ignore_rule {
+                ignore(&mut driver, "/spec/paused");
+            }
+            driver.cluster.replace(&created, manager, DryRun::No).unwrap();
+            commit(&mut driver, old.clone());
+            lose_checkpoint(&mut driver, 1, |driver| _ = driver.release(&[container(&json!({}))]));
+            let expected = json!([{"name": "main", "image": "web:1", "env": [variable("THEIRS")]}]);
+            assert_eq!(pod_spec(&driver)["containers"], expected, "{manager} {has_ignore_rule}");
+            assert_eq!((driver.writes().len(), driver.status().sync), (1, SyncStatus::Synced));
+        }
+    }
+}
+
+#[test]
+fn a_takeover_removes_the_last_applied_fields_that_are_neither_changed_nor_ignored() {
+    let last = web(json!({"hostname": "a", "subdomain": "a", "priority": 1}));
+    let restored = web(json!({"hostname": "a", "subdomain": "b", "priority": 1, "nodeName": "c"}));
+    let mut driver = Driver::new(Some(ALL));
+    ignore(&mut driver, "/spec/template/spec/priority");
+    driver
+        .cluster
+        .replace(&annotated(restored, LAST_APPLIED_ANNOTATION, &last.to_string()), "restore", DryRun::No)
+        .unwrap();
+    commit(&mut driver, web(json!({})));
+    let expected = web(json!({"subdomain": "b", "priority": 1, "nodeName": "c"}));
+    assert_eq!(pod_spec(&driver), expected["spec"]["template"]["spec"]);
+    assert_eq!(driver.status().sync, SyncStatus::Synced);
+}
+
+#[test]
+fn a_hotfixed_field_leaves_in_any_order_of_hotfix_commit_and_new_pod() {
+    let steps: [fn(&mut Driver); 3] = [
+        |driver| edit(driver, "console", spec_patch(json!({"hostname": "hotfix"}))),
+        |driver| commit(driver, web(json!({}))),
+        |driver| lose_checkpoint(driver, 1, |_| {}),
+    ];
+    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+        let mut driver = Driver::new(None);
+        commit(&mut driver, web(json!({"hostname": "git"})));
+        sync(&mut driver);
+        order.iter().for_each(|step| steps[*step](&mut driver));
+        sync(&mut driver);
+        assert_eq!(pod_spec(&driver).get("hostname"), None, "{order:?}");
+        // Git has given the field up, so it is now the other writer's own.
+        steps[0](&mut driver);
+        assert_eq!(driver.status().sync, SyncStatus::Synced, "{order:?}");
+    }
+}
+
+fn replicas(driver: &Driver) -> i64 {
+    driver.live("Deployment", "web").unwrap()["spec"]["replicas"].as_i64().unwrap()
+}
+
+/// Returns a Deployment that an autoscaler outside Git has scaled to 8, and the key of the autoscaler.
+fn scaled() -> (Driver, ResourceKey) {
+    let autoscaler = json!({"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler",
+        "metadata": {"name": "web", "namespace": "default"},
+        "spec": {"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}}});
+    let mut driver = deployed(&[web(json!({}))]);
+    driver.cluster.apply(&autoscaler, "kubectl", DryRun::No).unwrap();
+    edit(&mut driver, "kube-controller-manager", json!({"spec": {"replicas": 8}}));
+    assert_eq!((replicas(&driver), driver.status().sync), (8, SyncStatus::Synced));
+    driver.writes();
+    (driver, ResourceKey::of(&autoscaler))
+}
+
+fn upgrade(driver: &mut Driver) {
+    driver.disk.as_mut().unwrap().is_upgrade_checked = false;
+    driver.restart();
+    driver.run(LONG);
+}
+
+#[test]
+fn a_replica_count_is_healed_once_its_autoscaler_is_gone() {
+    let restarts: [fn(&mut Driver); 3] = [|_| {}, |driver| lose_checkpoint(driver, 1, |_| {}), upgrade];
+    for restart in restarts {
+        let (mut driver, autoscaler) = scaled();
+        restart(&mut driver);
+        assert_eq!((driver.writes(), conditions(&driver)), (vec![], vec![]));
+        driver.cluster.delete(&autoscaler, None, Propagation::Background).unwrap();
+        driver.run(LONG);
+        assert_eq!((replicas(&driver), driver.status().sync), (2, SyncStatus::Synced));
+    }
+}
+
+#[test]
+fn a_paused_scaled_object_is_still_an_autoscaler() {
+    let scaler = json!({"apiVersion": "keda.sh/v1alpha1", "kind": "ScaledObject",
+        "metadata": {"name": "queue", "namespace": "default"}, "spec": {"scaleTargetRef": {"name": "web"}}});
+    let paused = annotated(scaler, "autoscaling.keda.sh/paused-replicas", "0");
+    assert_eq!(windlass_engine::scope::autoscaled(&paused), Some(ResourceKey::of(&web(json!({})))));
+}
+
+#[test]
+fn a_replica_count_and_a_field_that_the_upgrade_reveals_wait_for_a_user() {
+    let (mut driver, autoscaler) = scaled();
+    driver.cluster.delete(&autoscaler, None, Propagation::Background).unwrap();
+    let last = web(json!({"hostname": "old"}));
+    let patch = annotated(spec_patch(json!({"hostname": "old"})), LAST_APPLIED_ANNOTATION, &last.to_string());
+    driver.cluster.patch(&ResourceKey::of(&last), &patch, "restore").unwrap();
+    let check = |driver: &mut Driver, writes: usize| {
+        assert_eq!(
+            (driver.writes().len(), replicas(driver), &pod_spec(driver)["hostname"]),
+            (writes, 8, &json!("old"))
+        );
+        assert_eq!((driver.status().sync, conditions(driver)), (SyncStatus::OutOfSync, vec![UNAPPLIED_EDITS.into()]));
+    };
+    upgrade(&mut driver);
+    check(&mut driver, 0);
+    lose_checkpoint(&mut driver, 1, |_| {});
+    check(&mut driver, 0);
+    edit(&mut driver, "kubectl-edit", json!({"spec": {"progressDeadlineSeconds": 99}}));
+    check(&mut driver, 1);
+    sync(&mut driver);
+    assert_eq!((replicas(&driver), pod_spec(&driver).get("hostname")), (2, None));
+    assert_eq!(conditions(&driver), NONE);
+}
+
+#[test]
+fn a_new_enrolment_withholds_no_edit() {
+    let manifest = web(json!({"automountServiceAccountToken": false}));
+    let mut driver = deployed(std::slice::from_ref(&manifest));
+    lose_checkpoint(&mut driver, 1, |driver| {
+        // The new agent has another key, so it cannot read the record.
+        let patch = annotated(spec_patch(json!({"automountServiceAccountToken": null})), APPLIED_ANNOTATION, "0.0");
+        driver.cluster.patch(&ResourceKey::of(&manifest), &patch, "kubectl-edit").unwrap();
+    });
+    assert_eq!(pod_spec(&driver)["automountServiceAccountToken"], false);
+    assert_eq!(conditions(&driver), NONE);
+}
+
+#[test]
+fn a_dropped_field_is_reported_until_it_can_arrive() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.admission = Some(|object| json_patch::merge(object, &spec_patch(json!({"future": null}))));
+    commit(&mut driver, annotated(web(json!({"future": "yes"})), OPTIONS_ANNOTATION, "Validate=false"));
+    assert_eq!((driver.writes().len(), driver.status().sync), (1, SyncStatus::OutOfSync));
+    assert!(driver.status().resources[0].message.contains("/spec/template/spec/future"));
+    driver.admission = None;
+    driver.run(LONG);
+    assert_eq!((&pod_spec(&driver)["future"], driver.status().sync), (&json!("yes"), SyncStatus::Synced));
+}
+
+#[test]
+fn the_value_of_a_removed_webhook_ends_with_a_sync_a_refresh_or_time() {
+    let triggers: [fn(&mut Driver); 3] =
+        [sync, |driver| driver.reconciler.handle_retry(), |driver| driver.run(Millis(3_600_000))];
+    for trigger in triggers {
+        let mut driver = Driver::new(Some(ALL));
+        driver.admission = Some(|object| json_patch::merge(object, &spec_patch(json!({"hostname": "first"}))));
+        commit(&mut driver, web(json!({"hostname": "git"})));
+        driver.admission = Some(|object| json_patch::merge(object, &spec_patch(json!({"hostname": "second"}))));
+        driver.run(Millis(3_600_000));
+        assert_eq!(pod_spec(&driver)["hostname"], "first");
+        driver.admission = None;
+        trigger(&mut driver);
+        driver.run(Millis(1_000));
+        assert_eq!(pod_spec(&driver)["hostname"], "git");
+    }
+}
+
+#[test]
+fn a_resource_that_opts_out_of_the_record_still_gets_small_edits() {
+    let plain = |fields| annotated(web(fields), RECORD_ANNOTATION, "false");
+    let mut driver = deployed(&[web(json!({}))]);
+    commit(&mut driver, plain(json!({})));
+    lose_checkpoint(&mut driver, 1, |driver| _ = driver.release(&[plain(json!({"hostUsers": false}))]));
+    assert_eq!((driver.writes().len(), &pod_spec(&driver)["hostUsers"]), (1, &json!(false)));
+    assert_eq!(manifest::annotation(driver.live("Deployment", "web").unwrap(), APPLIED_ANNOTATION), None);
+}

@@ -1,0 +1,9 @@
+title: A binding with a new role is recreated, unless it binds the agent
+steps:
+- commit: first
+- operation: Succeeded
+- commit: second
+- expect:
+  - {get: rolebinding/auditor, path: .roleRef.name, is: view}
+  - {get: application/changed-role, path: '.status.resources[*].message', contains: the agent could lose its permissions}
+  - {get: rolebinding/agent, path: .roleRef.name, is: admin}
