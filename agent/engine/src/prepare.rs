@@ -69,7 +69,12 @@ pub fn keep_cluster_assigned_fields(object: &mut Value, live: &Value) {
 
 /// The cluster-assigned fields that a replace must include in Kubernetes 1.36, by kind. Fields that the API server
 /// preserves itself, such as a Service's IP addresses, are not listed.
-const CLUSTER_ASSIGNED_FIELDS: [(&str, &[&str]); 8] = [
+const CLUSTER_ASSIGNED_FIELDS: [(&str, &[&str]); 13] = [
+    ("PersistentVolumeClaim", &["metadata", "annotations", "pv.kubernetes.io/bind-completed"]),
+    ("PersistentVolumeClaim", &["metadata", "annotations", "pv.kubernetes.io/bound-by-controller"]),
+    ("PersistentVolumeClaim", &["metadata", "annotations", "volume.kubernetes.io/selected-node"]),
+    ("PersistentVolumeClaim", &["metadata", "annotations", "volume.kubernetes.io/storage-provisioner"]),
+    ("PersistentVolumeClaim", &["metadata", "finalizers"]),
     ("PersistentVolumeClaim", &["spec", "volumeName"]),
     ("PersistentVolumeClaim", &["spec", "storageClassName"]),
     ("PersistentVolume", &["spec", "claimRef"]),

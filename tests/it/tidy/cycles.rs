@@ -9,7 +9,6 @@ use super::source::{Name, SourceFile, without_tests};
 ///
 /// This list may only shrink. The check fails if a module joins a cycle, and if a listed module has left one.
 pub(super) const EXCEPTIONS: &[(&str, &str)] = &[
-    ("agent/engine/src", "diff takeover"),
     ("chaos/src", "invariants sim"),
     ("chaos/src", "cli cluster load slow_links"),
     ("hub/api/src", "administration argo authentication authorization kubernetes server subresources web"),

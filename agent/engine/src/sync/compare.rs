@@ -100,7 +100,7 @@ pub(super) enum Remark {
 /// The causes of a resource's accepted differences. Without either of these, the cause is a mutating webhook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Acceptance {
-    /// The live replica count, if an autoscaler outside the Application controls it.
+    /// The live replica count, if an autoscaler outside the Application controls it or may do so.
     pub(super) replicas: Option<i64>,
     /// Whether the API server drops a field, usually because the CRD does not have it yet.
     pub(super) has_dropped_field: bool,

@@ -97,7 +97,7 @@ impl ResourceCheck<'_> {
             return self.compare_assumed(&exact, is_explained);
         }
         if is_explained {
-            return Some(Finding(Some(self.difference(&exact)), None));
+            return Some(Finding(Some(self.difference(&exact)), self.suspected_autoscaler(&exact)));
         }
         match self.baselines.failure(key) {
             Some(failure) => Some(Finding(self.without_dry_run(exact, failure), self.failed_dry_run())),
@@ -157,6 +157,15 @@ impl ResourceCheck<'_> {
     fn is_revealed(&self, difference: &FieldDifference) -> bool {
         let revealed = self.baseline().and_then(|baseline| baseline.revealed.as_deref());
         self.is_assumed() && revealed.is_some_and(|revealed| self.pair.is_revealed(difference, revealed))
+    }
+
+    /// Returns the remark that schedules the search for a new autoscaler. Without self-heal, no write would find it.
+    fn suspected_autoscaler(&self, drift: &[FieldDifference]) -> Option<Remark> {
+        if !self.is_deployed() || !drift.iter().any(FieldDifference::is_replica_count) {
+            return None;
+        }
+        let acceptance = Acceptance { replicas: Some(self.pair.replicas()?), has_dropped_field: false };
+        Some(Remark::Accepted(acceptance, Difference::default()))
     }
 
     fn failed_dry_run(&self) -> Option<Remark> {

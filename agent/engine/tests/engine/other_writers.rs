@@ -108,11 +108,13 @@ fn replicas(driver: &Driver) -> i64 {
 }
 
 /// Returns a Deployment that an autoscaler outside Git has scaled to 8, and the key of the autoscaler.
-fn scaled() -> (Driver, ResourceKey) {
+fn scaled(self_heal: bool) -> (Driver, ResourceKey) {
     let autoscaler = json!({"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler",
         "metadata": {"name": "web", "namespace": "default"},
         "spec": {"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}}});
     let mut driver = deployed(&[web(json!({}))]);
+    driver.assignment.policy.automated.as_mut().unwrap().self_heal = self_heal;
+    driver.assign();
     driver.cluster.apply(&autoscaler, "kubectl", DryRun::No).unwrap();
     edit(&mut driver, "kube-controller-manager", json!({"spec": {"replicas": 8}}));
     assert_eq!((replicas(&driver), driver.status().sync), (8, SyncStatus::Synced));
@@ -130,13 +132,21 @@ fn upgrade(driver: &mut Driver) {
 fn a_replica_count_is_healed_once_its_autoscaler_is_gone() {
     let restarts: [fn(&mut Driver); 3] = [|_| {}, |driver| lose_checkpoint(driver, 1, |_| {}), upgrade];
     for restart in restarts {
-        let (mut driver, autoscaler) = scaled();
+        let (mut driver, autoscaler) = scaled(true);
         restart(&mut driver);
         assert_eq!((driver.writes(), conditions(&driver)), (vec![], vec![]));
         driver.cluster.delete(&autoscaler, None, Propagation::Background).unwrap();
         driver.run(LONG);
         assert_eq!((replicas(&driver), driver.status().sync), (2, SyncStatus::Synced));
     }
+}
+
+#[test]
+fn without_self_heal_the_status_follows_the_autoscaler() {
+    let (mut driver, autoscaler) = scaled(false);
+    driver.cluster.delete(&autoscaler, None, Propagation::Background).unwrap();
+    driver.run(LONG);
+    assert_eq!((replicas(&driver), driver.status().sync), (8, SyncStatus::OutOfSync));
 }
 
 #[test]
@@ -149,7 +159,7 @@ fn a_paused_scaled_object_is_still_an_autoscaler() {
 
 #[test]
 fn a_replica_count_and_a_field_that_the_upgrade_reveals_wait_for_a_user() {
-    let (mut driver, autoscaler) = scaled();
+    let (mut driver, autoscaler) = scaled(true);
     driver.cluster.delete(&autoscaler, None, Propagation::Background).unwrap();
     let last = web(json!({"hostname": "old"}));
     let patch = annotated(spec_patch(json!({"hostname": "old"})), LAST_APPLIED_ANNOTATION, &last.to_string());
