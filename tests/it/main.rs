@@ -85,5 +85,6 @@ mod traffic;
 mod trigger_conditions;
 mod trust_store;
 mod tutorials;
+mod twin;
 mod unauthenticated;
 mod upgrade;
