@@ -49,6 +49,8 @@ static EXCEPTIONS: &[Exception] = &[
     Exception::ending("heal-after-failure", heal_after_failure),
     Exception::ending("application-force", application_force),
     Exception::ending("force-keeps-data", force_keeps_data),
+    Exception::new("force-keeps-permissions", force_keeps_permissions),
+    Exception::ending("omitted-by-apply", omitted_by_apply),
     Exception::ending("server-side-hotfix", server_side_hotfix),
     Exception::ending("refused-before-writing", refused_before_writing),
     Exception::ending("force-with-server-side", force_with_server_side),
@@ -106,15 +108,31 @@ fn is_in_jobs(difference: &Difference) -> bool {
 }
 
 fn removed_field(evidence: &Evidence<'_>, difference: &Difference) -> bool {
-    let Evidence { inputs, argo_cd, windlass, previous } = evidence;
+    let Evidence { inputs, previous, .. } = evidence;
+    let Aspect::Field(name, path) = &difference.aspect else { return false };
     let steps = inputs.steps.iter().skip_while(|step| !matches!(step, Step::Application(_)));
     let mut edited = steps.filter_map(Step::edits).flat_map(Edits::keys).filter(|target| target.contains('.'));
-    edited.any(|field| {
-        is_in_field(difference, field)
-            && inputs.manifests.field(field).is_null()
-            && argo_cd.field(field) == previous[0].field(field)
-            && windlass.field(field) == server_default(field)
-    })
+    get_field(inputs.manifests.field(name), path).is_null()
+        && difference.argo_cd == *get_field(previous[0].field(name), path)
+        && edited.any(|field| is_in_field(difference, field) && difference.windlass == *server_default(field))
+}
+
+fn omitted_by_apply(evidence: &Evidence<'_>, difference: &Difference) -> bool {
+    let Evidence { inputs, argo_cd, windlass, .. } = evidence;
+    let Some(Step::Hotfix { by: HotfixMethod::Apply | HotfixMethod::ServerSideApply, field, value }) =
+        inputs.steps.last()
+    else {
+        return false;
+    };
+    let mut in_git = inputs.manifests.field(field).as_object().into_iter().flatten();
+    let has_kept = in_git.any(|(key, kept)| {
+        value[key].is_null() && windlass.field(field)[key] == *kept && argo_cd.field(field)[key] != *kept
+    });
+    has_kept && (is_in_field(difference, field) || difference.aspect == Aspect::SyncStatus)
+}
+
+fn force_keeps_permissions(evidence: &Evidence<'_>, difference: &Difference) -> bool {
+    evidence.inputs.ran("--force") && difference.aspect == Aspect::Creations("support") && difference.windlass == 0
 }
 
 fn edit_without_effect(evidence: &Evidence<'_>, difference: &Difference) -> bool {
@@ -261,7 +279,7 @@ fn autoscaled_replicas(evidence: &Evidence<'_>, difference: &Difference) -> bool
 
 fn rewritten_value(evidence: &Evidence<'_>, difference: &Difference) -> bool {
     let is_rewritten = evidence.windlass.field("web.image").as_str().is_some_and(|image| image.starts_with("mirror/"));
-    // The agent cannot see that the webhook is gone, but the manual sync in the next step must restore the image.
+    // The agent cannot tell a removed webhook from an outage, but the manual sync in the next step must restore the image.
     let was_just_removed = matches!(evidence.inputs.steps.last(), Some(Step::Webhook(Webhook::Absent)));
     let is_drift = evidence.is_drift_only_in_argo_cd(difference, "web");
     is_rewritten

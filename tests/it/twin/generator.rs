@@ -184,7 +184,7 @@ impl Generator {
         let sync = *self.random.pick(&[SyncMode::Manual, SyncMode::Automated, SyncMode::SelfHeal, SyncMode::SelfHeal]);
         let options = if self.random.chance(35) { *self.random.pick(&APPLICATION_OPTIONS) } else { "" };
         let options = options.split_terminator(',').map(str::to_owned).collect();
-        self.inputs.push(Step::Application(Policy { sync, options }));
+        self.inputs.push(Step::Application(Policy { sync, options, ignore: None }));
     }
 
     fn change_fields(&mut self) {

@@ -117,6 +117,9 @@ pub(super) struct Policy {
     pub(super) sync: SyncMode,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) options: Vec<String>,
+    /// The `RESOURCE.FIELD` in `ignoreDifferences`. It must not be inside a list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ignore: Option<String>,
 }
 
 /// When an Application syncs. Both automated modes prune.

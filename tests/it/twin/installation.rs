@@ -17,7 +17,7 @@ use windlass_tests::{ArgoCdInstallation, ArgoCdOptions, ControlPlane, GitServer,
 use super::{
     cluster::{self, Product, Twin, send},
     history::{Event, Policy, SyncMode},
-    manifests::RESOURCES,
+    manifests::{RESOURCES, locate},
     recorder::Recorder,
 };
 use crate::fleet::{AgentOptions, FleetBuilder, Hub, ObjectReader, Site, agent_program};
@@ -123,10 +123,15 @@ impl Installation {
     pub(super) async fn apply_application(&self, twin: &Twin, repository: &str, policy: &Policy) -> Result<()> {
         let cluster = if twin.product == Product::ArgoCd { "in-cluster" } else { CLUSTER };
         let automated = json!({"enabled": policy.sync != SyncMode::Manual, "prune": true, "selfHeal": policy.sync == SyncMode::SelfHeal});
+        let ignored = policy.ignore.as_deref().map(locate).map(|(name, path)| {
+            let kind = RESOURCES[name].api_resource(&twin.product.group());
+            json!([{"group": kind.group, "kind": kind.kind, "jsonPointers": [format!("/{}", path.join("/"))]}])
+        });
         let application = json!({
             "apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": twin.name},
             "spec": {
                 "project": "default",
+                "ignoreDifferences": ignored.unwrap_or_else(|| json!([])),
                 "source": {"repoURL": self.git.repository_url(repository), "path": twin.name, "targetRevision": "main"},
                 "destination": {"name": cluster, "namespace": twin.name},
                 // A retry would make the result depend on when the next step comes.
