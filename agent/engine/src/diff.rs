@@ -53,7 +53,7 @@ pub struct FieldDifference {
     /// The digest of the pointer, the manifest's value and the live value.
     pub(crate) digest: Digest,
     pub(crate) kind: DifferenceKind,
-    /// Whether the object lacks the field, although the manifest has more than a zero value for it.
+    /// Whether the object lacks the field, although the manifest has more than an empty map or list for it.
     pub(crate) is_missing: bool,
 }
 

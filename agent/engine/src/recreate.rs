@@ -31,9 +31,9 @@ pub struct RecreateFacts<'a, O> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ForceRequest {
     None,
-    /// The request does not name the resource.
+    /// The request also covers other resources.
     Unnamed,
-    /// The request names the resource with `--resource`.
+    /// The request selects only this resource, with `--resource`.
     Named,
 }
 
@@ -98,7 +98,11 @@ pub fn may_recreate<O: Metadata>(facts: &RecreateFacts<'_, O>) -> Result<Recreat
     let deletion = DeleteFacts { is_data: facts.is_data, option, is_frozen: facts.is_frozen, ..DeleteFacts::default() };
     match may_delete(&deletion, DeleteAction::Recreate, Consent::default()) {
         Ok(deletion) => {
-            let is_unconditional = is_requested && facts.options.is(facts.manifest, "Replace", "true");
+            // A replace gives these the same content. Deleting one invalidates tokens, and can lock the agent out.
+            let grants_access =
+                facts.key.group == RBAC || (facts.key.group.is_empty() && facts.key.kind == "ServiceAccount");
+            let is_unconditional =
+                is_requested && !grants_access && facts.options.is(facts.manifest, "Replace", "true");
             Ok(RecreatePermit { deletion, is_unconditional, is_requested })
         }
         Err(blockers) if blockers.iter().all(|blocker| blocker.reason == Reason::Frozen) => {
@@ -111,5 +115,7 @@ pub fn may_recreate<O: Metadata>(facts: &RecreateFacts<'_, O>) -> Result<Recreat
 /// Returns whether the resource is a RoleBinding or a ClusterRoleBinding.
 #[must_use]
 pub fn is_binding(key: &ResourceKey) -> bool {
-    key.group == "rbac.authorization.k8s.io" && matches!(key.kind.as_str(), "RoleBinding" | "ClusterRoleBinding")
+    key.group == RBAC && matches!(key.kind.as_str(), "RoleBinding" | "ClusterRoleBinding")
 }
+
+const RBAC: &str = "rbac.authorization.k8s.io";

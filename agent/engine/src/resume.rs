@@ -412,6 +412,9 @@ pub struct Baseline {
     /// Whether an earlier agent found no unapplied edit of the `assumed` manifest, so that every difference is drift.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_checked: bool,
+    /// Whether that agent also reported the `assumed` manifest as Synced.
+    #[serde(skip)]
+    pub was_synced: bool,
     /// The result of the first comparison of an `assumed` manifest that is not checked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revealed: Option<Box<RevealedEdits>>,
@@ -430,6 +433,7 @@ impl Baseline {
     pub(crate) fn end_assumption(&mut self) {
         self.assumed = None;
         self.is_checked = false;
+        self.was_synced = false;
         self.revealed = None;
     }
 }
@@ -442,7 +446,7 @@ pub struct RevealedEdits {
     pub has_removals: bool,
     /// The live replica count, if Git has another one.
     pub replicas: Option<i64>,
-    /// The fingerprints of the values that the API server or a webhook has dropped or altered.
+    /// The fingerprints of the values that the API server has dropped, and of those that a merge has kept.
     pub values: Vec<Fingerprint>,
 }
 

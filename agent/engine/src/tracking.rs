@@ -44,15 +44,12 @@ pub fn application_of_tracking_id<'a>(tracking: &'a str, key: &ResourceKey) -> O
     (same && same_namespace && !application.is_empty()).then_some(application)
 }
 
-/// Returns the owner of a live object. `known_uid` is the UID that the inventory has for the object's key.
+/// Returns the owner of a live object. As in Argo CD, a user detaches an object by removing its tracking annotation.
 #[must_use]
-pub fn owner(live: &impl Metadata, tracking_name: &str, known_uid: Option<&str>) -> Owner {
+pub fn owner(live: &impl Metadata, tracking_name: &str) -> Owner {
     match tracked_by(live) {
         Some(name) if name == tracking_name => Owner::Ours,
         Some(name) => Owner::Other(name.to_owned()),
-        // A controller, such as an ApplicationSet, has adopted the object and removed the annotation.
-        None if live.is_controlled() => Owner::Nobody,
-        None if known_uid.is_some_and(|known| !known.is_empty() && known == uid(live)) => Owner::Ours,
         None => Owner::Nobody,
     }
 }
@@ -128,14 +125,10 @@ mod tests {
 
     #[test]
     fn tracking_must_name_its_own_object() {
-        assert_eq!(owner(&tracked("shop:/ConfigMap:n/a"), "shop", None), Owner::Ours);
-        assert_eq!(owner(&tracked("other:/ConfigMap:n/a"), "shop", Some("1")), Owner::Other("other".to_owned()));
-        assert_eq!(owner(&tracked("shop:/ConfigMap:n/b"), "shop", None), Owner::Nobody);
-        assert_eq!(owner(&tracked("nonsense"), "shop", Some("1")), Owner::Ours);
-        assert_eq!(owner(&tracked("nonsense"), "shop", Some("2")), Owner::Nobody);
-        let mut adopted = tracked("");
-        json::set(&mut adopted, &["metadata", "ownerReferences"], json!([{"uid": "2", "controller": true}]));
-        assert_eq!(owner(&adopted, "shop", Some("1")), Owner::Nobody);
+        assert_eq!(owner(&tracked("shop:/ConfigMap:n/a"), "shop"), Owner::Ours);
+        assert_eq!(owner(&tracked("other:/ConfigMap:n/a"), "shop"), Owner::Other("other".to_owned()));
+        assert_eq!(owner(&tracked("shop:/ConfigMap:n/b"), "shop"), Owner::Nobody);
+        assert_eq!(owner(&tracked("nonsense"), "shop"), Owner::Nobody);
         let role = json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": "system:x",
             "annotations": {TRACKING_ANNOTATION: "shop:rbac.authorization.k8s.io/ClusterRole:default/system:x"}}});
         assert_eq!(tracked_by(&role), Some("shop"));

@@ -131,7 +131,7 @@ impl<'a> DiffWalker<'a> {
             PathSegment::Index(index) => format!("/{index}"),
         };
         let pointer: String = self.path.iter().map(step).collect();
-        let is_missing = live.is_none() && desired.is_some_and(|value| !approximate::is_unset("", value));
+        let is_missing = live.is_none() && desired.is_some_and(|value| !is_empty(value));
         let [desired, live] = [desired, live].map(|value| value.map(Value::to_string).unwrap_or_default());
         let digest = Digest::of(format!("{pointer}\0{desired}\0{live}").as_bytes());
         self.found.push(FieldDifference { pointer, digest, kind, is_missing });

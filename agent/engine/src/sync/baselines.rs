@@ -20,7 +20,6 @@ use crate::{
     metadata::Metadata as _,
     resume::Baseline,
     scope::{ResolvedBundle, SharedKey},
-    tracking::Owner,
 };
 
 /// The number of dry-run manifests that one baseline remembers: those of the target, released and applied bundles.
@@ -42,8 +41,8 @@ pub(super) struct Baselines {
     complete: BTreeSet<SharedKey>,
     failures: BTreeMap<SharedKey, DryRunFailure>,
     unsaved_dry_runs: usize,
-    /// A bundle, and its resources that the last report showed as Synced. They count as applied, if the agent has lost its
-    /// checkpoint and with it the manifests of the applied bundle.
+    /// A bundle, and its resources that the last report showed as Synced. They count as applied, even if the agent has
+    /// lost the manifests of the applied bundle with its checkpoint.
     recalled: Option<(Digest, BTreeSet<ResourceKey>)>,
 }
 
@@ -67,16 +66,15 @@ impl Baselines {
         saved.map(|(key, baseline)| (Arc::clone(key), baseline.clone())).collect()
     }
 
-    /// Restores from the last status report which manifests count as applied. `has_applied_bundle` is whether the hub still
-    /// sends the manifests of the applied bundle, which then all count.
-    pub(super) fn recall(&mut self, last: &LastReportedStatus, has_applied_bundle: bool) {
+    /// Restores from the last status report which manifests count as applied.
+    pub(super) fn recall(&mut self, last: &LastReportedStatus) {
         for (key, manifest) in &last.resources.unapplied {
             self.edit(&Arc::new(key.clone()), |baseline| baseline.assumed = Fingerprint::parse(manifest));
         }
         for (key, fields) in &last.resources.comparison.displaced {
             self.edit(&Arc::new(key.clone()), |baseline| baseline.displaced = serde_json::from_str(fields).ok());
         }
-        self.recalled = last.target.filter(|_| !has_applied_bundle && last.applied.is_some()).map(|target| {
+        self.recalled = last.target.filter(|_| last.applied.is_some()).map(|target| {
             let mut differing: BTreeSet<&ResourceKey> = last.resources.differing.iter().collect();
             // After a re-enrolment, their reported fingerprints have another key.
             for (key, _) in &last.resources.unapplied {
@@ -93,7 +91,7 @@ impl Baselines {
             let Some(fields) = &baseline.displaced else { continue };
             let Some(live) = cache.get(key) else { continue };
             // The key of a list element can be a decrypted value.
-            if live.owner != Owner::Ours || live.object.control_annotation(FIELDS_ANNOTATION).is_some() {
+            if !cache.inventory().contains_key(key) || live.object.control_annotation(FIELDS_ANNOTATION).is_some() {
                 continue;
             }
             let fields = fields.to_string();
@@ -116,16 +114,23 @@ impl Baselines {
         criteria: &Criteria<'_>,
     ) {
         let recalled = self.recalled.take_if(|(target, _)| *target == digest).map(|(_, keys)| keys);
-        if !is_applied && recalled.is_none() {
+        if is_applied {
+            // Another bundle must not replace the manifests of the applied one.
+            self.recalled = None;
+        } else if recalled.is_none() {
             return;
         }
-        for item in bundle.items.values().filter(|item| recalled.as_ref().is_none_or(|keys| keys.contains(&*item.key)))
-        {
+        for item in bundle.items.values() {
+            let was_synced = recalled.as_ref().is_some_and(|keys| keys.contains(&*item.key));
+            if !is_applied && !was_synced {
+                continue;
+            }
             // The values of a Secret with references change without a new bundle.
             if item.manifest.control_annotation(REFERENCES_ANNOTATION).is_none() {
                 self.edit(&item.key, |baseline| {
                     // The last report has named every resource with unapplied edits, and those are assumed already.
                     baseline.is_checked = is_upgrade_checked && baseline.assumed.is_none();
+                    baseline.was_synced = baseline.is_checked && was_synced;
                     baseline.assumed = Some(criteria.fingerprint(&item.manifest));
                 });
             }

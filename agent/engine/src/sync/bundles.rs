@@ -294,12 +294,14 @@ impl Bundles {
         })
     }
 
-    /// Returns the resources with accepted differences, each with the first bundle in which it has some.
+    /// Returns the resources with an accepted replica count or a dropped field, each with the first such bundle.
     pub(super) fn acceptances(&self) -> BTreeMap<&SharedKey, (Digest, Acceptance)> {
         let mut found = BTreeMap::new();
         for (digest, comparison) in &self.comparisons {
             for (key, remark) in comparison.remarks() {
-                if let Remark::Accepted(acceptance, _) = remark {
+                if let Remark::Accepted(acceptance, _) = remark
+                    && (acceptance.replicas.is_some() || acceptance.has_dropped_field)
+                {
                     found.entry(key).or_insert((*digest, *acceptance));
                 }
             }

@@ -479,8 +479,7 @@ impl LiveCache {
             return;
         }
         self.gone.remove(&key);
-        let known_uid = self.inventory.get(&key).map(|uid| &**uid);
-        let owner = tracking::owner(&object, context.tracking_name, known_uid);
+        let owner = tracking::owner(&object, context.tracking_name);
         let parsed = object.parse();
         let (health, facts) = (health::assess(&parsed, context.extension), LiveFacts::of(&parsed));
         let ready = health.as_ref().is_some_and(|(health, _)| health.status == HealthStatus::Healthy);

@@ -40,6 +40,8 @@ pub(super) struct Pair {
     /// The manifest that the object's record names.
     pub(super) recorded: Option<Fingerprint>,
     pub(super) is_written_by_us: bool,
+    /// Whether the resource has `Validate=false`. Otherwise the API server rejects a field that it does not know.
+    may_drop_fields: bool,
     /// The fields of the other deployment tools, until Windlass writes the object.
     deployed: Option<Value>,
     /// The evidence of earlier commits, if the object has other writers.
@@ -104,6 +106,7 @@ impl Criteria<'_> {
             deployed: if is_written_by_us { None } else { Some(takeover::deployed_fields(&parsed)) },
             earlier: if reclaims { Some(EarlierFields::of(&parsed, &desired)) } else { None },
             key: self.record_key.unwrap_or_default(),
+            may_drop_fields: self.writes_to_cluster() && self.options.is(&item.manifest, "Validate", "false"),
             is_secret: secrets::is_secret_key(&item.key),
             has_key: self.record_key.is_some(),
             manifest: self.fingerprint(&item.manifest),
@@ -185,7 +188,9 @@ impl Pair {
         });
         let mut baseline = Baseline {
             lasting: (!lasting.is_empty()).then(|| self.summary(&lasting)),
-            is_derived: lasting.is_empty() && self.is_explained_by_ownership(&stored),
+            is_derived: lasting.is_empty()
+                && self.recorded == Some(self.manifest)
+                && stored.iter().all(|it| self.is_explained_by_ownership(it)),
             ..Baseline::default()
         };
         self.accept(&stored, &mut baseline);
@@ -216,18 +221,31 @@ impl Pair {
         Self::forget_confirmed(baseline);
     }
 
-    /// Returns the values of the manifest that the object evidently lacks. Unlike a default, the cause of each can end.
+    /// Returns the values of the manifest that the object evidently lacks.
     pub(super) fn overridden(&self) -> Vec<FieldDifference> {
         let mut found = diff::compare(&self.desired, &self.live, self.deployed.as_ref(), Precision::Approximate);
         found.retain(|it| matches!(it.kind, DifferenceKind::Owned | DifferenceKind::Unowned));
+        let (group, _) = manifest::group_version(&self.live);
+        if self.may_drop_fields && group.contains('.') && !group.ends_with(".k8s.io") {
+            // Unlike a built-in kind, a custom resource stores `false`, `0` and `""` if its CRD has the field.
+            let exact = diff::compare(&self.desired, &self.live, self.deployed.as_ref(), Precision::Exact);
+            found.extend(exact.into_iter().filter(|it| it.is_missing && it.kind == DifferenceKind::Unowned));
+        }
         found
     }
 
-    /// Stops accepting each overridden value of this live object that the `predicted` result of a dry run has restored.
+    pub(super) const fn is_dropped(&self, difference: &FieldDifference) -> bool {
+        self.may_drop_fields && difference.is_missing
+    }
+
+    /// Stops accepting the replica count and the dropped fields that the `predicted` result of a dry run has restored.
+    ///
+    /// The value of a webhook stays accepted until the next write. A dry run also restores it while an optional webhook is down, or
+    /// if the webhook acts only on creation, and self-heal would then restart workloads without their mirror or sidecar settings.
     fn revoke_ended(&self, predicted: &Self, baseline: &mut Baseline) {
-        // Only the field counts, because a webhook that resolves a tag can return another digest each time.
         let lasting = predicted.overridden();
         let mut ended = self.overridden();
+        ended.retain(|difference| difference.is_replica_count() || self.is_dropped(difference));
         ended.retain(|difference| !lasting.iter().any(|it| it.overlaps(difference)));
         if ended.iter().any(FieldDifference::is_replica_count) {
             baseline.is_scaled = false;
@@ -239,17 +257,13 @@ impl Pair {
         }
     }
 
-    /// Returns the differences that an agent before 0.4.0 may have shown as Synced. `may_drop` is whether the API server can
-    /// have dropped a field.
-    pub(super) fn revealed(
-        &self,
-        accepted: &[FieldDifference],
-        others: &[FieldDifference],
-        may_drop: bool,
-    ) -> RevealedEdits {
+    /// Returns the differences that an agent before 0.4.0 may have shown as Synced.
+    pub(super) fn revealed(&self, accepted: &[FieldDifference], others: &[FieldDifference]) -> RevealedEdits {
         let overridden = self.overridden();
-        let dropped = others.iter().filter(|it| may_drop && it.is_missing);
-        let values = accepted.iter().chain(dropped).filter(|it| overridden.iter().any(|other| other.overlaps(it)));
+        // A client-side merge kept the keys that had left a Secret.
+        let kept =
+            others.iter().filter(|it| it.kind == DifferenceKind::Leftover && self.recorded == Some(self.manifest));
+        let values = accepted.iter().chain(others).filter(|it| self.is_dropped(it)).chain(kept);
         RevealedEdits {
             has_removals: others.iter().any(|it| it.kind == DifferenceKind::Inherited),
             replicas: if overridden.iter().any(FieldDifference::is_replica_count) { self.replicas() } else { None },
@@ -295,11 +309,10 @@ impl Pair {
         baseline.displaced = displaced.map(Arc::new);
     }
 
-    /// Returns whether only the API server can have caused the differences: Windlass wrote this manifest, and a manager that had
-    /// changed a field since would own it. A Secret's `data` can also be changed through `stringData`.
-    pub(super) fn is_explained_by_ownership(&self, differences: &[FieldDifference]) -> bool {
-        let is_explained = |it: &FieldDifference| it.is_owned() && !self.is_secret_data(it);
-        self.recorded == Some(self.manifest) && differences.iter().all(is_explained)
+    /// Returns whether only the API server can have caused a difference, provided that Windlass wrote this manifest. A manager that
+    /// had changed the field since would own it. A Secret's `data` can also be changed through `stringData`.
+    pub(super) fn is_explained_by_ownership(&self, difference: &FieldDifference) -> bool {
+        self.is_written_by_us && difference.is_owned() && !self.is_secret_data(difference)
     }
 
     fn is_secret_data(&self, difference: &FieldDifference) -> bool {

@@ -1,6 +1,6 @@
 //! Schedules the dry runs that show whether the cause of an accepted difference has ended.
 //!
-//! An autoscaler, a webhook or a CRD can belong to no Application, so no watch reports its change.
+//! An autoscaler or a CRD can belong to no Application, so no watch reports its change.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -9,10 +9,8 @@ use windlass_formats::{backoff::Backoff, time::Millis};
 use super::compare::Acceptance;
 use crate::scope::SharedKey;
 
-/// The intervals for an autoscaler or a CRD. The same commit often changes those, so the first intervals are short.
+/// The intervals between checks. The same commit often changes the autoscaler or the CRD, so the first intervals are short.
 const INTERVALS: Backoff<Millis> = Backoff::doubling(Millis::from_secs(2), Millis::from_secs(60));
-/// The interval for a webhook. One webhook can alter every workload of a cluster, and it is rarely removed.
-const WEBHOOK_INTERVAL: Millis = Millis::from_secs(1_800);
 
 /// The next check of each resource that has an accepted difference.
 #[derive(Debug, Default)]
@@ -28,7 +26,7 @@ struct Recheck {
 impl Rechecks {
     /// Returns the time of a resource's next check.
     pub(super) fn due(&mut self, key: &SharedKey, acceptance: Acceptance, now: Millis) -> Millis {
-        let first = || Recheck { acceptance, due: now.plus(interval(acceptance, 0)), count: 0 };
+        let first = || Recheck { acceptance, due: now.plus(INTERVALS.delay(0)), count: 0 };
         let recheck = self.0.entry(Arc::clone(key)).or_insert_with(first);
         if recheck.acceptance != acceptance {
             // A user may have set the new replica count after deleting the autoscaler.
@@ -42,7 +40,7 @@ impl Rechecks {
     pub(super) fn start(&mut self, key: &SharedKey, now: Millis) {
         if let Some(recheck) = self.0.get_mut(key) {
             recheck.count = recheck.count.saturating_add(1);
-            recheck.due = now.plus(interval(recheck.acceptance, recheck.count));
+            recheck.due = now.plus(INTERVALS.delay(recheck.count));
         }
     }
 
@@ -53,13 +51,5 @@ impl Rechecks {
 
     pub(super) fn retain(&mut self, is_accepted: impl Fn(&SharedKey) -> bool) {
         self.0.retain(|key, _| is_accepted(key));
-    }
-}
-
-fn interval(acceptance: Acceptance, count: u32) -> Millis {
-    if acceptance.replicas.is_some() || acceptance.has_dropped_field {
-        INTERVALS.delay(count)
-    } else {
-        WEBHOOK_INTERVAL
     }
 }

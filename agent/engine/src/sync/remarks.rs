@@ -1,6 +1,10 @@
 //! The messages and conditions that explain the result of a comparison.
 
-use windlass_model::status::{Condition, conditions};
+use windlass_model::status::{
+    Condition,
+    blocker::{Blocker, Reason},
+    conditions,
+};
 
 use super::compare::{Comparison, Difference, Doubt, Remark};
 
@@ -32,6 +36,17 @@ pub(super) fn describe(remark: &Remark) -> String {
         // The Application's condition has the reason, which keeps the status of many resources short.
         Remark::Approximate(_) => String::new(),
     }
+}
+
+/// Returns the blocker of an Application that is OutOfSync only for dropped fields. The hub would promise self-heal instead.
+pub(super) fn dropped_field(comparison: &Comparison) -> Option<Blocker> {
+    if !comparison.is_synced() {
+        return None;
+    }
+    let mut remarks = comparison.remarks().iter();
+    let (key, remark) =
+        remarks.find(|(_, remark)| matches!(remark, Remark::Accepted(it, _) if it.has_dropped_field))?;
+    Some(Blocker::new(Reason::Drift, format!("{key}: {}", describe(remark))))
 }
 
 /// Returns the fingerprint of a manifest that has or may have unapplied edits, from which a replaced agent recognizes it.

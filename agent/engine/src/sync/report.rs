@@ -85,7 +85,7 @@ impl Reporter<'_> {
         let wait = self.decisions.wait().filter(|_| sync == SyncStatus::OutOfSync || self.view.inputs.rules.observes);
         conditions.extend(wait.map(|wait| Condition::new(conditions::SYNC_PENDING, &wait.message)));
         conditions.extend(site_rollback::condition(self.view.inputs, self.record, self.sync_progress()));
-        let blockers = self.blockers(wait);
+        let blockers = self.blockers(wait, comparison);
         let of_prunes = blockers.iter().filter(|it| it.reason.condition() == Some(conditions::PRUNE_BLOCKED));
         conditions.extend(of_prunes.map(|blocker| Condition::new(conditions::PRUNE_BLOCKED, blocker.describe())));
         conditions.sort();
@@ -139,7 +139,7 @@ impl Reporter<'_> {
     }
 
     /// Returns the blockers of the next sync and of the prunes.
-    fn blockers(&self, wait: Option<&Blocker>) -> Vec<Blocker> {
+    fn blockers(&self, wait: Option<&Blocker>, comparison: Option<&Comparison>) -> Vec<Blocker> {
         let mut blockers = if self.view.inputs.rules.observes { Vec::new() } else { self.pruning.blockers().to_vec() };
         if let Some(guard) = self.decisions.safeguard() {
             match blockers.iter_mut().find(|it| it.reason == guard.reason) {
@@ -148,6 +148,7 @@ impl Reporter<'_> {
             }
         }
         blockers.extend(wait.cloned());
+        blockers.extend(comparison.and_then(remarks::dropped_field));
         // Unlike the operation's message, a blocker is not shortened in the middle.
         let retried = self.operations.is_retrying(self.record).then(|| self.operation_report()).flatten();
         blockers.extend(retried.map(|operation| {

@@ -79,12 +79,13 @@ impl ResourceCheck<'_> {
             self.baselines.edit(key, |baseline| baseline.is_derived = false);
         }
         let is_explained = self.baselines.explains(key, self.pair.manifest);
-        if !exact.is_empty() && !is_explained && self.pair.is_explained_by_ownership(&exact) {
+        if !exact.is_empty() && !is_explained && self.is_last_written() {
+            let mut stored: Vec<_> = exact.extract_if(.., |it| self.pair.is_explained_by_ownership(it)).collect();
             self.baselines.edit(key, |baseline| {
                 baseline.is_derived |= *baseline == Baseline { assumed: baseline.assumed, ..Baseline::default() };
-                self.pair.accept(&exact, baseline);
+                self.pair.accept(&stored, baseline);
             });
-            accepted.append(&mut exact);
+            accepted.append(&mut stored);
         }
         self.note_revealed(&accepted, &exact);
         if exact.is_empty() {
@@ -126,9 +127,12 @@ impl ResourceCheck<'_> {
         self.is_assumed() && self.baseline().is_some_and(|baseline| !baseline.is_checked)
     }
 
-    /// With validation, the API server rejects a field that it does not know.
-    fn may_drop_fields(&self) -> bool {
-        self.criteria.writes_to_cluster() && self.criteria.options.is(&self.item.manifest, "Validate", "false")
+    /// Returns whether the last write was of this manifest. After a re-enrolment, only the last status report shows that.
+    fn is_last_written(&self) -> bool {
+        match self.pair.recorded {
+            Some(recorded) => recorded == self.pair.manifest,
+            None => self.is_assumed() && self.baseline().is_some_and(|baseline| baseline.was_synced),
+        }
     }
 
     /// Returns the differences that need no dry run to be seen, and that the baseline does not accept.
@@ -149,7 +153,7 @@ impl ResourceCheck<'_> {
     fn note_revealed(&mut self, accepted: &[FieldDifference], exact: &[FieldDifference]) {
         let is_first = self.may_have_unapplied_edits() && self.baseline().is_some_and(|it| it.revealed.is_none());
         if is_first && self.criteria.writes_to_cluster() && !(accepted.is_empty() && exact.is_empty()) {
-            let revealed = self.pair.revealed(accepted, exact, self.may_drop_fields());
+            let revealed = self.pair.revealed(accepted, exact);
             self.baselines.edit(&self.item.key, |baseline| baseline.revealed = Some(Box::new(revealed)));
         }
     }
@@ -220,6 +224,7 @@ impl ResourceCheck<'_> {
             Some(failed.unwrap_or(Remark::Unapplied(self.pair.manifest, fields)))
         };
         let can_heal = ApplyMode::of(&self.item.manifest, &self.criteria.options) == ApplyMode::ServerSide
+            && !exact.iter().any(|edit| self.pair.is_dropped(edit) && self.is_revealed(edit))
             && diff::can_omit_edits(&self.pair.desired, &self.pair.live);
         if drift.is_empty() || (is_explained && !can_heal) {
             return Some(Finding(None, remark(&mut exact.iter())));
@@ -247,7 +252,7 @@ impl ResourceCheck<'_> {
             return Some(Finding(None, None));
         }
         overridden.retain(|difference| !difference.is_replica_count());
-        let has_dropped_field = self.may_drop_fields() && overridden.iter().any(|it| it.is_missing);
+        let has_dropped_field = overridden.iter().any(|it| self.pair.is_dropped(it));
         overridden.retain(|difference| difference.is_missing || !has_dropped_field);
         let replicas = if is_scaled { self.pair.replicas() } else { None };
         let fields = Difference::of(overridden.iter().map(|difference| difference.pointer.as_str()));

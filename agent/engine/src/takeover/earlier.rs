@@ -161,8 +161,9 @@ fn unchanged(candidates: &Value, last: &Value, place: Place<'_>) -> Value {
     for (key, below) in children(candidates) {
         let Some((last, child)) = select(last, key).zip(place.child(key)) else { continue };
         if is_empty(below) || child.is_dropped_whole() {
-            if has_value(child.live, last) {
-                found.insert(key.clone(), field_set::leaves(&field_set::within(below, last)));
+            let fields = field_set::leaves(&field_set::within(below, last));
+            if has_value(child.live, last) && is_empty(&fields) == is_empty(below) {
+                found.insert(key.clone(), fields);
             }
         } else if let Some(inner) = non_empty(unchanged(below, last, child)) {
             found.insert(key.clone(), inner);
@@ -189,6 +190,10 @@ fn removal(earlier: &Value, all: &Value, place: Place<'_>) -> Value {
     let mut removed = Map::new();
     for (key, below) in children(earlier) {
         let Some((owned, child)) = all.get(key).zip(place.child(key)) else { continue };
+        if is_empty(below) && children(owned).next().is_some() {
+            // Git had an empty block, such as `resources: {}`, and another writer has filled it.
+            continue;
+        }
         if child.is_dropped_whole() || (child.desired.is_none() && is_empty(owned)) {
             removed.insert(key.clone(), field_set::within(owned, child.live));
         } else if let Some(inner) = non_empty(removal(below, owned, child)) {

@@ -103,6 +103,17 @@ fn a_hotfixed_field_leaves_in_any_order_of_hotfix_commit_and_new_pod() {
     }
 }
 
+#[test]
+fn an_empty_block_takes_no_field_of_another_writer_with_it() {
+    let mut driver = deployed(&[web(json!({"securityContext": {}}))]);
+    edit(&mut driver, "kubectl-edit", spec_patch(json!({"securityContext": {"runAsUser": 7}})));
+    commit(&mut driver, web(json!({})));
+    assert_eq!(
+        (&pod_spec(&driver)["securityContext"]["runAsUser"], driver.status().sync),
+        (&json!(7), SyncStatus::Synced)
+    );
+}
+
 fn replicas(driver: &Driver) -> i64 {
     driver.live("Deployment", "web").unwrap()["spec"]["replicas"].as_i64().unwrap()
 }
@@ -201,28 +212,35 @@ fn a_dropped_field_is_reported_until_it_can_arrive() {
     driver.admission = Some(|object| json_patch::merge(object, &spec_patch(json!({"future": null}))));
     commit(&mut driver, annotated(web(json!({"future": "yes"})), OPTIONS_ANNOTATION, "Validate=false"));
     assert_eq!((driver.writes().len(), driver.status().sync), (1, SyncStatus::OutOfSync));
-    assert!(driver.status().resources[0].message.contains("/spec/template/spec/future"));
+    assert!(driver.status().blockers[0].message.contains("/spec/template/spec/future"));
     driver.admission = None;
     driver.run(LONG);
     assert_eq!((&pod_spec(&driver)["future"], driver.status().sync), (&json!("yes"), SyncStatus::Synced));
 }
 
 #[test]
-fn the_value_of_a_removed_webhook_ends_with_a_sync_a_refresh_or_time() {
-    let triggers: [fn(&mut Driver); 3] =
-        [sync, |driver| driver.reconciler.handle_retry(), |driver| driver.run(Millis(3_600_000))];
-    for trigger in triggers {
+fn the_value_of_a_webhook_that_is_down_stays_until_a_manual_sync() {
+    for is_recorded in ["true", "false"] {
         let mut driver = Driver::new(Some(ALL));
-        driver.admission = Some(|object| json_patch::merge(object, &spec_patch(json!({"hostname": "first"}))));
-        commit(&mut driver, web(json!({"hostname": "git"})));
-        driver.admission = Some(|object| json_patch::merge(object, &spec_patch(json!({"hostname": "second"}))));
-        driver.run(Millis(3_600_000));
-        assert_eq!(pod_spec(&driver)["hostname"], "first");
-        driver.admission = None;
-        trigger(&mut driver);
-        driver.run(Millis(1_000));
+        driver.admission = Some(|object| json_patch::merge(object, &spec_patch(json!({"hostname": "webhook"}))));
+        commit(&mut driver, annotated(web(json!({"hostname": "git"})), RECORD_ANNOTATION, is_recorded));
+        lose_checkpoint(&mut driver, 1, |driver| driver.admission = None);
+        driver.reconciler.handle_retry();
+        driver.run(LONG);
+        assert_eq!((driver.writes(), conditions(&driver)), (vec![], vec![]));
+        sync(&mut driver);
         assert_eq!(pod_spec(&driver)["hostname"], "git");
     }
+}
+
+#[test]
+fn a_resource_without_its_tracking_annotation_is_not_pruned() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.assignment.policy.automated.as_mut().unwrap().self_heal = false;
+    commit(&mut driver, web(json!({})));
+    edit(&mut driver, "kubectl-annotate", json!({"metadata": {"annotations": {manifest::TRACKING_ANNOTATION: null}}}));
+    commit(&mut driver, config("a", "1"));
+    assert_eq!((replicas(&driver), driver.status().sync), (2, SyncStatus::Synced));
 }
 
 #[test]

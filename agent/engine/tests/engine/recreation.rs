@@ -8,7 +8,7 @@ use windlass_model::{
     status::{OperationPhase, SyncStatus},
 };
 
-use crate::{driver::*, lost_checkpoint::lose_checkpoint, rollback::claim};
+use crate::{driver::*, rollback::claim};
 
 const LONG: Millis = Millis(600_000);
 
@@ -39,10 +39,11 @@ fn only_an_annotation_or_a_name_recreates_data_and_protected_resources() {
         (job, "Delete=false", "Force=true", "", "protected"),
         (job, "Prune=confirm", "", "force", "protected"),
         (job, "Force=true", "Prune=false", "", ""),
-        (stored_in, "", "Force=true,Replace=true", "", "--force --resource :PersistentVolumeClaim:default/data"),
+        (stored_in, "", "Force=true,Replace=true", "", "--resource and --force"),
         (stored_in, "", "Force=true", "resource", "may contain data"),
         (stored_in, "", "Replace=true", "force", "may contain data"),
         (stored_in, "", "", "force resource", ""),
+        (stored_in, "", "", "force resources", "may contain data"),
         (stored_in, "Force=true", "", "", ""),
     ];
     for (manifest, own, options, flags, refusal) in rows {
@@ -54,6 +55,7 @@ fn only_an_annotation_or_a_name_recreates_data_and_protected_resources() {
             driver.sync(|request| {
                 request.force = flags.contains("force");
                 request.resources.extend(flags.contains("resource").then(|| ResourceKey::of(&manifest)));
+                request.resources.extend(flags.contains("resources").then(|| ResourceKey::of(&config("a", "1"))));
             });
             driver.run(LONG);
             uid(&driver, &manifest)
@@ -86,7 +88,7 @@ fn a_commit_runs_an_unchanged_job_again_only_for_its_own_annotation() {
 
 #[test]
 fn a_failed_dry_run_repeats_no_job_and_withholds_no_edit() {
-    // Without a record, only a dry run can explain the image.
+    // Without a record and a baseline, only a dry run can explain the image.
     let forced =
         |job| annotated(annotated(job, RECORD_ANNOTATION, "false"), OPTIONS_ANNOTATION, "Force=true,Replace=true");
     for is_rejected in [true, false] {
@@ -94,12 +96,15 @@ fn a_failed_dry_run_repeats_no_job_and_withholds_no_edit() {
         driver.admission = Some(|job| job["spec"]["template"]["spec"]["containers"][0]["image"] = json!("mirror"));
         driver.release(&[forced(job("migrate:1"))]);
         driver.run(LONG);
-        lose_checkpoint(&mut driver, 1, |driver| {
-            driver.admission = None;
-            if is_rejected {
-                driver.cluster.faults.reject("Job", "migrate", "the webhook is down");
-            }
-        });
+        driver.admission = None;
+        if is_rejected {
+            driver.cluster.faults.reject("Job", "migrate", "the webhook is down");
+        }
+        driver.disk.as_mut().unwrap().baselines.clear();
+        driver.restart();
+        driver.writes();
+        driver.run(LONG);
+        assert!(driver.tried.iter().any(|line| line.ends_with("failed")));
         assert_eq!((driver.writes(), driver.status().sync), (vec![], SyncStatus::Synced));
         driver.cluster.faults.accept("Job", "migrate");
         let mut edited = forced(job("migrate:1"));
@@ -107,5 +112,36 @@ fn a_failed_dry_run_repeats_no_job_and_withholds_no_edit() {
         driver.release(&[edited]);
         driver.run(LONG);
         assert_eq!(driver.writes(), ["apply batch/Job default/migrate"]);
+    }
+}
+
+#[test]
+fn a_retry_does_not_interrupt_a_running_job() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.assignment.policy.retry.limit = 2;
+    driver.cluster.faults.reject("ConfigMap", "a", "exceeded quota");
+    driver.release(&[annotated(job("missing"), OPTIONS_ANNOTATION, "Force=true,Replace=true"), config("a", "1")]);
+    driver.run(LONG);
+    assert_eq!(
+        (driver.count("apply ConfigMap default/a failed"), driver.count("apply batch/Job default/migrate")),
+        (3, 1)
+    );
+}
+
+#[test]
+fn a_forced_replace_keeps_a_service_account_and_its_dry_run_names_what_it_deletes() {
+    let manifests =
+        [json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "agent"}}), config("a", "1")];
+    let mut driver = crate::exact_writes::deployed(&manifests);
+    for dry_run in [true, false] {
+        driver.sync(|request| {
+            request.force = true;
+            request.dry_run = dry_run;
+            request.sync_options = vec!["Replace=true".to_owned()];
+        });
+        driver.run(LONG);
+        let results = driver.status().sync_result.to_vec();
+        let recreated = results.iter().filter(|result| result.message.contains("recreated")).map(|it| &it.kind);
+        assert_eq!(recreated.collect::<Vec<_>>(), ["ConfigMap"], "{results:?}");
     }
 }

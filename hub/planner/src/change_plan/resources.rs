@@ -140,9 +140,20 @@ fn update(key: &ResourceKey, old: &Value, new: &Value, options: &SyncOptions, is
     match may_recreate(&facts) {
         Ok(permit) if permit.is_unconditional => ResourceAction::Recreate,
         Ok(_) if is_binding(key) && old.get("roleRef") != new.get("roleRef") => ResourceAction::Recreate,
-        Ok(_) if old.get("spec") != new.get("spec") => ResourceAction::RecreateIfRefused,
+        Ok(_) if may_change_immutable_field(old, new) => ResourceAction::RecreateIfRefused,
         Ok(_) | Err(_) => ResourceAction::Update,
     }
+}
+
+/// Some kinds have immutable fields outside `spec`, such as the type of a Secret or the parameters of a StorageClass.
+fn may_change_immutable_field(old: &Value, new: &Value) -> bool {
+    let mut fields = [old, new].into_iter().filter_map(Value::as_object).flat_map(|object| object.keys());
+    fields.any(|field| match field.as_str() {
+        _ if old.get(field) == new.get(field) => false,
+        "apiVersion" | "metadata" | "rules" | "subjects" | "webhooks" => false,
+        "data" | "binaryData" | "stringData" => old.get("immutable") == Some(&Value::Bool(true)),
+        _ => true,
+    })
 }
 
 fn removal(comparison: &Comparison, facts: DeleteFacts, object: &Value, options: &SyncOptions) -> ResourceAction {

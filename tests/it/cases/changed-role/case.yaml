@@ -4,6 +4,9 @@ steps:
 - operation: Succeeded
 - commit: second
 - expect:
-  - {get: rolebinding/auditor, path: .roleRef.name, is: view}
   - {get: application/changed-role, path: '.status.resources[*].message', contains: the agent could lose its permissions}
   - {get: rolebinding/agent, path: .roleRef.name, is: admin}
+  - {get: rolebinding/auditor, path: .roleRef.name, is: admin}
+- commit: third
+- expect:
+  - {get: rolebinding/auditor, path: .roleRef.name, is: view}

@@ -132,6 +132,7 @@ impl Runner<'_> {
             only: Some(&only).filter(|only| !only.is_empty()),
             requested: requested.filter(|_| !operation.resumed),
             is_continued: operation.resumed && !operation.is_retry,
+            is_retry: operation.is_retry,
             is_manual: requested.is_some() && !is_of_release(&running.cause),
             changes: &running.changes,
             unapproved: if is_approved {

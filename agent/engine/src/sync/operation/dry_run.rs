@@ -17,7 +17,7 @@ use windlass_model::manifest::ResourceKey;
 
 use super::{
     Operation, OperationStep, RESOURCE_RETRIES_MAX, Runner, prunes,
-    task::{Stage, Task, TaskState, TaskWork},
+    task::{RECREATE, Stage, Task, TaskState, TaskWork},
 };
 use crate::{
     action::{ApplyMode, DryRun, Failure, FailureReason, Outcome, Work},
@@ -154,9 +154,8 @@ impl Runner<'_> {
         }
         let mut apply = self.issue_apply(task, &manifest);
         apply.dry_run = DryRun::Server;
-        // Validate a resource that will be recreated as a create. The API server reports "already exists" only after
-        // validation passes.
-        if matches!(apply.mode, ApplyMode::Recreate(_)) || task.is_hook() {
+        // A hook is validated as a creation. The API server reports "already exists" only after validation passes.
+        if task.is_hook() {
             apply.mode = ApplyMode::Create;
         }
         Some(Work::Apply(apply))
@@ -193,7 +192,12 @@ impl Runner<'_> {
             FailureReason::Invalid if rollback::is_running(self.inputs, self.record) => {
                 task.was_rejected_in_dry_run = true
             }
-            FailureReason::Invalid if !self.may_recreate(task, &failure) => self.fail_task(task, failure),
+            // The replacement needs a dry run of its own.
+            FailureReason::Invalid if self.may_recreate(task, &failure) => {
+                task.replacing = Some(RECREATE.to_owned());
+                operation.trial.open.insert(index);
+            }
+            FailureReason::Invalid => self.fail_task(task, failure),
             FailureReason::Unavailable => {
                 operation.trial.open.insert(index);
             }
@@ -207,7 +211,7 @@ impl Runner<'_> {
                 operation.trial.open.insert(index);
             }
             // These errors do not show that the real write will fail.
-            FailureReason::Invalid | FailureReason::AlreadyExists | FailureReason::Conflict | FailureReason::Disk => {}
+            FailureReason::AlreadyExists | FailureReason::Conflict | FailureReason::Disk => {}
             FailureReason::Rejected
             | FailureReason::NotYet
             | FailureReason::Postponed

@@ -49,7 +49,8 @@ impl Runner<'_> {
             Outcome::Applied(predicted) if dry_run => {
                 task.changes |= self.overwrites_ignored_fields(&task, &predicted);
                 task.state = TaskState::Done;
-                task.message = format!("{} {} (dry run)", resource_name(&task.key), dry_run_verb(&task));
+                let verb = if self.recreates(&task) { "deleted and recreated" } else { dry_run_verb(&task) };
+                task.message = format!("{} {verb} (dry run)", resource_name(&task.key));
             }
             Outcome::Applied(object) if task.is_prune() => {
                 task.state = TaskState::Done;

@@ -2,7 +2,11 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use windlass_model::{manifest::ResourceKey, resource::FROM_WAVE_OPTION, status::blocker::Blocker};
+use windlass_model::{
+    manifest::ResourceKey,
+    resource::FROM_WAVE_OPTION,
+    status::{HealthStatus, blocker::Blocker},
+};
 use windlass_protocol::message::Operation as RequestedOperation;
 
 use super::task::{Stage, Task, TaskState, TaskWork};
@@ -47,6 +51,7 @@ pub(super) struct TaskPlanner<'a> {
     pub(super) requested: Option<&'a RequestedOperation>,
     /// Whether the attempt had already started, for example before the agent restarted.
     pub(super) is_continued: bool,
+    pub(super) is_retry: bool,
     /// Whether a user has requested the sync, which then writes unapplied edits too.
     pub(super) is_manual: bool,
     /// The resources that earlier attempts of this operation changed or tried to change.
@@ -148,6 +153,13 @@ impl TaskPlanner<'_> {
             && options::on_object(manifest, "Force") == Some("true")
             && self.options.is(manifest, "Replace", "true")
             && self.may_rewrite(manifest)
+            // The failure of another resource must not interrupt a migration.
+            && !(self.is_retry && self.is_running(key))
+    }
+
+    fn is_running(&self, key: &ResourceKey) -> bool {
+        let health = self.cache.get(key).and_then(|live| live.health.as_ref());
+        health.is_some_and(|(health, _)| health.status == HealthStatus::Progressing)
     }
 
     /// Returns whether the options let a sync write a resource that is in sync.

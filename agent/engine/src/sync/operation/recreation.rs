@@ -1,6 +1,6 @@
 //! Collects the facts for [`may_recreate`], and selects the write method of a task.
 
-use windlass_model::{deletion_cause::DeletionReason, manifest::ResourceKey};
+use windlass_model::{data_kinds::is_claim, deletion_cause::DeletionReason, manifest::ResourceKey};
 
 use super::{
     Runner,
@@ -31,6 +31,26 @@ impl Runner<'_> {
         mode
     }
 
+    /// Returns whether the next write of a task recreates its resource.
+    pub(super) fn recreates(&self, task: &Task) -> bool {
+        let TaskWork::Apply { manifest, .. } = &task.work else { return false };
+        matches!(self.mode(task, manifest, &self.inputs.sync_options(self.record)), ApplyMode::Recreate(_))
+    }
+
+    /// Returns the operation's message while a finalizer keeps an object that is being recreated.
+    pub(super) fn recreation_message(&self, tasks: &[Task]) -> Option<String> {
+        for task in tasks.iter().filter(|task| task.requested_deletion.is_some() && !task.is_issued()) {
+            if let TaskWork::Apply { .. } = task.work
+                && let Some(live) = self.cache.object(&task.key)
+                && tracking::is_terminating(live)
+            {
+                let advice = if is_claim(&task.key) { "stop the Pods that use it" } else { "see its finalizers" };
+                return Some(format!("waiting for deletion of {} in order to recreate it: {advice}", task.key));
+            }
+        }
+        None
+    }
+
     /// Returns whether a write has failed for an immutable field of a resource that may be recreated.
     pub(super) fn may_recreate(&self, task: &Task, failure: &Failure) -> bool {
         matches!(self.decide_after(task, failure), Some(Ok(_)))
@@ -41,13 +61,12 @@ impl Runner<'_> {
         task.state = TaskState::Failed;
         task.message = match self.decide_after(task, &failure) {
             Some(Err(refusal @ (RecreateRefusal::Data | RecreateRefusal::Protected))) => {
-                let ResourceKey { group, kind, namespace, name } = &*task.key;
-                let slash = if namespace.is_empty() { "" } else { "/" };
-                // The API server's message comes last, because it can quote the whole spec.
+                // A shortened message would keep a command and lose the warning. The API server's message comes last,
+                // because it can quote the whole spec.
                 format!(
-                    "{} is not recreated, because {refusal}. Revert the change, or delete the resource and its data with \
-                     `windlass app sync {} --force --resource {group}:{kind}:{namespace}{slash}{name}`: {}",
-                    task.key, self.inputs.assignment.application, failure.message
+                    "{} is not recreated, because {refusal}. Revert the change. To delete the resource and any data in it \
+                     instead, sync it alone with --resource and --force: {}",
+                    task.key, failure.message
                 )
             }
             Some(Err(refusal @ (RecreateRefusal::Container | RecreateRefusal::Frozen))) => {
@@ -75,12 +94,15 @@ impl Runner<'_> {
         live: &Packed,
     ) -> Result<RecreatePermit, RecreateRefusal> {
         let cause = self.record.running.as_ref().map(|running| &running.cause);
-        let request = if !matches!(cause, Some(Cause::Requested(requested)) if requested.force) {
-            ForceRequest::None
-        } else if pruning::consent(self.record, key).names {
-            ForceRequest::Named
-        } else {
-            ForceRequest::Unnamed
+        let request = match cause {
+            // The CLIs expand wildcards, exclusions and labels to lists, so a longer list does not show that a user named it.
+            Some(Cause::Requested(requested))
+                if requested.force && requested.resources.len() == 1 && pruning::consent(self.record, key).names =>
+            {
+                ForceRequest::Named
+            }
+            Some(Cause::Requested(requested)) if requested.force => ForceRequest::Unnamed,
+            Some(_) | None => ForceRequest::None,
         };
         may_recreate(&RecreateFacts {
             key,

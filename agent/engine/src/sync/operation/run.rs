@@ -249,6 +249,7 @@ impl Runner<'_> {
             return OperationStep::Wait;
         }
         let reason = operation.timeout_message().or_else(|| self.missing_crd_message(operation));
+        let reason = reason.or_else(|| self.recreation_message(operation.tasks()));
         operation.message = reason.unwrap_or_else(|| "one or more tasks are running".to_owned());
         if operation.yields_after_timeout() {
             return OperationStep::Wait;

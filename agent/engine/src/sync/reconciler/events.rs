@@ -86,7 +86,7 @@ impl Reconciler {
             self.history.recall(&last);
             let mut sent = self.inputs.assignment.target.iter().chain(&self.inputs.assignment.released);
             let has_applied_bundle = sent.any(|bundle| Some(bundle.digest) == last.applied);
-            self.baselines.recall(&last, has_applied_bundle);
+            self.baselines.recall(&last);
             self.record.edit().has_assumed_manifests = !has_applied_bundle;
             self.record.edit().is_upgrade_checked &= last.resources.comparison.is_upgrade_checked;
             self.operations.recall(&self.inputs, &mut self.record, *last);

@@ -106,6 +106,7 @@ fn only_force_recreates_a_resource_and_never_a_namespace() {
         ("Service", "Force=true", "spec", RecreateIfRefused, RecreateIfRefused),
         ("Service", "Force=true,Replace=true", "data", Update, Recreate),
         ("PersistentVolumeClaim", "Force=true,Replace=true", "spec", Update, Recreate),
+        ("Secret", "Force=true", "type", RecreateIfRefused, RecreateIfRefused),
         ("Namespace", "Force=true,Replace=true", "spec", Update, Update),
     ];
     for (kind, options, field, of_policy, expected) in cases {
