@@ -54,9 +54,9 @@ fn ci_fails_if_any_part_fails() -> Result<()> {
 }
 
 #[test]
-fn ci_does_not_wait_for_a_part_beyond_its_budget() -> Result<()> {
+fn ci_stops_at_its_budget_and_fails_without_the_upgrade_tests() -> Result<()> {
     let checkout = Checkout::with_parts("[ $# = 0 ] || tail -f /dev/null")?;
-    checkout.expect("WINDLASS_CI_SECONDS=33 .ci/run", 0, &["left out: .ci/test --long upgrade", "\n2 passed, 0 failed"])
+    checkout.expect("WINDLASS_CI_SECONDS=33 .ci/run", 1, &["left out: .ci/test --long upgrade", "\n2 passed, 1 failed"])
 }
 
 #[test]
