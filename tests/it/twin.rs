@@ -6,7 +6,8 @@
 //! | `generator` | creates histories from a seed |
 //! | `installation`, `cluster`, `recorder` | run both products, prepare the cluster, and watch it |
 //! | `player`, `writers` | play one history, and act as the other tools |
-//! | `round`, `outcome`, `exceptions` | wait for both products, find the differences, and accept the documented ones |
+//! | `round`, `outcome` | wait for both products, and find the differences |
+//! | `exceptions`, `matchers` | accept the documented differences |
 
 mod cluster;
 mod exceptions;
@@ -14,6 +15,7 @@ mod generator;
 mod history;
 mod installation;
 mod manifests;
+mod matchers;
 mod outcome;
 mod player;
 mod recorder;

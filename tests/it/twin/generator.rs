@@ -127,7 +127,7 @@ impl Generator {
     }
 
     fn episode(&mut self) {
-        match self.random.below(20) {
+        match self.random.below(22) {
             0..=3 => self.change_fields(),
             4..=5 => {
                 let changes = self.resource_edits();
@@ -152,6 +152,8 @@ impl Generator {
                 self.sync_if_manual();
             }
             16 => self.change_immutable_field(),
+            18 => self.ignore_field(),
+            19 => self.turn_into_hook(),
             _ => self.run_one_of(&COMMANDS),
         }
     }
@@ -225,9 +227,7 @@ impl Generator {
             0 => self.run_one_of(&COMMANDS),
             1 => self.change_fields(),
             _ => {
-                // The second edit makes Argo CD sync. Otherwise it would not record that Git has the field.
-                let marker = self.unique_value();
-                self.deploy(edits([("settings.mode", marker), (&field, value)]));
+                self.deploy_with_sync(&field, value);
                 if usage == FieldUse::Optional {
                     self.deploy(edits([(&field, Value::Null)]));
                 }
@@ -235,8 +235,31 @@ impl Generator {
         }
     }
 
+    /// Lets another writer change a field while the Application ignores it.
+    fn ignore_field(&mut self) {
+        let (field, before) = ("web.grace".to_owned(), self.inputs.policy.clone());
+        self.deploy_with_sync(&field, json!(60));
+        let mut policy = Policy { ignore: Some(field.clone()), ..before.clone() };
+        if self.random.chance(70) {
+            policy.options.push("RespectIgnoreDifferences=true".to_owned());
+        }
+        self.inputs.push(Step::Application(policy));
+        self.inputs.push(Step::Hotfix { by: HotfixMethod::Script, field, value: json!(10) });
+        self.change_fields();
+        self.inputs.push(Step::Application(before));
+        self.sync_if_manual();
+    }
+
+    /// Turns an ordinary resource into a hook, and back.
+    fn turn_into_hook(&mut self) {
+        let field = *self.random.pick(&["password.hook", "migrate.hook"]);
+        let phase = *self.random.pick(&["PreSync", "PostSync"]);
+        self.deploy_with_sync(field, json!(phase));
+        self.deploy_with_sync(field, Value::Null);
+    }
+
     fn autoscale(&mut self) {
-        self.deploy(edits([("web.replicas", json!(2))]));
+        self.deploy_with_sync("web.replicas", json!(2));
         self.inputs.push(Step::Autoscaler(true));
         self.inputs.push(Step::Scale(3));
         if self.random.chance(50) {
@@ -268,8 +291,7 @@ impl Generator {
         if image == "job:slow" {
             self.run_one_of(&["terminate-op"]);
         }
-        let marker = self.unique_value();
-        self.deploy(edits([("hook.image", json!("job:1")), ("settings.mode", marker)]));
+        self.deploy_with_sync("hook.image", json!("job:1"));
     }
 
     fn unique_value(&self) -> Value {
@@ -312,6 +334,11 @@ impl Generator {
             self.run_one_of(&COMMANDS);
         }
         self.sync_if_manual();
+    }
+
+    /// Deploys an edit that may not make the Application OutOfSync, together with one that does.
+    fn deploy_with_sync(&mut self, field: &str, value: Value) {
+        self.deploy(edits([("settings.mode", self.unique_value()), (field, value)]));
     }
 
     fn sync_if_manual(&mut self) {

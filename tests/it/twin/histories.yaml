@@ -66,3 +66,8 @@ terminated-hook:
   - application: {sync: automated}
   - argocd: terminate-op
   - commit: {hook.image: 'job:1', hook.phase: PostSync, front.wave: '1'}
+untracked-resource:
+  - commit: {settings: true, password: true}
+  - application: {sync: automated}
+  - hotfix: {by: replace, field: password.token, value: b25l}
+  - commit: {password: null}

@@ -4,13 +4,14 @@ use std::{
     env, fs,
     path::{Path, PathBuf},
     process::Stdio,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use anyhow::{Context as _, Result};
 use http::Method;
 use kube::{Client, Config};
 use serde_json::{Value, json};
-use tokio::{process::Command, time::timeout};
+use tokio::{process::Command, time::sleep};
 use windlass_chaos::cluster::group::FAST_GIT_POLLING;
 use windlass_tests::{ArgoCdInstallation, ArgoCdOptions, ControlPlane, GitServer, Process, START_DEADLINE, wait_until};
 
@@ -25,6 +26,8 @@ use crate::fleet::{AgentOptions, FleetBuilder, Hub, ObjectReader, Site, agent_pr
 const CLUSTER: &str = "east";
 const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications";
 pub(super) const REFRESH_ANNOTATION: &str = "argocd.argoproj.io/refresh";
+/// The interval between refreshes of Argo CD, which can miss the event that a sync or a command waits for.
+pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(8);
 
 /// Both products, their cluster and their Git server. Dropping it stops all processes.
 pub(super) struct Installation {
@@ -148,15 +151,33 @@ impl Installation {
 
     /// Requests a refresh of a twin's Application, if that exists.
     pub(super) async fn refresh(&self, twin: &Twin) -> Result<()> {
-        let patch = json!({"metadata": {"annotations": {REFRESH_ANNOTATION: "normal"}}});
+        // Argo CD can overlook a request. Without the time, the next one would not change the Application.
+        let time = format!("{:?}", UNIX_EPOCH.elapsed()?);
+        let patch = json!({"metadata": {"annotations": {REFRESH_ANNOTATION: "normal", "twin.test/refreshed": time}}});
         match send(&self.client(twin), Method::PATCH, &format!("{APPLICATIONS}/{}", twin.name), &patch).await {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
             result => result.map(drop).context("request a refresh"),
         }
     }
 
-    /// Runs the real `argocd` CLI against a product.
-    pub(super) async fn argocd(&self, product: Product, arguments: &[&str]) -> Result<CommandResult> {
+    /// Runs the real `argocd` CLI against a twin's product.
+    pub(super) async fn argocd(&self, twin: &Twin, arguments: &[&str]) -> Result<CommandResult> {
+        let mut command = Box::pin(wait_until(START_DEADLINE, format!("argocd {}", arguments.join(" ")), async || {
+            let result = self.run_argocd(twin.product, arguments).await?;
+            // A self-heal that has no effect repeats without end, and a command can meet it.
+            let is_busy =
+                twin.product == Product::ArgoCd && result.output.contains("another operation is already in progress");
+            Ok((!is_busy).then_some(result))
+        }));
+        loop {
+            tokio::select! {
+                result = &mut command => return result,
+                () = sleep(REFRESH_INTERVAL), if twin.product == Product::ArgoCd => self.refresh(twin).await?,
+            }
+        }
+    }
+
+    async fn run_argocd(&self, product: Product, arguments: &[&str]) -> Result<CommandResult> {
         let mut command = Command::new(&self.argocd_program);
         command.args(arguments).env_clear().env("HOME", self.argo_cd.home.path()).env("PATH", env::var("PATH")?);
         command.env("TMPDIR", self.argo_cd.home.join("tmp"));
@@ -170,8 +191,7 @@ impl Installation {
                 command.args(["--insecure", "--server", &self.hub.address]).env("ARGOCD_AUTH_TOKEN", token)
             }
         };
-        let output = timeout(START_DEADLINE, command.stdin(Stdio::null()).kill_on_drop(true).output()).await;
-        let output = output.with_context(|| format!("argocd {} hangs", arguments.join(" ")))??;
+        let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await?;
         let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         Ok(CommandResult { exit_code: output.status.code(), output: printed })
     }
@@ -182,7 +202,7 @@ async fn start_argo_cd(plane: &ControlPlane, argocd: PathBuf, redis: PathBuf) ->
         argocd,
         redis,
         // A fixed pause replaces the backoff of self-heal. It lets Argo CD's cache see one sync before the next starts.
-        controller_flags: "--self-heal-timeout-seconds 3 --app-resync 3600",
+        controller_flags: "--self-heal-backoff-timeout-seconds 0 --self-heal-timeout-seconds 4 --app-resync 3600",
         environment: &[("ARGOCD_SERVER_DISABLE_AUTH", "true"), ("ARGOCD_K8S_CLIENT_QPS", "500"), ("GOGC", "400")],
         ..ArgoCdOptions::default()
     };

@@ -99,6 +99,10 @@ impl Outcome {
         &self.application["status"]["operationState"]
     }
 
+    pub(super) fn has_recreated(&self, resource: &str) -> bool {
+        self.has_created(resource) && self.recording[resource].uids.len() > 1
+    }
+
     pub(super) fn has_created(&self, resource: &str) -> bool {
         self.creations[resource] > 0
     }

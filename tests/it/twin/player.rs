@@ -166,7 +166,7 @@ impl<'a> Player<'a> {
                 if self.inputs.ran("wait") && (before.sync_status() != "Synced" || before.health() != "Healthy") {
                     arguments.push("--timeout=3");
                 }
-                return installation.argocd(twin.product, &arguments).await;
+                return installation.argocd(twin, &arguments).await;
             }
         }
         Ok(CommandResult::default())

@@ -25,6 +25,7 @@ password:
   fields:
     token: {path: [data, token], values: [b25l, dHdv]}
     type: {path: [type], values: [Opaque, example.com/token], use: immutable}
+    hook: &hook {path: [metadata, annotations, argocd.argoproj.io/hook], values: [], use: scripted}
     label: *label
     options: *options
 web:
@@ -106,6 +107,7 @@ migrate:
     spec: &job {backoffLimit: 0, template: {spec: {restartPolicy: Never, containers: [{name: job, image: 'job:1'}]}}}
   fields:
     image: {path: &job-image [spec, template, spec, containers, job, image], values: ['job:1', 'job:2'], use: immutable}
+    hook: *hook
     label: {path: [metadata, labels, tier], values: [gold, silver], use: git}
     wave: *wave
     options: {path: *sync-options, values: ['Replace=true,Force=true', Force=true], use: git}

@@ -11,10 +11,11 @@ use windlass_test_support::{poll_every, short_or_long};
 
 use super::{
     cluster::Twin,
-    exceptions::{self, Evidence, Exception},
+    exceptions::{self, Exception},
     history::{Inputs, Step, SyncMode},
-    installation::{CommandResult, Installation},
+    installation::{CommandResult, Installation, REFRESH_INTERVAL},
     manifests::HOOK,
+    matchers::Evidence,
     outcome::{Aspect, Difference, Outcome},
 };
 
@@ -25,8 +26,6 @@ const AGREEMENT_DEADLINE: Duration = Duration::from_secs(75);
 const SHORT_AGREEMENT_DEADLINE: Duration = Duration::from_secs(25);
 /// The deadline of a round in which a product never becomes idle.
 const ROUND_DEADLINE: Duration = Duration::from_secs(240);
-/// The interval between refreshes of Argo CD, which can miss the event that a sync waits for.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(8);
 /// The number of equal observations after a restart or with a new exception, where a product may not have reacted yet.
 const CAUTIOUS_OBSERVATIONS: usize = 6;
 /// The number of operations in one round that shows that Argo CD's self-heal has no effect: the operation of the

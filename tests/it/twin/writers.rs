@@ -83,7 +83,7 @@ impl OtherWriter<'_> {
         let target = ["app", "patch-resource", &self.twin.name, "--kind", &kind, "--resource-name", name];
         let arguments = [&target[..], &["--patch-type=application/json-patch+json", "--patch", patch]].concat();
         match self.twin.product {
-            Product::ArgoCd => self.installation.argocd(Product::ArgoCd, &arguments).await,
+            Product::ArgoCd => self.installation.argocd(self.twin, &arguments).await,
             Product::Windlass => {
                 let (exit_code, output) = self.installation.hub.windlass(&arguments).await?;
                 Ok(CommandResult { exit_code: Some(exit_code), output })
