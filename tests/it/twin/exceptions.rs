@@ -26,6 +26,8 @@ static EXCEPTIONS: &[Exception] = &[
     Exception::new("rewritten-value", matchers::rewritten_value),
     Exception::new("removed-field", matchers::removed_field),
     Exception::new("edit-without-effect", matchers::edit_without_effect),
+    Exception::ending("removed-field", matchers::removed_immutable_field),
+    Exception::ending("former-hook", matchers::former_hook),
     Exception::new("repeated-job", matchers::repeated_job),
     Exception::ending("removed-option", matchers::removed_option),
     Exception::ending("unrelated-commit", matchers::unrelated_commit),

@@ -63,7 +63,8 @@ impl Installation {
     /// Stops the processes that an event replaces. Argo CD's controller does the work of both the hub and the agent.
     pub(super) async fn begin(&mut self, event: Event) -> Result<()> {
         match event {
-            Event::CrdUpgrade => return Ok(()),
+            // A running Argo CD does not always deliver the new field, so it restarts. Windlass keeps running.
+            Event::CrdUpgrade => {}
             Event::NewAgentPod | Event::Reenrolment => drop(self.site.agent.terminate().await?),
             Event::NewLeader => self.hub.process.kill()?,
         }
@@ -73,7 +74,7 @@ impl Installation {
     /// Completes an event, and waits until the agent is connected.
     pub(super) async fn finish(&mut self, event: Event) -> Result<()> {
         match event {
-            Event::CrdUpgrade => return cluster::apply_definitions(&self.site.plane, "backup").await,
+            Event::CrdUpgrade => cluster::apply_definitions(&self.site.plane, "backup").await?,
             Event::NewAgentPod => self.replace_agent_pod()?,
             Event::Reenrolment => self.enrol_again().await?,
             Event::NewLeader => self.hub.restart().await?,

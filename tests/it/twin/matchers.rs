@@ -1,4 +1,4 @@
-//! The matchers of the exceptions. Each is named after its ID, whose row in the manual gives the situation and the reason.
+//! The matchers of the exceptions. The manual's row for an exception gives the situation and the reason.
 
 use super::{
     history::{Edits, HotfixMethod, Inputs, Step, SyncMode, Tool, Webhook},
@@ -65,6 +65,22 @@ pub(super) fn removed_field(evidence: &Evidence<'_>, difference: &Difference) ->
     get_field(inputs.manifests.field(name), path).is_null()
         && difference.argo_cd == *get_field(previous[0].field(name), path)
         && edited.any(|field| is_in_field(difference, field) && difference.windlass == *server_default(field))
+}
+
+/// Matches a removal that Argo CD overlooks, and that the API server refuses when Windlass attempts it.
+pub(super) fn removed_immutable_field(evidence: &Evidence<'_>, difference: &Difference) -> bool {
+    let Evidence { inputs, argo_cd, windlass, .. } = evidence;
+    argo_cd.sync_status() == "Synced"
+        && argo_cd.field("web.selector") != inputs.manifests.field("web.selector")
+        && failed_with(windlass, "field is immutable")
+        && matches!(difference.aspect, Aspect::SyncStatus | Aspect::Operation | Aspect::ExitCode)
+}
+
+pub(super) fn former_hook(evidence: &Evidence<'_>, difference: &Difference) -> bool {
+    difference.aspect == Aspect::Creations("migrate")
+        && difference.windlass == 1
+        && evidence.inputs.manifests.field("migrate.hook").is_null()
+        && evidence.argo_cd.field("migrate.hook").is_string()
 }
 
 pub(super) fn ignored_field(evidence: &Evidence<'_>, difference: &Difference) -> bool {
