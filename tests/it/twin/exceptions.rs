@@ -42,6 +42,8 @@ static EXCEPTIONS: &[Exception] = &[
     Exception::ending("force-keeps-data", matchers::force_keeps_data),
     Exception::new("force-keeps-permissions", matchers::force_keeps_permissions),
     Exception::ending("omitted-by-apply", matchers::omitted_by_apply),
+    Exception::ending("repeated-by-apply", matchers::repeated_by_apply),
+    Exception::new("flags-add-options", matchers::flags_add_options),
     Exception::ending("ignored-field", matchers::ignored_field),
     Exception::ending("server-side-hotfix", matchers::server_side_hotfix),
     Exception::ending("refused-before-writing", matchers::refused_before_writing),

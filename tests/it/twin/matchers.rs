@@ -310,3 +310,21 @@ pub(super) fn untracked_resources(evidence: &Evidence<'_>, difference: &Differen
         && evidence.argo_cd.operation().is_null()
         && evidence.inputs.steps.iter().any(is_untracked)
 }
+
+pub(super) fn repeated_by_apply(evidence: &Evidence<'_>, difference: &Difference) -> bool {
+    let Evidence { inputs, windlass, previous, .. } = evidence;
+    let Some(Step::Hotfix { by: HotfixMethod::Apply, field, .. }) = inputs.steps.last() else { return false };
+    inputs.manifests.field(field).is_null()
+        && !windlass.field(field).is_null()
+        && windlass.field(field) == previous[1].field(field)
+        && (is_in_field(difference, field) || evidence.is_drift_only_in_argo_cd(difference, locate(field).0))
+}
+
+pub(super) fn flags_add_options(evidence: &Evidence<'_>, difference: &Difference) -> bool {
+    let inputs = evidence.inputs;
+    (inputs.ran("--server-side") || inputs.ran("--replace"))
+        && inputs.policy.options.iter().any(|option| option == "ApplyOutOfSyncOnly=true")
+        && !evidence.previous[1].out_of_sync().contains("migrate")
+        && difference.aspect == Aspect::Creations("migrate")
+        && difference.windlass == 0
+}
