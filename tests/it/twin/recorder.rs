@@ -84,5 +84,9 @@ async fn record(api: Api<DynamicObject>, name: &str, namespaces: Arc<Mutex<BTree
                 WatchEvent::Error(_) => version = ANY_VERSION.to_owned(),
             }
         }
+        // A watch briefly outlives its CRD's upgrade, and may have pruned the new field from its last events.
+        if name == "bucket" {
+            ANY_VERSION.clone_into(&mut version);
+        }
     }
 }
