@@ -17,7 +17,7 @@ use windlass_model::{
     resource::Kind,
     status::{
         Condition,
-        blocker::{Reason, ReleaseAction, may_release},
+        blocker::{Reason, ReleaseAction, may_release_listed},
         conditions,
     },
 };
@@ -190,7 +190,7 @@ pub fn missing_for_manifests(state: &State, cluster: &str) -> Vec<AgentFeature> 
 #[must_use]
 pub fn sync_rejection(cluster: &str, missing: &[AgentFeature], manifests: &[serde_json::Value]) -> Option<String> {
     let feature = AgentFeature::needed_by(manifests).into_iter().find(|feature| missing.contains(feature))?;
-    may_release([Reason::AgentTooOld], ReleaseAction::ManualSync).is_err().then(|| {
+    may_release_listed([Reason::AgentTooOld], ReleaseAction::ManualSync).is_err().then(|| {
         format!(
             "cannot sync: the manifests need the feature {}, which the agent of cluster {cluster} lacks; upgrade the agent",
             feature.name()

@@ -43,7 +43,7 @@ use std::{
 use windlass_formats::time::Millis;
 use windlass_model::{
     ids::NamespacedName,
-    status::blocker::{Reason, ReleaseAction, ReleasePermit, may_release},
+    status::blocker::{Reason, ReleaseAction, ReleasePermit, may_release_listed},
 };
 
 pub use self::{
@@ -358,7 +358,7 @@ impl<'a> Pass<'a> {
         waits: &[Option<Reason>],
     ) -> Option<ReleasePermit> {
         let restraint = self.facts(application).and_then(Facts::restraint);
-        may_release(waits.iter().copied().flatten().chain(restraint), action).ok()
+        may_release_listed(waits.iter().copied().flatten().chain(restraint), action).ok()
     }
 
     /// Gives a member the rollout's version. This is the only way in which an Application moves forward under a

@@ -1,6 +1,6 @@
 //! Runs hubs and agents on the data of an archive, and reads their clusters.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{collections::{BTreeMap, BTreeSet}, fs, path::Path};
 
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -158,6 +158,19 @@ pub(super) fn contents(cluster: &EmbeddedCluster) -> BTreeMap<ResourceKey, Value
         let content = |it: &Value| json!({"uid": it["metadata"]["uid"], "spec": it["spec"], "data": it["data"]});
         deployed.map(|(key, object)| (key.clone(), content(object))).collect()
     })
+}
+
+/// Fails with the objects of `cluster` that differ from the `expected` [`contents`].
+pub(super) fn ensure_contents(cluster: &EmbeddedCluster, expected: &BTreeMap<ResourceKey, Value>) -> Result<()> {
+    let found = contents(cluster);
+    let mut differences = BTreeSet::new();
+    for key in expected.keys().chain(found.keys()) {
+        if expected.get(key) != found.get(key) {
+            differences.insert(format!("{key}: expected {}, found {}", json!(expected.get(key)), json!(found.get(key))));
+        }
+    }
+    ensure!(differences.is_empty(), "the cluster has changed: {differences:#?}");
+    Ok(())
 }
 
 pub(super) async fn until_data(cluster: &EmbeddedCluster, namespace: &str, name: &str, data: Value) -> Result<()> {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use windlass_tests::{WAIT_DEADLINE, wait_until};
 
 use super::{
-    fixture::{CLAIM, ConnectedCluster, contents, find, succeed, until_data, until_image, with_hubs},
+    fixture::{CLAIM, ConnectedCluster, ensure_contents, find, succeed, until_data, until_image, with_hubs},
     has_tenant,
 };
 use crate::fleet::{Hub, same};
@@ -21,7 +21,7 @@ async fn keeps_waiting(hub: &Hub, site: &ConnectedCluster, name: &str, reason: &
         Ok(())
     };
     hub.until(name, has_blocker).await?;
-    ensure!(contents(&site.cluster) == site.expected, "the cluster has changed: {:#?}", contents(&site.cluster));
+    ensure_contents(&site.cluster, &site.expected)?;
     Ok(())
 }
 
@@ -64,7 +64,7 @@ fn a_tenants_token_reaches_only_its_own_application() -> Result<()> {
         let listed = as_tenant(&["app", "list", "-A", "-o", "name"]).await?;
         ensure!(listed.trim() == "florist/bouquets", "{listed}");
         ensure!(as_tenant(&["app", "sync", "argocd/by-hand"]).await.is_err(), "the tenant has synced another project");
-        ensure!(contents(&site.cluster) == site.expected, "the cluster has changed: {:#?}", contents(&site.cluster));
+        ensure_contents(&site.cluster, &site.expected)?;
         as_tenant(&["app", "sync", "florist/bouquets"]).await?;
         until_data(&site.cluster, "florist-web", "settings", json!({"color": "green"})).await?;
         site.agent.stop().await

@@ -12,7 +12,7 @@ use super::{
     archives::for_each_archive,
     copy_directory,
     fixture::{
-        ConnectedCluster, archived_applications, contents, has_condition, read, refresh_without_a_sync, start_agent,
+        ConnectedCluster, archived_applications, contents, ensure_contents, has_condition, read, refresh_without_a_sync, start_agent,
         succeed, until_data, until_decrypted, with_hub,
     },
     has_safeguards,
@@ -54,7 +54,7 @@ fn an_upgrade_deploys_and_deletes_nothing_until_the_rollout_is_approved() -> Res
         let ConnectedCluster { cluster, agent, mut expected } = ConnectedCluster::start(hub, archive, "agent").await?;
         let mut applications = archived_applications(archive)?;
         refresh_without_a_sync(hub, &applications).await?;
-        ensure!(contents(&cluster) == expected, "the cluster has changed: {:#?}", contents(&cluster));
+        ensure_contents(&cluster, &expected)?;
         if has_safeguards(archive) && is_restored(hub).await? {
             // From state version 8, a restore ends the rollouts and holds their Applications.
             let application = hub.look.get("applications", "argocd", "gated-fleet").await?;
@@ -78,7 +78,7 @@ fn an_upgrade_deploys_and_deletes_nothing_until_the_rollout_is_approved() -> Res
         refresh_without_a_sync(hub, &applications).await?;
         let approved = expected.iter_mut().find(|(key, _)| key.namespace == "gated-fleet" && key.name == "settings");
         approved.context("no ConfigMap")?.1["data"]["color"] = json!("blue");
-        ensure!(contents(&cluster) == expected, "the cluster has other changes: {:#?}", contents(&cluster));
+        ensure_contents(&cluster, &expected)?;
         for name in ["quarantined-canary", "quarantined-fleet"] {
             let application = hub.look.get("applications", "argocd", name).await?;
             ensure!(has_condition(&application, conditions::QUARANTINED), "{application}");
@@ -154,7 +154,7 @@ fn an_air_gapped_site_exchanges_files_of_both_versions_and_keeps_its_key_group()
                 .map(Some)
         })
         .await?;
-        ensure!(contents(&cluster) == deployed, "the site has changed: {:#?}", contents(&cluster));
+        ensure_contents(&cluster, &deployed)?;
         agent.stop().await
     })
 }

@@ -12,7 +12,7 @@ use super::{
     archives::for_each_archive,
     copy_directory,
     fixture::{
-        ConnectedCluster, contents, has_condition, start_agent, succeed, until_data, until_decrypted, with_hub,
+        ConnectedCluster, contents, ensure_contents, has_condition, start_agent, succeed, until_data, until_decrypted, with_hub,
         with_hubs,
     },
     has_safeguards,
@@ -31,7 +31,7 @@ async fn stays_blocked(hub: &Hub, site: &ConnectedCluster, name: &str, kind: &st
     succeed(hub, &["app", "get", name, "--refresh"]).await?;
     until_condition(hub, name, kind).await?;
     hub.until(name, |application| same(application, "/status/sync/status", "OutOfSync")).await?;
-    ensure!(contents(&site.cluster) == site.expected, "the cluster has changed: {:#?}", contents(&site.cluster));
+    ensure_contents(&site.cluster, &site.expected)?;
     Ok(())
 }
 
@@ -160,7 +160,7 @@ fn a_site_from_a_kit_enrols_and_gets_the_waiting_deletion_with_its_next_export()
             Ok(hub.look.find("applications", "argocd", "retired").await?.is_none().then_some(()))
         })
         .await?;
-        ensure!(contents(&site.cluster) == expected, "the site has other changes: {:#?}", contents(&site.cluster));
+        ensure_contents(&site.cluster, &expected)?;
         ensure!(!site.has_kit_key()?, "the agent has kept the kit's key");
         site.agent.stop().await
     })
@@ -178,7 +178,7 @@ fn the_waiting_deletion_can_be_cancelled() -> Result<()> {
                 site.carry_report(hub).await?;
                 let application = hub.look.get("applications", "argocd", "retired").await?;
                 ensure!(application["metadata"]["deletionTimestamp"].is_null(), "{application}");
-                ensure!(contents(&site.cluster) == expected, "the site has changed: {:#?}", contents(&site.cluster));
+                ensure_contents(&site.cluster, &expected)?;
                 site.agent.stop().await
             })
             .await?;

@@ -23,7 +23,7 @@ use windlass_model::{
     },
     status::{
         Condition,
-        blocker::{Blocker, Reason, ReleaseAction, ReleasePermit, may_release},
+        blocker::{Blocker, Reason, ReleaseAction, ReleasePermit, may_release_listed},
         conditions,
     },
     windows::{CHANGES_MAX, HORIZON, Moment},
@@ -146,7 +146,7 @@ fn permit(
     action: ReleaseAction,
 ) -> Result<ReleasePermit, String> {
     let blockers = facts.into_iter().filter_map(|(reason, message)| Some(Blocker::new(reason, message?)));
-    may_release(blockers, action).map_err(|all| all.into_iter().next().unwrap_or_default().message)
+    may_release_listed(blockers, action).map_err(|all| all.into_iter().next().unwrap_or_default().message)
 }
 
 /// Returns the command that starts an admitted sync.
@@ -316,7 +316,7 @@ pub fn takes_deferred_manifests(record: &ObjectRecord, sync: &SyncOperation) -> 
         return record.status_flags().has_changed_rendering;
     }
     let quarantine = sync.sync_options.iter().all(|option| option != OVERRIDE_OPTION).then_some(Reason::Quarantined);
-    may_release(quarantine, if sync.dry_run { ReleaseAction::DryRun } else { ReleaseAction::ManualSync }).is_ok()
+    may_release_listed(quarantine, if sync.dry_run { ReleaseAction::DryRun } else { ReleaseAction::ManualSync }).is_ok()
 }
 
 /// Returns whether a sync ends the wait of the resources that are permitted by name. It must not also accept a change that

@@ -7,7 +7,7 @@ use windlass_hub_core::{
 use windlass_model::{
     ids::NamespacedName,
     resource::{APPROVE_PRUNE_OPTION, Decision, Kind, OVERRIDE_OPTION, ROLLOUT_POLICY_ANNOTATION},
-    status::blocker::{Blocker, Ending, Reason, ReleaseAction, may_release},
+    status::blocker::{Blocker, Ending, Reason, ReleaseAction, may_release_listed},
 };
 use windlass_protocol::message::Operation;
 use windlass_rollout::{
@@ -65,7 +65,7 @@ pub fn sync_rejection(state: &State, application: &NamespacedName, operation: &O
     };
     let view = RolloutView::new(state, id, scope, block.rollout)?;
     let (why, change) = (quarantine_reason(&view, revision, block.cause), view.change_to_fix());
-    may_release([Reason::Quarantined], ReleaseAction::ManualSync).is_err().then(|| {
+    may_release_listed([Reason::Quarantined], ReleaseAction::ManualSync).is_err().then(|| {
         format!(
             "cannot sync: {why}. Fix or revert {change}, or run `windlass app sync {application} --override` to deploy it \
              to this Application anyway"

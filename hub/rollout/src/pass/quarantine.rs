@@ -12,7 +12,7 @@ use std::{
 
 use windlass_model::{
     ids::NamespacedName,
-    status::blocker::{Reason, ReleaseAction, may_release},
+    status::blocker::{Reason, ReleaseAction, may_release_listed},
 };
 
 use super::Pass;
@@ -276,7 +276,7 @@ impl Pass<'_> {
                 };
                 if track.reached > id {
                     self.set_state(id, name, MemberState::Superseded);
-                } else if !track.runs(version) && may_release(quarantine(), ReleaseAction::AutomaticSync).is_err() {
+                } else if !track.runs(version) && may_release_listed(quarantine(), ReleaseAction::AutomaticSync).is_err() {
                     self.set_state(id, name, MemberState::Quarantined);
                 } else if !member.is_first && !scope.carries_values(name, version) && self.goes_first(id, name, member)
                 {

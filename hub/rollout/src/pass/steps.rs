@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use windlass_model::{
     ids::NamespacedName,
-    status::blocker::{Reason, ReleaseAction, may_release},
+    status::blocker::{Reason, ReleaseAction, may_release_listed},
 };
 
 use super::{EventKind, Pass};
@@ -114,7 +114,7 @@ impl Pass<'_> {
             self.image_wait(id, rollout).map(|wait| Gate(Reason::UnverifiedImage, wait)),
             is_closed.then_some(Gate(Reason::RolloutStep, Wait::Window)),
         ];
-        let closed = may_release(gates.into_iter().flatten(), ReleaseAction::AutomaticSync).err()?;
+        let closed = may_release_listed(gates.into_iter().flatten(), ReleaseAction::AutomaticSync).err()?;
         closed.into_iter().next().map(|Gate(_, wait)| wait)
     }
 

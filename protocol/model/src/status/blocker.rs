@@ -3,6 +3,7 @@
 //! Agents send blockers as JSON in their detailed reports, and the hub serves all of them as `status.blockers`. The
 //! conditions of waits are derived from them.
 
+mod guards;
 mod reason;
 mod release;
 
@@ -10,8 +11,9 @@ use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 
 pub use self::{
+    guards::{Guard, Guards, Stopped},
     reason::Reason,
-    release::{RELEASE_RULES, ReleaseAction, ReleasePermit, may_release},
+    release::{RELEASE_RULES, ReleaseAction, ReleasePermit, may_release, may_release_listed},
 };
 use super::Condition;
 use crate::{ids::NamespacedName, manifest::ResourceKey};

@@ -1,11 +1,11 @@
-//! Supplies the agent's facts to [`may_release`]. Every sync that the reconciler starts needs its permit.
+//! Supplies the agent's facts to [`may_release_listed`]. Every sync that the reconciler starts needs its permit.
 //!
 //! A running operation finishes despite a new blocker, because a half-applied release is worse than either release.
 
 use windlass_formats::time::Millis;
 use windlass_model::{
     resource::BY_STEP_OPTION,
-    status::blocker::{Blocker, Reason, ReleaseAction, ReleasePermit, may_release},
+    status::blocker::{Blocker, Reason, ReleaseAction, ReleasePermit, may_release_listed},
 };
 use windlass_protocol::message::Operation as RequestedOperation;
 
@@ -45,7 +45,7 @@ impl Decider<'_> {
             }
         };
         let observed = self.inputs.rules.observes.then(|| Blocker::new(Reason::ObserveMode, WOULD_SYNC));
-        match may_release([observed, window].into_iter().chain(own).flatten(), action) {
+        match may_release_listed([observed, window].into_iter().chain(own).flatten(), action) {
             Ok(permit) => Some(permit),
             Err(blockers) => {
                 self.decisions.wait = self.decisions.wait.take().or_else(|| blockers.into_iter().next());

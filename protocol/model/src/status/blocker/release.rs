@@ -1,11 +1,11 @@
 //! Decides whether a sync may start, or a version may be given to an agent. The hub's rollouts, its admission of manual
-//! syncs and the agent all call [`may_release`], each with the facts that it has.
+//! syncs and the agent all call [`may_release_listed`], each with the facts that it has.
 //!
 //! Invariant: a mechanism only reports its blocker, and [`RELEASE_RULES`] says what that blocker stops. A new guard is one
 //! [`Reason`] and one row. The manual's table is generated from the rows. `Throttled` and `RenderingChanged` reach no caller,
 //! because the hub has no new target to release during those waits.
 
-use super::{Blocker, Reason};
+use super::{Blocker, Guard, Guards, Reason, Stopped};
 
 /// A way in which manifests reach a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub enum ReleaseAction {
     SelfHeal,
 }
 
-/// The proof that [`may_release`] has allowed an action.
+/// The proof that [`may_release_listed`] has allowed an action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReleasePermit(());
 
@@ -42,11 +42,23 @@ pub const RELEASE_RULES: [(Reason, &[ReleaseAction]); 15] = [
     (Reason::Throttled, &[AutomaticSync]),
 ];
 
+/// Returns the permit for an action.
+///
+/// # Errors
+/// Returns the guards that stop the action.
+pub fn may_release(guards: Guards, action: ReleaseAction) -> Result<ReleasePermit, Stopped> {
+    let all = Guards::collect(|guard| guards.has(guard) && guard.reason().stopped_actions().contains(&action));
+    match Guard::ALL.iter().find(|guard| all.has(**guard)) {
+        Some(first) => Err(Stopped { first: *first, all }),
+        None => Ok(ReleasePermit(())),
+    }
+}
+
 /// Returns the permit for an action. `facts` are the blockers, or only the reasons, that apply to the Application.
 ///
 /// # Errors
 /// Returns the facts that stop the action, in their order.
-pub fn may_release<T: AsRef<Reason>>(
+pub fn may_release_listed<T: AsRef<Reason>>(
     facts: impl IntoIterator<Item = T>,
     action: ReleaseAction,
 ) -> Result<ReleasePermit, Vec<T>> {
@@ -97,8 +109,8 @@ mod tests {
     #[test]
     fn only_the_facts_that_stop_an_action_are_returned() {
         let facts = [Reason::Drift, Reason::RolloutStep, Reason::Frozen];
-        assert_eq!(may_release(facts, AutomaticSync), Err(vec![Reason::RolloutStep, Reason::Frozen]));
-        assert_eq!(may_release(facts, ManualSync), Err(vec![Reason::Frozen]));
-        assert!(may_release(facts, Rollback).is_ok() && may_release(facts, SelfHeal).is_ok());
+        assert_eq!(may_release_listed(facts, AutomaticSync), Err(vec![Reason::RolloutStep, Reason::Frozen]));
+        assert_eq!(may_release_listed(facts, ManualSync), Err(vec![Reason::Frozen]));
+        assert!(may_release_listed(facts, Rollback).is_ok() && may_release_listed(facts, SelfHeal).is_ok());
     }
 }

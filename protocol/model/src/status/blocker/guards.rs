@@ -1,0 +1,104 @@
+//! The guards that apply to one Application, which are the only input of [`may_release`](super::may_release).
+//!
+//! Invariant: no guard can be forgotten. [`Guards`] has no empty value, and [`Guards::collect`] asks about every guard. The
+//! agent and the hub each have one caller, whose `match` stops compiling when a guard is added.
+
+use super::Reason;
+
+macro_rules! guards {
+    ($($name:ident => $reason:ident,)*) => {
+        /// A cause that stops at least one [`ReleaseAction`](super::ReleaseAction).
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Guard {
+            $($name,)*
+        }
+
+        impl Guard {
+            /// All guards, in the order in which they are explained.
+            pub const ALL: &[Self] = &[$(Self::$name),*];
+
+            /// Returns the reason of the blocker that shows this guard.
+            #[must_use]
+            pub const fn reason(self) -> Reason {
+                match self {
+                    $(Self::$name => Reason::$reason,)*
+                }
+            }
+        }
+    };
+}
+
+guards! {
+    Paused => Paused,
+    ObserveMode => ObserveMode,
+    SyncWindow => SyncWindow,
+    Held => Held,
+    LocalHold => LocalHold,
+    AgentTooOld => AgentTooOld,
+    UnverifiedSignature => UnverifiedSignature,
+    Frozen => Frozen,
+    Dependency => Dependency,
+    Quarantined => Quarantined,
+    RolloutStep => RolloutStep,
+    RolloutDecision => RolloutDecision,
+    UnverifiedImage => UnverifiedImage,
+    RenderingChanged => RenderingChanged,
+    Throttled => Throttled,
+}
+
+impl Guard {
+    const fn bit(self) -> u32 {
+        1 << self as u32
+    }
+}
+
+/// All guards that apply to one Application.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Guards(u32);
+
+impl Guards {
+    /// Asks for each guard whether it applies.
+    pub fn collect(mut applies: impl FnMut(Guard) -> bool) -> Self {
+        let mut bits = 0;
+        for guard in Guard::ALL {
+            if applies(*guard) {
+                bits |= guard.bit();
+            }
+        }
+        Self(bits)
+    }
+
+    /// Adds a guard that belongs to one version instead of the Application, such as a closed gate of its rollout.
+    #[must_use]
+    pub const fn with(self, guard: Guard, applies: bool) -> Self {
+        if applies { Self(self.0 | guard.bit()) } else { self }
+    }
+
+    pub(super) const fn has(self, guard: Guard) -> bool {
+        self.0 & guard.bit() != 0
+    }
+}
+
+/// The guards that stop an action. There is at least one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stopped {
+    pub(super) first: Guard,
+    pub(super) all: Guards,
+}
+
+impl Stopped {
+    /// Returns the guard to show if there is room for only one.
+    #[must_use]
+    pub const fn first(self) -> Guard {
+        self.first
+    }
+
+    #[must_use]
+    pub const fn by(self, guard: Guard) -> bool {
+        self.all.has(guard)
+    }
+
+    pub fn guards(self) -> impl Iterator<Item = Guard> {
+        Guard::ALL.iter().copied().filter(move |guard| self.by(*guard))
+    }
+}
