@@ -84,6 +84,21 @@ impl OperationFailure<'_> {
     }
 }
 
+/// Returns whether the API server's message about an invalid object blames an immutable field.
+#[must_use]
+pub fn names_immutable_field(message: &str) -> bool {
+    ["immutable", "updates to ", "may not change", "may not be changed", "cannot change", "cannot be changed"]
+        .iter()
+        .any(|phrase| message.contains(phrase))
+}
+
+/// Returns whether a resource's sync result reports that only a sync of that resource alone may recreate it. Released
+/// agents send only the message.
+#[must_use]
+pub fn needs_named_recreation(message: &str) -> bool {
+    message.contains("sync it alone with --resource and --force")
+}
+
 /// Returns whether the message of a resource's sync result comes from a dry run.
 pub(crate) fn is_dry_run_result(message: &str) -> bool {
     message.ends_with(DRY_RUN)

@@ -12,7 +12,7 @@ use windlass_model::{
     resource::Kind,
     status::{
         Condition,
-        blocker::{Blocker, BlockingObject, Reason},
+        blocker::{Blocker, BlockingObject, Reason, advise},
     },
 };
 
@@ -70,6 +70,7 @@ pub(super) fn write(
     mut all: Vec<Blocker>,
     may_read: impl Fn(&ObjectKey) -> bool,
 ) -> bool {
+    advise(&mut all);
     let key_of = |object: &BlockingObject| {
         let kind = HIDDEN_KINDS.into_iter().find(|kind| kind.info().name == object.kind)?;
         Some(ObjectKey::new(kind, object.namespace.as_str(), object.name.as_str())).filter(|key| key != own)
@@ -78,9 +79,7 @@ pub(super) fn write(
     // A Rollout can have the name of its Application, which the caller knows.
     for (_, hidden) in named.iter().filter(|(key, _)| key.name != own.name && !may_read(key)) {
         for blocker in &mut all {
-            blocker.message = hidden.hide_in(&blocker.message);
-            blocker.object.take_if(|object| object == hidden);
-            blocker.command.take_if(|command| hidden.hide_in(command) != *command);
+            blocker.hide(hidden);
         }
         let mut conditions = ApplicationStatus::of(value).parse_conditions();
         conditions.iter_mut().for_each(|condition| condition.message = hidden.hide_in(&condition.message));

@@ -3,14 +3,17 @@
 //! Agents send blockers as JSON in their detailed reports, and the hub serves all of them as `status.blockers`. The
 //! conditions of waits are derived from them.
 
+mod advice;
 mod guards;
 mod reason;
 mod release;
+mod remedies;
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 
 pub use self::{
+    advice::{BlockerOverride, Remedy, advise},
     guards::{Guard, Guards, Stopped},
     reason::Reason,
     release::{RELEASE_RULES, ReleaseAction, ReleasePermit, may_release, may_release_listed},
@@ -45,9 +48,15 @@ pub struct Blocker {
     /// The time of [`Ending::AtTime`] in RFC 3339 format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
-    /// The command that ends the wait. It may override a safeguard.
+    /// The command that ends the wait, for scripts. It may override a safeguard, so no view displays it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
+    /// The safe way to end the wait. [`advise`] gives every blocker one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<Remedy>,
+    /// The way to end the wait by defeating its safeguard.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub r#override: Option<BlockerOverride>,
 }
 
 /// The way in which a wait ends if no user runs its command.
@@ -125,9 +134,45 @@ impl Blocker {
         Self { ends: time.map_or(self.ends, |_| Ending::AtTime), until: time.map(Millis::rfc3339), ..self }
     }
 
+    /// Sets the command for scripts. [`advise`] decides whether it is the remedy or the override.
     #[must_use]
     pub fn ended_by(self, command: impl Into<String>) -> Self {
         Self { command: Some(command.into()), ..self }
+    }
+
+    /// Replaces the usual remedy of the reason with an instruction, such as "revert the edit".
+    #[must_use]
+    pub fn with_remedy(mut self, instruction: impl Into<String>) -> Self {
+        self.remedy.get_or_insert_default().message = instruction.into();
+        self
+    }
+
+    /// Replaces the usual remedy of the reason with a safe command, which follows any [`Self::with_remedy`].
+    #[must_use]
+    pub fn with_remedy_command(mut self, command: impl Into<String>) -> Self {
+        self.remedy.get_or_insert_default().command = Some(command.into());
+        self
+    }
+
+    /// Replaces the usual override of the reason. `risk` continues a sentence that starts with "This command".
+    #[must_use]
+    pub fn with_override(self, command: impl Into<String>, risk: impl Into<String>) -> Self {
+        Self { r#override: Some(BlockerOverride { command: command.into(), risk: risk.into() }), ..self }
+    }
+
+    /// Removes the name of an object that the reader may not see, and every command that contains it.
+    pub fn hide(&mut self, hidden: &BlockingObject) {
+        let is_named_in = |text: &str| hidden.hide_in(text) != text;
+        self.message = hidden.hide_in(&self.message);
+        self.object.take_if(|object| object == hidden);
+        self.command.take_if(|command| is_named_in(command));
+        self.r#override.take_if(|it| is_named_in(&it.command));
+        if let Some(it) = &mut self.r#override {
+            it.risk = hidden.hide_in(&it.risk);
+        }
+        if self.remedy.as_ref().is_some_and(|remedy| is_named_in(&remedy.to_string())) {
+            self.remedy = Some(Remedy { message: "ask an administrator".to_owned(), command: None });
+        }
     }
 
     /// Returns the message with the waiting resources, and with the command of a prune.
@@ -185,6 +230,22 @@ mod tests {
     fn the_blocker_of_a_newer_version_can_be_read() {
         let blocker: Blocker = serde_json::from_str(r#"{"reason":"Later","ends":"Soon","message":"m","x":1}"#).unwrap();
         assert_eq!(blocker, Blocker::new(Reason::Unknown, "m"));
+    }
+
+    #[test]
+    fn a_hidden_name_is_in_no_field() {
+        let blocker = Blocker::new(Reason::RolloutDecision, "waits for argocd/secret")
+            .caused_by("Rollout", &NamespacedName::new("argocd", "secret"));
+        for mut blocker in [
+            blocker.clone().with_remedy("fix argocd/secret").with_override("sync", "skips argocd/secret"),
+            blocker.clone().with_remedy_command("approve argocd/secret").with_override("skip argocd/secret", "skips"),
+            blocker.ended_by("approve argocd/secret"),
+        ] {
+            advise(std::slice::from_mut(&mut blocker));
+            blocker.hide(&blocker.object.clone().unwrap());
+            assert!(!format!("{blocker:?}").contains("secret"), "{blocker:?}");
+            assert_eq!(blocker.remedy.unwrap().to_string(), "ask an administrator");
+        }
     }
 
     #[test]

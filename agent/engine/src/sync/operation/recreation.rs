@@ -1,6 +1,6 @@
 //! Collects the facts for [`may_recreate`], and selects the write method of a task.
 
-use windlass_model::{data_kinds::is_claim, deletion_cause::DeletionReason, manifest::ResourceKey};
+use windlass_model::{data_kinds::is_claim, deletion_cause::DeletionReason, manifest::ResourceKey, older_peers};
 
 use super::{
     Runner,
@@ -79,8 +79,8 @@ impl Runner<'_> {
     /// Returns `None` unless an update has failed for an immutable field.
     fn decide_after(&self, task: &Task, failure: &Failure) -> Option<Result<RecreatePermit, RecreateRefusal>> {
         let TaskWork::Apply { manifest, .. } = &task.work else { return None };
-        let is_immutable = failure.reason == FailureReason::Invalid
-            && IMMUTABLE_FIELD_PHRASES.iter().any(|phrase| failure.message.contains(phrase));
+        let is_immutable =
+            failure.reason == FailureReason::Invalid && older_peers::names_immutable_field(&failure.message);
         if !is_immutable || task.replacing.as_deref() == Some(RECREATE) {
             return None;
         }
@@ -116,7 +116,3 @@ impl Runner<'_> {
         })
     }
 }
-
-/// Phrases in API server errors about immutable fields.
-const IMMUTABLE_FIELD_PHRASES: &[&str] =
-    &["immutable", "updates to ", "may not change", "may not be changed", "cannot change", "cannot be changed"];
