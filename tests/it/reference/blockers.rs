@@ -1,7 +1,7 @@
 //! Generates the blockers reference from the table of reasons and from the rules of `may_delete`.
 
 use windlass_engine::may_delete::{DeleteAction, RULES, Rule};
-use windlass_model::status::blocker::{Ending, RELEASE_RULES, Reason, ReleaseAction};
+use windlass_model::status::blocker::{Ending, Guard, RELEASE_RULES, Reason, ReleaseAction};
 
 use super::table;
 
@@ -47,8 +47,12 @@ pub(super) fn blocks() -> Vec<String> {
         INTRODUCTION.to_owned(),
         "## Syncs".to_owned(),
         reasons(others),
-        "These blockers are guards. `windlass app explain` shows what each one stops:".to_owned(),
-        table(["reason", "stops"], RELEASE_RULES.iter().map(release_row)),
+        "A guard stops only some actions. `windlass app explain` lists them for the blocker with the same name:".to_owned(),
+        table(["guard", "stops"], RELEASE_RULES.iter().map(release_row)),
+        "`UndeletePeriod` applies while a deleted Application can be restored. `Undecryptable` applies if the agent cannot decrypt the \
+         released revision. A delayed prune happens after its sync has finished. A site request is `windlass-agent sync` or the \
+         confirmation of a prune at an air-gapped site. A newer revision supersedes a running sync by ending it early."
+            .to_owned(),
         "A user with `override` can still sync a frozen Application, and `app sync --override` passes `Dependency` and `Quarantined`. A \
          sync window with `manualSync: true` stops no request of a user."
             .to_owned(),
@@ -82,6 +86,6 @@ fn rule_row(rule: &Rule) -> [String; 3] {
     [format!("`{}`", rule.reason.as_str()), Vec::from_iter(actions).join(", "), command.unwrap_or_default()]
 }
 
-fn release_row((reason, actions): &(Reason, &[ReleaseAction])) -> [String; 2] {
-    [format!("`{}`", reason.as_str()), Vec::from_iter(actions.iter().map(|action| action.as_str())).join(", ")]
+fn release_row((guard, actions): &(Guard, &[ReleaseAction])) -> [String; 2] {
+    [format!("`{}`", guard.as_str()), Vec::from_iter(actions.iter().map(|action| action.as_str())).join(", ")]
 }

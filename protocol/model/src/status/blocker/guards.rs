@@ -3,11 +3,11 @@
 //! Invariant: no guard can be forgotten. [`Guards`] has no empty value, and [`Guards::collect`] asks about every guard. The
 //! agent and the hub each have one caller, whose `match` stops compiling when a guard is added.
 
-use super::Reason;
+use super::{Reason, ReleaseAction};
 
 macro_rules! guards {
     ($($name:ident => $reason:ident,)*) => {
-        /// A cause that stops at least one [`ReleaseAction`](super::ReleaseAction).
+        /// A cause that stops at least one [`ReleaseAction`].
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Guard {
             $($name,)*
@@ -16,6 +16,13 @@ macro_rules! guards {
         impl Guard {
             /// All guards, in the order in which they are explained.
             pub const ALL: &[Self] = &[$(Self::$name),*];
+
+            #[must_use]
+            pub const fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$name => stringify!($name),)*
+                }
+            }
 
             /// Returns the reason of the blocker that shows this guard.
             #[must_use]
@@ -30,6 +37,7 @@ macro_rules! guards {
 
 guards! {
     Paused => Paused,
+    UndeletePeriod => DeletionBlocked,
     ObserveMode => ObserveMode,
     SyncWindow => SyncWindow,
     Held => Held,
@@ -44,9 +52,16 @@ guards! {
     UnverifiedImage => UnverifiedImage,
     RenderingChanged => RenderingChanged,
     Throttled => Throttled,
+    Undecryptable => ComparisonFailed,
 }
 
 impl Guard {
+    /// Returns whether the table has this entry. It is for work that has already started, and gives no permit.
+    #[must_use]
+    pub fn stops(self, action: ReleaseAction) -> bool {
+        self.stopped_actions().contains(&action)
+    }
+
     const fn bit(self) -> u32 {
         1 << self as u32
     }

@@ -1,13 +1,12 @@
-//! Decides whether a sync may start, or a version may be given to an agent. The hub's rollouts, its admission of manual
-//! syncs and the agent all call [`may_release_listed`], each with the facts that it has.
+//! Decides whether a sync may start, or a version may be given to an agent. The hub and the agent each collect all
+//! [`Guards`] of an Application, and call [`may_release`].
 //!
-//! Invariant: a mechanism only reports its blocker, and [`RELEASE_RULES`] says what that blocker stops. A new guard is one
-//! [`Reason`] and one row. The manual's table is generated from the rows. `Throttled` and `RenderingChanged` reach no caller,
-//! because the hub has no new target to release during those waits.
+//! Invariant: a mechanism only reports its guard, and [`RELEASE_RULES`] specifies the actions that the guard stops. The
+//! manual's table is generated from the rows.
 
 use super::{Blocker, Guard, Guards, Reason, Stopped};
 
-/// A way in which manifests reach a cluster.
+/// A way in which an Application changes its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReleaseAction {
     AutomaticSync,
@@ -15,31 +14,45 @@ pub enum ReleaseAction {
     DryRun,
     Rollback,
     SelfHeal,
+    /// A prune that happens after the sync of its revision has finished.
+    DelayedPrune,
+    /// The creation or deletion of the Job of a rollout check.
+    JobCheck,
+    /// A sync or a confirmation that a user requests at an air-gapped site.
+    SiteRequest,
+    /// The early end of a running sync in favour of a newer release.
+    Supersede,
 }
 
-/// The proof that [`may_release_listed`] has allowed an action.
+/// The proof that [`may_release`] has allowed an action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReleasePermit(());
 
-use ReleaseAction::{AutomaticSync, DryRun, ManualSync, Rollback, SelfHeal};
+use ReleaseAction::{
+    AutomaticSync, DelayedPrune, DryRun, JobCheck, ManualSync, Rollback, SelfHeal, SiteRequest, Supersede,
+};
 
-/// The actions that each reason stops. Any other reason stops none.
-pub const RELEASE_RULES: [(Reason, &[ReleaseAction]); 15] = [
-    (Reason::Paused, &ReleaseAction::ALL),
-    (Reason::ObserveMode, &ReleaseAction::ALL),
-    (Reason::SyncWindow, &ReleaseAction::ALL),
-    (Reason::Held, &[AutomaticSync, ManualSync, Rollback]),
-    (Reason::LocalHold, &[AutomaticSync, ManualSync, Rollback]),
-    (Reason::AgentTooOld, &[AutomaticSync, ManualSync, DryRun, Rollback]),
-    (Reason::UnverifiedSignature, &[AutomaticSync, ManualSync, DryRun]),
-    (Reason::Frozen, &[AutomaticSync, ManualSync]),
-    (Reason::Dependency, &[AutomaticSync, ManualSync]),
-    (Reason::Quarantined, &[AutomaticSync, ManualSync]),
-    (Reason::RolloutStep, &[AutomaticSync]),
-    (Reason::RolloutDecision, &[AutomaticSync]),
-    (Reason::UnverifiedImage, &[AutomaticSync]),
-    (Reason::RenderingChanged, &[AutomaticSync]),
-    (Reason::Throttled, &[AutomaticSync]),
+/// The actions that each guard stops.
+pub const RELEASE_RULES: [(Guard, &[ReleaseAction]); Guard::ALL.len()] = [
+    (Guard::Paused, &ReleaseAction::ALL),
+    // Another Application may have taken over the resources of the deleted one.
+    (Guard::UndeletePeriod, &[AutomaticSync, Rollback, SelfHeal, DelayedPrune, JobCheck, SiteRequest]),
+    (Guard::ObserveMode, &ReleaseAction::WRITES),
+    (Guard::SyncWindow, &[AutomaticSync, ManualSync, DryRun, Rollback, SelfHeal, DelayedPrune, SiteRequest]),
+    (Guard::Held, &[AutomaticSync, ManualSync, Rollback, JobCheck, SiteRequest]),
+    (Guard::LocalHold, &[AutomaticSync, ManualSync, Rollback, DelayedPrune, JobCheck, SiteRequest, Supersede]),
+    (Guard::AgentTooOld, &[AutomaticSync, ManualSync, DryRun, Rollback]),
+    (Guard::UnverifiedSignature, &[AutomaticSync, ManualSync, DryRun, SiteRequest, Supersede]),
+    (Guard::Frozen, &[AutomaticSync, ManualSync, DelayedPrune, JobCheck, SiteRequest, Supersede]),
+    (Guard::Dependency, &[AutomaticSync, ManualSync, SiteRequest]),
+    (Guard::Quarantined, &[AutomaticSync, ManualSync, SiteRequest]),
+    (Guard::RolloutStep, &[AutomaticSync]),
+    (Guard::RolloutDecision, &[AutomaticSync]),
+    (Guard::UnverifiedImage, &[AutomaticSync]),
+    (Guard::RenderingChanged, &[AutomaticSync]),
+    (Guard::Throttled, &[AutomaticSync]),
+    // A manual sync starts, and fails with the decryption error.
+    (Guard::Undecryptable, &[AutomaticSync, Rollback]),
 ];
 
 /// Returns the permit for an action.
@@ -47,7 +60,7 @@ pub const RELEASE_RULES: [(Reason, &[ReleaseAction]); 15] = [
 /// # Errors
 /// Returns the guards that stop the action.
 pub fn may_release(guards: Guards, action: ReleaseAction) -> Result<ReleasePermit, Stopped> {
-    let all = Guards::collect(|guard| guards.has(guard) && guard.reason().stopped_actions().contains(&action));
+    let all = Guards::collect(|guard| guards.has(guard) && guard.stops(action));
     match Guard::ALL.iter().find(|guard| all.has(**guard)) {
         Some(first) => Err(Stopped { first: *first, all }),
         None => Ok(ReleasePermit(())),
@@ -67,7 +80,11 @@ pub fn may_release_listed<T: AsRef<Reason>>(
 }
 
 impl ReleaseAction {
-    pub const ALL: [Self; 5] = [AutomaticSync, ManualSync, DryRun, Rollback, SelfHeal];
+    pub const ALL: [Self; 9] =
+        [AutomaticSync, ManualSync, DryRun, Rollback, SelfHeal, DelayedPrune, JobCheck, SiteRequest, Supersede];
+    /// The actions that send write requests to the cluster.
+    pub const WRITES: [Self; 8] =
+        [AutomaticSync, ManualSync, DryRun, Rollback, SelfHeal, DelayedPrune, JobCheck, SiteRequest];
 
     /// Returns the action's name for users.
     #[must_use]
@@ -78,15 +95,31 @@ impl ReleaseAction {
             DryRun => "dry runs",
             Rollback => "rollbacks",
             SelfHeal => "self-heal",
+            DelayedPrune => "delayed prunes",
+            JobCheck => "Job checks",
+            SiteRequest => "site requests",
+            Supersede => "superseding a sync",
         }
     }
 }
 
-impl Reason {
-    /// Returns the actions that the reason stops.
+impl Guard {
+    /// Returns the guard's row of the table.
     #[must_use]
     pub fn stopped_actions(self) -> &'static [ReleaseAction] {
-        RELEASE_RULES.iter().find(|(reason, _)| *reason == self).map_or(&[], |(_, actions)| actions)
+        RELEASE_RULES.iter().find(|(guard, _)| *guard == self).map_or(&[], |(_, actions)| actions)
+    }
+}
+
+impl Reason {
+    /// Returns the actions that every blocker with this reason stops.
+    #[must_use]
+    pub fn stopped_actions(self) -> &'static [ReleaseAction] {
+        // Most causes of these reasons are no guards.
+        if matches!(self, Self::DeletionBlocked | Self::ComparisonFailed) {
+            return &[];
+        }
+        Guard::ALL.iter().find(|guard| guard.reason() == self).map_or(&[], |guard| guard.stopped_actions())
     }
 }
 
@@ -107,10 +140,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_facts_that_stop_an_action_are_returned() {
-        let facts = [Reason::Drift, Reason::RolloutStep, Reason::Frozen];
-        assert_eq!(may_release_listed(facts, AutomaticSync), Err(vec![Reason::RolloutStep, Reason::Frozen]));
-        assert_eq!(may_release_listed(facts, ManualSync), Err(vec![Reason::Frozen]));
-        assert!(may_release_listed(facts, Rollback).is_ok() && may_release_listed(facts, SelfHeal).is_ok());
+    fn every_guard_has_one_row() {
+        assert_eq!(RELEASE_RULES.map(|(guard, _)| guard), Guard::ALL);
+    }
+
+    #[test]
+    fn only_the_guards_that_stop_an_action_are_returned() {
+        let guards = Guards::collect(|guard| matches!(guard, Guard::RolloutStep | Guard::Frozen));
+        let stopping = |action| may_release(guards, action).map_err(|stopped| Vec::from_iter(stopped.guards()));
+        assert_eq!(stopping(AutomaticSync), Err(vec![Guard::Frozen, Guard::RolloutStep]));
+        assert_eq!(stopping(ManualSync), Err(vec![Guard::Frozen]));
+        assert!(stopping(Rollback).is_ok());
     }
 }
