@@ -50,8 +50,6 @@ guards! {
     RolloutStep => RolloutStep,
     RolloutDecision => RolloutDecision,
     UnverifiedImage => UnverifiedImage,
-    RenderingChanged => RenderingChanged,
-    Throttled => Throttled,
     Undecryptable => ComparisonFailed,
 }
 

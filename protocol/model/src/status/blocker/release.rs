@@ -22,6 +22,8 @@ pub enum ReleaseAction {
     SiteRequest,
     /// The early end of a running sync in favour of a newer release.
     Supersede,
+    /// The transfer of a released version from the hub to the agent.
+    Delivery,
 }
 
 /// The proof that [`may_release`] has allowed an action.
@@ -29,19 +31,19 @@ pub enum ReleaseAction {
 pub struct ReleasePermit(());
 
 use ReleaseAction::{
-    AutomaticSync, DelayedPrune, DryRun, JobCheck, ManualSync, Rollback, SelfHeal, SiteRequest, Supersede,
+    AutomaticSync, DelayedPrune, Delivery, DryRun, JobCheck, ManualSync, Rollback, SelfHeal, SiteRequest, Supersede,
 };
 
 /// The actions that each guard stops.
 pub const RELEASE_RULES: [(Guard, &[ReleaseAction]); Guard::ALL.len()] = [
-    (Guard::Paused, &ReleaseAction::ALL),
+    (Guard::Paused, &ReleaseAction::OF_AGENT),
     // Another Application may have taken over the resources of the deleted one.
     (Guard::UndeletePeriod, &[AutomaticSync, Rollback, SelfHeal, DelayedPrune, JobCheck, SiteRequest]),
     (Guard::ObserveMode, &ReleaseAction::WRITES),
     (Guard::SyncWindow, &[AutomaticSync, ManualSync, DryRun, Rollback, SelfHeal, DelayedPrune, SiteRequest]),
-    (Guard::Held, &[AutomaticSync, ManualSync, Rollback, JobCheck, SiteRequest]),
+    (Guard::Held, &[AutomaticSync, ManualSync, DryRun, Rollback, JobCheck, SiteRequest]),
     (Guard::LocalHold, &[AutomaticSync, ManualSync, Rollback, DelayedPrune, JobCheck, SiteRequest, Supersede]),
-    (Guard::AgentTooOld, &[AutomaticSync, ManualSync, DryRun, Rollback]),
+    (Guard::AgentTooOld, &[ManualSync, DryRun, Delivery]),
     (Guard::UnverifiedSignature, &[AutomaticSync, ManualSync, DryRun, SiteRequest, Supersede]),
     (Guard::Frozen, &[AutomaticSync, ManualSync, DelayedPrune, JobCheck, SiteRequest, Supersede]),
     (Guard::Dependency, &[AutomaticSync, ManualSync, SiteRequest]),
@@ -49,8 +51,6 @@ pub const RELEASE_RULES: [(Guard, &[ReleaseAction]); Guard::ALL.len()] = [
     (Guard::RolloutStep, &[AutomaticSync]),
     (Guard::RolloutDecision, &[AutomaticSync]),
     (Guard::UnverifiedImage, &[AutomaticSync]),
-    (Guard::RenderingChanged, &[AutomaticSync]),
-    (Guard::Throttled, &[AutomaticSync]),
     // A manual sync starts, and fails with the decryption error.
     (Guard::Undecryptable, &[AutomaticSync, Rollback]),
 ];
@@ -80,7 +80,8 @@ pub fn may_release_listed<T: AsRef<Reason>>(
 }
 
 impl ReleaseAction {
-    pub const ALL: [Self; 9] =
+    /// The actions that an agent carries out.
+    pub const OF_AGENT: [Self; 9] =
         [AutomaticSync, ManualSync, DryRun, Rollback, SelfHeal, DelayedPrune, JobCheck, SiteRequest, Supersede];
     /// The actions that send write requests to the cluster.
     pub const WRITES: [Self; 8] =
@@ -99,6 +100,7 @@ impl ReleaseAction {
             JobCheck => "Job checks",
             SiteRequest => "site requests",
             Supersede => "superseding a sync",
+            Delivery => "delivery to the agent",
         }
     }
 }
