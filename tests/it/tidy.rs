@@ -10,7 +10,9 @@ mod cycles;
 mod deletions;
 mod fixtures;
 mod frozen;
+mod guards;
 mod http_clients;
+mod kubectl;
 mod layers;
 mod layout;
 mod licences;
@@ -53,6 +55,8 @@ fn the_sources_follow_the_rules() -> Result<()> {
         ("the frozen state machine does not grow", frozen::check(&sources)),
         ("hubs read one source of time", clocks::check(&sources)),
         ("every deletion has a cause", deletions::check(&sources)),
+        ("the agent and the hub each collect guards once", guards::check(&sources)),
+        ("printed kubectl commands name their context", kubectl::check_sources(&sources)),
         ("one crate makes all HTTP requests", http_clients::check_owners(&sources)),
         ("HTTP clients need no CA certificates", http_clients::check(&sources)),
         ("top level modules have no import cycles", cycles::check(&sources, cycles::EXCEPTIONS)),
@@ -93,6 +97,19 @@ fn nothing_is_copied_from_the_shared_examples() -> Result<()> {
         report(shared::check(&contents(&root)?, &contents(&originals)?))?;
     }
     Ok(())
+}
+
+#[test]
+fn kubectl_commands_in_the_manual_and_the_web_ui_name_their_context() -> Result<()> {
+    let root = workspace_root();
+    let mut violations = Vec::new();
+    for path in walk(&root)? {
+        let is_shown = ["README.md", "deploy/docs", "hub/ui", "hub/cli/src/help"].iter().any(|it| path.starts_with(it));
+        if is_shown && path.extension().is_some_and(|it| it == "md" || it == "js" || it == "txt") {
+            violations.extend(kubectl::check_text(&path.to_string_lossy(), &fs::read_to_string(root.join(&path))?));
+        }
+    }
+    report(violations)
 }
 
 #[test]

@@ -20,7 +20,7 @@
 //! |---|---|
 //! | which resources were already unhealthy | `sync/baseline_health.rs` |
 //! | whether a sync starts or stops | `sync/decide.rs` |
-//! | which operations a local hold blocks | `sync/decide/permits.rs`; `agent/src/hold.rs` stores the hold |
+//! | which guards apply to a sync, a delayed prune or a Job check | `guards.rs`, from the facts of `sync/permits.rs` |
 //! | what an observed cluster's agent does instead of syncing | `sync/decide/observe_mode.rs`; `hub/core/src/cluster_modes/observe.rs` stops older agents |
 //! | the order in which resources are applied | `order.rs`, `sync/operation/run.rs` |
 //! | whether a resource is in sync | `sync/verdict.rs`, from the record in `applied.rs` and the fields that `diff.rs` finds |
@@ -33,6 +33,7 @@
 //! | whether an object moved to another Application | `neighbours.rs` |
 //! | whether a rollback or a restore needs an object | `sync/pruning.rs` |
 //! | whether an air-gapped site rolls back, and to which version | `sync/site_rollback.rs` |
+//! | whether a release is undone because no hub can be reached | `sync/confirmation.rs` |
 //! | what an import changes at such a site | `site/plan.rs` |
 //! | whether an object is healthy | `health.rs`; the checks for custom resources are tables in `health/rules` |
 //! | when drift is self-healed again | `drift.rs` |
@@ -47,6 +48,7 @@ pub mod diff;
 pub mod discovery;
 pub mod drift;
 pub mod extension;
+mod guards;
 pub mod health;
 pub mod hook;
 pub mod may_delete;

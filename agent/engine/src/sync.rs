@@ -33,7 +33,8 @@
 //! | `pruning` | `PruneGuard` | the resources that a sync keeps, and the prunes that wait |
 //! | `operation` | `Operations` | the running operation with its tasks, and the results of finished ones |
 //! | `deletion` | `Deletion` | the deletion of the Application |
-//! | `site_rollback`, `site_checks` | `SiteRollbacks` | rollbacks that the agent of an air-gapped cluster decides |
+//! | `site_rollback`, `site_checks` | `SiteRollbacks` | rollbacks that the agent decides without a hub |
+//! | `confirmation` | `ConnectionTrial` | the wait for a new connection to a hub after a release |
 //!
 //! These modules have no state in memory:
 //!
@@ -50,6 +51,7 @@
 //! | `baseline_health` | resources that were already unhealthy before a rollout |
 //! | `deletion_cause` | the commit or user, and the approvals, behind each deletion |
 //! | `argo_cd` | the refusal of every request that would change a skipped Argo CD |
+//! | `permits` | the guards that stop an action, and their explanation |
 //! | `freeze` | the syncs, prunes and deletions that a freeze blocks |
 //! | `site_request` | the syncs and confirmations that a user requests at an air-gapped site |
 //! | `dependencies` | waiting for other Applications |
@@ -75,6 +77,7 @@ mod baseline_health;
 mod baselines;
 mod bundles;
 mod compare;
+mod confirmation;
 mod decide;
 mod deletion;
 mod deletion_cause;
@@ -96,6 +99,7 @@ mod namespace;
 mod observe;
 mod operation;
 mod pair;
+mod permits;
 mod placement;
 mod pod_list;
 mod pods;

@@ -8,12 +8,9 @@ use windlass_engine::{
 };
 use windlass_model::{
     ids::NamespacedName,
-    status::{HealthStatus, OperationPhase, SyncStatus},
+    status::{HealthStatus, OperationPhase, SyncStatus, blocker::Guard},
 };
-use windlass_protocol::{
-    message::{OperationReport, Receipt},
-    rules::ApplicationRules,
-};
+use windlass_protocol::message::{OperationReport, Receipt};
 
 use super::{Executor, Key, slot::Slot};
 
@@ -114,21 +111,27 @@ impl Executor {
             health: view.health,
             applied: reconciler.applied_revision().map(str::to_owned),
             released,
-            notes: notes(&view, reconciler, &self.rules.of(&key.0, &key.1)),
+            notes: notes(&view, reconciler),
             site_sync: reconciler.site_sync(),
         }
     }
 }
 
-fn notes(view: &StatusView, reconciler: &Reconciler, rules: &ApplicationRules) -> Vec<String> {
-    let holds = [
-        (rules.freeze.is_some(), "frozen by the hub"),
-        (rules.skip_reconcile, "paused by the hub"),
-        (rules.is_held, "held by the hub, or unknown to it"),
-        (rules.observes, "in observe mode"),
-        (rules.is_in_undelete_period, "its deletion waits at the hub, so automated sync is suspended"),
-    ];
-    let mut notes: Vec<String> = holds.into_iter().filter(|(applies, _)| *applies).map(|it| it.1.to_owned()).collect();
+fn notes(view: &StatusView, reconciler: &Reconciler) -> Vec<String> {
+    let mut notes = Vec::new();
+    for guard in reconciler.site_guards() {
+        let note = match guard {
+            // The status shows a local hold once, for the whole site.
+            Guard::LocalHold => continue,
+            Guard::Frozen => "frozen by the hub",
+            Guard::Paused => "paused by the hub",
+            Guard::Held => "held by the hub, or unknown to it",
+            Guard::ObserveMode => "in observe mode",
+            Guard::UndeletePeriod => "its deletion waits at the hub, so automated sync is suspended",
+            other => other.reason().summary(),
+        };
+        notes.push(note.to_owned());
+    }
     notes.extend(view.conditions.iter().map(|condition| format!("{}: {}", condition.kind, condition.message)));
     match &view.end {
         Some(DeletionProgress::Pending(message) | DeletionProgress::Failing(message)) => {

@@ -9,7 +9,10 @@ mod settings;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use windlass_model::ids::{Digest, NamespacedName, OperationId};
+use windlass_model::{
+    ids::{Digest, NamespacedName, OperationId},
+    status::blocker::{ReleaseAction, may_release},
+};
 use windlass_protocol::{
     message::{Assignment, BundleRef, Cascade, Delta, Operation, Tombstone},
     rules::{ApplicationRules, ClusterRules, FreezeRules},
@@ -17,7 +20,7 @@ use windlass_protocol::{
 
 pub use self::prunes::prune_preview;
 use super::SiteReleases;
-use crate::ResumePoint;
+use crate::{ResumePoint, guards};
 
 /// The maximum number of kept resources that a plan names for one Application.
 const NAMED_KEPT_MAX: usize = 10;
@@ -266,8 +269,8 @@ impl SiteApplication<'_> {
         if syncs && !self.is_stopped() { bundles_after(requested, new) } else { Vec::new() }
     }
 
-    const fn is_stopped(&self) -> bool {
-        self.after.skip_reconcile || self.after.observes || self.after.is_in_undelete_period || self.after.unverified
+    fn is_stopped(&self) -> bool {
+        may_release(guards::forecast(&self.after), ReleaseAction::AutomaticSync).is_err()
     }
 
     /// Describes the change of an assignment, if there is one.

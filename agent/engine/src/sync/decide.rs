@@ -3,7 +3,6 @@
 
 mod automatic;
 mod observe_mode;
-mod permits;
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -11,18 +10,19 @@ use windlass_formats::time::Millis;
 use windlass_model::{
     ids::Digest,
     manifest::ResourceKey,
-    status::blocker::{Blocker, ReleasePermit},
+    status::blocker::{Blocker, Guard, ReleasePermit, Stopped},
 };
 use windlass_protocol::message::BundleRef;
 
 use super::{
     bundles::Bundles,
     compare::{Comparison, ResourceComparison},
-    dependencies, freeze, hub_restore,
+    dependencies, hub_restore,
     inputs::Inputs,
     live_cache::LiveCache,
     namespace,
     operation::{Operations, Successor, SupersedePolicy},
+    permits::{self, Intent, PermitRequest},
     pods::PodChecks,
     pruning::PruneGuard,
     record::Record,
@@ -34,9 +34,8 @@ use crate::{
     drift::SelfHealBackoff,
     resume::{Cause, RunningPoint, StopReason},
     scope::SharedKey,
+    site::is_by_step,
 };
-
-pub(super) use self::permits::ON_HOLD;
 
 /// The state that decisions keep between polls, and the reasons why the last one started no sync.
 #[derive(Debug, Default)]
@@ -132,13 +131,14 @@ impl Decider<'_> {
         self.decide_requested(now);
         self.drop_short_heal();
         if self.operations.is_running() {
-            if !self.heals_while_waiting() {
-                self.decide_superseded();
+            if !self.heals_while_waiting(now) {
+                self.decide_superseded(now);
             }
             return;
         }
-        if self.inputs.assignment.policy.automated.is_some() && !self.inputs.rules.is_in_undelete_period {
-            if self.permit(&Cause::Automatic, now).is_some() && !self.bundles.is_release_undecryptable(self.inputs) {
+        if self.inputs.assignment.policy.automated.is_some() {
+            // A deployed release needs only self-heal and delayed prunes, which have their own permits.
+            if self.permit(Intent::Release, now).is_some() || self.is_release_deployed() {
                 self.decide_automatic(now);
             } else {
                 self.heal_kept(now);
@@ -172,7 +172,7 @@ impl Decider<'_> {
             return;
         }
         let cause = Cause::Requested(Box::new(requested.clone()));
-        let Some(permit) = self.permit(&cause, now) else { return };
+        let Some(permit) = self.permit(Intent::of(&cause), now) else { return };
         let Some(running) = &self.record.running else {
             if let Some(bundle) = requested.bundle.or_else(|| self.inputs.assignment.released.clone()) {
                 self.begin_permitted(cause, bundle, permit, now);
@@ -183,9 +183,7 @@ impl Decider<'_> {
             _ if requested.bundle.as_ref().is_some_and(|bundle| self.is_rollback_to(bundle)) => SupersedePolicy::None,
             _ if requested.dry_run => SupersedePolicy::All,
             // A rollout step must not wait forever for a rollback that is stuck.
-            Cause::Requested(_) if permits::is_by_step(&requested) && is_of_release(&running.cause) => {
-                SupersedePolicy::Hooks
-            }
+            Cause::Requested(_) if is_by_step(&requested) && is_of_release(&running.cause) => SupersedePolicy::Hooks,
             // As in Argo CD, requested operations run one at a time.
             Cause::Requested(_) => SupersedePolicy::All,
             Cause::Automatic | Cause::Heal(_) | Cause::End(_) => SupersedePolicy::Hooks,
@@ -194,11 +192,8 @@ impl Decider<'_> {
     }
 
     /// Supersedes the running operation if a newer bundle has been released, because it would only delay that bundle.
-    fn decide_superseded(&mut self) {
-        if freeze::blocks_release(self.inputs, self.record) || self.inputs.is_release_unverified(self.record) {
-            return;
-        }
-        let Some(running) = self.record.running.as_ref().filter(|_| !self.inputs.is_on_hold) else { return };
+    fn decide_superseded(&mut self, now: Millis) {
+        let Some(running) = &self.record.running else { return };
         let follows = match &running.cause {
             Cause::Requested(requested) => {
                 // A user at an air-gapped site cannot terminate a sync, and may deploy only the released bundle.
@@ -210,21 +205,26 @@ impl Decider<'_> {
         };
         let Some(released) = self.inputs.assignment.released.as_ref() else { return };
         let is_displaced = running.has_old_placement && !matches!(running.cause, Cause::Requested(_));
-        if follows && (released.digest != running.bundle.digest || is_displaced) {
+        if follows
+            && (released.digest != running.bundle.digest || is_displaced)
+            && self.check_guards(Intent::Supersede, now).is_ok()
+        {
             let policy = if self.is_rollback_to(released) { SupersedePolicy::None } else { SupersedePolicy::Hooks };
             self.operations.succeed_by(self.record, Successor { stop: StopReason::Released, policy });
         }
     }
 
     /// Returns whether the running operation is a self-heal that the released bundle cannot replace yet.
-    fn heals_while_waiting(&mut self) -> bool {
+    fn heals_while_waiting(&mut self, now: Millis) -> bool {
         let is_healing = self.record.running.as_ref().is_some_and(|running| matches!(running.cause, Cause::Heal(_)));
-        let Some(obstacle) = is_healing.then(|| dependencies::release_obstacle(view_of!(self), self.record)).flatten()
-        else {
-            return is_healing && self.bundles.is_release_undecryptable(self.inputs);
-        };
-        self.decisions.wait = Some(obstacle);
-        true
+        is_healing && !self.is_release_deployed() && self.permit(Intent::Release, now).is_none()
+    }
+
+    /// Returns whether the cluster runs the released version, so that no automated sync of it is due.
+    fn is_release_deployed(&self) -> bool {
+        let installed = dependencies::installed(view_of!(self), self.record);
+        permits::is_release_attempted(self.inputs, self.record)
+            && rollback::digest(installed) == rollback::digest(self.inputs.assignment.released.as_ref())
     }
 
     /// Cancels a self-heal if a CRD that it does not include has gone missing. Otherwise the self-heal would wait for
@@ -252,14 +252,36 @@ impl Decider<'_> {
             || !newest.into_iter().any(is)
     }
 
-    /// Starts an operation, unless a blocker stops it.
-    pub(super) fn begin(&mut self, cause: Cause, bundle: BundleRef, now: Millis) {
-        if let Some(permit) = self.permit(&cause, now) {
+    /// Returns the permit for an intent, or the guards that stop it. Unlike [`Self::permit`], it shows no wait.
+    fn check_guards(&self, intent: Intent<'_>, now: Millis) -> Result<ReleasePermit, Stopped> {
+        PermitRequest::new(view_of!(self), self.record, intent, now).decide()
+    }
+
+    /// Returns the permit for an intent. Otherwise shows the first guard that stops it, unless a wait is shown already.
+    fn permit(&mut self, intent: Intent<'_>, now: Millis) -> Option<ReleasePermit> {
+        let request = PermitRequest::new(view_of!(self), self.record, intent, now);
+        let stopped = match request.decide() {
+            Ok(permit) => return Some(permit),
+            Err(stopped) => stopped,
+        };
+        if stopped.by(Guard::SyncWindow) {
+            // No event announces that a window opens, so this requests a poll for that time.
+            self.inputs.blocked_period(self.schedule, now);
+        }
+        if self.decisions.wait.is_none() {
+            self.decisions.wait = request.explain(stopped);
+        }
+        None
+    }
+
+    /// Starts an operation, unless a guard stops it.
+    fn begin(&mut self, cause: Cause, bundle: BundleRef, now: Millis) {
+        if let Some(permit) = self.permit(Intent::of(&cause), now) {
             self.begin_permitted(cause, bundle, permit, now);
         }
     }
 
-    fn begin_permitted(&mut self, cause: Cause, bundle: BundleRef, _: ReleasePermit, now: Millis) {
+    pub(super) fn begin_permitted(&mut self, cause: Cause, bundle: BundleRef, _: ReleasePermit, now: Millis) {
         match &cause {
             Cause::Requested(_) => {
                 if !self.inputs.assignment.policy.namespace_labels.is_empty()

@@ -12,17 +12,17 @@ use windlass_model::{
     resource::{BY_STEP_OPTION, OVERRIDE_OPTION},
     status::{
         HealthStatus,
-        blocker::{Blocker, Reason},
+        blocker::{Blocker, Guard, Reason},
     },
 };
 use windlass_protocol::{
-    dependencies::{LogPosition, TargetPeriod, satisfies},
+    dependencies::{DependencyRules, LogPosition, TargetPeriod, satisfies},
     message::{BundleRef, Cascade, Operation as RequestedOperation},
 };
 
 use super::{
-    freeze,
     inputs::Inputs,
+    permits::{Intent, PermitRequest},
     placement,
     record::{Record, is_full_sync},
     view::View,
@@ -98,7 +98,7 @@ fn ready_bundle(view: View<'_>, record: &Record) -> Result<Digest, NotReady> {
     let applied = placement::reported_applied(view.inputs, record).ok_or(NotReady::Unsynced)?;
     // An Application that waits for its own dependencies keeps serving with the bundle that it has.
     let is_current = view.inputs.assignment.released.as_ref().is_some_and(|released| released.digest == applied)
-        || (view.bundles.kept_while_waiting(view.inputs, record).is_some() && release_obstacle(view, record).is_some());
+        || (view.bundles.kept_while_waiting(view.inputs, record).is_some() && is_release_waiting(view, record));
     let comparison = view.bundles.comparison(applied).filter(|it| is_current && it.placed.complete);
     let comparison = comparison.ok_or(NotReady::Unsynced)?;
     if !comparison.is_synced() {
@@ -110,8 +110,14 @@ fn ready_bundle(view: View<'_>, record: &Record) -> Result<Digest, NotReady> {
     }
 }
 
+/// Returns whether the released bundle waits for a dependency or for the end of a freeze.
+fn is_release_waiting(view: View<'_>, record: &Record) -> bool {
+    let decision = PermitRequest::new(view, record, Intent::Release, view.inputs.polled_at).decide();
+    decision.is_err_and(|stopped| stopped.by(Guard::Dependency) || stopped.by(Guard::Frozen))
+}
+
 /// Returns the applied bundle, unless only the hub's memory of an earlier cluster says that it is applied.
-fn installed<'a>(view: View<'_>, record: &'a Record) -> Option<&'a BundleRef> {
+pub(super) fn installed<'a>(view: View<'_>, record: &'a Record) -> Option<&'a BundleRef> {
     record.applied.as_ref().filter(|_| record.sequence > 0 || view.cache.ours().next().is_some())
 }
 
@@ -124,17 +130,8 @@ fn is_update(view: View<'_>, record: &Record, bundle: Digest) -> bool {
     })
 }
 
-/// Returns why a sync of `bundle` must wait.
-fn sync_obstacle(view: View<'_>, record: &Record, bundle: Digest) -> Option<Blocker> {
-    // A frozen Application starts only what the hub has permitted.
-    if view.inputs.rules.freeze.is_none()
-        && !view.inputs.rules.frozen_owners.is_empty()
-        && is_update(view, record, bundle)
-        && let Some(obstacle) = freeze::takeover_obstacle(view, bundle)
-    {
-        return Some(obstacle);
-    }
-    let rules = view.inputs.dependant_rules().filter(|_| is_update(view, record, bundle))?;
+/// Returns why an update to `bundle` must wait.
+pub(super) fn sync_obstacle(view: View<'_>, rules: &DependencyRules, bundle: Digest) -> Option<Blocker> {
     let command = format!("windlass app sync {} --override", view.inputs.assignment.application);
     let wait = |message: String| Some(Blocker::new(Reason::Dependency, message).ended_by(command));
     if !rules.blocked.is_empty() {
@@ -151,27 +148,25 @@ fn sync_obstacle(view: View<'_>, record: &Record, bundle: Digest) -> Option<Bloc
     wait(format!("waiting for dependencies: {}", listed(obstacles)?))
 }
 
-/// Returns why the first automated sync of the released bundle must wait.
-pub(super) fn release_obstacle(view: View<'_>, record: &Record) -> Option<Blocker> {
-    if freeze::blocks_release(view.inputs, record) {
-        return Some(Blocker::new(Reason::Frozen, freeze::FROZEN));
-    }
+/// Returns the released bundle, if it is an update whose first automated sync has yet to start.
+pub(super) fn released_update(view: View<'_>, record: &Record) -> Option<Digest> {
     let released = view.inputs.assignment.released.as_ref()?.digest;
     let is_attempted = record.attempt.as_ref().is_some_and(|attempt| attempt.digest == released);
-    if is_attempted && record.sequence > 0 { None } else { sync_obstacle(view, record, released) }
+    if (is_attempted && record.sequence > 0) || !is_update(view, record, released) { None } else { Some(released) }
 }
 
-/// Returns why a requested sync must wait.
-pub(super) fn request_obstacle(view: View<'_>, record: &Record, requested: &RequestedOperation) -> Option<Blocker> {
-    if freeze::blocks_request(view.inputs, requested) {
-        return Some(Blocker::new(Reason::Frozen, freeze::FROZEN));
-    }
+/// Returns the bundle of a requested sync, if it is an update without `--override`.
+pub(super) fn requested_update(view: View<'_>, record: &Record, requested: &RequestedOperation) -> Option<Digest> {
     let has = |wanted: &str| requested.sync_options.iter().any(|option| option == wanted);
     let bundle = requested.bundle.as_ref().or(view.inputs.assignment.released.as_ref())?.digest;
     let is_target = view.inputs.assignment.target.as_ref().is_some_and(|target| target.digest == bundle);
     let is_rollback =
         requested.bundle.is_some() && !is_target && !has(BY_STEP_OPTION) && installed(view, record).is_some();
-    if requested.dry_run || is_rollback || has(OVERRIDE_OPTION) { None } else { sync_obstacle(view, record, bundle) }
+    if requested.dry_run || is_rollback || has(OVERRIDE_OPTION) || !is_update(view, record, bundle) {
+        None
+    } else {
+        Some(bundle)
+    }
 }
 
 /// Returns why the deletion of the Application's resources must wait.

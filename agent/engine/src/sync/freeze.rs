@@ -5,7 +5,7 @@
 
 use windlass_model::{
     ids::Digest,
-    status::blocker::{Blocker, Reason},
+    status::blocker::{Blocker, Guard, Reason, ReleaseAction},
 };
 use windlass_protocol::message::{BundleRef, Cascade, Operation as RequestedOperation};
 
@@ -53,7 +53,8 @@ pub(super) fn blocks_prunes(inputs: &Inputs, record: &Record) -> bool {
         Cause::Automatic => {
             !permits_release(inputs, record) || !inputs.assignment.released.as_ref().is_some_and(is_released)
         }
-        Cause::Heal(_) | Cause::End(_) => true,
+        Cause::Heal(_) => Guard::Frozen.stops(ReleaseAction::DelayedPrune),
+        Cause::End(_) => true,
     }
 }
 

@@ -18,7 +18,7 @@ use windlass_model::{
     ids::Digest,
     job_checks::{JobOutcome, run_id},
     manifest::ResourceKey,
-    status::HealthStatus,
+    status::{HealthStatus, blocker::Guard},
 };
 use windlass_protocol::checks::{CHECK_INTERVAL, JobResult};
 
@@ -28,6 +28,7 @@ use super::{
     health_history::HealthHistory,
     inputs::Inputs,
     live_cache::{AssessmentContext, CacheLookup, LiveCache},
+    permits::{Intent, PermitRequest},
     placement, pod_list,
     record::Record,
     schedule::{Purpose, Schedule},
@@ -195,7 +196,7 @@ impl JobChecks {
                         || expires_at.is_some_and(|at| at <= now)
                         || (run.release != release && job::end(&live.object).is_none());
                     let is_watched = !self.attempts.get(&run.job).is_some_and(|it| it.ends_by_itself);
-                    request_for_live_job(view.inputs, (run, &live.object), job, (is_obsolete, is_watched))
+                    request_for_live_job(view, record, (run, &live.object), job, (is_obsolete, is_watched))
                 }
                 CacheLookup::Absent if !run.is_created && start_obstacle(view, record, history).is_none() => job
                     .filter(|job| job.template.denied.is_none())
@@ -331,14 +332,16 @@ impl JobChecks {
 }
 
 fn request_for_live_job(
-    inputs: &Inputs,
+    view: View<'_>,
+    record: &Record,
     (run, live): (&JobRun, &Packed),
     requested: Option<&RequestedJob<'_>>,
     (is_obsolete, is_watched): (bool, bool),
 ) -> Option<(Work, JobRequest)> {
     let (key, uid) = (ResourceKey::clone(&run.job), live.uid().to_owned());
     if requested.is_none() && is_obsolete {
-        let may_delete = write_obstacle(inputs).is_none() && inputs.assignment.policy.permitted.check_key(&key).is_ok();
+        let may_delete =
+            write_obstacle(view, record).is_none() && view.inputs.assignment.policy.permitted.check_key(&key).is_ok();
         let cause = Box::new(DeletionCause::new(DeletionReason::HookCleanup, DeletionOrigin::default()));
         let work = Work::Delete {
             key,
@@ -390,22 +393,22 @@ fn is_replaced(runs: &[JobRun], run: &JobRun) -> bool {
 }
 
 /// Returns why the agent may neither create nor delete a Job now.
-fn write_obstacle(inputs: &Inputs) -> Option<&'static str> {
-    let rules = &inputs.rules;
-    let obstacles = [
-        (rules.observes, "the cluster is in observe mode"),
-        (rules.skip_reconcile, "reconciliation is paused"),
-        (rules.freeze.is_some(), freeze::FROZEN),
-        (rules.is_held, "the hub holds the Application"),
-        (rules.is_in_undelete_period, "the Application is being deleted"),
-        (inputs.is_on_hold, "updates are on hold at the site"),
-    ];
-    obstacles.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
+fn write_obstacle(view: View<'_>, record: &Record) -> Option<&'static str> {
+    let stopped = PermitRequest::new(view, record, Intent::JobCheck, view.inputs.polled_at).decide().err()?;
+    Some(match stopped.first() {
+        Guard::ObserveMode => "the cluster is in observe mode",
+        Guard::Paused => "reconciliation is paused",
+        Guard::Frozen => freeze::FROZEN,
+        Guard::Held => "the hub holds the Application",
+        Guard::UndeletePeriod => "the Application is being deleted",
+        Guard::LocalHold => "updates are on hold at the site",
+        other => other.reason().summary(),
+    })
 }
 
 /// Returns why no Job may start now. A Job that tested an unfinished release would give a false result.
 fn start_obstacle(view: View<'_>, record: &Record, history: &HealthHistory) -> Option<&'static str> {
-    write_obstacle(view.inputs).or_else(|| {
+    write_obstacle(view, record).or_else(|| {
         let released = view.inputs.assignment.released.as_ref().map(|bundle| bundle.digest);
         let is_applied = record.running.is_none() && placement::reported_applied(view.inputs, record) == released;
         let health = || history.release_health(view, record).map(|release| release.health).or_else(|| view.health());

@@ -14,6 +14,7 @@ use super::{
     argo_cd,
     baselines::Baselines,
     bundles::Bundles,
+    confirmation::ConnectionTrial,
     decide::{Decider, Decisions},
     deletion::{Deleter, Deletion, DeletionStep},
     health_history::HealthHistory,
@@ -22,7 +23,7 @@ use super::{
     live_cache::LiveCache,
     observe::{self, DueHooks, NeededObjects, Observer, Scan},
     operation::{OperationStep, Operations, Runner},
-    placement, pod_list,
+    permits, placement, pod_list,
     pods::PodChecks,
     pruning::PruneGuard,
     rechecks::Rechecks,
@@ -67,6 +68,7 @@ pub struct Reconciler {
     /// Present exactly while [`Record::is_deleting`] is true.
     deletion: Option<Deletion>,
     site: SiteRollbacks,
+    connection: ConnectionTrial,
 }
 
 impl Reconciler {
@@ -99,6 +101,7 @@ impl Reconciler {
             operations: Operations::new(&record, results),
             deletion: Deletion::resume(&record),
             site,
+            connection: ConnectionTrial::default(),
             inputs,
             record,
         }
@@ -123,7 +126,9 @@ impl Reconciler {
         self.runner().note_responses();
         // Other Applications need even a skipped Application's manifests to decide whether they may prune.
         self.update_comparisons();
-        if self.is_skipped() || self.inputs.awaits_scripts() {
+        // This precedes every wait, because the release may have caused that wait too.
+        self.evaluate_connection(now);
+        if permits::is_suspended(&self.inputs) || self.inputs.awaits_scripts() {
             // The outcomes of earlier actions must still be saved.
             return if self.record.is_save_due() && !self.schedule.is_persisting() { self.persist(now) } else { None };
         }
@@ -154,7 +159,7 @@ impl Reconciler {
             {
                 return None;
             }
-            if self.inputs.rules.observes {
+            if permits::is_read_only(&self.inputs) {
                 if matches!(self.step_observed(now), OperationStep::Wait) && !self.record.is_changed() {
                     return self.poll_pods(now);
                 }
@@ -200,7 +205,11 @@ impl Reconciler {
         self.record.take_blank();
         self.pruning.note_rules(&self.inputs, now);
         if !self.record.is_rolled_back_at_site() {
-            self.site.follow_release(&self.inputs, &mut self.record);
+            if self.inputs.rules.site.is_some() {
+                self.site.follow_release(&self.inputs, &mut self.record);
+            } else {
+                self.connection.follow_release(&self.inputs, &mut self.record);
+            }
             self.inputs.rules.rollback_target = self.site.rollback_target(&self.record);
         }
     }

@@ -4,10 +4,19 @@
 //! Application. Its sync is an ordinary requested operation, with an ID that no hub assigns.
 
 use windlass_formats::time::Millis;
-use windlass_model::{ids::OperationId, older_peers::OperationWait, resource::APPROVE_PRUNE_OPTION};
+use windlass_model::{
+    ids::OperationId,
+    older_peers::OperationWait,
+    resource::APPROVE_PRUNE_OPTION,
+    status::blocker::{Guard, ReleasePermit},
+};
 use windlass_protocol::message::{Operation as RequestedOperation, OperationReport};
 
-use super::{decide::ON_HOLD, dependencies, freeze::FROZEN, record::Record, view::View};
+use super::{
+    permits::{Intent, ON_HOLD, PermitRequest},
+    record::Record,
+    view::View,
+};
 use crate::resume::Cause;
 
 /// The ID of every sync that is requested at the site. Hubs count from 1.
@@ -27,8 +36,6 @@ pub enum SiteRequest {
 pub enum SiteRefusal {
     #[error("its cluster is not air-gapped; use `windlass app sync` instead")]
     Connected,
-    #[error("{}", FROZEN)]
-    Frozen,
     #[error("the hub has paused it; resume it at the hub, and import a new export")]
     Paused,
     #[error("the hub holds it after a restore, or does not know it; resume it at the hub, and import a new export")]
@@ -58,7 +65,7 @@ pub enum SiteRefusal {
          terminate-op` at the hub, and import a new export"
     )]
     OutdatedSync,
-    /// A sync window or a dependency blocks the sync, with this message.
+    /// A sync window, a freeze or a dependency blocks the request, with this message.
     #[error("{0}")]
     Blocked(String),
 }
@@ -89,52 +96,62 @@ pub(super) fn is_prune_approved(record: &Record) -> bool {
     matches!(cause, Some(Cause::Requested(it)) if it.sync_options.iter().any(|option| option == APPROVE_PRUNE_OPTION))
 }
 
-/// Returns why a request must be refused, or `None` if it may be carried out. `reported` is the latest operation.
-pub(super) fn refusal(
+/// Returns the permit for a request, or the reason for its refusal. `reported` is the latest operation.
+pub(super) fn admit(
     view: View<'_>,
     record: &Record,
     reported: Option<&OperationReport>,
     request: SiteRequest,
     now: Millis,
-) -> Option<SiteRefusal> {
-    let (inputs, rules) = (view.inputs, &view.inputs.rules);
-    let stopped = [
-        (rules.is_held, SiteRefusal::Held),
-        (rules.site.is_none(), SiteRefusal::Connected),
-        (rules.freeze.is_some(), SiteRefusal::Frozen),
-        (rules.skip_reconcile, SiteRefusal::Paused),
-        (rules.observes, SiteRefusal::Observed),
-        (rules.is_in_undelete_period || record.is_deleting(), SiteRefusal::Deleting),
-        (inputs.is_on_hold, SiteRefusal::OnHold),
-    ];
-    if let Some((_, refusal)) = stopped.into_iter().find(|(applies, _)| *applies) {
-        return Some(refusal);
+) -> Result<ReleasePermit, SiteRefusal> {
+    let inputs = view.inputs;
+    // The rules of an Application that the hub does not know may lack the site's part.
+    if inputs.rules.site.is_none() {
+        return Err(if inputs.rules.is_held { SiteRefusal::Held } else { SiteRefusal::Connected });
+    }
+    if record.is_deleting() {
+        return Err(SiteRefusal::Deleting);
     }
     let SiteRequest::Sync { prune, approve_prune } = request else {
+        let permit = request_permit(view, record, Intent::SiteConfirmation, now)?;
         let waits = reported.and_then(OperationReport::awaited) == Some(OperationWait::PruneConfirmation);
-        let Some(running) = record.running.as_ref().filter(|_| waits) else {
-            return Some(SiteRefusal::NothingToConfirm);
-        };
+        let (Some(running), true) = (&record.running, waits) else { return Err(SiteRefusal::NothingToConfirm) };
         let is_released = inputs.assignment.released.as_ref().is_some_and(|it| it.digest == running.bundle.digest);
-        return (!is_released).then_some(SiteRefusal::OutdatedSync);
+        return if is_released { Ok(permit) } else { Err(SiteRefusal::OutdatedSync) };
     };
-    let prunes = prune || inputs.assignment.policy.automated.is_some_and(|automated| automated.prune);
-    let unready = [
-        (inputs.assignment.released.is_none(), SiteRefusal::NotReleased),
-        (rules.unverified, SiteRefusal::Unverified),
-        (record.is_rolled_back_at_site(), SiteRefusal::RolledBack),
-        (
-            inputs.assignment.released.as_ref().is_some_and(|it| rules.withdrawn.contains(&it.digest)),
-            SiteRefusal::Withdrawn,
-        ),
-        (record.running.is_some() || inputs.pending_request(record).is_some(), SiteRefusal::Busy),
-        (approve_prune && !prunes, SiteRefusal::NotPruning),
-    ];
-    if let Some((_, refusal)) = unready.into_iter().find(|(applies, _)| *applies) {
-        return Some(refusal);
+    let permit = request_permit(view, record, Intent::SiteSync(&operation(prune, approve_prune)), now)?;
+    if inputs.assignment.released.is_none() {
+        Err(SiteRefusal::NotReleased)
+    } else if record.is_rolled_back_at_site() {
+        Err(SiteRefusal::RolledBack)
+    } else if record.running.is_some() || inputs.pending_request(record).is_some() {
+        Err(SiteRefusal::Busy)
+    } else if approve_prune && !prune && !inputs.prunes_automatically() {
+        Err(SiteRefusal::NotPruning)
+    } else {
+        Ok(permit)
     }
-    let closed = rules.windows.as_ref().and_then(|windows| windows.at(inputs.time.offset.apply(now)));
-    let window = closed.filter(|closed| !closed.by_hand).and_then(|_| inputs.window_blocker(now));
-    let obstacle = window.or_else(|| dependencies::request_obstacle(view, record, &operation(prune, approve_prune)));
-    obstacle.map(|blocker| SiteRefusal::Blocked(blocker.message))
+}
+
+/// Returns the permit for an intent, or its first guard with advice that a user at the site can follow.
+fn request_permit(
+    view: View<'_>,
+    record: &Record,
+    intent: Intent<'_>,
+    now: Millis,
+) -> Result<ReleasePermit, SiteRefusal> {
+    let request = PermitRequest::new(view, record, intent, now);
+    request.decide().map_err(|stopped| match stopped.first() {
+        Guard::Paused => SiteRefusal::Paused,
+        Guard::UndeletePeriod => SiteRefusal::Deleting,
+        Guard::ObserveMode => SiteRefusal::Observed,
+        Guard::Held => SiteRefusal::Held,
+        Guard::LocalHold => SiteRefusal::OnHold,
+        Guard::UnverifiedSignature => SiteRefusal::Unverified,
+        Guard::Quarantined => SiteRefusal::Withdrawn,
+        other => match request.explain(stopped) {
+            Some(blocker) => SiteRefusal::Blocked(blocker.message),
+            None => SiteRefusal::Blocked(other.reason().summary().to_owned()),
+        },
+    })
 }

@@ -20,7 +20,7 @@ use crate::driver::*;
 const MINUTE: Millis = Millis(60_000);
 const OVER_A_DAY: Millis = Millis::from_secs(90_000);
 
-fn manifests(web: &str, test: &str) -> [Value; 2] {
+pub(crate) fn manifests(web: &str, test: &str) -> [Value; 2] {
     let metadata = json!({"name": "smoke", "annotations": {JOB_TEMPLATE_ANNOTATION: "smoke"}});
     let pod = json!({"restartPolicy": "Never", "containers": [{"name": "main", "image": test}]});
     let job =
@@ -28,7 +28,7 @@ fn manifests(web: &str, test: &str) -> [Value; 2] {
     [deployment("web", web), job]
 }
 
-fn rules(driver: &Driver, run: &str) -> ApplicationRules {
+pub(crate) fn rules(driver: &Driver, run: &str) -> ApplicationRules {
     ApplicationRules {
         asked: Some(AssignedChecks { questions: run.to_owned(), ordinal: driver.assignment.ordinal }),
         job_checks: vec![CheckDefinition::of_job("test", "smoke")],

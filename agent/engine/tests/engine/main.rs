@@ -14,6 +14,7 @@ mod exact_writes;
 mod failure;
 mod freeze;
 mod full_disk;
+mod guards;
 mod health;
 mod hooks;
 mod hub_restore;

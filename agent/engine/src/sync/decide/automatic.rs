@@ -8,7 +8,7 @@ use windlass_model::{
     secret_references::REFERENCES_ANNOTATION,
     status::{
         OperationPhase,
-        blocker::{Blocker, Reason},
+        blocker::{Blocker, Guard, Reason, ReleasePermit},
     },
 };
 use windlass_protocol::message::{BundleRef, OperationReport};
@@ -22,7 +22,9 @@ use crate::{
         compare::{Comparison, Difference, ResourceComparison},
         large_prune::LargePrune,
         live_cache::CacheLookup,
-        namespace, observe, placement, rollback,
+        namespace, observe,
+        permits::Intent,
+        placement, rollback,
         view::view_of,
     },
     tracking::Owner,
@@ -93,13 +95,19 @@ impl Decider<'_> {
             self.begin(Cause::Heal(vec![namespace]), released, now);
             return;
         }
-        let is_stopped = self.inputs.is_on_hold || self.inputs.rules.observes || self.inputs.rules.freeze.is_some();
         let has_due_prune =
             self.pruning.is_grace_over(self.inputs) || !self.record.waiting_prunes.is_disjoint(&prunable);
-        if succeeded && !is_stopped && has_due_prune {
-            return self.prune_later(&prunable, released, now);
+        match self.check_guards(Intent::DelayedPrune, now) {
+            Ok(permit) if succeeded && has_due_prune => self.prune_later(&prunable, released, permit, now),
+            Ok(_) => self.decide_heal(released, &prunable, succeeded, now),
+            Err(stopped) => {
+                // Users must see before a cutover that the end of observe mode would prune.
+                if stopped.by(Guard::ObserveMode) && succeeded && automated.self_heal && !prunable.is_empty() {
+                    self.permit(Intent::DelayedPrune, now);
+                }
+                self.decide_heal(released, &BTreeSet::new(), succeeded, now);
+            }
         }
-        self.decide_heal(released, &prunable, succeeded, now);
     }
 
     /// Starts a self-heal of the resources that have drifted from `bundle`. `succeeded` is whether its sync succeeded.
@@ -126,9 +134,7 @@ impl Decider<'_> {
             .map(|(key, _)| key)
             .filter(|key| succeeded || self.decisions.settled.contains(*key))
             .filter(|key| is_writable(key));
-        let extra = prunable
-            .iter()
-            .filter(|_| heals && succeeded && self.inputs.rules.freeze.is_none() && !self.inputs.is_on_hold);
+        let extra = prunable.iter().filter(|_| heals && succeeded);
         let settings = &self.inputs.environment.settings;
         let (due, later): (Vec<_>, Vec<_>) = drifted
             .chain(extra)
@@ -177,14 +183,20 @@ impl Decider<'_> {
     }
 
     /// Prunes the resources that an earlier sync has kept for a cause that has ended.
-    fn prune_later(&mut self, prunable: &BTreeSet<ResourceKey>, released: BundleRef, now: Millis) {
+    fn prune_later(
+        &mut self,
+        prunable: &BTreeSet<ResourceKey>,
+        released: BundleRef,
+        permit: ReleasePermit,
+        now: Millis,
+    ) {
         let waited = self.record.edit().waiting_prunes.extract_if(.., |key| prunable.contains(key));
         let mut keys: Vec<ResourceKey> = waited.collect();
         if self.pruning.is_grace_over(self.inputs) {
             keys.extend(self.pruning.take_spared(self.record, prunable));
         }
         if !keys.is_empty() {
-            self.begin(Cause::Heal(keys), released, now);
+            self.begin_permitted(Cause::Heal(keys), released, permit, now);
         }
     }
 

@@ -5,19 +5,14 @@
 //! completes without touching a resource. Only an automated sync can start afterwards, and a condition announces it.
 
 use windlass_formats::time::Millis;
-use windlass_model::status::{
-    OperationPhase,
-    blocker::{Blocker, Reason},
-};
+use windlass_model::status::OperationPhase;
 
 use super::Decider;
 use crate::{
     resume::{Cause, StopReason},
-    sync::{observe, operation::OperationStep, view::view_of},
+    sync::{observe, operation::OperationStep, permits::Intent, view::view_of},
 };
 
-/// The reason that an automated sync shows while observe mode prevents it.
-pub(super) const WOULD_SYNC: &str = "an automated sync would start now, but the cluster is in observe mode";
 const NOT_SYNCED: &str = "the sync was stopped because the cluster is in observe mode";
 const ALREADY_SYNCED: &str = "nothing was applied: the cluster is in observe mode and already matches the manifests";
 
@@ -36,9 +31,7 @@ impl Decider<'_> {
         if self.answer_request(now) {
             return OperationStep::Again;
         }
-        if !self.inputs.rules.is_in_undelete_period {
-            self.decide_automatic(now);
-        }
+        self.decide_automatic(now);
         self.adopt();
         OperationStep::Wait
     }
@@ -67,14 +60,15 @@ impl Decider<'_> {
         let Some(bundle) = requested.bundle.clone().or_else(|| self.inputs.assignment.released.clone()) else {
             return false;
         };
-        let is_by_step = super::permits::is_by_step(&requested);
+        let is_by_step = crate::site::is_by_step(&requested);
         let is_synced = observe::is_ready(view_of!(self), self.record, bundle.digest)
             && self
                 .bundles
                 .comparison(bundle.digest)
                 .is_some_and(|comparison| comparison.placed.complete && comparison.is_synced());
         if is_by_step && !is_synced {
-            self.decisions.wait = Some(Blocker::new(Reason::ObserveMode, WOULD_SYNC));
+            // The refusal shows the wait.
+            self.permit(Intent::Request(&requested), now);
             return false;
         }
         // The operation ends before its first write.

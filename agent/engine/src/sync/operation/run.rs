@@ -29,7 +29,7 @@ use crate::{
     metadata::Metadata as _,
     order::Phase,
     resume::{Cause, StopReason},
-    sync::schedule::Purpose,
+    sync::{permits, schedule::Purpose, view::view_of},
     tracking,
 };
 
@@ -83,7 +83,7 @@ impl Runner<'_> {
             return self.clean_up_hooks(operation, now).unwrap_or_else(|| self.finish(operation, phase, message, now));
         }
         // The sync waits instead of failing, because every change of the keys suspends a verification for a moment.
-        if self.inputs.is_sync_unverified(self.record) {
+        if permits::awaits_signature(view_of!(self), self.record, now) {
             "the sync is paused, because its revision is not verified with the project's current signature rules and keys: \
              deploy a signed revision, or terminate the sync"
                 .clone_into(&mut operation.message);

@@ -18,8 +18,10 @@ use crate::{
     resume::ResumePoint,
     status::StatusView,
     sync::{
+        confirmation,
         dependencies::{self, DependencyStatus, DependencyStatuses},
         managed::{self, ManagedObject},
+        permits::{Intent, PermitRequest},
         postponed,
         site_rollback::{self, SiteRollbackView},
         view::view_of,
@@ -31,7 +33,9 @@ impl Reconciler {
     /// Returns the Application's current status.
     #[must_use]
     pub fn status(&self) -> StatusView {
-        self.reporter().status()
+        let mut status = self.reporter().status();
+        confirmation::adjust_status(&self.record, &mut status);
+        status
     }
 
     /// Returns the state that a new reconciler needs in order to continue. This is for inspection and tests: the
@@ -111,10 +115,9 @@ impl Reconciler {
     /// Returns the permit for a postponed prune, if this Application lets the caller carry it out now.
     #[must_use]
     pub fn permit_postponed_prune(&self, prune: &PostponedPrune, now: Millis) -> Option<DeletePermit> {
-        let (rules, time) = (&self.inputs.rules, self.inputs.time.offset.apply(now));
-        let is_denied = rules.windows.as_ref().is_some_and(|windows| windows.at(time).is_some());
-        let is_stopped = rules.skip_reconcile || rules.is_in_undelete_period || rules.observes;
-        if is_denied || is_stopped || postponed::is_wanted(view_of!(self), prune) != Some(true) {
+        PermitRequest::new(view_of!(self), &self.record, Intent::DelayedPrune, now).decide().ok()?;
+        let rules = &self.inputs.rules;
+        if postponed::is_wanted(view_of!(self), prune) != Some(true) {
             return None;
         }
         let facts = DeleteFacts {
