@@ -163,7 +163,8 @@ declare namespace Api {
     since?: string;
     ends: string;
     until?: string;
-    command?: string;
+    remedy?: { message?: string; command?: string };
+    override?: { command: string; risk: string };
   }
 
   interface ApplicationCondition {

@@ -18,6 +18,7 @@ fn every_wait_has_a_blocker_and_a_way_out() -> Result<()> {
         parts(vec![
             ("parent", Box::pin(check_parent(&fleet))),
             ("set", Box::pin(check_set(&fleet))),
+            ("immutable", Box::pin(check_immutable_field(&fleet))),
             ("deletion", Box::pin(check_deletion(&fleet))),
         ])
         .await?;
@@ -104,6 +105,32 @@ async fn check_parent(fleet: &Fleet) -> Result<()> {
     repository.remove("apps/broken.yaml")?;
     repository.commit_and_push("fourth")?;
     Ok(())
+}
+
+/// After a change of an immutable field, the next step is not another sync, and the override ends the wait.
+async fn check_immutable_field(fleet: &Fleet) -> Result<()> {
+    let repository = fleet.repository("immutable")?;
+    let commit = |value: &str| {
+        let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "fixed"}, "immutable": true,
+            "data": {"key": value}});
+        repository.write("fixed/map.json", &map.to_string())?;
+        repository.commit_and_push(value)
+    };
+    let first = commit("first")?;
+    let mut policy = automated(true, true);
+    policy["retry"] = json!({"limit": 1, "backoff": {"duration": "1s"}});
+    fleet.hub.apply(&fleet.application("fixed", &repository, "fixed", policy)?).await?;
+    fleet.hub.settled("fixed", &first).await?;
+    let second = commit("second")?;
+    let find = |application: &Value| {
+        let served = &application["status"]["blockers"][0];
+        let remedy = json!({"message": "revert the change to the immutable field of ConfigMap fixed/fixed"});
+        ensure!(served["remedy"] == remedy, "{served}");
+        served["override"]["command"].as_str().map(str::to_owned).context("no override")
+    };
+    let command = find(&fleet.hub.until("fixed", |application| find(application).map(drop)).await?)?;
+    follow(fleet, &Blocker::default().ended_by(command)).await?;
+    fleet.hub.settled("fixed", &second).await.map(drop)
 }
 
 /// Only the Application whose template fails is behind its ApplicationSet.
@@ -211,6 +238,8 @@ async fn check_steps(fleet: &mut Fleet) -> Result<()> {
     look.get("configmaps", "production", "old").await?;
     let (_, explained) = fleet.hub.windlass(&["app", "explain", "staging"]).await?;
     ensure!(explained.contains("Application argocd/blog") && explained.contains("--approve-prune"), "{explained}");
+    let mut approvals = explained.lines().filter(|line| line.contains("--approve-prune") && !line.contains("Message:"));
+    ensure!(approvals.all(|line| line.contains("To override:")) && explained.contains("Risk:"), "{explained}");
     follow(fleet, &waiting).await?;
     fleet.hub.settled("production", &third).await?;
     look.until_gone("configmaps", "production", "old").await

@@ -165,6 +165,8 @@ fn a_rollback_without_a_policy_needs_no_git_and_outlasts_other_commits() -> Resu
         run(&fleet, "app sync shop", 1, "one").await?;
         let blocked = fleet.hub.look.get("applications", "argocd", "shop").await?;
         same(&blocked, "/status/blockers/0/command", "windlass app sync argocd/shop --override")?;
+        same(&blocked, "/status/blockers/0/override/command", "windlass app sync argocd/shop --override")?;
+        same(&blocked, "/status/blockers/0/remedy/message", "fix or revert the commit")?;
         let blockers = &blocked["status"]["blockers"];
         ensure!(
             blockers.get(1).is_none() && blockers.to_string().contains("ConfigMap settings data.content"),

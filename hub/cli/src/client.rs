@@ -27,7 +27,7 @@ use windlass_formats::{json, percent};
 use windlass_model::resource::{CONTROL_NAMESPACE, Kind};
 
 pub(crate) use self::{
-    connect::{read_pem, selected_hub, server_url},
+    connect::{HubCommands, read_pem, selected_hub, server_url},
     error::ApiError,
     session::{SessionFile, TOKEN_PATH},
 };

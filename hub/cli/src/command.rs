@@ -74,7 +74,7 @@ async fn dispatch(Arguments { global, command }: Arguments, output: &mut Output)
             appset::generate_offline(options, output).await
         }
         Command::Appset(command) => appset::run(&client().await?, command, output).await,
-        Command::Proj(command) => proj::run(&client().await?, command, output).await,
+        Command::Proj(command) => proj::run(&global, &client().await?, command, output).await,
         Command::Cluster(command) => cluster::run(&client().await?, command, output).await,
         Command::KeyGroup(command) => Box::pin(key_group::run(&client().await?, command, output)).await,
         Command::Airgap(command) => Box::pin(airgap::run(&client().await?, command, output)).await,

@@ -178,7 +178,7 @@ fn explain(fleet: &Fleet, repository: &Repository, screen: &mut Screen) -> anyho
     screen.command(&format!("{program} app list"));
     screen.command(&format!("{program} app get shop-cluster-1"));
     screen.command(&format!("{program} rollout explain shop"));
-    screen.command("kubectl get clusters.windlass.io,applications.argoproj.io -A");
+    screen.command("kubectl --context windlass get clusters.windlass.io,applications.argoproj.io -A");
     let folder = repository.folder().display();
     screen.command(&format!(
         "cd {folder} && sed -i 's/blue/green/; s/:bad/:1.0/' base/deployment.yaml && git commit -qam green"

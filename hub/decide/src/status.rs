@@ -3,6 +3,7 @@
 pub mod blockers;
 mod computed;
 pub mod derived;
+pub mod failed_sync;
 pub(crate) mod misconfiguration;
 mod rolling;
 

@@ -9,13 +9,6 @@ mod objects;
 mod pattern;
 mod rejections;
 mod rollouts;
-/// Returns the wait with its stored phrases translated to plain English.
-pub(crate) fn translate_wait(mut wait: Wait) -> Wait {
-    wait.why = translate(&wait.why).into_owned();
-    wait.ways.iter_mut().for_each(|way| way.effect = translate_effect(way.effect));
-    wait
-}
-
 #[cfg(test)]
 mod tests;
 
@@ -43,7 +36,7 @@ fn entries() -> Vec<(String, String)> {
     let phrases = rollouts::PHRASES.iter().chain(rejections::PHRASES);
     let phrases = phrases.map(|(stored, plain)| ((*stored).to_owned(), (*plain).to_owned()));
     let effects = rollouts::EFFECTS.iter().map(|(command, stored, plain)| {
-        (format!("{command}| |{stored}"), format!("`{}` {plain}", command.replace('|', "")))
+        (format!("{command}| |{stored}"), format!("`{}` {plain}", address_hub(&command.replace('|', ""))))
     });
     phrases.chain(effects).collect()
 }
@@ -77,4 +70,22 @@ pub fn translate(message: &str) -> Cow<'_, str> {
 #[must_use]
 pub fn translate_effect(effect: &'static str) -> &'static str {
     rollouts::EFFECTS.iter().find(|(_, stored, _)| *stored == effect).map_or(effect, |(_, _, plain)| *plain)
+}
+
+/// Returns the wait with its stored phrases translated to plain English.
+pub(crate) fn translate_wait(mut wait: Wait) -> Wait {
+    wait.why = translate(&wait.why).into_owned();
+    for way in &mut wait.ways {
+        way.command = address_hub(&way.command);
+        way.effect = translate_effect(way.effect);
+    }
+    wait
+}
+
+/// Adds the hub's context to a stored kubectl command. The user's current context is usually a workload cluster.
+fn address_hub(command: &str) -> String {
+    match command.strip_prefix("kubectl ") {
+        Some(arguments) if !arguments.starts_with("--context ") => format!("kubectl --context windlass {arguments}"),
+        Some(_) | None => command.to_owned(),
+    }
 }

@@ -13,7 +13,7 @@ use crate::{Addresses, Cause, Connection, Failure, Trust};
 
 const ADVICE: &str = "use HTTPS with a verified certificate, or ask an administrator to register the repository, list \
      the provider in providers.allowed, or exempt the host from the proxy. An administrator approves an existing \
-     repository Secret with `kubectl annotate secret NAME windlass.io/author-`";
+     repository Secret with `kubectl --context windlass annotate secret NAME windlass.io/author-`";
 
 /// Checks a request that is about to be sent through a proxy.
 pub(crate) async fn check_proxied_request(

@@ -59,7 +59,7 @@ fn log_restricted_secrets(state: &State) {
         let name = &key.name.name;
         tracing::warn!(
             "the proxy, TLS options and plain HTTP of the Secret {name} are not trusted, because its writer is not known \
-             to be an administrator. Review it, then run `kubectl -n {namespace} annotate secret {name} \
+             to be an administrator. Review it, then run `kubectl --context windlass -n {namespace} annotate secret {name} \
              {AUTHOR_ANNOTATION}-`"
         );
     }

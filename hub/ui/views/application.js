@@ -29,7 +29,7 @@ import { asArray, displayPhaseOf, phaseOf, sourcesOf } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 import { formatMessage, shortenShas } from "../lib/words.js";
 import { clusterLink } from "./application-table.js";
-import { blockers } from "./blockers.js";
+import { advice, blockers } from "./blockers.js";
 import { commits } from "./commit.js";
 import { dependencies } from "./dependencies.js";
 import { history, initiator } from "./history.js";
@@ -144,7 +144,9 @@ function syncNotice(app, fullApp) {
   const wait = asArray(fullApp.status?.blockers).find(({ reason }) => reason === "SyncRetrying" || reason === "SyncRunning");
   const message = formatMessage(fullApp.status?.operationState?.message || wait?.message || "");
   const details = h("a.button", { href: urlWith({ tab: "operation" }) }, "Details");
-  if (app.activity === "SyncFailed") return notice("bad", "The last sync failed", message, details);
+  const failure = asArray(fullApp.status?.blockers).find(({ reason }) => reason === "SyncFailed" || reason === "SyncRetrying");
+  const advised = [message, advice(failure)];
+  if (app.activity === "SyncFailed") return notice("bad", "The last sync failed", advised, details);
   const stop = () => api.argo("DELETE", ["applications", app.name, "operation"], { query: { appNamespace: app.namespace } });
   const openDialog = () =>
     confirm(
@@ -155,7 +157,7 @@ function syncNotice(app, fullApp) {
     );
   if (app.activity !== "Syncing") return false;
   const terminate = mayApp("sync", app) && button("Terminate", openDialog, "danger");
-  if (wait?.reason === "SyncRetrying") return notice("bad", "The sync has failed and is being retried", message, details, terminate);
+  if (wait?.reason === "SyncRetrying") return notice("bad", "The sync has failed and is being retried", advised, details, terminate);
   return notice("busy", "A sync is running", message, details, terminate);
 }
 

@@ -46,11 +46,10 @@ const TITLES = {
   Paused: "Reconciliation is paused",
 };
 
-/** The suggested next step where no command ends the problem. @type {Record<string, string | undefined>} */
+/** The note for a blocker's reason, or the next step for a condition's type. @type {Record<string, string | undefined>} */
 const ADVICE = {
-  ComparisonFailed: "Deployed resources are not affected. Fix the source, its credentials or the agent, as the message describes.",
-  InvalidSpec: "Edit the Application, or edit its project under Settings.",
-  SyncFailed: "The Operation tab shows which resource failed. Push a fix, or sync again.",
+  ComparisonFailed: "Deployed resources are not affected.",
+  SyncFailed: "The Operation tab shows which resource failed.",
   SharedResourceWarning: "Remove the resource from one of the Applications.",
   RepeatedResourceWarning: "Remove the duplicates from Git.",
   ExcludedResourceWarning: "Remove it from Git, or from resource.exclusions in argocd-cm.",
@@ -68,16 +67,26 @@ function messages(all) {
   return [first, rest.length > 0 && h("details", {}, h("summary", {}, `${rest.length} more`), rest)];
 }
 
+/** Renders the remedy of a blocker, and its override with the risk. @param {Api.Blocker | undefined} blocker */
+export function advice(blocker) {
+  const { remedy, override } = blocker ?? {};
+  const { message = "", command } = remedy ?? {};
+  return [
+    remedy && h("p", {}, "Next step: ", withCode(message), message && command && ", then run ", command && h("code", {}, command)),
+    override && h("p.dim", {}, "To override: ", h("code", {}, override.command), `. This command ${override.risk}.`),
+  ];
+}
+
 /** @param {string} reason @param {Api.Blocker[]} all */
 function blockerNotice(reason, all) {
-  const { error, ends, since, until, command, resources = [] } = /** @type {Api.Blocker} */ (all[0]);
+  const { error, ends, since, until, resources = [] } = /** @type {Api.Blocker} */ (all[0]);
   const names = resources.map(({ kind, name }) => `${kind} ${name}`).join(", ");
   const isManual = ends === "Manually";
   return notice(error ? "bad" : isManual ? "warn" : "busy", TITLES[reason] ?? (names ? "Resources are not pruned" : reason), [
     messages(all),
     names && h("p", {}, names),
     since && h("p.dim", {}, "Began ", time(since), until && `, and ends on ${new Date(until).toLocaleString()} at the latest`),
-    command && h("p", {}, isManual ? "Next step: " : "To override: ", h("code", {}, command)),
+    advice(all[0]),
     h("p.dim", {}, ADVICE[reason]),
   ]);
 }

@@ -1,7 +1,7 @@
 //! Generates the blockers reference from the table of reasons and from the rules of `may_delete`.
 
 use windlass_engine::may_delete::{DeleteAction, RULES, Rule};
-use windlass_model::status::blocker::{Ending, Guard, RELEASE_RULES, Reason, ReleaseAction};
+use windlass_model::status::blocker::{Ending, Guard, Guard, RELEASE_RULES, Reason, ReleaseAction};
 
 use super::table;
 
@@ -24,6 +24,11 @@ windlass app list --waiting
   since: "2027-01-04T09:12:40Z"
   ends: AtTime
   until: "2027-01-04T10:12:40Z"
+  remedy:
+    message: fix the Application or ApplicationSet that the message names, or restore the resources in Git
+  override:
+    command: windlass app sync argocd/shop --prune --approve-prune
+    risk: deletes resources that may have moved to another Application, with any data in them
   command: windlass app sync argocd/shop --prune --approve-prune
 ```
 
@@ -34,7 +39,12 @@ windlass app list --waiting
 | `resources` | The first 20 resources whose prune waits. |
 | `since` | The start of the wait, if it is recorded. For the agent's blockers, it is at the earliest the agent's start. |
 | `ends` | `Automatically` when the cause ends, `AtTime` at `until` at the latest, or `Manually`. |
-| `command` | The command that ends the wait, if there is one. It may override a safeguard. |
+| `remedy` | The next step: a `message` to follow, a `command` to run, or both in that order. Every blocker has one. |
+| `override` | A `command` that defeats the safeguard, and its `risk`. |
+| `command` | For scripts: a command that ends the wait, if there is one. It may override a safeguard. |
+
+A remedy never defeats a safeguard, including that of another blocker. For example, `app sync --prune` is the remedy for `PruneDisabled`. While
+a newer commit waits for an approval, it is the override, because it would also deploy that commit.
 
 An Application can be Synced while its own spec is behind Git, for example until you sync its parent. It then has the blocker `OwnerPending`
 or `RemovedFromGit`. If the parent or the ApplicationSet fails, the hub cannot tell whether the spec has changed, and the blocker is
@@ -49,6 +59,10 @@ pub(super) fn blocks() -> Vec<String> {
         reasons(others),
         "A guard stops only some actions. `windlass app explain` lists them for the blocker with the same name:".to_owned(),
         table(["guard", "stops"], RELEASE_RULES.iter().map(release_row)),
+        "`UndeletePeriod` applies while a deleted Application can be restored. `Undecryptable` applies if the agent cannot decrypt the \
+         released revision. A delayed prune happens after its sync has finished. A site request is `windlass-agent sync` or the \
+         confirmation of a prune at an air-gapped site. A newer revision supersedes a running sync by ending it early."
+            .to_owned(),
         "`UndeletePeriod` applies while a deleted Application can be restored. `Undecryptable` applies if the agent cannot decrypt the \
          released revision. A delayed prune happens after its sync has finished. A site request is `windlass-agent sync` or the \
          confirmation of a prune at an air-gapped site. A newer revision supersedes a running sync by ending it early."

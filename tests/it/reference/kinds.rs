@@ -17,7 +17,7 @@ const STANDARD_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
 const INTRODUCTION: &str = "This page lists the fields of the kinds that Windlass adds to Argo CD's. Each kind also has the \
     standard fields `apiVersion`, `kind` and `metadata`. To read the same descriptions in a terminal, run for example \
-    `kubectl explain rolloutpolicy.spec` against a hub.\n\nFor Applications, ApplicationSets and AppProjects, see \
+    `kubectl --context windlass explain rolloutpolicy.spec`.\n\nFor Applications, ApplicationSets and AppProjects, see \
     [Argo CD compatibility](argo-cd-compatibility.md).";
 
 /// Returns the headings, paragraphs and tables of the page.

@@ -81,7 +81,9 @@ async fn delete(gate: &ArgoRequest<'_>, name: &str) -> Result<(), ArgoError> {
     if let Some(secret) = secret.map(|key| key.name.name.clone())
         && gate.delete(&object(Kind::Secret, gate.control_namespace(), &secret), &json!({})).await.is_err()
     {
-        gate.warn(format!("failed to delete the cluster's Secret {secret}: delete it with kubectl"));
+        gate.warn(format!(
+            "failed to delete the cluster's Secret {secret}: delete it on the hub, with `kubectl --context windlass`"
+        ));
     }
     Ok(())
 }

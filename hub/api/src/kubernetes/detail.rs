@@ -64,6 +64,11 @@ impl<'a> Detail<'a> {
         reported_blockers(self.blockers.clone(), &Vec::from_iter(conditions))
     }
 
+    /// Parses the results of the last operation.
+    pub(super) fn sync_results(&self) -> Vec<message::SyncResultResource> {
+        self.sync_result.and_then(|list| serde_json::from_str(list.get()).ok()).unwrap_or_default()
+    }
+
     /// Returns the report's resource lists, each with its path in the Application.
     pub(crate) fn lists(&self) -> Vec<RawFragment<'a>> {
         [(RESOURCES, self.resources), (SYNC_RESULT_RESOURCES, self.sync_result)]

@@ -313,6 +313,7 @@ fn complete_status(
     windlass_hub_core::dependencies::add_to_status(value, state, &key.name);
     show_refusal_as_reconciled(value);
     let mut found = blockers::complete(value, owners, (key, record), (of_hub, detail.blockers()));
+    status::failed_sync::correct_advice(state, &key.name, &mut found, || detail.sync_results());
     corrections.into_iter().for_each(|corrections| corrections.redact(&mut found));
     found
 }

@@ -66,6 +66,36 @@ pub(crate) fn selected_hub(global: &Global) -> Result<(Value, Vec<String>)> {
     Ok((chosen.cluster, others))
 }
 
+/// The starts of printed commands, with the flags that select the hub that this process uses.
+#[derive(Debug)]
+pub(crate) struct HubCommands {
+    pub(crate) kubectl: String,
+    pub(crate) windlass: String,
+}
+
+impl HubCommands {
+    pub(crate) fn new(global: &Global) -> Result<Self> {
+        let known = Files::find(global.kubeconfig.as_deref()).load().unwrap_or_default();
+        let context = choose(global, &known)?.context_name;
+        let file = global.kubeconfig.as_ref().map(|path| path.display().to_string());
+        let server = global.server.as_deref().map(server_url).transpose()?;
+        let command = |program: &str, context: Option<&str>| {
+            let mut words = vec![program];
+            for (flag, value) in
+                [("--kubeconfig", file.as_deref()), ("--context", context), ("--server", server.as_deref())]
+            {
+                if let Some(value) = value {
+                    words.extend([flag, value]);
+                }
+            }
+            shlex::try_join(words)
+        };
+        // Without a context, kubectl would send the credentials of the current cluster.
+        let kubectl = command("kubectl", Some(context.as_deref().unwrap_or(kubeconfig::CONTEXT)))?;
+        Ok(Self { kubectl, windlass: command("windlass", context.as_deref())? })
+    }
+}
+
 /// Returns the cached members, which are usually more recent, followed by the hubs in `listed`.
 fn with_cached(listed: &[String], cache: Option<&MemberCache>) -> Vec<String> {
     cache.map(MemberCache::load).into_iter().flatten().chain(listed.iter().cloned()).collect()
@@ -122,6 +152,7 @@ pub(crate) fn server_url(text: &str) -> Result<String> {
 
 /// The connection settings that were selected from the flags and the kubeconfig.
 struct ConnectionSettings {
+    context_name: Option<String>,
     cluster: Value,
     user: Value,
     namespace: String,
@@ -168,7 +199,7 @@ fn choose(global: &Global, known: &Value) -> Result<ConnectionSettings> {
     };
     let namespace = json::text(&context, &["namespace"]);
     let others = if global.server.is_none() { kubeconfig::hubs(&context) } else { Vec::new() };
-    Ok(ConnectionSettings { cluster, user, namespace: namespace.to_owned(), others })
+    Ok(ConnectionSettings { context_name, cluster, user, namespace: namespace.to_owned(), others })
 }
 
 /// Applies the TLS flags to a kubeconfig cluster entry, overriding its own settings.
@@ -239,6 +270,25 @@ const MARK: &[u8] = b"-----BEGIN CERTIFICATE-----";
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn printed_commands_select_the_hub_instead_of_the_current_context() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("my config");
+        let contexts = ["prod", "windlass", "other"].map(|name| json!({"name": name, "context": {"cluster": "a"}}));
+        let clusters = json!([{"name": "a", "cluster": {"server": "https://a.invalid"}}]);
+        fs::write(&file, json!({"current-context": "prod", "contexts": contexts, "clusters": clusters}).to_string())
+            .unwrap();
+        for (given, expected) in [(None, "windlass"), (Some("other".to_owned()), "other")] {
+            let global = Global { kubeconfig: Some(file.clone()), context: given, ..Global::default() };
+            let commands = HubCommands::new(&global).unwrap();
+            let flags = format!("--kubeconfig '{}' --context {expected}", file.display());
+            assert_eq!(
+                [commands.kubectl, commands.windlass],
+                [format!("kubectl {flags}"), format!("windlass {flags}")]
+            );
+        }
+    }
 
     #[test]
     fn addresses_become_urls() {

@@ -28,7 +28,8 @@ use windlass_model::{
 };
 
 use crate::{
-    client::{Client, Query, path},
+    args::Global,
+    client::{Client, HubCommands, Query, path},
     command::list::{self, Columns, GetOptions, ListOptions},
     failure::Failure,
     output::Output,
@@ -139,7 +140,7 @@ pub(crate) struct Delete {
     yes: bool,
 }
 
-pub(crate) async fn run(client: &Client, command: Proj, output: &mut Output) -> Result<()> {
+pub(crate) async fn run(global: &Global, client: &Client, command: Proj, output: &mut Output) -> Result<()> {
     match command {
         Proj::List(options) => list_projects(client, options, output).await,
         Proj::Get(options) => get(client, options, output).await,
@@ -149,7 +150,7 @@ pub(crate) async fn run(client: &Client, command: Proj, output: &mut Output) -> 
         Proj::Lint(options) => lint::run(client, options, output).await,
         Proj::Edit(options) => edit::run(client, options, output).await,
         Proj::Set(options) => create::set(client, *options, output).await,
-        Proj::Delete(options) => delete(client, options, output).await,
+        Proj::Delete(options) => delete(client, &HubCommands::new(global)?, options, output).await,
         Proj::AddSource(options) => lists::add_source(client, options, output).await,
         Proj::RemoveSource(options) => lists::remove_source(client, options, output).await,
         Proj::AddSignatureKey(key) => key.add(client).await,
@@ -197,7 +198,7 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
     }
 }
 
-async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result<()> {
+async fn delete(client: &Client, hub: &HubCommands, options: Delete, output: &mut Output) -> Result<()> {
     for name in &options.names {
         let (namespace, name) = client.project(name).await?;
         if !options.yes && !output.confirm_deletion(&format!("Are you sure you want to delete project '{name}'?"))? {
@@ -216,7 +217,7 @@ async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result
         }
         let body = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
         let address = path(Kind::AppProject, Some(&namespace), Some(&name));
-        let commands = Box::pin(cleanup_commands(client, &address, &name)).await.join("\n  ");
+        let commands = Box::pin(cleanup_commands(client, hub, &address, &name)).await.join("\n  ");
         client.delete(&address, &body).await?;
         output.line(format!("project '{name}' deleted"))?;
         if !commands.is_empty() {
@@ -230,17 +231,18 @@ async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result
 }
 
 /// Returns the commands that delete the objects that outlive a project, as far as the user may read them.
-async fn cleanup_commands(client: &Client, address: &str, name: &str) -> Vec<String> {
+async fn cleanup_commands(client: &Client, hub: &HubCommands, address: &str, name: &str) -> Vec<String> {
+    let HubCommands { kubectl, windlass } = hub;
     let has_namespace = client.get(address).await.is_ok_and(|project| is_tenant(&project));
-    let mut commands = Vec::from_iter(has_namespace.then(|| format!("kubectl delete namespace {name}")));
+    let mut commands = Vec::from_iter(has_namespace.then(|| format!("{kubectl} delete namespace {name}")));
     let control = client.control_namespace().await.unwrap_or_default();
     for kind in [SecretType::Repository, SecretType::CredentialTemplate] {
         let entries = super::repository::entries(client, kind).await.unwrap_or_default();
         let own = entries.iter().filter(|entry| entry.text("project") == name);
-        commands.extend(own.map(|entry| format!("kubectl delete secret {} -n {control}", entry.secret_name)));
+        commands.extend(own.map(|entry| format!("{kubectl} delete secret {} -n {control}", entry.secret_name)));
     }
     let clusters = client.list(Kind::Cluster, None, &Query::default()).await.unwrap_or_default();
     let own = clusters.iter().filter(|cluster| ClusterRef::new(cluster).spec().project() == name);
-    commands.extend(own.map(|cluster| format!("windlass cluster rm {}", manifest::name(cluster))));
+    commands.extend(own.map(|cluster| format!("{windlass} cluster rm {}", manifest::name(cluster))));
     commands
 }

@@ -19,8 +19,7 @@ pub(crate) fn blockers(output: &mut Output, app: &Value) -> Result<()> {
         let ends = match (blocker.ends, &blocker.until) {
             (Ending::AtTime, Some(until)) => format!("at {until} at the latest"),
             (Ending::Automatically | Ending::AtTime, _) => "automatically, when the cause has ended".to_owned(),
-            (Ending::Manually, _) if blocker.command.is_some() => String::new(),
-            (Ending::Manually, _) => "when you resolve the cause".to_owned(),
+            (Ending::Manually, _) => String::new(),
         };
         // Scripts search this output for the types of conditions.
         let is_set = |kind: &&str| ApplicationStatus::of(app).conditions().any(|it| it.kind() == *kind);
@@ -32,6 +31,7 @@ pub(crate) fn blockers(output: &mut Output, app: &Value) -> Result<()> {
             }
             reason => Vec::from_iter(reason.stopped_actions().iter().map(|it| it.as_str())).join(", "),
         };
+        let bypass = blocker.r#override.unwrap_or_default();
         let fields = [
             ("  Condition", condition.unwrap_or_default().to_owned()),
             ("  Stops", stops),
@@ -42,10 +42,9 @@ pub(crate) fn blockers(output: &mut Output, app: &Value) -> Result<()> {
             ),
             ("  Since", blocker.since.unwrap_or_default()),
             ("  Ends", ends),
-            (
-                if blocker.ends == Ending::Manually { "  Next step" } else { "  To override" },
-                blocker.command.unwrap_or_default(),
-            ),
+            ("  Next step", blocker.remedy.unwrap_or_default().to_string()),
+            ("  To override", bypass.command),
+            ("  Risk", bypass.risk),
         ];
         fields.iter().filter(|(_, text)| !text.is_empty()).try_for_each(|(name, text)| output.field(name, text))?;
     }
@@ -59,9 +58,9 @@ pub(crate) const WAITING_COLUMNS: &[&str] = &["NAME", "STATUS", "HEALTH", "WAITI
 pub(crate) fn waiting_row(app: &Value) -> Vec<String> {
     let blockers = ApplicationStatus::of(app).blockers();
     let since = blockers.iter().filter_map(|blocker| blocker.since.clone()).min().unwrap_or_default();
-    let command = blockers.into_iter().find_map(|blocker| blocker.command).unwrap_or_default();
+    let remedy = blockers.into_iter().find_map(|blocker| blocker.remedy).unwrap_or_default();
     let (sync, health) = (super::sync_status(app).to_owned(), super::health(app).to_owned());
-    vec![super::qualified(app), sync, health, summary(app), since, command]
+    vec![super::qualified(app), sync, health, summary(app), since, remedy.to_string()]
 }
 
 /// Returns the reasons for the column WAITING, or `<none>`.

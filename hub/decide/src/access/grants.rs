@@ -65,7 +65,10 @@ pub(super) fn has_administrators_spec(state: &State, set: &Value) -> bool {
 
 /// Returns the command with which an administrator lifts the limits of an older ApplicationSet.
 pub(super) fn approval_command(key: &ObjectKey) -> String {
-    format!("kubectl -n {} annotate applicationset {} {AUTHOR_ANNOTATION}-", key.name.namespace, key.name.name)
+    format!(
+        "kubectl --context windlass -n {} annotate applicationset {} {AUTHOR_ANNOTATION}-",
+        key.name.namespace, key.name.name
+    )
 }
 
 /// A right that a parent has through its project. No RBAC policy grants one.

@@ -44,6 +44,28 @@ impl<'a> RolloutView<'a> {
         why.and(&Wait { why: String::new(), ..own })
     }
 
+    /// Returns the instruction that clients recommend. Without one, they recommend the first command of the message.
+    pub(super) fn instruction(&self, advice: Advice) -> Option<String> {
+        if let Advice::Manual(text) = advice {
+            return Some(text);
+        }
+        let own = self.advised_wait(&advice);
+        if advice != Advice::Nothing
+            && let Some(first) = own.ways.first()
+        {
+            // The safe command is missing while the rollout would refuse it.
+            let bypasses = [Decision::Skip, Decision::Promote].into_iter().any(|it| self.command(it) == first.command);
+            return bypasses.then(|| "resolve the cause that the message names".to_owned());
+        }
+        // For a newer commit that cannot start, the first command would end this rollout's soak, or remove the policy.
+        let (_, blocked) = self.held()?;
+        let first = own.ways.first().or_else(|| blocked.ways.first())?;
+        if own.ways.is_empty() && first.command.starts_with("windlass ") {
+            return None;
+        }
+        Some("fix the commit or the rollout policy that the message names".to_owned())
+    }
+
     fn advice_within(&self, examined: &mut Examined<'a>) -> Advice {
         let manual = |text: &str| Advice::Manual(text.to_owned());
         examined.push((self.scope_id, self.id));
@@ -112,6 +134,7 @@ impl<'a> RolloutView<'a> {
                 .obstacle_of_members(examined)
                 .map_or_else(|| manual("fix the dependency that the message names"), Advice::Elsewhere),
             Reason::Disconnected => manual("reconnect the clusters of the step"),
+            Reason::Unhealthy if windlass_rollout::has_lost_clusters(self.rollout) => Advice::Manual(self.loss_advice()),
             Reason::Unhealthy => manual("fix the Applications that are not healthy"),
             Reason::Unverified(_) => self.evidence_advice().map_or_else(
                 || manual("make an Application of the step available, for example by reconnecting its cluster"),

@@ -122,7 +122,13 @@ pub(crate) fn blocker(state: &State, application: &NamespacedName) -> Option<Blo
     let retry = if may_retry { format!(" or run `{}`", view.command(Decision::Retry)) } else { String::new() };
     let why = quarantine_reason(&view, revision, block.cause);
     let message = format!("Not synced automatically: {why}. {fix}. To deploy this revision anyway, {sync}{retry}");
-    Some(view.blocker(Reason::Quarantined, message).ended_by(format!("windlass app sync {application} --override")))
+    let remedy = if block.cause == BlockCause::Aborted {
+        "push a commit that changes the manifests".to_owned()
+    } else {
+        view.fix()
+    };
+    let blocker = view.blocker(Reason::Quarantined, message).with_remedy(remedy);
+    Some(blocker.ended_by(format!("windlass app sync {application} --override")))
 }
 
 impl RolloutView<'_> {
@@ -162,6 +168,8 @@ pub(crate) fn add_current_wait(state: &State, blocker: &mut Blocker) {
     blocker.message = blocker.message.replacen(DETAILS, &format!(", which {cause}{DETAILS}"), 1);
     if is_stopped {
         blocker.ends = Ending::Manually;
+        let remedy = format!("follow the recommendation of `windlass rollout explain {}`", view.name);
+        *blocker = std::mem::take(blocker).with_remedy(remedy);
     }
 }
 

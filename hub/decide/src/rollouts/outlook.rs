@@ -49,7 +49,7 @@ impl RolloutView<'_> {
             needs_fix,
             fix: needs_fix.then(|| self.fix()),
             automatic: advice == Advice::Nothing && self.held().is_none(),
-            advice: if let Advice::Manual(text) = advice { Some(text) } else { None },
+            advice: self.instruction(advice),
             undone: self.count(&[MemberState::RollingBack, MemberState::RolledBack]),
             incomplete: self.kept_back().next().is_some(),
             verifiable: self.can_verify(),

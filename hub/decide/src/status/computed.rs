@@ -84,7 +84,10 @@ fn compute(inputs: &StatusInputs<'_>, now: Millis, why_waiting: fn(&State, &Name
         let is_legacy = state.has_legacy_rollouts();
         let message = held.legacy_message(inputs.may_retry).filter(|_| is_legacy);
         let message = message.unwrap_or_else(|| rollback_message(inputs, held, is_legacy));
-        let blocker = Blocker::new(Reason::Quarantined, message).since(Some(held.at));
+        let mut blocker = Blocker::new(Reason::Quarantined, message).since(Some(held.at));
+        if is_value_rollback(inputs) {
+            blocker = blocker.with_remedy(FIX_VALUES);
+        }
         found.block(blocker.ended_by(format!("windlass app sync {application} --override")));
     }
     if let Some(target) = inputs.waiting.and(inputs.assignment).and_then(|record| record.target.as_ref()) {
@@ -203,8 +206,12 @@ fn values_blocker(inputs: &StatusInputs<'_>) -> Option<Blocker> {
     let message = "The manifests are not deployed, because they were rendered with cluster values that the agent \
                    does not report. Check the ConfigMap windlass-values on the cluster, or sync manually to deploy \
                    the current values";
-    crate::planner::awaits_agent_values(state, name, record)
-        .then(|| Blocker::new(Reason::RolloutDecision, message).ended_by(format!("windlass app sync {name}")))
+    if !crate::planner::awaits_agent_values(state, name, record) {
+        return None;
+    }
+    let sync = format!("windlass app sync {name}");
+    let blocker = Blocker::new(Reason::RolloutDecision, message).with_remedy(FIX_VALUES).ended_by(&sync);
+    Some(blocker.with_override(sync, "deploys cluster values that may be wrong for this cluster"))
 }
 
 /// Returns the age of the status while the Application's cluster is between two scheduled connections, or
@@ -236,6 +243,8 @@ fn rendering_changed(application: &NamespacedName, revision: &str) -> Blocker {
     );
     Blocker::new(Reason::RenderingChanged, message)
 }
+
+const FIX_VALUES: &str = "correct the ConfigMap windlass-values on the cluster";
 
 /// Formats a duration in one unit, such as `90 s`, `4 min` or `3 days`.
 fn age(time: Millis) -> String {

@@ -187,5 +187,10 @@ pub(super) const EFFECTS: &[(&str, &str, &str)] = &[
         "releases it to everybody at once",
         "removes the policy and deploys the change to all Applications at once",
     ),
+    (
+        "kubectl annotate appproject {project} -n {namespace} --overwrite {annotation}",
+        "allows the endpoint, if an administrator runs it",
+        "allows the endpoint, if an administrator runs it",
+    ),
     ("kubectl edit {kind} {name} -n {namespace}", "mends it", "opens the object so that you can fix it"),
 ];

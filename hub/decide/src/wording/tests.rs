@@ -86,6 +86,20 @@ fn a_composed_message_is_translated_clause_by_clause() {
 }
 
 #[test]
+fn stored_kubectl_commands_get_the_context_of_the_hub() {
+    for (arguments, effect) in [
+        ("edit rolloutpolicy a -n b", "mends it"),
+        ("annotate appproject a -n b windlass.io/rollout-policy-", "releases it to everybody at once"),
+        ("annotate appproject a -n b --overwrite 'c=d,e'", "allows the endpoint, if an administrator runs it"),
+    ] {
+        let wait = Wait::new("blocked").or(format!("kubectl {arguments}"), effect);
+        let expected = format!("kubectl --context windlass {arguments}");
+        assert!(translate(&wait.to_string()).contains(&expected), "{wait}");
+        assert_eq!(translate_wait(translate_wait(wait)).ways[0].command, expected);
+    }
+}
+
+#[test]
 fn refusals_name_the_next_command() {
     for (stored, command) in [
         ("rollout argocd/r1: resume: nobody has paused it", "`windlass rollout approve argocd/r1`"),

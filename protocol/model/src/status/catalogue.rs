@@ -111,7 +111,7 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
         name: conditions::PRUNE_DELAYED,
         meaning: "No resource is pruned for up to an hour, because the same change [broke a related \
                   Application](pruning.md#moves-to-a-broken-application).",
-        next_step: "Fix that Application, or run `windlass app sync NAME --prune --approve-prune`.",
+        next_step: "Fix that Application. `windlass app explain NAME` shows the override and its risk.",
     },
     CatalogueEntry {
         name: conditions::PRUNE_PENDING,
@@ -142,8 +142,8 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
     },
     CatalogueEntry {
         name: conditions::ROLLED_BACK_AT_SITE,
-        meaning: "The agent of an air-gapped cluster has rolled back the released revision, automatically or on request.",
-        next_step: "Fix or revert the commit, and [carry a new export to the site](../how-to/air-gapped-sites.md).",
+        meaning: "The agent has rolled back the released revision, at an air-gapped site or because it [could no longer reach a hub](../how-to/network-changes.md).",
+        next_step: "Fix or revert the commit. An air-gapped site then needs [a new export](../how-to/air-gapped-sites.md). If an outage was the cause, run `windlass rollout retry NAME`.",
     },
     CatalogueEntry {
         name: conditions::ROLLOUT_PENDING,

@@ -263,7 +263,9 @@ fn pending_prune_message(app: &Value, again: &str) -> Option<String> {
     // Large deletions need --approve-prune, and no flag helps while the desired manifests are incomplete.
     let what = match () {
         () if reasons.is_empty() => return None,
-        () if reasons.contains(&PruneSkipReason::NeedsApproval) => format!("require pruning: {again} --approve-prune"),
+        () if reasons.contains(&PruneSkipReason::NeedsApproval) => {
+            format!("require pruning: restore them in Git or, to delete them with any data, {again} --approve-prune")
+        }
         () if reasons.contains(&PruneSkipReason::IncompleteBundle) => {
             let name = view::qualified(app);
             format!(

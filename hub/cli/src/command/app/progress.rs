@@ -8,7 +8,10 @@ use windlass_formats::json;
 use windlass_hub_core::notifications::NOTIFICATION_WARNING;
 use windlass_model::{
     application_status::ApplicationStatus,
-    status::{blocker::Reason, conditions},
+    status::{
+        blocker::{Blocker, Reason},
+        conditions,
+    },
 };
 
 use super::now;
@@ -33,14 +36,21 @@ const HARMLESS_CONDITIONS: [&str; 8] = [
 pub(super) fn obstacles(app: &Value) -> Vec<(String, String)> {
     // The operation's own message is printed anyway.
     let blockers = ApplicationStatus::of(app).blockers().into_iter().filter(|it| it.reason != Reason::SyncRunning);
-    let blockers = blockers.map(|blocker| {
-        let message = blocker.describe();
-        let command =
-            blocker.command.filter(|_| !message.contains('`')).map(|command| format!(" (next step: `{command}`)"));
-        (blocker.reason.as_str().to_owned(), message + &command.unwrap_or_default())
-    });
+    let blockers = blockers.map(|blocker| (blocker.reason.as_str().to_owned(), blocker_line(blocker)));
     let others = view::other_conditions(app).filter(|condition| !HARMLESS_CONDITIONS.contains(&condition.kind()));
     blockers.chain(others.map(|it| (it.kind().to_owned(), it.message().to_owned()))).collect()
+}
+
+/// Returns a blocker's message, followed by its remedy and its override.
+fn blocker_line(mut blocker: Blocker) -> String {
+    // `describe` would add the command for scripts.
+    blocker.command = None;
+    let message = blocker.describe();
+    let remedy = blocker.remedy.unwrap_or_default();
+    match blocker.r#override {
+        Some(it) => format!("{message} (next step: {remedy}; to override: `{}`, which {})", it.command, it.risk),
+        None => format!("{message} (next step: {remedy})"),
+    }
 }
 
 /// The progress printer, which writes one line to stderr for each change of a resource.
@@ -125,6 +135,15 @@ mod tests {
         let app = json!({"status": {"conditions": types.map(|kind| json!({"type": kind}))}});
         let found = Vec::from_iter(obstacles(&app).into_iter().map(|(kind, _)| kind));
         assert_eq!(found, ["InvalidSpecError", "ObserveMode", "FromANewerHub"]);
+    }
+
+    #[test]
+    fn the_command_of_an_older_hub_is_shown_as_an_override() {
+        let blocker = Blocker::new(Reason::Quarantined, "failed").ended_by("windlass app sync shop --override");
+        let (_, line) = obstacles(&serde_json::json!({"status": {"blockers": [blocker]}})).remove(0);
+        let expected =
+            "failed (next step: fix or revert the commit; to override: `windlass app sync shop --override`, which ";
+        assert!(line.starts_with(expected), "{line}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -42,7 +42,7 @@ pub(super) fn of_checks(project: &Value, spec: &AppProjectSpec) -> Option<String
     (is_shared && is_open && !spec.source_namespaces.is_empty()).then(|| {
         format!(
             "warning: the RolloutPolicies of project {name} can query every endpoint of a shared cluster, and read the metrics \
-             of other tenants; to limit that, run `kubectl annotate appproject {name} -n {namespace} \
+             of other tenants; to limit that, run `kubectl --context windlass annotate appproject {name} -n {namespace} \
              {CHECK_ENDPOINTS_ANNOTATION}=ENDPOINT`"
         )
     })

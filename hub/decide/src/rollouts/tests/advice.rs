@@ -1,7 +1,7 @@
 //! Tests of the one action that a rollout recommends.
 
 use windlass_model::{
-    resource::MemberProgress,
+    resource::{Kind, MemberProgress},
     status::{CONSENT_AWAITED, HealthStatus, OperationPhase},
 };
 use windlass_protocol::message::Receipt;
@@ -74,5 +74,19 @@ fn a_rollback_that_may_not_prune_yet_recommends_the_confirmation() {
         site.send("a", Receipt::V1(receipt));
         site.wait(30);
         assert_eq!(site.recommendation("a"), "windlass app confirm-deletion argocd/a");
+    }
+}
+
+#[test]
+fn a_missing_policy_recommends_neither_its_removal_nor_a_promotion() {
+    for seconds in [10, 300] {
+        let mut site = site(CANARY);
+        site.commit("v2");
+        site.work(seconds);
+        site.follow(Kind::ApplicationSet, "fleet", Some("missing"));
+        site.commit("v3");
+        assert_eq!(site.recommendation("b"), "fix the commit or the rollout policy that the message names");
+        let ways = site.explain(&site.newest()).translated().rollout.ways;
+        assert!(ways.iter().any(|way| way.command.starts_with("kubectl --context windlass annotate ")), "{ways:?}");
     }
 }

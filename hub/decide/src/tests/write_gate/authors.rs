@@ -159,7 +159,7 @@ fn an_older_applicationset_has_a_right_only_on_evidence_whenever_its_author_is_r
             let case = format!("{creator} {editor} {is_revoked_first}");
             assert_eq!(hub.may_generate(&manifest, &application("prod", "shop")), may_adopt, "{case}");
             let denial = hub.set_denial(&manifest, &foreign_cluster()).map(|error| error.to_string());
-            let command = "kubectl -n argocd annotate applicationset set windlass.io/author-";
+            let command = "kubectl --context windlass -n argocd annotate applicationset set windlass.io/author-";
             assert_eq!(denial.map(|text| text.contains(command)), is_limited.then_some(true), "{case}");
             // It keeps generating within its own project.
             assert!(hub.set_denial(&manifest, &[]).is_none(), "{case}");
