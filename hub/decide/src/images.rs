@@ -78,6 +78,17 @@ impl<'a> ImageReader<'a> {
         answer.as_deref().ok_or(ImageGap::Unreadable)
     }
 
+    /// Returns the last path segments of a version's images and charts, because each environment may have its own registry.
+    /// It sets `is_unread` until the bundle has been read.
+    pub(crate) fn names(&self, version: &Version, is_unread: &std::cell::Cell<bool>) -> BTreeSet<String> {
+        let mut gap = None;
+        let images = self.images(version, &mut gap);
+        if gap == Some(ImageGap::Unread) {
+            is_unread.set(true);
+        }
+        images.iter().filter_map(|image| image.repository.rsplit('/').next()).map(str::to_owned).collect()
+    }
+
     /// Returns the images and charts of a version. If they are not known, it returns none and sets `gap`.
     fn images(&self, version: &Version, gap: &mut Option<ImageGap>) -> Vec<Image> {
         let images = self.read(version.bundle.digest.into()).inspect_err(|cause| *gap = (*gap).max(Some(*cause)));

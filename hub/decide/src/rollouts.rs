@@ -7,17 +7,21 @@ mod advice;
 mod agents;
 mod applications;
 mod causes;
+mod confirmation;
 mod controller;
 mod dependencies;
 mod diff;
 mod evidence;
 mod explain;
 mod fleet;
+pub(crate) mod guards;
 pub(crate) mod holds;
+mod hotfixes;
 mod image_checks;
 mod jobs;
 mod kept_changes;
 mod kept_fields;
+mod losses;
 mod messages;
 mod objects;
 mod orders;
@@ -33,17 +37,19 @@ mod wanted_removals;
 
 pub(crate) use self::{
     agents::{add_agent_rules, has_no_attributed_failure, site_rules},
-    applications::{add_current_wait, blocker},
+    applications::{placement_rejection, add_current_wait, blocker},
+    confirmation::{confirmation_rules, needs_confirmation},
     controller::Preview,
     diff::diff_identity,
     explain::explain,
+    hotfixes::MERGE_ADVICE,
     jobs::needs_job_checks,
     messages::some,
     peers::scope_title,
     rule_limits::oversized_rules_message,
 };
 pub use self::{
-    applications::{ChangeGroup, is_tracked_at, step_of, sync_rejection},
+    applications::{ChangeGroup, is_tracked_at, step_of},
     causes::HealthQuestion,
     controller::{Controller, JoinWork, Work},
     diff::{DiffBuilder, DiffGroup, DiffMember, ResourceDiff, RolloutDiff, States, changed_resources, rule_states},

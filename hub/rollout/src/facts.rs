@@ -1,12 +1,15 @@
 //! The facts that the rules read: what the planner rendered, what agents report, and what the policy specifies.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{Digest, NamespacedName, Ordinal},
     resource::StepWindow,
-    status::{HealthStatus, blocker::Reason},
+    status::{HealthStatus, blocker::Guards},
 };
 use windlass_protocol::checks::JobResult;
 
@@ -75,6 +78,15 @@ pub trait Fleet {
         !self.applications().contains_key(application)
     }
 
+    /// Returns the state of the session of the cluster that an Application is assigned to.
+    fn presence(&self, application: &NamespacedName) -> crate::Presence;
+
+    /// Returns the `maxLost` that the policy has now for a step.
+    fn max_lost(&self, step: &crate::Step) -> crate::Share;
+
+    /// Returns whether an agent has undone an Application's current release, because it could reach no hub with it.
+    fn is_undone(&self, application: &NamespacedName) -> bool;
+
     /// Returns the name for a new rollout.
     fn rollout_name(&self, id: RolloutId) -> NamespacedName;
 
@@ -139,6 +151,11 @@ pub trait Fleet {
         ImageGate::Open
     }
 
+    /// Returns the names of a version's images and charts, without registry, path and tag. It is empty if they are not known.
+    fn image_names(&self, _version: &Version) -> BTreeSet<String> {
+        BTreeSet::new()
+    }
+
     /// Returns the track that an Application still has in another scope, with that scope.
     fn previous_track(&self, _application: &NamespacedName) -> Option<(&crate::Scope, &crate::Track)> {
         None
@@ -179,51 +196,18 @@ pub struct Facts {
     /// The connection to the cluster that the Application's spec names.
     pub link: Link,
     pub report: Report,
-    /// Whether the cluster is in observe mode, so that only another tool can deploy a release.
-    pub is_observed: bool,
+    /// The guards of the Application. The rules add those of a single rollout, such as its gates.
+    pub guards: Guards,
     /// Whether a policy or RollingSync steps still apply to the Application.
     pub is_governed: bool,
-    /// Whether something outside rollouts forbids an automatic release, such as a user's rollback of the Application.
-    pub is_held: bool,
-    /// Whether a sync window of the project forbids syncs now.
-    pub is_denied: bool,
+    /// Whether the planner has stored an assignment, which a release needs.
+    pub is_assigned: bool,
     /// Whether the sync is waiting for a user's confirmation, for a blocked prune, or for the rollouts of child Applications.
     pub is_waiting: bool,
     /// Whether the agent has applied its release, and has lost its API server since. The release may be the cause.
     pub is_lost_after_apply: bool,
     /// Set if the cluster is air-gapped. `report` is then as old as the site's last report file.
     pub site: Option<SiteFacts>,
-    /// Set if the Application is frozen or held. `link` is then [`Link::Paused`].
-    pub restrained: Option<Restrained>,
-}
-
-/// The reason why an Application counts as paused although its agent keeps working.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Restrained {
-    /// The Application can still fail and be rolled back. This is the state of its connection.
-    Frozen(Link),
-    /// The Application is not rolled back either.
-    Held,
-}
-
-impl Facts {
-    /// Returns the reason of a freeze or a hold.
-    pub(crate) fn restraint(&self) -> Option<Reason> {
-        self.restrained.map(|it| if it == Restrained::Held { Reason::Held } else { Reason::Frozen })
-    }
-
-    /// Returns the connection over which the current release is watched. A frozen Application that has deployed the
-    /// release is watched like any other, so that its failure is rolled back.
-    pub(crate) fn watched_link(&self) -> Link {
-        let report = self.report;
-        let has_outcome = report.is_applied
-            || report.has_sync_failed
-            || (report.has_synced && report.new_health == HealthStatus::Degraded);
-        match self.restrained {
-            Some(Restrained::Frozen(link)) if has_outcome => link,
-            _ => self.link,
-        }
-    }
 }
 
 /// An air-gapped site's measurements for an Application's current release. The durations are zero without a report
@@ -250,8 +234,6 @@ pub enum Link {
     /// The agent's heartbeat timeout has expired, its API server is down, or a local hold or a connection schedule keeps
     /// the change from it.
     Lost,
-    /// A user has stopped the reconciliation of the Application or its cluster. The Application is still rendered.
-    Paused,
 }
 
 /// An agent's latest status report about an Application.

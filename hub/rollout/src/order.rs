@@ -23,7 +23,7 @@ use self::{
 };
 use crate::{
     AwaitedStep, Input, Member, MemberState, PeerState, PinnedRevision, Render, Rollout, RolloutId, Scope, ScopeId,
-    Step,
+    Step, Wait,
 };
 
 /// One of the scopes that a project's policy orders.
@@ -45,7 +45,7 @@ pub struct PeerApplication<'a> {
     /// The commits at which it was last planned.
     pub revisions: Arc<[PinnedRevision]>,
     /// Whether something outside rollouts forbids an automatic release.
-    pub is_held: bool,
+    pub is_excluded: bool,
     /// The result of [`crate::Fleet::failed_revision`].
     pub failed_revision: Option<String>,
     /// The ranks of the steps that could select it. It belongs to the last one.
@@ -102,6 +102,8 @@ struct StepChange<'a> {
     revisions: BTreeSet<&'a PinnedRevision>,
     /// Whether Git has replaced one of the versions since.
     is_outdated: bool,
+    /// The ranks in which the rollout's own members have verified all new inputs.
+    verified_ranks: BTreeSet<usize>,
 }
 
 impl Order {
@@ -187,6 +189,12 @@ impl Order {
         if lowest_dependant < lowest {
             return Precedence::Free;
         }
+        // A step that has stopped continues only after a fix or a decision, and not because the hubs were upgraded.
+        if rollout.wait != Wait::PeerStopped {
+            for (order, change) in &mut changes {
+                change.verified_ranks = order.verified_ranks(scope, id, rollout, change);
+            }
+        }
         let awaited = changes.iter().filter_map(|(order, change)| order.awaited_step(change, lowest));
         let is_overtaken = |(order, change): &(&Self, StepChange<'_>)| {
             let earlier = || order.progress.range(..lowest).map(|(_, index)| index);
@@ -201,9 +209,33 @@ impl Order {
         }
     }
 
+    /// Returns the ranks in which a rollout has tested a change without the help of another scope.
+    fn verified_ranks(
+        &self,
+        scope: &Scope,
+        id: RolloutId,
+        rollout: &Rollout,
+        change: &StepChange<'_>,
+    ) -> BTreeSet<usize> {
+        if change.is_outdated || change.new_inputs.is_empty() {
+            return BTreeSet::new();
+        }
+        let mut verified: BTreeMap<usize, BTreeSet<Input>> = BTreeMap::new();
+        for (name, member) in scope.members(id).filter(|(_, member)| member.state == MemberState::Verified) {
+            if let Some(place) = self.places.get(name)
+                && let Some(rank) = self.rank(&place.selection, Some((rollout, member.step)))
+            {
+                verified.entry(rank).or_default().extend(member.changed_inputs());
+            }
+        }
+        verified.retain(|_, inputs| inputs.is_superset(&change.new_inputs));
+        verified.into_keys().collect()
+    }
+
     /// Returns the earliest of the steps before `rank` that have the most serious reason not to have passed.
     fn awaited_step(&self, change: &StepChange<'_>, rank: usize) -> Option<AwaitedStep> {
-        let unpassed = self.progress.range(..rank).rev().filter_map(|(rank, it)| Some((rank, it.obstacle(change)?)));
+        let unpassed =
+            self.progress.range(..rank).rev().filter_map(|(rank, it)| Some((rank, it.obstacle(change, *rank)?)));
         let (rank, (scope, (state, rollout))) = unpassed.max_by_key(|(_, (_, (state, _)))| *state)?;
         let (scope, step) = (self.scopes.get(scope)?.clone(), self.steps.get(*rank)?.name.clone());
         Some(AwaitedStep { scope, step, rollout, state, since: Millis(0) })

@@ -5,6 +5,7 @@
 
 mod attempts;
 mod blame;
+mod bystanders;
 mod canaries;
 mod catch_up;
 mod cluster_values;
@@ -16,9 +17,11 @@ mod idle_steps;
 mod images;
 mod jobs;
 mod joining;
+mod losses;
 mod masking;
 mod observe;
 mod ordering;
+mod own_failures;
 mod quarantine;
 mod rejections;
 mod removals;
@@ -26,6 +29,7 @@ mod requests;
 mod restriction;
 mod retention;
 mod sites;
+mod stalls;
 mod start;
 mod steps;
 mod tightening;
@@ -41,10 +45,7 @@ use std::{
 };
 
 use windlass_formats::time::Millis;
-use windlass_model::{
-    ids::NamespacedName,
-    status::blocker::{Reason, ReleaseAction, ReleasePermit, may_release_listed},
-};
+use windlass_model::ids::NamespacedName;
 
 pub use self::{
     attempts::KeptChange,
@@ -56,7 +57,7 @@ pub use self::{
 };
 use crate::{
     Action, Comparison, Deploy, Entry, Facts, Fleet, Member, MemberState, Outcome, Report, Rollout, RolloutId, Scope,
-    ScopeHeader, Stage, Track, Version, Wait, Write,
+    ScopeHeader, Stage, Track, Version, Wait, Write, permits::SendPermit,
 };
 
 /// The result of evaluating a scope.
@@ -350,25 +351,14 @@ impl<'a> Pass<'a> {
         self.enter(id, Stage::Ended(outcome));
     }
 
-    /// Returns the permit to give an Application a version. `waits` are the reasons of its step.
-    fn permit(
-        &self,
-        application: &NamespacedName,
-        action: ReleaseAction,
-        waits: &[Option<Reason>],
-    ) -> Option<ReleasePermit> {
-        let restraint = self.facts(application).and_then(Facts::restraint);
-        may_release_listed(waits.iter().copied().flatten().chain(restraint), action).ok()
-    }
-
     /// Gives a member the rollout's version. This is the only way in which an Application moves forward under a
     /// policy.
-    fn release(&mut self, id: RolloutId, application: &NamespacedName, version: &Arc<Version>, _: ReleasePermit) {
+    fn release(&mut self, id: RolloutId, application: &NamespacedName, version: &Arc<Version>, _: SendPermit) {
         let is_new = self.scope.track(application).is_some_and(|track| !track.runs(version));
         let running = self.scope.track(application).and_then(|track| track.running());
         // An agent does not repeat a failed sync of the same manifests, even if new sync rules would fix it.
         let is_attempted = running.is_some_and(|entry| entry.version.has_same_manifests(version));
-        let repeats_sync = is_attempted && self.report(application).has_sync_failed;
+        let repeats_sync = is_attempted && self.report(application).has_sync_failed && !self.is_undone(application);
         self.note_failing_inputs(id, application);
         self.edit_track(application, |track| {
             track.reached = id;
@@ -384,6 +374,7 @@ impl<'a> Pass<'a> {
             self.edit_rollout(id, |rollout| rollout.has_released = true);
         }
         self.set_state(id, application, MemberState::Updating);
+        self.note_unsent(id, application);
     }
 
     /// Sends an Application's running version to its agent.

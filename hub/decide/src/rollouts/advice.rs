@@ -74,6 +74,7 @@ impl<'a> RolloutView<'a> {
         }
         match &self.rollout.stage {
             _ if self.pause().is_some() => Advice::Command,
+            _ if self.awaits_merge() => manual(super::MERGE_ADVICE),
             Stage::Waiting | Stage::Running => self.advice_for_step(examined),
             Stage::Halted(Halt::Unrelated { .. }) => manual("end the outage, and then retry the rollout"),
             Stage::Halted(Halt::ChecksStalled) if self.can_verify() => {
@@ -134,7 +135,9 @@ impl<'a> RolloutView<'a> {
                 .obstacle_of_members(examined)
                 .map_or_else(|| manual("fix the dependency that the message names"), Advice::Elsewhere),
             Reason::Disconnected => manual("reconnect the clusters of the step"),
-            Reason::Unhealthy if windlass_rollout::has_lost_clusters(self.rollout) => Advice::Manual(self.loss_advice()),
+            Reason::Unhealthy if windlass_rollout::has_lost_clusters(self.rollout) => {
+                Advice::Manual(self.loss_advice())
+            }
             Reason::Unhealthy => manual("fix the Applications that are not healthy"),
             Reason::Unverified(_) => self.evidence_advice().map_or_else(
                 || manual("make an Application of the step available, for example by reconnecting its cluster"),

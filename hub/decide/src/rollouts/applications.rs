@@ -7,7 +7,7 @@ use windlass_hub_core::{
 use windlass_model::{
     ids::NamespacedName,
     resource::{APPROVE_PRUNE_OPTION, Decision, Kind, OVERRIDE_OPTION, ROLLOUT_POLICY_ANNOTATION},
-    status::blocker::{Blocker, Ending, Reason, ReleaseAction, may_release_listed},
+    status::blocker::{Blocker, Ending, Reason},
 };
 use windlass_protocol::message::Operation;
 use windlass_rollout::{
@@ -27,11 +27,13 @@ pub fn is_tracked_at(state: &State, application: &NamespacedName, render: &Rende
     state.has_deferred_target(application) || track.target.as_ref().is_some_and(|target| target.is_same(version))
 }
 
-/// Returns the reason to reject a manual sync. It keeps a CI pipeline that syncs after each commit from deploying a
-/// failed change again.
-#[must_use]
-pub fn sync_rejection(state: &State, application: &NamespacedName, operation: &Operation) -> Option<String> {
-    let (id, scope, track) = state.ledger().track(application).filter(|_| !operation.terminate)?;
+/// Returns the reason to reject a manual sync that does not fit a destination or rules that are waiting for a rollout.
+pub(crate) fn placement_rejection(
+    state: &State,
+    application: &NamespacedName,
+    operation: &Operation,
+) -> Option<String> {
+    let (_, _, track) = state.ledger().track(application).filter(|_| !operation.terminate)?;
     let (record, target) = (state.assignment(application)?, track.target.as_ref()?);
     let is_target = operation.bundle.as_ref().is_none_or(|bundle| bundle.digest == target.bundle.digest);
     let is_whole = operation.resources.is_empty();
@@ -46,9 +48,23 @@ pub fn sync_rejection(state: &State, application: &NamespacedName, operation: &O
                  Application now"
         ));
     }
-    if operation.sync_options.iter().any(|option| option == OVERRIDE_OPTION) {
+    None
+}
+
+/// Returns the message about the quarantine of a manual sync's manifests, if they have one. It keeps a CI pipeline that
+/// syncs after each commit from deploying a failed change again.
+pub(super) fn quarantine_rejection(
+    state: &State,
+    application: &NamespacedName,
+    operation: &Operation,
+) -> Option<String> {
+    if operation.terminate || operation.sync_options.iter().any(|option| option == OVERRIDE_OPTION) {
         return None;
     }
+    let (id, scope, track) = state.ledger().track(application)?;
+    let record = state.assignment(application)?;
+    let target = track.target.as_ref()?;
+    let is_target = operation.bundle.as_ref().is_none_or(|bundle| bundle.digest == target.bundle.digest);
     let (revision, block) = match &operation.bundle {
         Some(bundle) if !is_target => {
             let has_failed = |rollout: &windlass_rollout::RolloutId| {
@@ -65,12 +81,10 @@ pub fn sync_rejection(state: &State, application: &NamespacedName, operation: &O
     };
     let view = RolloutView::new(state, id, scope, block.rollout)?;
     let (why, change) = (quarantine_reason(&view, revision, block.cause), view.change_to_fix());
-    may_release_listed([Reason::Quarantined], ReleaseAction::ManualSync).is_err().then(|| {
-        format!(
-            "cannot sync: {why}. Fix or revert {change}, or run `windlass app sync {application} --override` to deploy it \
+    Some(format!(
+        "cannot sync: {why}. Fix or revert {change}, or run `windlass app sync {application} --override` to deploy it \
              to this Application anyway"
-        )
-    })
+    ))
 }
 
 /// Returns the reason to reject a dry run whose result would differ from the sync. An agent runs it with the released
@@ -142,7 +156,8 @@ impl RolloutView<'_> {
         let [automatic, manual] = reasons;
         let approve = self.command(Decision::Approve);
         if self.rollout.wait != Wait::Approval {
-            return self.blocker(automatic, format!("{what}{DETAILS}{}` for details", self.name));
+            let blocker = self.blocker(automatic, format!("{what}{DETAILS}{}` for details", self.name));
+            return Blocker { needs_rollout_state: automatic == Reason::RolloutStep, ..blocker };
         }
         let at =
             if step == self.rollout.step { String::new() } else { format!(" of step {}", self.rollout.step_name()) };
@@ -153,9 +168,10 @@ impl RolloutView<'_> {
 /// Adds the rollout's own wait to the blocker of an Application that waits for its step. The condition lacks it, because
 /// that wait changes without a new resource version of the Application.
 pub(crate) fn add_current_wait(state: &State, blocker: &mut Blocker) {
-    let object =
-        blocker.object.as_ref().filter(|_| blocker.reason == Reason::RolloutStep && blocker.message.contains(DETAILS));
-    let name = object.map(|it| NamespacedName::new(it.namespace.as_str(), it.name.as_str()));
+    if !std::mem::take(&mut blocker.needs_rollout_state) {
+        return;
+    }
+    let name = blocker.object.as_ref().map(|it| NamespacedName::new(it.namespace.as_str(), it.name.as_str()));
     let Some(view) = name.and_then(|name| RolloutView::find(state, &name)) else { return };
     let step = view.rollout.step_name();
     let is_stopped = matches!(view.rollout.stage, Stage::Halted(_)) || view.rollout.wait.is_blocked();
@@ -239,7 +255,9 @@ fn why_waiting(
         Some((view, member))
             if view.rollout.is_open() && matches!(member.state, MemberState::Waiting | MemberState::Deferred) =>
         {
-            let what = format!("waits for its step in rollout {}", view.name);
+            let hotfix =
+                view.replaced_hotfix(application, member).map(|it| format!("overwrites the hotfix {it}, and "));
+            let what = format!("{}waits for its step in rollout {}", hotfix.unwrap_or_default(), view.name);
             if view.rollout.wait == Wait::ManualSync && member.step == view.rollout.step {
                 let message =
                     format!("{what}, which does not update Applications automatically (maxUpdate: 0): run `{sync}`");

@@ -157,13 +157,21 @@ impl Controller {
             let scope = state.ledger().scope(id).cloned().unwrap_or_default();
             let images = checks.review(id);
             let image_gate = |rollout, step| checks.gate(&images, &members, (rollout, step));
+            let lacks_images = std::cell::Cell::new(false);
+            let image_names = |version: &windlass_rollout::Version| reader.names(version, &lacks_images);
             let mut fleet = HubFleet::new(hub, id, &members);
+            fleet.image_names = &image_names;
             fleet.image_gate = &image_gate;
             let selection = fleet.selection_hash(self.applications.selection_hash, &members);
             // Earlier state versions cannot store the gates.
             fleet.are_gates_recorded =
                 self.recorded_gates.contains(&selection) || !state.has(Feature::LedgerExtensions);
             let Decided { transition, comparisons, joins } = decide(&scope, &fleet);
+            if lacks_images.get() {
+                // The extent of a quarantine depends on them, and the next pass has them.
+                is_joining = true;
+                continue;
+            }
             if state.has(Feature::LedgerExtensions)
                 && (fleet.are_gates_recorded || (transition.is_none() && comparisons.is_empty()))
             {

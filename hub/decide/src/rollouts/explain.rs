@@ -127,6 +127,10 @@ fn member_wait(
     let prefix = if failure.is_empty() { String::new() } else { format!("{failure}; ") };
     match member.state {
         _ if let Some(why) = view.no_evidence_reason(name, member) => look(why),
+        _ if let Some(why) = view.loss_of(name, member) => look(why.to_owned()),
+        _ if let Some(revision) = view.overriding_hotfix(name) => {
+            look(format!("a user has synced the hotfix {revision} in place of this change"))
+        }
         MemberState::Failed => look(failure),
         MemberState::RollingBack => look(format!("{prefix}rolling back: {}", in_progress("", &Wait::default()).why)),
         MemberState::RollbackFailed => {
@@ -240,6 +244,9 @@ fn unreleased(view: &RolloutView<'_>, name: &NamespacedName, member: &Member, ow
         Stage::Running if view.pause().is_none() && rollout.rules(member.step).is_some_and(Rules::is_manual) => {
             Wait::new("waiting for a manual sync (maxUpdate: 0)").or(format!("windlass app sync {name}"), "")
         }
+        Stage::Running if windlass_rollout::has_lost_clusters(rollout) => {
+            Wait::new("not updated while the step has lost clusters")
+        }
         Stage::Running if view.pause().is_none() => {
             Wait::new("queued until other Applications of the step are healthy")
         }
@@ -275,6 +282,12 @@ fn step_report(view: &RolloutView<'_>, step: usize) -> StepReport {
     let count = |states: &[MemberState]| members().filter(|(_, member)| states.contains(&member.state)).count();
     let (rollout, size) = (view.rollout, members().count());
     let state = match (step.cmp(&rollout.step), rollout.is_open()) {
+        // Such a step has passed without an update, and without its approval.
+        (std::cmp::Ordering::Less, _)
+            if size > 0 && members().all(|(name, _)| view.overriding_hotfix(name).is_some()) =>
+        {
+            StepState::Dropped
+        }
         (std::cmp::Ordering::Less, _) => StepState::Done,
         (std::cmp::Ordering::Equal, true) => StepState::Current,
         (std::cmp::Ordering::Equal, false) => StepState::Stopped,

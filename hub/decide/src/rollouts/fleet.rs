@@ -11,18 +11,16 @@ use windlass_formats::time::Millis;
 use windlass_hub_core::rollouts::{MIGRATED_INPUTS_END, NOT_COMPARED, Observation, placement};
 use windlass_hub_core::{
     app_of_apps,
-    cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
     dependencies::{self, Dependant},
     feature::Feature,
     gating::{Opening, PolicyIndex},
-    restraint::Restraint,
     state::{AssignmentRecord, ObjectKey, ObjectRecord, Owner, State, TriedOutcome, awaits_consent, has_sync_failed},
 };
 use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::{Kind, LabelSelector, StepWindow},
     status::{HealthStatus, SyncStatus},
-    windows::{CHANGES_MAX, Calendar, Moment, Windows},
+    windows::Calendar,
 };
 use windlass_protocol::{
     checks::JobResult,
@@ -30,21 +28,23 @@ use windlass_protocol::{
 };
 use windlass_rollout::{
     CheckProgress, CheckRules, CheckState, Comparison, Cursor, DependencyState, Facts, Fleet, ImageGate, JoinRender,
-    Link, Order, PinnedRevision, Plan, Recipe, Render, Repetition, Report, Restrained, RolloutId, Scope, ScopeId,
-    SyncRules, Track, Version,
+    Link, MAX_LOST, Order, PinnedRevision, Plan, Presence, Recipe, Render, Repetition, Report, RolloutId, Scope,
+    ScopeId, Share, Step, SyncRules, Track, Version,
 };
 
 use super::{
     causes::{HealthQuestion, Outage},
+    confirmation::{ConfirmationState, confirmation_state},
     controller::{ApplicationEntry, Memory},
     dependencies::is_overridden,
+    guards::{GuardedRelease, Release, RolloutInputs, WindowCache},
     messages,
     orders::Orders,
     rule_limits,
     sites::site_facts,
     wanted_removals::is_undecided,
 };
-use crate::{planner::Renders, windows};
+use crate::planner::Renders;
 
 type Labels = BTreeMap<String, String>;
 
@@ -75,6 +75,7 @@ pub(super) struct HubFleet<'a> {
     /// The questions that a rule has asked, and whose answers are not known.
     pub(super) questions: RefCell<BTreeSet<HealthQuestion>>,
     pub(super) image_gate: &'a dyn Fn(RolloutId, usize) -> ImageGate,
+    pub(super) image_names: &'a dyn Fn(&Version) -> BTreeSet<String>,
 }
 
 impl<'a> HubFleet<'a> {
@@ -84,12 +85,12 @@ impl<'a> HubFleet<'a> {
         members: &[(&NamespacedName, &ApplicationEntry)],
     ) -> Self {
         let ledger = hub.state.ledger();
-        let (mut denied, mut tracks) =
-            (BTreeMap::new(), Cursor::new(ledger.scope(scope).into_iter().flat_map(Scope::tracks)));
+        let windows = hub.window_cache();
+        let mut tracks = Cursor::new(ledger.scope(scope).into_iter().flat_map(Scope::tracks));
         let facts = members.iter().map(|(name, entry)| {
             // An Application that is moving to this scope still has its track in another.
             let track = tracks.seek(name).map(|it| &**it).or_else(|| ledger.track(name).map(|(.., track)| track));
-            ((*name).clone(), hub.facts(name, entry, track, &mut denied))
+            ((*name).clone(), hub.facts(name, entry, track, windows.as_ref()))
         });
         let (applications, is_consistent, questions) = (facts.collect(), OnceCell::new(), RefCell::default());
         Self {
@@ -100,20 +101,31 @@ impl<'a> HubFleet<'a> {
             are_gates_recorded: false,
             questions,
             image_gate: &|_, _| ImageGate::Open,
+            image_names: &|_| BTreeSet::new(),
         }
     }
 
     /// Returns the fleet as it will be once the planner has committed its results, and rendered nothing else.
     pub(super) fn assume_committed(mut self) -> Self {
         let hub = self.hub;
+        let windows = hub.window_cache();
         for (name, facts) in &mut self.applications {
             let (state, key) = (hub.state, ObjectKey::application(name));
             let stored = state.assignment(name).and_then(|record| record.target.as_ref()).map(|bundle| bundle.digest);
-            if let Some(Render::Done(version)) = state.object(&key).map(|object| hub.renders.render(name, object))
+            if let Some(object) = state.object(&key)
+                && let Render::Done(version) = hub.renders.render(name, object)
                 && Some(version.bundle.digest) != stored
             {
-                // The facts are about the stored target, which this render replaces together with its hold.
-                facts.is_held = state.quarantine(&key, &version.bundle.digest).is_some();
+                let inputs = RolloutInputs {
+                    renders: hub.renders,
+                    track: state.ledger().track(name).map(|(.., track)| track),
+                    target: Some(&version),
+                    is_planned: true,
+                    is_applied: facts.report.is_applied,
+                    windows: windows.as_ref(),
+                };
+                facts.guards = GuardedRelease { state, name, object, release: Release::Rollout(&inputs) }.guards();
+                facts.is_assigned = true;
                 facts.render = Render::Done(hub.storable(version));
             } else if facts.render == Render::Pending {
                 facts.render = state.newest_version(name).map_or(Render::Failed, Render::Done);
@@ -168,34 +180,29 @@ impl<'a> HubFleet<'a> {
     }
 }
 
-impl Surroundings<'_> {
+impl<'a> Surroundings<'a> {
+    fn window_cache(&self) -> Option<WindowCache<'a>> {
+        self.has_windows.then(|| WindowCache::new(self.calendar))
+    }
+
     fn facts(
         &self,
         name: &NamespacedName,
         entry: &ApplicationEntry,
         track: Option<&Track>,
-        denied: &mut BTreeMap<Windows, bool>,
+        windows: Option<&WindowCache<'_>>,
     ) -> Facts {
         let (state, object) = (self.state, &*entry.object);
         let assignment = state.assignment(name).map(|record| &**record);
         let record = assignment.filter(|record| record.uid == object.uid);
-        let (render, is_unstored) = (self.render(name, object, record, track), self.renders.is_unstored(name));
-        let target = if let Render::Done(version) = &render { Some(version) } else { None };
+        let render = self.render(name, object, record, track);
+        let target = if let Render::Done(version) = &render { Some(&**version) } else { None };
         let mut link = record.map_or(Link::Disconnected, |record| self.link(&record.cluster));
         // An Application must be able to move away from a cluster that is gone for good.
         if target.is_some_and(|it| link != Link::Connected && self.link(&it.placement.cluster) == Link::Connected) {
             link = Link::Connected;
         }
         let is_moving = target.zip(record).is_some_and(|(target, record)| target.placement.cluster != record.cluster);
-        let is_paused = |record: &AssignmentRecord| PausedCluster::with_uid(state, &record.cluster).is_some();
-        if entry.is_skipped || is_unstored || (!is_moving && assignment.is_some_and(is_paused)) {
-            link = Link::Paused;
-        }
-        let is_pinned = record.and_then(|record| record.target.as_ref()).is_some_and(|target| {
-            state.has_quarantines() && state.quarantine(&ObjectKey::application(name), &target.digest).is_some()
-        });
-        let is_quiet = track
-            .is_some_and(|it| !it.is_unsettled() && !it.is_rolled_back && target.is_none_or(|target| it.runs(target)));
         let report = record.map_or(Report::NONE, |record| report(record, observation_of(state, name, record)));
         // A step must not spend its deadline on a scheduled cluster that cannot receive the change yet. Once the cluster
         // has applied the change, its reports remain evidence between connections.
@@ -211,12 +218,13 @@ impl Surroundings<'_> {
             (Some(Outage::Brief), Link::Connected) => Link::Disconnected,
             _ => link,
         };
-        let restrained = restrained(state, name, link);
-        // The deadline of a user's rollback runs during a window that allows it.
-        let may_roll_back = || {
-            let moment = Moment { calendar: self.calendar, now: state.meta().wall };
-            let track = track.filter(|track| track.user_rollback().is_some() && !report.is_applied);
-            track.is_some_and(|track| !windows::block_rollback(state, name, object, track, moment))
+        let inputs = RolloutInputs {
+            renders: self.renders,
+            track,
+            target,
+            is_planned: false,
+            is_applied: report.is_applied,
+            windows,
         };
         let awaits_children = |record: &AssignmentRecord| {
             record.cluster == app_of_apps::CLUSTER
@@ -226,14 +234,17 @@ impl Surroundings<'_> {
         Facts {
             uid: object.uid.clone(),
             ordinal: record.map(|record| record.ordinal).unwrap_or_default(),
-            link: if restrained.is_some() { Link::Paused } else { link },
-            restrained,
+            link,
             report,
-            is_observed: !is_quiet && record.is_some_and(|it| ObservedCluster::with_uid(state, &it.cluster).is_some()),
+            guards: GuardedRelease { state, name, object, release: Release::Rollout(&inputs) }.guards(),
             is_governed: entry.owner.is_some(),
-            is_held: record.is_none() || is_pinned || entry.has_rollback_request || self.renders.awaits_sync(name),
-            is_denied: self.has_windows && !is_quiet && self.is_denied(name, object, denied) && !may_roll_back(),
-            is_waiting: !is_quiet && record.is_some_and(|it| awaits_user_or_prune(object, it) || awaits_children(it)),
+            is_assigned: record.is_some(),
+            is_waiting: !inputs.is_idle()
+                && record.is_some_and(|it| {
+                    awaits_user_or_prune(object, it)
+                        || awaits_children(it)
+                        || confirmation_state(state, name, it) == Some(ConfirmationState::Awaited)
+                }),
             is_lost_after_apply: outage == Some(Outage::Lasting) && record.is_some_and(has_applied),
             site: record.and_then(|record| site_facts(state, name, record)),
             render,
@@ -298,24 +309,6 @@ impl Surroundings<'_> {
             (None, false) => Link::Connected,
         }
     }
-
-    /// Returns whether sync windows forbid an automated sync now. Many Applications have the same windows.
-    fn is_denied(&self, name: &NamespacedName, object: &ObjectRecord, known: &mut BTreeMap<Windows, bool>) -> bool {
-        let windows = windows::of_application(self.state, object, &name.name);
-        let now = self.state.meta().wall;
-        !windows.is_empty()
-            && *known.entry(windows).or_insert_with_key(|windows| {
-                let table = windows.timetable(self.calendar, now, now.plus(Millis::from_secs(60)), CHANGES_MAX);
-                !table.problem.is_empty() || table.at(now).is_some()
-            })
-    }
-}
-
-fn restrained(state: &State, name: &NamespacedName, link: Link) -> Option<Restrained> {
-    state.restraint(name).map(|restraint| match restraint {
-        Restraint::Frozen => Restrained::Frozen(link),
-        Restraint::Held => Restrained::Held,
-    })
 }
 
 /// Returns the sync rules of a policy that `choose` derives from an assignment, if a version can record them.
@@ -535,12 +528,30 @@ impl Fleet for HubFleet<'_> {
         self.hub.state.object(&ObjectKey::application(application)).is_none_or(|record| record.deleting)
     }
 
+    fn presence(&self, application: &NamespacedName) -> Presence {
+        super::losses::presence(self.hub.state, application)
+    }
+
+    fn max_lost(&self, step: &Step) -> Share {
+        let governed = self.applications.iter().find(|(_, facts)| facts.is_governed);
+        let policy = governed.and_then(|(name, _)| self.hub.policies.policy_for(self.hub.state, name).ok());
+        policy.and_then(|policy| policy.max_lost(step)).unwrap_or(MAX_LOST)
+    }
+
+    fn is_undone(&self, application: &NamespacedName) -> bool {
+        super::losses::is_undone(self.hub.state, application)
+    }
+
     fn rollout_name(&self, id: RolloutId) -> NamespacedName {
         let suffix: String = Digest::of(format!("{} {}", (self.hub.new_uid)(), id.0).as_bytes()).to_string();
         let suffix: String = suffix.chars().rev().take(10).collect();
         // Leave room for the suffix within the limit of 253 characters for a name.
         let stem: String = self.scope.name.name.chars().take(240).collect();
         NamespacedName::new(self.scope.name.namespace.clone(), format!("{stem}-{suffix}"))
+    }
+
+    fn image_names(&self, version: &Version) -> BTreeSet<String> {
+        (self.image_names)(version)
     }
 
     fn image_gate(&self, rollout: RolloutId, step: usize) -> ImageGate {

@@ -83,8 +83,10 @@ impl RolloutView<'_> {
 
     /// Returns the clause that names the members which the pending approval would not update, or an empty string.
     pub(super) fn approval_exceptions(&self) -> String {
-        let names = some(self.quarantined_members(|class| class.step == self.rollout.step));
-        names.map(|names| format!("; a quarantine keeps {names} out of the step")).unwrap_or_default()
+        let members = self.quarantined_members(|class| class.step == self.rollout.step);
+        let names = some(members.filter(|name| self.overriding_hotfix(name).is_none()));
+        let quarantine = names.map(|names| format!("; a quarantine keeps {names} out of the step"));
+        quarantine.into_iter().chain(self.hotfix_cause().map(|cause| format!("; {cause}"))).collect()
     }
 
     fn quarantined_members(&self, is_wanted: impl Fn(MemberClass) -> bool) -> impl Iterator<Item = &NamespacedName> {

@@ -9,7 +9,7 @@ use windlass_model::{ids::NamespacedName, resource::Decision, status::HealthStat
 use windlass_protocol::{checks::CheckResult, message::AssignmentReceipt};
 use windlass_rollout::{
     Action, Cause, CheckRules, CheckState, FailureReason, Halt, Member, MemberClass, MemberState, Misconfiguration,
-    Outcome, Stage, Unverified, Wait as Reason, refusal,
+    Outcome, Stage, Unverified, Wait as Reason, has_lost_clusters, refusal,
 };
 
 use super::{
@@ -51,7 +51,7 @@ impl RolloutView<'_> {
 
     /// Returns what the rollout is doing or waiting for.
     pub(crate) fn wait(&self) -> Wait {
-        self.wait_or_pause().and(&self.removal_note()).and(&self.image_warning())
+        self.wait_or_pause().and(&self.removal_note()).and(&self.image_warning()).and(&self.hotfix_warning())
     }
 
     fn wait_or_pause(&self) -> Wait {
@@ -104,6 +104,7 @@ impl RolloutView<'_> {
             Stage::Ended(Outcome::Superseded) if self.has_only_deleted_members() => {
                 Wait::new("all Applications of the rollout were deleted")
             }
+            Stage::Ended(Outcome::Superseded) if let Some(cause) = self.hotfix_cause() => Wait::new(cause),
             Stage::Ended(Outcome::Superseded) => Wait::new("superseded by a newer change"),
             Stage::Ended(Outcome::Retried) => Wait::new("the change is being retried in a new rollout"),
             Stage::Ended(Outcome::Aborted(by)) => {
@@ -223,8 +224,7 @@ impl RolloutView<'_> {
             }
             Reason::Disconnected => {
                 let why = format!(
-                    "most Applications of {step} that were healthy are now on disconnected clusters, so their health \
-                     is unknown"
+                    "{step} waits for updated Applications that are now on disconnected clusters, so their health is unknown"
                 );
                 self.offer(
                     Wait::new(why),
@@ -232,6 +232,7 @@ impl RolloutView<'_> {
                     "continues the rollout based on the health that those Applications last reported",
                 )
             }
+            Reason::Unhealthy if has_lost_clusters(self.rollout) => self.loss_wait(),
             Reason::Unhealthy => {
                 or_skip(format!("{}; the rollout continues when those Applications are healthy", self.failures()))
             }
@@ -263,6 +264,17 @@ impl RolloutView<'_> {
         let Some(other) = Self::new(self.state, self.scope_id, self.scope, other) else {
             return Wait::new(format!("{step} is busy with another rollout, which must finish the step first"));
         };
+        if has_lost_clusters(other.rollout) {
+            let why = format!(
+                "{step} waits, because this rollout keeps the change with which rollout {} lost clusters",
+                other.name
+            );
+            return other.offer(
+                Wait::new(why),
+                Decision::Abort,
+                "starts the step now, which may cut off more clusters",
+            );
+        }
         let why = format!("{step} is busy with the earlier rollout {}, which must finish the step first", other.name);
         other.offer(Wait::new(why), Decision::Abort, "frees the step now")
     }
@@ -313,14 +325,19 @@ impl RolloutView<'_> {
     }
 
     fn success(&self) -> Wait {
-        if let Some((names, first)) = some(self.kept_back()).zip(self.kept_back().next()) {
+        let hotfix = Wait::new(self.hotfix_cause().unwrap_or_default());
+        let quarantined = || self.kept_back().filter(|name| self.overriding_hotfix(name).is_none());
+        if let Some((names, first)) = some(quarantined()).zip(quarantined().next()) {
             let why = format!("all steps have passed, but a quarantine keeps {names} on an older version");
-            return Wait::new(why).or(format!("windlass app explain {first}"), "shows how to end it");
+            return Wait::new(why).or(format!("windlass app explain {first}"), "shows how to end it").and(&hotfix);
         }
-        let exceptions = some(self.exceptions());
+        let exceptions = some(self.exceptions().filter(|name| self.overriding_hotfix(name).is_none()));
         let exceptions =
             exceptions.map(|names| format!("completed without verifying that the new revision is healthy on {names}"));
-        Wait::new(exceptions.unwrap_or_default()).and(&self.missing_evidence(|_| true)).and(&self.unverified_hooks())
+        hotfix
+            .and(&Wait::new(exceptions.unwrap_or_default()))
+            .and(&self.missing_evidence(|_| true))
+            .and(&self.unverified_hooks())
     }
 
     fn unverified_hooks(&self) -> Wait {
@@ -344,6 +361,7 @@ impl RolloutView<'_> {
             Cause::SharedFailure | Cause::PrivateFailure => self.failures(),
             Cause::User(by) => format!("{by} requested a rollback{}", self.rollback_extent()),
             Cause::Revert(revision) => format!("commit {revision} reverts the change"),
+            Cause::Quarantined if self.is_blocked_only_by_hotfixes() => self.hotfix_cause().unwrap_or_default(),
             Cause::Quarantined => "the rollout contains a change that failed or was rolled back".to_owned(),
         }
     }
@@ -418,6 +436,7 @@ impl RolloutView<'_> {
                 let is_connected = || state == MemberState::Deferred && self.is_connected(name);
                 member.step == self.rollout.step
                     && member.state == state
+                    && self.overriding_hotfix(name).is_none()
                     && self.inaction(name, member).is_none()
                     && is_available == (is_rendered() || is_connected())
             });
@@ -435,7 +454,8 @@ impl RolloutView<'_> {
         let blocked = some(blocked.map(|(name, _)| name)).map(|names| {
             format!("; a cluster value of {names} is missing or new: check the ConfigMap windlass-values")
         });
-        let hints: String = hints.chain(blocked).chain(failed).chain(missing).collect();
+        let hotfix = self.hotfix_cause().map(|cause| format!("; {cause}"));
+        let hints: String = hints.chain(hotfix).chain(blocked).chain(failed).chain(missing).collect();
         let draws = self.rollout.steps.get(self.rollout.step).is_some_and(|step| step.take.is_some());
         if hints.is_empty() && draws {
             "; every Application that could be the canary is disconnected, paused or blocked by a sync window"

@@ -249,16 +249,18 @@ impl RolloutView<'_> {
                 ("Started", format!("steps {}", names.join(", ")))
             }
             EventKind::AwaitsApproval => {
-                ("Waiting", format!("the step is waiting for approval{}", self.kept_change_reason()))
+                let why = format!("the step is waiting for approval{}", self.kept_change_reason());
+                ("Waiting", windlass_hub_core::state::Wait::new(why).and(&self.hotfix_warning()).why)
             }
             EventKind::WindowOpened => ("StepStarted", "the step's window opened".to_owned()),
             EventKind::StepPassed => {
                 let next = self.shown_steps().into_iter().find(|next| *next > event.step).unwrap_or(event.step);
                 ("StepDone", format!("step {step} completed; the next step is {}", self.step_name(next)))
             }
-            EventKind::Blocked => {
-                (if self.rollout.wait == Wait::Unhealthy { "Waiting" } else { "Stopped" }, self.wait().why)
-            }
+            EventKind::Blocked => (
+                if self.rollout.wait == Wait::Unhealthy && self.rollout.is_plain() { "Waiting" } else { "Stopped" },
+                self.wait().why,
+            ),
             EventKind::RolledBackAlone(name) => ("GoesBack", format!("only {}", self.failure_of(name))),
             EventKind::Requested(action, _) => (action.as_str(), "requested by a user".to_owned()),
             EventKind::Synced(name) => ("sync", format!("a user manually synced the change to {name}")),

@@ -79,7 +79,9 @@ impl RolloutView<'_> {
             && matches!(self.rollout.wait, Wait::Unverified(_))
             && self.members().filter(|(_, member)| member.step == self.rollout.step).any(|(name, member)| {
                 (member.failure.is_some() && !member.has_earlier_failure())
-                    || (member.state == MemberState::Quarantined && !self.is_paused(name))
+                    || (member.state == MemberState::Quarantined
+                        && !self.is_paused(name)
+                        && self.overriding_hotfix(name).is_none())
                     || (member.state == MemberState::Unrendered && has_failed_to_render(name))
             })
     }

@@ -87,6 +87,9 @@ fn compute(inputs: &StatusInputs<'_>, now: Millis, why_waiting: fn(&State, &Name
         let mut blocker = Blocker::new(Reason::Quarantined, message).since(Some(held.at));
         if is_value_rollback(inputs) {
             blocker = blocker.with_remedy(FIX_VALUES);
+        } else if hotfix_revision(inputs).is_some() {
+            let sync = format!("windlass app sync {application} --override");
+            blocker = blocker.with_remedy(crate::rollouts::MERGE_ADVICE).with_override(sync, "overwrites the hotfix");
         }
         found.block(blocker.ended_by(format!("windlass app sync {application} --override")));
     }
@@ -139,8 +142,8 @@ fn rollback_message(inputs: &StatusInputs<'_>, held: &QuarantineRecord, is_legac
     }
     if let Some(hotfix) = hotfix_revision(inputs) {
         return format!(
-            "{by} has synced revision {hotfix} instead of revision {revision}, which is therefore not synced automatically \
-             or by a rollout. Push a commit that changes the manifests, such as the merge of that revision. To deploy \
+            "{by} has synced the hotfix {hotfix} instead of revision {revision}, which is therefore not synced automatically \
+             or by a rollout. Push a commit that changes the manifests, such as the merge of the hotfix. To deploy \
              revision {revision} anyway, sync manually"
         );
     }
@@ -169,7 +172,7 @@ fn has_rollback_failed(inputs: &StatusInputs<'_>) -> bool {
     })
 }
 
-/// Returns the released revision if the Application has never run the target, so that no user has rolled that back.
+/// Returns the released revision if the Application had never run it before, so that its sync was no rollback.
 fn hotfix_revision<'a>(inputs: &StatusInputs<'a>) -> Option<&'a str> {
     let ((state, name), record) = inputs.stored.zip(inputs.assignment)?;
     let (released, target) = record.released.as_ref().zip(record.target.as_ref())?;
@@ -180,8 +183,7 @@ fn hotfix_revision<'a>(inputs: &StatusInputs<'a>) -> Option<&'a str> {
     let repeats = history.iter().rev().take_while(|entry| is_of(&released.revision, entry)).count();
     let earlier = history.get(..history.len() - repeats)?;
     let is_new = repeats > 0 && !earlier.iter().any(|entry| is_of(&released.revision, entry));
-    (is_new && !earlier.is_empty() && !history.iter().any(|entry| is_of(&target.revision, entry)))
-        .then_some(&released.revision)
+    (is_new && !earlier.is_empty() && released.revision != target.revision).then_some(&released.revision)
 }
 
 /// Returns whether the target differs from the release only in cluster values, so that other values end its quarantine.

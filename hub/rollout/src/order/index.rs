@@ -78,8 +78,13 @@ impl RankIndex {
     }
 
     /// Returns the most serious reason why another scope has not passed the rank with a change, and that scope's index.
-    pub(super) fn obstacle(&self, change: &StepChange<'_>) -> Option<(usize, Obstacle)> {
+    pub(super) fn obstacle(&self, change: &StepChange<'_>, rank: usize) -> Option<(usize, Obstacle)> {
         let commits = change.commits.iter().filter_map(|commit| self.commits.get(commit));
+        // One poll can bring the commits of two services. A change that has passed its own test survives the other's failure.
+        let commits = commits.filter(|worst| {
+            let is_stopped = matches!(worst.outside(change.scope), Some((PeerState::Stopped, ..)));
+            !is_stopped || !change.verified_ranks.contains(&rank)
+        });
         let untested = change.new_inputs.iter().filter_map(|input| self.untested.get(input));
         let unrendered = change.old_inputs.iter().filter_map(|input| self.unrendered.get(input));
         let elsewhere = change.revisions.iter().flat_map(|own| self.at_other_commits(own));

@@ -200,7 +200,19 @@ const fn is_left(state: MemberState) -> bool {
 fn is_missed(scope: &Scope, application: &PeerApplication<'_>, track: &Track, record: CommitRecord) -> bool {
     let is_excluded = scope.member(track.last, application.name).is_some_and(|it| it.state == MemberState::Excluded);
     let block = crate::final_block(scope, application.name, track);
-    record.is_unrendered() || is_excluded || block.is_some_and(|block| block.rollout < record.since)
+    // A shared change has left the Application out, because its own change failed earlier.
+    let is_set_aside = track.is_rolled_back
+        && track.block.is_none()
+        && scope.rollouts().any(|(id, rollout)| {
+            let Some(member) = scope.member(id, application.name) else { return false };
+            member.state == MemberState::Quarantined
+                && rollout.offers(member.step)
+                && scope.rollouts().all(|(other, _)| {
+                    other < record.since || scope.member(other, application.name).is_none_or(|it| it.hold.is_none())
+                })
+                && id >= record.since
+        });
+    record.is_unrendered() || is_excluded || is_set_aside || block.is_some_and(|block| block.rollout < record.since)
 }
 
 /// Returns why an Application's target has not passed its step.
@@ -217,7 +229,7 @@ fn obstacle(scope: &Scope, application: &PeerApplication<'_>, track: &Track) -> 
         Stage::Ended(Outcome::Succeeded | Outcome::Superseded | Outcome::Retried) => false,
     });
     let state = match rollout.map(|rollout| &rollout.wait) {
-        _ if application.is_held => PeerState::Stopped,
+        _ if application.is_excluded => PeerState::Stopped,
         _ if !has_stopped => PeerState::Progressing,
         Some(Wait::Unverified(_)) if rollout.is_some_and(|it| it.stage == Stage::Running) => PeerState::Untested,
         _ => PeerState::Stopped,

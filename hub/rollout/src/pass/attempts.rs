@@ -8,7 +8,7 @@ use windlass_model::{ids::NamespacedName, resource::Decision};
 
 use super::{Pass, quarantine::has_own_hold};
 use crate::{
-    Action, Block, Comparison, IdleReason, Inputs, Link, Member, MemberState, QuarantineScope, Repetition, Rollout,
+    Action, Block, Comparison, Facts, IdleReason, Inputs, Member, MemberState, QuarantineScope, Repetition, Rollout,
     RolloutId, Rules, Track, Version,
 };
 
@@ -42,7 +42,12 @@ impl Pass<'_> {
 
     /// Returns the oldest failed change that a version keeps completely. A later attempt also contains innocent changes,
     /// and editing one of those fixes nothing.
-    fn kept_failure(&self, id: RolloutId, application: &NamespacedName, version: &Version) -> Option<KeptChange> {
+    pub(super) fn kept_failure(
+        &self,
+        id: RolloutId,
+        application: &NamespacedName,
+        version: &Version,
+    ) -> Option<KeptChange> {
         self.open_failures(id, application).into_iter().find_map(|it| self.if_kept(it, application, version))
     }
 
@@ -55,14 +60,18 @@ impl Pass<'_> {
         let (Some(failed), Some(QuarantineScope::Own { good })) = (&member.version, member.hold) else { return None };
         let comparison = Comparison::of(good, failed, version);
         let has_settings = failed.placement == version.placement && failed.has_same_rules(version);
+        let is_shared = || !self.culprits(application, member, &self.shared_inputs(rollout)).is_empty();
         let is_kept = match good {
             Some(good) if good.bundle == failed.bundle.digest => has_settings,
-            _ => {
-                failed.placement == version.placement
-                    && comparison.is_some_and(|it| self.compare(it) == Repetition::All)
-            }
+            _ if failed.placement != version.placement => false,
+            _ => match comparison.map(|it| self.compare(it)) {
+                Some(Repetition::All) => true,
+                Some(Repetition::Part) => {
+                    good.is_some() && !is_shared() && self.keeps_own_inputs(application, member, version)
+                }
+                Some(Repetition::Nothing) | None => false,
+            },
         };
-        let is_shared = || !self.culprits(application, member, &self.shared_inputs(rollout)).is_empty();
         is_kept.then(|| KeptChange {
             application: application.clone(),
             rollout,
@@ -101,10 +110,12 @@ impl Pass<'_> {
         let version = member.version.as_deref().filter(|version| !track.runs(version))?;
         let Some(Block { rollout: earlier, .. }) = self.objection(application, version, Some(id)) else {
             let is_first = (0..member.step).all(|step| rollout.idle_reason(step) == Some(IdleReason::Empty));
-            let kept = || {
-                self.kept_failure(id, application, version).or_else(|| self.masked_failure(id, application, version))
-            };
-            return (!is_first && !rollout.is_emergency()).then(kept)?;
+            if rollout.is_emergency() || (is_first && !self.carries_own_failure(id, application, member)) {
+                return None;
+            }
+            return self
+                .kept_failure(id, application, version)
+                .or_else(|| self.masked_failure(id, application, version));
         };
         let rejected =
             self.scope.member(earlier, application).and_then(|it| it.extension.rejection.zip(it.version.as_ref()));
@@ -128,19 +139,21 @@ impl Pass<'_> {
     /// Returns whether the current step waits for the approval of those members, instead of leaving them out.
     pub(super) fn awaits_consent(&self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> bool {
         let kept = self.unapproved_members(id, rollout);
-        let is_other = |name: &NamespacedName, member: &Member| {
-            member.step == rollout.step
-                && member.state == MemberState::Waiting
-                && kept.binary_search_by(|it| it.application.cmp(name)).is_err()
-                && self.facts(name).is_some_and(|facts| facts.link == Link::Connected)
-                && !self.is_unchanged(name, member)
-        };
         let is_needed =
             |it: &KeptChange| it.is_shared || self.scope.member(id, &it.application).is_some_and(|it| it.is_canary());
-        !kept.is_empty()
-            && (rules.approval
-                || kept.iter().any(is_needed)
-                || !self.scope.members(id).any(|(name, member)| is_other(name, member)))
+        !kept.is_empty() && (rules.approval || kept.iter().any(is_needed) || self.needs_members(id, rollout, &kept))
+    }
+
+    /// Returns whether a member is a reason to run its step without the members that need an approval.
+    pub(super) fn has_work(&self, name: &NamespacedName, member: &Member) -> bool {
+        // Every rollout takes along an Application that stays unhealthy, so none would ever request the approval.
+        let running = self.scope.track(name).and_then(|track| track.running());
+        let is_stuck =
+            running.is_some_and(|it| !it.is_healthy && member.deploys(&it.version)) && !self.report(name).is_healthy();
+        member.state == MemberState::Waiting
+            && self.facts(name).is_some_and(Facts::can_receive)
+            && !is_stuck
+            && !self.is_unchanged(name, member)
     }
 
     /// Returns whether an open rollout has left out an Application that needs an approval. It gets a rollout when that one

@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use windlass_model::{ids::NamespacedName, status::HealthStatus};
 
 use super::{Pass, observe::Observed};
-use crate::{Facts, Input, Inputs, Link, Member, MemberState, RolloutId};
+use crate::{Facts, Input, Inputs, Member, MemberState, RolloutId};
 
 impl Facts {
     /// Returns whether the agent has tried to deploy the current release. In observe mode, it never does.
-    pub(super) const fn has_attempted(&self) -> bool {
-        !self.is_observed && (self.report.is_applied || self.report.has_synced || self.report.has_sync_failed)
+    pub(super) fn has_attempted(&self) -> bool {
+        !self.is_observed() && (self.report.is_applied || self.report.has_synced || self.report.has_sync_failed)
     }
 }
 
@@ -25,7 +25,7 @@ impl Pass<'_> {
             return false;
         };
         match facts.site {
-            Some(site) if facts.is_observed => !facts.report.is_healthy() || Some(site.reported_at) <= member.since,
+            Some(site) if facts.is_observed() => !facts.report.is_healthy() || Some(site.reported_at) <= member.since,
             Some(site) => Some(site.reported_at) < member.since,
             None => !facts.has_attempted() && !facts.report.is_healthy(),
         }
@@ -35,7 +35,7 @@ impl Pass<'_> {
     pub(super) fn may_have_broken_cluster(&self, it: Observed<'_>) -> bool {
         let Observed { id, rollout, member, facts, .. } = it;
         facts.is_lost_after_apply
-            && facts.link != Link::Paused
+            && facts.is_watched()
             && member.state != MemberState::Failed
             && !member.is_late
             && rollout.is_open()
@@ -66,7 +66,7 @@ impl Pass<'_> {
 
     /// Returns the changed inputs with which an Application is already failing, and which a member's version keeps. A
     /// failure that no rollout has handled yet does not qualify, because a rollback may still fix it.
-    fn failing_inputs(&self, application: &NamespacedName, member: &Member) -> Inputs {
+    pub(super) fn failing_inputs(&self, application: &NamespacedName, member: &Member) -> Inputs {
         let (track, report) = (self.scope.track(application), self.report(application));
         let running = track.and_then(|track| track.running()).filter(|it| !it.is_healthy && !report.is_healthy());
         let Some((track, running)) = track.zip(running) else { return Inputs::default() };

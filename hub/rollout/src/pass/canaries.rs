@@ -8,7 +8,7 @@ use std::{
 use windlass_model::ids::NamespacedName;
 
 use super::{Members, Pass};
-use crate::{Input, Inputs, Link, Member, MemberState, RolloutId};
+use crate::{Facts, Input, Inputs, Member, MemberState, RolloutId};
 
 impl Pass<'_> {
     /// Replaces canaries that cannot get the change, and draws more until the step has its size and exercises every
@@ -88,16 +88,22 @@ impl Pass<'_> {
         // An Application that an earlier change broke has nothing to lose. The sort is stable, so names break ties.
         // An observed canary depends on another tool, and an air-gapped one would delay the rollout by days.
         candidates.sort_by_cached_key(|(name, member)| {
-            let is_observed = self.facts(name).is_some_and(|facts| facts.is_observed);
+            let is_observed = self.facts(name).is_some_and(Facts::is_observed);
             let needs_approval = self.scope.track(name).is_some_and(|track| track.block.is_some());
-            (is_observed, needs_approval, !member.is_first, self.site(name).is_some(), member.was_unhealthy)
+            let is_broken = self.is_expected_to_fail(id, name, member);
+            (
+                is_observed,
+                needs_approval || is_broken,
+                !member.is_first,
+                self.site(name).is_some(),
+                member.was_unhealthy,
+            )
         });
         candidates
     }
 
     pub(super) fn is_suitable(&self, application: &NamespacedName, member: &Member) -> bool {
-        let is_reachable =
-            self.facts(application).is_some_and(|facts| facts.link == Link::Connected && !facts.is_denied);
+        let is_reachable = self.facts(application).is_some_and(|facts| facts.can_receive() && !facts.delays_release());
         member.state == MemberState::Waiting && is_reachable && !self.is_unchanged(application, member)
     }
 }

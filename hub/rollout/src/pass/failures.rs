@@ -13,6 +13,7 @@ impl Pass<'_> {
     pub(super) fn handle_failures(&mut self) {
         for id in self.rollouts(|rollout| !rollout.is_plain() && (!rollout.is_finished() || rollout.has_late_members)) {
             let Some(rollout) = self.rollout(id) else { continue };
+            self.stop_awaiting_broken_members(id);
             self.excuse_earlier_failures(id);
             self.excuse_value_failures(id, &rollout);
             let is_new = |member: &Member| {
@@ -144,7 +145,7 @@ impl Pass<'_> {
     }
 
     /// Quarantines the change for the failed members, for all that read a culprit, and for all that are still waiting
-    /// for a change from the same commits.
+    /// for a related change from the same commits.
     fn quarantine_failure(&mut self, id: RolloutId, failed: &Members, culprits: &Inputs) {
         let healthy_in = |(name, member): &(NamespacedName, std::sync::Arc<Member>)| {
             let good =
@@ -163,7 +164,12 @@ impl Pass<'_> {
             let is_suspected = member.origin > unsuspected || member.origin == id;
             member.hold.is_none() && (member.change.overlaps(culprits) || (is_waiting && is_suspected))
         };
-        for (name, _) in self.members(id, is_dependent) {
+        let mut dependent = self.members(id, is_dependent);
+        if dependent.iter().any(|(_, member)| !member.change.overlaps(culprits)) {
+            let concerned = self.concerned_members(id, failed);
+            dependent.retain(|(name, _)| concerned.contains(name));
+        }
+        for (name, _) in dependent {
             self.edit_member(id, &name, |member| member.hold = Some(QuarantineScope::Dependent));
         }
         // An Application that is added or rendered later can read an input that is private so far.
@@ -181,7 +187,7 @@ impl Pass<'_> {
             let Some(running) = self.scope.track(name).and_then(|track| track.running()) else { continue };
             if member.deploys(&running.version) {
                 updated += 1;
-            } else if running.is_settled && self.facts(name).is_some_and(|facts| !facts.is_observed) {
+            } else if running.is_settled && self.facts(name).is_some_and(|facts| !facts.is_observed()) {
                 // An Application could be failing because of another unfinished change, or of what another tool deploys.
                 of += 1;
                 let is_failing = !member.was_unhealthy && self.report(name).health != HealthStatus::Healthy;

@@ -10,15 +10,12 @@ use std::{
     sync::Arc,
 };
 
-use windlass_model::{
-    ids::NamespacedName,
-    status::blocker::{Reason, ReleaseAction, may_release_listed},
-};
+use windlass_model::{ids::NamespacedName, status::blocker::Guard};
 
 use super::Pass;
 use crate::{
-    Block, BlockCause, Cause, Comparison, FailureReason, Input, Inputs, Member, MemberState, QuarantineScope,
-    Relaxation, Render, Repetition, Rollout, RolloutId, Track, Version,
+    Block, BlockCause, Cause, Comparison, Facts, FailureReason, Input, Inputs, Member, MemberState, QuarantineScope,
+    Relaxation, Render, Repetition, Rollout, RolloutId, Track, Version, permits,
 };
 
 /// The state of each quarantined rollout's failure as of a later rollout, or as of the targets.
@@ -259,28 +256,33 @@ impl Pass<'_> {
     /// Takes the members out of open rollouts that must not be updated any more.
     pub(super) fn withhold_members(&mut self) {
         let scope = self.scope.clone();
-        let is_any_held = LazyCell::new(|| {
+        let is_any_excluded = LazyCell::new(|| {
             scope.rollouts().any(|(_, rollout)| rollout.quarantine.is_some())
-                || self.fleet.applications().values().any(|facts| facts.is_held)
+                || self.fleet.applications().values().any(Facts::is_excluded)
         });
         let reached = LazyCell::new(|| scope.tracks().map(|(_, track)| track.reached).max());
         let mut open = self.rollouts(Rollout::is_open);
         // Usually nothing is withheld, and that is much cheaper to establish for the scope than for each member.
-        open.retain(|id| *is_any_held || *reached > Some(*id));
+        open.retain(|id| *is_any_excluded || *reached > Some(*id));
         for id in open {
             for (name, member) in scope.members(id).filter(|(_, member)| member.state == MemberState::Waiting) {
                 let Some((track, version)) = scope.track(name).zip(member.version.as_ref()) else { continue };
-                let quarantine = || {
-                    let is_held = self.facts(name).is_some_and(|facts| facts.is_held);
-                    (is_held || self.block(name, version, Some(id)).is_some()).then_some(Reason::Quarantined)
+                let is_excluded = |facts: &Facts| {
+                    let is_blocked = self.block(name, version, Some(id)).is_some();
+                    !facts.is_assigned || permits::excludes(facts.guards.with(Guard::Quarantined, is_blocked))
                 };
                 if track.reached > id {
                     self.set_state(id, name, MemberState::Superseded);
-                } else if !track.runs(version) && may_release_listed(quarantine(), ReleaseAction::AutomaticSync).is_err() {
+                } else if !track.runs(version) && self.facts(name).is_some_and(is_excluded) {
                     self.set_state(id, name, MemberState::Quarantined);
-                } else if !member.is_first && !scope.carries_values(name, version) && self.goes_first(id, name, member)
+                } else if member.is_first || (!scope.carries_values(name, version) && self.goes_first(id, name, member))
                 {
-                    self.edit_member(id, name, |member| member.is_first = true);
+                    // An emergency chooses its own first member.
+                    let is_emergency = scope.rollout(id).is_some_and(|rollout| rollout.is_emergency());
+                    let is_first = is_emergency || !self.is_expected_to_fail(id, name, member);
+                    if is_first != member.is_first {
+                        self.edit_member(id, name, |member| member.is_first = is_first);
+                    }
                 }
             }
         }

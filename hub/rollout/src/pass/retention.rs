@@ -40,6 +40,13 @@ impl Pass<'_> {
             succeeded.map(|(id, _)| id).filter(|_| !is_abandoned).into_iter().collect();
         for (name, track) in self.scope.tracks() {
             needed.extend(track.block.map(|block| block.rollout));
+            // However many shared changes follow, the Application's own failed change needs its approval.
+            if track.is_rolled_back
+                && let Some(target) = track.pending()
+            {
+                let kept = self.kept_failure(RolloutId(u64::MAX), name, target);
+                needed.extend(kept.filter(|it| !it.is_shared).map(|it| it.rollout));
+            }
             needed.extend(track.extension.removal.as_ref().and_then(|removal| removal.stopped_by));
             needed.extend(track.is_deferred.then(|| self.offer(name, track)).flatten());
         }

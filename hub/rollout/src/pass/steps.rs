@@ -4,20 +4,13 @@ use std::sync::Arc;
 
 use windlass_model::{
     ids::NamespacedName,
-    status::blocker::{Reason, ReleaseAction, may_release_listed},
+    status::blocker::{Guard, ReleaseAction, may_release},
 };
 
 use super::{EventKind, Pass};
-use crate::{Cause, Link, Member, MemberState, Outcome, Rollout, RolloutId, Rules, Stage, StepRun, Wait};
-
-/// A closed gate of a step, with the wait that the rollout shows for it.
-struct Gate(Reason, Wait);
-
-impl AsRef<Reason> for Gate {
-    fn as_ref(&self) -> &Reason {
-        &self.0
-    }
-}
+use crate::{
+    Cause, Link, Member, MemberState, Outcome, Rollout, RolloutId, Rules, Stage, StepRun, Wait, permits::SendPermit,
+};
 
 impl Pass<'_> {
     pub(super) fn advance_steps(&mut self) {
@@ -45,6 +38,15 @@ impl Pass<'_> {
             self.succeed(id);
             return false;
         };
+        if let Some(wait) = self.loss_wait(id, &rollout) {
+            if wait == Wait::Disconnected {
+                // The time without reports must not count towards the soak.
+                self.soak(id, &rollout, rules);
+            }
+            self.record_wait(id, &rollout, wait);
+            return false;
+        }
+        self.set_aside_own_failures(id, &rollout, rules);
         self.draw_canaries(id, rollout.step);
         if rollout.stage == Stage::Running
             && (self.must_start_again(id, &rollout, rules) || !self.release_removals(id, &rollout, rules))
@@ -64,19 +66,25 @@ impl Pass<'_> {
         });
         match wait {
             Some(wait) => {
-                if wait != rollout.wait && (wait == Wait::Approval || (wait.is_blocked() && !rollout.wait.is_blocked()))
-                {
-                    self.event(id, if wait == Wait::Approval { EventKind::AwaitsApproval } else { EventKind::Blocked });
-                }
-                if wait != rollout.wait {
-                    self.edit_rollout(id, |rollout| rollout.wait = wait);
-                }
+                self.record_wait(id, &rollout, wait);
                 return false;
             }
             None if rollout.stage == Stage::Waiting => self.start_step(id, &rollout),
             None => self.pass_step(id, &rollout),
         }
         true
+    }
+
+    fn record_wait(&mut self, id: RolloutId, rollout: &Rollout, wait: Wait) {
+        if wait == rollout.wait {
+            return;
+        }
+        if wait == Wait::Approval {
+            self.event(id, EventKind::AwaitsApproval);
+        } else if wait.is_blocked() && !rollout.wait.is_blocked() {
+            self.event(id, EventKind::Blocked);
+        }
+        self.edit_rollout(id, |rollout| rollout.wait = wait);
     }
 
     /// Returns whether a running step has lost its approval, or has released nothing and could not start now. It may have
@@ -109,17 +117,27 @@ impl Pass<'_> {
         let is_unapproved = rules.approval && !rollout.run.is_approved && !rollout.run.is_promoted;
         let awaits_approval = (is_unapproved && has_change) || self.awaits_consent(id, rollout, rules);
         let is_closed = is_gated && rules.window.as_ref().is_some_and(|window| !self.fleet.is_open(window));
-        let gates = [
-            awaits_approval.then_some(Gate(Reason::RolloutDecision, Wait::Approval)),
-            self.image_wait(id, rollout).map(|wait| Gate(Reason::UnverifiedImage, wait)),
-            is_closed.then_some(Gate(Reason::RolloutStep, Wait::Window)),
-        ];
-        let closed = may_release_listed(gates.into_iter().flatten(), ReleaseAction::AutomaticSync).err()?;
-        closed.into_iter().next().map(|Gate(_, wait)| wait)
+        let image_wait = self.image_wait(id, rollout);
+        // The gates are the same for all members, so one of them answers for the step.
+        let facts = self.scope.members(id).find_map(|(name, _)| self.facts(name))?;
+        let guards = facts
+            .guards
+            .with(Guard::RolloutDecision, awaits_approval)
+            .with(Guard::UnverifiedImage, image_wait.is_some())
+            .with(Guard::RolloutStep, is_closed);
+        match may_release(guards, ReleaseAction::AutomaticSync) {
+            Err(stopped) if stopped.by(Guard::RolloutDecision) => Some(Wait::Approval),
+            Err(stopped) if stopped.by(Guard::UnverifiedImage) => image_wait,
+            Err(stopped) if stopped.by(Guard::RolloutStep) => Some(Wait::Window),
+            Ok(_) | Err(_) => None,
+        }
     }
 
     /// Returns the unfinished work that the current step must not start beside.
     fn obstacle(&self, id: RolloutId, rollout: &Rollout) -> Option<Wait> {
+        if let Some(older) = self.rollout_with_losses(id, rollout) {
+            return Some(Wait::Busy(older));
+        }
         let has_unhealthy = self.scope.members(id).any(|(_, member)| stops_later_steps(member, rollout));
         let is_in_way = |(other, running): &(RolloutId, &Arc<Rollout>)| {
             *other != id
@@ -127,6 +145,7 @@ impl Pass<'_> {
                 && (!running.extension.is_for_values || rollout.extension.is_for_values)
                 && self.contends(*other, running, id, rollout)
                 && !self.needs_rollout(*other, id)
+                && !self.fixes_stall(id, rollout, *other)
         };
         let busy = self.scope.rollouts().find(is_in_way).map(|(other, _)| Wait::Busy(other));
         busy.or_else(|| has_unhealthy.then_some(Wait::EarlierStep))
@@ -144,6 +163,10 @@ impl Pass<'_> {
     fn start_step(&mut self, id: RolloutId, rollout: &Rollout) {
         for older in self.rollouts(Rollout::is_open).into_iter().filter(|older| *older < id) {
             let Some(other) = self.rollout(older) else { continue };
+            if other.is_active() && self.fixes_stall(id, rollout, older) {
+                self.take_over_stall(id, rollout, older);
+                continue;
+            }
             // An older rollout stays if it has a change for the step that this one cannot deploy.
             let is_covered =
                 |name: &NamespacedName| self.scope.member(id, name).is_some_and(|it| it.state == MemberState::Waiting);
@@ -192,12 +215,12 @@ impl Pass<'_> {
         let mut left = 0;
         for (name, member) in waiting {
             let Some((version, facts)) = member.version.as_ref().zip(self.facts(&name)) else { continue };
-            let is_away = facts.link == Link::Paused || (facts.link == Link::Lost && rules.skips_unreachable);
+            let is_away = facts.is_deferred() || (facts.link == Link::Lost && rules.skips_unreachable);
             let has_it = self.scope.track(&name).is_some_and(|track| track.runs(version));
             let has_room = !is_stopped && updating + failed + tested.len() < most;
             let is_its_turn = has_it || (has_room && (member.is_first || has_led || !is_leading));
             let is_dependant = !has_it && is_its_turn && self.has_queued_dependency(id, &name, rollout.step);
-            let waits = [(!is_its_turn).then_some(Reason::RolloutStep), is_dependant.then_some(Reason::Dependency)];
+            let guards = facts.guards.with(Guard::RolloutStep, !is_its_turn).with(Guard::Dependency, is_dependant);
             if self.scope.track(&name).is_some_and(|track| track.reached > id) {
                 self.set_state(id, &name, MemberState::Superseded);
             } else if self.is_unchanged(&name, &member) {
@@ -205,7 +228,7 @@ impl Pass<'_> {
                 self.set_state(id, &name, MemberState::Unchanged);
             } else if is_away {
                 self.set_state(id, &name, MemberState::Deferred);
-            } else if let Some(permit) = self.permit(&name, ReleaseAction::AutomaticSync, &waits) {
+            } else if let Some(permit) = SendPermit::for_step(guards, has_it) {
                 self.release(id, &name, version, permit);
                 is_leading |= member.is_first;
                 updating += 1;
@@ -233,6 +256,7 @@ impl Pass<'_> {
         for (name, member) in self.members(id, |it| it.step == rollout.step && it.state == MemberState::Verified) {
             self.confirm(&name, &member, false);
         }
+        self.accept_losses(id);
         // A canary that did not verify the change returns to its own step, which must account for it.
         let is_unverified = |member: &Member| matches!(member.state, MemberState::Deferred | MemberState::Failed);
         for (name, _) in self.members(id, |it| it.step == rollout.step && it.is_canary() && is_unverified(it)) {

@@ -28,8 +28,7 @@ impl Pass<'_> {
             if let Some(too_few) = self.too_few(id, rollout, has_later) {
                 return Some(Wait::Unverified(too_few));
             }
-            let is_reachable =
-                |name| self.facts(name).is_some_and(|it| matches!(it.link, Link::Connected | Link::Disconnected));
+            let is_reachable = |name| self.facts(name).is_some_and(|it| it.link != Link::Lost && !it.is_deferred());
             if let Some(name) = uncovered.iter().find(|name| is_reachable(name)) {
                 return Some(Wait::Unverified(Unverified::Input(name.clone())));
             }
@@ -117,7 +116,11 @@ impl Pass<'_> {
             if is_verified || member.state == MemberState::Unchanged || is_unchanged(name, member) {
                 verifiers.push((name, member));
             } else {
-                needed.extend(member.changed_inputs().filter(|input| !is_candidate || shared.contains(input)));
+                needed.extend(
+                    self.inputs_to_verify(id, name, member)
+                        .into_iter()
+                        .filter(|input| !is_candidate || shared.contains(input)),
+                );
                 has_unknown |= member.version.is_none();
                 has_late |= member.version.is_none() && self.facts(name).is_some_and(|it| it.render != Render::Failed);
             }
@@ -146,7 +149,7 @@ impl Pass<'_> {
         for (name, member) in step.filter(|(name, _)| self.site(name).is_none()) {
             healthy_since = healthy_since.max(member.since);
             count += 1;
-            disconnected += usize::from(self.facts(name).is_some_and(|facts| facts.watched_link() != Link::Connected));
+            disconnected += usize::from(self.facts(name).is_some_and(|facts| !facts.is_reporting()));
             if !rules.checks.is_empty() {
                 checks = checks.min(self.fleet.checks(name, &rules.checks));
             }

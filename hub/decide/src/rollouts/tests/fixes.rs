@@ -195,11 +195,11 @@ fn a_rollout_has_not_succeeded_while_a_hotfix_keeps_its_commit_from_an_applicati
     let rollout = site.newest();
     assert_eq!(site.operate("b", Site::operation(Some("hotfix"), false)), None);
     site.work(20);
-    assert!(site.message().contains("approval; a quarantine keeps argocd/b out of the step"), "{}", site.message());
+    assert!(site.message().contains("approval; a user has synced the hotfix"), "{}", site.message());
     site.decide("approve");
     site.work(200);
     assert_eq!((site.content("d"), site.phase().as_str()), ("v2", "Degraded"));
-    assert!(site.message().contains("a quarantine keeps argocd/b"), "{}", site.message());
+    assert!(site.message().contains("hotfix commit-of-hotfix to argocd/b"), "{}", site.message());
     assert_eq!(site.sync("b"), None);
     site.work(100);
     assert_eq!(site.object(&rollout)["status"]["phase"], "Succeeded");

@@ -659,3 +659,22 @@ fn a_move_to_another_set_lifts_no_quarantine() {
         assert_eq!(project.runs_after(100), "v3 v3 v3 v3", "{content}");
     }
 }
+
+#[test]
+fn a_set_that_has_tested_its_own_change_does_not_stop_for_the_failure_of_another() {
+    for (production, expected) in [("ui2", "v1 v1 ui2 ui2"), ("untested", "v1 v1 ui2 v1")] {
+        let mut project = Project::new(STATE_VERSION, [("test", 0), ("test", 2), ("live", 0), ("live", 2)], POLICY);
+        project.commit(["bad", "bad", "ui2", production]);
+        assert_eq!(project.runs_after(150), expected);
+    }
+}
+
+#[test]
+fn production_does_not_wait_for_a_staging_tenant_whose_own_change_has_failed() {
+    let mut project = Project::new(STATE_VERSION, [("test", 0), ("test", 0), ("live", 2), ("live", 2)], POLICY);
+    project.commit(["bad", "", "", ""]);
+    project.site.work(100);
+    project.commit(["bad+2", "v1+2", "v1+2", "v1+2"]);
+    assert_eq!(project.site.runs(), "v1 v1+2 v1 v1");
+    assert_eq!(project.runs_after(100), "v1 v1+2 v1+2 v1+2");
+}

@@ -4,6 +4,15 @@ use super::*;
 
 /// Returns a site whose Applications belong to no ApplicationSet and follow the policy of their project `shop`.
 pub(super) fn project_site() -> Site {
+    project_site_with(APPROVAL)
+}
+
+/// Returns one site whose ApplicationSet names the policy, and one whose project does.
+pub(super) fn both_scopes(policy: &str) -> [Site; 2] {
+    [site(policy), project_site_with(policy)]
+}
+
+fn project_site_with(policy: &str) -> Site {
     let mut site = Site::without_policy(STATE_VERSION);
     let project = json!({
         "apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject",
@@ -16,7 +25,7 @@ pub(super) fn project_site() -> Site {
             value["spec"]["project"] = json!("shop");
         });
     }
-    site.create_policy("careful", APPROVAL);
+    site.create_policy("careful", policy);
     site.follow(Kind::AppProject, "shop", Some("careful"));
     site
 }

@@ -1,0 +1,120 @@
+//! Describes the hotfixes that keep a rollout from an Application, and those that a rollout replaces.
+//!
+//! A hotfix is a revision that a user has synced, that was not the Application's target, and that it had not run before.
+
+use windlass_formats::json;
+use windlass_hub_core::state::{ObjectKey, Wait};
+use windlass_model::{application_status::ApplicationStatus, ids::NamespacedName};
+use windlass_rollout::{Entry, Member, MemberState, rule_inputs};
+
+use super::{RolloutView, kept_changes::may_be_kept_back, messages::some};
+
+/// The advice for a rollout that a hotfix keeps from an Application.
+pub(crate) const MERGE_ADVICE: &str = "merge the hotfix into the branch that the Application follows";
+
+impl<'a> RolloutView<'a> {
+    /// Returns the revision of the hotfix that an Application got in place of this rollout's version.
+    pub(super) fn overriding_hotfix(&self, name: &NamespacedName) -> Option<&'a str> {
+        let member = self.scope.member(self.id, name)?;
+        if !may_be_kept_back(member.class()) || member.failure.is_some() {
+            return None;
+        }
+        let history = &self.scope.track(name)?.history;
+        let next = history.iter().find(|it| it.rollout >= self.id && !member.deploys(&it.version));
+        if next.is_none() {
+            // An older hotfix is the cause only while its sync blocks the version.
+            self.state.quarantine(&ObjectKey::application(name), &member.version.as_ref()?.bundle.digest)?;
+        }
+        let entry = next.or_else(|| history.last())?;
+        self.hotfix_revision(name, entry)
+    }
+
+    /// Returns the clause that names the members which got a hotfix in place of this rollout's version.
+    pub(super) fn hotfix_cause(&self) -> Option<String> {
+        let members = self.members_where(may_be_kept_back);
+        let found: Vec<_> = members.filter_map(|(name, _)| Some((name, self.overriding_hotfix(name)?))).collect();
+        Some(format!("a user has synced {} in place of this change", describe(&found, "to")?))
+    }
+
+    /// Returns whether a hotfix is the reason for every member that a quarantine has left out.
+    pub(super) fn is_blocked_only_by_hotfixes(&self) -> bool {
+        let mut members = self.members_where(|class| class.state == MemberState::Quarantined);
+        members.all(|(name, _)| self.overriding_hotfix(name).is_some()) && self.hotfix_cause().is_some()
+    }
+
+    /// Returns whether the rollout has ended or stopped for a hotfix that no newer commit has followed.
+    pub(super) fn awaits_merge(&self) -> bool {
+        let is_stopped =
+            self.rollout.is_finished() || matches!(self.rollout.wait, windlass_rollout::Wait::Unverified(_));
+        let is_unmerged = |(name, member): (&NamespacedName, &Member)| {
+            let target = self.scope.track(name).and_then(|track| track.pending());
+            target.is_some_and(|target| member.deploys(target)) && self.overriding_hotfix(name).is_some()
+        };
+        is_stopped && self.members_where(may_be_kept_back).any(is_unmerged) && self.is_blocked_only_by_hotfixes()
+    }
+
+    /// Returns the warning that the rollout overwrites a hotfix. The hub cannot tell whether the commit contains it.
+    pub(super) fn hotfix_warning(&self) -> Wait {
+        if !self.rollout.is_open() {
+            return Wait::default();
+        }
+        let synced = self.scope.tracks().filter(|(_, track)| track.history.iter().rev().take(2).any(|it| it.is_manual));
+        let replaced = |name| Some((name, self.replaced_hotfix(name, self.scope.member(self.id, name)?)?));
+        let found: Vec<_> = synced.filter_map(|(name, _)| replaced(name)).collect();
+        match describe(&found, "on") {
+            Some(hotfix) => {
+                Wait::new(format!("this rollout overwrites {hotfix}, so check that its commit has the fix"))
+            }
+            None => Wait::default(),
+        }
+    }
+
+    /// Returns the revision of the hotfix that a member's version is going to replace, or is replacing now.
+    pub(super) fn replaced_hotfix(&self, name: &NamespacedName, member: &Member) -> Option<&'a str> {
+        let track = self.scope.track(name)?;
+        let entry = match member.state {
+            MemberState::Waiting | MemberState::Deferred if track.reached <= self.id => track.running()?,
+            MemberState::Updating => track.history.iter().nth_back(1)?,
+            _ => return None,
+        };
+        self.hotfix_revision(name, entry)
+    }
+
+    fn hotfix_revision(&self, name: &NamespacedName, entry: &'a Entry) -> Option<&'a str> {
+        if !entry.is_manual {
+            return None;
+        }
+        // Only the render of a target records inputs other than the sync rules.
+        let rules = entry.version.rules().map(rule_inputs);
+        if entry.version.inputs.iter().any(|input| rules.is_none_or(|rules| !rules.contains(&input))) {
+            return None;
+        }
+        // A user may have synced a commit that was waiting behind a newer one.
+        let mut members = self.scope.rollouts().filter_map(|(id, _)| self.scope.member(id, name));
+        if members.any(|member| member.deploys(&entry.version)) {
+            return None;
+        }
+        let revision = entry.version.bundle.revision.as_str();
+        // The rollback of a later rollout deploys the hotfix a second time.
+        if self.scope.track(name)?.is_rolled_back {
+            return Some(revision);
+        }
+        // `app rollback` can reach further back than the track does.
+        let object = self.state.object(&ObjectKey::application(name))?.value();
+        let history = ApplicationStatus::of(&object).history();
+        let mut deployed: Vec<&str> = history.iter().map(|it| json::text(it, &["revision"])).collect();
+        deployed.dedup();
+        if deployed.into_iter().filter(|it| *it == revision).count() > 1 { None } else { Some(revision) }
+    }
+}
+
+/// Formats Applications with their hotfixes as "the hotfix REVISION on NAME and 2 more".
+fn describe(hotfixes: &[(&NamespacedName, &str)], preposition: &str) -> Option<String> {
+    let (_, revision) = hotfixes.first()?;
+    let names = some(hotfixes.iter().map(|(name, _)| *name))?;
+    if hotfixes.iter().all(|(_, other)| other == revision) {
+        Some(format!("the hotfix {revision} {preposition} {names}"))
+    } else {
+        Some(format!("hotfixes {preposition} {names}"))
+    }
+}

@@ -1,0 +1,91 @@
+//! Finds the members that are in a failed rollout only because their commit arrived in the same poll.
+//!
+//! The hub does not know which commit changed which file. A change with other inputs may be a copy of the failed one, as when
+//! one commit edits the overlays of staging and production. A member is therefore unrelated only if there is evidence for that.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use windlass_model::ids::NamespacedName;
+
+use super::{Members, Pass};
+use crate::{Input, Member, MemberState, RolloutId};
+
+/// The maximum number of different changes whose images are read, which delays the rollback. Further ones count as related.
+const READ_CHANGES_MAX: usize = 64;
+
+/// The image names of one member for each change.
+type ImageNames = BTreeMap<Vec<Input>, BTreeSet<String>>;
+
+impl Pass<'_> {
+    /// Returns the members whose change the failure may concern.
+    pub(super) fn concerned_members(&self, id: RolloutId, failed: &Members) -> BTreeSet<NamespacedName> {
+        let mut concerned = self.with_connected(id, failed.iter().map(|(name, _)| name.clone()).collect());
+        let step = failed.iter().map(|(_, member)| member.step).min().unwrap_or_default();
+        let tested = self.separately_tested_inputs(id, step);
+        let mut images = ImageNames::new();
+        for (name, member) in self.scope.members(id) {
+            if !matches!(member.state, MemberState::Waiting | MemberState::Deferred) || concerned.contains(name) {
+                continue;
+            }
+            let has_own_test =
+                member.changed_inputs().next().is_some() && member.changed_inputs().all(|it| tested.contains(&it));
+            if !has_own_test && !failed.iter().all(|(_, other)| self.run_other_images(other, member, &mut images)) {
+                concerned.insert(name.clone());
+            }
+        }
+        self.with_connected(id, concerned.into_iter().collect())
+    }
+
+    /// Returns these members with all that share a changed input with them or depend on them, directly or not.
+    fn with_connected(&self, id: RolloutId, mut open: Vec<NamespacedName>) -> BTreeSet<NamespacedName> {
+        let mut readers: BTreeMap<Input, Vec<&NamespacedName>> = BTreeMap::new();
+        let mut dependants: BTreeMap<&NamespacedName, Vec<&NamespacedName>> = BTreeMap::new();
+        for (name, member) in self.scope.members(id) {
+            for input in member.change.iter() {
+                readers.entry(input).or_default().push(name);
+            }
+            for dependency in self.fleet.dependencies(name) {
+                dependants.entry(dependency).or_default().push(name);
+            }
+        }
+        let mut found = BTreeSet::new();
+        while let Some(name) = open.pop() {
+            let Some(member) = self.scope.member(id, &name) else { continue };
+            if !found.insert(name.clone()) {
+                continue;
+            }
+            for input in member.change.iter() {
+                open.extend(readers.remove(&input).into_iter().flatten().cloned());
+            }
+            open.extend(dependants.remove(&name).into_iter().flatten().cloned());
+        }
+        found
+    }
+
+    /// Returns the changed inputs that one step tests for a later one, no later than `step`. They do not rely on that step's
+    /// other members for a test.
+    fn separately_tested_inputs(&self, id: RolloutId, step: usize) -> BTreeSet<Input> {
+        let mut steps: BTreeMap<Input, BTreeSet<usize>> = BTreeMap::new();
+        for (_, member) in self.scope.members(id).filter(|(_, member)| member.state != MemberState::Gone) {
+            for input in member.changed_inputs() {
+                steps.entry(input).or_default().insert(member.step);
+            }
+        }
+        steps.retain(|_, steps| steps.len() > 1 && steps.first().is_some_and(|first| *first <= step));
+        steps.into_keys().collect()
+    }
+
+    /// Returns whether both members are known to run images, and have none in common.
+    fn run_other_images(&self, one: &Member, other: &Member, known: &mut ImageNames) -> bool {
+        let [one, other] = [one, other].map(|member| {
+            let change: Vec<Input> = member.change.iter().collect();
+            match &member.version {
+                Some(version) if !change.is_empty() && known.len() < READ_CHANGES_MAX => {
+                    known.entry(change).or_insert_with(|| self.fleet.image_names(version)).clone()
+                }
+                _ => known.get(&change).cloned().unwrap_or_default(),
+            }
+        });
+        !one.is_empty() && !other.is_empty() && one.is_disjoint(&other)
+    }
+}

@@ -1,0 +1,92 @@
+//! Lets a fix take a step from the rollout that is stalled in it, before that rollout's deadline.
+//!
+//! An image that cannot be pulled looks like a slow start. The older rollout is therefore superseded and not blamed, and the
+//! wait grows with each attempt, so that frequent commits cannot keep a slow Application from ever passing its step.
+
+use windlass_formats::time::Millis;
+use windlass_model::ids::NamespacedName;
+
+use super::{DEGRADED_MAX, Pass};
+use crate::{Comparison, Member, MemberState, Outcome, Repetition, Rollout, RolloutId, Stage};
+
+impl Pass<'_> {
+    /// Returns whether the step of `older` waits only for stalled members whose change the waiting rollout `id` replaces.
+    pub(super) fn fixes_stall(&self, id: RolloutId, rollout: &Rollout, older: RolloutId) -> bool {
+        let Some(running) = self.scope.rollout(older) else { return false };
+        if older >= id || rollout.stage != Stage::Waiting || running.step_name() != rollout.step_name() {
+            return false;
+        }
+        let mut stalled = Vec::new();
+        for (name, member) in self.scope.members(older) {
+            if member.step != running.step || !matches!(member.state, MemberState::Waiting | MemberState::Updating) {
+                continue;
+            }
+            // The older rollout ends, so the fix must take over all its work in the step.
+            let Some(fix) = self.scope.member(id, name).filter(|it| it.state == MemberState::Waiting) else {
+                return false;
+            };
+            if member.state == MemberState::Updating {
+                let can_lead =
+                    fix.step >= rollout.step && fix.selection.contains(&rollout.step) && self.is_suitable(name, fix);
+                if !can_lead || !self.is_stalled(older, name, member, rollout) {
+                    return false;
+                }
+                stalled.push((name, member, fix));
+            }
+        }
+        if stalled.is_empty() {
+            return false;
+        }
+        let shared = self.shared_inputs(older);
+        stalled.into_iter().all(|(name, member, fix)| {
+            let Some(candidate) = &fix.version else { return false };
+            let mut suspects = self.culprits(name, member, &shared);
+            if suspects.is_empty() {
+                suspects = self.suspects(name, member);
+            }
+            // An overlay that only pins staging's image must not hide the failure of the base from production.
+            suspects.iter().any(|input| !candidate.inputs.contains(*input))
+                && self.replaces_field(name, member, fix)
+                && self.kept_change(id, name, fix).is_none()
+        })
+    }
+
+    /// Makes the stalled members of `older` the first that the fix updates, because no other rollout will watch them.
+    pub(super) fn take_over_stall(&mut self, id: RolloutId, rollout: &Rollout, older: RolloutId) {
+        let Some(running) = self.rollout(older) else { return };
+        for (name, _) in self.members(older, |it| it.step == running.step && it.state == MemberState::Updating) {
+            self.edit_member(id, &name, |member| {
+                member.step = rollout.step;
+                member.is_first = true;
+            });
+            self.set_state(older, &name, MemberState::Superseded);
+        }
+        self.end(older, Outcome::Superseded);
+    }
+
+    fn is_stalled(&self, id: RolloutId, application: &NamespacedName, member: &Member, fix: &Rollout) -> bool {
+        let Some((facts, track)) = self.facts(application).zip(self.scope.track(application)) else { return false };
+        if facts.site.is_some() || !facts.has_attempted() {
+            return false;
+        }
+        let mut limit = DEGRADED_MAX;
+        // A step with an approval supersedes many rollouts, and its approver sets the pace.
+        if !fix.run.is_approved && !fix.run.is_promoted {
+            let passed = track.history.iter().rfind(|it| it.is_healthy).map(|it| it.rollout).unwrap_or_default();
+            for earlier in self.rollouts(|it| it.stage == Stage::Ended(Outcome::Superseded)) {
+                if passed < earlier && earlier < id && self.scope.member(earlier, application).is_some() {
+                    limit = Millis(limit.0.saturating_mul(2));
+                }
+            }
+        }
+        self.has_expired(member.since, limit)
+    }
+
+    /// Returns whether `fix` alters a field that the member's change has set. Other commits must not restart the deadline.
+    fn replaces_field(&self, application: &NamespacedName, member: &Member, fix: &Member) -> bool {
+        let Some((stalled, candidate)) = member.version.as_deref().zip(fix.version.as_deref()) else { return false };
+        let good = self.scope.track(application).and_then(|track| track.healthy_before(stalled));
+        let comparison = Comparison::of(good.map(|entry| entry.version.key()), stalled, candidate);
+        !stalled.is_same(candidate) && comparison.is_none_or(|it| self.compare(it) < Repetition::All)
+    }
+}
