@@ -16,6 +16,7 @@ mod loading;
 mod local_hold;
 mod memory;
 pub(crate) mod merge;
+mod older_hubs;
 mod orphans;
 pub(crate) mod perform;
 mod probe;
@@ -115,6 +116,8 @@ pub(crate) struct ExecutorShared {
     pub(crate) own_namespace: String,
     /// Whether the rules ask for the cluster's values.
     pub(crate) publishes_values: watch::Sender<bool>,
+    /// Whether a release needs a new connection to a hub.
+    pub(crate) awaits_connection: watch::Sender<bool>,
     scripts: Mutex<Scripts>,
 }
 
@@ -133,6 +136,7 @@ impl ExecutorShared {
             observes: watch::Sender::default(),
             own_namespace: String::new(),
             publishes_values: watch::Sender::default(),
+            awaits_connection: watch::Sender::default(),
             scripts: Mutex::default(),
         }
     }
@@ -190,6 +194,8 @@ pub(crate) struct Executor {
     dirty: BTreeSet<Key>,
     /// The assignments that wait for other Applications.
     dependants: BTreeSet<Key>,
+    /// The assignments that wait for a new connection to a hub.
+    unconfirmed: BTreeSet<Key>,
     interest: Interest,
     /// The next timer of each assignment, ordered by time.
     wakes: BTreeSet<(Millis, Key)>,
@@ -266,6 +272,7 @@ impl Executor {
             surplus: BTreeMap::new(),
             dirty: BTreeSet::new(),
             dependants: BTreeSet::new(),
+            unconfirmed: BTreeSet::new(),
             interest,
             wakes: BTreeSet::new(),
             tasks: JoinSet::new(),
@@ -391,6 +398,7 @@ impl Executor {
         match command {
             Command::Rules(rules) => self.handle_rules(*rules),
             Command::SiteRollback(command) => self.handle_site_rollback(command),
+            Command::HubReached { opened_at } => self.handle_hub_connection(opened_at),
             Command::Site(command) => self.handle_site_command(command),
             Command::Orphans { application, uid, reply } => {
                 drop(reply.send(Some(self.orphans.nodes(&(application, uid)))))
@@ -442,20 +450,26 @@ impl Executor {
                 let assigned = slot.map(|slot| slot.reconciler.assignment().policy.permitted.clone());
                 let _ = reply.send(assigned.map(|assigned| (rules.permitted.unwrap_or(assigned), rules.acts_as)));
             }
-            Command::Refresh { application, hard } => {
-                self.orphans.due = Millis(0);
-                if hard {
-                    self.discover(Freshness::Fresh, None, Duration::ZERO);
-                }
-                for (key, slot) in self.slots.iter_mut().filter(|(key, _)| key.0 == application) {
-                    // Watches keep the live objects current, and `app wait` requests a refresh for every commit.
-                    if hard {
-                        slot.reconciler.handle_refresh();
-                    }
-                    slot.reconciler.handle_retry();
-                    self.dirty.insert(key.clone());
-                }
+            Command::Refresh { application, hard } => self.refresh(&application, hard),
+        }
+    }
+
+    fn refresh(&mut self, application: &NamespacedName, is_hard: bool) {
+        self.orphans.due = Millis(0);
+        if is_hard {
+            self.discover(Freshness::Fresh, None, Duration::ZERO);
+        }
+        for (key, slot) in self.slots.iter_mut().filter(|(key, _)| key.0 == *application) {
+            // Watches keep the live objects current, and `app wait` requests a refresh for every commit.
+            if is_hard {
+                slot.reconciler.handle_refresh();
             }
+            slot.reconciler.handle_retry();
+            if slot.ending {
+                self.shared.reporter().report_deletion_again(application);
+                slot.report_at = Some(self.clock.now());
+            }
+            self.dirty.insert(key.clone());
         }
     }
 
@@ -468,6 +482,7 @@ impl Executor {
         if rules.orphans != self.rules.orphans {
             self.orphans.due = Millis(0);
         }
+        self.await_recovered_receivers(&rules);
         self.replace_rules(rules);
         self.timetables_cover = Range::default();
         if is_customized_otherwise {
@@ -482,7 +497,7 @@ impl Executor {
             if is_customized_otherwise {
                 slot.handle_environment(self.scripts.scheduler.environment(&self.environment, self.shared.scripts()));
             }
-            slot.handle_rules(self.rules.of(&key.0, &key.1), self.clock.now());
+            slot.reconciler.handle_rules(self.rules.of(&key.0, &key.1));
             self.dirty.insert(key.clone());
         }
         self.scan_for_orphans();
@@ -500,8 +515,6 @@ impl Executor {
             slot.reconciler.handle_assignment(assignment);
             slot.reconciler.handle_epoch(self.rules.unheld_epoch(self.epoch));
             slot.reconciler.handle_desired_version(self.epoch, self.generation);
-            slot.outdated_until = None;
-            slot.assigned_at = self.clock.now();
             slot.retry_bundles();
             self.dirty.insert(key);
             return;
@@ -553,7 +566,7 @@ impl Executor {
         slot.reconciler.handle_local_hold(self.is_on_hold);
         slot.reconciler.handle_epoch(self.rules.unheld_epoch(self.epoch));
         slot.reconciler.handle_desired_version(self.epoch, self.generation);
-        slot.handle_rules(self.rules.of(&key.0, &key.1), self.clock.now());
+        slot.reconciler.handle_rules(self.rules.of(&key.0, &key.1));
         if let Some(discovery) = &self.discovery {
             slot.reconciler.handle_kinds(Arc::clone(discovery.kinds()));
         }

@@ -265,6 +265,13 @@ impl Reporter {
         }
     }
 
+    /// Forgets the reported error of a deletion. The hub loses it with every write to the Application.
+    pub(crate) fn report_deletion_again(&mut self, application: &NamespacedName) {
+        if let Some(entry) = self.assignments.get_mut(application) {
+            entry.end = None;
+        }
+    }
+
     /// Reports that the deletion of an Application has finished, and drops its queued status report.
     pub(crate) fn ended(&mut self, application: &NamespacedName, uid: &str) {
         self.statuses.remove(application);

@@ -206,7 +206,22 @@ impl Gateway {
         }
     }
 
+    /// Makes an agent report again why a deletion waits, if a write to the Application has removed that condition.
+    fn request_deletion_report(&self, change: &windlass_hub_core::effect::Change) {
+        let object = &change.object;
+        let had_error = || change.previous.as_ref().is_some_and(|it| it.deleting && it.status_flags().has_error);
+        if !object.deleting || object.status_flags().has_error || !had_error() {
+            return;
+        }
+        if let Some(cluster) = self.replica.state().ending_cluster(&change.key.name, &object.uid) {
+            self.registry.send(cluster, &SessionCommand::Refresh { application: change.key.name.clone(), hard: false });
+        }
+    }
+
     fn route(&self, effect: &Effect) {
+        if let Effect::Object(change) = effect {
+            self.request_deletion_report(change);
+        }
         if let Effect::Object(change) = effect
             && bandwidth::is_changed_by(change)
         {

@@ -5,6 +5,7 @@
 //! on disk. It is JSON in which all fields are optional and unknown ones are ignored, so it needs no version. The
 //! default of a new field must preserve the previous agent behaviour.
 
+mod deletion_waits;
 mod held;
 
 use std::{
@@ -19,11 +20,15 @@ use windlass_model::{
     ids::{Digest, NamespacedName, OperationId, Ordinal},
     manifest::ResourceKey,
     permitted::Permitted,
+    resource::ConfirmConnection,
     status::{ResourceOrigin, ResourceStatus, SyncStatus},
     windows::SyncWindowSchedule,
 };
 
-pub use self::held::HoldRules;
+pub use self::{
+    deletion_waits::{DeletionWaits, KeptResources},
+    held::HoldRules,
+};
 use crate::{
     checks::{AssignedChecks, CheckDefinition, CheckLimits},
     message::{ComparisonState, OperationReport},
@@ -43,6 +48,9 @@ pub const USER_ROLLBACK_CAPABILITY: &str = "user-rollbacks";
 /// The capability of an agent that obeys [`ClusterRules::argo_cd_namespace`].
 pub const ARGO_CD_COMPONENTS_CAPABILITY: &str = "argo-cd-components";
 
+/// The capability of an agent that obeys [`ApplicationRules::confirmation`].
+pub const CONFIRM_CONNECTION_CAPABILITY: &str = "confirm-connection";
+
 /// The key in `status.facts` of a Cluster whose agent obeys [`ApplicationRules::freeze`]. It is not a capability, because
 /// the agent of an air-gapped cluster sends no hello.
 pub const FREEZE_FACT: &str = "supportsFreeze";
@@ -61,9 +69,13 @@ pub struct ClusterRules {
     /// The current permissions of each project that has an Application being deleted or a newcomer, keyed by project name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub projects: BTreeMap<String, Permitted>,
+    /// The resources that deleted Applications keep for a receiver. It is set during every deletion, except by a hub
+    /// before 0.4.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deletion_waits: Option<DeletionWaits>,
     /// The Applications that are about to arrive on this cluster during a deletion, with their destination namespaces.
     /// They may take over resources that would otherwise be deleted. Each is listed until the agent first reports on
-    /// it.
+    /// it. [`Self::deletion_waits`] replaces this field.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub newcomers: BTreeMap<String, String>,
     /// The key in [`Self::projects`] of each newcomer that may not deploy every cluster-scoped kind.
@@ -202,6 +214,13 @@ pub struct ApplicationRules {
     /// Whether the change that removed resources also broke a related Application. Nothing is pruned meanwhile.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_delayed_prune: bool,
+    /// Whether that delay only lasts until the hub has evaluated a related Application, so that a sync should await it.
+    #[serde(rename = "evaluating", skip_serializing_if = "std::ops::Not::not")]
+    pub is_evaluating_receiver: bool,
+    /// Whether a prune that waits for a receiver leaves the Application Synced. A hub before 0.4.0 would conclude that
+    /// the prune is done, and end the wait.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stays_synced: bool,
     /// Whether `keeps_data` is set only for agents that lack `has_pending_prune`. [`ClusterRules::of`] clears both.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_data_in_older_agents: bool,
@@ -218,6 +237,9 @@ pub struct ApplicationRules {
     /// The rules for rollbacks at the site. They are set only for the Applications of an air-gapped cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<SiteRules>,
+    /// The release that the agent undoes unless it can open a new connection to a hub afterwards.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub confirmation: Option<ConfirmationRules>,
     /// The bundles that were rolled back at the hub, which an air-gapped site must not deploy on its own.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub withdrawn: Vec<Digest>,
@@ -270,6 +292,14 @@ pub struct SiteRules {
     pub deadline: Millis,
     /// The time for which the Application must stay healthy before later problems no longer cause a rollback.
     pub soak: Millis,
+}
+
+/// The request to confirm a release with a new connection to a hub.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfirmationRules {
+    /// The release to confirm. Rules arrive before their assignment, and the previous release may be a rollback.
+    pub ordinal: Ordinal,
+    pub times: ConfirmConnection,
 }
 
 /// The last status that an agent reported for an Application, which the hub sends back after the agent loses its disk.
@@ -406,16 +436,6 @@ impl ApplicationRules {
 }
 
 impl ClusterRules {
-    /// Returns the names and namespaces of the newcomers, except those whose project may not deploy `object`.
-    pub fn newcomers_for<'a>(&'a self, object: &'a ResourceKey) -> impl Iterator<Item = (&'a str, &'a str)> {
-        let may_need = |(name, namespace): &(&String, &String)| {
-            let permitted = self.newcomer_projects.get(*name).and_then(|project| self.projects.get(project));
-            (object.kind == "Namespace" && object.name == **namespace)
-                || permitted.is_none_or(|permitted| permitted.check_key(object).is_ok())
-        };
-        self.newcomers.iter().filter(may_need).map(|(name, namespace)| (name.as_str(), namespace.as_str()))
-    }
-
     /// Returns the rules for the Application with this name and UID, or the defaults if there are none.
     #[must_use]
     pub fn of(&self, application: &NamespacedName, uid: &str) -> ApplicationRules {
@@ -562,12 +582,18 @@ mod tests {
             keeps_data: true,
             has_pending_prune: true,
             has_delayed_prune: true,
+            is_evaluating_receiver: !is_deleting,
+            stays_synced: !is_deleting,
             hub_awaits_sibling: true,
             keeps_data_in_older_agents: true,
             approved_release: (!is_deleting).then(|| Box::new(ApprovedRelease { bundle, approval: approval() })),
             deletion_origin: is_deleting.then(|| Box::new(origin)),
             min_ready: Some(Millis(u64::MAX)),
             site: None,
+            confirmation: (!is_deleting).then_some(ConfirmationRules {
+                ordinal: Ordinal(u64::MAX),
+                times: ConfirmConnection { after: Millis(u64::MAX), timeout: Millis(u64::MAX) },
+            }),
             withdrawn: Vec::new(),
             dependencies: None,
             frozen_owners: Arc::default(),
@@ -595,6 +621,7 @@ mod tests {
                 let name = format!("{}/{number:0>253}", "n".repeat(63));
                 let mut own = largest_rules(&name, is_deleting);
                 if is_site {
+                    own.confirmation = None;
                     own.check_limits = (0..10).map(|check| (format!("{check:0>63}"), limits.clone())).collect();
                     own.site = Some(SiteRules { rolls_back: true, deadline: Millis(u64::MAX), soak: Millis(u64::MAX) });
                     own.withdrawn = vec![Digest::of(b""); if is_deleting { 0 } else { 8 }];

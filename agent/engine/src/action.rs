@@ -296,13 +296,12 @@ impl Failure {
         Self { reason, message: message.into(), pause: Millis(0), blocker: None }
     }
 
-    /// Returns the refusal of a deletion. A sync can finish without a prune, while any other deletion is retried. So is
-    /// a delay that is too short for a message.
+    /// Returns the refusal of a deletion. A sync can finish without a prune, while any other deletion is retried.
     #[must_use]
     pub fn blocked(blockers: Vec<Blocker>, permit: DeletePermit) -> Self {
         let blocker = blockers.into_iter().next().unwrap_or_default();
         let reason = match blocker.reason {
-            _ if !permit.is_for_prune() || blocker.message.is_empty() => FailureReason::NotYet,
+            _ if !permit.is_for_prune() => FailureReason::NotYet,
             Reason::ForeignContents => FailureReason::Unapproved,
             _ => FailureReason::Blocked,
         };

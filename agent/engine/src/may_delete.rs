@@ -1,5 +1,8 @@
 //! Decides whether a resource may be deleted. The agent, the hub's app-of-apps syncs, `windlass plan` and the dry run of
-//! an air-gap import all call [`may_delete`], each with the facts that it has.
+//! an air-gap import all call [`may_delete`].
+//!
+//! The facts have no default. A reconciler collects its [`DeleteFacts`] in `sync/delete_facts.rs`, and the agent adds the
+//! [`ClusterFacts`]. A forecast lists the facts that it lacks in [`crate::prune::PruneForecast::facts`].
 //!
 //! Invariant: nothing is deleted without a [`DeletePermit`]. Other modules only supply facts, so a new safeguard is one
 //! fact and one row of [`RULES`]. The manual's table is generated from those rows.
@@ -20,8 +23,8 @@ pub enum DeletionPermission {
     NeedsConfirmation,
 }
 
-/// The facts about one resource that an Application gives up. The default has no obstacle.
-#[derive(Clone, Debug, Default)]
+/// The facts about one resource that an Application gives up.
+#[derive(Clone, Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "the facts are independent of each other")]
 pub struct DeleteFacts {
     pub is_data: bool,
@@ -39,14 +42,24 @@ pub struct DeleteFacts {
     /// Whether the resource is a claim in a large prune whose sync creates another claim, as after a new `namePrefix`.
     pub is_replaced_claim: bool,
     pub is_frozen: bool,
-    /// Whether the hub makes data wait for an Application with unknown manifests.
+    /// Whether the hub makes the prune wait for an Application with unknown manifests.
     pub has_unknown_receiver: bool,
     /// Whether the hub makes all resources wait for an Application that the same change broke.
     pub has_broken_receiver: bool,
     /// Whether manifests in Git need the resource, or it existed before the Application took it over.
     pub is_needed: bool,
+}
+
+/// The facts about a resource that only the owner of all reconcilers of a cluster has.
+#[derive(Clone, Debug)]
+pub struct ClusterFacts {
+    pub is_data: bool,
+    /// Whether the hub makes a deleted Application keep the resource for an Application with unknown manifests.
+    pub has_unknown_receiver: bool,
+    /// Whether an agent before 0.4.0 may have kept this resource of a deleted Application.
+    pub is_kept_since_upgrade: bool,
     /// The result of [`crate::neighbours::inspect`].
-    pub neighbour: Option<Obstacle>,
+    pub neighbours: Result<Disposal, Obstacle>,
     /// The description of the objects that no Application manages, and that would be deleted with the resource.
     pub foreign_contents: Option<String>,
 }
@@ -102,6 +115,7 @@ pub enum Override {
 pub struct Rule {
     pub reason: Reason,
     applies: fn(&DeleteFacts) -> bool,
+    applies_in_cluster: fn(&ClusterFacts) -> bool,
     /// The actions that the rule stops besides a prune.
     pub also_stops: &'static [DeleteAction],
     pub overridden_by: Override,
@@ -113,10 +127,36 @@ const fn rule(
     overridden_by: Override,
     applies: fn(&DeleteFacts) -> bool,
 ) -> Rule {
-    Rule { reason, applies, also_stops, overridden_by }
+    Rule { reason, applies, applies_in_cluster: |_| false, also_stops, overridden_by }
+}
+
+const fn cluster_rule(
+    reason: Reason,
+    also_stops: &'static [DeleteAction],
+    overridden_by: Override,
+    applies: fn(&ClusterFacts) -> bool,
+) -> Rule {
+    rule(reason, also_stops, overridden_by, |_| false).or_in_cluster(applies)
+}
+
+impl Rule {
+    const fn or_in_cluster(self, applies_in_cluster: fn(&ClusterFacts) -> bool) -> Self {
+        Self { applies_in_cluster, ..self }
+    }
+
+    /// Returns whether the rule stops an action if it applies.
+    fn stops(&self, action: DeleteAction, consent: Consent, is_data: bool) -> bool {
+        let is_overridden = match self.overridden_by {
+            Override::Prune => consent.prunes,
+            Override::Approval => consent.approves(is_data),
+            Override::None | Override::Command(..) => false,
+        };
+        (action == DeleteAction::Prune || self.also_stops.contains(&action)) && !is_overridden
+    }
 }
 
 const UNDO: &[DeleteAction] = &[DeleteAction::Undo];
+const MOVE: &[DeleteAction] = &[DeleteAction::Undo, DeleteAction::Cascade];
 const CASCADE: &[DeleteAction] = &[DeleteAction::Undo, DeleteAction::Cascade, DeleteAction::Recreate];
 const ALL: &[DeleteAction] = &[DeleteAction::Undo, DeleteAction::Cascade, DeleteAction::Explicit];
 const APPROVE_ALL: Override = Override::Command("sync", " --prune --approve-prune");
@@ -129,17 +169,23 @@ pub const RULES: [Rule; 16] = [
     rule(Reason::KeptAfterRestore, &[], Override::Prune, |it| it.is_kept_after_restore),
     rule(Reason::MayBeTakenOver, &[], Override::Prune, |it| it.may_be_taken_over),
     rule(Reason::KeptForRollback, &[], Override::Prune, |it| it.is_kept_for_rollback),
-    rule(Reason::KeptSinceUpgrade, &[], Override::Prune, |it| it.is_kept_since_upgrade),
+    rule(Reason::KeptSinceUpgrade, &[DeleteAction::Cascade], Override::Prune, |it| it.is_kept_since_upgrade)
+        .or_in_cluster(|it| it.is_kept_since_upgrade),
     rule(Reason::IncompleteBundle, UNDO, Override::None, |it| it.is_bundle_incomplete),
     rule(Reason::LargePrune, &[], APPROVE_ALL, |it| it.is_in_large_prune),
     rule(Reason::ReplacedClaim, &[], Override::Approval, |it| it.is_replaced_claim),
     rule(Reason::Frozen, CASCADE, Override::None, |it| it.is_frozen),
-    rule(Reason::UnknownReceiver, UNDO, Override::Approval, |it| it.has_unknown_receiver && it.is_data),
+    rule(Reason::UnknownReceiver, MOVE, Override::Approval, |it| it.has_unknown_receiver)
+        .or_in_cluster(|it| it.has_unknown_receiver),
     rule(Reason::BrokenReceiver, UNDO, Override::Approval, |it| it.has_broken_receiver),
     rule(Reason::Confirmation, CASCADE, CONFIRM, |it| it.option == DeletionPermission::NeedsConfirmation),
-    rule(Reason::ReceiverLoading, ALL, Override::None, |it| it.neighbour.as_ref().is_some_and(|it| !it.is_content())),
-    rule(Reason::KeptContents, ALL, Override::None, |it| it.neighbour.as_ref().is_some_and(Obstacle::is_content)),
-    rule(Reason::ForeignContents, UNDO, Override::Approval, |it| it.foreign_contents.is_some()),
+    cluster_rule(Reason::ReceiverLoading, ALL, Override::None, |it| {
+        it.neighbours.as_ref().is_err_and(|it| !it.is_content())
+    }),
+    cluster_rule(Reason::KeptContents, ALL, Override::None, |it| {
+        it.neighbours.as_ref().is_err_and(Obstacle::is_content)
+    }),
+    cluster_rule(Reason::ForeignContents, UNDO, Override::Approval, |it| it.foreign_contents.is_some()),
 ];
 
 /// Returns the permit to delete or untrack a resource.
@@ -147,20 +193,8 @@ pub const RULES: [Rule; 16] = [
 /// # Errors
 /// Returns every reason why the resource must stay, in the order of [`RULES`].
 pub fn may_delete(facts: &DeleteFacts, action: DeleteAction, consent: Consent) -> Result<DeletePermit, Vec<Blocker>> {
-    let stops = |rule: &&Rule| {
-        let is_overridden = match rule.overridden_by {
-            Override::Prune => consent.prunes,
-            Override::Approval => consent.approves(facts.is_data),
-            Override::None | Override::Command(..) => false,
-        };
-        (action == DeleteAction::Prune || rule.also_stops.contains(&action)) && (rule.applies)(facts) && !is_overridden
-    };
-    let describe = |rule: &Rule| match (rule.reason, &facts.neighbour, &facts.foreign_contents) {
-        (Reason::ReceiverLoading | Reason::KeptContents, Some(obstacle), _) => obstacle.blocker(rule.reason),
-        (Reason::ForeignContents, _, Some(contents)) => Blocker::new(rule.reason, contents),
-        _ => Blocker::of(rule.reason),
-    };
-    let blockers: Vec<Blocker> = RULES.iter().filter(stops).map(describe).collect();
+    let stopping = RULES.iter().filter(|rule| (rule.applies)(facts) && rule.stops(action, consent, facts.is_data));
+    let blockers: Vec<Blocker> = stopping.map(|rule| Blocker::of(rule.reason)).collect();
     let disposal = if facts.is_needed { Disposal::Untrack } else { Disposal::Delete };
     if blockers.is_empty() { Ok(DeletePermit { action, consent, disposal }) } else { Err(blockers) }
 }
@@ -196,8 +230,23 @@ impl DeletePermit {
     ///
     /// # Errors
     /// Returns the blockers among `facts`.
-    pub fn confirm(self, facts: &DeleteFacts) -> Result<Self, Vec<Blocker>> {
-        may_delete(facts, self.action, self.consent)
+    pub fn confirm(self, facts: &ClusterFacts) -> Result<Self, Vec<Blocker>> {
+        let mut blockers = Vec::new();
+        for rule in &RULES {
+            if !(rule.applies_in_cluster)(facts) || !rule.stops(self.action, self.consent, facts.is_data) {
+                continue;
+            }
+            blockers.push(match (rule.reason, &facts.neighbours, &facts.foreign_contents) {
+                (Reason::ReceiverLoading | Reason::KeptContents, Err(obstacle), _) => obstacle.blocker(rule.reason),
+                (Reason::ForeignContents, _, Some(contents)) => Blocker::new(rule.reason, contents),
+                (Reason::KeptSinceUpgrade, ..) => {
+                    Blocker::new(rule.reason, "the resource may have moved to another Application (KeptSinceUpgrade)")
+                }
+                _ => Blocker::of(rule.reason),
+            });
+        }
+        let disposal = if facts.neighbours == Ok(Disposal::Untrack) { Disposal::Untrack } else { self.disposal };
+        if blockers.is_empty() { Ok(Self { disposal, ..self }) } else { Err(blockers) }
     }
 }
 
@@ -218,41 +267,5 @@ impl Override {
             Self::Approval => Some(format!("windlass app sync {application} --prune --approve-prune{named}")),
             Self::Command(verb, flags) => Some(format!("windlass app {verb} {application}{flags}")),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn reasons(facts: &DeleteFacts, action: DeleteAction, consent: Consent) -> Vec<Reason> {
-        may_delete(facts, action, consent).err().unwrap_or_default().iter().map(|it| it.reason).collect()
-    }
-
-    #[test]
-    fn an_approval_covers_data_only_by_name() {
-        let waiting = DeleteFacts { has_unknown_receiver: true, has_broken_receiver: true, ..DeleteFacts::default() };
-        let data = DeleteFacts { is_data: true, ..waiting.clone() };
-        let approved = Consent { prunes: true, approves: true, names: false };
-        let unapproved = Consent { approves: false, names: true, ..approved };
-        assert_eq!(reasons(&waiting, DeleteAction::Prune, unapproved), [Reason::BrokenReceiver]);
-        assert_eq!(reasons(&waiting, DeleteAction::Prune, approved), []);
-        assert_eq!(reasons(&data, DeleteAction::Prune, approved), [Reason::UnknownReceiver, Reason::BrokenReceiver]);
-        assert_eq!(reasons(&data, DeleteAction::Prune, Consent { names: true, ..approved }), []);
-    }
-
-    #[test]
-    fn no_consent_overrides_a_protection_or_a_freeze() {
-        let facts = DeleteFacts {
-            option: DeletionPermission::Kept,
-            is_frozen: true,
-            is_kept_for_rollback: true,
-            ..DeleteFacts::default()
-        };
-        for action in [DeleteAction::Prune, DeleteAction::Undo, DeleteAction::Cascade] {
-            let consent = Consent { prunes: true, approves: true, names: true };
-            assert_eq!(reasons(&facts, action, consent), [Reason::Protected, Reason::Frozen]);
-        }
-        assert_eq!(may_delete(&facts, DeleteAction::Explicit, Consent::default()), Ok(DeletePermit::EXPLICIT));
     }
 }

@@ -2,7 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use windlass_model::{data_kinds::is_claim, manifest::ResourceKey, resource::DELETION_APPROVED_ANNOTATION};
+use windlass_model::{
+    data_kinds::{is_claim, may_own_data},
+    manifest::ResourceKey,
+    resource::DELETION_APPROVED_ANNOTATION,
+};
 
 pub use crate::may_delete::DeletionPermission;
 use crate::{may_delete::DeleteFacts, metadata::Metadata, options::SyncOptions, settings::Settings, tracking};
@@ -95,10 +99,28 @@ impl<'a> PruneForecast<'a> {
         Self { namespaces: desired.map(|key| key.namespace.as_str()).collect(), large }
     }
 
+    /// Returns the facts about a resource. `option` is `None` without its manifest. A forecast assumes no obstacle for
+    /// each fact that it lacks, so it may show a deletion that will wait. Print
+    /// [`windlass_model::status::FORECAST_LIMITS`] with the result.
     #[must_use]
-    pub fn facts(&self, key: &ResourceKey) -> DeleteFacts {
-        let is_needed = key.group.is_empty() && key.kind == "Namespace" && self.namespaces.contains(key.name.as_str());
-        DeleteFacts { is_needed, is_in_large_prune: self.large.contains(key), ..DeleteFacts::default() }
+    pub fn facts(&self, key: &ResourceKey, option: Option<DeletionPermission>, prunes: bool) -> DeleteFacts {
+        const NOT_CHECKED: bool = false;
+        DeleteFacts {
+            is_data: may_own_data(key),
+            option: option.unwrap_or(DeletionPermission::Allowed),
+            is_prune_disabled: !prunes,
+            is_in_large_prune: self.large.contains(key),
+            is_needed: key.group.is_empty() && key.kind == "Namespace" && self.namespaces.contains(key.name.as_str()),
+            is_kept_after_restore: NOT_CHECKED,
+            may_be_taken_over: NOT_CHECKED,
+            is_kept_for_rollback: NOT_CHECKED,
+            is_kept_since_upgrade: NOT_CHECKED,
+            is_bundle_incomplete: NOT_CHECKED,
+            is_replaced_claim: NOT_CHECKED,
+            is_frozen: NOT_CHECKED,
+            has_unknown_receiver: NOT_CHECKED,
+            has_broken_receiver: NOT_CHECKED,
+        }
     }
 }
 

@@ -95,7 +95,23 @@ pub fn may_recreate<O: Metadata>(facts: &RecreateFacts<'_, O>) -> Result<Recreat
         DeletionPermission::Allowed => prune::prune_permission(facts.live, facts.options),
         protection => protection,
     };
-    let deletion = DeleteFacts { is_data: facts.is_data, option, is_frozen: facts.is_frozen, ..DeleteFacts::default() };
+    let deletion = DeleteFacts {
+        is_data: facts.is_data,
+        option,
+        is_frozen: facts.is_frozen,
+        // Git still contains the resource, so it is neither pruned nor moved.
+        is_prune_disabled: false,
+        is_kept_after_restore: false,
+        may_be_taken_over: false,
+        is_kept_for_rollback: false,
+        is_kept_since_upgrade: false,
+        is_bundle_incomplete: false,
+        is_in_large_prune: false,
+        is_replaced_claim: false,
+        has_unknown_receiver: false,
+        has_broken_receiver: false,
+        is_needed: false,
+    };
     match may_delete(&deletion, DeleteAction::Recreate, Consent::default()) {
         Ok(deletion) => {
             // A replace gives these the same content. Deleting one invalidates tokens, and can lock the agent out.

@@ -14,6 +14,7 @@ use windlass_model::{
     ids::{Digest, Epoch, OperationId, Ordinal},
     job_checks::JobOutcome,
     manifest::ResourceKey,
+    older_peers::OperationEnd,
     postponed::PostponedPrune,
     status::HealthStatus,
 };
@@ -62,6 +63,9 @@ pub struct ResumePoint {
     pub report: Option<OperationReport>,
     /// The cascade mode, once the Application is being deleted.
     pub ending: Option<Cascade>,
+    /// Whether the deletion has left the search for receivers to the hub from its start, unlike one from before 0.4.0.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub deletion_follows_hub: bool,
     /// The current stage of the Application's deletion.
     pub end_stage: DeletionStage,
     /// The last applied bundle, if it has `PreDelete` or `PostDelete` hooks. Its manifests are kept so that those hooks
@@ -74,7 +78,7 @@ pub struct ResumePoint {
     /// The resources whose pruning was postponed because the rollout could still be rolled back.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub spared: BTreeSet<ResourceKey>,
-    /// The resources whose automatic prune a sync has left out, and that are pruned once the cause has ended.
+    /// The resources whose prune a sync has left out. Automated pruning repeats it once the cause has ended.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub waiting_prunes: BTreeSet<ResourceKey>,
     /// The resources of a large prune. It still needs an approval once its sync has created other resources.
@@ -134,7 +138,7 @@ pub struct ResumePoint {
     /// The resources with data that the hub has known of since this point was created. No other is pruned automatically.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub known_to_hub: Option<BTreeSet<ResourceKey>>,
-    /// The releases between which the agent of an air-gapped cluster can roll back.
+    /// The releases between which the agent can roll back without a hub.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<SiteReleases>,
     /// The start times of the latest syncs and rollbacks that users requested at the site, oldest first.
@@ -372,9 +376,9 @@ impl StopReason {
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
-            Self::Terminated => "Operation terminated",
+            Self::Terminated => OperationEnd::Terminated.phrase(),
             Self::Requested => "superseded by a newly requested sync",
-            Self::Released => "superseded by newer manifests",
+            Self::Released => OperationEnd::Superseded.phrase(),
         }
     }
 }

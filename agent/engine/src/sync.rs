@@ -44,6 +44,7 @@
 //! | `rollback` | the changes that a rollback undoes |
 //! | `namespace`, `placement` | the destination namespace, and releases that change it or its metadata |
 //! | `postponed` | prunes of an app-of-apps parent that wait for a rollout |
+//! | `delete_facts` | all facts for [`crate::may_delete`] |
 //! | `large_prune` | the prunes that need an approval |
 //! | `prune_blockers` | the explanation of the prunes that wait |
 //! | `hub_restore` | resources with data after the hub is restored from a backup |
@@ -65,7 +66,7 @@
 //!
 //! | object | module | decided by | requested by |
 //! |---|---|---|---|
-//! | a resource that is no longer in Git | `operation::prunes` | the facts of `PruneGuard` | `issue_prune` |
+//! | a resource that is no longer in Git | `operation::prunes` | `decide_prune` | `issue_prune` |
 //! | a resource of a deleted Application | `deletion` | `next_removal` | `removal_request` |
 //! | a hook of an earlier run | `operation::hooks` | the hook's delete policy | `issue_hook` |
 //! | a finished or interrupted hook | `operation::hooks` | the hook's delete policy | `clean_up_hooks` |
@@ -79,6 +80,7 @@ mod bundles;
 mod compare;
 mod confirmation;
 mod decide;
+mod delete_facts;
 mod deletion;
 mod deletion_cause;
 mod dependencies;

@@ -1,11 +1,11 @@
 //! Collects the cluster's facts for [`windlass_engine::may_delete`], and carries out or refuses the deletions that the reconcilers request.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use windlass_engine::{
     ActionId, Failure, FailureReason, GroupKind, Outcome, Packed, Propagation,
-    may_delete::{DeleteFacts, DeletePermit},
-    neighbours::{self, DeletingApplication, Disposal, Neighbour, Obstacle, UnknownManifestsReason, are_siblings},
+    may_delete::{ClusterFacts, DeletePermit},
+    neighbours::{self, Disposal, Neighbour, Obstacle},
     tracking,
 };
 use windlass_formats::time::Millis;
@@ -20,6 +20,9 @@ use super::{
 };
 use crate::cluster::{ClusterError, ClusterPort, Freshness};
 
+/// The delay before a deleted Application's resources are deleted. A user renames an Application by deleting one and
+/// creating another, in either order.
+const RENAME_GRACE: Millis = Millis::from_secs(2);
 /// The interval at which the blocker of a prune is checked again. Each check reads the keys of all manifests.
 const REVIEW_INTERVAL: Millis = Millis::from_secs(5);
 /// The interval at which the contents of a Namespace or CRD are listed again. No watch covers them.
@@ -89,15 +92,11 @@ impl Executor {
     ) {
         let RequestedDeletion { object, version, uid, propagation, cause, permit } = request;
         let Some(slot) = self.slots.get(key) else { return };
-        // An object that this Application deletes in order to recreate it, such as a hook, is not moving to another one.
-        let is_own = !slot.ending && slot.reconciler.has_own(&object);
-        let found = if is_own { Ok(Disposal::Delete) } else { self.disposal(key, slot, &object) };
-        let mut facts = DeleteFacts {
-            is_data: slot.reconciler.may_contain_data(&object),
-            is_needed: found == Ok(Disposal::Untrack),
-            neighbour: found.err(),
-            ..DeleteFacts::default()
-        };
+        if slot.ending_since.is_some_and(|since| self.clock.now().since(since) < RENAME_GRACE) {
+            // This short delay is not worth a message.
+            return self.finish_later(key, id, Outcome::Failed(Failure::new(FailureReason::NotYet, "")));
+        }
+        let mut facts = self.cluster_facts(key, slot, &object);
         let refuse = move |blockers| Outcome::Failed(Failure::blocked(blockers, permit));
         match permit.confirm(&facts).map(DeletePermit::disposal) {
             Err(blockers) => self.finish_later(key, id, refuse(blockers)),
@@ -125,7 +124,7 @@ impl Executor {
     /// Tells a reconciler which of its blocked prunes may continue, if that check is due.
     pub(super) fn review_blocked_prunes(&mut self, key: &Key, now: Millis) {
         let Some(slot) = self.slots.get(key).filter(|slot| slot.review_at.is_some_and(|at| at <= now)) else { return };
-        let free = slot.reconciler.blocked_prunes().filter(|(object, _)| self.disposal(key, slot, object).is_ok());
+        let free = slot.reconciler.blocked_prunes().filter(|(object, _)| self.disposal(key, object).is_ok());
         let free: Vec<(ResourceKey, Reason)> = free.map(|(object, reason)| (object.clone(), reason)).collect();
         let Some(slot) = self.slots.get_mut(key) else { return };
         let lists_contents = slot.contents_listed_at.is_none_or(|at| now.since(at) >= CONTENTS_INTERVAL);
@@ -161,8 +160,33 @@ impl Executor {
         }
     }
 
-    fn disposal(&self, key: &Key, own: &Slot, object: &ResourceKey) -> Result<Disposal, Obstacle> {
-        let (contents, now) = (self.contents(object), self.clock.now());
+    /// Collects the cluster's facts about a resource, except for its contents, which need a request.
+    fn cluster_facts(&self, key: &Key, slot: &Slot, object: &ResourceKey) -> ClusterFacts {
+        let is_data = slot.reconciler.may_contain_data(object);
+        // An object that this Application deletes in order to recreate it, such as a hook, is not moving to another one.
+        let is_own = !slot.ending && slot.reconciler.has_own(object);
+        let neighbours = if is_own { Ok(Disposal::Delete) } else { self.disposal(key, object) };
+        let mut has_unknown_receiver = false;
+        let mut is_kept_since_upgrade = false;
+        // A resource that has found its receiver waits for no other.
+        if let Some(since) = slot.ending_since
+            && neighbours != Ok(Disposal::Untrack)
+        {
+            let waits = match &self.rules.deletion_waits {
+                Some(waits) => Cow::Borrowed(waits),
+                None => Cow::Owned(self.waits_of_older_hub(key)),
+            };
+            let kept = waits.find(&key.1, object, &self.rules.projects);
+            has_unknown_receiver = kept.is_some_and(|kept| kept.include(is_data, self.clock.now().since(since)));
+            // An older agent also waited for a receiver that only had some resources in the data's namespace.
+            let may_have_waited = is_data && !waits.namespaces.is_empty() && !waits.exempt.contains(&key.1);
+            is_kept_since_upgrade = may_have_waited && slot.reconciler.is_ending_since_upgrade();
+        }
+        ClusterFacts { is_data, has_unknown_receiver, is_kept_since_upgrade, neighbours, foreign_contents: None }
+    }
+
+    fn disposal(&self, key: &Key, object: &ResourceKey) -> Result<Disposal, Obstacle> {
+        let contents = self.contents(object);
         let is_inside = |other: &ResourceKey| contents.as_ref().is_some_and(|contents| contents.include(other));
         let is_affected = |other: &ResourceKey| other == object || is_inside(other);
         if let Some((name, _)) = self.downloading.iter().find(|(_, other)| other.may_want(&is_affected)) {
@@ -172,40 +196,14 @@ impl Executor {
         let slots = self.slots.iter().filter(|(other, slot)| !slot.ending && (*other != key || contents.is_some()));
         let neighbours = slots.map(|(other, slot)| Neighbour {
             name: &other.0,
-            is_near: slot.reconciler.assignment().namespace == object.namespace
-                || slot.reconciler.desires(&|other| other.namespace == object.namespace) == Some(true),
-            is_sibling: are_siblings(&own.failed_sibling, &other.0.to_string(), &slot.failed_sibling),
             wants: if other == key {
                 slot.reconciler.desires(&is_inside)
             } else {
                 slot.reconciler.desires(&is_affected)
             },
             keeps: contents.as_ref().and_then(|_| slot.reconciler.find_resource(&is_inside)),
-            unknown_reason: self.unknown_reason(other, slot),
         });
-        // A new Application whose assignment has arrived is already included in `neighbours`.
-        let has_arrived =
-            |name: &str| self.slots.iter().any(|(other, slot)| !slot.ending && other.0.to_string() == name);
-        let newcomers = self.rules.newcomers_for(object).filter(|(name, _)| !has_arrived(name));
-        let owner = DeletingApplication {
-            unchanged_for: now.since(own.assigned_at),
-            deleting_for: own.ending_since.map(|since| now.since(since)),
-            deletes_data: own.reconciler.may_contain_data(object),
-        };
-        neighbours::inspect(object, owner, neighbours, newcomers)
-    }
-
-    /// Returns why an Application's current manifests are unknown. A paused Application stops no deletion.
-    fn unknown_reason(&self, key: &Key, slot: &Slot) -> Option<UnknownManifestsReason> {
-        let (rules, assignment) = (self.rules.of(&key.0, &key.1), slot.reconciler.assignment());
-        if assignment.target.is_none() && assignment.released.is_none() {
-            Some(UnknownManifestsReason::NeverRendered)
-        } else if rules.has_render_failure {
-            Some(UnknownManifestsReason::RenderFailure)
-        } else {
-            let is_resumed = !rules.skip_reconcile && self.clock.now() < slot.outdated_until?;
-            is_resumed.then_some(UnknownManifestsReason::Resumed)
-        }
+        neighbours::inspect(neighbours)
     }
 
     fn contents(&self, object: &ResourceKey) -> Option<Contents> {

@@ -125,6 +125,7 @@ impl Executor {
         };
         let mut slot = self.slot(assignment, Some(resume));
         slot.ending = true;
+        slot.ending_since = Some(self.clock.now());
         slot.reconciler.end(tombstone.cascade);
         slot
     }

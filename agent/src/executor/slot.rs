@@ -16,7 +16,7 @@ use windlass_model::{
     ids::Digest,
     manifest::{ResourceKey, TRACKING_ANNOTATION},
 };
-use windlass_protocol::{message::Assignment, rules::ApplicationRules};
+use windlass_protocol::message::Assignment;
 
 use super::{decryption::EncryptedBundles, secret_references::FollowedReferences};
 use crate::cluster::ResourceType;
@@ -68,21 +68,10 @@ pub(super) struct Slot {
     /// The time of the next periodic full comparison.
     resync_at: Millis,
     resync: Millis,
-    /// The time until which the manifests may still be outdated after `skip-reconcile` was removed or a render error
-    /// was fixed.
-    pub(super) outdated_until: Option<Millis>,
-    /// Whether the Application's current manifests are unknown, because reconciliation is skipped or rendering fails.
-    is_unknown: bool,
-    is_skipped: bool,
-    /// The last Application from the same repository that failed to render. It is remembered because the hub reports
-    /// its recovery shortly before its new manifests arrive.
-    pub(super) failed_sibling: String,
     /// The last logged state of a rollback at the site, or an empty string.
     pub(super) logged_rollback: String,
     /// Whether the last status report showed the current rollback at the site as applied.
     pub(super) has_reported_rollback: bool,
-    /// The time at which the assignment last changed.
-    pub(super) assigned_at: Millis,
     /// Whether the Application is being deleted.
     pub(super) ending: bool,
     /// The time at which the deletion started.
@@ -90,13 +79,6 @@ pub(super) struct Slot {
     /// Whether the deleted Application is being removed from the checkpoint.
     pub(super) forgetting: bool,
 }
-
-/// How long to wait for new manifests after `skip-reconcile` is removed. If none arrive, the existing manifests are
-/// assumed to be current.
-const RESUME_GRACE: Millis = Millis::from_secs(60);
-/// How long to wait for new manifests after the hub reports that an Application renders again. They arrive shortly
-/// after that report.
-const RECOVERY_GRACE: Millis = Millis::from_secs(10);
 
 impl Slot {
     pub(super) fn new(
@@ -129,13 +111,8 @@ impl Slot {
             contents_listed_at: None,
             resync_at: now.plus(resync).plus(Millis(spread)),
             resync,
-            outdated_until: None,
-            is_unknown: false,
-            is_skipped: false,
-            failed_sibling: String::new(),
             logged_rollback: String::new(),
             has_reported_rollback: false,
-            assigned_at: now,
             ending: false,
             ending_since: None,
             forgetting: false,
@@ -163,21 +140,6 @@ impl Slot {
     pub(super) fn handle_environment(&mut self, (scripts, environment): (Arc<ScheduledScripts>, Arc<Environment>)) {
         self.scripts = scripts;
         self.reconciler.handle_environment(environment);
-    }
-
-    /// Passes the hub's rules for this Application to the reconciler, and tracks whether its manifests are currently
-    /// unknown.
-    pub(super) fn handle_rules(&mut self, rules: ApplicationRules, now: Millis) {
-        if !rules.unknown_sibling.is_empty() {
-            self.failed_sibling.clone_from(&rules.unknown_sibling);
-        }
-        let (was_unknown, was_left_alone) = (self.is_unknown, self.is_skipped);
-        self.is_unknown = rules.skip_reconcile || rules.has_render_failure;
-        self.is_skipped = rules.skip_reconcile;
-        self.reconciler.handle_rules(rules);
-        if was_unknown && !self.is_unknown {
-            self.outdated_until = Some(now.plus(if was_left_alone { RESUME_GRACE } else { RECOVERY_GRACE }));
-        }
     }
 
     /// Returns the resource types that must be watched for this assignment.

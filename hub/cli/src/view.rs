@@ -95,6 +95,22 @@ pub(crate) fn conditions_summary(object: &Value) -> String {
     counts.into_iter().map(text).collect::<Vec<_>>().join(",")
 }
 
+/// Returns the column CONDITIONS of `app list`. It also names a wait for the parent or ApplicationSet, which has no
+/// condition and leaves the Application Synced.
+fn conditions_or_waits(app: &Value) -> String {
+    let status = ApplicationStatus::of(app);
+    let mut parts = Vec::new();
+    if status.conditions().next().is_some() {
+        parts.push(conditions_summary(app));
+    }
+    for reason in status.blockers().iter().map(|blocker| blocker.reason) {
+        if reason.outdates_spec() || reason == windlass_model::status::blocker::Reason::OwnerPaused {
+            parts.push(reason.as_str().to_owned());
+        }
+    }
+    if parts.is_empty() { conditions_summary(app) } else { parts.join(",") }
+}
+
 /// The columns of `app list`.
 pub(crate) const APP_COLUMNS: &[&str] =
     &["NAME", "CLUSTER", "NAMESPACE", "PROJECT", "STATUS", "HEALTH", "SYNCPOLICY", "CONDITIONS"];
@@ -119,7 +135,7 @@ pub(crate) fn app_row(app: &Value) -> Vec<String> {
         sync_status(app).to_owned(),
         health(app).to_owned(),
         Policy::of(spec).short().to_owned(),
-        conditions_summary(app),
+        conditions_or_waits(app),
         source("repoURL"),
         if path.is_empty() { source("chart") } else { path },
         source("targetRevision"),

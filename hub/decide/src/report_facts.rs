@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use windlass_hub_core::ObjectKey;
 use windlass_model::{
+    manifest::ResourceKey,
+    older_peers,
     resource::Kind,
     status::{
         Condition, ResourceStatus, SyncStatus,
@@ -24,6 +26,10 @@ pub struct ReportFacts {
     pub removed_children: BTreeSet<ObjectKey>,
     /// Whether the Application has a resource that its manifests no longer contain.
     pub requires_pruning: bool,
+    /// Whether the last sync has pruned a resource, and has left out no prune.
+    pub has_finished_prunes: bool,
+    /// The Application's resources. Those in a namespace have no name, which keeps the set small.
+    pub places: BTreeSet<ResourceKey>,
 }
 
 impl ReportFacts {
@@ -36,7 +42,12 @@ impl ReportFacts {
             Some(ObjectKey::new(kind, line.namespace.as_str(), line.name.as_str()))
         };
         let outdated = detail.resources.iter().filter(|it| it.status == SyncStatus::OutOfSync && !it.requires_pruning);
+        let has_result = |status: &str| detail.sync_result.iter().any(|it| it.status == status);
+        let place =
+            |key: ResourceKey| if key.namespace.is_empty() { key } else { ResourceKey { name: String::new(), ..key } };
         Self {
+            has_finished_prunes: has_result("Pruned") && !has_result("PruneSkipped"),
+            places: detail.resources.iter().map(ResourceStatus::key).map(place).collect(),
             conditions: known
                 .iter()
                 .copied()
@@ -53,7 +64,8 @@ impl ReportFacts {
 /// Returns a report's blockers, with one more for each blocking condition that is not derived from them.
 #[must_use]
 pub fn reported_blockers(mut blockers: Vec<Blocker>, conditions: &[Condition]) -> Vec<Blocker> {
-    let is_derived = |condition: &&Condition| blockers.iter().any(|it| condition.message.contains(&it.message));
+    let is_derived =
+        |condition: &&Condition| blockers.iter().any(|it| older_peers::shows_blocker(&condition.message, it));
     let others: Vec<Blocker> =
         conditions.iter().filter(|it| !is_derived(it)).filter_map(Blocker::from_condition).collect();
     blockers.extend(others);

@@ -7,6 +7,7 @@
 pub mod access;
 mod accounts;
 pub mod argo_cd;
+pub mod deletion_waits;
 pub(crate) mod deletions;
 mod freezes;
 mod holds;
@@ -52,6 +53,7 @@ use windlass_model::{
         AppProjectSpec, DELETION_APPROVED_ANNOTATION, HELD_FINALIZER, Kind, SETTINGS_CONFIG_MAP,
         SKIP_RECONCILE_ANNOTATION,
     },
+    status::blocker::Reason,
     windows::{CHANGES_MAX, HORIZON, Moment, SyncWindowSchedule, Windows},
 };
 use windlass_protocol::{
@@ -161,7 +163,9 @@ impl CommonRules {
                 applications(state, cluster, moment, detail, &names);
             let hold = holds::restrict(state, cluster, &mut applications);
             let newcomers = deletions::incoming_applications(state, cluster);
+            let deletion_waits = deletion_waits::of_cluster(state, cluster, &newcomers);
             if applications.is_empty()
+                && deletion_waits.is_none()
                 && newcomers.is_empty()
                 && !self.differs_by_cluster
                 && !observes
@@ -180,6 +184,7 @@ impl CommonRules {
             let mut rules = ClusterRules {
                 applications,
                 projects,
+                deletion_waits,
                 newcomers,
                 newcomer_projects,
                 checks,
@@ -264,6 +269,11 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
         Kind::AppProject if !crate::projects::GlobalProjects::of(state).is_empty() => AffectedClusters::All,
         // The project may now forbid resources that are being deleted.
         Kind::AppProject => AffectedClusters::These(ending_clusters(state)),
+        Kind::RolloutPolicy
+            if std::iter::once(&change.object).chain(&change.previous).any(|it| it.confirm_connection().is_some()) =>
+        {
+            AffectedClusters::All
+        }
         Kind::Cluster if change.is_status_only() => AffectedClusters::These(BTreeSet::new()),
         Kind::Cluster
             if change.object.publishes_values() != change.previous.as_ref().is_some_and(|it| it.publishes_values()) =>
@@ -289,6 +299,7 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
                     flags.is_sync_unknown,
                     flags.has_pending_prune,
                     flags.has_delayed_prune,
+                    is_evaluating_receiver(object),
                 )
             };
             let turns = change.previous.as_deref().is_some_and(|before| {
@@ -303,7 +314,9 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
                     BTreeSet::new()
                 };
             // A deletion on any cluster may be waiting for this Application.
-            if is_any(has_comparison_error) && state.assignment(&change.key.name).is_none() {
+            if is_any(|it| has_comparison_error(it) || it.status_flags().has_invalid_spec)
+                && state.assignment(&change.key.name).is_none()
+            {
                 clusters.extend(ending_clusters(state));
             }
             AffectedClusters::These(clusters)
@@ -382,6 +395,10 @@ impl<'a> RulesBuilder<'a> {
         }
         let flags = record.status_flags();
         (rules.has_pending_prune, rules.has_delayed_prune) = (flags.has_pending_prune, flags.has_delayed_prune);
+        rules.is_evaluating_receiver = is_evaluating_receiver(record);
+        // The hub learns from OutOfSync that an air-gapped site needs an export in order to prune.
+        rules.stays_synced = (flags.has_pending_prune || flags.has_delayed_prune)
+            && !state.on_agent(name).is_some_and(|it| state.is_air_gapped(&it.cluster));
         origins::add(self.state, name, record, &mut rules);
         if self.has_windows {
             let read = || windows::project_spec(self.state, record.project());
@@ -448,6 +465,7 @@ fn applications(
         }
         said.dependencies = dependencies::agent_rules(state, cluster, name);
         said.site = is_air_gapped.then(|| rollouts::site_rules(state, name));
+        said.confirmation = rollouts::confirmation_rules(state, cluster, name);
         if is_air_gapped && !record.deleting {
             said.withdrawn = state.withdrawn_bundles(cluster, name).to_vec();
         }
@@ -514,6 +532,11 @@ fn is_for_unseen_sync(state: &State, name: &NamespacedName, approved: Millis) ->
     let operation = record.receipt.as_ref().and_then(|receipt| receipt.operation.as_ref());
     let is_shown = operation.is_some_and(|it| !it.phase.is_final() && Some(it.bundle) == released);
     !is_shown || approved.as_secs() < site.imported_at.as_secs()
+}
+
+/// Returns whether all prunes of an Application wait for the evaluation of a receiver.
+fn is_evaluating_receiver(application: &ObjectRecord) -> bool {
+    crate::status::blockers::stored_delay(application).is_some_and(|it| it.reason == Reason::UnknownReceiver)
 }
 
 /// Returns whether an Application has a `ComparisonError` condition.

@@ -113,6 +113,11 @@ pub fn describe(
     let unconfirmed = std::mem::take(&mut rules.unconfirmed_groups);
     put("keys", json!([std::mem::take(&mut rules.sops), std::mem::take(&mut rules.group_keys), unconfirmed]));
     put("pauses", json!([paused, rules.hold.take(), rules.observes, *rules.frozen_owners]));
+    if let Some(waits) = rules.deletion_waits.take()
+        && !waits.exempt.is_empty()
+    {
+        put("confirmed deletions", json!(waits.exempt));
+    }
     let (applications, projects, newcomers, checks, frozen_owners) = Default::default();
     let rest = ClusterRules { applications, projects, newcomers, checks, frozen_owners, observes: false, ..rules };
     put("settings", json!([rest, others]));

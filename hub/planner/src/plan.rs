@@ -16,6 +16,7 @@ mod delayed_prunes;
 mod earlier_steps;
 mod groups;
 mod joining;
+mod older_agents;
 mod proposals;
 mod receivers;
 mod requests;
@@ -23,6 +24,7 @@ mod review;
 mod sets;
 mod tracked_refs;
 mod turns;
+mod unevaluated;
 mod watch;
 
 use std::{
@@ -340,7 +342,7 @@ impl Planner {
         self.tracker.renders.note_unfinished_sets(!self.background.unfinished_sets.is_empty());
         self.collect_reviews();
         self.plan_applications(&repositories).await;
-        self.review_delayed_prunes(&repositories);
+        self.review_delayed_prunes(&repositories).await;
         self.publish();
         self.report_backlog().await;
         let changed = changed.of(Kind::Application).map(|names| names.cloned().collect());

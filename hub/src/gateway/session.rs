@@ -25,7 +25,10 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
-use windlass_decide::{agent_upgrade, desired, planner, rules::older_agents::SignatureRestrictions};
+use windlass_decide::{
+    agent_upgrade, desired, planner, report_batches,
+    rules::{deletion_waits::UnknownReceivers, older_agents::SignatureRestrictions},
+};
 use windlass_hub_core::{Command, State, command::ReceiptBatch, feature::Feature};
 use windlass_hub_state::blobs::BundleError;
 use windlass_model::ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, ReceiptSeq};
@@ -144,6 +147,8 @@ struct Session {
     acknowledged: Option<(Epoch, Generation)>,
     /// The restrictions in the rules that the agent has last received.
     restrictions: SignatureRestrictions,
+    /// The receivers for which those rules make deletions wait.
+    receivers: UnknownReceivers,
     /// The Applications that are withheld until the agent reports the cluster values of their releases.
     awaiting_values: BTreeSet<NamespacedName>,
     rules_at: Instant,
@@ -196,6 +201,7 @@ pub(super) async fn serve(
         expiry: Instant::now() + left,
         acknowledged: None,
         restrictions: SignatureRestrictions::default(),
+        receivers: UnknownReceivers::default(),
         awaiting_values: BTreeSet::new(),
         rules_at: Instant::now() + RULES_EVERY,
         time_at: Instant::now() + TIME_EVERY,
@@ -538,7 +544,7 @@ impl Session {
             self.gathered.append(&mut receipts);
             return;
         }
-        let fitting = fitting(&receipts);
+        let fitting = fitting(&receipts).min(report_batches::lossless_prefix(&receipts));
         if receipts.len() > fitting {
             self.gathered = receipts.split_off(fitting);
         }

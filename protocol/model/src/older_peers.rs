@@ -7,8 +7,11 @@ use crate::{
     manifest::ResourceKey,
     permitted::NotPermitted,
     status::{
-        API_SERVER_UNREACHABLE, CONSENT_AWAITED, ComparisonReason, DRY_RUN, HOOK_AWAITED, HOOK_STUCK, MAY_HAVE_MOVED,
-        PRUNE_AWAITED, PruneSkipReason, UNFINISHED, UNREAD, UNVERIFIED, WRITE_WITHHELD, conditions,
+        API_SERVER_UNREACHABLE, CONNECTION_AWAITED, CONSENT_AWAITED, ComparisonReason, Condition, DRY_RUN,
+        HOOK_AWAITED, HOOK_STUCK, MAY_HAVE_MOVED, PRUNE_AWAITED, PruneSkipReason, UNDONE_WITHOUT_HUB, UNFINISHED,
+        UNREAD, UNVERIFIED, WRITE_WITHHELD,
+        blocker::{Blocker, BlockingObject},
+        conditions,
     },
 };
 
@@ -52,11 +55,97 @@ pub fn awaited_move(message: &str) -> Option<ResourceKey> {
     Some(ResourceKey { group: group.into(), kind: kind.into(), namespace: namespace.into(), name: name.into() })
 }
 
+/// Returns the objects that the text of a wait names as `KIND NAMESPACE/NAME`. The progress of a deletion and the
+/// conditions of an ApplicationSet have no field for them.
+#[must_use]
+pub fn named_objects(message: &str) -> Vec<BlockingObject> {
+    let mut objects = Vec::new();
+    for (kind, name) in message.split(' ').zip(message.split(' ').skip(1)) {
+        if let Some((namespace, name)) = name.trim_end_matches([',', ';', ':', '.']).split_once('/') {
+            objects.push(BlockingObject { kind: kind.into(), namespace: namespace.into(), name: name.into() });
+        }
+    }
+    objects
+}
+
+/// Returns the objects for whose repair or sync a stored wait for a receiver was waiting. The receiver comes last.
+#[must_use]
+pub fn stopped_receivers(message: &str) -> Vec<BlockingObject> {
+    match message.split_once(", to which the resources may have moved") {
+        Some((cause, _)) if !cause.contains("has evaluated") => named_objects(cause),
+        Some(_) | None => Vec::new(),
+    }
+}
+
+/// Returns whether a condition with this message only shows `blocker`. `Condition` is a released bincode type, so it
+/// cannot refer to its blocker.
+#[must_use]
+pub fn shows_blocker(message: &str, blocker: &Blocker) -> bool {
+    message.contains(&blocker.message)
+}
+
+/// Returns whether the hub and an agent report the same error. Both send it as a [`Condition`], which has only text.
+#[must_use]
+pub fn is_same_error(one: &Blocker, other: &Blocker) -> bool {
+    one.message == other.message
+}
+
+/// Returns whether a condition is an agent's report that its deletion waits for a receiver.
+#[must_use]
+pub fn is_deletion_for_move(condition: &Condition) -> bool {
+    condition.kind == conditions::DELETION_ERROR && awaited_move(&condition.message).is_some()
+}
+
+/// A reason for the end of an operation that its phase does not show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OperationEnd {
+    Terminated,
+    /// Newer manifests were released.
+    Superseded,
+    /// A parent has applied its resources without some hooks.
+    WithoutHooks,
+}
+
+impl OperationEnd {
+    /// Returns the start of the operation's message.
+    #[must_use]
+    pub const fn phrase(self) -> &'static str {
+        match self {
+            Self::Terminated => "Operation terminated",
+            Self::Superseded => "superseded by newer manifests",
+            Self::WithoutHooks => "the resources were applied, but",
+        }
+    }
+
+    /// Reads an operation's message. `OperationReport` is a released bincode type.
+    #[must_use]
+    pub fn is_in(self, message: &str) -> bool {
+        match self {
+            Self::Terminated | Self::Superseded => message == self.phrase(),
+            Self::WithoutHooks => message.starts_with(self.phrase()),
+        }
+    }
+}
+
 /// Returns whether a running operation with this message cannot reach the API server. An error that the server returns
 /// does not count, because the release may have caused it, for example with a broken webhook.
 #[must_use]
 pub fn awaits_api_server(message: &str) -> bool {
     message.contains(API_SERVER_UNREACHABLE) || message.contains(WRITE_WITHHELD)
+}
+
+/// Returns whether a release with this health message waits for its agent's new connection to a hub. `ReleaseHealth` is a
+/// released bincode type.
+#[must_use]
+pub fn awaits_connection(message: &str) -> bool {
+    message == CONNECTION_AWAITED
+}
+
+/// Returns whether a failed operation with this message stands for a release that the agent has undone, because it reached
+/// no hub. `OperationReport` is a released bincode type.
+#[must_use]
+pub fn is_undone_without_hub(message: &str) -> bool {
+    message.starts_with(UNDONE_WITHOUT_HUB)
 }
 
 /// A cause of an operation's failure. One message can report several, because it lists the errors of all resources.

@@ -42,6 +42,9 @@ pub const SKIP_RECONCILE_ANNOTATION: &str = "argocd.argoproj.io/skip-reconcile";
 /// The annotation, on an Application or one of its resources, with the time at which a user approved deletions that
 /// require confirmation.
 pub const DELETION_APPROVED_ANNOTATION: &str = "argocd.argoproj.io/deletion-approved";
+/// The annotation with which a deleted Application waits for no receiver. Its value must be the `deletionTimestamp`, so
+/// that it applies to one deletion only.
+pub const NOT_MOVED_ANNOTATION: &str = "windlass.io/not-moved";
 
 /// Annotation of an Application, or of one of its resources, that permits SOPS ciphertext and argocd-vault-plugin placeholders.
 pub const ALLOW_UNRESOLVED_SECRETS_ANNOTATION: &str = "windlass.io/allow-unresolved-secrets";

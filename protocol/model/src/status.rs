@@ -40,8 +40,17 @@ pub const CONSENT_AWAITED: &str = "Waiting for pruning confirmation of";
 /// The phrase in the operation message of a sync whose write conflicts with a resource that waits to be pruned.
 /// [`crate::older_peers`] reads it.
 pub const PRUNE_AWAITED: &str = "needs the prune of";
+/// The health message of a release that only lacks its agent's new connection to a hub. [`crate::older_peers`] reads it.
+pub const CONNECTION_AWAITED: &str = "the agent has yet to confirm that it can open a new connection to a hub";
+/// The start of the operation message of a release that its agent has undone for lack of that connection.
+/// [`crate::older_peers`] reads it.
+pub const UNDONE_WITHOUT_HUB: &str = "undone by the agent: ";
 /// The phrase after a resource's key in the message of a sync or a deletion that waits for a receiver of that resource.
 pub const MAY_HAVE_MOVED: &str = ": the resource may have moved to ";
+/// The facts about a deletion that `windlass plan` and the dry run of an air-gap import lack.
+pub const FORECAST_LIMITS: &str = "Not checked, and may keep a resource: options on live resources, freezes, invalid \
+    manifests, replaced claims, moves to broken Applications, the contents of Namespaces and CRDs, and earlier \
+    rollouts, restores or upgrades.";
 /// The phrase in the error of a request that did not reach the API server.
 pub const API_SERVER_UNREACHABLE: &str = "the API server cannot be reached";
 /// The phrase in the error of a write that the agent has not sent, for example because it cannot renew its Lease.

@@ -18,12 +18,14 @@ use windlass_protocol::message::Cascade;
 
 use super::{
     bundles::Bundles,
+    delete_facts::{self, Occasion},
     deletion_cause, dependencies,
     inputs::Inputs,
     live_cache::LiveCache,
     observe::{DueHooks, NeededObjects, Observer},
     operation::Operations,
     pods::PodChecks,
+    pruning::PruneGuard,
     record::Record,
     schedule::{Purpose, Schedule},
     view::view_of,
@@ -31,12 +33,10 @@ use super::{
 use crate::{
     action::{Action, FailureReason, Outcome, Propagation, Work},
     discovery::GroupKind,
-    may_delete::{Consent, DeleteAction, DeleteFacts, DeletePermit, may_delete},
+    may_delete::{Consent, DeleteAction, DeletePermit, may_delete},
     metadata::Metadata as _,
-    options::SyncOptions,
     order::{self, Phase},
     packed::Packed,
-    prune::{self, DeletionPermission},
     resume::{Cause, DeletionStage},
     retries,
     status::DeletionProgress,
@@ -63,6 +63,7 @@ pub(super) struct Deleter<'a> {
     pub(super) inputs: &'a Inputs,
     pub(super) bundles: &'a Bundles,
     pub(super) pods: &'a PodChecks,
+    pub(super) pruning: &'a PruneGuard,
     pub(super) observer: &'a Observer,
     pub(super) deletion: &'a mut Deletion,
     pub(super) operations: &'a mut Operations,
@@ -89,6 +90,7 @@ impl Deletion {
         let point = record.edit();
         if point.ending.replace(cascade).is_none() {
             point.end_stage = DeletionStage::PreDelete;
+            point.deletion_follows_hub = true;
         }
         Some(Self::new(cascade))
     }
@@ -240,6 +242,13 @@ impl Deleter<'_> {
                 return Some((work, key.clone()));
             }
         }
+        // A user may have deleted a resource whose request has failed, or another Application may have taken it over.
+        let is_orphaning = self.deletion.cascade == Cascade::Orphan || self.record.end_stage == DeletionStage::Over;
+        self.deletion.failures.retain(|key, _| {
+            self.cache.get(key).is_some_and(|live| {
+                live.owner == tracking::Owner::Ours && (is_orphaning || !tracking::is_terminating(&live.object))
+            })
+        });
         self.deletion.progress = self.wave_progress(&stage);
         None
     }
@@ -258,38 +267,17 @@ impl Deleter<'_> {
         if self.deletion.cascade == Cascade::Orphan {
             return;
         }
-        let kept = self.cache.ours().filter(|(key, live)| self.has_blocker(key, &live.object, Reason::Protected));
+        let kept = self.cache.ours().filter(|(key, _)| self.has_blocker(key, Reason::Protected));
         self.deletion.kept = kept.map(|(key, _)| key.clone()).collect();
     }
 
-    fn decide(&self, key: &ResourceKey, live: &Packed) -> Result<DeletePermit, Vec<Blocker>> {
-        let is_unmanaged = self.inputs.environment.customizations.excludes(&key.group, &key.kind)
-            || !self.is_permitted(key)
-            || self.cache.is_of_argo_cd(key);
-        let option =
-            match prune::delete_permission(live, &SyncOptions::new(&self.inputs.assignment.policy.sync_options)) {
-                _ if is_unmanaged => DeletionPermission::Kept,
-                DeletionPermission::NeedsConfirmation if self.inputs.rules.deletion_approved.is_some() => {
-                    DeletionPermission::Allowed
-                }
-                option => option,
-            };
-        let is_frozen = super::freeze::blocks_deletion(self.inputs, self.record);
-        may_delete(
-            &DeleteFacts { option, is_frozen, ..DeleteFacts::default() },
-            DeleteAction::Cascade,
-            Consent::default(),
-        )
+    fn decide(&self, key: &ResourceKey) -> Result<DeletePermit, Vec<Blocker>> {
+        let facts = delete_facts::collect(view_of!(self), self.record, self.pruning, key, Occasion::Cascade);
+        may_delete(&facts, DeleteAction::Cascade, Consent::default())
     }
 
-    fn has_blocker(&self, key: &ResourceKey, live: &Packed, reason: Reason) -> bool {
-        self.decide(key, live).is_err_and(|blockers| blockers.iter().any(|blocker| blocker.reason == reason))
-    }
-
-    /// Returns whether the project currently permits the resource. Resources that it forbids are not deleted.
-    fn is_permitted(&self, key: &ResourceKey) -> bool {
-        let permitted = self.inputs.rules.permitted.as_ref().unwrap_or(&self.inputs.assignment.policy.permitted);
-        permitted.check_key(key).is_ok()
+    fn has_blocker(&self, key: &ResourceKey, reason: Reason) -> bool {
+        self.decide(key).is_err_and(|blockers| blockers.iter().any(|blocker| blocker.reason == reason))
     }
 
     /// Returns the request that deletes or untracks one resource, or `None` if it is already being deleted.
@@ -310,7 +298,7 @@ impl Deleter<'_> {
         }
         let (_, version) = live.group_version();
         let cause = deletion_cause::of_cascade(self.inputs, self.record, live);
-        let (version, permit) = (Some(version.to_owned()), self.decide(key, live).ok()?);
+        let (version, permit) = (Some(version.to_owned()), self.decide(key).ok()?);
         Some(Work::Delete { key: key.clone(), version, uid: Some(uid), propagation, cause, permit })
     }
 
@@ -320,8 +308,7 @@ impl Deleter<'_> {
         if self.deletion.cascade == Cascade::Orphan {
             return None;
         }
-        let mut unconfirmed =
-            self.cache.ours().filter(|(key, live)| self.has_blocker(key, &live.object, Reason::Confirmation));
+        let mut unconfirmed = self.cache.ours().filter(|(key, _)| self.has_blocker(key, Reason::Confirmation));
         let (first, _) = unconfirmed.next()?;
         let more = match unconfirmed.count() {
             0 => String::new(),

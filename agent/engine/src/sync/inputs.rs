@@ -48,6 +48,11 @@ pub(super) struct Inputs {
 }
 
 impl Inputs {
+    /// Returns whether the hub makes some prunes wait for an Application with unknown manifests.
+    pub(super) const fn awaits_unknown_receiver(&self) -> bool {
+        self.rules.has_pending_prune || self.rules.is_evaluating_receiver
+    }
+
     pub(super) fn new(assignment: Assignment, environment: Arc<Environment>) -> Self {
         Self {
             environment,

@@ -8,7 +8,7 @@ use windlass_model::{
 use super::view::View;
 use crate::may_delete::Override;
 
-/// The maximum number of blockers. Only waits for different Applications make more than one of a reason.
+/// The maximum number of blockers. Only waits for different Applications or contents make more than one of a reason.
 const BLOCKERS_MAX: usize = 16;
 
 /// Merges the blockers of single resources, and adds the commands. A cause keeps the start that it has in `earlier`.
@@ -17,7 +17,11 @@ pub(super) fn group<'a>(
     found: impl Iterator<Item = (&'a ResourceKey, Vec<Blocker>)>,
     earlier: &[Blocker],
 ) -> Vec<Blocker> {
-    let is_same = |one: &Blocker, other: &Blocker| (one.reason, &one.message) == (other.reason, &other.message);
+    // Each Namespace or CRD has its own contents, so its blocker is not merged.
+    let is_same = |one: &Blocker, other: &Blocker| {
+        let has_contents = matches!(one.reason, Reason::KeptContents | Reason::ForeignContents);
+        one.reason == other.reason && one.object == other.object && (!has_contents || one.resources == other.resources)
+    };
     let mut groups: Vec<Blocker> = Vec::new();
     for (key, mut blockers) in found {
         if blockers.first().is_some_and(|first| first.reason == Reason::Protected) {
@@ -25,10 +29,11 @@ pub(super) fn group<'a>(
         }
         // Only a running sync can be confirmed, and the hub shows that from its message.
         for blocker in blockers.into_iter().filter(|it| it.reason != Reason::Confirmation) {
+            let blocker = Blocker { resources: vec![key.clone()], ..blocker };
             let count = groups.len();
             match groups.iter_mut().find(|group| is_same(group, &blocker)) {
                 Some(group) => group.resources.extend((group.resources.len() < RESOURCES_MAX).then(|| key.clone())),
-                None if count < BLOCKERS_MAX => groups.push(Blocker { resources: vec![key.clone()], ..blocker }),
+                None if count < BLOCKERS_MAX => groups.push(blocker),
                 None => {}
             }
         }

@@ -1,4 +1,4 @@
-//! Supplies the facts about the resources that Git no longer contains, and remembers the prunes that wait.
+//! Remembers the prunes that wait, and finds those that an automatic sync would try.
 //!
 //! Invariant: a prune that must wait fails nothing. The sync finishes without it, and an Application with automated
 //! pruning prunes the resource once the cause has ended.
@@ -17,20 +17,18 @@ use windlass_protocol::message::BundleRef;
 
 use super::{
     compare::Comparison,
-    hub_restore,
+    delete_facts::{self, Occasion, PrunePlan},
     inputs::Inputs,
     large_prune::{LargePrune, approves_prune},
-    lost_takeovers, observe, prune_blockers,
+    observe, prune_blockers,
     record::Record,
     rollback,
     schedule::Schedule,
     view::View,
 };
 use crate::{
-    may_delete::{Consent, DeleteAction, DeleteFacts, may_delete},
-    neighbours::DATA_MOVE_GRACE,
-    options::SyncOptions,
-    prune::{self, DeletionPermission},
+    may_delete::{Consent, DeleteAction, may_delete},
+    prune,
     resume::Cause,
     tracking,
 };
@@ -38,6 +36,8 @@ use crate::{
 /// The delay before resources that were kept for a rollback are pruned, once a rollback is no longer possible. A new
 /// bundle that needs them again may arrive slightly later.
 const GRACE: Millis = Millis(30_000);
+/// The delay after the hub's wait for a receiver. The rules that end it arrive before the receiver's manifests.
+const MANIFESTS_GRACE: Millis = Millis::from_secs(5);
 
 /// The safeguards against automatic pruning.
 #[derive(Debug, Default)]
@@ -58,7 +58,7 @@ impl PruneGuard {
     pub(super) fn note_rules(&mut self, inputs: &Inputs, now: Millis) {
         let has_wait = inputs.rules.has_pending_prune || inputs.rules.has_delayed_prune;
         if mem::replace(&mut self.had_hub_wait, has_wait) && !has_wait {
-            self.moves_known_at = Some(now.plus(DATA_MOVE_GRACE));
+            self.moves_known_at = Some(now.plus(MANIFESTS_GRACE));
         }
     }
 
@@ -88,7 +88,7 @@ impl PruneGuard {
         // A running sync keeps the blockers of its start, and can outlast their causes.
         self.blockers.retain(|blocker| match blocker.reason {
             _ if record.running.is_none() => true,
-            Reason::UnknownReceiver if !view.inputs.rules.has_pending_prune => false,
+            Reason::UnknownReceiver if !view.inputs.awaits_unknown_receiver() => false,
             Reason::BrokenReceiver if !view.inputs.rules.has_delayed_prune => false,
             _ => blocker.resources.iter().any(is_left),
         });
@@ -117,16 +117,17 @@ impl PruneGuard {
         comparison: &'a Comparison,
         bundle: &BundleRef,
     ) -> impl Iterator<Item = (&'a ResourceKey, Vec<Blocker>)> + use<'a> {
-        let options = SyncOptions::new(&view.inputs.assignment.policy.sync_options);
         let large = LargePrune::unapproved(view, record, bundle).resources;
         let orphans = view.cache.orphans(comparison).filter(|(_, live)| !tracking::is_terminating(&live.object));
         orphans.map(move |(key, _)| {
-            let facts = DeleteFacts {
+            let plan = PrunePlan {
                 is_prune_disabled: !view.inputs.prunes_automatically(),
                 is_bundle_incomplete: !comparison.placed.complete,
                 is_in_large_prune: large.contains(key),
-                ..self.facts(view, record, key, &options)
+                // The sync records the claims that it replaces.
+                is_replaced_claim: false,
             };
+            let facts = delete_facts::collect(view, record, self, key, Occasion::Idle(plan));
             let mut blockers = may_delete(&facts, DeleteAction::Prune, Consent::default()).err().unwrap_or_default();
             blockers.extend(self.blocked.get(key).cloned());
             (key, blockers)
@@ -148,32 +149,55 @@ impl PruneGuard {
         allowed.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Returns the facts about a resource that depend on no bundle and no operation.
-    pub(super) fn facts(
-        &self,
-        view: View<'_>,
-        record: &Record,
-        key: &ResourceKey,
-        options: &SyncOptions,
-    ) -> DeleteFacts {
-        let option = view.cache.object(key).map(|live| prune::prune_permission(live, options)).unwrap_or_default();
-        DeleteFacts {
-            is_data: view.may_contain_data(key),
-            option: if view.cache.is_of_argo_cd(key) { DeletionPermission::Kept } else { option },
-            is_kept_after_restore: hub_restore::is_kept(view, record, key),
-            may_be_taken_over: lost_takeovers::is_kept(record, key),
-            is_kept_for_rollback: self.is_kept_for_rollback(view, record, key),
-            is_kept_since_upgrade: record.kept_since_upgrade.as_ref().is_some_and(|kept| kept.contains(key)),
-            is_replaced_claim: record.replaced_claims.contains(key),
-            has_unknown_receiver: view.inputs.rules.has_pending_prune,
-            has_broken_receiver: view.inputs.rules.has_delayed_prune,
-            ..DeleteFacts::default()
+    /// Returns the resources whose prune a sync has left out, and that now wait only for a receiver. Another
+    /// Application's problem must fail no pipeline, so they do not make this one OutOfSync.
+    pub(super) fn awaiting_receiver<'a>(
+        &'a self,
+        view: View<'a>,
+        record: &'a Record,
+        comparison: &'a Comparison,
+    ) -> BTreeSet<&'a ResourceKey> {
+        let rules = &view.inputs.rules;
+        let mut found = BTreeSet::new();
+        let Some(target) = &view.inputs.assignment.target else { return found };
+        let may_wait = rules.stays_synced || (!self.blocked.is_empty() && !self.had_hub_wait);
+        if !may_wait {
+            return found;
         }
+        let is_receiver = |reason: Reason| reason.awaits_receiver() || reason == Reason::ReceiverLoading;
+        for (key, blockers) in self.decide_all(view, record, comparison, target) {
+            // After its rollout, data stays among the spared resources for as long as the hub's wait lasts.
+            let is_spared = record.spared.contains(key) && !rollback::is_possible(view.inputs, record);
+            let is_harmless = |blocker: &Blocker| match blocker.reason {
+                // A user has already synced with `--prune`.
+                Reason::PruneDisabled => true,
+                Reason::KeptForRollback => is_spared,
+                reason => is_receiver(reason),
+            };
+            let was_left_out = is_spared || record.waiting_prunes.contains(key);
+            if was_left_out && blockers.iter().any(|it| is_receiver(it.reason)) && blockers.iter().all(is_harmless) {
+                found.insert(key);
+            }
+        }
+        found
+    }
+
+    /// Returns whether a resource whose prune may be waiting has not been read yet, as after a restart. The hub would
+    /// take a Synced report without that resource for its prune, and end the wait.
+    pub(super) fn has_unread_prune(view: View<'_>, comparison: &Comparison) -> bool {
+        let rules = &view.inputs.rules;
+        let is_unread = |key: &ResourceKey| {
+            !view.cache.knows(key)
+                && !comparison.has(key)
+                && !comparison.excludes(key)
+                && comparison.placed.permitted.check_key(key).is_ok()
+        };
+        (rules.has_pending_prune || rules.has_delayed_prune) && view.cache.inventory_keys().any(is_unread)
     }
 
     /// Returns whether a resource with data is kept, because the rollout can still be rolled back or the latest commit
     /// contains the resource.
-    fn is_kept_for_rollback(&self, view: View<'_>, record: &Record, key: &ResourceKey) -> bool {
+    pub(super) fn is_kept_for_rollback(&self, view: View<'_>, record: &Record, key: &ResourceKey) -> bool {
         let target = rollback::digest(view.inputs.assignment.target.as_ref());
         let newest = target.and_then(|target| view.bundles.comparison(target));
         let is_of_newest = target != rollback::digest(view.inputs.assignment.released.as_ref())
@@ -243,11 +267,7 @@ impl PruneGuard {
 /// Returns whether a sync plans a prune despite this reason, and decides when the prune is due. It waits for a
 /// confirmation, and the first sync also for the hub, because most of its waits end within a second.
 pub(super) fn is_tried(record: &Record, key: &ResourceKey, reason: Reason) -> bool {
-    reason == Reason::Confirmation || (is_hub_wait(reason) && !record.waiting_prunes.contains(key))
-}
-
-pub(super) const fn is_hub_wait(reason: Reason) -> bool {
-    matches!(reason, Reason::UnknownReceiver | Reason::BrokenReceiver)
+    reason == Reason::Confirmation || (reason.awaits_receiver() && !record.waiting_prunes.contains(key))
 }
 
 /// Returns the consent that the running operation has for the prune of a resource.

@@ -427,7 +427,18 @@ impl Reconciler {
     fn deleter(&mut self) -> Option<Deleter<'_>> {
         let Self { inputs, bundles, pods, observer, deletion, operations, record, cache, schedule, .. } = self;
         let deletion = deletion.as_mut()?;
-        Some(Deleter { inputs, bundles, pods, observer, deletion, operations, record, cache, schedule })
+        Some(Deleter {
+            pruning: &self.pruning,
+            inputs,
+            bundles,
+            pods,
+            observer,
+            deletion,
+            operations,
+            record,
+            cache,
+            schedule,
+        })
     }
 
     const fn reporter(&self) -> Reporter<'_> {

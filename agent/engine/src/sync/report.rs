@@ -321,14 +321,17 @@ impl Reporter<'_> {
     }
 
     fn sync_status(&self, comparison: &Comparison, resources: &[&ResourceStatus]) -> SyncStatus {
-        if !comparison.is_known() || !comparison.placed.complete {
+        if !comparison.is_known() || !comparison.placed.complete || PruneGuard::has_unread_prune(self.view, comparison)
+        {
             return SyncStatus::Unknown;
         }
-        let differs = resources.iter().any(|line| {
-            let ignored =
-                || line.requires_pruning && self.view.cache.object(&line.key()).is_some_and(prune::ignores_extraneous);
-            line.status == SyncStatus::OutOfSync && !ignored()
-        });
+        let waiting = self.pruning.awaiting_receiver(self.view, self.record, comparison);
+        let is_ignored = |key: &ResourceKey| {
+            waiting.contains(key) || self.view.cache.object(key).is_some_and(prune::ignores_extraneous)
+        };
+        let differs = resources
+            .iter()
+            .any(|line| line.status == SyncStatus::OutOfSync && !(line.requires_pruning && is_ignored(&line.key())));
         if differs { SyncStatus::OutOfSync } else { SyncStatus::Synced }
     }
 

@@ -107,6 +107,10 @@ pub(super) fn describe(
         let application = &assignment.application;
         (!lines.is_empty()).then(|| format!("\n{application}: a sync that prunes may delete:\n{}", lines.concat()))
     });
+    let mut paragraphs: Vec<String> = paragraphs.collect();
+    if !paragraphs.is_empty() {
+        paragraphs.push(format!("\n{}\n", windlass_model::status::FORECAST_LIMITS));
+    }
     unknown.into_iter().chain(paragraphs).collect()
 }
 

@@ -9,6 +9,7 @@ use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, ObjectRecord};
 use windlass_model::{
     application_status::{ApplicationStatus, ApplicationStatusMut},
+    older_peers,
     resource::Kind,
     status::{
         Condition,
@@ -35,12 +36,18 @@ pub(super) fn complete(
     if flags.has_pending_prune || flags.has_delayed_prune {
         let mut conditions = ApplicationStatus::of(value).parse_conditions();
         for condition in &mut conditions {
-            let carried = Blocker::from_condition(condition).filter(|it| it.reason.stops_only_prunes());
-            let shown = carried.and_then(|carried| all.iter().find(|it| it.message == carried.message));
-            if let Some(shown) = shown {
-                condition.message = shown.describe();
+            let carried = Blocker::from_condition(condition).filter(|it| it.reason.awaits_receiver());
+            if let Some(carried) = carried {
+                let is_same = |it: &&Blocker| it.reason == carried.reason && it.until == carried.until;
+                condition.message = all.iter().find(is_same).unwrap_or(&carried).describe();
             }
         }
+        set_conditions(value, &conditions);
+    }
+    if let Some(wait) = all.iter().find(|it| it.reason == Reason::DeletionBlocked && it.object.is_some()) {
+        let mut conditions = ApplicationStatus::of(value).parse_conditions();
+        conditions.retain(|condition| !older_peers::is_deletion_for_move(condition));
+        conditions.extend(wait.condition());
         set_conditions(value, &conditions);
     }
     all
@@ -54,11 +61,7 @@ fn set_conditions(value: &mut Value, conditions: &[Condition]) {
 fn named_objects(blocker: &Blocker) -> Vec<BlockingObject> {
     let mut objects = Vec::from_iter(blocker.object.clone());
     if matches!(blocker.reason, Reason::DeletionBlocked | Reason::DeletionPending | Reason::UnknownReceiver) {
-        let words = || blocker.message.split(' ');
-        objects.extend(words().zip(words().skip(1)).filter_map(|(kind, name)| {
-            let (namespace, name) = name.trim_end_matches([',', ';', ':', '.']).split_once('/')?;
-            Some(BlockingObject { kind: kind.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() })
-        }));
+        objects.extend(older_peers::named_objects(&blocker.message));
     }
     objects
 }

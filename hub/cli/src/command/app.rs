@@ -113,7 +113,7 @@ pub(crate) enum App {
     /// Approve an Application's pending resource deletions
     ///
     /// Resources with the sync option Prune=confirm or Delete=confirm are deleted only after this approval.
-    ConfirmDeletion(operation::AppName),
+    ConfirmDeletion(operation::ConfirmDeletion),
     /// Delete Applications and their deployed resources
     #[command(visible_alias = "rm")]
     Delete(delete::Delete),

@@ -74,7 +74,7 @@ pub(super) fn summary(app: &Value) -> String {
 pub(crate) fn other_conditions(app: &Value) -> impl Iterator<Item = ConditionView<'_>> {
     let blockers = ApplicationStatus::of(app).blockers();
     let shows = |blocker: &Blocker, condition: &ConditionView<'_>| {
-        condition.message().contains(&blocker.message)
+        windlass_model::older_peers::shows_blocker(condition.message(), blocker)
             || blocker.reason.condition() == Some(condition.kind())
             // The agent's view of a freeze, a signature or observe mode repeats the hub's.
             || condition.kind() == windlass_model::status::conditions::SYNC_PENDING

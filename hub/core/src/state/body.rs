@@ -216,7 +216,9 @@ impl ObjectRecord {
         parse_part(self.status_text()?)
     }
 
-    pub(crate) fn status_text(&self) -> Option<&str> {
+    /// Returns the JSON of the object's status, for a search that is cheaper than parsing it.
+    #[must_use]
+    pub fn status_text(&self) -> Option<&str> {
         self.body.serialized().get(self.layout()?.status)?.strip_prefix(STATUS_KEY)
     }
 

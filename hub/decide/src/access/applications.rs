@@ -18,8 +18,8 @@ use windlass_model::{
     ids::NamespacedName,
     manifest::ResourceKey,
     resource::{
-        APPROVE_PRUNE_OPTION, ApplicationSpec, DELETION_APPROVED_ANNOTATION, Kind, OVERRIDE_OPTION, REFRESH_ANNOTATION,
-        SECRET_TYPE_LABEL, parse,
+        APPROVE_PRUNE_OPTION, ApplicationSpec, DELETION_APPROVED_ANNOTATION, Kind, NOT_MOVED_ANNOTATION,
+        OVERRIDE_OPTION, REFRESH_ANNOTATION, SECRET_TYPE_LABEL, parse,
     },
 };
 
@@ -122,6 +122,7 @@ impl Authorizer<'_> {
         match change.path.as_slice() {
             ["operation"] => Some(self.on_operation(key, old, new)),
             ["metadata", "annotations", REFRESH_ANNOTATION] => Some(self.on(Verb::Get, key, old)),
+            ["metadata", "annotations", NOT_MOVED_ANNOTATION] => Some(self.on(Verb::Delete, key, old)),
             ["metadata", "annotations", DELETION_APPROVED_ANNOTATION] => {
                 Some(self.on(Verb::Update, key, old).or(self.on(Verb::Delete, key, old)))
             }

@@ -3,7 +3,7 @@
 //! For example, one commit moves a Service from `shop` to `blog`, and has a typo in the kustomization of `blog`. The
 //! Service then stays for a while. A later commit that removes a ConfigMap from `shop` does not wait for `blog`.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, command::TargetChange};
 use windlass_model::{ids::NamespacedName, sources};
@@ -19,8 +19,8 @@ pub const DELAY_MAX: Duration = Duration::from_secs(3_600);
 /// The planning of one Application that first showed a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Evaluation {
-    /// The number of the planning pass.
-    pass: u64,
+    /// The numbers of the planning passes.
+    passes: RangeInclusive<u64>,
     /// The commits that the Application had not been planned at before.
     new_commits: Vec<String>,
 }
@@ -35,12 +35,21 @@ impl Evaluation {
             SourceResolution::Nothing | SourceResolution::Unread => "",
         };
         let is_new = |commit: &&str| !sources::split(earlier).contains(commit);
-        Self { pass, new_commits: sources::split(revision).into_iter().filter(is_new).map(str::to_owned).collect() }
+        Self {
+            passes: pass..=pass,
+            new_commits: sources::split(revision).into_iter().filter(is_new).map(str::to_owned).collect(),
+        }
+    }
+
+    /// Records that the receivers of a removal were still being evaluated in `pass`, possibly at another reference.
+    pub const fn extend_to(&mut self, pass: u64) {
+        self.passes = RangeInclusive::new(*self.passes.start(), pass);
     }
 
     /// Returns whether both are part of one change. A slow render or a new child can take a commit to a later pass.
     fn is_same(&self, other: &Self) -> bool {
-        self.pass == other.pass || self.new_commits.iter().any(|commit| other.new_commits.contains(commit))
+        other.passes.contains(self.passes.start())
+            || self.new_commits.iter().any(|commit| other.new_commits.contains(commit))
     }
 }
 

@@ -30,10 +30,14 @@ use windlass_model::{
     application::project_or_default,
     ids::NamespacedName,
     manifest::{self, ResourceKey},
+    older_peers,
     repository_url::RepositoryUrl,
     resource::{ApplicationSetSpec, ApplicationSource, ApplicationSpec, Destination, Kind, parse},
     sources,
-    status::blocker::{Blocker, Reason},
+    status::{
+        blocker::{Blocker, Reason},
+        conditions,
+    },
 };
 
 pub use self::unsettled::Unsettled;
@@ -60,9 +64,6 @@ pub struct Place {
     pub resources: Option<BTreeSet<ResourceKey>>,
     /// Whether the data's Application is deleted, as opposed to pruning the data.
     pub is_deleted: bool,
-    /// Whether the wait began under an earlier leader. Unrelated receivers then count too, as they did before 0.3.0, so
-    /// that an upgrade releases nothing.
-    pub is_inherited: bool,
     /// The UIDs of the ApplicationSets and parents that have a related Application.
     pub related_owners: BTreeSet<String>,
 }
@@ -108,8 +109,8 @@ pub enum Delay {
     EvaluatingLaterChange,
     /// It cannot be read or rendered, or is paused. Only a user or an outside service can end that.
     Stopped,
-    /// Its newest commit cannot be rendered. Its agent knows that, and keeps the data of deleted Applications that
-    /// have its project and repository.
+    /// Its newest commit cannot be rendered. A deleted Application with its project and repository then
+    /// [keeps its data](crate::rules::deletion_waits).
     Unrendered,
     /// This parent has yet to create or change it.
     UnsyncedBy(NamespacedName),
@@ -277,6 +278,38 @@ pub enum Awaited {
 }
 
 impl Awaited {
+    /// Returns the repair or sync that an earlier leader has stored in the conditions of an Application or ApplicationSet.
+    /// That one wait continues even if the receiver is unrelated, so that an upgrade releases nothing.
+    #[must_use]
+    pub fn stored_in(record: &ObjectRecord) -> Option<Self> {
+        let value = record.value();
+        let is_wait = |it: &&Value| {
+            json::text(it, &["type"]) == conditions::PRUNE_PENDING
+                || json::text(it, &["reason"]) == conditions::DELETION_PENDING
+        };
+        let condition = json::at(&value, &["status", "conditions"])?.as_array()?.iter().find(is_wait)?;
+        let mut keys =
+            older_peers::stopped_receivers(json::text(condition, &["message"])).into_iter().filter_map(|it| {
+                let kind =
+                    [Kind::Application, Kind::ApplicationSet].into_iter().find(|kind| kind.info().name == it.kind)?;
+                Some(ObjectKey::new(kind, it.namespace.as_str(), it.name.as_str()))
+            });
+        let first = keys.next()?;
+        Some(match keys.next() {
+            Some(child) => Self::Sync { parent: first.name, child },
+            None => Self::Repair(first),
+        })
+    }
+
+    /// Returns the receiver, if the event names one.
+    #[must_use]
+    pub const fn receiver(&self) -> Option<&ObjectKey> {
+        match self {
+            Self::Sync { child: key, .. } | Self::Repair(key) | Self::Evaluation(key) => Some(key),
+            Self::EarlierStep(_) | Self::Others => None,
+        }
+    }
+
     /// Returns the blocker of a wait. `what` names the resources that are not pruned.
     #[must_use]
     pub fn blocker(&self, what: &str) -> Blocker {
@@ -313,6 +346,22 @@ impl fmt::Display for Awaited {
 }
 
 impl Receiver {
+    /// Returns the event after which the receiver's manifests are known.
+    #[must_use]
+    pub fn event(&self) -> Awaited {
+        match &self.delay {
+            Delay::UnsyncedBy(parent) => Awaited::Sync { parent: parent.clone(), child: self.key.clone() },
+            Delay::Stopped | Delay::Unrendered => Awaited::Repair(self.key.clone()),
+            Delay::Evaluating | Delay::EvaluatingLaterChange => Awaited::Evaluation(self.key.clone()),
+        }
+    }
+
+    /// Returns whether resources without data wait too, because the receiver has yet to be evaluated for their removal.
+    #[must_use]
+    pub fn delays_all_in(&self, applications: &Applications, place: &Place) -> bool {
+        self.delay == Delay::Evaluating && self.claim.is_related(applications, place)
+    }
+
     /// Returns the event that data in `place` must still wait for, `waited` after its removal was found.
     #[must_use]
     pub fn awaited_in(&self, applications: &Applications, place: &Place, waited: Duration) -> Option<Awaited> {
@@ -321,25 +370,17 @@ impl Receiver {
             Reach::Cluster(cluster) if *cluster == place.cluster => {}
             Reach::Cluster(_) | Reach::Nowhere => return None,
         }
-        let event = match &self.delay {
-            Delay::UnsyncedBy(parent) => Awaited::Sync { parent: parent.clone(), child: self.key.clone() },
-            Delay::Stopped | Delay::Unrendered => Awaited::Repair(self.key.clone()),
-            Delay::Evaluating | Delay::EvaluatingLaterChange => Awaited::Evaluation(self.key.clone()),
-        };
-        let is_kept_by_agent = self.delay == Delay::Unrendered
+        let event = self.event();
+        let is_left_to_deletion = self.delay == Delay::Unrendered
             && (!place.has_data
                 || (place.is_deleted
                     && self.claim.projects == [place.project.as_str()]
                     && self.claim.repositories.contains(&place.repository)));
-        if is_kept_by_agent {
+        if is_left_to_deletion {
             return None;
         }
-        let counts_anyway = match self.delay {
-            // An evaluation ends by itself, and may show that the receiver reads the repository, for example as a remote base.
-            Delay::Evaluating => place.has_data,
-            Delay::EvaluatingLaterChange => false,
-            Delay::Stopped | Delay::Unrendered | Delay::UnsyncedBy(_) => place.has_data && place.is_inherited,
-        };
+        // An evaluation ends by itself, and may show that the receiver reads the repository, for example as a remote base.
+        let counts_anyway = self.delay == Delay::Evaluating && place.has_data;
         if self.claim.is_related(applications, place) || (counts_anyway && self.claim.may_take(applications, place)) {
             return Some(event);
         }

@@ -32,8 +32,8 @@ use windlass_model::{
     resource::{ApplicationSetSpec, ApplicationsSync, Kind},
 };
 
+pub use self::moves::Moves;
 pub(crate) use self::{content::ApplicationBuilder, moves::new_parent};
-pub use self::{moves::Moves, report::has_pending_deletion};
 use self::{report::SetReport, withdrawals::Withdrawals};
 use crate::{
     adoption, deletions,

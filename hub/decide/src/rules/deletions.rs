@@ -66,9 +66,15 @@ pub(super) fn incoming_applications(state: &State, cluster: &str) -> BTreeMap<St
     if state.cluster(cluster).is_none_or(|record| record.tombstones.is_empty()) {
         return BTreeMap::new();
     }
-    let names = cluster_aliases(state, cluster);
-    let assigned = state.assignments_of(cluster).map(|(name, _)| name);
-    let candidates: BTreeSet<_> = assigned.chain(state.unassigned_applications()).map(ObjectKey::application).collect();
+    incoming_among(state, cluster, usize::MAX)
+}
+
+/// Returns the [`incoming_applications`], of which at most `unassigned_max` without an assignment are read.
+pub(super) fn incoming_among(state: &State, cluster: &str, unassigned_max: usize) -> BTreeMap<String, String> {
+    let names = std::cell::LazyCell::new(|| cluster_aliases(state, cluster));
+    let assigned = state.assignments_of(cluster).filter(|(_, it)| it.receipt.is_none()).map(|(name, _)| name);
+    let candidates: BTreeSet<_> =
+        assigned.chain(state.unassigned_applications().take(unassigned_max)).map(ObjectKey::application).collect();
     let coming = candidates.iter().filter_map(|key| {
         let record = state.object(key).filter(|record| !record.deleting)?;
         if let Some(assignment) = state.assignment(&key.name) {

@@ -41,6 +41,16 @@ pub(crate) fn predates_prune_approvals(cluster: &ObjectRecord) -> bool {
     ["0.1.", "0.2."].iter().any(|release| json::text(&value, &["status", "facts", "agentVersion"]).starts_with(release))
 }
 
+/// Returns whether the Cluster with this UID has an agent from before 0.4.0, which has its own guard for a move.
+#[must_use]
+pub fn has_own_move_guard(state: &State, cluster: &str) -> bool {
+    let Some(record) = state.cluster(cluster) else { return false };
+    let Some(object) = state.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str())) else { return false };
+    // The planner calls this for every Application, and a Cluster's status is too long to parse that often.
+    let version = object.status_text().and_then(|status| status.split_once(r#""agentVersion":""#));
+    version.is_some_and(|(_, version)| ["0.1.", "0.2.", "0.3."].iter().any(|release| version.starts_with(release)))
+}
+
 /// Returns whether the resources that a project permits only by name must stay refused. An agent from before 0.3.0 refuses
 /// them, and after its upgrade they wait for a sync or other manifests. The hub decides that, because an upgrade usually
 /// discards the agent's checkpoint.

@@ -37,7 +37,10 @@ pub fn last_reports(state: &State, cluster: &str) -> Vec<ReportReference> {
     let mut add = |name: &NamespacedName, record: &AssignmentRecord| {
         if let Some(detail) = record.receipt.as_ref().and_then(|receipt| receipt.detail) {
             let report = ReportReference { application: name.clone(), uid: record.uid.clone(), detail };
-            reports.push((is_settled(record), report));
+            // A prune that waits for a receiver leaves the Application Synced.
+            let flags = state.object(&windlass_hub_core::ObjectKey::application(name)).map(|it| it.status_flags());
+            let has_waiting_prune = flags.is_some_and(|it| it.has_pending_prune || it.has_delayed_prune);
+            reports.push((is_settled(record) && !has_waiting_prune, report));
         }
     };
     assigned.for_each(|(name, record)| add(name, record));

@@ -53,6 +53,21 @@ pub(super) fn link_unreadable_applications(
     }
 }
 
+/// Returns a test for the Applications from which one commit can move resources to `receiver`.
+pub(super) fn sibling_test<'a>(
+    state: &'a State,
+    cluster: &'a str,
+    receiver: &'a ObjectRecord,
+) -> impl FnMut(&NamespacedName, &ObjectRecord) -> bool + 'a {
+    let spec = receiver.spec().unwrap_or_default();
+    let spellings = sources::of(&spec).iter().map(|source| Spelling::of(json::text(source, &["repoURL"])));
+    let spellings: Vec<Spelling> = spellings.filter(|it| !it.identity.is_empty()).collect();
+    let mut reach = ProjectReach { state, cluster, namespaces: BTreeMap::new() };
+    move |name: &NamespacedName, record: &ObjectRecord| {
+        spellings.iter().any(|it| may_use(record, it)) && reach.may_hold(receiver, (&name.to_string(), record))
+    }
+}
+
 /// What the projects of one cluster may deploy there.
 struct ProjectReach<'a> {
     state: &'a State,

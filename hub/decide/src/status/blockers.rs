@@ -3,6 +3,7 @@
 //! Invariant: an Application that stays OutOfSync or is being deleted has a blocker. The hub computes some on read, the
 //! planner stores others as conditions, and the agent reports the rest.
 
+mod deletions;
 mod owners;
 
 use serde_json::Value;
@@ -51,6 +52,15 @@ pub fn stored(application: &Value) -> Vec<Blocker> {
     ApplicationStatus::of(application).parse_conditions().iter().filter_map(Blocker::from_condition).collect()
 }
 
+/// Returns the stored blocker that delays all prunes of an Application. Only that wait for a receiver has an end.
+#[must_use]
+pub fn stored_delay(application: &ObjectRecord) -> Option<Blocker> {
+    if !application.status_flags().has_delayed_prune {
+        return None;
+    }
+    stored(&application.value()).into_iter().find(|it| it.reason.awaits_receiver() && it.until.is_some())
+}
+
 /// Returns all blockers of an Application, in the order of their reasons. `of_hub` are the computed and the stored ones.
 #[must_use]
 pub fn collect(
@@ -78,6 +88,9 @@ pub fn collect(
         blockers.extend(operation);
         add_sync_wait(&mut blockers, (owners, name), &inputs, assignment);
     }
+    if record.deleting {
+        deletions::add_receiver_wait(&mut blockers, owners, (name, record));
+    }
     if record.deleting && blockers.is_empty() {
         let message = "the Application is being deleted, and waits for its agent to report that the resources are gone, \
                        or for a finalizer";
@@ -96,7 +109,7 @@ fn merge_reported(blockers: &mut Vec<Blocker>, reported: Vec<Blocker>) {
     for blocker in reported {
         // Only the hub knows the Application that a prune waits for, and only the agent knows the resources.
         let is_same = |own: &&mut Blocker| match own.reason {
-            Reason::ComparisonFailed | Reason::InvalidSpec => own.message == blocker.message,
+            Reason::ComparisonFailed | Reason::InvalidSpec => older_peers::is_same_error(own, &blocker),
             Reason::EarlierStep => matches!(blocker.reason, Reason::UnknownReceiver | Reason::BrokenReceiver),
             Reason::InvalidDependency => blocker.reason == Reason::Dependency,
             reason => reason == blocker.reason,
@@ -110,17 +123,14 @@ fn merge_reported(blockers: &mut Vec<Blocker>, reported: Vec<Blocker>) {
         }
     }
     // The hub's wait keeps nothing if the agent lists only other reasons for the remaining resources.
-    blockers.retain(|it| !lists_prunes || !awaits_receiver(it) || !it.resources.is_empty());
-}
-
-const fn awaits_receiver(blocker: &Blocker) -> bool {
-    matches!(blocker.reason, Reason::UnknownReceiver | Reason::BrokenReceiver | Reason::EarlierStep)
+    blockers.retain(|it| !lists_prunes || !it.reason.awaits_receiver() || !it.resources.is_empty());
 }
 
 /// Returns whether the blocker of a running sync has the same cause as one of `others`.
 fn is_repetition(operation: &Blocker, others: &[Blocker]) -> bool {
     let awaits_move = older_peers::awaited_move(&operation.message).is_some();
-    let is_same = |other: &Blocker| other.reason == Reason::SyncRetrying || (awaits_move && awaits_receiver(other));
+    let is_same =
+        |other: &Blocker| other.reason == Reason::SyncRetrying || (awaits_move && other.reason.awaits_receiver());
     operation.reason == Reason::SyncRunning && others.iter().any(is_same)
 }
 

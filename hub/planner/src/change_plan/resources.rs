@@ -6,7 +6,7 @@ use serde_json::Value;
 use windlass_decide::change_plan::{ChangedResource, Finding, ProblemType, ResourceAction};
 use windlass_engine::{
     hook::{self, Role},
-    may_delete::{Consent, DeleteAction, DeleteFacts, may_delete},
+    may_delete::{Consent, DeleteAction, may_delete},
     options::SyncOptions,
     prune::{self, DeletionPermission, PruneForecast},
     recreate::{ForceRequest, RecreateFacts, is_binding, may_recreate},
@@ -105,7 +105,7 @@ pub(super) fn changes(comparison: &Comparison) -> Vec<ChangedResource> {
         describe(
             key,
             object,
-            if is_kept { ResourceAction::Keep } else { removal(comparison, forecast.facts(key), object, &options) },
+            if is_kept { ResourceAction::Keep } else { removal(comparison, &forecast, (key, object), &options) },
         )
     });
     applied.chain(removed).collect()
@@ -156,7 +156,12 @@ fn may_change_immutable_field(old: &Value, new: &Value) -> bool {
     })
 }
 
-fn removal(comparison: &Comparison, facts: DeleteFacts, object: &Value, options: &SyncOptions) -> ResourceAction {
+fn removal(
+    comparison: &Comparison,
+    forecast: &PruneForecast<'_>,
+    (key, object): (&ResourceKey, &Value),
+    options: &SyncOptions,
+) -> ResourceAction {
     let automated = comparison.policy.automated.as_ref();
     let prunes = automated.is_some_and(|it| it.prune && (it.allow_empty || !comparison.after.is_empty()));
     let (action, option) = match comparison.to {
@@ -164,7 +169,7 @@ fn removal(comparison: &Comparison, facts: DeleteFacts, object: &Value, options:
         None => (DeleteAction::Cascade, prune::delete_permission(object, options)),
         Some(_) => (DeleteAction::Prune, prune::prune_permission(object, options)),
     };
-    let facts = DeleteFacts { option, is_prune_disabled: !prunes, ..facts };
+    let facts = forecast.facts(key, Some(option), prunes);
     match may_delete(&facts, action, Consent::default()).map_err(|all| all.first().map(|first| first.reason)) {
         _ if facts.is_needed => ResourceAction::Keep,
         Ok(_) => ResourceAction::Delete,

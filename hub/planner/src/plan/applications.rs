@@ -1,10 +1,6 @@
 //! Renders the Applications that may have changed, and proposes their new manifests.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::sync::{Arc, Mutex};
 
 use tokio::time::Instant;
 use windlass_decide::{
@@ -33,9 +29,6 @@ use super::{
     turns::lock,
 };
 use crate::rendering::{self, NotRendered, OpenedSource, Purpose, RemovedKinds, Renderer, Rendering, SourceRef};
-
-/// The time within which all pollers of a repository are expected to have read a shared reference listing.
-const SHARED_WITHIN: Duration = Duration::from_millis(150);
 
 pub(super) struct PlanResult {
     pub(super) outcome: PlanOutcome<Polled>,
@@ -66,8 +59,7 @@ impl Planner {
         let mut wanted = self.tracker.applications_to_plan(&state, context, self.application_index.take_changed());
         let moved = self.applications_with_new_commits(repositories).await;
         self.want_moved(&state, &mut wanted, moved);
-        let mut unplanned = self.defer_for_new_applications(&state, &applications, &mut wanted, repositories).await;
-        unplanned.extend(self.defer_for_stale_references(&mut wanted, repositories).await);
+        let mut unplanned = self.defer_for_older_agents(&state, &applications, &mut wanted, repositories).await;
         unplanned.iter().for_each(|name| self.background.backlog.keep_waiting(ObjectKey::application(name)));
         self.defer_for_background(&state, &mut wanted);
         unplanned.extend(self.background.backlog.applications().cloned());
@@ -144,67 +136,8 @@ impl Planner {
         self.tracker.retry(due);
     }
 
-    /// Removes from `wanted` and returns the existing Applications that use a repository for which a new Application
-    /// still awaits a poll. If a commit moves resources to the new Application, the old one must not prune them first.
-    async fn defer_for_new_applications(
-        &mut self,
-        state: &State,
-        applications: &Applications,
-        wanted: &mut BTreeSet<NamespacedName>,
-        repositories: &Repositories,
-    ) -> BTreeSet<NamespacedName> {
-        let is_known = |name: &NamespacedName| state.assignment(name).is_some();
-        let new: Vec<NamespacedName> = wanted.iter().filter(|name| !is_known(name)).cloned().collect();
-        if new.len() == wanted.len() {
-            return BTreeSet::new();
-        }
-        let mut awaited = BTreeSet::new();
-        for name in new {
-            let Some(record) = state.object(&ObjectKey::application(&name)) else { continue };
-            let Some(since) = self.tracker.fresh_since(&name, record, Instant::now()) else { continue };
-            let PreparedApplication::Render(render) = applications.prepare(&name, record) else { continue };
-            for source in SourceRef::followed(&render, repositories) {
-                if self.read_source(record, &source, Some(since)).await.is_none() {
-                    awaited.insert(source.repository.url);
-                }
-            }
-        }
-        self.tracker.defer(wanted, &awaited, is_known)
-    }
-
-    /// Removes from `wanted` and returns the Applications that use a repository in which one reference has moved since
-    /// another was last polled. If resources move from one branch to another, they must not be pruned before the other
-    /// branch is planned.
-    async fn defer_for_stale_references(
-        &mut self,
-        wanted: &mut BTreeSet<NamespacedName>,
-        repositories: &Repositories,
-    ) -> BTreeSet<NamespacedName> {
-        let mut early = BTreeSet::new();
-        for url in self.tracker.repositories_of(wanted) {
-            let Some((since, older)) = self.older_references(&url) else { continue };
-            tracing::debug!(
-                url,
-                older = older.len(),
-                elapsed_ms = since.elapsed().as_millis(),
-                "a branch or tag has a new commit; polling the repository's other branches and tags too"
-            );
-            // Their pollers normally reuse the same listing. Trigger a poll only if they have missed it.
-            if since.elapsed() > SHARED_WITHIN {
-                for (origin, reference) in older {
-                    self.watches.read_since(&repositories.at(&origin), &reference, since).await;
-                }
-            }
-            early.insert(url);
-        }
-        if !early.is_empty() {
-            self.watches.schedule_pass();
-        }
-        self.tracker.defer(wanted, &early, |_| true)
-    }
-
     /// Returns the state of a source. If `since` is set, returns `None` until a poll has started after that time.
-    async fn read_source(
+    pub(super) async fn read_source(
         &mut self,
         record: &ObjectRecord,
         source: &SourceRef,

@@ -13,6 +13,7 @@ use std::{
 use tokio::time::Instant;
 use windlass_decide::{
     planner::{Renders, receivers::Awaited},
+    quotas::StoredContent,
     rules::data_kinds,
 };
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, command::TargetChange};
@@ -26,13 +27,13 @@ use windlass_protocol::message::AssignmentPolicy;
 
 use super::{
     Planner,
-    earlier_steps::{EarlierStep, WaitingSteps, has_pruned},
+    earlier_steps::{EarlierStep, WaitingSteps, has_pruned, is_report_complete},
     receivers::{ReceiverSearch, WaitStart},
 };
 use crate::rendering::{RemovedKinds, Renderer};
 
 /// The wait after which the condition names a receiver. Most waits end sooner, and each new message costs a write.
-const NAMED_AFTER: Duration = Duration::from_secs(2);
+pub(super) const NAMED_AFTER: Duration = Duration::from_secs(2);
 /// The time after which a rendered bundle is assumed not to become the target, as when only an upgrade has changed it. If
 /// it still does, a new wait starts.
 const STORED_WITHIN: Duration = Duration::from_secs(60);
@@ -92,7 +93,7 @@ pub(super) async fn exposes_data(renderer: &Renderer, state: &State, change: &Ta
         && !prunes(&state.requested_policy(name, known))
 }
 
-/// Returns whether an agent has synced the bundle of a wait, and reports no difference. A user has then pruned the data.
+/// Returns whether an agent has synced the bundle of a wait, and reports no difference. Its data may still wait.
 fn is_synced(state: &State, name: &NamespacedName, pending: &PendingPrune) -> bool {
     let known = state.assignment(name).filter(|known| known.cluster != app_of_apps::CLUSTER);
     let report = known
@@ -103,13 +104,18 @@ fn is_synced(state: &State, name: &NamespacedName, pending: &PendingPrune) -> bo
 }
 
 /// Updates the waits for earlier rollout steps, and returns the Applications for which they have changed.
-fn follow_earlier_steps(state: &State, all: &mut BTreeMap<NamespacedName, PendingPrune>) -> Vec<NamespacedName> {
+fn follow_earlier_steps(
+    state: &State,
+    content: &dyn StoredContent,
+    all: &mut BTreeMap<NamespacedName, PendingPrune>,
+) -> Vec<NamespacedName> {
     let waiting = all.iter().filter(|(_, it)| matches!(it.awaited, Some(Awaited::Repair(_) | Awaited::Sync { .. })));
     let steps = WaitingSteps::of(state, waiting.map(|(name, _)| name.clone()).collect());
     let mut outdated = Vec::new();
     for (name, pending) in all {
         let before = pending.earlier.as_ref().map(|earlier| earlier.name.clone());
-        pending.earlier = steps.review(state, name, pending.earlier.take()).filter(|_| !has_pruned(state, name));
+        pending.earlier =
+            steps.review(state, content, name, pending.earlier.take()).filter(|_| !has_pruned(state, content, name));
         outdated.extend((pending.earlier.as_ref().map(|it| &it.name) != before.as_ref()).then(|| name.clone()));
     }
     outdated
@@ -189,17 +195,20 @@ impl Planner {
             // With the condition, the current target already lacks data.
             let target = assignment.and_then(|it| Some(it.target.as_ref()?.digest));
             let replaced = target.filter(|it| Some(*it) != bundle && !record.status_flags().has_pending_prune);
-            let is_inherited = waiting
-                .map_or_else(|| known.is_none() && record.status_flags().has_pending_prune, |it| it.start.is_inherited);
+            let stored = match waiting {
+                Some(waiting) => waiting.start.stored.clone(),
+                None if known.is_none() && record.status_flags().has_pending_prune => Awaited::stored_in(record),
+                None => None,
+            };
             let pending = PendingPrune {
                 uid: record.uid.clone(),
-                start: WaitStart { found: found_at, is_inherited },
+                start: WaitStart { found: found_at, stored: stored.clone() },
                 bundle,
                 namespace: change.namespace.clone(),
                 earlier_namespace: earlier.cloned().unwrap_or_default(),
                 earlier_bundle: replaced.filter(|_| waiting.is_none()),
                 // The receivers are searched only once this pass has committed its targets, which may add some.
-                awaited: Some(Awaited::Others),
+                awaited: Some(stored.unwrap_or(Awaited::Others)),
                 earlier: None,
             };
             self.pending_prunes.insert(name.clone(), pending);
@@ -218,14 +227,21 @@ impl Planner {
     }
 
     /// Makes the next pass plan the Applications whose condition `PruneDelayed` is outdated.
-    pub(super) fn review_delayed_prunes(&mut self, repositories: &Repositories) {
+    pub(super) async fn review_delayed_prunes(&mut self, repositories: &Repositories) {
         if !self.delayed_prunes.has_removals() {
             return;
         }
         let (state, read) = (self.replica.state(), |state: &State| repositories.applications(state));
         let (applications, _) = self.cluster_cache.applications(&state, repositories.version, read);
-        let (outdated, awaits_rollout) =
-            self.delayed_prunes.review((&state, &applications), dropped_test(&state, &self.tracker.renders));
+        let pass = self.background.backlog.pass();
+        let mut delayed = std::mem::take(&mut self.delayed_prunes);
+        let search = ReceiverSearch::new(self, &state, repositories, std::mem::take(&mut delayed.search));
+        let evaluated = delayed.review_evaluations(search, pass).await;
+        self.delayed_prunes = delayed;
+        let is_dropped = dropped_test(&state, &self.tracker.renders);
+        let (mut outdated, awaits_rollout) =
+            self.delayed_prunes.review((&state, &applications), self.renderer.stored_content(), is_dropped);
+        outdated.extend(evaluated);
         if awaits_rollout {
             self.watches.schedule_pass();
         }
@@ -269,10 +285,11 @@ impl Planner {
             };
             previous_owners.insert(ObjectKey::application(name));
             let is_pruned = is_synced(&state, name, pending)
+                && is_report_complete(&state, renderer.stored_content(), name)
                 && search.reported_data(name, true).await.is_some_and(|left| left.is_empty());
             let pruning = Some((name, pending.earlier_namespace.as_str()));
             let awaited =
-                if is_pruned { None } else { search.awaited(&previous_owners, &bare, pruning, pending.start).await };
+                if is_pruned { None } else { search.awaited(&previous_owners, &bare, pruning, &pending.start).await };
             let is_news = awaited.is_none() || pending.start.found.elapsed() >= NAMED_AFTER;
             if is_news && awaited != pending.awaited {
                 pending.awaited = awaited;
@@ -281,7 +298,7 @@ impl Planner {
         }
         outdated.extend(search.outdated);
         self.prune_search = search.memory;
-        outdated.extend(follow_earlier_steps(&state, &mut all));
+        outdated.extend(follow_earlier_steps(&state, renderer.stored_content(), &mut all));
         self.pending_prunes = all;
         self.plan_again(outdated);
     }

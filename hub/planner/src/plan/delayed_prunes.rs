@@ -1,10 +1,13 @@
 //! Gives an Application the condition `PruneDelayed` while the change that removed some of its resources has also
-//! [broken](windlass_decide::planner::breakages) a related Application.
+//! [broken](windlass_decide::planner::breakages) a related Application, or has yet to be evaluated for one.
 //!
 //! An ordinary removal gets no condition and causes no write. The condition carries its blocker, from which a new leader
 //! continues the wait.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 use windlass_decide::{
@@ -12,13 +15,16 @@ use windlass_decide::{
         Applications, SourceResolution,
         breakages::{Breakages, DELAY_MAX, Evaluation, is_broken},
         receivers::Awaited,
+        turns::Removal,
     },
+    quotas::StoredContent,
     status::blockers,
 };
 use windlass_formats::time::Millis;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, command::TargetChange};
 use windlass_model::{
-    ids::NamespacedName,
+    ids::{Digest, NamespacedName},
+    manifest::ResourceKey,
     resource::Kind,
     status::{
         blocker::{Blocker, Reason},
@@ -27,8 +33,9 @@ use windlass_model::{
 };
 
 use super::{
-    earlier_steps::{EarlierStep, WaitingSteps, has_pruned},
-    receivers::places_of,
+    data_moves::NAMED_AFTER,
+    earlier_steps::{EarlierStep, WaitingSteps, has_pruned, is_synced},
+    receivers::{ReceiverSearch, SearchMemory, places_of},
 };
 
 /// The time for which a removal without a receiver is remembered. Its resources have usually been pruned by then.
@@ -39,6 +46,7 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(60);
 pub(super) struct DelayedPrunes {
     breakages: Breakages,
     removals: BTreeMap<NamespacedName, RecentRemoval>,
+    pub(super) search: SearchMemory,
 }
 
 /// A change that has removed resources from an Application's target.
@@ -53,24 +61,51 @@ struct RecentRemoval {
     /// The broken Application that the prunes wait for.
     receiver: Option<NamespacedName>,
     earlier: Option<EarlierStep>,
+    search: Option<EvaluationSearch>,
+}
+
+/// The search for the related Applications that have not been evaluated since a removal.
+#[derive(Debug)]
+struct EvaluationSearch {
+    since: Instant,
+    /// The target that lacks the resources. Planning it again does not restart the search.
+    bundle: Option<Digest>,
+    /// The removed resources, or `None` if an earlier leader found them.
+    resources: Option<BTreeSet<ResourceKey>>,
+    /// `None` once the search has ended.
+    awaited: Option<Awaited>,
 }
 
 impl RecentRemoval {
-    /// Returns the wait that an earlier leader has stored.
-    fn inherit(record: &ObjectRecord) -> Option<Self> {
-        let is_delay =
-            |it: &Blocker| matches!(it.reason, Reason::BrokenReceiver | Reason::EarlierStep) && it.until.is_some();
-        let stored = blockers::stored(&record.value()).into_iter().find(is_delay)?;
+    /// Returns the wait that an earlier leader has stored. `evaluation` is this leader's first one.
+    fn inherit(record: &ObjectRecord, evaluation: Evaluation) -> Option<Self> {
+        let stored = blockers::stored_delay(record)?;
         let cause = stored.object.map(|object| NamespacedName::new(object.namespace, object.name));
-        let is_of_step = stored.reason == Reason::EarlierStep;
-        Some(Self {
+        let found = Instant::now();
+        let until = Millis::parse_rfc3339(&stored.until?)?;
+        let mut removal = Self {
             uid: record.uid.clone(),
             evaluation: None,
-            found: Instant::now(),
-            until: Millis::parse_rfc3339(&stored.until?)?,
-            receiver: cause.clone().filter(|_| !is_of_step),
-            earlier: cause.filter(|_| is_of_step).map(EarlierStep::new),
-        })
+            found,
+            until,
+            receiver: None,
+            earlier: None,
+            search: None,
+        };
+        match stored.reason {
+            Reason::EarlierStep => removal.earlier = cause.map(EarlierStep::new),
+            Reason::UnknownReceiver => {
+                removal.evaluation = Some(evaluation);
+                removal.search = Some(EvaluationSearch {
+                    since: found,
+                    bundle: None,
+                    resources: None,
+                    awaited: Some(Awaited::Others),
+                });
+            }
+            _ => removal.receiver = cause,
+        }
+        Some(removal)
     }
 
     fn blocker(&self) -> Option<Blocker> {
@@ -82,7 +117,8 @@ impl RecentRemoval {
             Blocker::new(Reason::BrokenReceiver, message).caused_by(Kind::Application.info().name, receiver)
         });
         let earlier = || Some(Awaited::EarlierStep(self.earlier.as_ref()?.name.clone()).blocker("Resources"));
-        Some(broken.or_else(earlier)?.until(Some(self.until)))
+        let unevaluated = || Some(self.search.as_ref()?.awaited.as_ref()?.blocker("Resources"));
+        Some(broken.or_else(earlier).or_else(unevaluated)?.until(Some(self.until)))
     }
 
     /// Returns the first Application that `name` must wait for. `is_dropped` tells whether Git no longer contains one.
@@ -121,9 +157,52 @@ impl DelayedPrunes {
         }
         let evaluation = Some(Evaluation::of(context.0, change, found, pass));
         let until = context.0.meta().wall.plus(Millis::from_secs(DELAY_MAX.as_secs()));
-        let removal = RecentRemoval { uid, evaluation, found: Instant::now(), until, receiver: None, earlier: None };
+        let search = self.removals.remove(name).filter(|known| known.uid == uid).and_then(|known| known.search);
+        let removal =
+            RecentRemoval { uid, evaluation, found: Instant::now(), until, receiver: None, earlier: None, search };
         let receiver = removal.find_receiver(context, &self.breakages, name, is_dropped);
         self.removals.insert(name.clone(), RecentRemoval { receiver, ..removal });
+    }
+
+    /// Makes a recorded removal wait until every related Application has been evaluated after `since`.
+    pub(super) fn await_evaluation(&mut self, name: &NamespacedName, removal: Removal, since: Instant) {
+        let Some(known) = self.removals.get_mut(name) else { return };
+        let bundle = Some(removal.bundle);
+        let mut resources = match &mut known.search {
+            Some(search) if search.bundle == bundle => return,
+            Some(search) if search.awaited.is_some() => search.resources.take(),
+            Some(_) | None => Some(BTreeSet::new()),
+        };
+        if let Some(resources) = &mut resources {
+            resources.extend(removal.resources);
+        }
+        known.search = Some(EvaluationSearch { since, bundle, resources, awaited: Some(Awaited::Others) });
+    }
+
+    /// Continues the searches for unevaluated receivers, and returns the Applications that must be planned again.
+    pub(super) async fn review_evaluations(
+        &mut self,
+        mut receivers: ReceiverSearch<'_>,
+        pass: u64,
+    ) -> Vec<NamespacedName> {
+        let mut outdated = Vec::new();
+        for (name, removal) in &mut self.removals {
+            let Some(search) = removal.search.as_mut().filter(|search| search.awaited.is_some()) else { continue };
+            // A receiver whose awaited evaluation fails was broken by the same change.
+            if let Some(evaluation) = &mut removal.evaluation {
+                evaluation.extend_to(pass);
+            }
+            let awaited = receivers.unevaluated(name, search.resources.as_ref(), search.since).await;
+            if awaited != search.awaited && (awaited.is_none() || search.since.elapsed() >= NAMED_AFTER) {
+                search.awaited = awaited;
+                // The time in which a breakage is found starts only now.
+                removal.found = Instant::now();
+                outdated.push(name.clone());
+            }
+        }
+        self.search = receivers.memory;
+        outdated.extend(receivers.outdated);
+        outdated
     }
 
     /// Records a planned change, and adds the condition to it while the Application must wait. Every change needs this
@@ -137,7 +216,8 @@ impl DelayedPrunes {
         self.breakages.note((state, record), change, found, pass);
         let name = &change.application;
         if record.status_flags().has_delayed_prune && !self.removals.contains_key(name) {
-            self.removals.extend(RecentRemoval::inherit(record).map(|removal| (name.clone(), removal)));
+            let evaluation = Evaluation::of(state, change, found, pass);
+            self.removals.extend(RecentRemoval::inherit(record, evaluation).map(|removal| (name.clone(), removal)));
         }
         let blocker = self.removals.get(name).filter(|it| it.uid == record.uid).and_then(RecentRemoval::blocker);
         change.conditions.extend(blocker.map(|blocker| blocker.to_stored(conditions::PRUNE_DELAYED)));
@@ -147,6 +227,7 @@ impl DelayedPrunes {
     pub(super) fn review(
         &mut self,
         (state, applications): (&State, &Applications),
+        content: &dyn StoredContent,
         is_dropped: impl Fn(&ObjectKey) -> bool,
     ) -> (Vec<NamespacedName>, bool) {
         self.breakages.forget_deleted(state);
@@ -158,10 +239,15 @@ impl DelayedPrunes {
             let Some(record) = record else { return false };
             let (before, age) = (removal.blocker(), removal.found.elapsed());
             let limit = if before.is_some() { DELAY_MAX } else { REMEMBERED_FOR };
-            let is_over = has_pruned(state, name) || age >= limit || state.meta().wall >= removal.until;
+            let may_wait = before.is_some() || record.status_flags().has_delayed_prune || removal.search.is_some();
+            let is_pruned = if may_wait { has_pruned(state, content, name) } else { is_synced(state, name) };
+            let is_over = is_pruned || age >= limit || state.meta().wall >= removal.until;
+            if is_over && let Some(search) = &mut removal.search {
+                search.awaited = None;
+            }
             let find = || removal.find_receiver((state, applications), &self.breakages, name, &is_dropped);
             removal.receiver = (!is_over).then(find).flatten();
-            removal.earlier = (!is_over).then(|| steps.review(state, name, removal.earlier.take())).flatten();
+            removal.earlier = (!is_over).then(|| steps.review(state, content, name, removal.earlier.take())).flatten();
             may_follow |= !is_over && age < REMEMBERED_FOR && removal.receiver.is_none();
             if removal.blocker() != before {
                 outdated.push(name.clone());

@@ -3,12 +3,18 @@
 //! For example, a commit removes a Service, and staging keeps it for a broken Application. Staging then passes without
 //! having tested the removal, so production keeps the Service until staging has pruned it.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
-use windlass_decide::rollouts::{ChangeGroup, step_of};
+use windlass_decide::{
+    quotas::StoredContent,
+    report_facts::ReportFacts,
+    rollouts::{ChangeGroup, step_of},
+};
 use windlass_hub_core::State;
 use windlass_model::{ids::NamespacedName, status::SyncStatus};
+
+use super::older_agents::has_older_agent;
 
 /// The time that an Application gets for its prune once its wait has ended. It may stay OutOfSync for other reasons.
 const PRUNE_TIME: Duration = Duration::from_secs(60);
@@ -54,6 +60,7 @@ impl WaitingSteps {
     pub(super) fn review(
         &self,
         state: &State,
+        content: &dyn StoredContent,
         name: &NamespacedName,
         known: Option<EarlierStep>,
     ) -> Option<EarlierStep> {
@@ -61,7 +68,7 @@ impl WaitingSteps {
             if self.names.binary_search(&known.name).is_ok() {
                 return Some(EarlierStep::new(known.name));
             }
-            if known.seen_at.elapsed() < PRUNE_TIME && !has_pruned(state, &known.name) {
+            if known.seen_at.elapsed() < PRUNE_TIME && !has_pruned(state, content, &known.name) {
                 return Some(known);
             }
         }
@@ -72,9 +79,36 @@ impl WaitingSteps {
 }
 
 /// Returns whether an Application is gone, or its agent reports no difference from its target.
-pub(super) fn has_pruned(state: &State, name: &NamespacedName) -> bool {
+pub(super) fn is_synced(state: &State, name: &NamespacedName) -> bool {
     state.assignment(name).is_none_or(|known| {
         let target = known.target.as_ref().map(|target| target.digest);
         known.receipt.as_ref().is_some_and(|it| it.target == target && it.sync == SyncStatus::Synced)
     })
+}
+
+/// Returns whether an Application is gone, or has no prune left. Synced alone does not show that, because a prune that
+/// waits for a receiver leaves the Application Synced.
+pub(super) fn has_pruned(state: &State, content: &dyn StoredContent, name: &NamespacedName) -> bool {
+    if state.assignment(name).is_none() {
+        return true;
+    }
+    is_synced(state, name)
+        && is_report_complete(state, content, name)
+        && finished_report(state, content, name).is_some_and(|report| !report.requires_pruning)
+}
+
+/// Returns whether a Synced report lists all resources that wait for their prune. After its start, an agent before 0.4.0
+/// reports Synced before it has read them, so its last sync must show the prune.
+pub(super) fn is_report_complete(state: &State, content: &dyn StoredContent, name: &NamespacedName) -> bool {
+    finished_report(state, content, name)
+        .is_some_and(|report| report.has_finished_prunes || !has_older_agent(state, name))
+}
+
+/// Returns an Application's detailed report, unless a sync is running. The details can then be older than the status.
+fn finished_report(state: &State, content: &dyn StoredContent, name: &NamespacedName) -> Option<Arc<ReportFacts>> {
+    let receipt = state.assignment(name)?.receipt.as_ref()?;
+    if receipt.operation.as_ref().is_some_and(|operation| !operation.phase.is_final()) {
+        return None;
+    }
+    content.report_facts(&receipt.detail?)
 }

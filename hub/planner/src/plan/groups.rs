@@ -23,6 +23,7 @@ use super::{
     Planner,
     applications::PlanResult,
     data_moves::{dropped_test, exposes_data},
+    older_agents::has_older_agent,
     proposals::Proposals,
     tracked_refs::Polled,
     turns::next_look,
@@ -44,9 +45,7 @@ pub(super) struct GroupCommit {
     /// Failures are committed first, so that no other Application prunes resources that a failed Application may now want.
     failures: Proposals,
     outcomes: Vec<(PlanOutcome<Polled>, Option<Room>)>,
-    /// The results that may have to wait for work in the background.
-    removing: Vec<(PlanResult, Removal)>,
-    /// The other results that remove resources. They are staged last, when the failures of the group are known.
+    /// The results that remove resources. They are staged last, when the failures of the group are known.
     pruning: Vec<PlanResult>,
     data_kinds: DataKinds,
     started_at: Instant,
@@ -57,14 +56,13 @@ pub(super) struct GroupCommit {
 impl GroupCommit {
     pub(super) fn new(planner: &Planner, state: &Arc<State>, pass: u64) -> Self {
         let proposals = || Proposals::new(&planner.replica, &planner.renderer, Arc::clone(state));
-        let (state, outcomes, removing, started_at) = (Arc::clone(state), Vec::new(), Vec::new(), Instant::now());
+        let (state, outcomes, started_at) = (Arc::clone(state), Vec::new(), Instant::now());
         let data_kinds = windlass_decide::rules::data_kinds(&state);
         Self {
             state,
             proposals: proposals(),
             failures: proposals(),
             outcomes,
-            removing,
             pruning: Vec::new(),
             data_kinds,
             started_at,
@@ -184,29 +182,24 @@ impl Planner {
     }
 
     pub(super) async fn add_result(&mut self, commit: &mut GroupCommit, result: PlanResult) {
-        let may_wait = !self.background.backlog.is_empty() && !self.tracker.is_paused(&result.outcome.name);
-        let removal = match result.outcome.change.as_ref().filter(|_| may_wait) {
-            Some((change, _)) => self.removal(&commit.state, change, commit.pass).await,
-            None => None,
-        };
-        if let Some(removal) = removal {
-            commit.removing.push((result, removal));
-            return;
-        }
-        if result.outcome.change.is_some() {
-            self.background.backlog.release(&result.outcome.name);
+        let name = &result.outcome.name;
+        if let Some((change, _)) = &result.outcome.change {
+            let has_new_namespace = change.target.is_some()
+                && commit.state.assignment(name).is_some_and(|known| known.namespace != change.namespace);
+            let removes = has_new_namespace || result.removed.as_ref().is_none_or(|kinds| !kinds.is_empty());
+            if removes && !self.tracker.is_paused(name) {
+                commit.pruning.push(result);
+                return;
+            }
+            self.background.backlog.release(name);
         } else {
-            self.background.backlog.keep_waiting(ObjectKey::application(&result.outcome.name));
+            self.background.backlog.keep_waiting(ObjectKey::application(name));
         }
-        if result.removed.as_ref().is_none_or(|kinds| !kinds.is_empty()) {
-            commit.pruning.push(result);
-        } else {
-            self.stage_result(commit, result).await;
-        }
+        self.stage_result(commit, result).await;
     }
 
     /// Returns the resources that a change removes from the target, if there are any.
-    async fn removal(&self, state: &State, change: &TargetChange, pass: u64) -> Option<Removal> {
+    pub(super) async fn removal(&self, state: &State, change: &TargetChange, pass: u64) -> Option<Removal> {
         let known = state.assignment(&change.application)?;
         let (old, bundle) = (known.target.as_ref()?.digest, change.target.as_ref()?.digest);
         let keeps_namespace = known.namespace == change.namespace;
@@ -241,20 +234,32 @@ impl Planner {
     }
 
     /// Records the results that remove resources without data. Data has its own search for receivers.
-    fn note_removals(&mut self, commit: &GroupCommit, applications: &Applications, results: &[PlanResult]) {
-        let is_dropped = dropped_test(&commit.state, &self.tracker.renders);
+    async fn note_removals(&mut self, commit: &GroupCommit, applications: &Applications, results: &[PlanResult]) {
+        if results.is_empty() {
+            return;
+        }
+        let state = &*commit.state;
+        let names = results.iter().map(|result| result.outcome.name.clone()).collect();
+        let unevaluated = self.unevaluated_repositories(state, &names);
+        let mut removals = Vec::new();
         for PlanResult { outcome, removed, .. } in results {
+            let Some((change, found)) = &outcome.change else { continue };
+            let mut unchecked = None;
+            if unevaluated.include_one_of(&outcome.record) && !has_older_agent(state, &outcome.name) {
+                unchecked = self.removal(state, change, commit.pass).await;
+                unchecked.take_if(|removal| removal.resources.iter().all(|key| commit.data_kinds.contains(key)));
+            }
             let is_only_data =
                 removed.as_ref().is_some_and(|all| all.iter().all(|kind| commit.data_kinds.contains(kind)));
-            if let Some((change, found)) =
-                outcome.change.as_ref().filter(|_| !is_only_data && !self.tracker.is_paused(&outcome.name))
-            {
-                self.delayed_prunes.note_removal(
-                    (&commit.state, applications),
-                    (change, found),
-                    commit.pass,
-                    &is_dropped,
-                );
+            if !is_only_data || unchecked.is_some() {
+                removals.push((change, found, unchecked));
+            }
+        }
+        let is_dropped = dropped_test(state, &self.tracker.renders);
+        for (change, found, unchecked) in removals {
+            self.delayed_prunes.note_removal((state, applications), (change, found), commit.pass, &is_dropped);
+            if let Some(removal) = unchecked {
+                self.delayed_prunes.await_evaluation(&change.application, removal, commit.started_at);
             }
         }
     }
@@ -266,12 +271,9 @@ impl Planner {
         group: &[NamespacedName],
         mut commit: GroupCommit,
     ) -> bool {
-        let removing = std::mem::take(&mut commit.removing);
-        let removals = removing.iter().map(|(it, removal)| (it.outcome.name.clone(), removal.clone())).collect();
-        let held = self.background.backlog.hold(&commit.state, applications, removals);
         let mut pruning = std::mem::take(&mut commit.pruning);
-        pruning.extend(removing.into_iter().map(|(result, _)| result).filter(|it| !held.contains(&it.outcome.name)));
-        self.note_removals(&commit, applications, &pruning);
+        let held = self.delay_for_older_agents((&commit.state, applications), &mut pruning, commit.pass).await;
+        self.note_removals(&commit, applications, &pruning).await;
         for result in pruning {
             self.stage_result(&mut commit, result).await;
         }

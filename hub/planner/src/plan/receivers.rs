@@ -32,12 +32,12 @@ use super::{
 use crate::{generator_trees, rendering::Renderer};
 
 /// The start of a wait for receivers.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct WaitStart {
     /// The time at which this leader found the newest removal.
     pub(super) found: Instant,
-    /// Whether an earlier leader was already waiting; see [`Place::is_inherited`].
-    pub(super) is_inherited: bool,
+    /// The wait of an earlier leader; see [`Awaited::stored_in`].
+    pub(super) stored: Option<Awaited>,
 }
 
 /// The receivers that the waits of one search still had, by the start of the wait. The next search continues from them.
@@ -102,8 +102,9 @@ impl<'a> ReceiverSearch<'a> {
         previous_owners: &BTreeSet<ObjectKey>,
         bare: &BTreeSet<ObjectKey>,
         pruning: Option<(&NamespacedName, &str)>,
-        WaitStart { found, is_inherited }: WaitStart,
+        start: &WaitStart,
     ) -> Option<Awaited> {
+        let found = start.found;
         let (state, earlier_namespace) = (self.state, pruning.map_or("", |(_, namespace)| namespace));
         let stays = |previous_owner: &ObjectKey| pruning.is_some_and(|(name, _)| *name == previous_owner.name);
         let places = |previous_owner: &ObjectKey| {
@@ -111,9 +112,9 @@ impl<'a> ReceiverSearch<'a> {
                 places_of(state, previous_owner, !bare.contains(previous_owner), earlier_namespace),
                 !stays(previous_owner),
             );
-            all.into_iter().map(move |place| Place { is_deleted, is_inherited, ..place })
+            all.into_iter().map(move |place| Place { is_deleted, ..place })
         };
-        let awaited = self.awaited_in(previous_owners.iter().flat_map(places).collect(), previous_owners, found).await;
+        let awaited = self.awaited_in(previous_owners.iter().flat_map(places).collect(), previous_owners, start).await;
         let has_receivers = self.found.iter().any(|((_, since), all)| *since == found && !all.is_empty());
         if !has_receivers || awaited.as_ref().is_some_and(|it| *it != Awaited::Others) {
             return awaited;
@@ -128,15 +129,38 @@ impl<'a> ReceiverSearch<'a> {
                 exact.insert(place);
             }
         }
-        self.awaited_in(exact, previous_owners, found).await.into_iter().chain(awaited).min()
+        self.awaited_in(exact, previous_owners, start).await.into_iter().chain(awaited).min()
+    }
+
+    /// Returns the first related receiver that has not been evaluated since an Application removed `resources` at `found`.
+    pub(super) async fn unevaluated(
+        &mut self,
+        name: &NamespacedName,
+        resources: Option<&BTreeSet<ResourceKey>>,
+        found: Instant,
+    ) -> Option<Awaited> {
+        let applications = Arc::clone(&self.applications);
+        let own = ObjectKey::application(name);
+        let mut awaited = None;
+        for place in places_of(self.state, &own, false, "") {
+            let place = Place { resources: resources.cloned(), ..place };
+            for reach in [Reach::AnyCluster, Reach::Cluster(place.cluster.clone())] {
+                let receivers = self.receivers(reach, found).await.iter();
+                let delaying = receivers.filter(|it| it.key != own && it.delays_all_in(&applications, &place));
+                awaited = delaying.map(Receiver::event).chain(awaited).min();
+            }
+        }
+        awaited
     }
 
     async fn awaited_in(
         &mut self,
         places: BTreeSet<Place>,
         previous_owners: &BTreeSet<ObjectKey>,
-        found: Instant,
+        start: &WaitStart,
     ) -> Option<Awaited> {
+        let found = start.found;
+        let stored = start.stored.as_ref().and_then(Awaited::receiver);
         let (applications, waited) = (Arc::clone(&self.applications), found.elapsed());
         // A parent can move the data of one child to another.
         let may_receive =
@@ -145,7 +169,12 @@ impl<'a> ReceiverSearch<'a> {
         for place in places {
             for reach in [Reach::AnyCluster, Reach::Cluster(place.cluster.clone())] {
                 let receivers = self.receivers(reach, found).await.iter().filter(may_receive);
-                awaited = receivers.filter_map(|it| it.awaited_in(&applications, &place, waited)).chain(awaited).min();
+                let event = |it: &Receiver| {
+                    let is_continued =
+                        stored == Some(&it.key) && place.has_data && it.delay != Delay::EvaluatingLaterChange;
+                    if is_continued { Some(it.event()) } else { it.awaited_in(&applications, &place, waited) }
+                };
+                awaited = receivers.filter_map(event).chain(awaited).min();
             }
         }
         awaited

@@ -16,7 +16,7 @@ use windlass_decide::{
         receivers::{Awaited, Delay},
         references::SourceTypes as _,
         regeneration::{SetInputs, SharedInputs},
-        sets::{self, Moves, capacity},
+        sets::{Moves, capacity},
         turns::{Throttling, project_of_set},
     },
     quotas,
@@ -339,17 +339,17 @@ impl Planner {
         }
         let (known, memory) =
             earlier.filter(|(known, ..)| *known == removed).map(|(_, start, memory)| (start, memory)).unzip();
-        let was_waiting = || state.object(set).is_some_and(|set| sets::has_pending_deletion(set));
-        let start = known.unwrap_or_else(|| WaitStart {
-            found: Instant::now(),
-            is_inherited: cache.last_run.is_none() && was_waiting(),
+        let is_first_search = known.is_none();
+        let start = known.unwrap_or_else(|| {
+            let of_earlier_leader = if cache.last_run.is_none() { state.object(set) } else { None };
+            WaitStart { found: Instant::now(), stored: of_earlier_leader.and_then(|set| Awaited::stored_in(set)) }
         });
         previous_owners.insert(set.clone());
         let mut search = ReceiverSearch::new(self, &state, repositories, memory.unwrap_or_default());
-        let awaited = search.awaited(&previous_owners, &BTreeSet::new(), None, start).await;
+        let awaited = search.awaited(&previous_owners, &BTreeSet::new(), None, &start).await;
         let (outdated, memory) = (search.outdated, search.memory);
         self.plan_again(outdated);
-        let awaited = awaited.or_else(|| (known.is_none() && changes_others).then_some(Awaited::Others))?;
+        let awaited = awaited.or_else(|| (is_first_search && changes_others).then_some(Awaited::Others))?;
         if start.found.elapsed() < EAGER_WAIT_MAX {
             self.watches.schedule_pass();
         }

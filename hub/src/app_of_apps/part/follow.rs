@@ -4,7 +4,7 @@
 //! permits. An upgrade does not widen a policy that lags behind the parent's: only a sync or a user's edit does.
 
 use windlass_decide::planner::Applications;
-use windlass_engine::{Failure, FailureReason, Reconciler, resume::StopReason};
+use windlass_engine::{Failure, FailureReason, Reconciler};
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     Command, ObjectKey,
@@ -12,7 +12,7 @@ use windlass_hub_core::{
     feature::Feature,
     state::AssignmentRecord,
 };
-use windlass_model::{ids::Incarnation, resource::RESYNC_OPTION};
+use windlass_model::{ids::Incarnation, older_peers::OperationEnd, resource::RESYNC_OPTION};
 use windlass_protocol::message::{AssignmentPolicy, Automated, BundleRef};
 
 use super::{AgentWaves, FOLLOWS_OPTION};
@@ -124,7 +124,7 @@ fn progress(machine: &Reconciler, part: &AssignmentRecord, wave: WaveState<'_>) 
     if machine.is_operating() {
         return if super::running_request(machine).is_some() { Progress::Requested } else { Progress::Awaited };
     }
-    let own = machine.status().operation.filter(|it| it.id.is_some() && it.message != StopReason::Terminated.as_str());
+    let own = machine.status().operation.filter(|it| it.id.is_some() && !OperationEnd::Terminated.is_in(&it.message));
     // A failure from before the request belongs to an earlier sync.
     let has_failed = |since: Millis| {
         let WaveState::Failed(theirs) = wave else { return false };

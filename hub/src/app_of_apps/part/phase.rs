@@ -5,7 +5,7 @@
 
 use windlass_engine::{StatusView, resume::StopReason};
 use windlass_hub_core::{State, app_of_apps::WaveState, state::AssignmentRecord};
-use windlass_model::status::OperationPhase;
+use windlass_model::{older_peers::OperationEnd, status::OperationPhase};
 use windlass_protocol::message::OperationReport;
 
 use super::{GROUP, KIND};
@@ -14,7 +14,7 @@ const WAITS: &str = "waiting for the agent of the Cluster named in-cluster";
 const NOT_APPLIED: &str =
     "the agent of the Cluster named in-cluster has not applied its resources, and automated sync is off: sync again";
 /// The start of the message of a sync whose hooks have not run. It is stored, and is the only record of that result.
-const INCOMPLETE: &str = "the resources were applied, but";
+const INCOMPLETE: &str = OperationEnd::WithoutHooks.phrase();
 pub(super) const AWAITS_HOOKS: &str =
     "waiting for the agent of the Cluster named in-cluster to report the result of its hooks";
 const REMOVED: &str = "the Cluster named in-cluster was removed before its agent reported the result of the sync";
@@ -81,7 +81,8 @@ pub(super) fn follow_wave(
     }
     if operation.phase != OperationPhase::Succeeded {
         // Before state version 8, a termination that races with the release of a wave does not reach the agent.
-        let is_ending = operation.message == terminated && history.shown.is_none_or(|it| !it.phase.is_final());
+        let is_ending =
+            OperationEnd::Terminated.is_in(&operation.message) && history.shown.is_none_or(|it| !it.phase.is_final());
         if is_ending && !history.can_stop_wave && wave != WaveState::Stopping && part.may_deploy_wave(wave) {
             let message = format!("{WAITS} to finish its sync wave, which cannot be stopped during a hub upgrade");
             set(operation, OperationPhase::Terminating, &message);
@@ -135,7 +136,7 @@ pub(super) fn require_hooks(
     }
     let message = match (history.shown, skipped) {
         (Some(shown), _) if shown.phase == OperationPhase::Succeeded => return false,
-        (Some(shown), _) if shown.message.starts_with(INCOMPLETE) => shown.message.clone(),
+        (Some(shown), _) if OperationEnd::WithoutHooks.is_in(&shown.message) => shown.message.clone(),
         (_, Some(warning)) => format!("{INCOMPLETE} {warning}"),
         (_, None) => return false,
     };

@@ -84,10 +84,12 @@ fn merge_report(view: &mut StatusView, part: &AssignmentRecord, wave: WaveState<
 fn merge_blockers(view: &mut StatusView, mut blockers: Vec<Blocker>, mut conditions: Vec<Condition>) {
     for blocker in blockers.iter_mut().filter(|it| Override::of(it.reason) == Override::Approval) {
         let Some(resource) = blocker.resources.first() else { continue };
-        let shown = blocker.describe();
         blocker.command = Some(windlass_decide::status::blockers::deletion_command(&view.application, resource));
-        conditions.iter_mut().filter(|it| it.message == shown).for_each(|it| it.message = blocker.describe());
     }
+    // An agent before 0.3.0 sends no blockers, and has no such condition.
+    conditions.retain(|it| it.kind != conditions::PRUNE_BLOCKED);
+    let shown = blockers.iter().filter(|it| it.reason.condition() == Some(conditions::PRUNE_BLOCKED));
+    conditions.extend(shown.map(|it| Condition::new(conditions::PRUNE_BLOCKED, it.describe())));
     view.blockers.extend(blockers);
     view.conditions.extend(conditions);
 }

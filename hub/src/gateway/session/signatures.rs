@@ -1,6 +1,9 @@
 //! Adds the signature restrictions to an agent's rules. They depend on the agent's version and on its progress.
 
-use windlass_decide::rules::older_agents::{AssignmentDelivery, SignatureRestrictions};
+use windlass_decide::rules::{
+    deletion_waits::UnknownReceivers,
+    older_agents::{AssignmentDelivery, SignatureRestrictions},
+};
 use windlass_hub_core::State;
 use windlass_model::ids::Generation;
 use windlass_protocol::rules::RulesDocument;
@@ -11,6 +14,7 @@ impl Session {
     /// Sends a rules document that was computed from `state`, with the restrictions.
     pub(super) fn send_restricted(&mut self, state: &State, rules: RulesDocument) {
         self.restrictions = self.current_restrictions(state);
+        self.receivers = UnknownReceivers::assigned(state, &self.cluster);
         match self.restrictions.add_to(rules) {
             Ok(rules) => self.machine.handle_rules(&rules),
             Err(error) => tracing::error!(
@@ -21,11 +25,13 @@ impl Session {
         }
     }
 
-    /// Sends the rules again if the agent's progress has changed the restrictions.
+    /// Sends the rules again if the agent's progress has changed the restrictions, or the waits of a deletion.
     pub(super) fn update_restrictions(&mut self) {
         let state = self.gateway.replica.state();
         let current = self.current_restrictions(&state);
-        if self.admitted && current != self.restrictions {
+        let receivers = UnknownReceivers::assigned(&state, &self.cluster);
+        if self.admitted && (current != self.restrictions || receivers != self.receivers) {
+            self.receivers = receivers;
             self.restrictions = current;
             self.send_rules(&state);
         }

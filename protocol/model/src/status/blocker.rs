@@ -16,7 +16,7 @@ pub use self::{
     advice::{BlockerOverride, Remedy, advise},
     guards::{Guard, Guards, Stopped},
     reason::Reason,
-    release::{RELEASE_RULES, ReleaseAction, ReleasePermit, may_release, may_release_listed},
+    release::{RELEASE_RULES, ReleaseAction, ReleasePermit, may_release},
 };
 use super::Condition;
 use crate::{ids::NamespacedName, manifest::ResourceKey};
@@ -57,6 +57,9 @@ pub struct Blocker {
     /// The way to end the wait by defeating its safeguard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub r#override: Option<BlockerOverride>,
+    /// Whether the hub has yet to add the state of the rollout in `object` to the message.
+    #[serde(skip)]
+    pub needs_rollout_state: bool,
 }
 
 /// The way in which a wait ends if no user runs its command.

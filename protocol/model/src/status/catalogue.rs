@@ -110,7 +110,7 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
     CatalogueEntry {
         name: conditions::PRUNE_DELAYED,
         meaning: "No resource is pruned for up to an hour, because the same change [broke a related \
-                  Application](pruning.md#moves-to-a-broken-application).",
+                  Application](pruning.md#moves-to-a-broken-application), or the hub is still evaluating one.",
         next_step: "Fix that Application. `windlass app explain NAME` shows the override and its risk.",
     },
     CatalogueEntry {

@@ -18,10 +18,12 @@ pub fn prune_preview(live: BTreeSet<ResourceKey>, namespace: &str, bundles: &[BT
     // An earlier bundle may lack the resources that need a Namespace.
     let desired = bundles.iter().flatten().filter(|key| bundles.iter().all(|other| other.contains(*key)));
     let forecast = PruneForecast::new(removed.iter(), desired, managed);
-    let line = |key: &ResourceKey| match may_delete(&forecast.facts(key), DeleteAction::Prune, Consent::default()) {
-        Ok(permit) => (permit.disposal() == Disposal::Delete).then(|| key.to_string()),
-        Err(_) => Some(format!("{key} (only with --approve-prune)")),
-    };
+    let line =
+        |key: &ResourceKey| match may_delete(&forecast.facts(key, None, true), DeleteAction::Prune, Consent::default())
+        {
+            Ok(permit) => (permit.disposal() == Disposal::Delete).then(|| key.to_string()),
+            Err(_) => Some(format!("{key} (only with --approve-prune)")),
+        };
     removed.iter().filter_map(line).collect()
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use windlass_formats::time::Millis;
 use windlass_model::{
     manifest::ResourceKey,
+    older_peers::OperationEnd,
     secret_references::REFERENCES_ANNOTATION,
     status::{
         OperationPhase,
@@ -17,7 +18,7 @@ use super::Decider;
 use crate::{
     may_delete::Override,
     metadata::Metadata as _,
-    resume::{Attempt, Cause, StopReason},
+    resume::{Attempt, Cause},
     sync::{
         compare::{Comparison, Difference, ResourceComparison},
         large_prune::LargePrune,
@@ -172,7 +173,7 @@ impl Decider<'_> {
         }
         let made_way = |report: &OperationReport| {
             report.phase == OperationPhase::Failed
-                && report.message == StopReason::Released.as_str()
+                && OperationEnd::Superseded.is_in(&report.message)
                 && report.bundle != released.digest
         };
         let has_failed = |attempt: &Attempt| !attempt.succeeded && attempt.digest != released.digest;

@@ -13,11 +13,11 @@ use super::{
     task::{Task, TaskState, TaskWork},
 };
 use crate::{
-    may_delete::DeleteFacts,
     resume::{Cause, RunningPoint},
     sync::{
         baseline_health,
         compare::Comparison,
+        delete_facts::PrunePlan,
         large_prune::{LargePrune, approves_prune},
         namespace::{self, NewNamespace},
         observe, placement,
@@ -120,14 +120,13 @@ impl Runner<'_> {
             ignore: self.bundles.ignore_rules(),
             keeps: &|key, is_in_large_prune| {
                 let (is_prune_disabled, is_bundle_incomplete) = (!prune, !comparison.placed.complete);
-                let planned = DeleteFacts {
+                let planned = PrunePlan {
                     is_prune_disabled,
                     is_bundle_incomplete,
                     is_in_large_prune,
                     is_replaced_claim: replaced.contains(key),
-                    ..DeleteFacts::default()
                 };
-                self.planned_blocker(key, &planned)
+                self.planned_blocker(key, planned)
             },
             only: Some(&only).filter(|only| !only.is_empty()),
             requested: requested.filter(|_| !operation.resumed),

@@ -24,13 +24,17 @@ use super::{
 };
 use crate::{
     action::{Failure, FailureReason, Propagation, Work},
-    may_delete::{DeleteAction, DeleteFacts, DeletePermit, Override, may_delete},
+    may_delete::{DeleteAction, DeletePermit, Override, may_delete},
     metadata::Metadata as _,
     neighbours::Disposal,
     order::{self, Phase},
-    prune::{self, DeletionPermission},
+    prune,
     resume::Cause,
-    sync::{deletion_cause, freeze, prune_blockers, pruning, rollback, site_request, view::view_of},
+    sync::{
+        delete_facts::{self, Occasion, PrunePlan},
+        deletion_cause, freeze, prune_blockers, pruning, rollback,
+        view::view_of,
+    },
     tracking,
 };
 
@@ -41,12 +45,14 @@ pub(super) const MOVED_MESSAGE: &str =
 /// The longest time for which a sync waits for a prune. It then finishes without it, because a parent may create the
 /// receiving Application only after this sync. It outlasts the hub's wait for unrelated Applications.
 const PRUNE_WAIT_MAX: Millis = Millis::from_secs(30);
-/// The same limit for a Namespace or CRD with contents. A prune of the same commit removes those within seconds.
-const CONTENTS_WAIT_MAX: Millis = Millis::from_secs(10);
+/// The same limit for a Namespace or CRD with contents, which a prune of the same commit removes within seconds. It
+/// also applies to a prune that an earlier sync has left out, so that it does not slow down every pipeline.
+const SHORT_WAIT_MAX: Millis = Millis::from_secs(10);
 
 /// The interval at which a write that conflicts with a waiting prune is tried again.
 const CONFLICT_RETRY: Millis = Millis::from_secs(5);
-const PENDING: &str = "the resource may have moved to another Application; see the condition PrunePending";
+const PENDING: &str =
+    "the resource may have moved to another Application; see the condition PrunePending or PruneDelayed";
 const DELAYED: &str = "the resource may have moved to another Application; see the condition PruneDelayed";
 
 impl TaskPlanner<'_> {
@@ -119,25 +125,10 @@ fn skip(task: &mut Task, blocker: &Blocker) {
 }
 
 impl Runner<'_> {
-    /// Decides the prune of a resource in the running operation. `given` has the facts about its bundle and its request.
-    fn decide_prune(&self, key: &ResourceKey, given: &DeleteFacts) -> Result<DeletePermit, Vec<Blocker>> {
+    /// Decides the prune of a resource in the running operation.
+    fn decide_prune(&self, key: &ResourceKey, occasion: Occasion) -> Result<DeletePermit, Vec<Blocker>> {
         let (view, running) = (view_of!(self), self.record.running.as_ref());
-        let mut facts = DeleteFacts {
-            is_prune_disabled: given.is_prune_disabled,
-            is_bundle_incomplete: given.is_bundle_incomplete,
-            is_in_large_prune: given.is_in_large_prune,
-            is_frozen: given.is_frozen,
-            is_needed: self.record.adopted.contains(key),
-            ..self.pruning.facts(view, self.record, key, &self.inputs.sync_options(self.record))
-        };
-        // A sync at the site cannot name resources, and no pipeline runs it.
-        facts.is_replaced_claim =
-            (facts.is_replaced_claim || given.is_replaced_claim) && !site_request::is_prune_approved(self.record);
-        let is_confirmed = facts.option == DeletionPermission::NeedsConfirmation && self.has_confirmation();
-        // The options of a resource that is only untracked protect nothing.
-        if is_confirmed || (facts.is_needed && !self.cache.is_of_argo_cd(key)) {
-            facts.option = DeletionPermission::Allowed;
-        }
+        let facts = delete_facts::collect(view, self.record, self.pruning, key, occasion);
         let is_undone = running.is_some_and(|it| {
             rollback::is_of_release(&it.cause) && rollback::undoes(view, self.record, it.bundle.digest, key)
         });
@@ -151,14 +142,14 @@ impl Runner<'_> {
     }
 
     /// Returns the blocker because of which the running operation does not try a prune.
-    pub(super) fn planned_blocker(&self, key: &ResourceKey, given: &DeleteFacts) -> Option<Blocker> {
+    pub(super) fn planned_blocker(&self, key: &ResourceKey, plan: PrunePlan) -> Option<Blocker> {
         let consent = pruning::consent(self.record, key);
         let (is_manual, is_dry_run) = (consent.prunes, self.record.is_dry_run());
-        let is_tried = |blocker: &Blocker| match pruning::is_hub_wait(blocker.reason) {
+        let is_tried = |blocker: &Blocker| match blocker.reason.awaits_receiver() {
             true if is_dry_run || is_manual => !is_dry_run,
             true | false => pruning::is_tried(self.record, key, blocker.reason),
         };
-        let blockers = self.decide_prune(key, given).err().unwrap_or_default();
+        let blockers = self.decide_prune(key, Occasion::Planned(plan)).err().unwrap_or_default();
         // A dry run sends no deletion that the caller could refuse, so it repeats the last refusal.
         let is_approved = |it: &Blocker| Override::of(it.reason) == Override::Approval && consent.approves(true);
         let refusal = self.pruning.refusal(key).filter(|it| !is_manual || (is_dry_run && !is_approved(it))).cloned();
@@ -170,13 +161,14 @@ impl Runner<'_> {
     pub(super) fn await_move(&mut self, operation: &mut Operation, index: usize, now: Millis) {
         let is_due = |task: &&Task| task.is_prune() && task.not_before <= now && !self.record.is_dry_run();
         let Some(task) = operation.tasks().get(index).filter(is_due) else { return };
-        let blockers = self.decide_prune(&task.key, &DeleteFacts::default()).err().unwrap_or_default();
-        let wait = blockers.into_iter().find(|blocker| pruning::is_hub_wait(blocker.reason));
+        let blockers = self.decide_prune(&task.key, Occasion::Due).err().unwrap_or_default();
+        let wait = blockers.into_iter().find(|blocker| blocker.reason.awaits_receiver());
         let wait = wait.map(|wait| (wait, wave_after_others(task, operation.tasks())));
         let Some(task) = operation.task_mut(index) else { return };
         if let Some((blocker, last_wave)) = wait {
-            // Only the search for the receivers of data is likely to end soon.
-            if blocker.reason == Reason::UnknownReceiver && !has_waited(task, PRUNE_WAIT_MAX, now) {
+            let limit = if self.record.waiting_prunes.contains(&*task.key) { SHORT_WAIT_MAX } else { PRUNE_WAIT_MAX };
+            // Only the search for receivers is likely to end soon.
+            if blocker.reason == Reason::UnknownReceiver && !has_waited(task, limit, now) {
                 self.wait_behind(task, last_wave, PENDING, now);
                 task.awaits_data_move = true;
             } else {
@@ -192,7 +184,7 @@ impl Runner<'_> {
     pub(super) fn settle_blocked_prune(&mut self, task: &mut Task, failure: Failure, now: Millis) {
         let can_end = failure.reason == FailureReason::Blocked;
         let has_contents = failure.blocker.as_ref().is_some_and(|it| it.reason == Reason::KeptContents);
-        if can_end && !has_waited(task, if has_contents { CONTENTS_WAIT_MAX } else { PRUNE_WAIT_MAX }, now) {
+        if can_end && !has_waited(task, if has_contents { SHORT_WAIT_MAX } else { PRUNE_WAIT_MAX }, now) {
             return self.wait_behind(task, wave_after_others(task, self.operations.tasks()), &failure.message, now);
         }
         let reason = if can_end { Reason::ReceiverLoading } else { Reason::ForeignContents };
@@ -204,7 +196,7 @@ impl Runner<'_> {
     /// Lets the sync finish without a prune. An Application with automated pruning repeats it when the cause has ended.
     fn prune_later(&mut self, task: &mut Task, blocker: &Blocker) {
         skip(task, blocker);
-        if self.inputs.prunes_automatically() {
+        if !self.record.is_dry_run() {
             self.record.edit().waiting_prunes.insert(ResourceKey::clone(&task.key));
         }
     }
@@ -222,17 +214,17 @@ impl Runner<'_> {
         };
         task.message = format!("{PRUNE_AWAITED} {key}: {}", failure.message);
         (task.state, task.not_before) = (TaskState::Pending, now.plus(CONFLICT_RETRY));
-        let blockers = self.decide_prune(&key, &DeleteFacts::default()).err().unwrap_or_default();
+        let blockers = self.decide_prune(&key, Occasion::Due).err().unwrap_or_default();
         if let Some(operation) = &mut self.operations.current {
             // The new tasks include the prune.
-            operation.is_outdated |= !blockers.iter().any(|blocker| pruning::is_hub_wait(blocker.reason));
+            operation.is_outdated |= !blockers.iter().any(|blocker| blocker.reason.awaits_receiver());
         }
         true
     }
 
     /// Clears the messages that refer to a pending prune once it has ended. Their tasks may be in a later wave by now.
     pub(super) fn clear_data_move_waits(&self, operation: &mut Operation) {
-        if self.inputs.rules.has_pending_prune {
+        if self.inputs.awaits_unknown_receiver() {
             return;
         }
         for task in operation.tasks.iter_mut().flatten().filter(|task| task.awaits_data_move && !task.is_final()) {
@@ -260,9 +252,7 @@ impl Runner<'_> {
             return None;
         };
         let uid = Some(tracking::uid(&live.object).to_owned());
-        let given =
-            DeleteFacts { is_frozen: freeze::blocks_prunes(self.inputs, self.record), ..DeleteFacts::default() };
-        let permit = match self.decide_prune(&task.key, &given) {
+        let permit = match self.decide_prune(&task.key, Occasion::Due) {
             Ok(permit) => permit,
             Err(blockers) => {
                 self.refuse_prune(task, blockers.first()?);
@@ -326,14 +316,6 @@ impl Runner<'_> {
             let place = prunes.partition_point(|known| known.key < prune.key);
             prunes.insert(place, prune);
         }
-    }
-
-    /// Returns whether a user has confirmed the prunes since the operation started.
-    fn has_confirmation(&self) -> bool {
-        self.record.running.as_ref().is_some_and(|running| {
-            running.confirmed_at_site.is_some()
-                || self.inputs.rules.deletion_approved.is_some_and(|approved| Some(approved) != running.consent_before)
-        })
     }
 
     /// Returns the monotonic time at which the running operation began. After a restart, only its time of day is known.

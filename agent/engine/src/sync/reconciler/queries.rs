@@ -13,12 +13,13 @@ use windlass_protocol::message::Assignment;
 use super::Reconciler;
 use crate::{
     hook::{self, Role},
-    may_delete::{Consent, DeleteAction, DeleteFacts, DeletePermit, may_delete},
+    may_delete::{Consent, DeleteAction, DeletePermit, may_delete},
     packed::Packed,
     resume::ResumePoint,
     status::StatusView,
     sync::{
         confirmation,
+        delete_facts::{self, Occasion},
         dependencies::{self, DependencyStatus, DependencyStatuses},
         managed::{self, ManagedObject},
         permits::{Intent, PermitRequest},
@@ -116,18 +117,10 @@ impl Reconciler {
     #[must_use]
     pub fn permit_postponed_prune(&self, prune: &PostponedPrune, now: Millis) -> Option<DeletePermit> {
         PermitRequest::new(view_of!(self), &self.record, Intent::DelayedPrune, now).decide().ok()?;
-        let rules = &self.inputs.rules;
         if postponed::is_wanted(view_of!(self), prune) != Some(true) {
             return None;
         }
-        let facts = DeleteFacts {
-            is_data: true,
-            is_bundle_incomplete: rules.has_render_failure,
-            is_frozen: rules.freeze.is_some(),
-            has_unknown_receiver: rules.has_pending_prune,
-            has_broken_receiver: rules.has_delayed_prune,
-            ..DeleteFacts::default()
-        };
+        let facts = delete_facts::collect(view_of!(self), &self.record, &self.pruning, &prune.key, Occasion::Postponed);
         may_delete(&facts, DeleteAction::Prune, Consent::default()).ok()
     }
 
@@ -158,6 +151,12 @@ impl Reconciler {
     #[must_use]
     pub fn is_ending(&self) -> bool {
         self.record.is_deleting()
+    }
+
+    /// Returns whether an agent before 0.4.0 has begun the deletion of the Application.
+    #[must_use]
+    pub fn is_ending_since_upgrade(&self) -> bool {
+        self.record.is_deleting() && !self.record.deletion_follows_hub
     }
 
     /// Returns whether an operation is running.

@@ -5,12 +5,22 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::json;
 use windlass_formats::{json, percent, time::Millis};
-use windlass_model::resource::DELETION_APPROVED_ANNOTATION;
+use windlass_model::resource::{DELETION_APPROVED_ANNOTATION, NOT_MOVED_ANNOTATION};
 
 use super::{app_path, is_operating, now, update};
 use crate::{client::Client, failure::Failure, output::Output};
 
-/// Options of `app terminate-op` and `app confirm-deletion`.
+/// Options of `app confirm-deletion`.
+#[derive(Args, Debug)]
+pub(crate) struct ConfirmDeletion {
+    /// Application name, as NAME or NAMESPACE/NAME
+    name: String,
+    /// Confirm instead that no resource of a deleted Application has moved to a broken one, which deletes its data
+    #[arg(long)]
+    not_moved: bool,
+}
+
+/// Options of `app terminate-op`.
 #[derive(Args, Debug)]
 pub(crate) struct AppName {
     /// Application name, as NAME or NAMESPACE/NAME
@@ -39,9 +49,18 @@ pub(super) async fn undelete(client: &Client, options: AppName, output: &mut Out
     ))
 }
 
-pub(super) async fn confirm_deletion(client: &Client, options: AppName, output: &mut Output) -> Result<()> {
+pub(super) async fn confirm_deletion(client: &Client, options: ConfirmDeletion, output: &mut Output) -> Result<()> {
     let key = client.qualified(&options.name);
     update(client, &key, |app| {
+        if options.not_moved {
+            let Some(deleted_at) = json::at(app, &["metadata", "deletionTimestamp"]).cloned() else {
+                let name = format!("{}/{}", key.0, key.1);
+                let message = format!("cannot use --not-moved: Application {name} is not being deleted. For a prune, see `windlass app explain {name}`");
+                return Err(Failure::new(message).into());
+            };
+            json::set(app, &["metadata", "annotations", NOT_MOVED_ANNOTATION], deleted_at);
+            return Ok(());
+        }
         // An approval older than the deletion request is ignored, and the local clock may be behind the hub's.
         let asked = Millis::parse_rfc3339(json::text(app, &["metadata", "deletionTimestamp"])).unwrap_or_default();
         let time = json!(now().max(asked).rfc3339());

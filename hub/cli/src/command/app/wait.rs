@@ -285,12 +285,16 @@ pub(super) fn is_refreshing(app: &Value) -> bool {
     json::at(app, &["metadata", "annotations", REFRESH_ANNOTATION]).is_some()
 }
 
-/// Returns a warning for each `SourceWarning` condition and for a paused parent. An Application whose manifests were
-/// ignored, or whose spec may be outdated, is still Synced and Healthy, so the command would otherwise succeed silently.
+/// Returns a warning for each `SourceWarning` condition, for a paused parent and for a prune that waits for a receiver.
+/// Such an Application is still Synced and Healthy, so the command would otherwise succeed silently.
 fn source_warnings(app: &Value) -> Vec<String> {
     let status = ApplicationStatus::of(app);
     let ignored = status.conditions().filter(|condition| condition.kind() == conditions::SOURCE_WARNING);
-    let owners = status.blockers().into_iter().filter(|it| it.reason == Reason::OwnerPaused).map(|it| it.message);
+    let is_shown =
+        |reason: Reason| reason.awaits_receiver() || matches!(reason, Reason::OwnerPaused | Reason::ReceiverLoading);
+    let owners = status.blockers().into_iter().filter(|it| is_shown(it.reason)).map(|it| {
+        if it.reason == Reason::OwnerPaused { it.message } else { format!("{}: {}", it.reason.as_str(), it.describe()) }
+    });
     let messages = ignored.map(|condition| condition.message().to_owned()).chain(owners);
     messages.map(|message| format!("Warning: {}: {}", view::qualified(app), clean(&message))).collect()
 }

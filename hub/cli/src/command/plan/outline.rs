@@ -115,10 +115,14 @@ impl Outline {
             lines.extend((more > 0).then(|| Line::default().text(format!("and {more} more (see -o json)"))));
             (!lines.is_empty()).then_some(Section { title, lines })
         };
+        let mut notes = notes(plan);
+        if !resources(plan, |_, it| it.action.is_deletion()).is_empty() {
+            notes.push(windlass_model::status::FORECAST_LIMITS.to_owned());
+        }
         Self {
             subject: subject(plan),
             verdict: verdict(plan),
-            notes: notes(plan),
+            notes,
             sections: sections.into_iter().filter_map(section).collect(),
             groups: groups(plan),
         }

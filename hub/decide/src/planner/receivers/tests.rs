@@ -141,8 +141,7 @@ fn delays() -> impl Strategy<Value = Delay> {
 
 proptest! {
     #[test]
-    fn an_unrelated_receiver_delays_data_only_while_it_is_evaluated_or_after_an_upgrade(
-        is_inherited in any::<bool>(),
+    fn an_unrelated_receiver_delays_data_only_while_it_is_evaluated(
         cluster in proptest::sample::select(vec!["*", "east", "west"]),
         namespace in proptest::sample::select(vec!["*", "shop", "tenant", "!shop"]),
         project in proptest::sample::select(vec!["tenant", "default"]),
@@ -150,10 +149,10 @@ proptest! {
         hours in 1..1_000_u64,
     ) {
         let applications = with_tenant(&json!([{"name": cluster, "namespace": namespace}]));
-        let counts = delay == Delay::Evaluating || (is_inherited && delay != Delay::EvaluatingLaterChange);
+        let counts = delay == Delay::Evaluating;
         let receiver = receiver((project, OWN, "tenant"), delay);
         let waited = Duration::from_secs(hours * 3_600);
-        let awaited = receiver.awaited_in(&applications, &Place { is_inherited, ..place() }, waited);
+        let awaited = receiver.awaited_in(&applications, &place(), waited);
         let may_deploy = project == "default" || (cluster != "west" && matches!(namespace, "*" | "shop"));
         prop_assert_eq!(awaited.is_some(), may_deploy && counts);
         prop_assert_eq!(receiver.awaited_in(&applications, &Place { has_data: false, ..place() }, waited), None);
@@ -265,7 +264,7 @@ fn a_destination_from_a_generator_has_the_authority_of_its_inputs() {
 }
 
 #[test]
-fn only_a_deletion_beside_a_failing_application_of_the_same_project_and_repository_is_left_to_the_agent() {
+fn only_a_deletion_beside_a_failing_application_of_the_same_project_and_repository_is_left_to_the_deletion() {
     let applications = with_tenant(&json!([{"name": "east", "namespace": "shop"}]));
     let waits = |project: &str, url: &str, is_deleted| {
         let place = Place { is_deleted, ..place() };

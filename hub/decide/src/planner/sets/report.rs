@@ -31,12 +31,6 @@ fn stored_condition(set: &Value, kind: &str) -> Option<ApplicationSetCondition> 
     all.iter().filter_map(|it| ApplicationSetCondition::deserialize(it).ok()).find(|it| it.kind == kind)
 }
 
-/// Returns whether an ApplicationSet's status shows a deletion that waits.
-#[must_use]
-pub fn has_pending_deletion(set: &ObjectRecord) -> bool {
-    stored_condition(&set.value(), UP_TO_DATE).is_some_and(|it| it.reason == DELETION_PENDING)
-}
-
 /// A builder for an ApplicationSet's updated status and annotations.
 #[derive(Debug)]
 pub(super) struct SetReport<'a> {

@@ -78,7 +78,10 @@ impl<'a> Owners<'a> {
         } else {
             is_unread.then_some((Reason::OwnerFailing, "cannot be rendered"))
         };
-        let is_known = inputs.sync() == SyncStatus::OutOfSync && !inputs.is_failing();
+        // A parent stays Synced while the prune of a child waits for a receiver.
+        let flags = parent.status_flags();
+        let may_differ = inputs.sync() == SyncStatus::OutOfSync || flags.has_pending_prune || flags.has_delayed_prune;
+        let is_known = may_differ && !inputs.is_failing();
         let known = inputs.assignment.filter(|_| is_known).and_then(|it| self.unapplied_change(key, (name, it)));
         let unknown = || {
             let (reason, problem) = problem?;

@@ -251,7 +251,8 @@ fn a_new_application_holds_only_resources_that_its_project_may_deploy() {
     let holds = |kind: &str, namespace: &str| {
         let (kind, namespace) = (kind.to_owned(), namespace.to_owned());
         let key = windlass_model::manifest::ResourceKey { kind, namespace, ..Default::default() };
-        rules(&hub).newcomers_for(&key).count() == 1
+        let rules = rules(&hub);
+        rules.deletion_waits.unwrap().find("o", &key, &rules.projects).is_some()
     };
     assert!(holds("PersistentVolumeClaim", "tenant") && !holds("PersistentVolume", ""));
 }

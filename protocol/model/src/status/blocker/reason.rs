@@ -48,7 +48,7 @@ reasons! {
     SyncFailed, Error, SYNC_ERROR, "the last sync of the revision has not succeeded";
     SyncRetrying, Error, "", "an attempt of the running sync has failed, and the sync is retried";
     Quarantined, User, QUARANTINED, "the revision was rolled back, or its rollout was aborted";
-    RolledBackAtSite, User, ROLLED_BACK_AT_SITE, "the agent of an air-gapped cluster has rolled back the revision";
+    RolledBackAtSite, User, ROLLED_BACK_AT_SITE, "the agent has rolled back the revision, at an air-gapped site or because it could no longer reach a hub";
     Paused, User, "ReconcileSkipped", "the Application or its Cluster has the annotation skip-reconcile";
     Held, User, HELD, "the hub was restored, and the Application waits for a review";
     Frozen, User, FROZEN, "a user has frozen the Application";
@@ -86,7 +86,7 @@ reasons! {
     IncompleteBundle, Error, "", "a manifest or the resource exclusions are invalid, so Git may still contain the resource";
     LargePrune, User, SYNC_ERROR, "the sync would prune most of the Application's resources";
     ReplacedClaim, User, PRUNE_BLOCKED, "the claim is part of a large prune, and the sync has created an empty claim in its place";
-    UnknownReceiver, Wait, PRUNE_PENDING, "the data may have moved to an Application whose manifests are unknown";
+    UnknownReceiver, Wait, PRUNE_PENDING, "the resource may have moved to an Application whose manifests are unknown";
     BrokenReceiver, Wait, PRUNE_DELAYED, "the change that removed the resource also broke a related Application";
     EarlierStep, Wait, PRUNE_DELAYED, "the same prune waits in an earlier rollout step";
     Confirmation, User, "", "the resource has the option Prune=confirm or Delete=confirm";
@@ -123,6 +123,12 @@ impl Reason {
     #[must_use]
     pub fn ending(self) -> Ending {
         if self.row().1 == Class::Wait { Ending::Automatically } else { Ending::Manually }
+    }
+
+    /// Returns whether the hub makes a resource wait for an Application to which it may have moved.
+    #[must_use]
+    pub const fn awaits_receiver(self) -> bool {
+        matches!(self, Self::UnknownReceiver | Self::BrokenReceiver | Self::EarlierStep)
     }
 
     /// Returns whether the reason stops only prunes.

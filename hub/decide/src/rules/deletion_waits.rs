@@ -1,0 +1,175 @@
+//! Decides which resources a deleted Application keeps, because they may have moved to an Application whose manifests
+//! are unknown. For example, one commit renames a directory and breaks a file in it.
+//!
+//! Invariant: the agent's rules and the displayed blocker come from the same function of the replicated state. Nothing
+//! is stored, so no refresh and no new leader changes a wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use windlass_formats::{json, time::Millis};
+use windlass_hub_core::{ObjectKey, ObjectRecord, State, applications::is_skipped, state::AssignmentRecord};
+use windlass_model::{
+    application::project_or_default, ids::NamespacedName, manifest::ResourceKey, resource::NOT_MOVED_ANNOTATION,
+};
+use windlass_protocol::rules::{DeletionWaits, KeptResources};
+
+use super::{data_kinds, deletions, same_repository::sibling_test};
+use crate::planner::awaiting_site_values;
+
+/// The maximum number of unplanned Applications that are read to explain one wait. A new fleet has thousands for a moment.
+const EXPLAINED_UNASSIGNED_MAX: usize = 20;
+
+/// The Applications of a cluster with a deletion whose newest manifests the agent does not have.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct UnknownReceivers(BTreeMap<NamespacedName, UnknownReceiver>);
+
+#[derive(Debug, PartialEq, Eq)]
+struct UnknownReceiver {
+    namespace: String,
+    kept: KeptResources,
+}
+
+impl UnknownReceivers {
+    /// Returns the receivers that a status report can change. The agent needs new rules when the result changes.
+    #[must_use]
+    pub fn assigned(state: &State, cluster: &str) -> Self {
+        if state.endings_of(cluster).next().is_none() {
+            return Self::default();
+        }
+        Self::collect(state, cluster, &BTreeMap::new())
+    }
+
+    /// Collects the receivers among a cluster's assignments and its `incoming` Applications.
+    fn collect(state: &State, cluster: &str, incoming: &BTreeMap<String, String>) -> Self {
+        let mut found = BTreeMap::new();
+        let is_site = state.offline_site(cluster).is_some();
+        let omitted = if is_site { awaiting_site_values(state, cluster) } else { BTreeSet::new() };
+        for (name, assignment) in state.assignments_of(cluster) {
+            let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
+            let kept = if assignment.target.is_none() && assignment.released.is_none() {
+                Some(KeptResources::AllForAnHour)
+            } else if state.status_inputs(name, &record.uid).is_failing() {
+                Some(KeptResources::Data)
+            } else if record.deleting || is_skipped(record) || (is_site && !omitted.contains(name)) {
+                // A paused Application sends no report, and an export carries the manifests together with the rules.
+                None
+            } else {
+                kept_until_reported(assignment)
+            };
+            if let Some(kept) = kept {
+                found.insert(name.clone(), UnknownReceiver { namespace: assignment.namespace.clone(), kept });
+            }
+        }
+        for (name, namespace) in incoming {
+            let Some(name) = name.split_once('/').map(|(namespace, name)| NamespacedName::new(namespace, name)) else {
+                continue;
+            };
+            if state.assignment(&name).is_none() {
+                found.insert(name, UnknownReceiver { namespace: namespace.clone(), kept: KeptResources::All });
+            }
+        }
+        Self(found)
+    }
+}
+
+/// Returns the wait for a rendered receiver. Rules arrive before manifests, so it lasts until the agent reports on those.
+fn kept_until_reported(assignment: &AssignmentRecord) -> Option<KeptResources> {
+    let Some(receipt) = &assignment.receipt else { return Some(KeptResources::All) };
+    let target = assignment.target.as_ref()?.digest;
+    match receipt.target {
+        Some(reported) if reported == target => None,
+        Some(_) => Some(KeptResources::Data),
+        // The agent has the release and cannot load it, for example for a lack of memory. It checks that bundle itself.
+        None if assignment.released.as_ref().is_some_and(|it| it.digest == target)
+            && receipt.ordinal == assignment.ordinal =>
+        {
+            None
+        }
+        None => Some(KeptResources::AllForAnHour),
+    }
+}
+
+/// Returns the waits for the rules of a cluster, or `None` if it deletes no resources.
+pub(super) fn of_cluster(state: &State, cluster: &str, incoming: &BTreeMap<String, String>) -> Option<DeletionWaits> {
+    let mut deleted = Vec::new();
+    for tombstone in state.cluster(cluster)?.tombstones.values() {
+        let name = &tombstone.application;
+        if let Some(record) = state.object(&ObjectKey::application(name))
+            && record.deleting
+        {
+            deleted.push((name, &**record));
+        }
+    }
+    if deleted.is_empty() {
+        return None;
+    }
+    Some(decide(state, cluster, &UnknownReceivers::collect(state, cluster, incoming).0, &deleted))
+}
+
+/// Returns the first receiver for which a deleted Application keeps one of its `resources`.
+pub(crate) fn awaited_receiver(
+    state: &State,
+    cluster: &str,
+    deleted: (&NamespacedName, &ObjectRecord),
+    resources: impl FnOnce() -> BTreeSet<ResourceKey>,
+) -> Option<NamespacedName> {
+    let incoming = deletions::incoming_among(state, cluster, EXPLAINED_UNASSIGNED_MAX);
+    let UnknownReceivers(receivers) = UnknownReceivers::collect(state, cluster, &incoming);
+    if receivers.is_empty() {
+        return None;
+    }
+    let mut permissions = BTreeMap::new();
+    deletions::confine(state, cluster, &incoming, &mut permissions);
+    let resources = resources();
+    let kinds = data_kinds(state);
+    for (name, receiver) in &receivers {
+        let waits = decide(state, cluster, [(name, receiver)], &[deleted]);
+        let is_kept = |key: &ResourceKey| {
+            waits
+                .find(&deleted.1.uid, key, &permissions)
+                .is_some_and(|kept| kept.include(kinds.may_own(key), Millis(0)))
+        };
+        if resources.iter().any(is_kept) {
+            return Some(name.clone());
+        }
+    }
+    None
+}
+
+fn decide<'a>(
+    state: &State,
+    cluster: &str,
+    receivers: impl IntoIterator<Item = (&'a NamespacedName, &'a UnknownReceiver)>,
+    deleted: &[(&NamespacedName, &ObjectRecord)],
+) -> DeletionWaits {
+    let exempt = deleted.iter().filter(|(_, record)| is_exempt(record)).map(|(_, record)| record.uid.clone());
+    let mut waits = DeletionWaits { exempt: exempt.collect(), ..DeletionWaits::default() };
+    for (name, receiver) in receivers {
+        let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
+        waits.keep_in(&receiver.namespace, receiver.kept);
+        if receiver.kept == KeptResources::All {
+            waits.projects.insert(project_or_default(record.project()).to_owned());
+        }
+        // An Application that was created paused may belong to another controller, and stay that way.
+        if is_skipped(record) && state.assignment(name).is_none() {
+            continue;
+        }
+        let mut is_sibling = sibling_test(state, cluster, record);
+        for (name, record) in deleted {
+            if !waits.siblings.contains(&record.uid) && is_sibling(name, record) {
+                waits.siblings.insert(record.uid.clone());
+            }
+        }
+    }
+    waits
+}
+
+/// Returns whether a deleted Application waits for no receiver, because a user has confirmed that nothing has moved.
+fn is_exempt(deleted: &ObjectRecord) -> bool {
+    if !deleted.has_annotation(NOT_MOVED_ANNOTATION) {
+        return false;
+    }
+    let value = deleted.value();
+    json::text(&value, &["metadata", "annotations", NOT_MOVED_ANNOTATION])
+        == json::text(&value, &["metadata", "deletionTimestamp"])
+}

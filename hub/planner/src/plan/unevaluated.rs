@@ -1,0 +1,59 @@
+//! Finds the repositories that have an Application which the planner has yet to evaluate.
+//!
+//! This only saves work: most removals have no such Application, and need neither a condition nor a search for receivers.
+
+use std::collections::BTreeSet;
+
+use windlass_hub_core::{ObjectKey, ObjectRecord, State};
+use windlass_model::{ids::NamespacedName, repository_url::RepositoryUrl, resource::Kind};
+
+use super::Planner;
+
+/// The repositories with an unevaluated reader.
+pub(super) enum UnevaluatedRepositories {
+    /// An unfinished ApplicationSet may generate Applications for any repository.
+    All,
+    Identities(BTreeSet<String>),
+}
+
+impl UnevaluatedRepositories {
+    pub(super) fn include_one_of(&self, application: &ObjectRecord) -> bool {
+        match self {
+            Self::All => true,
+            Self::Identities(all) => {
+                !all.is_empty() && application.repository_identities().iter().any(|it| all.contains(it))
+            }
+        }
+    }
+}
+
+impl Planner {
+    /// Returns the repositories in which the Applications in `removing` may have an unevaluated receiver.
+    pub(super) fn unevaluated_repositories(
+        &self,
+        state: &State,
+        removing: &BTreeSet<NamespacedName>,
+    ) -> UnevaluatedRepositories {
+        let background = &self.background;
+        if background.backlog.unfinished().any(|key| key.kind == Kind::ApplicationSet) {
+            return UnevaluatedRepositories::All;
+        }
+        let mut identities = BTreeSet::new();
+        let new = state.unassigned_applications().filter(|name| {
+            let record = state.object(&ObjectKey::application(name));
+            !self.tracker.is_paused(name) && record.is_some_and(|record| !self.tracker.is_planned(name, record))
+        });
+        for name in background.backlog.applications().chain(background.unpolled.keys()).chain(new) {
+            if let Some(record) = state.object(&ObjectKey::application(name)) {
+                identities.extend(record.repository_identities().iter().cloned());
+            }
+        }
+        // One push can move a resource to another branch, whose poller has not noticed that yet.
+        for url in self.tracker.repositories_of(removing) {
+            if self.older_references(&url).is_some() {
+                identities.insert(RepositoryUrl::new(&url).identity());
+            }
+        }
+        UnevaluatedRepositories::Identities(identities)
+    }
+}

@@ -1,0 +1,81 @@
+//! The hub's decision about the resources that deleted Applications keep, because they may have moved.
+//!
+//! Only the agent knows the remaining resources, so the decision names places instead.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use windlass_formats::time::Millis;
+use windlass_model::{manifest::ResourceKey, permitted::Permitted};
+
+/// The duration of [`KeptResources::AllForAnHour`]. The agent measures it, because a deletion can arrive days late.
+const STATELESS_WAIT_MAX: Millis = Millis::from_secs(3600);
+
+/// The places of one cluster that have a receiver with unknown manifests.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DeletionWaits {
+    /// The destination namespaces of all receivers. The key is empty for a receiver without one.
+    pub namespaces: BTreeMap<String, KeptResources>,
+    /// The projects of new receivers. Every cluster-scoped resource that one of them permits is kept.
+    pub projects: BTreeSet<String>,
+    /// The UIDs of the deleted Applications that share a repository with a receiver, and so keep all their data.
+    pub siblings: BTreeSet<String>,
+    /// The UIDs of the deleted Applications that keep nothing.
+    pub exempt: BTreeSet<String>,
+}
+
+/// The resources that wait for a receiver. Each variant includes the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum KeptResources {
+    Data,
+    /// Data, and the other resources during the first hour of the deletion.
+    AllForAnHour,
+    #[serde(other)]
+    All,
+}
+
+impl DeletionWaits {
+    /// Records a receiver's destination namespace.
+    pub fn keep_in(&mut self, namespace: &str, kept: KeptResources) {
+        let known = self.namespaces.entry(namespace.to_owned()).or_insert(kept);
+        *known = kept.max(*known);
+    }
+
+    /// Returns the wait in the place of a resource of the Application with this UID. A project that is missing in
+    /// `permissions` may deploy everything.
+    #[must_use]
+    pub fn find(
+        &self,
+        uid: &str,
+        key: &ResourceKey,
+        permissions: &BTreeMap<String, Permitted>,
+    ) -> Option<KeptResources> {
+        if self.exempt.contains(uid) {
+            return None;
+        }
+        let permits = |project: &String| permissions.get(project).is_none_or(|it| it.check_key(key).is_ok());
+        if key.namespace.is_empty() && self.projects.iter().any(permits) {
+            return Some(KeptResources::All);
+        }
+        // A Namespace would take the kept resources with it.
+        let namespace = if key.group.is_empty() && key.kind == "Namespace" { &key.name } else { &key.namespace };
+        match self.namespaces.get(namespace) {
+            Some(kept) if !namespace.is_empty() => Some(*kept),
+            _ if self.siblings.contains(uid) => Some(KeptResources::Data),
+            _ => None,
+        }
+    }
+}
+
+impl KeptResources {
+    /// Returns whether a resource is kept, `waited` after the agent has begun the deletion.
+    #[must_use]
+    pub fn include(self, is_data: bool, waited: Millis) -> bool {
+        match self {
+            Self::Data => is_data,
+            Self::AllForAnHour => is_data || waited < STATELESS_WAIT_MAX,
+            Self::All => true,
+        }
+    }
+}
