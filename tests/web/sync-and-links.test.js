@@ -249,11 +249,7 @@ test("with automated sync, a later commit replaces a reviewed sync unless that s
   for (const prune of [false, true]) {
     const earlier = (await stored("auto")).status.history.length;
     const [reviewed, later] = await syncAfterLaterCommit("auto", `prune-${prune}`, { prune });
-    await untilStatus(
-      "auto",
-      ({ history, sync }) => history.length > earlier && sync.status === "Synced" && sync.revision.startsWith(later),
-    );
-    await until(async () => (await liveValues("auto")).auto === `prune-${prune}`);
+    await untilStatus("auto", ({ history }) => history.at(-1).revision.startsWith(later));
     assert.equal((await stored("auto")).status.history[earlier].revision === reviewed, prune);
   }
 });

@@ -25,6 +25,7 @@
 //! | what a manual sync or refresh does | `planner/operations.rs` |
 //! | whether only an upgrade changed the manifests | `planner/rerendering.rs` and `planner/rerendering/upgrade.rs`; `hub/render/src/corrections.rs` lists the changes |
 //! | which inputs may render missing manifests again | `planner/lost_bundles.rs` |
+//! | which status reports may share a log entry | `report_batches.rs` |
 //! | whether a stored time may schedule work | `stored_time.rs` |
 //! | which settings an agent receives in addition to its assignments | `rules.rs` |
 //! | which changes an air-gapped site needs an export for | `site_description.rs`, compared in `hub/core/src/air_gap/progress.rs` |
@@ -37,7 +38,7 @@
 //! | which problems the hubs have, and when a hub hands over | `fitness.rs`, `fitness/handover.rs` |
 //! | what resuming a held object would change, and whether it must wait | `recovery.rs`; `planner/sets/held.rs` for ApplicationSets |
 //! | which evidence a member of a key group needs to get keys after a restart | `key_groups.rs` |
-//! | whether a manual sync is refused | `rollouts/applications.rs` |
+//! | which guards stop a rollout's release, a manual sync or a delivery | `rollouts/guards.rs` |
 
 pub mod access;
 pub mod adoption;
@@ -59,6 +60,7 @@ pub mod projects;
 pub mod quotas;
 pub mod recovery;
 pub mod removal_gate;
+pub mod report_batches;
 pub mod report_facts;
 pub mod rollouts;
 pub mod rules;
