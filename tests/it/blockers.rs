@@ -100,6 +100,7 @@ async fn check_parent(fleet: &Fleet) -> Result<()> {
     repository.write("apps/broken.yaml", "kind: [")?;
     repository.commit_and_push("third")?;
     until_blocked(fleet, "kept", Reason::OwnerFailing).await?;
+    ensure!(fleet.hub.windlass(&["app", "list"]).await?.1.contains("OwnerFailing"), "the list hides the wait");
     ensure!(fleet.hub.windlass(&["app", "wait", "kept", "--timeout", "2"]).await?.0 != 0, "the wait succeeded");
     ensure!(fleet.hub.windlass(&["app", "wait", "kept", "--health", "--operation"]).await?.0 == 0);
     repository.remove("apps/broken.yaml")?;
@@ -130,7 +131,15 @@ async fn check_immutable_field(fleet: &Fleet) -> Result<()> {
     };
     let command = find(&fleet.hub.until("fixed", |application| find(application).map(drop)).await?)?;
     follow(fleet, &Blocker::default().ended_by(command)).await?;
-    fleet.hub.settled("fixed", &second).await.map(drop)
+    fleet.hub.settled("fixed", &second).await?;
+
+    // The override for data selects one resource, so the others need a further step.
+    write_map(&repository, "fixed", "other")?;
+    let third = commit("third")?;
+    let command = find(&fleet.hub.until("fixed", |application| find(application).map(drop)).await?)?;
+    follow(fleet, &Blocker::default().ended_by(command + " --resource :ConfigMap:fixed/fixed")).await?;
+    follow(fleet, &blocker(fleet, "fixed", Reason::ManualSync).await?).await?;
+    fleet.hub.settled("fixed", &third).await.map(drop)
 }
 
 /// Only the Application whose template fails is behind its ApplicationSet.
@@ -162,7 +171,7 @@ async fn check_set(fleet: &Fleet) -> Result<()> {
     blocker(fleet, "set-a", Reason::OwnerPending).await.map(drop)
 }
 
-/// The deletion of an Application keeps its claim beside a broken one, until a user deletes the claim.
+/// The deletion of an Application keeps its claim beside a broken one, until a user confirms that it has not moved.
 async fn check_deletion(fleet: &Fleet) -> Result<()> {
     let repository = fleet.repository("deletion")?;
     let metadata = json!({"name": "data", "finalizers": ["example.com/keep"]});
@@ -179,7 +188,12 @@ async fn check_deletion(fleet: &Fleet) -> Result<()> {
     look.until("persistentvolumeclaims", "db", "data", |_| Ok(())).await?;
     until_blocked(fleet, "db-typo", Reason::ComparisonFailed).await?;
     ensure!(fleet.hub.windlass(&["app", "delete", "db", "--yes"]).await?.0 == 0);
-    follow(fleet, &blocker(fleet, "db", Reason::DeletionBlocked).await?).await?;
+    let waiting = blocker(fleet, "db", Reason::DeletionBlocked).await?;
+    // Every write to a deleted Application removes its stored conditions.
+    fleet.hub.patch("db", &json!({"metadata": {"labels": {"written": "again"}}})).await?;
+    let (_, explained) = fleet.hub.windlass(&["app", "explain", "db"]).await?;
+    ensure!(explained.contains("argocd/db-typo") && explained.contains("--not-moved"), "{explained}");
+    follow(fleet, &waiting).await?;
     let is_deleted = |claim: &Value| claim["metadata"].get("deletionTimestamp").map(drop).context("the claim stays");
     look.until("persistentvolumeclaims", "db", "data", is_deleted).await.map(drop)
 }

@@ -1,12 +1,19 @@
 //! Tests that a pass does not wait for the slow generators and renders of a project.
 
 use anyhow::{Result, ensure};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::net::TcpListener;
-use windlass_model::status::conditions::{COMPARISON_ERROR, THROTTLED};
+use windlass_model::status::conditions::{COMPARISON_ERROR, PRUNE_DELAYED, THROTTLED};
 use windlass_tests::scenario;
 
-use super::{application, condition, config_map, has_in_target, slow_set, two_projects, until_in_target};
+use super::{application, condition, config_map, slow_set, two_projects, until_in_target};
+
+fn waits_for_slow(application: &Value, reason: &str) -> Result<()> {
+    let blockers = &application["status"]["blockers"];
+    let mut all = blockers.as_array().into_iter().flatten();
+    ensure!(all.any(|it| it["reason"] == reason && it["object"]["name"] == "slow"), "{blockers}");
+    Ok(())
+}
 
 #[test]
 fn slow_work_continues_in_the_background_and_holds_only_what_may_move_to_it() -> Result<()> {
@@ -35,12 +42,12 @@ fn slow_work_continues_in_the_background_and_holds_only_what_may_move_to_it() ->
         hub.push_event(repository.url(), &repository.commit_and_push("move")?).await?;
         until_in_target(&fleet, "other", "added").await?;
         hub.until("slow", |it| condition(it, THROTTLED).map(drop)).await?;
-        hub.until("giver", |it| condition(it, THROTTLED).map(drop)).await?;
-        ensure!(has_in_target(&fleet, "giver", "moving").await?, "the removal did not wait for its possible receiver");
+        until_in_target(&fleet, "giver", "staying").await?;
+        condition(&hub.look.get("applications", "argocd", "giver").await?, PRUNE_DELAYED)?;
+        hub.until("giver", |it| waits_for_slow(it, "UnknownReceiver")).await?;
         drop(silent);
         hub.until("slow", |it| condition(it, COMPARISON_ERROR).map(drop)).await?;
-        until_in_target(&fleet, "giver", "staying").await?;
-        ensure!(condition(&hub.look.get("applications", "argocd", "giver").await?, THROTTLED).is_err());
+        hub.until("giver", |it| waits_for_slow(it, "BrokenReceiver")).await?;
 
         hub.apply(&slow_set(&application("shop", "slow", &repository)["spec"])).await?;
         hub.look.until("applicationsets", "shop", "many", |it| condition(it, THROTTLED).map(drop)).await?;

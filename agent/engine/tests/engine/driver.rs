@@ -25,6 +25,8 @@ pub(crate) struct Driver {
     pub(crate) now: Millis,
     /// The last resume point that was saved.
     pub(crate) disk: Option<ResumePoint>,
+    /// The rules with which the agent restarts.
+    pub(crate) stored_rules: Option<windlass_protocol::rules::ApplicationRules>,
     /// The reason with which saving the resume point fails, if it does.
     pub(crate) save_failure: Option<FailureReason>,
     /// Whether the last attempt to save the resume point failed.
@@ -50,6 +52,8 @@ pub(crate) struct Driver {
     approves_prunes: bool,
     /// The reason for which the deletion of the object with this name is refused.
     pub(crate) refuses: Option<(&'static str, FailureReason)>,
+    /// The facts with which every deletion is confirmed, as in the agent.
+    pub(crate) cluster_facts: Option<windlass_engine::may_delete::ClusterFacts>,
     /// The name of an object that is rejected while the ConfigMap with the second name exists.
     pub(crate) conflicts: Option<(&'static str, &'static str)>,
     /// The prefix of the names whose writes get no response until [`Self::time_out`] is called.
@@ -100,6 +104,7 @@ impl Driver {
             assignment,
             now: Millis(1_000),
             disk: None,
+            stored_rules: None,
             save_failure: None,
             is_unsaved: false,
             bundles: BTreeMap::new(),
@@ -113,6 +118,7 @@ impl Driver {
             postpones: false,
             approves_prunes: false,
             refuses: None,
+            cluster_facts: None,
             conflicts: None,
             hangs: None,
             hanging: Vec::new(),
@@ -168,6 +174,9 @@ impl Driver {
     pub(crate) fn restart(&mut self) {
         let environment = Arc::new(Environment::default());
         self.reconciler = Reconciler::new(self.assignment.clone(), self.disk.clone(), environment);
+        if let Some(rules) = &self.stored_rules {
+            self.reconciler.handle_rules(rules.clone());
+        }
         self.started = false;
     }
 
@@ -317,6 +326,11 @@ impl Driver {
             }
             (Work::Delete { key, .. }, _) if let Some((_, reason)) = self.refuses.filter(|it| it.0 == key.name) => {
                 Outcome::Failed(Failure::new(reason, "it is needed"))
+            }
+            (Work::Delete { permit, .. }, _)
+                if let Some(Err(blockers)) = self.cluster_facts.as_ref().map(|facts| permit.confirm(facts)) =>
+            {
+                Outcome::Failed(Failure::blocked(blockers, *permit))
             }
             (work, _) => self.cluster.perform(work),
         };

@@ -5,7 +5,9 @@
 mod argo_cd;
 mod baseline_health;
 mod comparison;
+mod confirmation;
 mod delete_hooks;
+mod delete_rules;
 mod deletion_causes;
 mod dependencies;
 mod driver;

@@ -11,7 +11,7 @@ use windlass_decide::{
     report_facts::ReportFacts,
     rollouts::{ChangeGroup, step_of},
 };
-use windlass_hub_core::State;
+use windlass_hub_core::{State, state::AssignmentRecord};
 use windlass_model::{ids::NamespacedName, status::SyncStatus};
 
 use super::older_agents::has_older_agent;
@@ -89,24 +89,28 @@ pub(super) fn is_synced(state: &State, name: &NamespacedName) -> bool {
 /// Returns whether an Application is gone, or has no prune left. Synced alone does not show that, because a prune that
 /// waits for a receiver leaves the Application Synced.
 pub(super) fn has_pruned(state: &State, content: &dyn StoredContent, name: &NamespacedName) -> bool {
-    if state.assignment(name).is_none() {
-        return true;
-    }
+    let Some(assignment) = state.assignment(name) else { return true };
     is_synced(state, name)
         && is_report_complete(state, content, name)
-        && finished_report(state, content, name).is_some_and(|report| !report.requires_pruning)
+        && finished_report(content, assignment).is_some_and(|report| !report.requires_pruning)
 }
 
-/// Returns whether a Synced report lists all resources that wait for their prune. After its start, an agent before 0.4.0
-/// reports Synced before it has read them, so its last sync must show the prune.
+/// Returns whether a Synced report lists all resources that wait for their prune.
 pub(super) fn is_report_complete(state: &State, content: &dyn StoredContent, name: &NamespacedName) -> bool {
-    finished_report(state, content, name)
-        .is_some_and(|report| report.has_finished_prunes || !has_older_agent(state, name))
+    let Some(assignment) = state.assignment(name) else { return false };
+    let of_agent = state.on_agent(name).unwrap_or(assignment);
+    let Some(report) = finished_report(content, of_agent) else { return false };
+    // A parent's report lacks the resources in the cluster if its hub could not read the agent's report.
+    if of_agent.cluster != assignment.cluster && report.requires_pruning {
+        return false;
+    }
+    // After its start, an agent before 0.4.0 reports Synced before it has read those resources.
+    report.has_finished_prunes || !has_older_agent(state, name)
 }
 
-/// Returns an Application's detailed report, unless a sync is running. The details can then be older than the status.
-fn finished_report(state: &State, content: &dyn StoredContent, name: &NamespacedName) -> Option<Arc<ReportFacts>> {
-    let receipt = state.assignment(name)?.receipt.as_ref()?;
+/// Returns the detailed report of an assignment, unless a sync is running. The details can then be older than the status.
+fn finished_report(content: &dyn StoredContent, assignment: &AssignmentRecord) -> Option<Arc<ReportFacts>> {
+    let receipt = assignment.receipt.as_ref()?;
     if receipt.operation.as_ref().is_some_and(|operation| !operation.phase.is_final()) {
         return None;
     }

@@ -194,14 +194,9 @@ impl<'a> ReceiverSearch<'a> {
         let is_kept = |key: &ResourceKey| {
             kept.contains(key) || kept.contains(&ResourceKey { namespace: String::new(), ..key.clone() })
         };
-        Some(
-            detail
-                .resources
-                .iter()
-                .map(ResourceStatus::key)
-                .filter(|key| self.kinds.may_own(key) && !is_kept(key))
-                .collect(),
-        )
+        // After a new destination namespace, the old resources still match such a manifest.
+        let leaving = detail.resources.iter().filter(|line| line.requires_pruning || !is_kept(&line.key()));
+        Some(leaving.map(ResourceStatus::key).filter(|key| self.kinds.may_own(key)).collect())
     }
 
     async fn receivers(&mut self, reach: Reach, since: Instant) -> &[Receiver] {

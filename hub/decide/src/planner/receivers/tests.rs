@@ -353,3 +353,23 @@ fn the_first_search_in_a_cluster_counts_every_evaluation() {
     Unsettled::default().record(Some(&previous), &hub.state, &Reach::Cluster(CLUSTER.to_owned()), &mut receivers);
     assert_eq!(receivers[0].delay, Delay::Evaluating);
 }
+
+#[test]
+fn a_new_leader_continues_only_the_wait_for_a_repair_or_a_sync() {
+    let key = ObjectKey::new(Kind::Application, "argocd", "blog");
+    let sync = Awaited::Sync { parent: NamespacedName::new("argocd", "root"), child: key.clone() };
+    for (awaited, is_continued) in [
+        (Awaited::Repair(key.clone()), true),
+        (sync, true),
+        (Awaited::Evaluation(key), false),
+        (Awaited::Others, false),
+    ] {
+        let mut hub = Hub::new();
+        hub.application("shop", "shop", &[]);
+        let mut change = crate::tests::apply::change("shop", "shop", "v1", true);
+        change.conditions = vec![awaited.blocker("Resources").to_stored(conditions::PRUNE_PENDING)];
+        let own = ObjectKey::application(&change.application);
+        hub.activate(NamespacedName::new("argocd", "r"), own.clone(), change).unwrap();
+        assert_eq!(Awaited::stored_in(hub.state.object(&own).unwrap()), is_continued.then_some(awaited));
+    }
+}

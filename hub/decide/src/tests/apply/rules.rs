@@ -1,5 +1,7 @@
 //! Tests of the rules that agents receive in addition to their assignments.
 
+mod deletion_waits;
+
 use std::collections::BTreeSet;
 
 use windlass_model::{
