@@ -767,12 +767,6 @@ impl Executor {
         });
     }
 
-    /// Returns the time of the earliest assignment timer.
-    fn next_wake(&self) -> Instant {
-        // Without any timer, use a distant time, because `select!` needs one.
-        self.wakes.first().map_or_else(|| Instant::now() + Duration::from_secs(3600), |(at, _)| self.clock.instant(*at))
-    }
-
     fn collect_garbage(&mut self) {
         let checkpoint = self.checkpoint.clone();
         self.tasks.spawn(async move {

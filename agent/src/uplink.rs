@@ -6,6 +6,7 @@
 //! stop immediately.
 
 mod air_gap;
+mod confirmation;
 mod enrol;
 mod metrics;
 mod renew;
@@ -76,6 +77,7 @@ pub(crate) struct Uplink {
     /// The public age key, once it has been read.
     recipient: Option<String>,
     metrics: Arc<UplinkMetrics>,
+    access: watch::Sender<Option<confirmation::HubAccess>>,
 }
 
 /// The reason why a session with a hub ended.
@@ -141,6 +143,7 @@ impl Uplink {
             apis_for_older_hub: None,
             recipient: None,
             metrics: Arc::default(),
+            access: watch::Sender::default(),
         }
     }
 
@@ -168,6 +171,7 @@ impl Uplink {
         };
         loop {
             let term = terms.borrow_and_update().clone();
+            let confirm = Box::pin(confirmation::run(term.clone(), self.access.subscribe()));
             let work = async {
                 match term {
                     Some(term) => Box::pin(self.dial_on(dialer, &mut record, term)).await,
@@ -177,6 +181,7 @@ impl Uplink {
             tokio::select! {
                 biased;
                 changed = terms.changed() => changed?,
+                never = confirm => match never {},
                 never = work => match never {},
             }
         }

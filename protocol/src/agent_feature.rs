@@ -12,7 +12,7 @@ use crate::{
         CLUSTER_VALUES_CAPABILITY, DISMISSAL_CAPABILITY, Hello, JOB_CHECKS_CAPABILITY, SECRET_REFERENCES_CAPABILITY,
         WAVE_OPERATIONS_CAPABILITY,
     },
-    rules::ARGO_CD_COMPONENTS_CAPABILITY,
+    rules::{ARGO_CD_COMPONENTS_CAPABILITY, CONFIRM_CONNECTION_CAPABILITY},
     session,
 };
 
@@ -56,13 +56,15 @@ pub enum AgentFeature {
     ClusterValues,
     /// The agent resolves references to keys of the cluster's Secrets.
     SecretReferences,
+    /// The agent undoes a release after which it cannot open a new connection to a hub.
+    ConfirmConnection,
 }
 
 impl AgentFeature {
     /// The features that [`VERIFIED_RELEASES_FACT`] stands for.
     pub const OF_VERIFIED_RELEASES: [Self; 4] =
         [Self::ArgoCdComponents, Self::JobChecks, Self::ClusterValues, Self::SecretReferences];
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 16] = [
         Self::ApplicationRules,
         Self::CompleteCheckResults,
         Self::ScopedRequests,
@@ -78,6 +80,7 @@ impl AgentFeature {
         Self::JobChecks,
         Self::ClusterValues,
         Self::SecretReferences,
+        Self::ConfirmConnection,
     ];
 
     /// Returns the name of the feature in [`MISSING_FEATURES_FACT`].
@@ -99,6 +102,7 @@ impl AgentFeature {
             Self::JobChecks => JOB_CHECKS_CAPABILITY,
             Self::ClusterValues => CLUSTER_VALUES_CAPABILITY,
             Self::SecretReferences => SECRET_REFERENCES_CAPABILITY,
+            Self::ConfirmConnection => CONFIRM_CONNECTION_CAPABILITY,
         }
     }
 
@@ -122,6 +126,7 @@ impl AgentFeature {
             Self::JobChecks => offers(JOB_CHECKS_CAPABILITY),
             Self::ClusterValues => offers(CLUSTER_VALUES_CAPABILITY),
             Self::SecretReferences => offers(SECRET_REFERENCES_CAPABILITY),
+            Self::ConfirmConnection => offers(CONFIRM_CONNECTION_CAPABILITY),
         };
         Self::ALL.into_iter().filter(|feature| !is_offered(*feature)).collect()
     }

@@ -38,6 +38,7 @@ pub const CAPABILITIES: &[&str] = &[
     crate::message::JOB_CHECKS_CAPABILITY,
     crate::message::CLUSTER_VALUES_CAPABILITY,
     crate::message::SECRET_REFERENCES_CAPABILITY,
+    crate::rules::CONFIRM_CONNECTION_CAPABILITY,
 ];
 
 /// Returns the hello message of this build, with its protocol versions and capabilities.

@@ -58,6 +58,7 @@ mod operator_key;
 mod orphans;
 mod outage;
 mod packages;
+mod packet_filter;
 mod paused;
 mod plan;
 mod plugins;

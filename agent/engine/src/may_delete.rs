@@ -71,6 +71,8 @@ pub enum DeleteAction {
     Prune,
     /// A rollback removes a resource that the failed revision has created or taken over.
     Undo,
+    /// The same, for a resource without data that a revision has created after which the agent reaches no hub.
+    Rescue,
     /// The Application is being deleted.
     Cascade,
     /// A sync deletes the resource in order to create it again.
@@ -151,6 +153,16 @@ impl Rule {
             Override::Approval => consent.approves(is_data),
             Override::None | Override::Command(..) => false,
         };
+        let action = match (action, self.reason) {
+            // Only a hub can end these waits, and the resource may be the one that blocks the connection.
+            (DeleteAction::Rescue, Reason::UnknownReceiver | Reason::BrokenReceiver | Reason::ReceiverLoading)
+                if !is_data =>
+            {
+                return false;
+            }
+            (DeleteAction::Rescue, _) => DeleteAction::Undo,
+            _ => action,
+        };
         (action == DeleteAction::Prune || self.also_stops.contains(&action)) && !is_overridden
     }
 }
@@ -223,7 +235,7 @@ impl DeletePermit {
     /// Returns whether a sync can finish without the deletion.
     #[must_use]
     pub const fn is_for_prune(self) -> bool {
-        matches!(self.action, DeleteAction::Prune | DeleteAction::Undo)
+        matches!(self.action, DeleteAction::Prune | DeleteAction::Undo | DeleteAction::Rescue)
     }
 
     /// Decides the same deletion again with facts that only the caller of the engine has.

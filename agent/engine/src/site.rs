@@ -1,12 +1,15 @@
-//! The stored record of an Application's releases at an air-gapped site, from which its agent rolls back without a hub.
+//! The stored record of an Application's releases, from which its agent rolls back without a hub. An air-gapped site
+//! always has the record, and a connected one while a release lacks its [`Confirmation`].
 
 pub mod plan;
+
+use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{Digest, Epoch, Generation, OperationId, Ordinal},
-    resource::BY_STEP_OPTION,
+    resource::{BY_STEP_OPTION, ConfirmConnection},
 };
 use windlass_protocol::{
     message::{Assignment, BundleRef, Operation},
@@ -15,6 +18,9 @@ use windlass_protocol::{
 
 /// The number of an Application's syncs for which a site remembers that a user started them.
 pub const USER_SYNCS_MAX: usize = 32;
+
+/// The digest of the empty bundle that precedes a first installation. No hub and no disk has that bundle.
+pub(crate) static NOT_INSTALLED: LazyLock<Digest> = LazyLock::new(|| Digest::of(b"windlass: not installed"));
 
 /// Returns whether a rollout has requested an operation, as it does for an Application without automated sync.
 pub(crate) fn is_by_step(operation: &Operation) -> bool {
@@ -34,6 +40,20 @@ pub struct SiteReleases {
     /// The newest other version that was healthy at this site. The hub's last good bundle may never have arrived here.
     pub previous: Option<SiteVersion>,
     pub rollback: Option<SiteRollback>,
+    /// Set exactly on a connected cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confirmation: Option<Confirmation>,
+}
+
+/// The new connection to a hub that a release needs in order to stay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Confirmation {
+    pub times: ConfirmConnection,
+    /// Whether a sync may have changed the cluster since the last confirmation.
+    pub has_changes: bool,
+    /// The time for which no attempt to connect has succeeded. An agent that keeps crashing must still reach the timeout.
+    pub failed_for: Millis,
 }
 
 /// A bundle with the destination namespace and the sync rules that it was released with.
@@ -143,16 +163,20 @@ impl SiteReleases {
     }
 
     /// Returns the assignment to reconcile in place of the hub's, or `None` if no rollback applies to it. A release of
-    /// other manifests or a user's new request for a sync ends a rollback.
+    /// other manifests or a user's new request for a sync ends a rollback. On a connected cluster, so does a rollout's retry.
     #[must_use]
     pub fn rolled_back(&self, assignment: &Assignment) -> Option<Assignment> {
         let (rollback, previous) = self.rollback.as_ref().zip(self.previous.clone())?;
-        let requested = assignment.operation.as_ref().filter(|it| it.id > rollback.operation && !is_by_step(it));
+        let is_connected = self.confirmation.is_some();
+        let requested =
+            assignment.operation.as_ref().filter(|it| it.id > rollback.operation && (is_connected || !is_by_step(it)));
         if !self.has_same_manifests(assignment)
+            || (is_connected && assignment.ordinal > self.ordinal)
             || requested.is_some_and(|operation| !operation.dry_run && !operation.terminate)
         {
             return None;
         }
+        let is_first_installation = previous.bundle.digest == *NOT_INSTALLED;
         let mut assignment = Assignment {
             released: Some(previous.bundle.clone()),
             last_good: Some(previous.bundle),
@@ -167,7 +191,11 @@ impl SiteReleases {
             rules.restrict(policy);
         }
         // An automated sync without pruning or self-heal applies the bundle exactly once.
-        policy.automated = Some(policy.automated.unwrap_or_default());
+        let automated = policy.automated.get_or_insert_default();
+        // Without pruning, only the resources that the installation is known to have created are deleted.
+        automated.prune &= !is_first_installation;
+        // The cluster has already run the restored bundle, and no user could end that wait.
+        automated.allow_empty |= is_connected;
         Some(assignment)
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::sync::oneshot;
 use windlass_engine::sync::ManagedObject;
+use windlass_formats::time::Millis;
 use windlass_model::{ids::NamespacedName, manifest::ResourceKey, permitted::Permitted};
 use windlass_protocol::{
     ask::TreeNode,
@@ -37,6 +38,8 @@ pub(crate) enum Command {
     Managed { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<ManagedObjects>> },
     /// Return the orphaned resources in an assignment's destination namespace.
     Orphans { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<Vec<TreeNode>>> },
+    /// Confirm the releases that wait for a new connection to a hub. The successful attempt began at `opened_at`.
+    HubReached { opened_at: Millis },
     /// List, start or cancel rollbacks at an air-gapped site.
     SiteRollback(site_rollback::RollbackCommand),
     /// Return the status for a user at the site, carry out that user's request, or evaluate check results.

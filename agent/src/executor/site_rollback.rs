@@ -1,4 +1,5 @@
-//! Carries out a user's requests for rollbacks at an air-gapped site.
+//! Carries out a user's requests for rollbacks at an air-gapped site, and requests the connections that prevent a
+//! rollback at a connected one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,9 +8,10 @@ use windlass_engine::{
     StatusView,
     sync::{SiteRollbackProgress, SiteRollbackView},
 };
+use windlass_formats::time::Millis;
 use windlass_model::{ids::NamespacedName, status::conditions::ROLLED_BACK_AT_SITE};
 
-use super::{Executor, slot::Slot};
+use super::{Executor, Key, slot::Slot};
 
 /// A request to start or cancel rollbacks. One without Applications only reads the state.
 #[derive(Debug)]
@@ -44,6 +46,24 @@ impl Slot {
 }
 
 impl Executor {
+    /// Publishes whether any release needs a new connection to a hub. Only the `polled` ones can have begun to need one.
+    pub(super) fn request_hub_connection(&mut self, polled: &BTreeSet<Key>) {
+        let awaits = |key: &Key| self.slots.get(key).is_some_and(|slot| slot.reconciler.awaits_hub_connection());
+        self.unconfirmed.retain(awaits);
+        self.unconfirmed.extend(polled.iter().filter(|key| awaits(key)).cloned());
+        let is_needed = !self.unconfirmed.is_empty();
+        self.shared.awaits_connection.send_if_modified(|known| std::mem::replace(known, is_needed) != is_needed);
+    }
+
+    pub(super) fn handle_hub_connection(&mut self, opened_at: Millis) {
+        for key in &self.unconfirmed {
+            if let Some(slot) = self.slots.get_mut(key) {
+                slot.reconciler.handle_hub_connection(opened_at);
+                self.dirty.insert(key.clone());
+            }
+        }
+    }
+
     pub(super) fn handle_site_rollback(&mut self, command: RollbackCommand) {
         let now = self.clock.now();
         for (key, slot) in self.slots.iter_mut().filter(|(key, _)| command.applications.contains(&key.0)) {

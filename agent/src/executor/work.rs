@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use serde_json::Value;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use windlass_engine::{
     Action, ActionId, Apply, Failure, FailureReason, GroupKind, Outcome, Packed, Work, hook::finalizer_removal_patch,
     tracking::untracking_patch,
@@ -59,6 +59,7 @@ impl Executor {
             self.schedule_review(key, now);
             self.report_job_results(key, now);
         }
+        self.request_hub_connection(&dirty);
         self.wake_dependants();
         self.start_loading();
         for key in due.union(&dirty) {
@@ -75,6 +76,12 @@ impl Executor {
             self.shared.reporter().checked(results);
             self.shared.reports.notify_one();
         }
+    }
+
+    /// Returns the time of the earliest assignment timer.
+    pub(super) fn next_wake(&self) -> Instant {
+        // Without any timer, use a distant time, because `select!` needs one.
+        self.wakes.first().map_or_else(|| Instant::now() + Duration::from_secs(3600), |(at, _)| self.clock.instant(*at))
     }
 
     /// Removes the expired timers and returns their assignments.

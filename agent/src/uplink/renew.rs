@@ -49,7 +49,7 @@ impl Uplink {
         match exchange(dialer, hub, &tls, &request).await? {
             EnrolReply::Accepted(enrolled) => {
                 record.renewed(enrolled)?;
-                self.metrics.observe_certificate(record);
+                self.publish_identity(record);
                 self.identity_storage.write(record).await?;
                 tracing::info!(hub, "certificate renewed using the agent's private key");
                 Ok(RenewalResult::Yes)

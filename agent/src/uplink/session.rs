@@ -377,7 +377,7 @@ impl Session<'_> {
                 }
                 AgentAction::Certificate(chain) => {
                     self.record.renew(chain)?;
-                    self.uplink.metrics.observe_certificate(self.record);
+                    self.uplink.publish_identity(self.record);
                     self.uplink.identity_storage.write(self.record).await?;
                     self.renewal_asked = false;
                     tracing::info!("certificate renewed");
@@ -385,6 +385,7 @@ impl Session<'_> {
                 }
                 AgentAction::Trust { roots, hubs } => {
                     self.record.trust(roots, hubs)?;
+                    self.uplink.publish_identity(self.record);
                     self.uplink.identity_storage.write(self.record).await?;
                     tracing::info!("received updated root certificates and hub addresses");
                     // A new root requires new certificates. Add jitter so that agents do not all renew at once.

@@ -68,7 +68,7 @@ impl Uplink {
 
     /// Updates the writer with the record's cluster identity or revocation.
     pub(super) fn adopt_identity(&mut self, record: &IdentityRecord) {
-        self.metrics.observe_certificate(record);
+        self.publish_identity(record);
         let Some(enrolled) = &record.enrolled else { return };
         crate::telemetry::set_cluster(&enrolled.cluster);
         self.revocation = None;

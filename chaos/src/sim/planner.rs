@@ -327,16 +327,10 @@ fn plan_operations(state: &State, renders: &Renders, now: Millis) -> Vec<(Comman
             let preconditions = vec![unchanged(&ObjectKey::application(&application), &record)];
             let uid = record.uid.clone();
             let moment = Moment { calendar: &NoCalendar, now };
-            let command = match requests::admit(state, (&application, &record), operation, moment) {
-                Ok(asked) => {
-                    let operation = operations::operation(&asked.0, None);
-                    match rollouts::sync_rejection(state, &application, &operation) {
-                        Some(message) => Command::RefuseOperation { application, uid, message },
-                        None => Command::Operate { application, uid, operation },
-                    }
-                }
-                Err(message) => Command::RefuseOperation { application, uid, message },
-            };
+            let started = requests::admit(state, (&application, &record), operation, moment).and_then(|asked| {
+                requests::start(state, (&application, &record), operations::operation(&asked, None), &[], moment)
+            });
+            let command = started.unwrap_or_else(|message| Command::RefuseOperation { application, uid, message });
             (command, preconditions)
         }
         PendingRequest::Terminate { application, record } => {

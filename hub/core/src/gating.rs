@@ -91,6 +91,7 @@ struct ParsedStep {
     order: Vec<String>,
     take: Option<Budget>,
     max_update: Option<Budget>,
+    max_lost: Option<Budget>,
     min_ready: Millis,
     rules: StepRules,
 }
@@ -230,6 +231,7 @@ impl ParsedStep {
             order: Vec::new(),
             take: None,
             max_update: None,
+            max_lost: None,
             min_ready: Millis(0),
             rules,
         }

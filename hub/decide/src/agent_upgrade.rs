@@ -17,13 +17,17 @@ use windlass_model::{
     resource::Kind,
     status::{
         Condition,
-        blocker::{Reason, ReleaseAction, may_release_listed},
+        blocker::{ReleaseAction, may_release},
         conditions,
     },
 };
 use windlass_protocol::{agent_feature::AgentFeature, message::Delta};
 
-use crate::{projects::verification, rules, windows};
+use crate::{
+    projects::verification,
+    rollouts::guards::{GuardedRelease, Release},
+    rules, windows,
+};
 
 /// Returns the setting of an Application that an agent without `feature` would violate.
 fn restriction(
@@ -54,6 +58,9 @@ fn restriction(
             && rules::argo_cd::runs_in(state, cluster))
         .then_some(SKIP_ARGO_CD_SETTING),
         AgentFeature::JobChecks => crate::rollouts::needs_job_checks(state, application).then_some("Job checks"),
+        AgentFeature::ConfirmConnection => {
+            crate::rollouts::needs_confirmation(state, cluster, application).then_some("confirmConnection")
+        }
         // Withholding checks would block every gated rollout, including the one that upgrades the agents.
         AgentFeature::CompleteCheckResults => None,
         // No assignment needs these. The gateway refuses a user's request that needs a scope.
@@ -88,6 +95,35 @@ fn lacked_by_manifests(
     used.into_iter().find(|feature| feature.is_needed_by_manifests() && is_missing(*feature))
 }
 
+/// The features that the agent of one cluster lacks.
+pub(crate) struct Delivery<'a> {
+    cluster: &'a str,
+    missing: &'a [AgentFeature],
+    /// The Applications whose manifests are known to need one of them.
+    unusable: &'a BTreeSet<NamespacedName>,
+}
+
+impl Delivery<'_> {
+    fn ignores_restriction(&self, state: &State, name: &NamespacedName) -> bool {
+        self.missing.iter().any(|feature| restriction(state, self.cluster, name, *feature).is_some())
+    }
+
+    /// Returns whether the agent lacks a feature that an Application's settings or manifests need.
+    pub(crate) fn lacks_feature(&self, state: &State, name: &NamespacedName) -> bool {
+        self.unusable.contains(name)
+            || self.ignores_restriction(state, name)
+            || (lacked_by_manifests(state, name, |feature| self.missing.contains(&feature)).is_some()
+                && state.on_agent(name).is_some_and(|it| it.cluster == self.cluster))
+    }
+
+    fn withholds_assignment(&self, state: &State, name: &NamespacedName) -> bool {
+        // The assignment of a deleted Application releases nothing. It only accompanies the tombstone.
+        let Some(object) = state.object(&ObjectKey::application(name)) else { return self.lacks_feature(state, name) };
+        let guards = GuardedRelease { state, name, object, release: Release::Delivery(self) }.guards();
+        may_release(guards, ReleaseAction::Delivery).is_err()
+    }
+}
+
 /// Removes the assignments and tombstones that need a `missing` agent feature from a delta for the cluster with this
 /// UID. Returns whether any were removed.
 ///
@@ -107,23 +143,15 @@ pub fn withhold_with(
     parts: &mut [Delta],
 ) -> bool {
     let Some(record) = state.cluster(cluster) else { return false };
-    let is_restricted =
-        |name: &NamespacedName| missing.iter().any(|feature| restriction(state, cluster, name, *feature).is_some());
-    let is_unusable = |name: &NamespacedName| {
-        others.contains(name)
-            || (lacked_by_manifests(state, name, |feature| missing.contains(&feature)).is_some()
-                && state.on_agent(name).is_some_and(|it| it.cluster == cluster))
-    };
+    let delivery = Delivery { cluster, missing, unusable: others };
     let mut withheld: Vec<Generation> = Vec::new();
     for part in parts.iter_mut() {
-        for assignment in
-            part.assignments.extract_if(.., |it| is_unusable(&it.application) || is_restricted(&it.application))
-        {
+        for assignment in part.assignments.extract_if(.., |it| delivery.withholds_assignment(state, &it.application)) {
             // An assignment that is only sent for its deletion is covered by its tombstone.
             let assigned = state.on_agent(&assignment.application).filter(|it| it.cluster == cluster);
             withheld.extend(assigned.map(|it| it.changed_at));
         }
-        for tombstone in part.tombstones.extract_if(.., |it| is_restricted(&it.application)) {
+        for tombstone in part.tombstones.extract_if(.., |it| delivery.ignores_restriction(state, &it.application)) {
             withheld.extend(record.tombstones.iter().filter(|(_, it)| **it == tombstone).map(|(at, _)| *at));
         }
     }
@@ -186,16 +214,14 @@ pub fn missing_for_manifests(state: &State, cluster: &str) -> Vec<AgentFeature> 
     AgentFeature::OF_VERIFIED_RELEASES.into_iter().filter(is_missing).collect()
 }
 
-/// Returns the message that rejects a sync of manifests which the hub would withhold from the named Cluster's agent.
-#[must_use]
-pub fn sync_rejection(cluster: &str, missing: &[AgentFeature], manifests: &[serde_json::Value]) -> Option<String> {
-    let feature = AgentFeature::needed_by(manifests).into_iter().find(|feature| missing.contains(feature))?;
-    may_release_listed([Reason::AgentTooOld], ReleaseAction::ManualSync).is_err().then(|| {
-        format!(
-            "cannot sync: the manifests need the feature {}, which the agent of cluster {cluster} lacks; upgrade the agent",
-            feature.name()
-        )
-    })
+/// Returns the message about a `needed` feature that an Application's agent lacks, if there is one.
+pub(crate) fn sync_rejection(state: &State, application: &NamespacedName, needed: &[AgentFeature]) -> Option<String> {
+    let cluster = &state.cluster(&state.assignment(application)?.cluster)?.name;
+    let feature = missing_for_manifests(state, cluster).into_iter().find(|feature| needed.contains(feature))?;
+    Some(format!(
+        "cannot sync: the manifests need the feature {}, which the agent of cluster {cluster} lacks; upgrade the agent",
+        feature.name()
+    ))
 }
 
 /// Checks a sync of a bundle that the hub cannot read. An assigned bundle already has a record of its features, and the agent
@@ -248,6 +274,17 @@ pub(crate) fn conditions(
             "The agent of cluster {name} does not support {setting}, so the hub withholds new revisions, syncs and the deletion of \
              this Application. Deployed resources stay, but the agent cannot compare or self-heal a release that it is \
              unable to load, as after a downgrade. Upgrade the agent."
+        );
+        found.push(Condition::new(conditions::AGENT_UPGRADE_REQUIRED, message));
+    }
+    // The feature is looked up last, because that parses the Cluster of every older agent.
+    if found.is_empty()
+        && crate::rollouts::needs_confirmation(state, &object.uid, application)
+        && lacks(AgentFeature::ConfirmConnection)
+    {
+        let message = format!(
+            "The agent of cluster {name} does not support confirmConnection, so the hub withholds this revision. Upgrade \
+             the agent, or remove the setting from the RolloutPolicy."
         );
         found.push(Condition::new(conditions::AGENT_UPGRADE_REQUIRED, message));
     }

@@ -37,7 +37,7 @@ mod wanted_removals;
 
 pub(crate) use self::{
     agents::{add_agent_rules, has_no_attributed_failure, site_rules},
-    applications::{placement_rejection, add_current_wait, blocker},
+    applications::{add_current_wait, blocker, placement_rejection},
     confirmation::{confirmation_rules, needs_confirmation},
     controller::Preview,
     diff::diff_identity,

@@ -22,20 +22,24 @@
 //! | decision | file |
 //! |---|---|
 //! | what is released, verified, rolled back or quarantined | the rollout rules (`.github/ROLLOUTS.md`) |
+//! | how a rollout treats an Application that a guard stops | `permits.rs` |
 //! | which step of another ApplicationSet a step waits for | `order.rs` |
 //! | which fields a version keeps of a change that was rolled back | `fields.rs` |
 
 mod facts;
 mod fields;
+mod losses;
 mod order;
 mod pass;
+mod permits;
 mod track_state;
 
 pub use windlass_ledger::*;
 
 pub use self::{
-    facts::{Comparison, Facts, Fleet, ImageGate, Link, Repetition, Report, Restrained, SiteFacts},
+    facts::{Comparison, Facts, Fleet, ImageGate, Link, Repetition, Report, SiteFacts},
     fields::{KeptFields, kept_fields},
+    losses::{MAX_LOST, Presence, has_lost_clusters, is_lost},
     order::{Order, Peer, PeerApplication, Precedence},
     pass::{
         DEGRADED_MAX, Decided, Event, EventKind, FINISHED_MAX, JoinRequest, KeptChange, RENDER_WAIT_MAX, Transition,

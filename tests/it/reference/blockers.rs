@@ -1,7 +1,7 @@
 //! Generates the blockers reference from the table of reasons and from the rules of `may_delete`.
 
 use windlass_engine::may_delete::{DeleteAction, RULES, Rule};
-use windlass_model::status::blocker::{Ending, Guard, Guard, RELEASE_RULES, Reason, ReleaseAction};
+use windlass_model::status::blocker::{Ending, Guard, RELEASE_RULES, Reason, ReleaseAction};
 
 use super::table;
 
@@ -63,10 +63,6 @@ pub(super) fn blocks() -> Vec<String> {
          released revision. A delayed prune happens after its sync has finished. A site request is `windlass-agent sync` or the \
          confirmation of a prune at an air-gapped site. A newer revision supersedes a running sync by ending it early."
             .to_owned(),
-        "`UndeletePeriod` applies while a deleted Application can be restored. `Undecryptable` applies if the agent cannot decrypt the \
-         released revision. A delayed prune happens after its sync has finished. A site request is `windlass-agent sync` or the \
-         confirmation of a prune at an air-gapped site. A newer revision supersedes a running sync by ending it early."
-            .to_owned(),
         "A user with `override` can still sync a frozen Application, and `app sync --override` passes `Dependency` and `Quarantined`. A \
          sync window with `manualSync: true` stops no request of a user."
             .to_owned(),
@@ -94,7 +90,7 @@ fn rule_row(rule: &Rule) -> [String; 3] {
         DeleteAction::Undo => Some("rollbacks"),
         DeleteAction::Cascade => Some("the Application's deletion"),
         DeleteAction::Recreate => Some("recreations"),
-        DeleteAction::Prune | DeleteAction::Explicit => None,
+        DeleteAction::Prune | DeleteAction::Rescue | DeleteAction::Explicit => None,
     });
     let command = rule.overridden_by.command(&"NAME", &[]).map(|command| format!("`{command}`"));
     [format!("`{}`", rule.reason.as_str()), Vec::from_iter(actions).join(", "), command.unwrap_or_default()]

@@ -1,6 +1,10 @@
 //! Runs hubs and agents on the data of an archive, and reads their clusters.
 
-use std::{collections::{BTreeMap, BTreeSet}, fs, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::Path,
+};
 
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -166,7 +170,11 @@ pub(super) fn ensure_contents(cluster: &EmbeddedCluster, expected: &BTreeMap<Res
     let mut differences = BTreeSet::new();
     for key in expected.keys().chain(found.keys()) {
         if expected.get(key) != found.get(key) {
-            differences.insert(format!("{key}: expected {}, found {}", json!(expected.get(key)), json!(found.get(key))));
+            differences.insert(format!(
+                "{key}: expected {}, found {}",
+                json!(expected.get(key)),
+                json!(found.get(key))
+            ));
         }
     }
     ensure!(differences.is_empty(), "the cluster has changed: {differences:#?}");

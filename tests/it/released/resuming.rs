@@ -12,8 +12,8 @@ use super::{
     archives::for_each_archive,
     copy_directory,
     fixture::{
-        ConnectedCluster, archived_applications, contents, ensure_contents, has_condition, read, refresh_without_a_sync, start_agent,
-        succeed, until_data, until_decrypted, with_hub,
+        ConnectedCluster, archived_applications, contents, ensure_contents, has_condition, read,
+        refresh_without_a_sync, start_agent, succeed, until_data, until_decrypted, with_hub,
     },
     has_safeguards,
 };

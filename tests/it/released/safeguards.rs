@@ -12,8 +12,8 @@ use super::{
     archives::for_each_archive,
     copy_directory,
     fixture::{
-        ConnectedCluster, contents, ensure_contents, has_condition, start_agent, succeed, until_data, until_decrypted, with_hub,
-        with_hubs,
+        ConnectedCluster, contents, ensure_contents, has_condition, start_agent, succeed, until_data, until_decrypted,
+        with_hub, with_hubs,
     },
     has_safeguards,
 };

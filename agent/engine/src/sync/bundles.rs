@@ -28,6 +28,7 @@ use crate::{
     options::SyncOptions,
     packed::Packed,
     scope::{self, ResolvedManifest, SharedKey},
+    site::NOT_INSTALLED,
 };
 
 /// The bundles of one Application.
@@ -85,7 +86,8 @@ impl Bundles {
 
     /// Returns the needed bundles that have not been supplied.
     pub(super) fn missing(&self, inputs: &Inputs, record: &Record) -> Vec<Digest> {
-        self.needed(inputs, record).into_iter().filter(|digest| !self.manifests.contains_key(digest)).collect()
+        let is_missing = |digest: &Digest| !self.manifests.contains_key(digest) && *digest != *NOT_INSTALLED;
+        self.needed(inputs, record).into_iter().filter(is_missing).collect()
     }
 
     /// Stores the manifests of a bundle, or the error from loading them. Returns false if the bundle is not needed.
@@ -205,6 +207,10 @@ impl Bundles {
     ) -> bool {
         let Inputs { assignment, environment, .. } = inputs;
         let assumed = self.bundle_to_assume(inputs, record);
+        let needed = self.needed(inputs, record);
+        if needed.contains(&NOT_INSTALLED) {
+            self.manifests.insert(*NOT_INSTALLED, Ok(Vec::new()));
+        }
         let criteria = criteria(&self.ignore, inputs);
         let mut comparer = Comparer {
             cache,
@@ -236,7 +242,6 @@ impl Bundles {
             customizations: &environment.customizations,
         };
         let mut has_new_bundle = false;
-        let needed = self.needed(inputs, record);
         for digest in assumed.into_iter().chain(needed.iter().copied()) {
             if self.comparisons.contains_key(&digest) {
                 continue;

@@ -174,11 +174,13 @@ impl Operations {
             record.edit_lazily().last_requested = id;
         }
         let started_at = inputs.time.offset.apply(now);
-        if is_of_site(&cause) || (cause == Cause::Automatic && super::site_rollback::is_requested_and_due(record)) {
+        let is_users_rollback = record.confirmation().is_none() && super::site_rollback::is_requested_and_due(record);
+        if is_of_site(&cause) || (cause == Cause::Automatic && is_users_rollback) {
             let syncs = &mut record.edit_lazily().user_syncs;
             syncs.drain(..syncs.len().saturating_sub(crate::site::USER_SYNCS_MAX - 1));
             syncs.push(started_at);
         }
+        super::confirmation::note_operation(record.edit_lazily(), &cause);
         record_start(inputs, record.edit_lazily(), cause, bundle, started_at, 0);
         record.save_before_change();
         (self.current, self.began_at) = (Some(Operation::default()), Some(now));

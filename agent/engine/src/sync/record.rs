@@ -13,6 +13,7 @@ use super::schedule::Schedule;
 use crate::{
     action::{Failure, FailureReason},
     resume::{Cause, DeletionStage, ResumePoint, RunningPoint, StopReason},
+    site::Confirmation,
 };
 
 /// The retry interval after the resume point could not be saved.
@@ -182,6 +183,11 @@ impl Record {
     /// Returns whether a rollback at the site replaces the hub's release.
     pub(super) fn is_rolled_back_at_site(&self) -> bool {
         self.site.as_ref().is_some_and(|site| site.rollback.is_some())
+    }
+
+    /// Returns the confirmation that the release of a connected cluster lacks.
+    pub(super) fn confirmation(&self) -> Option<Confirmation> {
+        self.site.as_ref()?.confirmation
     }
 
     /// Returns whether the running operation is a requested dry run.

@@ -10,6 +10,7 @@ use crate::{
     packed::Packed,
     prune,
     resume::{Cause, RollbackChanges},
+    site::NOT_INSTALLED,
 };
 
 /// Updates the record of the changes to undo, after the rollback target or the inventory has changed.
@@ -24,7 +25,9 @@ pub(super) fn update(view: View<'_>, record: &mut Record) {
 pub(super) fn is_possible(inputs: &Inputs, record: &Record) -> bool {
     let newest = [inputs.assignment.target.as_ref(), inputs.assignment.released.as_ref()];
     let differs = newest.into_iter().any(|bundle| digest(bundle) != inputs.rules.rollback_target);
-    inputs.rules.keeps_data || (inputs.rules.rollback_target.is_some() && (differs || record.has_rolled_back_namespace))
+    inputs.rules.keeps_data
+        || record.confirmation().is_some()
+        || (inputs.rules.rollback_target.is_some() && (differs || record.has_rolled_back_namespace))
 }
 
 /// Returns whether syncing `bundle` to the released namespace is a rollback.
@@ -82,7 +85,18 @@ pub(super) fn undoes(view: View<'_>, record: &Record, bundle: Digest, key: &Reso
     undo.is_some_and(|undo| undo.created.contains(key))
         && !view.may_contain_data(key)
         && !view.cache.is_of_argo_cd(key)
+        && !may_serve_adopted_workload(record, bundle, key)
         && view.cache.object(key).is_some_and(is_free)
+}
+
+/// Returns whether a workload that a first installation took over, such as the agent itself, may now need this resource.
+/// No earlier manifest exists that would remove the reference.
+fn may_serve_adopted_workload(record: &Record, bundle: Digest, key: &ResourceKey) -> bool {
+    let is_referable = matches!(
+        (key.group.as_str(), key.kind.as_str()),
+        ("", "ConfigMap" | "Secret" | "ServiceAccount") | ("rbac.authorization.k8s.io" | "scheduling.k8s.io", _)
+    );
+    is_referable && bundle == *NOT_INSTALLED && record.adopted_after == Some(bundle)
 }
 
 /// Returns whether a rollback to `bundle` has changes to undo that the diff does not show.

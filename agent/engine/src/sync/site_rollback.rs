@@ -4,13 +4,15 @@
 //! withdrawn. It lasts until the hub releases other manifests, or a user requests a sync or cancels it. Restarts and
 //! repeated imports do not end it. The rest of the reconciler sees an ordinary assignment that releases the earlier
 //! version, and the hub sees a failed sync.
+//!
+//! A connected cluster uses the same rollback, for which [`super::confirmation`] chooses the time and the version.
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{Digest, Epoch, Generation, Ordinal},
     older_peers::OperationWait,
-    status::{Condition, HealthStatus, OperationPhase, conditions},
+    status::{Condition, HealthStatus, OperationPhase, UNDONE_WITHOUT_HUB, conditions},
 };
 use windlass_protocol::{
     checks::CheckResult,
@@ -19,12 +21,12 @@ use windlass_protocol::{
 };
 
 use super::{
-    health_history::HealthHistory, inputs::Inputs, placement, record::Record, schedule::Schedule,
+    confirmation, health_history::HealthHistory, inputs::Inputs, placement, record::Record, schedule::Schedule,
     site_checks::SiteChecks, view::View,
 };
 use crate::{
     resume::StopReason,
-    site::{ReleaseTrial, SiteReleases, SiteRollback, SiteVersion, is_by_step},
+    site::{NOT_INSTALLED, ReleaseTrial, SiteReleases, SiteRollback, SiteVersion, is_by_step},
     status::StatusView,
 };
 
@@ -160,6 +162,7 @@ impl SiteRollbacks {
             && let Some(site) = &mut record.edit().site
         {
             (site.rollback, site.trial, self.timers) = (None, ReleaseTrial::Unhealthy, TrialTimers::default());
+            confirmation::note_retry(record.edit());
         }
         assignment
     }
@@ -178,18 +181,20 @@ impl SiteRollbacks {
     /// Returns the bundle that a rollback would restore. The site's own history takes precedence over the hub's.
     pub(super) fn rollback_target(&self, record: &Record) -> Option<Digest> {
         let site = record.site.as_ref();
-        let site = site.filter(|site| site.rollback.is_some() || self.hub_rollback_target.is_some());
+        let site = site.filter(|site| {
+            site.rollback.is_some() || site.confirmation.is_some() || self.hub_rollback_target.is_some()
+        });
         site.and_then(|site| site.previous.as_ref()).map(|version| version.bundle.digest).or(self.hub_rollback_target)
     }
 
-    /// Starts the trial of a new release, and chooses the version that a rollback would restore. Do not call this
-    /// during a rollback.
+    /// Starts the trial of a new release, and chooses the version that a rollback would restore. Call this only
+    /// on an air-gapped cluster, and not during a rollback.
     pub(super) fn follow_release(&mut self, inputs: &Inputs, record: &mut Record) {
         let is_withdrawn = |version: &SiteVersion| inputs.rules.withdrawn.contains(&version.bundle.digest);
         record.update(|point| point.site.as_mut().and_then(|it| it.previous.take_if(|it| is_withdrawn(it))).is_some());
-        if inputs.rules.site.is_none() {
-            record.update(|point| point.site.take().is_some());
-        } else if record.site.as_ref().is_none_or(|site| !site.describes(&inputs.assignment))
+        // A cluster that has become air-gapped can confirm no connection.
+        record.update(|point| point.site.take_if(|site| site.confirmation.is_some()).is_some());
+        if record.site.as_ref().is_none_or(|site| !site.describes(&inputs.assignment))
             && let Some(current) = SiteVersion::of(&inputs.assignment)
         {
             let candidates = match record.edit().site.take() {
@@ -206,8 +211,15 @@ impl SiteRollbacks {
                 .flatten()
                 .find(|it| !is_hubs_rollback && !is_withdrawn(it) && !it.is_same(&current));
             let (ordinal, trial) = (inputs.assignment.ordinal, ReleaseTrial::Unhealthy);
-            record.edit().site =
-                Some(SiteReleases { ordinal, current, import: self.import, trial, previous, rollback: None });
+            record.edit().site = Some(SiteReleases {
+                ordinal,
+                current,
+                import: self.import,
+                trial,
+                previous,
+                rollback: None,
+                confirmation: None,
+            });
             self.timers = TrialTimers::default();
         } else if inputs.assignment.released.is_some() {
             record.update(|point| point.site.as_mut().is_some_and(|site| site.follow_rules(&inputs.assignment)));
@@ -324,11 +336,12 @@ impl SiteRollbacks {
         let site = record.site.as_ref()?;
         let rollback = site.rollback.as_ref()?;
         let requested = self.replaced.as_ref()?.operation.as_ref().map(|operation| operation.id);
+        let prefix = if site.confirmation.is_some() { UNDONE_WITHOUT_HUB } else { "rolled back at the site: " };
         Some(OperationReport {
             id: requested.filter(|id| *id <= rollback.operation),
             bundle: site.current.bundle.digest,
             phase: OperationPhase::Failed,
-            message: format!("rolled back at the site: {}", rollback.reason),
+            message: format!("{prefix}{}", rollback.reason),
             started_at: rollback.at,
             finished_at: Some(rollback.at),
             retries: 0,
@@ -381,15 +394,17 @@ pub(super) fn mark_requested(record: &mut Record) {
     });
 }
 
-/// Returns whether a user's rollback has yet to be synced. Sync windows do not block that sync.
+/// Returns whether a rollback that a user or `confirmConnection` has requested has yet to be synced. Sync windows do not
+/// block that sync.
 pub(super) fn is_requested_and_due(record: &Record) -> bool {
     let rollback = record.site.as_ref().and_then(|site| site.rollback.as_ref());
-    record.attempt.is_none() && rollback.is_some_and(|rollback| rollback.is_requested)
+    record.attempt.is_none()
+        && rollback.is_some_and(|rollback| rollback.is_requested || record.confirmation().is_some())
 }
 
 /// Records the end of a rollback, after which the hub's release stays. Returns false if there is no rollback.
 pub(super) fn cancel(record: &mut Record) -> bool {
-    if !record.is_rolled_back_at_site() {
+    if !record.is_rolled_back_at_site() || record.confirmation().is_some() {
         return false;
     }
     switch_release(record, |site| (site.rollback, site.trial) = (None, ReleaseTrial::Kept));
@@ -410,7 +425,8 @@ fn switch_release(record: &mut Record, change: impl FnOnce(&mut SiteReleases)) {
 /// Returns the version that the cluster ran when it became air-gapped.
 fn applied_version(record: &Record, current: &SiteVersion) -> Option<SiteVersion> {
     let namespace = record.placement_change.as_ref().map_or(&current.namespace, |it| &it.from_namespace);
-    Some(SiteVersion { bundle: record.applied.clone()?, namespace: namespace.clone(), ..current.clone() })
+    let bundle = record.applied.clone().filter(|applied| applied.digest != *NOT_INSTALLED)?;
+    Some(SiteVersion { bundle, namespace: namespace.clone(), ..current.clone() })
 }
 
 /// Returns whether a state has lasted for `limit`, and otherwise requests a poll for that time.
@@ -424,7 +440,7 @@ fn has_lasted(schedule: &mut Schedule, since: Option<Millis>, limit: Millis, now
 
 /// Returns the state of rollbacks at the site, or `None` if the Application has no release on an air-gapped cluster.
 pub(super) fn describe(inputs: &Inputs, record: &Record, progress: SyncProgress) -> Option<SiteRollbackView> {
-    let site = record.site.as_ref().filter(|_| !record.is_deleting())?;
+    let site = record.site.as_ref().filter(|site| site.confirmation.is_none() && !record.is_deleting())?;
     Some(SiteRollbackView {
         import: site.import,
         released: site.current.bundle.revision.clone(),
@@ -448,7 +464,9 @@ pub(super) fn condition(inputs: &Inputs, record: &Record, progress: SyncProgress
         SiteRollbackProgress::Failed(message) => format!("; the rollback failed: {message}"),
     };
     let (from, to) = (&site.current.bundle.revision, &previous.bundle.revision);
-    let change = if rollback.precedes_sync {
+    let change = if previous.bundle.digest == *NOT_INSTALLED {
+        format!("the first installation, of revision {from}, was undone")
+    } else if rollback.precedes_sync {
         format!("revision {from} was not deployed, and its release was rolled back to {to}")
     } else {
         format!("revision {from} was rolled back to {to}")

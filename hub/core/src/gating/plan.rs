@@ -52,6 +52,12 @@ impl Policy {
         plan
     }
 
+    /// Returns the `maxLost` of a rollout's step. If an edit has removed that step, the policy's last step stands in.
+    pub fn max_lost(&self, step: &Step) -> Option<Share> {
+        let by_name = self.steps.iter().find(|own| own.rules.name == step.name);
+        by_name.or_else(|| self.steps.get(step.origin)).or_else(|| self.steps.last())?.max_lost.map(share)
+    }
+
     /// Adds this policy's gates to every step of `plan` that could select one of the Applications that refer to it.
     /// `named` are their indices in `members`.
     pub fn add_gates(&self, plan: &mut Plan, members: &[Selected<'_>], named: &[usize]) {

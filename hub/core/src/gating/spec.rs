@@ -7,7 +7,8 @@ use serde_json::{Map, Value};
 use windlass_formats::{suggest, time::Millis};
 use windlass_model::{
     resource::{
-        FieldError, LabelSelector, OnFailure, PolicyStep, REQUIRE_VERIFIED_IMAGES, StepWindow, Unreachable, parse,
+        CONFIRM_CONNECTION, ConfirmConnection, FieldError, LabelSelector, OnFailure, PolicyStep,
+        REQUIRE_VERIFIED_IMAGES, StepWindow, Unreachable, parse,
     },
     windows::Calendar,
 };
@@ -94,6 +95,11 @@ impl Policy {
         if top.remove(REQUIRE_VERIFIED_IMAGES).is_some_and(|value| !value.is_boolean() && !value.is_null()) {
             let path = format!("spec.{REQUIRE_VERIFIED_IMAGES}");
             problems.push(FieldError::new(path, "Invalid value: must be true or false"));
+        }
+        if let Some(value) = top.remove(CONFIRM_CONNECTION)
+            && let Err(error) = ConfirmConnection::read(&value)
+        {
+            problems.push(error);
         }
         let defaults = strict("spec", &Value::Object(top), problems);
         let PolicyStep { name, clusters, applications, group_by, order, take, .. } = &defaults;
@@ -195,6 +201,7 @@ impl ParsedStep {
         Self {
             take: share(&format!("{path}.take"), &step.take, problems),
             max_update: share(&format!("{path}.maxUpdate"), &step.max_update, problems).or(defaults.max_update),
+            max_lost: share(&format!("{path}.maxLost"), &step.max_lost, problems).or(defaults.max_lost),
             min_ready: duration(&format!("{path}.minReady"), step.min_ready.as_ref(), problems)
                 .unwrap_or(defaults.min_ready),
             clusters: step.clusters,
@@ -283,11 +290,11 @@ fn closest_field(path: &str) -> Option<&'static str> {
     // The last part of the parent's path, without its list index.
     let fields = match parent.rsplit('.').next()?.split('[').next()? {
         "spec" => {
-            "steps maxUpdate approval window soak minReady maxFailures deadline unreachable onFailure checks \
-             requireVerifiedImages"
+            "steps maxUpdate approval window soak minReady maxFailures maxLost deadline unreachable onFailure checks \
+             confirmConnection requireVerifiedImages"
         }
         "steps" => {
-            "name clusters applications groupBy order take maxUpdate approval window soak minReady maxFailures deadline \
+            "name clusters applications groupBy order take maxUpdate approval window soak minReady maxFailures maxLost deadline \
              unreachable onFailure checks"
         }
         "window" => "schedule duration timeZone",

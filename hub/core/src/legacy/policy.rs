@@ -2,15 +2,16 @@
 //! every hub must reject them until all are upgraded.
 
 use serde_json::Value;
-use windlass_model::resource::{FieldError, REQUIRE_VERIFIED_IMAGES};
+use windlass_model::resource::{CONFIRM_CONNECTION, FieldError, REQUIRE_VERIFIED_IMAGES};
 
 use crate::State;
 
 const NEW_FIELD: &str = "minReady";
 /// A name that no policy has, and that sorts like [`NEW_FIELD`].
 const UNKNOWN_FIELD: &str = "minReady\u{1}";
-/// The same for a field that exists only next to `steps`.
-const UNKNOWN_TOP_FIELD: &str = "requireVerifiedImages\u{1}";
+/// The new fields that exist only next to `steps`, each with such a name.
+const NEW_TOP_FIELDS: &[(&str, &str)] =
+    &[(REQUIRE_VERIFIED_IMAGES, "requireVerifiedImages\u{1}"), (CONFIRM_CONNECTION, "confirmConnection\u{1}")];
 
 /// Returns `spec` with the newer fields made unknown, or `None` if the state version supports them.
 pub(crate) fn without_new_fields(state: &State, spec: &Value) -> Option<Value> {
@@ -23,16 +24,20 @@ pub(crate) fn without_new_fields(state: &State, spec: &Value) -> Option<Value> {
     spec.get_mut("steps").and_then(Value::as_array_mut).into_iter().flatten().for_each(hide);
     hide(&mut spec);
     if let Some(fields) = spec.as_object_mut() {
-        let hidden = fields.remove(REQUIRE_VERIFIED_IMAGES);
-        fields.extend(hidden.map(|value| (UNKNOWN_TOP_FIELD.to_owned(), value)));
+        for (name, unknown) in NEW_TOP_FIELDS {
+            if let Some(value) = fields.remove(*name) {
+                fields.insert((*unknown).to_owned(), value);
+            }
+        }
     }
     Some(spec)
 }
 
 /// Restores the field name in an error about the result of [`without_new_fields`].
 pub(crate) fn with_field_names(error: FieldError) -> FieldError {
-    FieldError::new(
-        error.path.replace(UNKNOWN_FIELD, NEW_FIELD).replace(UNKNOWN_TOP_FIELD, REQUIRE_VERIFIED_IMAGES),
-        error.message,
-    )
+    let mut path = error.path.replace(UNKNOWN_FIELD, NEW_FIELD);
+    for (name, unknown) in NEW_TOP_FIELDS {
+        path = path.replace(unknown, name);
+    }
+    FieldError::new(path, error.message)
 }

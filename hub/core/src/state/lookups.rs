@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, value::RawValue};
 use windlass_model::{
     ids::Digest,
-    resource::{ClusterMode, Kind},
+    resource::{CONFIRM_CONNECTION, ClusterMode, ConfirmConnection, Kind},
     status::{OperationPhase, SyncStatus, conditions},
 };
 use windlass_protocol::agent_feature::{AgentFeature, MISSING_FEATURES_FACT};
@@ -206,6 +206,14 @@ impl ObjectRecord {
     pub(crate) fn strategy_of_type(&self, name: &str) -> Option<Value> {
         let strategy = json_at(self.spec_text().filter(|spec| may_contain(spec, name))?, &["strategy"])?;
         (string_at(strategy, &["type"])? == name).then(|| serde_json::from_str(strategy).ok())?
+    }
+
+    /// Returns `spec.confirmConnection` of a RolloutPolicy, if it is set and valid.
+    #[must_use]
+    pub fn confirm_connection(&self) -> Option<ConfirmConnection> {
+        let spec = self.spec_text().filter(|spec| may_contain(spec, CONFIRM_CONNECTION))?;
+        let value = serde_json::from_str(json_at(spec, &[CONFIRM_CONNECTION])?).ok()?;
+        ConfirmConnection::read(&value).ok()?
     }
 
     /// Returns whether the status of a Cluster lists this feature as missing from its agent.

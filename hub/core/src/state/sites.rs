@@ -72,7 +72,8 @@ impl State {
     }
 
     /// Returns the connection schedule of the cluster with this UID, or the reason why its annotations have no effect.
-    pub(crate) fn connection_schedule(&self, cluster: &str) -> Option<Result<&ConnectionSchedule, &FieldError>> {
+    #[must_use]
+    pub fn connection_schedule(&self, cluster: &str) -> Option<Result<&ConnectionSchedule, &FieldError>> {
         let site = self.site(cluster).filter(|_| self.has(Feature::ScheduledSites))?;
         if let Some(error) = site.days_error.as_ref().filter(|_| !self.has(Feature::IntervalsInDays)) {
             return Some(Err(error));

@@ -7,8 +7,7 @@ use windlass_hub_core::operations::has_rollback_request;
 use windlass_hub_core::{
     Command,
     applications::is_skipped,
-    cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
-    restraint::Restraint,
+    cluster_modes::pause::PausedCluster,
     state::{ObjectRecord, State},
     status::cluster_values::{add_to_operation, of_entry},
     status_inputs::StatusInputs,
@@ -17,25 +16,27 @@ use windlass_model::{
     application_status::ApplicationStatus,
     ids::{Digest, NamespacedName},
     repository_url::RepositoryUrl,
-    resource::{
-        APPROVE_PRUNE_OPTION, ApplicationOperation, ApplicationSource, OVERRIDE_OPTION, RetryStrategy,
-        SKIP_RECONCILE_ANNOTATION, SyncOperation,
-    },
-    status::{
-        Condition,
-        blocker::{Blocker, Reason, ReleaseAction, ReleasePermit, may_release_listed},
-        conditions,
-    },
+    resource::{APPROVE_PRUNE_OPTION, ApplicationOperation, ApplicationSource, RetryStrategy, SyncOperation},
+    status::{Condition, conditions},
     windows::{CHANGES_MAX, HORIZON, Moment},
 };
-use windlass_protocol::message::{BundleRef, Operation};
+use windlass_protocol::{
+    agent_feature::AgentFeature,
+    message::{BundleRef, Operation},
+};
 
 pub use super::restored_release::restore_release;
 use super::{
     Applications, PreparedApplication, RenderableApplication, keeps_rejected_change, references::RefSnapshot,
     rerendering::restored_entry, restored_release::parse_sources, rollback_version, with_sources,
 };
-use crate::windows;
+use crate::{
+    rollouts::{
+        guards::{GuardedRelease, Release},
+        placement_rejection,
+    },
+    windows,
+};
 
 /// How long a manual rollback waits for a poll of the newest commit. It is short because a Git outage must not block a
 /// rollback.
@@ -101,7 +102,7 @@ impl GitWait {
     }
 }
 
-/// Returns the permit of a manual sync, and its operation with the Application's retry strategy as its default.
+/// Checks a manual sync before its manifests are fetched. Returns it with the Application's retry strategy as its default.
 ///
 /// # Errors
 /// Returns the message that rejects the sync: a blocker stops it, a commit requests it under a policy, or `asked` is invalid.
@@ -110,62 +111,38 @@ pub fn admit(
     (name, record): (&NamespacedName, &ObjectRecord),
     asked: Result<Box<ApplicationOperation>, String>,
     moment: Moment<'_>,
-) -> Result<(Box<ApplicationOperation>, ReleasePermit), String> {
+) -> Result<Box<ApplicationOperation>, String> {
     if state.has_operation_from_git(name, &record.uid) {
         return Err(format!(
             "cannot sync: the operation comes from the manifest of a parent Application, and would bypass the rollout's \
              gates; remove it from Git, and run `windlass app sync {name}` if you need a manual sync"
         ));
     }
-    // Otherwise the agent would start the sync unexpectedly whenever the annotation is removed.
-    let skipped = is_skipped(record).then(|| {
-        format!(
-            "cannot sync: the Application has the annotation {SKIP_RECONCILE_ANNOTATION}; remove the annotation first"
-        )
-    });
-    // The hub syncs an app-of-apps itself, also while the agent of `in-cluster` only observes.
-    let observed = state.assignment(name).and_then(|assigned| ObservedCluster::with_uid(state, &assigned.cluster));
-    let restraint = if state.restraint(name) == Some(Restraint::Held) { Reason::Held } else { Reason::Frozen };
-    let facts = [
-        (Reason::Paused, skipped.or_else(|| PausedCluster::of_application(state, name).map(|it| it.message()))),
-        (Reason::ObserveMode, observed.map(|cluster| cluster.message())),
-        (Reason::SyncWindow, sync_window_message(state, name, record, moment)),
-        // A freeze permits the requests of users with `override`, and rollbacks that do not move the Application.
-        (restraint, state.is_sync_restrained(name).then(|| restraint_message(state, name))),
-    ];
-    let is_dry_run = asked.as_ref().is_ok_and(|asked| asked.sync.as_ref().is_some_and(|sync| sync.dry_run));
-    let permit = permit(facts, if is_dry_run { ReleaseAction::DryRun } else { ReleaseAction::ManualSync })?;
     let mut asked = asked?;
+    let sync = asked.sync.clone().unwrap_or_default();
+    GuardedRelease { state, name, object: record, release: Release::Requested(&sync, moment) }
+        .permit_sync(sync.dry_run)?;
     asked.retry = asked.retry.or_else(|| own_retry(record));
-    Ok((asked, permit))
+    Ok(asked)
 }
 
-/// Returns the permit for a request, or the message of its first blocker. A fact without a message does not apply.
-fn permit(
-    facts: impl IntoIterator<Item = (Reason, Option<String>)>,
-    action: ReleaseAction,
-) -> Result<ReleasePermit, String> {
-    let blockers = facts.into_iter().filter_map(|(reason, message)| Some(Blocker::new(reason, message?)));
-    may_release_listed(blockers, action).map_err(|all| all.into_iter().next().unwrap_or_default().message)
-}
-
-/// Returns the command that starts an admitted sync.
-#[must_use]
-pub const fn start(application: NamespacedName, uid: String, operation: Operation, _: ReleasePermit) -> Command {
-    Command::Operate { application, uid, operation }
-}
-
-fn restraint_message(state: &State, name: &NamespacedName) -> String {
-    let why = state.restraint_message(name).unwrap_or_default();
-    match state.restraint(name) {
-        Some(Restraint::Frozen) if state.would_rollback_move(name) => {
-            format!("cannot roll back to another namespace: undo the edit of the destination first, because {why}")
-        }
-        Some(Restraint::Frozen) => {
-            format!("cannot sync: {why}. Until then, only a user with the permission `override` can request a sync")
-        }
-        _ => format!("cannot sync: {why}"),
+/// Returns the command that starts a manual sync. `needed` are the agent features that its bundle needs.
+///
+/// # Errors
+/// Returns the message that rejects the sync.
+pub fn start(
+    state: &State,
+    (name, record): (&NamespacedName, &ObjectRecord),
+    operation: Operation,
+    needed: &[AgentFeature],
+    moment: Moment<'_>,
+) -> Result<Command, String> {
+    if let Some(message) = placement_rejection(state, name, &operation) {
+        return Err(message);
     }
+    let release = Release::Resolved(&operation, needed, moment);
+    GuardedRelease { state, name, object: record, release }.permit_sync(operation.dry_run)?;
+    Ok(Command::Operate { application: name.clone(), uid: record.uid.clone(), operation })
 }
 
 /// Returns whether a refresh polls the Application's sources. Otherwise it is complete at once.
@@ -212,14 +189,6 @@ impl RequestedSync {
         if !sync.manifests.is_empty() {
             return Err("syncing local manifests is not supported; commit them to Git instead".to_owned());
         }
-        // An approval applies the released bundle, which no render verifies for it.
-        let takes_release = sync.sync_options.iter().any(|it| it == APPROVE_PRUNE_OPTION);
-        if takes_release
-            && !sync.dry_run
-            && let Some(block) = crate::projects::verification::release_block(state, name)
-        {
-            return Err(block);
-        }
         let other = with_sources(record, &sync);
         let mut render = match applications.prepare(name, other.as_ref().unwrap_or(record)) {
             PreparedApplication::Render(render) => render,
@@ -235,7 +204,8 @@ impl RequestedSync {
         let values = entry.zip(render.cluster()).and_then(|(entry, cluster)| of_entry(&application, entry, cluster));
         let values = values.filter(|values| Some(values) != render.cluster_values.as_ref());
         // A partial sync uses deferred manifests, but does not make them the target.
-        let is_partial = (sync.dry_run || !sync.resources.is_empty()) && takes_deferred_manifests(record, &sync);
+        let is_partial =
+            (sync.dry_run || !sync.resources.is_empty()) && takes_deferred_manifests(state, (name, record), &sync);
         let is_as_planned = other.is_none() && earlier_version.is_none() && values.is_none() && !is_partial;
         if values.is_some() {
             render.cluster_values = values;
@@ -311,12 +281,15 @@ impl RequestedSync {
 
 /// Returns whether the newest manifests are not the target, after an upgrade or a rollback, and this sync may use them.
 #[must_use]
-pub fn takes_deferred_manifests(record: &ObjectRecord, sync: &SyncOperation) -> bool {
+pub fn takes_deferred_manifests(
+    state: &State,
+    (name, record): (&NamespacedName, &ObjectRecord),
+    sync: &SyncOperation,
+) -> bool {
     if !keeps_rejected_change(record) {
         return record.status_flags().has_changed_rendering;
     }
-    let quarantine = sync.sync_options.iter().all(|option| option != OVERRIDE_OPTION).then_some(Reason::Quarantined);
-    may_release_listed(quarantine, if sync.dry_run { ReleaseAction::DryRun } else { ReleaseAction::ManualSync }).is_ok()
+    GuardedRelease { state, name, object: record, release: Release::Deferred(sync) }.permit_sync(sync.dry_run).is_ok()
 }
 
 /// Returns whether a sync ends the wait of the resources that are permitted by name. It must not also accept a change that

@@ -250,6 +250,12 @@ impl RolloutView<'_> {
 
     fn health_wait(&self, step: &str) -> Wait {
         if let Some(names) = self.some(|it| it.state == MemberState::Updating && !it.is_late) {
+            let mut updating = self.members().filter(|(_, it)| it.state == MemberState::Updating && !it.is_late);
+            if updating.all(|(name, _)| super::confirmation::is_awaited(self.state, name)) {
+                return Wait::new(format!(
+                    "{step} waits for the agents of {names} to open a new connection (confirmConnection)"
+                ));
+            }
             let wait = Wait::new(format!("{step} waits for {names} to be healthy"));
             let wait = self.offer(wait, Decision::Rollback, "rolls back all updated Applications now");
             return self.offer(wait, Decision::Skip, "continues without the Applications that are not healthy yet");

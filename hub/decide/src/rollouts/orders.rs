@@ -115,7 +115,7 @@ impl<'a> Orders<'a> {
                 name,
                 render: facts.render.clone(),
                 revisions: hub.renders.revisions(name),
-                is_held: facts.is_held && state.assignment(name).is_some(),
+                is_excluded: facts.is_excluded() && state.assignment(name).is_some(),
                 failed_revision: fleet.failed_revision(name).map(str::to_owned),
                 selection,
                 awaited: awaited_dependencies(state, name),

@@ -218,6 +218,11 @@ fn add_sync_wait(
             Some(Blocker::new(Reason::ManualSync, message).ended_by(sync + " --prune"))
         }
         (_, None) if !is_applied => Some(Blocker::of(Reason::ManualSync).ended_by(sync)),
+        // After a user has recreated the one resource that failed, the agent does not retry the revision.
+        (_, Some(_)) if !is_applied && has_finished_request(assignment) => {
+            let message = "the last manual sync has not applied all resources of the revision";
+            Some(Blocker::new(Reason::ManualSync, message).ended_by(sync))
+        }
         (_, Some(_)) if !is_applied => None,
         _ if !blockers.is_empty() => None,
         (_, Some(automated)) if automated.self_heal => {
@@ -242,4 +247,11 @@ fn usual_command(blocker: &Blocker, name: &NamespacedName) -> Option<String> {
         )),
         _ => None,
     }
+}
+
+/// Returns whether the last operation is a requested sync of the target that has succeeded.
+fn has_finished_request(assignment: &AssignmentRecord) -> bool {
+    let Some(operation) = assignment.receipt.as_ref().and_then(|it| it.operation.as_ref()) else { return false };
+    let is_of_target = assignment.target.as_ref().is_some_and(|target| target.digest == operation.bundle);
+    is_of_target && operation.id.is_some() && operation.phase == OperationPhase::Succeeded
 }

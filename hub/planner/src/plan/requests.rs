@@ -205,7 +205,7 @@ impl Planner {
             return RequestOutcome::Done;
         }
         let admitted = requests::admit(&state, (&application, &record), asked, calendar::moment(&state));
-        let (asked, permit) = match admitted {
+        let asked = match admitted {
             Ok(admitted) => admitted,
             Err(message) => {
                 self.propose("operation", Command::RefuseOperation { application, uid, message }).await;
@@ -214,10 +214,14 @@ impl Planner {
         };
         let resolved = self.resolve(&application, &record, &asked, since, repositories).await;
         let resolved = resolved.and_then(|resolved| self.keep_to_review(&application, &record, &asked, resolved));
+        let mut needed = Vec::new();
         let resolved = match resolved {
             Ok(ResolvedOperation::Begin(mut operation, commits)) => {
-                let checked = Box::pin(self.check_agent_features(&application, &mut operation)).await;
-                checked.map(|()| ResolvedOperation::Begin(operation, commits))
+                let recorded = Box::pin(self.record_agent_features(&application, &mut operation)).await;
+                recorded.map(|features| {
+                    needed = features;
+                    ResolvedOperation::Begin(operation, commits)
+                })
             }
             other => other,
         };
@@ -230,13 +234,16 @@ impl Planner {
             self.watches.schedule_pass();
             return RequestOutcome::Later;
         }
-        let command = match resolved {
-            Ok(ResolvedOperation::Begin(operation, _))
-                if let Some(message) = rollouts::sync_rejection(&state, &application, &operation) =>
-            {
-                Command::RefuseOperation { application, uid, message }
-            }
+        let started = match resolved {
             Ok(ResolvedOperation::Begin(operation, commits)) => {
+                requests::start(&state, (&application, &record), *operation, &needed, calendar::moment(&state))
+                    .map(|command| (command, commits))
+            }
+            Ok(ResolvedOperation::Later) => return RequestOutcome::Later,
+            Err(message) => Err(message),
+        };
+        let command = match started {
+            Ok((command, commits)) => {
                 if let Some(commits) = commits {
                     self.record_polled_revision(&application, &uid, &commits).await;
                 }
@@ -245,36 +252,34 @@ impl Planner {
                     self.tracker.invalidate(&application);
                     self.watches.schedule_pass();
                 }
-                requests::start(application, uid, *operation, permit)
+                command
             }
-            Ok(ResolvedOperation::Later) => return RequestOutcome::Later,
             Err(message) => Command::RefuseOperation { application, uid, message },
         };
         self.propose("operation", command).await;
         RequestOutcome::Done
     }
 
-    /// Rejects a sync of a bundle which the agent is too old for. Otherwise adds the features that the bundle needs to the
-    /// operation, because the agent may be downgraded later.
-    async fn check_agent_features(
+    /// Returns the agent features that a sync's bundle needs. It also adds them to the operation, because the agent may be
+    /// downgraded later.
+    async fn record_agent_features(
         &self,
         application: &NamespacedName,
         operation: &mut Operation,
-    ) -> Result<(), String> {
-        let Some(bundle) = operation.bundle.as_ref().map(|bundle| bundle.digest) else { return Ok(()) };
+    ) -> Result<Vec<AgentFeature>, String> {
+        let Some(bundle) = operation.bundle.as_ref().map(|bundle| bundle.digest) else { return Ok(Vec::new()) };
         let read = self.renderer.manifests(&bundle).await;
         let state = self.replica.state();
-        let Ok(manifests) = read else { return agent_upgrade::check_unreadable_sync(&state, application, bundle) };
+        let Ok(manifests) = read else {
+            agent_upgrade::check_unreadable_sync(&state, application, bundle)?;
+            return Ok(Vec::new());
+        };
         let needed = AgentFeature::needed_by(&manifests);
         if let Some(problem) = planner::unrecordable_feature(&needed, state.meta().version) {
             return Err(format!("cannot sync: {problem}"));
         }
-        if let Some(cluster) = state.assignment(application).and_then(|record| state.cluster(&record.cluster)) {
-            let missing = agent_upgrade::missing_for_manifests(&state, &cluster.name);
-            agent_upgrade::sync_rejection(&cluster.name, &missing, &manifests).map_or(Ok(()), Err)?;
-        }
         agent_features::add_to_operation(operation, &needed, state.meta().version);
-        Ok(())
+        Ok(needed)
     }
 
     /// Rejects a sync that would apply other manifests than those that its user reviewed.
@@ -332,7 +337,8 @@ impl Planner {
         };
         let later = || Ok(ResolvedOperation::Later);
         if matches!(source, SyncSource::Shown | SyncSource::Newest)
-            && (requests::takes_deferred_manifests(record, sync) || requests::takes_deferred_names(&status, record))
+            && (requests::takes_deferred_manifests(&state, (application, record), sync)
+                || requests::takes_deferred_names(&status, record))
             && !self.accept_deferred(application, record, since)?
         {
             return later();

@@ -2,13 +2,10 @@
 
 use std::{cell::LazyCell, collections::BTreeMap};
 
-use windlass_model::{
-    ids::NamespacedName,
-    status::blocker::{Reason, ReleaseAction},
-};
+use windlass_model::{ids::NamespacedName, status::blocker::Guard};
 
 use super::Pass;
-use crate::{Fleet, Link, Member, MemberState, RolloutId, Scope, Track};
+use crate::{Fleet, Link, Member, MemberState, RolloutId, Scope, Track, is_lost, permits::SendPermit};
 
 impl Pass<'_> {
     pub(super) fn catch_up(&mut self) {
@@ -20,11 +17,14 @@ impl Pass<'_> {
                 self.edit_track(name, |track| track.is_deferred = false);
                 continue;
             }
-            let is_ready = self.facts(name).is_some_and(|facts| facts.link == Link::Connected && !facts.is_held);
-            let Some(id) = is_ready.then(|| self.offer(name, track)).flatten() else { continue };
+            let Some(facts) = self.facts(name).filter(|facts| facts.link == Link::Connected && facts.is_assigned)
+            else {
+                continue;
+            };
+            let Some(id) = self.offer(name, track) else { continue };
             let Some((rollout, member)) = scope.rollout(id).zip(scope.member(id, name)) else { continue };
             let Some((step, version)) = rollout.steps.get(member.step).zip(member.version.as_ref()) else { continue };
-            if self.awaits_evidence(name, member) {
+            if self.awaits_evidence(name, member) || (rollout.is_open() && is_lost(member)) {
                 continue;
             }
             let size = || scope.members(id).filter(|(_, other)| other.step == member.step).count();
@@ -33,9 +33,7 @@ impl Pass<'_> {
             let has_room = *count < step.rules.max_update.map_or(usize::MAX, |most| most.of(size));
             let is_open = step.rules.window.as_ref().is_none_or(|window| self.fleet.is_open(window));
             let is_due = track.runs(version) || (has_room && is_open);
-            if let Some(permit) =
-                self.permit(name, ReleaseAction::AutomaticSync, &[(!is_due).then_some(Reason::RolloutStep)])
-            {
+            if let Some(permit) = SendPermit::for_release(facts.guards.with(Guard::RolloutStep, !is_due)) {
                 *count += 1;
                 self.release(id, name, version, permit);
                 self.edit_member(id, name, |member| member.is_late = true);

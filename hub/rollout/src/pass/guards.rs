@@ -16,6 +16,7 @@ impl Pass<'_> {
             let block = track.pending().and_then(|target| {
                 self.block(name, target, None).or_else(|| self.unapproved_objection((track.last, name), target, None))
             });
+            let block = block.or_else(|| self.undone_block(name, track));
             let guard = self.guard(name, track);
             if (&guard, block) != (&track.guard, track.block) {
                 self.edit_track(name, |track| (track.guard, track.block) = (guard, block));

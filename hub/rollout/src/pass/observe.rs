@@ -5,8 +5,8 @@ use windlass_model::{ids::NamespacedName, status::HealthStatus};
 
 use super::Pass;
 use crate::{
-    CheckState, Facts, Failure, FailureReason, Inputs, Link, Member, MemberState, Render, Restrained, Rollout,
-    RolloutId, Rules, Stage,
+    CheckState, Facts, Failure, FailureReason, Inputs, Link, Member, MemberState, Render, Rollout, RolloutId, Rules,
+    Stage,
 };
 
 /// The time for which an Application may be Degraded before it fails.
@@ -34,8 +34,10 @@ impl Pass<'_> {
             let is_observed = |it: &Member| it.state != MemberState::Waiting && (!rollout.is_finished() || it.is_late);
             for (name, member) in scope.members(id).filter(|(_, member)| is_observed(member)) {
                 let Some((facts, rules)) = self.facts(name).zip(rollout.rules(member.step)) else { continue };
-                let watched = facts.restrained.map(|_| Facts { link: link_of(facts, member), ..facts.clone() });
-                let it = Observed { id, rollout, rules, name, member, facts: watched.as_ref().unwrap_or(facts) };
+                let it = Observed { id, rollout, rules, name, member, facts };
+                if self.observe_loss(it) {
+                    continue;
+                }
                 match member.state {
                     MemberState::Updating | MemberState::Verified | MemberState::Failed => self.observe_release(it),
                     MemberState::RollingBack | MemberState::RollbackFailed => self.observe_rollback(it),
@@ -45,7 +47,7 @@ impl Pass<'_> {
                     MemberState::Deferred => {
                         let is_ahead =
                             rollout.is_open() && member.step >= rollout.step && !self.awaits_evidence(name, member);
-                        if is_ahead && facts.link == Link::Connected && !facts.is_denied {
+                        if is_ahead && facts.is_reporting() && !facts.delays_release() {
                             self.set_state(id, name, MemberState::Waiting);
                         }
                     }
@@ -71,10 +73,10 @@ impl Pass<'_> {
         let Observed { rollout, name, member, facts, .. } = it;
         let runs_it =
             || self.scope.track(name).zip(member.version.as_deref()).is_some_and(|(track, it)| track.runs(it));
-        let is_watched =
-            facts.link == Link::Connected && facts.site.is_none() && !facts.is_denied && !facts.is_observed;
-        facts.restrained.is_some()
-            && is_watched
+        facts.is_deferred()
+            && facts.is_reporting()
+            && facts.site.is_none()
+            && !facts.delays_release()
             && rollout.stage == Stage::Running
             && member.step == rollout.step
             && runs_it()
@@ -90,7 +92,7 @@ impl Pass<'_> {
             || (member.state == MemberState::Verified && member.step < rollout.step && !member.is_late);
         if self.may_have_broken_cluster(it) {
             self.note_progress(it, MemberState::Updating, (None, None));
-        } else if facts.link == Link::Paused || (facts.link == Link::Lost && rules.skips_unreachable) {
+        } else if !facts.is_watched() || (facts.link == Link::Lost && rules.skips_unreachable) {
             // The last report of an unreachable cluster is no evidence for or against the change.
             if !is_decided {
                 self.set_state(id, name, MemberState::Deferred);
@@ -140,7 +142,7 @@ impl Pass<'_> {
         match member.state {
             MemberState::Failed if has_failed_check && checks != Some(CheckState::Within) => {}
             // In observe mode, a failed check stalls the soak instead.
-            MemberState::Verified if checks == Some(CheckState::Failed) && !facts.is_observed => {
+            MemberState::Verified if checks == Some(CheckState::Failed) && !facts.is_observed() => {
                 self.fail(it, FailureReason::Check);
             }
             MemberState::Verified if member.since.is_some_and(|since| since >= facts.report.interrupted_at) => {
@@ -175,7 +177,7 @@ impl Pass<'_> {
         let is_suspended = is_delayed
             || facts.is_waiting
             || (facts.has_attempted() && report.health == HealthStatus::Suspended)
-            || (facts.is_denied && !report.is_applied)
+            || (facts.delays_release() && !report.is_applied)
             || (!is_connected && !rules.skips_unreachable);
         let is_verified = member.state == MemberState::Verified;
         let (started, was_degraded) =
@@ -183,7 +185,7 @@ impl Pass<'_> {
         let since = (!is_suspended).then(|| started.unwrap_or(self.now));
         // An Application that was already unhealthy, or may not sync, shows nothing about an unapplied version.
         let is_degraded = report.new_health == HealthStatus::Degraded
-            && (report.is_applied || (!member.was_unhealthy && !facts.is_denied && !is_delayed));
+            && (report.is_applied || (!member.was_unhealthy && !facts.delays_release() && !is_delayed));
         let degraded_since = is_degraded.then(|| was_degraded.unwrap_or(self.now));
         let is_overdue = self.is_overdue(it, since);
         let failure = match is_connected && self.has_expired(degraded_since, DEGRADED_MAX) {
@@ -221,14 +223,14 @@ impl Pass<'_> {
         let is_replaced = self.scope.track(name).is_some_and(|track| !track.is_rolled_back);
         let is_restored = report.is_applied && report.new_health == HealthStatus::Healthy;
         // An unreachable cluster applies the rollback when it returns, and an air-gapped one with its next import.
-        let is_unable = facts.site.is_some() || facts.is_observed || matches!(facts.link, Link::Lost | Link::Paused);
+        let is_unable = facts.site.is_some() || facts.link == Link::Lost || !facts.applies_rollback();
         if is_replaced || is_restored || is_unable {
             return self.set_state(id, name, MemberState::RolledBack);
         }
         if member.state == MemberState::RollbackFailed {
             return;
         }
-        let is_suspended = facts.is_waiting || (facts.is_denied && !report.is_applied);
+        let is_suspended = facts.is_waiting || (facts.delays_rollback() && !report.is_applied);
         let since = (!is_suspended).then(|| member.since.unwrap_or(self.now));
         // During a rollback, `degraded_since` is the time at which the last attempt failed.
         let failed_at = report.has_sync_failed.then(|| member.degraded_since.unwrap_or(self.now));
@@ -247,7 +249,7 @@ impl Pass<'_> {
         }
     }
 
-    fn is_overdue(&self, it: Observed<'_>, since: Option<Millis>) -> bool {
+    pub(super) fn is_overdue(&self, it: Observed<'_>, since: Option<Millis>) -> bool {
         self.has_expired(since.map(|since| since.max(it.rollout.resumed_at)), it.rules.deadline)
             && (self.fleet.led_since().plus(NEW_LEADER_GRACE) <= self.now || since >= Some(self.fleet.led_since()))
     }
@@ -275,17 +277,9 @@ impl Pass<'_> {
     }
 }
 
-/// Returns the connection over which a member is observed. A freeze does not stop a rollback.
-fn link_of(facts: &Facts, member: &Member) -> Link {
-    match (facts.restrained, member.state) {
-        (Some(Restrained::Frozen(link)), MemberState::RollingBack | MemberState::RollbackFailed) => link,
-        _ => facts.watched_link(),
-    }
-}
-
 /// Returns whether an Application has not applied its release and cannot do so now.
 fn is_out_of_reach(facts: &Facts) -> bool {
     // An air-gapped site may have applied the release before the deny window. Its report will show that.
-    let is_denied = facts.is_denied && facts.site.is_none();
-    !facts.report.is_applied && (facts.link != Link::Connected || is_denied)
+    let is_delayed = facts.delays_release() && facts.site.is_none();
+    !facts.report.is_applied && (facts.link != Link::Connected || is_delayed)
 }

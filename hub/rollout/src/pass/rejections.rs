@@ -10,8 +10,8 @@ use windlass_model::ids::NamespacedName;
 
 use super::{Pass, quarantine::Likeness};
 use crate::{
-    Cause, Comparison, Inputs, Member, MemberState, Outcome, Placement, Rejection, Repetition, Rollout, RolloutId,
-    Stage, Version, VersionKey, Write, kept_fields,
+    Cause, Comparison, Facts, Inputs, Member, MemberState, Outcome, Placement, Rejection, Repetition, Rollout,
+    RolloutId, Stage, Version, VersionKey, Write, kept_fields,
 };
 
 /// The author of a rollback of one Application. The ledger does not learn who requested a sync.
@@ -112,7 +112,7 @@ impl Pass<'_> {
 
     fn is_latent(&self, application: &NamespacedName, member: &Member) -> bool {
         member.extension.rejection.is_some_and(|rejection| rejection.is_manual)
-            && self.facts(application).is_some_and(|facts| facts.is_held)
+            && self.facts(application).is_some_and(Facts::is_excluded)
     }
 
     /// Returns whether a version would bring back a member's change that a user has rolled back.

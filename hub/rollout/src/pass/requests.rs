@@ -5,8 +5,8 @@ use windlass_model::resource::Decision;
 
 use super::{EventKind, Pass, undo::Extent};
 use crate::{
-    Action, CheckState, DecisionRecord, Inputs, Link, Member, MemberState, Outcome, Pause, QuarantineScope, Request,
-    Rollout, RolloutId, Stage, Wait, refusal,
+    Action, CheckState, DecisionRecord, Inputs, Member, MemberState, Outcome, Pause, QuarantineScope, Request, Rollout,
+    RolloutId, Stage, Wait, refusal,
 };
 
 /// The maximum number of actions that a rollout records.
@@ -63,6 +63,9 @@ impl Pass<'_> {
                     .for_each(|it| self.undo_for_user(it, by, Extent::BackTo(id)));
             }
             Action::Decide(Decision::Retry) => {
+                if self.retry_undone(id, rollout) {
+                    return;
+                }
                 self.lift_quarantine(id);
                 let is_stopped = rollout.wait.is_blocked() || matches!(rollout.stage, Stage::Halted(_));
                 if rollout.is_open() && is_stopped {
@@ -102,6 +105,7 @@ impl Pass<'_> {
                 (rollout.extension.unordered_step, rollout.wait) = (Some(rollout.step), Wait::Updating);
             });
         }
+        self.accept_losses(id);
         let checks = rollout.rules(rollout.step).map(|rules| rules.checks.as_slice()).unwrap_or_default();
         for (name, member) in self.members(id, |_| true) {
             let is_checked = member.step == rollout.step && member.state == MemberState::Verified && !checks.is_empty();
@@ -170,8 +174,7 @@ impl Pass<'_> {
         let merged = self.members(id, |member| (current..end).contains(&member.step));
         let has_proof = self.scope.members(id).any(|(_, member)| member.state == MemberState::Verified);
         let rank = |(name, member): &&(_, std::sync::Arc<Member>)| {
-            let is_connected =
-                self.facts(name).is_some_and(|facts| facts.link == Link::Connected && facts.site.is_none());
+            let is_connected = self.facts(name).is_some_and(|facts| facts.can_receive() && facts.site.is_none());
             (
                 member.state != MemberState::Updating,
                 member.state != MemberState::Waiting,

@@ -13,8 +13,8 @@ use windlass_model::{ids::NamespacedName, status::HealthStatus};
 
 use super::{EventKind, Pass};
 use crate::{
-    Cause, Cursor, Input, Inputs, Link, Member, MemberState, Outcome, Render, Rollout, RolloutId, Stage, Track,
-    Version, Write,
+    Cause, Cursor, Input, Inputs, Member, MemberState, Outcome, Render, Rollout, RolloutId, Stage, Track, Version,
+    Write,
 };
 
 /// The longest time for which a change waits for the other Applications of its scope to be rendered.
@@ -80,7 +80,7 @@ impl<'a> Pass<'a> {
             self.scope.tracks().filter(|(name, track)| !track.is_joining && !self.is_leaving(name, track))
         {
             let Some((facts, target)) = applications.seek(name).zip(track.target.as_ref()) else { continue };
-            let is_eligible = facts.is_governed && !facts.is_held && matches!(facts.render, Render::Done(_));
+            let is_eligible = facts.is_governed && !facts.is_excluded() && matches!(facts.render, Render::Done(_));
             let last = if track.last == newest { members.seek(name) } else { self.scope.member(track.last, name) };
             let is_new = last.is_none_or(|member| !member.deploys(target));
             if !is_eligible || track.extension.is_held {
@@ -100,7 +100,7 @@ impl<'a> Pass<'a> {
             let promised = self.promised(name, track).or_else(|| track.running().map(|entry| &entry.version));
             let is_needed = promised.is_none_or(|promised| !promised.is_same(target));
             // A change that an earlier rollout had to leave out is tried again only when it can be deployed.
-            let is_due = is_new || facts.link == Link::Connected;
+            let is_due = is_new || facts.can_receive();
             let is_due =
                 is_due && self.scope.rollout_before_values(name, track).is_none() && !self.is_left_out(name, track);
             if is_needed && is_due && (track.runs(target) || self.block(name, target, None).is_none()) {
@@ -313,7 +313,10 @@ impl<'a> Pass<'a> {
             let is_related = self.shares_member(older, id);
             let count = waiting.entry(rollout.step_name().to_owned()).or_default();
             *count += usize::from(is_related);
-            let is_excess = *count >= WAITING_MAX && !rollout.is_active() && !rollout.run.is_approved;
+            let is_excess = *count >= WAITING_MAX
+                && !rollout.is_active()
+                && !rollout.run.is_approved
+                && !crate::has_lost_clusters(&rollout);
             if is_related && (is_plain || is_excess) {
                 self.end(older, Outcome::Superseded);
             }

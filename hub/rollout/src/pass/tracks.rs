@@ -173,7 +173,7 @@ impl Pass<'_> {
     /// Hands Applications whose policy was removed back to ordinary syncing, once no rollout is updating them.
     pub(super) fn release_ungoverned(&mut self) {
         for (name, facts) in self.fleet.applications().iter().filter(|(_, facts)| !facts.is_governed) {
-            if facts.restrained.is_some() || self.scope.controls_removal(name) {
+            if facts.is_deferred() || self.scope.controls_removal(name) {
                 continue;
             }
             let Some(track) = self.scope.track(name).cloned() else { continue };
@@ -196,7 +196,7 @@ impl Pass<'_> {
             if !unfinished.is_empty() || is_blocked || self.deploys.contains_key(name) {
                 continue;
             }
-            match track.pending().filter(|_| self.facts(name).is_some_and(|facts| !facts.is_held)) {
+            match track.pending().filter(|_| !facts.is_excluded()) {
                 // The record is removed by the next pass, after the release has been stored with it.
                 Some(version) => {
                     let (version, rollout) = (Arc::clone(version), track.last);

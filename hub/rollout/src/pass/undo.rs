@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use windlass_model::{ids::NamespacedName, status::blocker::ReleaseAction};
+use windlass_model::ids::NamespacedName;
 
 use super::{Pass, quarantine::Likeness};
-use crate::{Cause, Entry, Member, MemberState, Outcome, Rollout, RolloutId, Stage, Track};
+use crate::{Cause, Entry, Member, MemberState, Outcome, Rollout, RolloutId, Stage, Track, permits::SendPermit};
 
 /// The part of a rollout that a user rolls back.
 #[derive(Clone, Copy, Debug)]
@@ -53,7 +53,8 @@ impl Pass<'_> {
         let earlier = self.scope.track(application).and_then(|track| track.history.split_last());
         let is_good = |entry: &Entry| is_wanted(entry) && self.scope.can_restore(application, entry);
         let place = earlier.and_then(|(_, earlier)| earlier.iter().rposition(is_good));
-        let Some((place, _)) = place.zip(self.permit(application, ReleaseAction::Rollback, &[])) else { return false };
+        let permit = self.facts(application).and_then(|facts| SendPermit::for_rollback(facts.guards));
+        let Some((place, _)) = place.zip(permit) else { return false };
         self.edit_track(application, |track| {
             track.history.truncate(place + 1);
             (track.is_rolled_back, track.extension.is_rolled_back_by_user) = (true, false);

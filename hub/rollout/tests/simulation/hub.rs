@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt::Write as _};
 use windlass_formats::time::Millis;
 use windlass_model::ids::NamespacedName;
 use windlass_rollout::{
-    Action, EventKind, JoinRender, JoinRequest, Ledger, Link, MemberState, Request, RolloutId, Scope, ScopeId, Stage,
+    Action, EventKind, JoinRender, JoinRequest, Ledger, MemberState, Request, RolloutId, Scope, ScopeId, Stage,
     Transition, Write, decide, refusal,
 };
 
@@ -143,6 +143,7 @@ impl Hub {
         self.log(|hub| hub.describe_transition(&before, &transition, &deploys));
         let after = self.scope().clone();
         let result = self.oracle.check_transition(&self.world, (&before, &after), &transition.events, &deploys);
+        let result = result.and_then(|()| self.oracle.check_losses(&self.world, &transition.events, &deploys));
         self.report(result);
         deploys.iter().for_each(|(name, content)| self.world.release(name, *content));
         // Applications without a record follow their own sync policy.
@@ -162,7 +163,7 @@ impl Hub {
             };
             match new.state {
                 MemberState::Verified => self.count("site: verified"),
-                MemberState::Deferred if facts.link == Link::Connected => self.count("site: report overdue"),
+                MemberState::Deferred if facts.can_receive() => self.count("site: report overdue"),
                 _ if new.failure.is_some() => self.count("site: failed"),
                 _ => {}
             }
@@ -170,7 +171,8 @@ impl Hub {
     }
 
     pub(crate) fn sync_ungoverned(&mut self, name: &NamespacedName) {
-        let is_free = !self.world.is_governed && self.scope().track(name).is_none() && !self.world.facts[name].is_held;
+        let is_free =
+            !self.world.is_governed && self.scope().track(name).is_none() && !self.world.facts[name].is_excluded();
         let target = self.world.target(name).filter(|_| is_free);
         if let Some(target) = target.filter(|it| self.world.applications[name].released != Some(*it)) {
             self.world.release(name, target);

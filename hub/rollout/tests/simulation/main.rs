@@ -54,6 +54,7 @@ fn run(seed: u64, bug: Option<Bug>, is_traced: bool) -> Hub {
     let policy = Policy::random(&mut random);
     let environments: Vec<usize> = (0..2 + random.below(3)).map(|_| random.below(ENVIRONMENTS)).collect();
     let mut world = World::new(policy, &environments, random.pick(&[1, 1, 2]), bug);
+    world.max_lost = [None, Some(0), Some(0), Some(1)][usize::try_from(seed % 4).expect("the index is small")];
     let mut sites = Choices::new(!seed);
     world.site_draws = (sites.pick(&[0, 0, 0, 30, 70]), sites);
     (0..environments.len()).for_each(|cluster| world.draw_site(cluster));

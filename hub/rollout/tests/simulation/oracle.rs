@@ -4,6 +4,7 @@
 //! against that history. It never reads a change, a hold, a quarantine or the flags of a history entry.
 
 mod blame;
+mod losses;
 mod rejections;
 mod releases;
 mod removals;
@@ -35,6 +36,7 @@ pub(crate) enum Rule {
     Blame,
     Permissions,
     Removal,
+    Loss,
     FixedPoint,
     Records,
     Independence,
@@ -134,6 +136,7 @@ pub(crate) struct Oracle {
     emergencies: BTreeSet<RolloutId>,
     paused_by: Option<RolloutId>,
     undone: Vec<Undone>,
+    sent: losses::Sent,
     rejected: Vec<rejections::Rejected>,
     removals: removals::Removals,
     /// The newest commit and the number of Applications that were ever created, when each rollout started.
@@ -173,6 +176,7 @@ impl Oracle {
 
     /// Records the reports that the hub has received.
     pub(crate) fn observe(&mut self, world: &World) {
+        self.forget_disturbed(world);
         for ((name, application), facts) in world.applications.iter().zip(world.facts.values()) {
             if !self.histories.contains_key(&facts.uid) {
                 self.history_mut(world, name).environment = application.place.environment;

@@ -26,6 +26,7 @@ pub(crate) enum Bug {
     CountsHubTime,
     DeletesDuringPause,
     HidesObserveMode,
+    ToleratesAllLosses,
     ForgetsEarlierFailures,
 }
 
@@ -79,6 +80,7 @@ fn each_planted_bug_breaks_its_invariant() {
         (Bug::CountsHubTime, Rule::Site),
         (Bug::DropsApprovals, Rule::Removal),
         (Bug::DeletesDuringPause, Rule::Removal),
+        (Bug::ToleratesAllLosses, Rule::Loss),
         (Bug::HidesObserveMode, Rule::Blame),
         (Bug::ForgetsEarlierFailures, Rule::Blame),
     ] {

@@ -74,7 +74,7 @@ impl Hub {
             });
             let is_late = home.rules.is_manual() || self.world.policy.steps.iter().any(|it| it.rules.is_manual());
             let is_late = is_late && self.scope().rollouts().all(|(_, rollout)| rollout.is_finished());
-            if (is_due || is_late || self.world.facts[&name].is_held)
+            if (is_due || is_late || self.world.facts[&name].is_excluded())
                 && (application.released != self.world.target(&name) || !self.world.has_requested_rules(&name))
             {
                 self.sync(&name);

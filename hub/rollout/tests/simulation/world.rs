@@ -10,11 +10,14 @@ use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{NamespacedName, Ordinal},
     resource::StepWindow,
-    status::HealthStatus,
+    status::{
+        HealthStatus,
+        blocker::{Guard, Guards},
+    },
 };
 use windlass_rollout::{
-    CheckRules, CheckState, Comparison, Facts, Fleet, JoinRender, Link, Plan, Recipe, Render, Repetition, Report,
-    RolloutId, Version,
+    CheckRules, CheckState, Comparison, Facts, Fleet, JoinRender, Link, Plan, Presence, Recipe, Render, Repetition,
+    Report, RolloutId, Share, Step, Version,
 };
 
 use crate::{
@@ -85,6 +88,8 @@ pub(crate) struct World {
     pub(crate) is_governed: bool,
     pub(crate) is_window_open: bool,
     pub(crate) has_metrics: bool,
+    /// The policy's `maxLost`, or `None` if the silence of these clusters is no evidence.
+    pub(crate) max_lost: Option<usize>,
     pub(crate) clusters: Vec<Cluster>,
     pub(crate) applications: BTreeMap<NamespacedName, Application>,
     pub(crate) facts: BTreeMap<NamespacedName, Facts>,
@@ -119,6 +124,7 @@ impl World {
             is_governed: true,
             is_window_open: true,
             has_metrics: true,
+            max_lost: None,
             clusters: environments.iter().map(|it| Cluster { environment: *it, ..Cluster::default() }).collect(),
             applications: BTreeMap::new(),
             facts: BTreeMap::new(),
@@ -176,13 +182,11 @@ impl World {
                     render: Render::Pending,
                     link: Link::Connected,
                     report: Report::NONE,
-                    is_observed: false,
+                    guards: Guards::collect(|_| false),
                     is_governed: true,
-                    is_held: false,
-                    is_denied: false,
+                    is_assigned: true,
                     is_waiting: false,
                     is_lost_after_apply: false,
-                    restrained: None,
                     site: None,
                 };
                 self.applications.insert(name(cluster, element), new);
@@ -268,15 +272,22 @@ impl World {
         for (application, facts) in self.applications.values().zip(self.facts.values_mut()) {
             let cluster = &self.clusters[application.place.cluster];
             facts.link = match cluster.away_since.filter(|_| self.bug != Some(Bug::HidesDisconnections)) {
-                _ if cluster.mode == Mode::Paused => Link::Paused,
                 None => Link::Connected,
                 Some(since) if cluster.site.is_none() && self.now < since.plus(HEARTBEAT_TIMEOUT) => Link::Disconnected,
                 Some(_) => Link::Lost,
             };
-            facts.is_observed =
-                matches!(cluster.mode, Mode::Observed { .. }) && self.bug != Some(Bug::HidesObserveMode);
-            (facts.is_denied, facts.is_governed) = (cluster.is_denied, self.is_governed);
-            facts.is_held = matches!(&facts.render, Render::Done(it) if application.held == Some(Content::of(it)));
+            facts.is_governed = self.is_governed;
+            facts.guards = Guards::collect(|guard| match guard {
+                Guard::Paused => cluster.mode == Mode::Paused,
+                Guard::ObserveMode => {
+                    matches!(cluster.mode, Mode::Observed { .. }) && self.bug != Some(Bug::HidesObserveMode)
+                }
+                Guard::SyncWindow => cluster.is_denied,
+                Guard::Quarantined => {
+                    matches!(&facts.render, Render::Done(it) if application.held == Some(Content::of(it)))
+                }
+                _ => false,
+            });
         }
         if self.clusters.iter().any(|cluster| cluster.site.is_some()) {
             self.names().iter().for_each(|name| self.refresh_site_facts(name));
@@ -309,6 +320,26 @@ impl Fleet for World {
 
     fn dependency_state(&self, _: &NamespacedName) -> windlass_rollout::DependencyState {
         windlass_rollout::DependencyState::Met
+    }
+
+    fn presence(&self, application: &NamespacedName) -> Presence {
+        match self.facts[application].link {
+            _ if self.max_lost.is_none() || self.cluster(application).site.is_some() => Presence::Exempt,
+            Link::Connected => Presence::Connected,
+            Link::Disconnected => Presence::Absent,
+            Link::Lost => Presence::Silent,
+        }
+    }
+
+    fn max_lost(&self, _: &Step) -> Share {
+        if self.bug == Some(Bug::ToleratesAllLosses) {
+            return Share::Percent(100);
+        }
+        Share::Count(self.max_lost.unwrap_or_default())
+    }
+
+    fn is_undone(&self, _: &NamespacedName) -> bool {
+        false
     }
 
     fn now(&self) -> Millis {

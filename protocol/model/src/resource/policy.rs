@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use windlass_formats::time::Millis;
 
-use super::LabelSelector;
+use super::{FieldError, LabelSelector};
 
 /// The annotation on an ApplicationSet, Application or AppProject that names the RolloutPolicy to follow. The policy
 /// must be in the same namespace.
@@ -12,8 +13,60 @@ pub const ROLLOUT_POLICY_ANNOTATION: &str = "windlass.io/rollout-policy";
 pub const GATE_DELETIONS_ANNOTATION: &str = "windlass.io/gate-deletions";
 /// The field of a RolloutPolicy's `spec` that makes a step wait until an earlier one has verified its new images.
 pub const REQUIRE_VERIFIED_IMAGES: &str = "requireVerifiedImages";
+/// The field of a RolloutPolicy's `spec` with its [`ConfirmConnection`].
+pub const CONFIRM_CONNECTION: &str = "confirmConnection";
 /// The Rollout annotation through which a user submits a [`Decision`]. The hub acts on it and then removes it.
 pub const DECISION_ANNOTATION: &str = "windlass.io/decision";
+
+/// The times within which an agent must open a new connection to a hub after a change, or else undo the change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfirmConnection {
+    /// The time that an applied change gets to take effect. An earlier connection confirms nothing.
+    pub after: Millis,
+    /// The time for which the agent tries to connect.
+    pub timeout: Millis,
+}
+
+impl ConfirmConnection {
+    /// The shortest timeout. It leaves time for the fallback from QUIC to TCP.
+    pub const TIMEOUT_MIN: Millis = Millis::from_secs(10);
+    const AFTER_MIN: Millis = Millis::from_secs(1);
+    /// The default timeout outlasts a restart of the hubs.
+    const DEFAULT: Self = Self { after: Millis::from_secs(30), timeout: Millis::from_secs(300) };
+
+    /// Parses the value of [`CONFIRM_CONNECTION`]. Returns `None` for `null`.
+    ///
+    /// # Errors
+    /// Returns the first unknown or invalid field.
+    pub fn read(value: &Value) -> Result<Option<Self>, FieldError> {
+        let fields = match value {
+            Value::Null => return Ok(None),
+            Value::Object(fields) => fields,
+            _ => {
+                let message = "Invalid value: must be an object, such as {after: 30s, timeout: 5m}";
+                return Err(FieldError::new(format!("spec.{CONFIRM_CONNECTION}"), message));
+            }
+        };
+        let mut setting = Self::DEFAULT;
+        for (name, value) in fields {
+            let path = format!("spec.{CONFIRM_CONNECTION}.{name}");
+            let (field, min) = match name.as_str() {
+                "after" => (&mut setting.after, Self::AFTER_MIN),
+                "timeout" => (&mut setting.timeout, Self::TIMEOUT_MIN),
+                _ => return Err(FieldError::new(path, "Invalid value: the only fields are after and timeout")),
+            };
+            match value.as_str().and_then(Millis::parse_duration) {
+                Some(duration) if duration >= min => *field = duration,
+                _ if value.is_null() => {}
+                _ => {
+                    let message = format!("Invalid value: must be a duration of at least {}s", min.as_secs());
+                    return Err(FieldError::new(path, message));
+                }
+            }
+        }
+        Ok(Some(setting))
+    }
+}
 
 /// One step of a RolloutPolicy. An unset field falls back to the same field at the top level of `spec`, and then to its
 /// built-in default.
@@ -57,6 +110,9 @@ pub struct PolicyStep {
     /// The number of Applications that may fail before the Rollout fails.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_failures: Option<usize>,
+    /// The number or percentage of updated clusters that may go silent before the step waits.
+    #[serde(skip_serializing_if = "Value::is_null")]
+    pub max_lost: Value,
     /// The time that an Application may stay unhealthy before it is considered failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<String>,

@@ -134,6 +134,7 @@ fn only_other_manifests_or_a_users_sync_end_a_rollback() {
         current: SiteVersion::of(&automated("v2")).unwrap(),
         import: Default::default(),
         trial: ReleaseTrial::Unhealthy,
+        confirmation: None,
         previous: SiteVersion::of(&automated("v1")),
         rollback: Some(SiteRollback {
             reason: String::new(),

@@ -132,7 +132,13 @@ impl Runner<'_> {
         let is_undone = running.is_some_and(|it| {
             rollback::is_of_release(&it.cause) && rollback::undoes(view, self.record, it.bundle.digest, key)
         });
-        let action = if facts.is_needed || is_undone { DeleteAction::Undo } else { DeleteAction::Prune };
+        let action = if is_undone && self.record.confirmation().is_some() {
+            DeleteAction::Rescue
+        } else if facts.is_needed || is_undone {
+            DeleteAction::Undo
+        } else {
+            DeleteAction::Prune
+        };
         may_delete(&facts, action, pruning::consent(self.record, key)).map_err(|mut blockers| {
             for blocker in blockers.iter_mut().filter(|it| Override::of(it.reason) == Override::Approval) {
                 blocker.command = prune_blockers::command(view, blocker.reason, std::slice::from_ref(key));

@@ -31,6 +31,7 @@ impl Reconciler {
     /// Updates the desired state. The UID must be the same; for a different UID, end this reconciler and create a new
     /// one.
     pub fn handle_assignment(&mut self, assignment: Assignment) {
+        self.connection.note_assignment(&self.inputs, &self.record);
         let assignment = self.site.effective_assignment(&mut self.record, assignment);
         let needs_new_comparisons = assignment.namespace != self.inputs.assignment.namespace
             || assignment.policy.permitted != self.inputs.assignment.policy.permitted
@@ -262,8 +263,11 @@ impl Reconciler {
     }
 
     /// Starts a user's rollback at the site, which ignores sync windows. Returns false if there is no version to
-    /// restore, or a rollback has already started.
+    /// restore, a rollback has already started, or the cluster is connected.
     pub fn roll_back_at_site(&mut self, reason: &str, now: Millis) -> bool {
+        if self.record.confirmation().is_some() {
+            return false;
+        }
         let is_started = self.start_site_rollback(reason, now);
         site_rollback::mark_requested(&mut self.record);
         is_started

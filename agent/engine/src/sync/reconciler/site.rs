@@ -87,7 +87,8 @@ impl Reconciler {
 
     /// Rolls back a release after which no hub has accepted a new connection in time.
     pub(super) fn evaluate_connection(&mut self, now: Millis) {
-        let failure = self.connection.evaluate(view_of!(self), &mut self.record, &self.history, &mut self.schedule, now);
+        let failure =
+            self.connection.evaluate(view_of!(self), &mut self.record, &self.history, &mut self.schedule, now);
         if let Some(reason) = failure {
             self.start_site_rollback(&reason, now);
         }

@@ -13,7 +13,6 @@ use windlass_hub_core::{
     applications::is_skipped,
     feature::Feature,
     gating::{PolicyIndex, named_by},
-    operations::has_rollback_request,
     state::{ObjectKey, ObjectRecord, State},
 };
 use windlass_model::{
@@ -29,7 +28,6 @@ pub(in crate::rollouts) struct ApplicationEntry {
     /// The scope whose policy applies to the Application.
     pub(in crate::rollouts) owner: Option<ScopeId>,
     pub(in crate::rollouts) is_skipped: bool,
-    pub(in crate::rollouts) has_rollback_request: bool,
     /// The hash of the fields that determine the Application's step.
     pub(in crate::rollouts) selection_hash: u64,
 }
@@ -108,7 +106,6 @@ impl GatedApplications {
             object: Arc::clone(object),
             owner,
             is_skipped: object.deleting || is_skipped(object),
-            has_rollback_request: has_rollback_request(object),
             selection_hash: hash_of(&(&object.uid, &object.labels, object.project(), named_by(key, object))),
         })
     }

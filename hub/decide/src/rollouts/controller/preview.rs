@@ -65,7 +65,7 @@ impl Controller {
                     joins.extend(decided.joins);
                     if !is_open {
                         let away =
-                            fleet.applications().iter().filter(|(_, it)| matches!(it.link, Link::Paused | Link::Lost));
+                            fleet.applications().iter().filter(|(_, it)| it.is_deferred() || it.link == Link::Lost);
                         preview.unavailable.extend(away.map(|(name, _)| name.clone()));
                         preview.scopes.insert((*id).clone(), decided.transition.map_or(scope, |it| it.scope));
                     }

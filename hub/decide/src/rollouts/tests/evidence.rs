@@ -21,7 +21,7 @@ use crate::{
 };
 
 impl Site {
-    fn edit_cluster(&mut self, name: &str, edit: impl FnOnce(&mut serde_json::Value)) {
+    pub(super) fn edit_cluster(&mut self, name: &str, edit: impl FnOnce(&mut serde_json::Value)) {
         let key = ObjectKey::new(Kind::Cluster, "", name);
         let mut value = self.state().object(&key).unwrap().value();
         edit(&mut value);
@@ -29,7 +29,7 @@ impl Site {
         self.hub.apply(Command::Write { writes: vec![write] }).unwrap();
     }
 
-    fn pause_cluster(&mut self, name: &str, is_paused: bool) {
+    pub(super) fn pause_cluster(&mut self, name: &str, is_paused: bool) {
         let annotations = json!({SKIP_RECONCILE_ANNOTATION: is_paused.to_string()});
         self.edit_cluster(name, |cluster| cluster["metadata"]["annotations"] = annotations);
     }

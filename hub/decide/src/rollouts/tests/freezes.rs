@@ -29,7 +29,7 @@ pub(super) fn freeze_of(selector: &str) -> Freeze {
 }
 
 impl Site {
-    fn freeze(&mut self, freeze: Freeze) {
+    pub(super) fn freeze(&mut self, freeze: Freeze) {
         self.hub.apply(FreezeCommand::begin("f1".to_owned(), freeze).into()).unwrap();
         self.run();
     }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::rollouts::sync_rejection;
 use crate::status::ComputedConditions as _;
 use serde_json::{Value, json};
 use windlass_hub_core::{
@@ -17,6 +16,7 @@ use windlass_model::{
     windows::Moment,
 };
 use windlass_protocol::{
+    agent_feature::AgentFeature,
     checks::CheckResult,
     message::{Operation, Receipt},
     rules::{ApplicationRules, ClusterRules},
@@ -25,6 +25,7 @@ use windlass_protocol::{
 use super::{Site, app};
 use crate::{
     explain::{Explanation, explain},
+    planner::requests,
     rollouts::{RequestOutcome, RolloutView},
     rules::CommonRules,
     tests::apply::{at, bundle},
@@ -93,10 +94,26 @@ impl Site {
 
     /// Requests a sync as the planner does, and returns the reason if it is rejected. The leader does not run.
     pub(crate) fn operate(&mut self, name: &str, operation: Operation) -> Option<String> {
-        sync_rejection(self.state(), &app(name), &operation).or_else(|| {
-            self.hub.apply(Command::Operate { application: app(name), uid: name.to_owned(), operation }).unwrap();
-            None
-        })
+        if self.state().restraint(&app(name)).is_none() && !operation.terminate {
+            return self.start_sync(name, operation, &[]).err();
+        }
+        // Tests of freezes and holds act for a user whom the planner has admitted.
+        self.hub.apply(Command::Operate { application: app(name), uid: name.to_owned(), operation }).unwrap();
+        None
+    }
+
+    /// Starts a sync whose manifests need these agent features, unless a guard stops it.
+    pub(crate) fn start_sync(
+        &mut self,
+        name: &str,
+        operation: Operation,
+        needed: &[AgentFeature],
+    ) -> Result<(), String> {
+        let record = self.state().object(&ObjectKey::application(&app(name))).unwrap();
+        let moment = Moment { calendar: &Hours, now: self.hub.clock };
+        let command = requests::start(self.state(), (&app(name), record), operation, needed, moment)?;
+        self.hub.apply(command).unwrap();
+        Ok(())
     }
 
     pub(crate) fn sync(&mut self, name: &str) -> Option<String> {

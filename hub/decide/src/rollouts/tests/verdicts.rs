@@ -16,7 +16,7 @@ use super::*;
 const LONG: u64 = 900;
 
 impl Site {
-    fn report_with(&mut self, name: &str, health: HealthStatus, edit: impl FnOnce(&mut AssignmentReceipt)) {
+    pub(super) fn report_with(&mut self, name: &str, health: HealthStatus, edit: impl FnOnce(&mut AssignmentReceipt)) {
         let mut receipt = self.receipt(name, health);
         edit(&mut receipt);
         self.send(name, Receipt::V1(receipt));
@@ -33,7 +33,7 @@ impl Site {
         self.report(name, Healthy);
     }
 
-    fn outcome(&self) -> String {
+    pub(super) fn outcome(&self) -> String {
         format!("{} {}", self.runs(), self.phase())
     }
 }

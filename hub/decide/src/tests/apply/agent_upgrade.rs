@@ -416,14 +416,6 @@ fn a_secret_reference_of_a_parent_is_both_withheld_and_reported() {
 }
 
 #[test]
-fn a_sync_with_a_secret_reference_is_rejected_for_an_older_agent() {
-    let manifests = [json!({"metadata": {"annotations": {"windlass.io/secret-references": "a=b/c"}}})];
-    let rejection = |missing| crate::agent_upgrade::sync_rejection("east", &[missing], &manifests);
-    assert!(rejection(AgentFeature::SecretReferences).unwrap().contains("secret-references"));
-    assert_eq!(rejection(AgentFeature::JobChecks), None);
-}
-
-#[test]
 fn a_sync_of_an_unreadable_bundle_is_rejected_unless_the_bundle_is_assigned() {
     let mut hub = Hub::new();
     hub.application("shop", "shop", &[]);

@@ -82,7 +82,8 @@ impl Oracle {
         let succeeded = || events.iter().filter(|it| it.kind == EventKind::Entered(Stage::Ended(Outcome::Succeeded)));
         for (name, facts) in world.facts.iter().filter(|_| !self.rejected.is_empty()).collect::<Vec<_>>() {
             let is_replaced = succeeded().any(|event| after.member(event.rollout, name).is_some());
-            let is_unneeded = has_expired && !facts.is_held && after.track(name).is_none_or(|it| it.block.is_none());
+            let is_unneeded =
+                has_expired && !facts.is_excluded() && after.track(name).is_none_or(|it| it.block.is_none());
             self.rejected.retain(|known| known.uid != facts.uid || !(is_replaced || is_unneeded));
         }
         Ok(())

@@ -144,7 +144,9 @@ impl Oracle {
                 ensure!(is_related && is_running, Rule::Independence, "R{} waits for R{}", id.0, other.0);
             }
             let draws = rollout.steps.get(rollout.step).is_some_and(|step| step.take.is_some());
-            if rollout.stage != Stage::Running || !draws || rollout.run.is_skipped {
+            let misses_clusters =
+                world.max_lost.is_some() && matches!(rollout.wait, Wait::Disconnected | Wait::Unhealthy);
+            if rollout.stage != Stage::Running || !draws || misses_clusters || rollout.run.is_skipped {
                 continue;
             }
             for (name, member) in scope.members(id).filter(|(name, _)| world.facts.contains_key(*name)) {
@@ -155,7 +157,11 @@ impl Oracle {
                 let awaits_report = member.state == MemberState::Updating
                     && world.cluster(name).site.is_some()
                     && world.cluster(name).away_since.is_none();
-                let is_canary = member.step == rollout.step && is_due && !awaits_report;
+                // A canary that may have applied the change is not replaced before it counts as lost.
+                let may_be_lost = world.max_lost.is_some()
+                    && member.state == MemberState::Updating
+                    && world.facts[name].link == windlass_rollout::Link::Disconnected;
+                let is_canary = member.step == rollout.step && is_due && !awaits_report && !may_be_lost;
                 ensure!(!is_canary || is_reachable, Rule::Canary, "R{} waits for the unreachable canary {name}", id.0);
                 let is_candidate = member.state == MemberState::Waiting
                     && member.step > rollout.step

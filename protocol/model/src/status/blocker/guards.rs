@@ -87,6 +87,10 @@ impl Guards {
         if applies { Self(self.0 | guard.bit()) } else { self }
     }
 
+    pub(super) const fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
     pub(super) const fn has(self, guard: Guard) -> bool {
         self.0 & guard.bit() != 0
     }

@@ -4,7 +4,7 @@
 //! Invariant: a mechanism only reports its guard, and [`RELEASE_RULES`] specifies the actions that the guard stops. The
 //! manual's table is generated from the rows.
 
-use super::{Blocker, Guard, Guards, Reason, Stopped};
+use super::{Guard, Guards, Reason, Stopped};
 
 /// A way in which an Application changes its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,23 +60,14 @@ pub const RELEASE_RULES: [(Guard, &[ReleaseAction]); Guard::ALL.len()] = [
 /// # Errors
 /// Returns the guards that stop the action.
 pub fn may_release(guards: Guards, action: ReleaseAction) -> Result<ReleasePermit, Stopped> {
+    if guards.is_empty() {
+        return Ok(ReleasePermit(()));
+    }
     let all = Guards::collect(|guard| guards.has(guard) && guard.stops(action));
     match Guard::ALL.iter().find(|guard| all.has(**guard)) {
         Some(first) => Err(Stopped { first: *first, all }),
         None => Ok(ReleasePermit(())),
     }
-}
-
-/// Returns the permit for an action. `facts` are the blockers, or only the reasons, that apply to the Application.
-///
-/// # Errors
-/// Returns the facts that stop the action, in their order.
-pub fn may_release_listed<T: AsRef<Reason>>(
-    facts: impl IntoIterator<Item = T>,
-    action: ReleaseAction,
-) -> Result<ReleasePermit, Vec<T>> {
-    let blockers: Vec<T> = facts.into_iter().filter(|fact| fact.as_ref().stopped_actions().contains(&action)).collect();
-    if blockers.is_empty() { Ok(ReleasePermit(())) } else { Err(blockers) }
 }
 
 impl ReleaseAction {
@@ -122,18 +113,6 @@ impl Reason {
             return &[];
         }
         Guard::ALL.iter().find(|guard| guard.reason() == self).map_or(&[], |guard| guard.stopped_actions())
-    }
-}
-
-impl AsRef<Self> for Reason {
-    fn as_ref(&self) -> &Self {
-        self
-    }
-}
-
-impl AsRef<Reason> for Blocker {
-    fn as_ref(&self) -> &Reason {
-        &self.reason
     }
 }
 
