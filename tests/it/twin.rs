@@ -8,6 +8,7 @@
 //! | `player`, `writers` | play one history, and act as the other tools |
 //! | `round`, `outcome` | wait for both products, and find the differences |
 //! | `exceptions`, `matchers` | accept the documented differences |
+//! | `month`, `previews` | count the commands that an ordinary month needs |
 
 mod cluster;
 mod exceptions;
@@ -16,8 +17,10 @@ mod history;
 mod installation;
 mod manifests;
 mod matchers;
+mod month;
 mod outcome;
 mod player;
+mod previews;
 mod recorder;
 mod round;
 mod writers;
@@ -31,7 +34,7 @@ use windlass_tests::{scenario, skip};
 
 use self::{
     history::{Event, Histories},
-    installation::Installation,
+    installation::{Components, Installation},
     player::Player,
 };
 
@@ -79,7 +82,7 @@ async fn play(mut histories: Histories, command: &str) -> Result<()> {
 
 /// Plays the histories in a new installation, with the events that any of them awaits.
 async fn play_to_the_end(players: &mut [Player<'_>], argocd: &Path, redis: &Path) -> Result<()> {
-    let mut installation = Box::pin(Installation::start(argocd, redis)).await?;
+    let mut installation = Box::pin(Installation::start(argocd, redis, Components::ForHistories)).await?;
     advance(players, &installation).await;
     for event in Event::ALL {
         if !players.iter().any(|player| player.awaits(event)) {

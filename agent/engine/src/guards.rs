@@ -18,6 +18,7 @@ pub(crate) struct LocalFacts {
     pub(crate) awaits_dependency: bool,
     pub(crate) is_withdrawn: bool,
     pub(crate) is_undecryptable: bool,
+    pub(crate) swaps_data: bool,
 }
 
 /// Returns all guards that apply.
@@ -35,6 +36,7 @@ pub(crate) fn collect(rules: &ApplicationRules, facts: LocalFacts) -> Guards {
         Guard::Dependency => facts.awaits_dependency,
         Guard::Quarantined => facts.is_withdrawn && !facts.is_sent_by_hub,
         Guard::Undecryptable => facts.is_undecryptable,
+        Guard::DataSwap => facts.swaps_data,
         // The hub sends no version that one of these stops.
         Guard::AgentTooOld | Guard::RolloutStep | Guard::RolloutDecision | Guard::UnverifiedImage => false,
     })
@@ -53,6 +55,7 @@ pub(crate) fn forecast(rules: &ApplicationRules) -> Guards {
         is_on_local_hold: false,
         awaits_dependency: false,
         is_undecryptable: false,
+        swaps_data: false,
     };
     collect(rules, facts)
 }

@@ -39,8 +39,8 @@ pub struct DeleteFacts {
     pub is_bundle_incomplete: bool,
     /// Whether the resource is part of a large prune that no user has approved.
     pub is_in_large_prune: bool,
-    /// Whether the resource is a claim in a large prune whose sync creates another claim, as after a new `namePrefix`.
-    pub is_replaced_claim: bool,
+    /// Whether an empty copy replaces the resource, as after a new `namePrefix`, and no user has approved that.
+    pub is_replaced_data: bool,
     pub is_frozen: bool,
     /// Whether the hub makes the prune wait for an Application with unknown manifests.
     pub has_unknown_receiver: bool,
@@ -171,7 +171,6 @@ const UNDO: &[DeleteAction] = &[DeleteAction::Undo];
 const MOVE: &[DeleteAction] = &[DeleteAction::Undo, DeleteAction::Cascade];
 const CASCADE: &[DeleteAction] = &[DeleteAction::Undo, DeleteAction::Cascade, DeleteAction::Recreate];
 const ALL: &[DeleteAction] = &[DeleteAction::Undo, DeleteAction::Cascade, DeleteAction::Explicit];
-const APPROVE_ALL: Override = Override::Command("sync", " --prune --approve-prune");
 const CONFIRM: Override = Override::Command("confirm-deletion", "");
 
 /// All safeguards. A sync's result shows the first one that applies.
@@ -184,8 +183,8 @@ pub const RULES: [Rule; 16] = [
     rule(Reason::KeptSinceUpgrade, &[DeleteAction::Cascade], Override::Prune, |it| it.is_kept_since_upgrade)
         .or_in_cluster(|it| it.is_kept_since_upgrade),
     rule(Reason::IncompleteBundle, UNDO, Override::None, |it| it.is_bundle_incomplete),
-    rule(Reason::LargePrune, &[], APPROVE_ALL, |it| it.is_in_large_prune),
-    rule(Reason::ReplacedClaim, &[], Override::Approval, |it| it.is_replaced_claim),
+    rule(Reason::LargePrune, &[], Override::Approval, |it| it.is_in_large_prune),
+    rule(Reason::ReplacedClaim, &[], Override::Approval, |it| it.is_replaced_data),
     rule(Reason::Frozen, CASCADE, Override::None, |it| it.is_frozen),
     rule(Reason::UnknownReceiver, MOVE, Override::Approval, |it| it.has_unknown_receiver)
         .or_in_cluster(|it| it.has_unknown_receiver),

@@ -1,11 +1,14 @@
 //! Reads the sync options that protect a resource from deletion, and measures the size of a prune.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use windlass_model::{
-    data_kinds::{is_claim, may_own_data},
+    data_kinds::{is_claim, is_container, may_own_data},
     manifest::ResourceKey,
-    resource::DELETION_APPROVED_ANNOTATION,
+    resource::{DELETION_APPROVED_ANNOTATION, KINDS},
 };
 
 pub use crate::may_delete::DeletionPermission;
@@ -39,6 +42,12 @@ pub fn delete_permission(live: &impl Metadata, sync: &SyncOptions) -> DeletionPe
     }
 }
 
+/// Returns whether a user has marked a resource to stay after its Application is deleted. Its Namespace must then stay too.
+#[must_use]
+pub fn outlives_application(live: &impl Metadata, sync: &SyncOptions) -> bool {
+    (helm_keeps(live) || sync.value_for(live, "Delete") == Some("false")) && !tracking::is_terminating(live)
+}
+
 fn helm_keeps(live: &impl Metadata) -> bool {
     live.control_annotation("helm.sh/resource-policy") == Some("keep")
 }
@@ -57,12 +66,82 @@ pub fn is_last(live: &impl Metadata, sync: &SyncOptions) -> bool {
     sync.is(live, "PruneLast", "true")
 }
 
-/// Returns whether pruning `pruned` of `managed` resources in one sync requires approval. With a claim among them, the
-/// minimum count does not apply.
-#[must_use]
-pub fn is_over_budget(settings: &Settings, pruned: &BTreeSet<ResourceKey>, managed: usize) -> bool {
-    (pruned.len() > settings.prune_budget || pruned.iter().any(is_claim))
-        && pruned.len().saturating_mul(100) > managed.saturating_mul(settings.prune_percent)
+/// The resources that one sync prunes and creates.
+pub struct PruneScope<'a> {
+    pub removed: &'a BTreeSet<ResourceKey>,
+    pub created: &'a [&'a ResourceKey],
+    /// The number of the Application's resources before the sync.
+    pub managed: usize,
+    pub is_data: &'a dyn Fn(&ResourceKey) -> bool,
+}
+
+impl fmt::Debug for PruneScope<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PruneScope").field("removed", self.removed).finish_non_exhaustive()
+    }
+}
+
+impl PruneScope<'_> {
+    /// Returns the resources whose prune needs an approval, because it is large.
+    #[must_use]
+    pub fn large_prune(&self, settings: &Settings) -> BTreeSet<ResourceKey> {
+        let mut data = self.removed.clone();
+        data.retain(|key| self.is_own_data(key));
+        let lost = self.removed.len().saturating_sub(self.count_renamed());
+        if (lost > settings.prune_budget || !data.is_empty()) && self.is_most(settings, lost) {
+            self.removed.clone()
+        } else if self.is_most(settings, self.removed.len()) {
+            data
+        } else {
+            BTreeSet::new()
+        }
+    }
+
+    /// Returns the data that is pruned while most resources are replaced by others of their kind, in any namespace.
+    #[must_use]
+    pub fn replaced_data(&self, settings: &Settings) -> BTreeSet<ResourceKey> {
+        let replaced = self.pair(self.removed.iter(), |key| (&key.group, &key.kind, ""));
+        if !self.is_most(settings, replaced) {
+            return BTreeSet::new();
+        }
+        self.removed.iter().filter(|key| self.is_own_data(key)).cloned().collect()
+    }
+
+    /// The hub's objects have their own guards, and a renamed Application takes over the resources of its predecessor.
+    fn is_own_data(&self, key: &ResourceKey) -> bool {
+        let is_of_hub = KINDS.iter().any(|it| it.group == key.group && it.name == key.kind);
+        (self.is_data)(key) && (!is_of_hub || is_container(key))
+    }
+
+    /// Counts the resources without data for which the sync creates one of the same kind in the same namespace.
+    fn count_renamed(&self) -> usize {
+        let stateless = self.removed.iter().filter(|key| !self.is_own_data(key));
+        self.pair(stateless, |key| (&key.group, &key.kind, &key.namespace))
+    }
+
+    /// Counts the `old` resources that have a created one in their `class`, one for one.
+    fn pair<'k>(
+        &'k self,
+        old: impl Iterator<Item = &'k ResourceKey>,
+        class: fn(&ResourceKey) -> (&str, &str, &str),
+    ) -> usize {
+        let mut unpaired: BTreeMap<_, usize> = BTreeMap::new();
+        for key in self.created {
+            *unpaired.entry(class(key)).or_default() += 1;
+        }
+        let mut pairs = 0;
+        for key in old {
+            if let Some(left @ 1..) = unpaired.get_mut(&class(key)) {
+                *left -= 1;
+                pairs += 1;
+            }
+        }
+        pairs
+    }
+
+    const fn is_most(&self, settings: &Settings, count: usize) -> bool {
+        count.saturating_mul(100) > self.managed.saturating_mul(settings.prune_percent)
+    }
 }
 
 /// Returns the key of a generated ConfigMap or Secret without Kustomize's hash suffix, or `None` for any other resource.
@@ -83,18 +162,17 @@ pub struct PruneForecast<'a> {
 }
 
 impl<'a> PruneForecast<'a> {
-    /// Measures the prune of `removed`, of `managed` resources in all, against the default limits.
+    /// Measures a prune against the default limits. `desired` are the resources of the new manifests.
     #[must_use]
-    pub fn new<'k>(
-        removed: impl Iterator<Item = &'k ResourceKey>,
-        desired: impl Iterator<Item = &'a ResourceKey> + Clone,
-        managed: usize,
-    ) -> Self {
+    pub fn new(scope: &PruneScope<'_>, desired: impl Iterator<Item = &'a ResourceKey> + Clone) -> Self {
         let generated: BTreeSet<_> = desired.clone().filter_map(generated_stem).collect();
-        let (replaced, mut large): (BTreeSet<_>, BTreeSet<_>) =
-            removed.cloned().partition(|key| generated_stem(key).is_some_and(|stem| generated.contains(&stem)));
-        if !is_over_budget(&Settings::default(), &large, managed.saturating_sub(replaced.len())) {
-            large.clear();
+        let mut removed = scope.removed.clone();
+        removed.retain(|key| generated_stem(key).is_none_or(|stem| !generated.contains(&stem)));
+        let managed = scope.managed.saturating_sub(scope.removed.len() - removed.len());
+        let scope = PruneScope { removed: &removed, created: scope.created, managed, is_data: scope.is_data };
+        let mut large = scope.large_prune(&Settings::default());
+        if scope.created.iter().any(|key| is_claim(key)) {
+            large.extend(removed.iter().filter(|key| is_claim(key)).cloned());
         }
         Self { namespaces: desired.map(|key| key.namespace.as_str()).collect(), large }
     }
@@ -116,7 +194,7 @@ impl<'a> PruneForecast<'a> {
             is_kept_for_rollback: NOT_CHECKED,
             is_kept_since_upgrade: NOT_CHECKED,
             is_bundle_incomplete: NOT_CHECKED,
-            is_replaced_claim: NOT_CHECKED,
+            is_replaced_data: NOT_CHECKED,
             is_frozen: NOT_CHECKED,
             has_unknown_receiver: NOT_CHECKED,
             has_broken_receiver: NOT_CHECKED,
@@ -158,15 +236,47 @@ mod tests {
         );
     }
 
-    #[test]
-    fn approval_is_required_only_above_both_count_and_percentage() {
-        let settings = Settings::default();
-        let is_over = |kind: &str, pruned: usize, managed| {
-            let key = |name: usize| ResourceKey { kind: kind.into(), name: name.to_string(), ..ResourceKey::default() };
-            is_over_budget(&settings, &(0..pruned).map(key).collect(), managed)
+    /// Returns the large prune and the replaced data. A resource is `KIND/NAMESPACE/NAME`, and only a `Database` is data.
+    fn measure(removed: &str, created: &str, managed: usize) -> (usize, usize) {
+        let keys = |text: &str| -> BTreeSet<ResourceKey> {
+            let key = |word: &str| {
+                let [kind, namespace, name] = word.split('/').collect::<Vec<_>>()[..] else { panic!("{word}") };
+                let group = if kind == "Application" { "argoproj.io" } else { "" }.to_owned();
+                ResourceKey { group, kind: kind.into(), namespace: namespace.into(), name: name.into() }
+            };
+            text.split_whitespace().map(key).collect()
         };
-        assert!(!is_over("Service", 5, 5) && is_over("Service", 6, 6));
-        assert!(!is_over("Service", 6, 12) && is_over("Service", 7, 13));
-        assert!(!is_over("PersistentVolumeClaim", 1, 2) && is_over("PersistentVolumeClaim", 2, 3));
+        let (removed, created) = (keys(removed), keys(created));
+        let is_data = |key: &ResourceKey| matches!(key.kind.as_str(), "Database" | "Application");
+        let scope = PruneScope { removed: &removed, created: &Vec::from_iter(&created), managed, is_data: &is_data };
+        (scope.large_prune(&Settings::default()).len(), scope.replaced_data(&Settings::default()).len())
+    }
+
+    fn many(prefix: &str, count: usize) -> String {
+        (0..count).map(|number| format!("{prefix}{number} ")).collect()
+    }
+
+    #[test]
+    fn a_prune_is_large_above_both_the_count_and_the_share() {
+        let large = |count, managed| measure(&many("Service/a/", count), "", managed).0;
+        assert_eq!([large(5, 5), large(6, 6), large(6, 12), large(7, 13)], [0, 6, 0, 7]);
+        assert_eq!(measure("Database/a/one", "", 2).0, 0);
+        assert_eq!(measure("Database/a/one Service/a/one", "", 3).0, 2);
+    }
+
+    #[test]
+    fn only_a_new_resource_of_the_same_kind_and_namespace_is_a_rename() {
+        let large = |created: &str, count| measure(&many("Service/a/old", 7), &many(created, count), 7).0;
+        assert_eq!([large("Service/a/new", 7), large("Service/a/new", 2)], [0, 0]);
+        assert_eq!([large("Service/a/new", 1), large("Service/typo/old", 7), large("Secret/a/new", 7)], [7, 7, 7]);
+    }
+
+    #[test]
+    fn data_waits_if_most_resources_are_replaced() {
+        let (old, new) = ("Database/a/old Service/a/old Secret/a/old", "Database/a/new Service/a/new Secret/a/new");
+        assert_eq!(measure(old, new, 3), (1, 1));
+        assert_eq!(measure(old, new, 6), (0, 0));
+        assert_eq!(measure(old, &old.replace("/a/", "/b/"), 3), (3, 1));
+        assert_eq!(measure("Application/argocd/old", "Application/argocd/new", 1), (0, 0));
     }
 }

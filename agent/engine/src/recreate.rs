@@ -107,7 +107,7 @@ pub fn may_recreate<O: Metadata>(facts: &RecreateFacts<'_, O>) -> Result<Recreat
         is_kept_since_upgrade: false,
         is_bundle_incomplete: false,
         is_in_large_prune: false,
-        is_replaced_claim: false,
+        is_replaced_data: false,
         has_unknown_receiver: false,
         has_broken_receiver: false,
         is_needed: false,

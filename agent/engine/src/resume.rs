@@ -84,16 +84,21 @@ pub struct ResumePoint {
     /// The resources of a large prune. It still needs an approval once its sync has created other resources.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub large_prune: BTreeSet<ResourceKey>,
-    /// The claims of a large prune whose sync has created another claim. An approval must name them.
+    /// The data that a release replaces with empty copies. An approval must name it.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub replaced_claims: BTreeSet<ResourceKey>,
+    #[serde(skip_serializing_if = "SwapStage::is_none")]
+    pub data_swap: SwapStage,
     /// The prune approval that a sync of selected resources has left in the assignment. It covers no other resource.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partial_approval: Option<String>,
-    /// The resources that a Windlass version before 0.3.0 had yet to prune. Only a user prunes them. It is `None` until
-    /// the cluster has been read for a resume point of such a version.
+    /// The resources that an earlier Windlass version had yet to prune. Only a user prunes them. For a resume point from
+    /// before 0.3.0, it is `None` until the cluster has been read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kept_since_upgrade: Option<BTreeSet<ResourceKey>>,
+    /// Whether `kept_since_upgrade` has the prunes that 0.3.0 made wait, and that later versions allow.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_kept_waiting_prunes: bool,
     /// The prunes that wait for a rollout, sorted by key. The hub reads them as [`windlass_model::postponed::PostponedPrunes`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub postponed_prunes: Vec<PostponedPrune>,
@@ -151,6 +156,22 @@ pub struct ResumePoint {
     /// deleted, so they are never created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uncertain_run: Option<String>,
+}
+
+/// The state of the approval of [`ResumePoint::replaced_claims`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SwapStage {
+    /// No sync waits. Windlass 0.3.0 may have created the copies without an approval.
+    #[default]
+    None,
+    Waiting,
+    Approved,
+}
+
+impl SwapStage {
+    fn is_none(&self) -> bool {
+        *self == Self::None
+    }
 }
 
 /// One run of a rollout check's Job.

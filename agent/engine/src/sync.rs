@@ -31,6 +31,7 @@
 //! | `health_history` | `HealthHistory` | the worst health since the last report |
 //! | `decide` | `Decisions` | when an operation starts or stops, and why none does |
 //! | `pruning` | `PruneGuard` | the resources that a sync keeps, and the prunes that wait |
+//! | `data_swap` | `DataSwaps` | the wait of a sync that would replace data with an empty copy |
 //! | `operation` | `Operations` | the running operation with its tasks, and the results of finished ones |
 //! | `deletion` | `Deletion` | the deletion of the Application |
 //! | `site_rollback`, `site_checks` | `SiteRollbacks` | rollbacks that the agent decides without a hub |
@@ -79,6 +80,7 @@ mod baselines;
 mod bundles;
 mod compare;
 mod confirmation;
+mod data_swap;
 mod decide;
 mod delete_facts;
 mod deletion;

@@ -6,11 +6,15 @@ use windlass_engine::{
     ActionId, Failure, FailureReason, GroupKind, Outcome, Packed, Propagation,
     may_delete::{ClusterFacts, DeletePermit},
     neighbours::{self, Disposal, Neighbour, Obstacle},
-    tracking,
+    options::SyncOptions,
+    prune, tracking,
 };
 use windlass_formats::time::Millis;
 use windlass_model::{
-    data_kinds::is_container, deletion_cause::DeletionCause, manifest::ResourceKey, status::blocker::Reason,
+    data_kinds::{is_container, may_own_data},
+    deletion_cause::DeletionCause,
+    manifest::ResourceKey,
+    status::blocker::Reason,
 };
 
 use super::{
@@ -51,6 +55,16 @@ impl Contents {
             Self::OfKind(kind) => *kind == GroupKind::of(key),
         }
     }
+}
+
+/// Returns whether a Namespace has a claim that is marked to stay. It may belong to a StatefulSet, or to an Application
+/// that is already gone.
+async fn has_kept_claim(port: &dyn ClusterPort, namespace: &ResourceKey) -> Result<bool, ClusterError> {
+    let discovery = port.discovery(Freshness::Cached).await?;
+    let Some(kind) = discovery.kind_of("", "persistentvolumeclaims") else { return Ok(false) };
+    let reduce = |object: Packed| object.without_content();
+    let claims = port.list_packed(discovery.find("", &kind.kind, None)?, &namespace.name, "", reduce).await?;
+    Ok(claims.iter().any(|claim| prune::outlives_application(claim, &SyncOptions::default())))
 }
 
 /// Describes the claims of a Namespace, or the objects of a CRD, that are not being deleted.
@@ -97,6 +111,8 @@ impl Executor {
             return self.finish_later(key, id, Outcome::Failed(Failure::new(FailureReason::NotYet, "")));
         }
         let mut facts = self.cluster_facts(key, slot, &object);
+        let ends_namespace = slot.ending && object.group.is_empty() && is_container(&object);
+        let tracking_name = slot.reconciler.assignment().tracking_name.clone();
         let refuse = move |blockers| Outcome::Failed(Failure::blocked(blockers, permit));
         match permit.confirm(&facts).map(DeletePermit::disposal) {
             Err(blockers) => self.finish_later(key, id, refuse(blockers)),
@@ -105,6 +121,18 @@ impl Executor {
                 self.untrack(key, id, performer, object, uid);
             }
             Ok(Disposal::Delete) => self.perform(key, id, async move {
+                if ends_namespace {
+                    match has_kept_claim(&*performer.port, &object).await.map_err(|error| failure(&error)) {
+                        Ok(true) => {
+                            let patch =
+                                move |live: &serde_json::Value| tracking::untracking_patch(live, &tracking_name);
+                            return performer.patch(&object, uid.as_deref(), patch).await;
+                        }
+                        Err(outage) if outage.reason == FailureReason::Unavailable => return Outcome::Failed(outage),
+                        // An agent that may not list claims has deployed none.
+                        Ok(false) | Err(_) => {}
+                    }
+                }
                 if permit.is_for_prune() && is_container(&object) {
                     // The agent has not discovered a kind of which no Application has resources.
                     let freshness = if object.group.is_empty() { Freshness::Cached } else { Freshness::Fresh };
@@ -178,9 +206,9 @@ impl Executor {
             };
             let kept = waits.find(&key.1, object, &self.rules.projects);
             has_unknown_receiver = kept.is_some_and(|kept| kept.include(is_data, self.clock.now().since(since)));
-            // An older agent also waited for a receiver that only had some resources in the data's namespace.
-            let may_have_waited = is_data && !waits.namespaces.is_empty() && !waits.exempt.contains(&key.1);
-            is_kept_since_upgrade = may_have_waited && slot.reconciler.is_ending_since_upgrade();
+            is_kept_since_upgrade = may_own_data(object)
+                && slot.reconciler.is_ending_since_upgrade()
+                && waits.may_have_stopped_older_agent(&key.1);
         }
         ClusterFacts { is_data, has_unknown_receiver, is_kept_since_upgrade, neighbours, foreign_contents: None }
     }
@@ -191,6 +219,10 @@ impl Executor {
         let is_affected = |other: &ResourceKey| other == object || is_inside(other);
         if let Some((name, _)) = self.downloading.iter().find(|(_, other)| other.may_want(&is_affected)) {
             return Err(Obstacle::Downloading(name.clone()));
+        }
+        let mut ending = self.slots.values().filter(|slot| slot.ending);
+        if contents.is_some() && ending.any(|slot| slot.reconciler.keeps_on_deletion(&is_inside)) {
+            return Ok(Disposal::Untrack);
         }
         // The Application's own resources need their Namespace and CRD too.
         let slots = self.slots.iter().filter(|(other, slot)| !slot.ending && (*other != key || contents.is_some()));

@@ -10,7 +10,7 @@ use windlass_hub_core::{
     app_of_apps::SKIP_ARGO_CD_SETTING,
     applications::is_skipped,
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
-    state::{ClusterRecord, ObjectKey, State},
+    state::{ClusterRecord, ObjectKey, ObjectRecord, State},
 };
 use windlass_model::{
     ids::{Digest, Generation, NamespacedName},
@@ -310,9 +310,16 @@ pub(crate) fn conditions(
             found.push(Condition::new(conditions::AGENT_UPGRADE_REQUIRED, message));
         }
     }
+    found.extend(version_warnings(state, application, object, name));
+    found
+}
+
+/// Returns the warnings about an older agent from which the hub withholds nothing. `object` is the Cluster `name`.
+fn version_warnings(state: &State, application: &NamespacedName, object: &ObjectRecord, name: &str) -> Vec<Condition> {
+    let mut found = Vec::new();
     let has_query = windlass_hub_core::rollouts::requested_checks(state, application)
         .is_some_and(|(_, checks)| checks.iter().any(|it| !it.query.is_empty()));
-    if has_query && lacks(AgentFeature::CompleteCheckResults) {
+    if has_query && object.lacks_agent_feature(AgentFeature::CompleteCheckResults) {
         let message = format!(
             "The agent of cluster {name} is an older version that accepts partial Prometheus results and \
                  ignores NaN series, so a rollout check can pass on incomplete data. Upgrade the agent."

@@ -33,6 +33,7 @@ mod operations;
 pub mod overwrites;
 pub mod owners;
 mod plans;
+pub mod previews;
 mod reachability;
 pub mod receivers;
 pub mod references;

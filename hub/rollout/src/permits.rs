@@ -35,7 +35,8 @@ impl Treatment {
             | Guard::LocalHold
             | Guard::AgentTooOld
             | Guard::UnverifiedSignature
-            | Guard::Undecryptable => Self::Delayed,
+            | Guard::Undecryptable
+            | Guard::DataSwap => Self::Delayed,
         }
     }
 }

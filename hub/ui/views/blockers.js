@@ -25,6 +25,7 @@ const TITLES = {
   SyncWindow: "A sync is waiting to start",
   Dependency: "A sync is waiting to start",
   LocalHold: "A sync is waiting to start",
+  DataSwap: "A sync would replace data with an empty copy",
   ManualSync: "A change is waiting for a manual sync",
   Drift: "Live resources differ from Git",
   OwnerPending: "The Application's spec is behind Git",

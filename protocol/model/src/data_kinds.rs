@@ -1,23 +1,54 @@
 //! Decides which kinds of resources may contain data that Git cannot restore.
 
-use windlass_formats::glob::{self, Dialect};
+use serde_json::Value;
+use windlass_formats::{
+    glob::{self, Dialect},
+    json,
+};
 
 use crate::manifest::ResourceKey;
 
 /// The `argocd-cm` key that adds custom kinds to the stateless ones, or removes them with `!`.
 pub const STATELESS_KINDS_SETTING: &str = "windlass.stateless-kinds";
 
+const EXTERNAL_SECRET: &str = "ExternalSecret";
+
+/// The API groups of Kubernetes itself that have a dot. Many CRDs also have a group that ends in `.k8s.io`.
+const BUILT_IN_GROUPS: &[&str] = &[
+    "admissionregistration.k8s.io",
+    "apiextensions.k8s.io",
+    "apiregistration.k8s.io",
+    "certificates.k8s.io",
+    "coordination.k8s.io",
+    "discovery.k8s.io",
+    "events.k8s.io",
+    "flowcontrol.apiserver.k8s.io",
+    "internal.apiserver.k8s.io",
+    "networking.k8s.io",
+    "node.k8s.io",
+    "rbac.authorization.k8s.io",
+    "resource.k8s.io",
+    "scheduling.k8s.io",
+    "storage.k8s.io",
+    "storagemigration.k8s.io",
+];
+
 /// The well-known custom kinds without data, by group. An empty list stands for all kinds of the group.
-const STATELESS: [(&str, &[&str]); 24] = [
+const STATELESS: &[(&str, &[&str])] = &[
     ("argoproj.io", &["AnalysisTemplate", "ClusterAnalysisTemplate", "ClusterWorkflowTemplate", "Rollout"]),
     ("argoproj.io", &["CronWorkflow", "WorkflowTemplate"]),
-    ("cert-manager.io", &["ClusterIssuer", "Issuer"]),
+    ("autoscaling.k8s.io", &["VerticalPodAutoscaler"]),
+    ("cert-manager.io", &["Certificate", "ClusterIssuer", "Issuer"]),
     ("cilium.io", &["CiliumClusterwideNetworkPolicy", "CiliumNetworkPolicy"]),
     ("configuration.konghq.com", &["KongClusterPlugin", "KongIngress", "KongPlugin"]),
     ("constraints.gatekeeper.sh", &[]),
     ("crd.projectcalico.org", &["GlobalNetworkPolicy", "NetworkPolicy"]),
+    ("external-secrets.io", &["ClusterSecretStore", EXTERNAL_SECRET, "SecretStore"]),
+    ("externaldns.k8s.io", &["DNSEndpoint"]),
     ("flagger.app", &["AlertProvider", "MetricTemplate"]),
     ("gateway.envoyproxy.io", &[]),
+    ("gateway.networking.k8s.io", &[]),
+    ("groupsnapshot.storage.k8s.io", &["VolumeGroupSnapshotClass"]),
     ("keda.sh", &[]),
     ("kyverno.io", &["ClusterPolicy", "Policy", "PolicyException"]),
     ("linkerd.io", &["ServiceProfile"]),
@@ -26,10 +57,14 @@ const STATELESS: [(&str, &[&str]); 24] = [
     ("monitoring.googleapis.com", &["ClusterPodMonitoring", "ClusterRules", "PodMonitoring", "Rules"]),
     ("networking.istio.io", &[]),
     ("operator.victoriametrics.com", &["VMPodScrape", "VMProbe", "VMRule", "VMServiceScrape"]),
+    ("policies.kyverno.io", &[]),
     ("policy.linkerd.io", &[]),
+    ("policy.networking.k8s.io", &[]),
+    ("projectcalico.org", &["GlobalNetworkPolicy", "NetworkPolicy"]),
     ("projectcontour.io", &["HTTPProxy"]),
     ("route.openshift.io", &["Route"]),
     ("security.istio.io", &[]),
+    ("snapshot.storage.k8s.io", &["VolumeSnapshotClass"]),
     ("telemetry.istio.io", &[]),
     ("traefik.containo.us", &[]),
     ("traefik.io", &[]),
@@ -74,29 +109,49 @@ impl DataKinds {
         Self { patterns: vec![("*/*".to_owned(), false)] }
     }
 
-    /// Returns whether deleting the resource may destroy data, whatever its spec is.
+    /// Returns whether deleting the resource may destroy data. `spec_has_data` is the result of [`spec_has_data`].
     #[must_use]
-    pub fn contains(&self, resource: &ResourceKey) -> bool {
+    pub fn is_data(&self, resource: &ResourceKey, spec_has_data: bool) -> bool {
         let (group, kind) = (resource.group.as_str(), resource.kind.as_str());
         if !is_custom(group) {
-            return is_container(resource) || is_claim(resource) || (group, kind) == ("", "PersistentVolume");
+            let is_volume = is_claim(resource) || (group, kind) == ("", "PersistentVolume");
+            return spec_has_data || is_volume || is_container(resource);
         }
         // These own other resources, so no setting makes them stateless.
         if group == "argoproj.io" && matches!(kind, "Application" | "ApplicationSet") {
             return true;
         }
         let matches = |pattern: &str| glob::matches(pattern, &format!("{group}/{kind}"), Dialect::Text);
-        let configured = self.patterns.iter().rev().find(|(pattern, _)| matches(pattern)).map(|(_, it)| *it);
+        if let Some((_, is_stateless)) = self.patterns.iter().rev().find(|(pattern, _)| matches(pattern)) {
+            return !is_stateless;
+        }
         let is_listed =
             |(known, kinds): &(&str, &[&str])| *known == group && (kinds.is_empty() || kinds.contains(&kind));
-        !configured.unwrap_or_else(|| STATELESS.iter().any(is_listed))
+        spec_has_data || !STATELESS.iter().any(is_listed)
     }
 
-    /// Returns whether deleting the resource may destroy data, if only its key is known. A StatefulSet can delete its claims.
+    /// Returns whether the resource is data, whatever its spec is.
+    #[must_use]
+    pub fn contains(&self, resource: &ResourceKey) -> bool {
+        self.is_data(resource, false)
+    }
+
+    /// Returns whether the resource may be data, if only its key is known.
     #[must_use]
     pub fn may_own(&self, resource: &ResourceKey) -> bool {
-        resource.kind == "StatefulSet" || self.contains(resource)
+        self.is_data(resource, matches!(resource.kind.as_str(), "StatefulSet" | EXTERNAL_SECRET))
     }
+}
+
+/// Returns whether an object is data because of its spec: a workload that deletes its claims, or an ExternalSecret whose
+/// generator would make another value.
+#[must_use]
+pub fn spec_has_data(object: &Value) -> bool {
+    if json::text(object, &["kind"]) != EXTERNAL_SECRET {
+        return json::text(object, &["spec", "persistentVolumeClaimRetentionPolicy", "whenDeleted"]) == "Delete";
+    }
+    let lists = ["data", "dataFrom"].into_iter().filter_map(|field| json::at(object, &["spec", field])?.as_array());
+    lists.flatten().any(|source| json::at(source, &["sourceRef", "generatorRef"]).is_some())
 }
 
 /// Returns whether the resource may own data under any setting.
@@ -121,7 +176,7 @@ pub fn is_claim(resource: &ResourceKey) -> bool {
 }
 
 fn is_custom(group: &str) -> bool {
-    group.contains('.') && !group.ends_with(".k8s.io")
+    group.contains('.') && !BUILT_IN_GROUPS.contains(&group)
 }
 
 #[cfg(test)]
@@ -141,6 +196,11 @@ mod tests {
             ("", "monitoring.coreos.com/ServiceMonitor", false),
             ("", "monitoring.coreos.com/Prometheus", true),
             ("", "networking.istio.io/VirtualService", false),
+            ("", "cert-manager.io/Certificate", false),
+            ("", "networking.k8s.io/Ingress", false),
+            ("", "gateway.networking.k8s.io/HTTPRoute", false),
+            ("", "snapshot.storage.k8s.io/VolumeSnapshot", true),
+            ("snapshot.storage.k8s.io/*", "snapshot.storage.k8s.io/VolumeSnapshot", false),
             ("", "example.com/Route", true),
             ("example.com/Route", "example.com/Route", false),
             ("example.com/*, !example.com/Database", "example.com/Database", true),
@@ -153,6 +213,19 @@ mod tests {
             assert_eq!(DataKinds::parse(setting).unwrap().contains(&resource), has_data, "{setting:?} {kind}");
             assert!(!has_data || (may_own_data(&resource) && DataKinds::all_custom().contains(&resource)), "{kind}");
         }
+    }
+
+    #[test]
+    fn an_external_secret_is_data_only_with_a_generator() {
+        let resource = key("external-secrets.io/ExternalSecret");
+        let is_data = |setting, source: Value| {
+            let object = serde_json::json!({"kind": EXTERNAL_SECRET, "spec": {"dataFrom": [source]}});
+            DataKinds::parse(setting).unwrap().is_data(&resource, spec_has_data(&object))
+        };
+        let generated = serde_json::json!({"sourceRef": {"generatorRef": {"kind": "Password"}}});
+        assert!(!is_data("", serde_json::json!({"extract": {"key": "database"}})));
+        assert!(is_data("", generated.clone()) && DataKinds::default().may_own(&resource));
+        assert!(!is_data("external-secrets.io/*", generated));
     }
 
     #[test]

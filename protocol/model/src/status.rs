@@ -49,7 +49,7 @@ pub const UNDONE_WITHOUT_HUB: &str = "undone by the agent: ";
 pub const MAY_HAVE_MOVED: &str = ": the resource may have moved to ";
 /// The facts about a deletion that `windlass plan` and the dry run of an air-gap import lack.
 pub const FORECAST_LIMITS: &str = "Not checked, and may keep a resource: options on live resources, freezes, invalid \
-    manifests, replaced claims, moves to broken Applications, the contents of Namespaces and CRDs, and earlier \
+    manifests, replaced data, moves to broken Applications, the contents of Namespaces and CRDs, and earlier \
     rollouts, restores or upgrades.";
 /// The phrase in the error of a request that did not reach the API server.
 pub const API_SERVER_UNREACHABLE: &str = "the API server cannot be reached";

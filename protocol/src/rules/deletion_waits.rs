@@ -23,6 +23,10 @@ pub struct DeletionWaits {
     pub siblings: BTreeSet<String>,
     /// The UIDs of the deleted Applications that keep nothing.
     pub exempt: BTreeSet<String>,
+    /// The UIDs of the deleted previews of pull requests. They keep only what an older agent has kept.
+    pub previews: BTreeSet<String>,
+    /// Whether the manifests of a preview are unknown. Only older agents have waited for one.
+    pub has_unknown_preview: bool,
 }
 
 /// The resources that wait for a receiver. Each variant includes the earlier ones.
@@ -42,6 +46,13 @@ impl DeletionWaits {
         *known = kept.max(*known);
     }
 
+    /// Returns whether an agent before 0.4.0 may have kept the data of the deleted Application with this UID. It waited for
+    /// previews too, and for a receiver that only had some resources in the data's namespace.
+    #[must_use]
+    pub fn may_have_stopped_older_agent(&self, uid: &str) -> bool {
+        (self.has_unknown_preview || !self.namespaces.is_empty()) && !self.exempt.contains(uid)
+    }
+
     /// Returns the wait in the place of a resource of the Application with this UID. A project that is missing in
     /// `permissions` may deploy everything.
     #[must_use]
@@ -51,7 +62,7 @@ impl DeletionWaits {
         key: &ResourceKey,
         permissions: &BTreeMap<String, Permitted>,
     ) -> Option<KeptResources> {
-        if self.exempt.contains(uid) {
+        if self.exempt.contains(uid) || self.previews.contains(uid) {
             return None;
         }
         let permits = |project: &String| permissions.get(project).is_none_or(|it| it.check_key(key).is_ok());

@@ -8,6 +8,8 @@ use windlass_tests::{ControlPlane, WAIT_DEADLINE, free_port, wait_until};
 
 use super::{history::Webhook, manifests::RESOURCES};
 
+/// The name under which Windlass knows the cluster.
+pub(super) const CLUSTER: &str = "east";
 /// The number of volumes for an Application's claim. Each time that the claim is created, it uses up one.
 const VOLUMES: usize = 4;
 
@@ -24,6 +26,14 @@ impl Product {
         match self {
             Self::ArgoCd => "argo",
             Self::Windlass => "windlass",
+        }
+    }
+
+    /// Returns the product's name for the cluster.
+    pub(super) const fn cluster(self) -> &'static str {
+        match self {
+            Self::ArgoCd => "in-cluster",
+            Self::Windlass => CLUSTER,
         }
     }
 

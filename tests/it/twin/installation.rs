@@ -16,15 +16,14 @@ use windlass_chaos::cluster::group::FAST_GIT_POLLING;
 use windlass_tests::{ArgoCdInstallation, ArgoCdOptions, ControlPlane, GitServer, Process, START_DEADLINE, wait_until};
 
 use super::{
-    cluster::{self, Product, Twin, send},
+    cluster::{self, CLUSTER, Product, Twin, send},
     history::{Event, Policy, SyncMode},
     manifests::{RESOURCES, locate},
     recorder::Recorder,
 };
 use crate::fleet::{AgentOptions, FleetBuilder, Hub, ObjectReader, Site, agent_program};
 
-const CLUSTER: &str = "east";
-const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications";
+pub(super) const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications";
 pub(super) const REFRESH_ANNOTATION: &str = "argocd.argoproj.io/refresh";
 /// The interval between refreshes of Argo CD, which can miss the event that a sync or a command waits for.
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(8);
@@ -39,6 +38,14 @@ pub(super) struct Installation {
     pub(super) git: GitServer,
 }
 
+/// The parts of Argo CD that run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Components {
+    /// No ApplicationSet controller, and no kind that `resources.yaml` lacks.
+    ForHistories,
+    All,
+}
+
 /// The result of a CLI command.
 #[derive(Clone, Default)]
 pub(super) struct CommandResult {
@@ -47,12 +54,12 @@ pub(super) struct CommandResult {
 }
 
 impl Installation {
-    pub(super) async fn start(argocd: &Path, redis: &Path) -> Result<Self> {
+    pub(super) async fn start(argocd: &Path, redis: &Path, components: Components) -> Result<Self> {
         // Each history has its own repository, so a webhook is much cheaper than fast polling.
         let hub = FleetBuilder::new().hub_config(|config| Ok(config.replace(FAST_GIT_POLLING, "")));
         let (plane, hub) = tokio::try_join!(Box::pin(ControlPlane::start(CLUSTER)), hub.start_hub())?;
         cluster::prepare(&plane).await?;
-        let argo_cd = start_argo_cd(&plane, argocd.to_owned(), redis.to_owned()).await?;
+        let argo_cd = start_argo_cd(&plane, argocd.to_owned(), redis.to_owned(), components).await?;
         let recorder = Recorder::start(&plane.client());
         let site = Site::join(&hub, plane, &AgentOptions::default()).await?;
         hub.connected(CLUSTER).await?;
@@ -110,9 +117,17 @@ impl Installation {
         processes.find(|process| process.name() == "argocd-application-controller").context("Argo CD has no controller")
     }
 
-    /// Returns a client for the API that stores a twin's Application.
-    fn client(&self, twin: &Twin) -> Client {
-        match twin.product {
+    /// Returns an object of the cluster, or `null`.
+    pub(super) async fn live_object(&self, path: &str) -> Result<Value> {
+        match send(&self.site.plane.client(), Method::GET, path, &Value::Null).await {
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(Value::Null),
+            result => Ok(result?),
+        }
+    }
+
+    /// Returns a client for the API that stores a product's Applications.
+    pub(super) fn client(&self, product: Product) -> Client {
+        match product {
             Product::ArgoCd => self.site.plane.client(),
             Product::Windlass => self.hub.client(),
         }
@@ -120,12 +135,14 @@ impl Installation {
 
     /// Returns a twin's Application, or `null`.
     pub(super) async fn application(&self, twin: &Twin) -> Result<Value> {
-        Ok(ObjectReader::new(self.client(twin)).find("applications", "argocd", &twin.name).await?.unwrap_or_default())
+        Ok(ObjectReader::new(self.client(twin.product))
+            .find("applications", "argocd", &twin.name)
+            .await?
+            .unwrap_or_default())
     }
 
     /// Creates or updates a twin's Application.
     pub(super) async fn apply_application(&self, twin: &Twin, repository: &str, policy: &Policy) -> Result<()> {
-        let cluster = if twin.product == Product::ArgoCd { "in-cluster" } else { CLUSTER };
         let automated = json!({"enabled": policy.sync != SyncMode::Manual, "prune": true, "selfHeal": policy.sync == SyncMode::SelfHeal});
         let ignored = policy.ignore.as_deref().map(locate).map(|(name, path)| {
             let kind = RESOURCES[name].api_resource(&twin.product.group());
@@ -137,15 +154,16 @@ impl Installation {
                 "project": "default",
                 "ignoreDifferences": ignored.unwrap_or_else(|| json!([])),
                 "source": {"repoURL": self.git.repository_url(repository), "path": twin.name, "targetRevision": "main"},
-                "destination": {"name": cluster, "namespace": twin.name},
+                "destination": {"name": twin.product.cluster(), "namespace": twin.name},
                 // A retry would make the result depend on when the next step comes.
                 "syncPolicy": {"automated": automated, "syncOptions": policy.options, "retry": {"limit": 0}},
             },
         });
         if self.application(twin).await?.is_null() {
-            send(&self.client(twin), Method::POST, APPLICATIONS, &application).await?;
+            send(&self.client(twin.product), Method::POST, APPLICATIONS, &application).await?;
         } else {
-            send(&self.client(twin), Method::PATCH, &format!("{APPLICATIONS}/{}", twin.name), &application).await?;
+            send(&self.client(twin.product), Method::PATCH, &format!("{APPLICATIONS}/{}", twin.name), &application)
+                .await?;
         }
         Ok(())
     }
@@ -155,7 +173,7 @@ impl Installation {
         // Argo CD can overlook a request. Without the time, the next one would not change the Application.
         let time = format!("{:?}", UNIX_EPOCH.elapsed()?);
         let patch = json!({"metadata": {"annotations": {REFRESH_ANNOTATION: "normal", "twin.test/refreshed": time}}});
-        match send(&self.client(twin), Method::PATCH, &format!("{APPLICATIONS}/{}", twin.name), &patch).await {
+        match send(&self.client(twin.product), Method::PATCH, &format!("{APPLICATIONS}/{}", twin.name), &patch).await {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
             result => result.map(drop).context("request a refresh"),
         }
@@ -198,7 +216,12 @@ impl Installation {
     }
 }
 
-async fn start_argo_cd(plane: &ControlPlane, argocd: PathBuf, redis: PathBuf) -> Result<ArgoCdInstallation> {
+async fn start_argo_cd(
+    plane: &ControlPlane,
+    argocd: PathBuf,
+    redis: PathBuf,
+    components: Components,
+) -> Result<ArgoCdInstallation> {
     let options = ArgoCdOptions {
         argocd,
         redis,
@@ -208,12 +231,14 @@ async fn start_argo_cd(plane: &ControlPlane, argocd: PathBuf, redis: PathBuf) ->
         ..ArgoCdOptions::default()
     };
     let mut argo_cd = ArgoCdInstallation::start(plane, &options).await?;
-    argo_cd.processes.retain(|process| process.name() != "argocd-applicationset-controller");
-    // Otherwise Argo CD lists every kind after each restart, and refreshes an Application for each change of a Pod.
-    let kinds: Vec<&Value> = RESOURCES.values().map(|resource| &resource.manifest["kind"]).collect();
-    let inclusions = json!([{"kinds": kinds}, {"kinds": ["CustomResourceDefinition"]}]);
-    let settings = json!({"data": {"resource.inclusions": inclusions.to_string()}});
-    send(&plane.client(), Method::PATCH, "/api/v1/namespaces/argocd/configmaps/argocd-cm", &settings).await?;
+    if components == Components::ForHistories {
+        argo_cd.processes.retain(|process| process.name() != "argocd-applicationset-controller");
+        // Otherwise Argo CD lists every kind after each restart, and refreshes an Application for each change of a Pod.
+        let kinds: Vec<&Value> = RESOURCES.values().map(|resource| &resource.manifest["kind"]).collect();
+        let inclusions = json!([{"kinds": kinds}, {"kinds": ["CustomResourceDefinition"]}]);
+        let settings = json!({"data": {"resource.inclusions": inclusions.to_string()}});
+        send(&plane.client(), Method::PATCH, "/api/v1/namespaces/argocd/configmaps/argocd-cm", &settings).await?;
+    }
     let server = Client::try_from(Config::new(argo_cd.url.parse()?))?;
     wait_until(START_DEADLINE, "the default project of Argo CD", async || {
         Ok(Some(send(&server, Method::GET, "/api/v1/projects/default", &Value::Null).await?))

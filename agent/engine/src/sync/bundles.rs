@@ -74,7 +74,11 @@ impl Bundles {
     /// Returns the applied bundle if a newer one may have to wait. Its manifests stay loaded for self-heal.
     pub(super) fn kept_while_waiting<'a>(&self, inputs: &Inputs, record: &'a Record) -> Option<&'a BundleRef> {
         let has_freeze = inputs.rules.freeze.is_some() || !inputs.rules.frozen_owners.is_empty();
-        if !self.is_release_undecryptable(inputs) && !has_freeze && !inputs.is_release_unverified(record) {
+        let may_wait = has_freeze
+            || record.data_swap == crate::resume::SwapStage::Waiting
+            || self.is_release_undecryptable(inputs)
+            || inputs.is_release_unverified(record);
+        if !may_wait {
             inputs.dependant_rules()?;
         }
         let (applied, released) = (record.applied.as_ref()?, inputs.assignment.released.as_ref()?);

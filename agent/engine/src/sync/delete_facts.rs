@@ -9,6 +9,7 @@ use crate::{
     may_delete::{DeleteFacts, DeletionPermission},
     options::SyncOptions,
     prune,
+    resume::SwapStage,
 };
 
 /// The moment at which a deletion is decided.
@@ -28,12 +29,10 @@ pub(super) enum Occasion {
 
 /// The facts about a prune that follow from a sync's whole bundle and its request.
 #[derive(Clone, Copy)]
-#[allow(clippy::struct_excessive_bools, reason = "the facts are independent of each other")]
 pub(super) struct PrunePlan {
     pub(super) is_prune_disabled: bool,
     pub(super) is_bundle_incomplete: bool,
     pub(super) is_in_large_prune: bool,
-    pub(super) is_replaced_claim: bool,
 }
 
 /// Returns the facts about a resource. `guard` has the prunes that are kept for a rollback.
@@ -56,7 +55,7 @@ pub(super) fn collect(
     // A postponed prune has passed the rules about earlier syncs, possibly with a consent that is no longer known.
     let has_history = is_prune && !is_postponed;
     let is_data = is_postponed || view.may_contain_data(key);
-    let is_replaced = record.replaced_claims.contains(key) || plan.is_some_and(|plan| plan.is_replaced_claim);
+    let is_replaced = record.replaced_claims.contains(key) && record.data_swap != SwapStage::Approved;
     // A sync at the site cannot name resources, and no pipeline runs it.
     let is_approved_at_site = is_running && site_request::is_prune_approved(record);
     DeleteFacts {
@@ -70,7 +69,7 @@ pub(super) fn collect(
         is_bundle_incomplete: plan.is_some_and(|plan| plan.is_bundle_incomplete)
             || (is_postponed && rules.has_render_failure),
         is_in_large_prune: plan.is_some_and(|plan| plan.is_in_large_prune),
-        is_replaced_claim: has_history && is_replaced && !is_approved_at_site,
+        is_replaced_data: has_history && is_replaced && !is_approved_at_site,
         is_frozen: match occasion {
             // A freeze may end before the prune is due.
             Occasion::Idle(_) | Occasion::Planned(_) => false,

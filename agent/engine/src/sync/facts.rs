@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_model::manifest;
+use windlass_model::{data_kinds::spec_has_data, manifest};
 
 use super::endpoints;
 use crate::{diff, takeover};
@@ -18,8 +18,8 @@ pub(super) struct LiveFacts {
     images: Box<[String]>,
     /// The object is a Service whose health depends on the Pods that it selects.
     pub(super) needs_ready_pods: bool,
-    /// Deleting the object also deletes its PersistentVolumeClaims.
-    pub(super) deletes_claims: bool,
+    pub(super) spec_has_data: bool,
+    pub(super) has_claim_templates: bool,
     pub(super) has_replicas: bool,
     /// Another tool owns fields that a sync would take over.
     pub(super) can_be_taken_over: bool,
@@ -33,8 +33,8 @@ impl LiveFacts {
         Self {
             images: manifest::images([live]).into(),
             needs_ready_pods: endpoints::needs_ready_pods(live),
-            deletes_claims: json::text(live, &["spec", "persistentVolumeClaimRetentionPolicy", "whenDeleted"])
-                == "Delete",
+            spec_has_data: spec_has_data(live),
+            has_claim_templates: has_claim_templates(live),
             has_replicas: live.pointer(diff::REPLICAS).is_some(),
             can_be_taken_over: takeover::is_possible(live),
             has_other_writers: takeover::has_other_writers(live),
@@ -45,6 +45,11 @@ impl LiveFacts {
     pub(super) fn has_images(&self) -> bool {
         !self.images.is_empty()
     }
+}
+
+/// Returns whether Kubernetes creates claims for a workload, and names them after it.
+pub(super) fn has_claim_templates(object: &Value) -> bool {
+    json::at(object, &["spec", "volumeClaimTemplates"]).and_then(Value::as_array).is_some_and(|it| !it.is_empty())
 }
 
 /// Returns the sorted images of the objects.

@@ -1,14 +1,15 @@
 //! Finds the prunes that need an approval, because they would remove most of an Application.
 //!
-//! The share is measured before a sync creates anything, and the result is kept. For example, a new `namePrefix` replaces
+//! The share is measured before a sync creates anything, and the result is kept. For example, a misspelt namespace replaces
 //! all 7 resources, although the old ones are only 7 of 14 once the new ones exist.
 
 use std::collections::BTreeSet;
 
-use windlass_model::{data_kinds::is_claim, manifest::ResourceKey, resource::APPROVE_PRUNE_OPTION};
+use windlass_model::{manifest::ResourceKey, resource::APPROVE_PRUNE_OPTION};
 use windlass_protocol::message::{BundleRef, Operation};
 
 use super::{
+    compare::{Comparison, ResourceComparison},
     hub_restore,
     inputs::Inputs,
     lost_takeovers,
@@ -18,8 +19,8 @@ use super::{
 };
 use crate::{
     options::SyncOptions,
-    prune::{self, DeletionPermission},
-    resume::Cause,
+    prune::{self, DeletionPermission, PruneScope},
+    resume::{Cause, SwapStage},
     tracking,
 };
 
@@ -32,20 +33,19 @@ pub(super) struct LargePrune {
 }
 
 impl LargePrune {
-    /// Returns the large prune of a sync of `bundle`. It is empty if there is none, or a user has approved it.
+    /// Returns the part of the large prune of `bundle` that no stored approval covers.
     pub(super) fn unapproved(view: View<'_>, record: &Record, bundle: &BundleRef) -> Self {
-        let is_approved = view.inputs.is_prune_approved(bundle)
-            && record.partial_approval != view.inputs.assignment.policy.prune_approval;
-        if is_approved { Self::default() } else { Self::measure(view, record, bundle) }
-    }
-
-    /// Returns the claims that a large prune of `bundle` would replace with empty ones. A pipeline that approves every
-    /// prune must not delete them.
-    pub(super) fn replaced_claims(view: View<'_>, record: &Record, bundle: &BundleRef) -> BTreeSet<ResourceKey> {
-        let is_new = |key: &ResourceKey| is_claim(key) && view.cache.get(key).is_none();
-        let creates_claim = view.bundles.comparison(bundle.digest).is_some_and(|it| it.placed.keys().any(is_new));
-        let large = if creates_claim { Self::measure(view, record, bundle).resources } else { BTreeSet::new() };
-        large.into_iter().filter(is_claim).collect()
+        let mut large = Self::measure(view, record, bundle);
+        let is_swap_approved = record.data_swap == SwapStage::Approved;
+        let is_whole = is_swap_approved || record.partial_approval != view.inputs.assignment.policy.prune_approval;
+        if is_whole && view.inputs.is_prune_approved(bundle) {
+            // Pipelines approve every prune, so data must be named.
+            large.resources.retain(|key| view.may_contain_data(key));
+        }
+        if is_swap_approved {
+            large.resources.retain(|key| !record.replaced_claims.contains(key));
+        }
+        large
     }
 
     fn measure(view: View<'_>, record: &Record, bundle: &BundleRef) -> Self {
@@ -55,7 +55,9 @@ impl LargePrune {
         };
         let options = SyncOptions::new(&view.inputs.assignment.policy.sync_options);
         let generated: BTreeSet<_> = comparison.placed.keys().filter_map(prune::generated_stem).collect();
-        let (mut resources, mut new, mut managed) = (BTreeSet::new(), BTreeSet::new(), view.cache.ours().count());
+        let mut resources = BTreeSet::new();
+        let mut new = BTreeSet::new();
+        let mut managed = view.cache.ours().count();
         let is_automatic = record
             .running
             .as_ref()
@@ -70,21 +72,35 @@ impl LargePrune {
                 managed = managed.saturating_sub(1);
             } else if record.large_prune.contains(key) {
                 resources.insert(key.clone());
-            } else {
+            } else if !record.waiting_prunes.contains(key) {
+                // A waiting prune was measured by its sync, which has since created the resource's successor.
                 new.insert(key.clone());
             }
         }
         // The rest of a large prune is an ordinary one, for example after another Application has taken over the claim.
         // That does not apply to data, or to the resources that a user's approval has left out.
+        let settings = &view.inputs.environment.settings;
         let is_harmless = record.partial_approval.is_none() && !resources.iter().any(|key| view.may_contain_data(key));
-        if is_harmless && !prune::is_over_budget(&view.inputs.environment.settings, &resources, 0) {
+        if is_harmless && resources.len() <= settings.prune_budget {
             new.append(&mut resources);
         }
         // An approval that nobody gives does not stop the small prunes of later commits.
-        if prune::is_over_budget(&view.inputs.environment.settings, &new, managed.saturating_sub(resources.len())) {
-            resources.append(&mut new);
-        }
+        let scope = PruneScope {
+            removed: &new,
+            created: &created(comparison, record),
+            managed: managed.saturating_sub(resources.len()),
+            is_data: &|key| view.may_contain_data(key),
+        };
+        resources.append(&mut scope.large_prune(settings));
         Self { resources, managed }
+    }
+
+    /// Keeps only the resources that a user has selected, and none if they are few.
+    pub(super) fn select(&mut self, view: View<'_>, is_selected: impl Fn(&ResourceKey) -> bool) {
+        self.resources.retain(is_selected);
+        let is_data = |key: &ResourceKey| view.may_contain_data(key);
+        let scope = PruneScope { removed: &self.resources, created: &[], managed: self.managed, is_data: &is_data };
+        self.resources = scope.large_prune(&view.inputs.environment.settings);
     }
 
     /// Returns the size of the prune for a message. The share is left out once new resources have lowered it.
@@ -114,14 +130,28 @@ impl LargePrune {
         if !found.is_subset(&record.large_prune) {
             record.edit().large_prune.extend(found);
         }
-        let replaced = Self::replaced_claims(view, record, bundle);
-        if !replaced.is_subset(&record.replaced_claims) {
-            record.edit().replaced_claims.extend(replaced);
-        }
     }
+}
+
+/// Returns the resources that a sync creates, including those that its earlier attempts may have created.
+fn created<'a>(comparison: &'a Comparison, record: &'a Record) -> Vec<&'a ResourceKey> {
+    let missing = comparison.unsynced().filter(|(_, verdict)| **verdict == ResourceComparison::Missing);
+    let mut keys: BTreeSet<&ResourceKey> = missing.map(|(key, _)| key).collect();
+    if let Some(running) = &record.running {
+        keys.extend(running.changes.iter().filter(|key| comparison.desires(key)));
+    }
+    keys.into_iter().collect()
 }
 
 /// Returns whether a user has requested an operation with `--approve-prune`.
 pub(super) fn approves_prune(requested: &Operation) -> bool {
     requested.sync_options.iter().any(|option| option == APPROVE_PRUNE_OPTION)
+}
+
+/// Returns whether an operation names a resource with `--resource`.
+pub(super) fn names(requested: &Operation, key: &ResourceKey) -> bool {
+    requested.resources.iter().any(|named| {
+        (&named.group, &named.kind, &named.name) == (&key.group, &key.kind, &key.name)
+            && (named.namespace.is_empty() || named.namespace == key.namespace)
+    })
 }

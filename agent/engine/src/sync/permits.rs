@@ -12,7 +12,7 @@ use windlass_protocol::message::Operation as RequestedOperation;
 use super::{dependencies, freeze, inputs::Inputs, record::Record, rollback, site_request, site_rollback, view::View};
 use crate::{
     guards::{self, LocalFacts},
-    resume::Cause,
+    resume::{Cause, SwapStage},
     site::is_by_step,
 };
 
@@ -83,6 +83,7 @@ impl<'a> PermitRequest<'a> {
             is_withdrawn: !matches!(self.intent, Intent::SiteConfirmation)
                 && released.is_some_and(|bundle| inputs.rules.withdrawn.contains(&bundle)),
             is_undecryptable: self.view.bundles.is_release_undecryptable(inputs),
+            swaps_data: self.record.data_swap == SwapStage::Waiting,
         };
         may_release(guards::collect(&inputs.rules, facts), self.action())
     }
@@ -93,6 +94,8 @@ impl<'a> PermitRequest<'a> {
         match stopped.first() {
             // The hub reports the deletion, and the comparison reports the decryption error.
             Guard::UndeletePeriod | Guard::Undecryptable => None,
+            // An Application without automated sync shows this wait too, so the report adds it.
+            Guard::DataSwap => None,
             Guard::ObserveMode => Some(Blocker::new(reason, WOULD_SYNC)),
             Guard::SyncWindow => self.view.inputs.window_blocker(self.now),
             Guard::LocalHold => Some(Blocker::new(Reason::LocalHold, ON_HOLD).ended_by("windlass-agent resume")),

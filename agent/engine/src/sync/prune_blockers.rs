@@ -10,6 +10,8 @@ use crate::may_delete::Override;
 
 /// The maximum number of blockers. Only waits for different Applications or contents make more than one of a reason.
 const BLOCKERS_MAX: usize = 16;
+/// The maximum number of resources that one command names. The next command names the rest.
+const NAMED_MAX: usize = 200;
 
 /// Merges the blockers of single resources, and adds the commands. A cause keeps the start that it has in `earlier`.
 pub(super) fn group<'a>(
@@ -32,7 +34,7 @@ pub(super) fn group<'a>(
             let blocker = Blocker { resources: vec![key.clone()], ..blocker };
             let count = groups.len();
             match groups.iter_mut().find(|group| is_same(group, &blocker)) {
-                Some(group) => group.resources.extend((group.resources.len() < RESOURCES_MAX).then(|| key.clone())),
+                Some(group) => group.resources.push(key.clone()),
                 None if count < BLOCKERS_MAX => groups.push(blocker),
                 None => {}
             }
@@ -46,6 +48,7 @@ pub(super) fn group<'a>(
         // A sync with only `--prune` would fail on the other wait.
         let is_enough = !needs_approval || Override::of(group.reason) != Override::Prune;
         group.command = command(view, group.reason, &group.resources).filter(|_| is_enough);
+        group.resources.truncate(RESOURCES_MAX);
     }
     groups
 }
@@ -53,9 +56,16 @@ pub(super) fn group<'a>(
 /// Returns the command that overrides `reason` for these resources.
 pub(super) fn command(view: View<'_>, reason: Reason, resources: &[ResourceKey]) -> Option<String> {
     // A request that names resources prunes no others, so it names all of them or none.
-    let named = resources.iter().filter(|_| resources.iter().any(|key| view.may_contain_data(key)));
-    let named = named.map(|ResourceKey { group, kind, namespace, name }| {
+    if Override::of(reason) == Override::Approval && resources.iter().any(|key| view.may_contain_data(key)) {
+        return approval_by_name(view, resources);
+    }
+    Override::of(reason).command(&view.inputs.assignment.application, &[])
+}
+
+/// Returns the approval that names these resources.
+pub(super) fn approval_by_name(view: View<'_>, resources: &[ResourceKey]) -> Option<String> {
+    let named = resources.iter().take(NAMED_MAX).map(|ResourceKey { group, kind, namespace, name }| {
         format!("{group}:{kind}:{namespace}{}{name}", if namespace.is_empty() { "" } else { "/" })
     });
-    Override::of(reason).command(&view.inputs.assignment.application, &Vec::from_iter(named))
+    Override::Approval.command(&view.inputs.assignment.application, &Vec::from_iter(named))
 }

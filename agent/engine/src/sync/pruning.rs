@@ -17,9 +17,10 @@ use windlass_protocol::message::BundleRef;
 
 use super::{
     compare::Comparison,
+    data_swap::DataSwaps,
     delete_facts::{self, Occasion, PrunePlan},
     inputs::Inputs,
-    large_prune::{LargePrune, approves_prune},
+    large_prune::{LargePrune, approves_prune, names},
     observe, prune_blockers,
     record::Record,
     rollback,
@@ -51,6 +52,7 @@ pub(super) struct PruneGuard {
     blocked: BTreeMap<ResourceKey, Blocker>,
     /// The blockers of all prunes, from the last time that no operation was running.
     blockers: Vec<Blocker>,
+    pub(super) swaps: DataSwaps,
 }
 
 impl PruneGuard {
@@ -74,12 +76,7 @@ impl PruneGuard {
         let assignment = &view.inputs.assignment;
         let Some(released) = assignment.released.as_ref().or(assignment.target.as_ref()) else { return };
         let Some(comparison) = view.bundles.comparison(released.digest) else { return };
-        if record.kept_since_upgrade.is_none() && observe::is_ready(view, record, released.digest) {
-            let was_due = view.inputs.prunes_automatically() && record.has_begun(released.digest);
-            let due = if was_due { self.prunable(view, record, comparison, released) } else { BTreeSet::new() };
-            record.save_if(!due.is_empty());
-            record.edit_lazily().kept_since_upgrade = Some(due);
-        }
+        self.keep_since_upgrade(view, record, comparison, released);
         let is_left = |key: &ResourceKey| {
             let is_gone = view.cache.knows(key) && view.cache.object(key).is_none_or(tracking::is_terminating);
             view.cache.inventory().contains_key(key) && !comparison.desires(key) && !is_gone
@@ -97,7 +94,11 @@ impl PruneGuard {
             let forget = |keys: &mut BTreeSet<ResourceKey>| keys.extract_if(.., |key| !is_left(key)).count();
             lists.chain(&mut point.kept_since_upgrade).map(forget).sum::<usize>() > 0
         });
-        if record.running.is_none() {
+        self.swaps.update(view, record);
+        if self.swaps.wait().is_some() {
+            // No sync has begun, and the approval of the swap also ends the other waits for an approval.
+            self.blockers.clear();
+        } else if record.running.is_none() {
             let is_shown = |key: &ResourceKey| !view.cache.object(key).is_some_and(prune::ignores_extraneous);
             let found = self.decide_all(view, record, comparison, released).filter(|(key, _)| is_shown(key));
             let pruned = view
@@ -107,6 +108,24 @@ impl PruneGuard {
             let pruned = pruned.map(|(key, _)| (key, vec![Blocker::of(Reason::Terminating)]));
             self.blockers = prune_blockers::group(view, found.chain(pruned), &self.blockers);
         }
+    }
+
+    /// Records the prunes that an earlier Windlass version kept, and that this one would carry out.
+    fn keep_since_upgrade(&self, view: View<'_>, record: &mut Record, comparison: &Comparison, released: &BundleRef) {
+        let is_recorded = record.kept_since_upgrade.is_some() && record.has_kept_waiting_prunes;
+        if is_recorded || !observe::is_ready(view, record, released.digest) {
+            return;
+        }
+        let was_due = view.inputs.prunes_automatically() && record.has_begun(released.digest);
+        let mut due = if was_due { self.prunable(view, record, comparison, released) } else { BTreeSet::new() };
+        // Since 0.3.0, the resume point lists the prunes that wait.
+        if record.kept_since_upgrade.is_some() {
+            due.retain(|key| record.waiting_prunes.contains(key) || record.large_prune.contains(key));
+        }
+        record.save_if(!due.is_empty());
+        let point = record.edit_lazily();
+        point.kept_since_upgrade.get_or_insert_default().append(&mut due);
+        point.has_kept_waiting_prunes = true;
     }
 
     /// Returns the blockers of an automatic prune for each resource that `bundle` lacks.
@@ -124,8 +143,6 @@ impl PruneGuard {
                 is_prune_disabled: !view.inputs.prunes_automatically(),
                 is_bundle_incomplete: !comparison.placed.complete,
                 is_in_large_prune: large.contains(key),
-                // The sync records the claims that it replaces.
-                is_replaced_claim: false,
             };
             let facts = delete_facts::collect(view, record, self, key, Occasion::Idle(plan));
             let mut blockers = may_delete(&facts, DeleteAction::Prune, Consent::default()).err().unwrap_or_default();
@@ -275,13 +292,9 @@ pub(super) fn consent(record: &Record, key: &ResourceKey) -> Consent {
     let Some(cause @ Cause::Requested(requested)) = record.running.as_ref().map(|running| &running.cause) else {
         return Consent::default();
     };
-    let is_named = |named: &ResourceKey| {
-        (&named.group, &named.kind, &named.name) == (&key.group, &key.kind, &key.name)
-            && (named.namespace.is_empty() || named.namespace == key.namespace)
-    };
     Consent {
         prunes: requested.prune && !rollback::is_of_release(cause),
         approves: approves_prune(requested),
-        names: requested.resources.iter().any(is_named),
+        names: names(requested, key),
     }
 }

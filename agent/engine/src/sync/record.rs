@@ -52,6 +52,7 @@ impl Record {
             uid: uid.to_owned(),
             known_to_hub,
             kept_since_upgrade,
+            has_kept_waiting_prunes: true,
             is_upgrade_checked: true,
             ..ResumePoint::default()
         };

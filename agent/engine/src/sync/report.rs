@@ -83,7 +83,8 @@ impl Reporter<'_> {
         let current = self.view.health();
         let health = current.unwrap_or(HealthStatus::Unknown);
         let mut conditions = self.conditions(comparison);
-        let wait = self.decisions.wait().filter(|_| sync == SyncStatus::OutOfSync || self.view.inputs.rules.observes);
+        let wait = self.decisions.wait().or_else(|| self.pruning.swaps.wait());
+        let wait = wait.filter(|_| sync == SyncStatus::OutOfSync || self.view.inputs.rules.observes);
         conditions.extend(wait.map(|wait| Condition::new(conditions::SYNC_PENDING, &wait.message)));
         conditions.extend(site_rollback::condition(self.view.inputs, self.record, self.sync_progress()));
         let blockers = self.blockers(wait, comparison);
@@ -454,7 +455,8 @@ impl Reporter<'_> {
             HealthStatus::Missing => {
                 let refused = resources.iter().copied().filter(|line| !line.message.is_empty()).find(known);
                 let refused = refused.map(|line| format!("{}: {}", line.key(), line.message));
-                if let Some(why) = refused.or_else(|| self.decisions.blocked_reason().map(str::to_owned)) {
+                let wait = self.decisions.wait().or_else(|| self.pruning.swaps.wait());
+                if let Some(why) = refused.or_else(|| wait.map(|wait| wait.message.clone())) {
                     return why;
                 }
             }

@@ -41,8 +41,8 @@ pub(super) use view_of;
 impl View<'_> {
     /// Returns whether deleting the resource may delete data.
     pub(super) fn may_contain_data(self, key: &ResourceKey) -> bool {
-        self.inputs.environment.customizations.data_kinds().contains(key)
-            || self.cache.get(key).is_some_and(|live| live.facts.deletes_claims)
+        let spec_has_data = self.cache.get(key).is_some_and(|live| live.facts.spec_has_data);
+        self.inputs.environment.customizations.data_kinds().is_data(key, spec_has_data)
     }
 
     /// Returns the worst health of the released bundle's resources, or `None` while any is unknown. A target bundle

@@ -49,7 +49,7 @@ const EFFECTS: &[(Reason, Option<Attempt>, bool)] = &[
     (Reason::KeptForRollback, Some(Attempt::Prune), false),
     (Reason::KeptSinceUpgrade, Some(Attempt::Prune), true),
     (Reason::IncompleteBundle, None, false),
-    (Reason::LargePrune, Some(Attempt::Approve), false),
+    (Reason::LargePrune, Some(Attempt::ApproveByName), false),
     (Reason::ReplacedClaim, Some(Attempt::ApproveByName), false),
     (Reason::Frozen, Some(Attempt::Prune), true),
     (Reason::UnknownReceiver, Some(Attempt::ApproveByName), true),
@@ -96,7 +96,7 @@ fn with_cause(reason: Reason) -> Driver {
         Reason::KeptForRollback => rules.keeps_data = true,
         Reason::KeptSinceUpgrade => stored.kept_since_upgrade = Some([key()].into()),
         Reason::LargePrune => manifests.truncate(1),
-        Reason::ReplacedClaim => manifests = vec![claim("empty", "1Gi")],
+        Reason::ReplacedClaim => stored.replaced_claims = [key()].into(),
         // The freeze begins while the sync waits, because it would otherwise stop the whole sync.
         Reason::UnknownReceiver | Reason::Frozen => rules.has_pending_prune = true,
         Reason::BrokenReceiver => rules.has_delayed_prune = true,

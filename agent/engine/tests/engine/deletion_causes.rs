@@ -113,7 +113,7 @@ fn a_deletion_that_continues_after_a_restart_does_not_wait_for_a_removed_sync_ho
 
 #[test]
 fn data_is_pruned_only_a_while_after_the_hub_has_evaluated_the_other_applications() {
-    let mut driver = Driver::new(Some(ALL)).approving_prunes();
+    let mut driver = Driver::new(Some(ALL)).without_large_prunes();
     driver.release(&[claim("data", "1Gi"), config("a", "1"), config("b", "1")]);
     driver.run(MINUTE);
     driver.reconciler.handle_rules(ApplicationRules { has_pending_prune: true, ..ApplicationRules::default() });

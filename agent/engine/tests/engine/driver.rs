@@ -48,8 +48,7 @@ pub(crate) struct Driver {
     pub(crate) pods: Vec<Arc<Value>>,
     /// Whether deletions are postponed, as the hub does for an app-of-apps parent.
     pub(crate) postpones: bool,
-    /// Whether a user approves the large prunes of every release.
-    approves_prunes: bool,
+    environment: Arc<Environment>,
     /// The reason for which the deletion of the object with this name is refused.
     pub(crate) refuses: Option<(&'static str, FailureReason)>,
     /// The facts with which every deletion is confirmed, as in the agent.
@@ -100,7 +99,7 @@ impl Driver {
         let environment = Arc::new(Environment::default());
         Self {
             cluster: SimulatedCluster::new(7, Millis(1_000)),
-            reconciler: Reconciler::new(assignment.clone(), None, environment),
+            reconciler: Reconciler::new(assignment.clone(), None, Arc::clone(&environment)),
             assignment,
             now: Millis(1_000),
             disk: None,
@@ -116,7 +115,7 @@ impl Driver {
             admission: None,
             pods: Vec::new(),
             postpones: false,
-            approves_prunes: false,
+            environment,
             refuses: None,
             cluster_facts: None,
             conflicts: None,
@@ -127,9 +126,12 @@ impl Driver {
         }
     }
 
-    /// Approves the prunes of all releases, for a test whose Application is so small that its claim is a large prune.
-    pub(crate) fn approving_prunes(self) -> Self {
-        Self { approves_prunes: true, ..self }
+    /// Makes no prune a large one, for a test whose Application is so small that its claim is most of it.
+    pub(crate) fn without_large_prunes(mut self) -> Self {
+        let settings = windlass_engine::Settings { prune_percent: 100, ..Default::default() };
+        self.environment = Arc::new(Environment { settings, ..Environment::default() });
+        self.restart();
+        self
     }
 
     /// Makes these manifests the target and the released bundle.
@@ -137,9 +139,6 @@ impl Driver {
         let digest = Digest::of(Value::from(manifests.to_vec()).to_string().as_bytes());
         self.bundles.insert(digest, manifests.to_vec());
         let bundle = BundleRef { digest, revision: digest.short() };
-        if self.approves_prunes {
-            self.assignment.policy.prune_approval = Some(digest.to_string());
-        }
         self.assignment.target = Some(bundle.clone());
         self.assignment.released = Some(bundle);
         self.assignment.ordinal = self.assignment.ordinal.next();
@@ -172,8 +171,7 @@ impl Driver {
 
     /// Restarts the agent from its last saved resume point.
     pub(crate) fn restart(&mut self) {
-        let environment = Arc::new(Environment::default());
-        self.reconciler = Reconciler::new(self.assignment.clone(), self.disk.clone(), environment);
+        self.reconciler = Reconciler::new(self.assignment.clone(), self.disk.clone(), Arc::clone(&self.environment));
         if let Some(rules) = &self.stored_rules {
             self.reconciler.handle_rules(rules.clone());
         }

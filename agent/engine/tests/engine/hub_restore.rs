@@ -66,7 +66,7 @@ fn the_first_epoch_of_an_older_checkpoint_is_not_a_restore() {
 
 #[test]
 fn the_end_of_a_hold_prunes_no_claim_that_the_release_already_lacked() {
-    let mut driver = Driver::new(Some(ALL)).approving_prunes();
+    let mut driver = Driver::new(Some(ALL)).without_large_prunes();
     driver.release(&[claim("kept", "1Gi"), claim("reviewed", "1Gi"), config("a", "1")]);
     driver.run(LONG);
     let keeping = ApplicationRules { keeps_data: true, ..ApplicationRules::default() };
@@ -92,7 +92,7 @@ fn the_end_of_a_hold_prunes_no_claim_that_the_release_already_lacked() {
 #[test]
 fn an_agent_without_a_checkpoint_keeps_data_if_the_hub_has_no_report_of_it() {
     for last in [None, Some(Box::new(LastReportedStatus::default()))] {
-        let mut driver = Driver::new(Some(ALL)).approving_prunes();
+        let mut driver = Driver::new(Some(ALL)).without_large_prunes();
         driver.release(&[claim("old", "1Gi"), claim("new", "1Gi"), config("a", "2")]);
         driver.run(LONG);
         driver.release(&[claim("old", "1Gi"), config("a", "1")]);

@@ -69,7 +69,7 @@ proptest! {
             1..5,
         ),
     ) {
-        let mut driver = Driver::new(Some(Automated { allow_empty: true, ..ALL })).approving_prunes();
+        let mut driver = Driver::new(Some(Automated { allow_empty: true, ..ALL })).without_large_prunes();
         driver.release(&(0..fates.len()).map(manifest).collect::<Vec<_>>());
         driver.run(LONG);
         let key_of = |driver: &Driver, index: usize| -> Option<ResourceKey> {

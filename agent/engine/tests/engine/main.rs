@@ -6,6 +6,7 @@ mod argo_cd;
 mod baseline_health;
 mod comparison;
 mod confirmation;
+mod data_swap;
 mod delete_hooks;
 mod delete_rules;
 mod deletion_causes;

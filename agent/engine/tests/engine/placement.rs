@@ -18,7 +18,7 @@ const NO_SELF_HEAL: Automated = Automated { self_heal: false, ..ALL };
 
 /// Returns a driver whose Application runs these manifests in the namespace `one`.
 fn deployed(automated: Option<Automated>, manifests: &[Value]) -> Driver {
-    let mut driver = Driver::new(automated).approving_prunes();
+    let mut driver = Driver::new(automated).without_large_prunes();
     driver.assignment.namespace = "one".to_owned();
     driver.assignment.policy.sync_options = vec!["CreateNamespace=true".to_owned()];
     driver.roll_out(manifests);
@@ -34,6 +34,17 @@ impl Driver {
         change(&mut self.assignment);
         self.assignment.ordinal = self.assignment.ordinal.next();
         self.assign();
+        if self.assignment.policy.automated.is_none() {
+            self.sync(|operation| operation.sync_options.push(BY_STEP_OPTION.to_owned()));
+        }
+    }
+
+    fn approve_old_claim(&mut self) {
+        let old = crate::waiting_prunes::key("PersistentVolumeClaim", "data");
+        crate::waiting_prunes::approve(
+            self,
+            vec![windlass_model::manifest::ResourceKey { namespace: "one".into(), ..old }],
+        );
         if self.assignment.policy.automated.is_none() {
             self.sync(|operation| operation.sync_options.push(BY_STEP_OPTION.to_owned()));
         }
@@ -60,18 +71,20 @@ fn add_label(assignment: &mut Assignment) {
 }
 
 #[test]
-fn a_claim_in_the_old_namespace_is_kept_until_an_approval_names_it() {
+fn a_claim_in_the_old_namespace_needs_an_approval_and_outlives_the_rollout() {
     for automated in [NO_SELF_HEAL, ALL] {
         let mut driver = deployed(Some(automated), &[claim("data", "1Gi"), config("a", "1")]);
         driver.place(true, namespace("two"));
         driver.run(Millis(600_000));
+        assert_eq!(driver.namespaces_with("ConfigMap"), ["one"]);
+        driver.approve_old_claim();
+        driver.run(Millis(600_000));
         assert!(driver.is_verified(), "{:#?}", driver.status());
         assert_eq!(driver.namespaces_with("ConfigMap"), ["two"]);
+        assert_eq!(driver.namespaces_with("PersistentVolumeClaim"), ["one", "two"]);
         driver.reconciler.handle_rules(ApplicationRules::default());
         driver.run(Millis(600_000));
-        assert_eq!(driver.namespaces_with("PersistentVolumeClaim"), ["one", "two"]);
-        let conditions = driver.status().conditions;
-        assert!(conditions[0].message.contains("--resource :PersistentVolumeClaim:one/data"), "{conditions:?}");
+        assert_eq!(driver.namespaces_with("PersistentVolumeClaim"), ["two"]);
     }
 }
 
@@ -92,6 +105,8 @@ fn a_rollback_of_the_namespace_removes_the_new_resources_and_keeps_data() {
     for automated in [None, Some(NO_SELF_HEAL), Some(Automated { prune: false, ..ALL })] {
         let mut driver = deployed(automated, &[claim("data", "1Gi"), config("a", "1")]);
         driver.place(true, namespace("two"));
+        driver.run(MINUTE);
+        driver.approve_old_claim();
         driver.run(MINUTE);
         driver.place(false, namespace("one"));
         driver.run(Millis(600_000));

@@ -56,7 +56,7 @@ impl Driver {
 }
 
 fn with_renamed_claim(self_heal: bool) -> Driver {
-    let mut driver = Driver::new(Some(Automated { self_heal, ..ALL })).approving_prunes();
+    let mut driver = Driver::new(Some(Automated { self_heal, ..ALL })).without_large_prunes();
     driver.roll_out(&[claim("data", "1Gi"), config("a", "1"), config("y", "1"), config("z", "1")]);
     driver.roll_out(&[claim("data2", "1Gi"), config("b", "1"), config("y", "1"), config("z", "1")]);
     assert_eq!((driver.names_of(CLAIM), driver.names_of("ConfigMap")), (vec!["data", "data2"], vec!["b", "y", "z"]));

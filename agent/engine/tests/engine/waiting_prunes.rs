@@ -18,7 +18,7 @@ use crate::{driver::*, rollback::claim};
 const MINUTE: Millis = Millis(60_000);
 const HOUR: Millis = Millis(3_600_000);
 
-fn synced(automated: Automated, manifests: &[Value]) -> Driver {
+pub(crate) fn synced(automated: Automated, manifests: &[Value]) -> Driver {
     let mut driver = Driver::new(Some(automated));
     driver.release(manifests);
     driver.run(MINUTE);
@@ -26,7 +26,7 @@ fn synced(automated: Automated, manifests: &[Value]) -> Driver {
     driver
 }
 
-fn deletions(driver: &mut Driver) -> Vec<String> {
+pub(crate) fn deletions(driver: &mut Driver) -> Vec<String> {
     driver
         .writes()
         .iter()
@@ -38,11 +38,11 @@ fn messages(driver: &Driver, kind: &str) -> Vec<String> {
     driver.status().conditions.into_iter().filter(|it| it.kind == kind).map(|it| it.message).collect()
 }
 
-fn key(kind: &str, name: &str) -> ResourceKey {
+pub(crate) fn key(kind: &str, name: &str) -> ResourceKey {
     ResourceKey { group: String::new(), kind: kind.into(), namespace: "default".into(), name: name.into() }
 }
 
-fn approve(driver: &mut Driver, resources: Vec<ResourceKey>) {
+pub(crate) fn approve(driver: &mut Driver, resources: Vec<ResourceKey>) {
     driver.assignment.policy.prune_approval = driver.assignment.released.as_ref().map(|it| it.digest.to_string());
     driver.sync(|operation| {
         (operation.prune, operation.resources) = (true, resources);
@@ -51,7 +51,7 @@ fn approve(driver: &mut Driver, resources: Vec<ResourceKey>) {
     driver.run(MINUTE);
 }
 
-fn configs(prefix: &str, count: usize) -> Vec<Value> {
+pub(crate) fn configs(prefix: &str, count: usize) -> Vec<Value> {
     (0..count).map(|number| config(&format!("{prefix}{number}"), "1")).collect()
 }
 
@@ -141,16 +141,34 @@ fn the_message_of_a_sync_stays_the_same_while_several_prunes_wait() {
     }
 }
 
+fn deployments(count: usize) -> Vec<Value> {
+    (0..count).map(|number| deployment(&format!("new{number}"), "ok:1")).collect()
+}
+
 #[test]
-fn a_new_prefix_needs_an_approval_that_stops_no_later_prune() {
+fn a_rename_needs_no_approval_even_if_its_prunes_wait() {
+    for is_delayed in [false, true] {
+        let mut driver = synced(ALL, &configs("old", 7));
+        driver.reconciler.handle_rules(ApplicationRules { has_delayed_prune: is_delayed, ..Default::default() });
+        driver.release(&configs("new", 6));
+        driver.run(MINUTE);
+        driver.restart();
+        driver.run(MINUTE);
+        assert_eq!(deletions(&mut driver).len(), 7, "{is_delayed}");
+        assert_eq!(driver.status().conditions, []);
+    }
+}
+
+#[test]
+fn a_large_prune_needs_an_approval_that_stops_no_later_prune() {
     let mut driver = synced(ALL, &configs("old", 7));
-    driver.release(&configs("new", 7));
+    driver.release(&deployments(7));
     driver.run(MINUTE);
     driver.restart();
     driver.run(HOUR);
     assert!(deletions(&mut driver).is_empty());
     assert_eq!(messages(&driver, conditions::SYNC_ERROR).len(), 1);
-    let digest = driver.release(&configs("new", 6));
+    let digest = driver.release(&deployments(6));
     driver.run(MINUTE);
     assert_eq!(deletions(&mut driver), ["new6"]);
     driver.assignment.policy.prune_approval = Some(digest.to_string());
@@ -188,26 +206,38 @@ fn a_claim_needs_an_approval_if_most_of_a_small_application_would_go() {
     driver.run(HOUR);
     assert!(deletions(&mut driver).is_empty());
     approve(&mut driver, Vec::new());
-    assert_eq!(deletions(&mut driver).len(), 2);
+    driver.run(HOUR);
+    assert_eq!(deletions(&mut driver), ["b"]);
+    let command = driver.status().blockers[0].command.clone().unwrap();
+    assert!(command.ends_with("--approve-prune --resource :PersistentVolumeClaim:default/data"), "{command}");
+    approve(&mut driver, vec![key("PersistentVolumeClaim", "data")]);
+    assert_eq!(deletions(&mut driver), ["data"]);
 }
 
 #[test]
-fn an_approval_deletes_a_replaced_claim_only_if_it_names_it() {
-    let manifests = |prefix: &str| [configs(prefix, 2), vec![claim(&format!("{prefix}-data"), "1Gi")]].concat();
-    for is_approved_at_once in [false, true] {
-        let mut driver = synced(ALL, &manifests("old"));
-        driver.release(&manifests("new"));
-        if !is_approved_at_once {
-            driver.run(MINUTE);
-            driver.restart();
-        }
-        approve(&mut driver, Vec::new());
+fn one_command_names_more_resources_than_a_blocker_lists() {
+    let claims = Vec::from_iter((0..30).map(|number| claim(&format!("data{number}"), "1Gi")));
+    let mut driver = synced(ALL, &[claims, configs("kept", 1)].concat());
+    driver.release(&configs("kept", 1));
+    driver.run(MINUTE);
+    let blocker = driver.status().blockers.remove(0);
+    assert_eq!((blocker.resources.len(), blocker.command.unwrap().matches("--resource").count()), (20, 30));
+}
+
+#[test]
+fn an_upgrade_releases_no_prune_that_only_the_last_release_made_wait() {
+    for is_older in [false, true] {
+        let mut driver = synced(ALL, &[configs("kept", 2), vec![config("old", "1")]].concat());
+        driver.reconciler.handle_rules(ApplicationRules { has_delayed_prune: true, ..ApplicationRules::default() });
+        driver.release(&configs("kept", 2));
+        driver.run(MINUTE);
+        driver.disk.as_mut().unwrap().has_kept_waiting_prunes = !is_older;
+        // The wait for data now leaves out this kind, as it does Certificates.
+        driver.stored_rules = Some(ApplicationRules { has_pending_prune: true, ..ApplicationRules::default() });
+        driver.restart();
         driver.run(HOUR);
-        assert_eq!(deletions(&mut driver).len(), 2);
-        let waits = messages(&driver, conditions::PRUNE_BLOCKED);
-        assert!(waits[0].contains("--resource :PersistentVolumeClaim:default/old-data"), "{waits:?}");
-        approve(&mut driver, vec![key("PersistentVolumeClaim", "old-data")]);
-        assert_eq!(deletions(&mut driver), ["old-data"]);
+        assert_eq!(driver.live("ConfigMap", "old").is_some(), is_older);
+        assert_eq!(driver.status().blockers.iter().any(|it| it.reason == Reason::KeptSinceUpgrade), is_older);
     }
 }
 
@@ -280,10 +310,10 @@ fn a_write_that_needs_a_waiting_prune_waits_with_it() {
 #[test]
 fn the_rest_of_a_large_prune_needs_no_approval() {
     let mut driver = synced(ALL, &configs("old", 7));
-    driver.release(&configs("new", 7));
+    driver.release(&deployments(7));
     driver.run(MINUTE);
     assert_eq!(deletions(&mut driver), [""; 0]);
-    driver.release(&[configs("new", 7), configs("old", 6)].concat());
+    driver.release(&[deployments(7), configs("old", 6)].concat());
     driver.run(MINUTE);
     assert_eq!(deletions(&mut driver), ["old6"]);
 }

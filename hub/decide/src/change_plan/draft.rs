@@ -349,6 +349,9 @@ impl Draft {
         plan.first.into_iter().try_for_each(|command| self.apply(command))?;
         self.write(plan.writes)?;
         self.write(plan.report)?;
+        if plan.approves_previews {
+            return Ok(true);
+        }
         let mut after = self.state.object(key).map(|set| set.value()).unwrap_or_default();
         let Some(message) = set_error(&after) else { return Ok(is_adopting) };
         if set_error(before) == Some(message) {

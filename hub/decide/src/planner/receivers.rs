@@ -41,7 +41,7 @@ use windlass_model::{
 };
 
 pub use self::unsettled::Unsettled;
-use super::Applications;
+use super::{Applications, previews};
 
 /// The longest wait for the evaluation of any other receiver. Without this limit, one tenant's slow repository would stop
 /// the prunes of all others.
@@ -64,6 +64,7 @@ pub struct Place {
     pub resources: Option<BTreeSet<ResourceKey>>,
     /// Whether the data's Application is deleted, as opposed to pruning the data.
     pub is_deleted: bool,
+    pub is_preview: bool,
     /// The UIDs of the ApplicationSets and parents that have a related Application.
     pub related_owners: BTreeSet<String>,
 }
@@ -141,6 +142,7 @@ pub struct Claim {
     pub authority: Authority,
     /// Set if a generator's inputs, and not the author, chose the destination: the repository that has all inputs, if any.
     pub chosen_in: Option<Vec<String>>,
+    pub is_preview: bool,
 }
 
 /// The places that a receiver's author could deploy to, besides those that its projects permit.
@@ -197,6 +199,7 @@ impl Claim {
         self.chosen_in =
             sets.iter().copied().chain([record]).find_map(|set| inputs::chosen_in(&set.spec()?, &self.namespace));
         for declaring in sets.into_iter().chain([record]) {
+            self.is_preview |= previews::generates_previews(declaring);
             if Author::Restricted.has_written(declaring) {
                 self.authority = Authority::None;
             }
@@ -217,6 +220,9 @@ impl Claim {
 
     /// Returns whether one change can move a resource from `place` to the receiver.
     pub(super) fn is_related(&self, applications: &Applications, place: &Place) -> bool {
+        if self.involves_preview(place) {
+            return false;
+        }
         // The same commit may create the project.
         let lacks_project = || self.projects.iter().all(|project| applications.project(project).is_none());
         let is_near = place.has_namespace(&self.namespace)
@@ -224,6 +230,11 @@ impl Claim {
             || place.related_owners.contains(&self.uid);
         let is_meant = || self.readable.contains(&place.repository) || (is_near && lacks_project());
         (is_near && self.may_take(applications, place)) || (self.may_be_permitted(place) && is_meant())
+    }
+
+    /// Nothing moves into a preview or out of one.
+    const fn involves_preview(&self, place: &Place) -> bool {
+        self.is_preview || place.is_preview
     }
 
     /// Returns whether the receiver's author could let it deploy to `place`.
@@ -376,7 +387,7 @@ impl Receiver {
                 || (place.is_deleted
                     && self.claim.projects == [place.project.as_str()]
                     && self.claim.repositories.contains(&place.repository)));
-        if is_left_to_deletion {
+        if is_left_to_deletion || self.claim.involves_preview(place) {
             return None;
         }
         // An evaluation ends by itself, and may show that the receiver reads the repository, for example as a remote base.

@@ -55,6 +55,9 @@ pub struct SetPlan {
     /// The writes to the ApplicationSet's own status and annotations. Propose them together, and only if the
     /// ApplicationSet is unchanged.
     pub report: Vec<Write>,
+    /// Whether `report` approves the deletion of previews, which the next run carries out. Propose it as
+    /// [`super::previews::APPROVER`].
+    pub approves_previews: bool,
     /// The names of the Applications that are up to date, keyed by the digest of their generator parameters.
     pub settled: BTreeMap<Digest, String>,
     /// The digest of the generator parameters of each Application in `writes`, keyed by name. An adoption has none,
@@ -162,7 +165,11 @@ fn plan_behind(
     let stops_all = !withdrawals.are_only_deletions(generated) || report.has_stopped_all_for(&withdrawals.approval());
     let objection = withdrawals.objection(if stops_all { made } else { 0 });
     plan.is_applied = objection.is_none() || !stops_all;
-    if let Some(why) = objection {
+    if report.may_approve_previews() && withdrawals.close_previews(counts) {
+        report.approve(withdrawals.approval());
+        plan.approves_previews = true;
+        plan.is_applied = true;
+    } else if let Some(why) = objection {
         report.require_approval(why, withdrawals.approval(), stops_all);
         report.note_outdated(if stops_all { &difference.writes } else { &[] }, withheld);
     } else {

@@ -108,7 +108,7 @@ impl GuardedRelease<'_> {
             // These belong to one rollout, whose rules add them.
             Guard::RolloutStep | Guard::RolloutDecision | Guard::UnverifiedImage => false,
             // The agent finds these, and keeps the sync until they end.
-            Guard::LocalHold | Guard::Dependency | Guard::Undecryptable => false,
+            Guard::LocalHold | Guard::Dependency | Guard::Undecryptable | Guard::DataSwap => false,
         })
     }
 

@@ -14,7 +14,7 @@ use windlass_model::{
 use windlass_protocol::rules::{DeletionWaits, KeptResources};
 
 use super::{data_kinds, deletions, same_repository::sibling_test};
-use crate::planner::awaiting_site_values;
+use crate::planner::{awaiting_site_values, previews::is_preview};
 
 /// The maximum number of unplanned Applications that are read to explain one wait. A new fleet has thousands for a moment.
 const EXPLAINED_UNASSIGNED_MAX: usize = 20;
@@ -143,9 +143,15 @@ fn decide<'a>(
     deleted: &[(&NamespacedName, &ObjectRecord)],
 ) -> DeletionWaits {
     let exempt = deleted.iter().filter(|(_, record)| is_exempt(record)).map(|(_, record)| record.uid.clone());
-    let mut waits = DeletionWaits { exempt: exempt.collect(), ..DeletionWaits::default() };
+    let previews = deleted.iter().filter(|(_, record)| is_preview(state, record)).map(|(_, record)| record.uid.clone());
+    let mut waits =
+        DeletionWaits { exempt: exempt.collect(), previews: previews.collect(), ..DeletionWaits::default() };
     for (name, receiver) in receivers {
         let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
+        if is_preview(state, record) {
+            waits.has_unknown_preview = true;
+            continue;
+        }
         waits.keep_in(&receiver.namespace, receiver.kept);
         if receiver.kept == KeptResources::All {
             waits.projects.insert(project_or_default(record.project()).to_owned());

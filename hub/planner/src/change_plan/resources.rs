@@ -8,14 +8,13 @@ use windlass_engine::{
     hook::{self, Role},
     may_delete::{Consent, DeleteAction, may_delete},
     options::SyncOptions,
-    prune::{self, DeletionPermission, PruneForecast},
+    prune::{self, DeletionPermission, PruneForecast, PruneScope},
     recreate::{ForceRequest, RecreateFacts, is_binding, may_recreate},
 };
-use windlass_formats::json;
 use windlass_hub_core::app_of_apps;
 use windlass_model::{
     argo_cd::{Component, is_controller},
-    data_kinds::DataKinds,
+    data_kinds::{DataKinds, spec_has_data},
     manifest::{self, ResourceKey, Scope},
     resource::{Kind, RESOURCES_FINALIZER},
     status::blocker::Reason,
@@ -98,7 +97,13 @@ pub(super) fn changes(comparison: &Comparison) -> Vec<ChangedResource> {
         .collect();
     let candidates =
         removed.iter().filter(|(_, it)| prune::prune_permission(**it, &options) != DeletionPermission::Kept);
-    let forecast = PruneForecast::new(candidates.map(|(key, _)| key), after.keys(), before.len());
+    let scope = PruneScope {
+        removed: &candidates.map(|(key, _)| key.clone()).collect(),
+        created: &Vec::from_iter(after.keys().filter(|key| !before.contains_key(*key))),
+        managed: before.len(),
+        is_data: &|key| comparison.data_kinds.is_data(key, before.get(key).is_some_and(|it| spec_has_data(it))),
+    };
+    let forecast = PruneForecast::new(&scope, after.keys());
     let removed = removed.iter().map(|(key, object)| {
         // Resources on the previous cluster are left unmanaged.
         let is_kept = is_moved || spared.contains(key);
@@ -188,10 +193,7 @@ fn contains_data(kinds: &DataKinds, key: &ResourceKey, object: &Value) -> bool {
     match Kind::of(manifest::api_version(object), manifest::kind(object)) {
         Some(Kind::Application) => cascades(object),
         Some(Kind::AppProject | Kind::RolloutPolicy) => false,
-        _ => {
-            kinds.contains(key)
-                || json::text(object, &["spec", "persistentVolumeClaimRetentionPolicy", "whenDeleted"]) == "Delete"
-        }
+        _ => kinds.is_data(key, spec_has_data(object)),
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
 use serde_json::Value;
 use tokio::time::Instant;
 use windlass_decide::planner::{
-    Applications,
+    Applications, previews,
     receivers::{Awaited, Claim, Delay, Place, Reach, Receiver, Unsettled, project_of, unsynced_children},
     references::{RefSnapshot, SourceTypes as _},
     tracker::{RemoteInput, Tracker},
@@ -401,6 +401,7 @@ pub(super) fn places_of(
         return Vec::new();
     };
     let mut places = Vec::new();
+    let is_preview = previews::is_preview(state, record);
     // A parent can have objects in the hub and resources in a cluster.
     for known in
         state.assignment(&previous_owner.name).map(Arc::as_ref).into_iter().chain(state.on_agent(&previous_owner.name))
@@ -413,6 +414,7 @@ pub(super) fn places_of(
             project: project_or_default(record.project()).to_owned(),
             has_data: has_data && known.cluster != app_of_apps::CLUSTER,
             resources: Some(BTreeSet::new()),
+            is_preview,
             ..Place::default()
         }));
     }

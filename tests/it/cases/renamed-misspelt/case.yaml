@@ -6,7 +6,11 @@ steps:
     claim: {get: persistentvolumeclaim/ledger, path: .metadata.uid}
     web: {get: deployment/checkout, path: .metadata.uid}
 - commit: second
-- operation: Failed
+# The rename replaces a claim, so nothing is written before the approval.
+- expect:
+  - {get: application/renamed-misspelt, path: '.status.blockers[*].reason', contains: DataSwap}
+  - {get: persistentvolumeclaim/ledger2, is: ""}
+- windlass: [app, sync, renamed-misspelt, --prune, --approve-prune, --resource, ':PersistentVolumeClaim:renamed-misspelt/ledger', --async]
 - expect:
   - {get: application/renamed-misspelt, path: .status.operationState.message, contains: replcas}
 - lasting:
@@ -18,18 +22,7 @@ steps:
 - expect:
   - {get: application/renamed-misspelt, path: '.status.conditions[?(@.type=="PrunePending")].type', is: ""}
 - commit: third
-# The rename replaces all resources, among them a claim.
-- operation: Succeeded
-- expect:
-  - {get: application/renamed-misspelt, path: '.status.conditions[?(@.type=="SyncError")].message', contains: --approve-prune}
-  - {get: persistentvolumeclaim/ledger, path: .metadata.uid, is: $claim}
-- windlass: [app, sync, renamed-misspelt, --approve-prune, --async]
 - expect:
   - {get: deployment/checkout, is: ""}
-  - {get: application/renamed-misspelt, path: '.status.blockers[*].reason', contains: ReplacedClaim}
-  - {get: application/renamed-misspelt, path: .operation, is: ""}
-  - {get: persistentvolumeclaim/ledger, path: .metadata.uid, is: $claim}
-- windlass: [app, sync, renamed-misspelt, --prune, --approve-prune, --resource, ':PersistentVolumeClaim:renamed-misspelt/ledger', --async]
-- expect:
   - {get: persistentvolumeclaim/ledger, is: ""}
   - {get: persistentvolumeclaim/ledger2, is: ledger2}

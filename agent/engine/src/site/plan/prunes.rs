@@ -2,22 +2,30 @@
 
 use std::collections::BTreeSet;
 
-use windlass_model::manifest::ResourceKey;
+use windlass_model::{data_kinds::DataKinds, manifest::ResourceKey};
 
 use crate::{
     may_delete::{Consent, DeleteAction, may_delete},
     neighbours::Disposal,
-    prune::PruneForecast,
+    prune::{PruneForecast, PruneScope},
 };
 
 /// Returns a line for each of an Application's `live` resources that a sync of its `bundles` for the destination
 /// `namespace` may prune, with the safeguard that applies.
 #[must_use]
 pub fn prune_preview(live: BTreeSet<ResourceKey>, namespace: &str, bundles: &[BTreeSet<ResourceKey>]) -> Vec<String> {
-    let (managed, removed) = (live.len(), extraneous_resources(live, namespace, bundles));
+    let removed = extraneous_resources(live.clone(), namespace, bundles);
     // An earlier bundle may lack the resources that need a Namespace.
     let desired = bundles.iter().flatten().filter(|key| bundles.iter().all(|other| other.contains(*key)));
-    let forecast = PruneForecast::new(removed.iter(), desired, managed);
+    let placed = desired.clone().map(|key| place(key, namespace, &live));
+    let created: Vec<ResourceKey> = placed.filter(|key| !live.contains(key)).collect();
+    let scope = PruneScope {
+        removed: &removed,
+        created: &Vec::from_iter(&created),
+        managed: live.len(),
+        is_data: &|key| DataKinds::default().contains(key),
+    };
+    let forecast = PruneForecast::new(&scope, desired);
     let line =
         |key: &ResourceKey| match may_delete(&forecast.facts(key, None, true), DeleteAction::Prune, Consent::default())
         {
@@ -25,6 +33,19 @@ pub fn prune_preview(live: BTreeSet<ResourceKey>, namespace: &str, bundles: &[BT
             Err(_) => Some(format!("{key} (only with --approve-prune)")),
         };
     removed.iter().filter_map(line).collect()
+}
+
+/// Returns the key that a manifest gets in the cluster. The `live` resources show which kinds have no namespace.
+fn place(key: &ResourceKey, namespace: &str, live: &BTreeSet<ResourceKey>) -> ResourceKey {
+    let first = ResourceKey { namespace: String::new(), name: String::new(), ..key.clone() };
+    let is_of_kind = |other: &ResourceKey| (&other.group, &other.kind) == (&key.group, &key.kind);
+    let is_global = live.range(first..).next().is_some_and(|other| is_of_kind(other) && other.namespace.is_empty());
+    let namespace = match key.namespace.as_str() {
+        _ if is_global => "",
+        "" => namespace,
+        own => own,
+    };
+    ResourceKey { namespace: namespace.to_owned(), ..key.clone() }
 }
 
 fn extraneous_resources(

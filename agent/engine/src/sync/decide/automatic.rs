@@ -65,10 +65,8 @@ impl Decider<'_> {
             self.decisions.guard = Some(Blocker { command, ..Blocker::new(Reason::EmptyManifests, text) });
             return;
         }
-        if let Some(size) = large.filter(|it| !it.resources.is_empty()).map(|it| it.size()) {
-            let name = &self.inputs.assignment.application.name;
-            let text = format!("Pruning {size} at once needs an approval: `windlass app sync {name} --approve-prune`");
-            self.decisions.guard = Some(Blocker::new(Reason::LargePrune, text));
+        if let Some(large) = large.filter(|it| !it.resources.is_empty()) {
+            self.decisions.guard = Some(self.large_prune_blocker(&large));
         }
         let attempt = self.record.attempt.as_ref().filter(|attempt| self.inputs.is_current_attempt(attempt, &released));
         let Some(attempt) = attempt else {
@@ -109,6 +107,16 @@ impl Decider<'_> {
                 self.decide_heal(released, &BTreeSet::new(), succeeded, now);
             }
         }
+    }
+
+    fn large_prune_blocker(&self, large: &LargePrune) -> Blocker {
+        let name = &self.inputs.assignment.application.name;
+        let approval = if large.resources.iter().any(|key| view_of!(self).may_contain_data(key)) {
+            "an approval that names the data: --approve-prune with --resource".to_owned()
+        } else {
+            format!("an approval: `windlass app sync {name} --approve-prune`")
+        };
+        Blocker::new(Reason::LargePrune, format!("Pruning {} at once needs {approval}", large.size()))
     }
 
     /// Starts a self-heal of the resources that have drifted from `bundle`. `succeeded` is whether its sync succeeded.

@@ -10,6 +10,7 @@ use super::{
     Operation, OperationStep, Runner,
     dry_run::DryRunProgress,
     plan::{self, Hooks, TaskPlanner},
+    prunes,
     task::{Task, TaskState, TaskWork},
 };
 use crate::{
@@ -17,13 +18,15 @@ use crate::{
     sync::{
         baseline_health,
         compare::Comparison,
+        data_swap,
         delete_facts::PrunePlan,
-        large_prune::{LargePrune, approves_prune},
+        large_prune::{LargePrune, names},
         namespace::{self, NewNamespace},
         observe, placement,
         record::is_full_sync,
         restarts,
         rollback::{self, is_of_release},
+        site_request,
         view::view_of,
     },
 };
@@ -51,6 +54,10 @@ impl Runner<'_> {
         {
             // As in Argo CD, manifests that cannot be compared are not synced.
             return self.finish(operation, OperationPhase::Failed, problem, now);
+        }
+        if let Err(message) = self.pruning.swaps.admit(view_of!(self), self.record, &running) {
+            self.operations.results.clear();
+            return self.finish(operation, OperationPhase::Failed, message, now);
         }
         let Some(mut tasks) = self.tasks(&running, operation) else { return OperationStep::Wait };
         if let Some(message) = empty_selection_error(&running.cause, &tasks) {
@@ -109,36 +116,26 @@ impl Runner<'_> {
             Cause::End(phase) => return Some(plan::hooks(comparison, &run, |of| of == *phase)),
         };
         let namespace = self.inputs.creates_namespace().then(|| NewNamespace::of(&self.inputs.assignment));
-        let is_approved =
-            crate::sync::site_request::is_prune_approved(self.record) || requested.is_some_and(has_own_approval);
-        let replaced = LargePrune::replaced_claims(view_of!(self), self.record, &running.bundle);
+        let is_manual = requested.is_some() && !is_of_release(&running.cause);
         let planner = TaskPlanner {
             comparison,
             cache: self.cache,
             options: &options,
-            settings: &self.inputs.environment.settings,
             ignore: self.bundles.ignore_rules(),
             keeps: &|key, is_in_large_prune| {
-                let (is_prune_disabled, is_bundle_incomplete) = (!prune, !comparison.placed.complete);
-                let planned = PrunePlan {
-                    is_prune_disabled,
-                    is_bundle_incomplete,
-                    is_in_large_prune,
-                    is_replaced_claim: replaced.contains(key),
-                };
-                self.planned_blocker(key, planned)
+                let is_bundle_incomplete = !comparison.placed.complete;
+                self.planned_blocker(
+                    key,
+                    PrunePlan { is_prune_disabled: !prune, is_bundle_incomplete, is_in_large_prune },
+                )
             },
             only: Some(&only).filter(|only| !only.is_empty()),
             requested: requested.filter(|_| !operation.resumed),
             is_continued: operation.resumed && !operation.is_retry,
             is_retry: operation.is_retry,
-            is_manual: requested.is_some() && !is_of_release(&running.cause),
+            is_manual,
             changes: &running.changes,
-            unapproved: if is_approved {
-                LargePrune::default()
-            } else {
-                LargePrune::unapproved(view_of!(self), self.record, &running.bundle)
-            },
+            unapproved: self.unapproved_prune(&running.bundle, requested.filter(|_| is_manual)),
             prunes_last: running.prunes_last,
             hooks: self.hooks_of(running),
             run: &run,
@@ -146,7 +143,23 @@ impl Runner<'_> {
         };
         let mut tasks = planner.tasks();
         self.deny_kept_values(&running.bundle, &mut tasks);
+        if data_swap::is_approving(view_of!(self), self.record, running) {
+            let is_swapped = |task: &&mut Task| task.is_prune() && self.record.replaced_claims.contains(&*task.key);
+            tasks.iter_mut().filter(is_swapped).for_each(prunes::leave_to_next_sync);
+        }
         Some(tasks)
+    }
+
+    /// Returns the large prune of the running sync, apart from the resources that a stored approval covers.
+    fn unapproved_prune(&self, bundle: &BundleRef, manual: Option<&RequestedOperation>) -> LargePrune {
+        if site_request::is_prune_approved(self.record) {
+            return LargePrune::default();
+        }
+        let mut large = LargePrune::unapproved(view_of!(self), self.record, bundle);
+        if let Some(manual) = manual.filter(|it| !it.resources.is_empty()) {
+            large.select(view_of!(self), |key| names(manual, key));
+        }
+        large
     }
 
     /// Fails the tasks that would write a value again whose source is gone.
@@ -257,9 +270,4 @@ fn restore_hook_results(tasks: &mut [Task], running: &RunningPoint) {
             task.message.clone_from(message);
         }
     }
-}
-
-/// Returns whether an operation has an approval for itself alone, because it is a dry run or selects resources.
-fn has_own_approval(requested: &RequestedOperation) -> bool {
-    (requested.dry_run || !requested.resources.is_empty()) && approves_prune(requested)
 }

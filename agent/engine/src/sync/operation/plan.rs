@@ -17,7 +17,6 @@ use crate::{
     options::{self, SyncOptions},
     order::{self, Phase},
     packed::Packed,
-    settings::Settings,
     sync::{
         compare::{Comparison, Remark, ResourceComparison, UnknownReason},
         large_prune::LargePrune,
@@ -41,7 +40,6 @@ pub(super) struct TaskPlanner<'a> {
     pub(super) comparison: &'a Comparison,
     pub(super) cache: &'a LiveCache,
     pub(super) options: &'a SyncOptions,
-    pub(super) settings: &'a Settings,
     pub(super) ignore: &'a IgnoreRules,
     /// Returns the first blocker of a prune, given whether the resource is part of an unapproved large prune.
     pub(super) keeps: &'a dyn Fn(&ResourceKey, bool) -> Option<Blocker>,

@@ -61,14 +61,7 @@ impl TaskPlanner<'_> {
     pub(super) fn prunes(&self, others: &[Task]) -> Vec<Task> {
         let orphans = self.cache.orphans(self.comparison);
         let orphans: Vec<_> = orphans.filter(|(key, _)| self.includes(key)).collect();
-        let mut large = self.unapproved.clone();
-        large.resources.retain(|key| self.includes(key));
-        if self.is_manual
-            && self.only.is_some()
-            && !prune::is_over_budget(self.settings, &large.resources, large.managed)
-        {
-            large.resources.clear();
-        }
+        let large = &self.unapproved;
         let mirrored = mirror(orphans.iter().map(|(_, live)| order::wave(&live.object)));
         let applied = others.iter().filter(|task| task.phase == Phase::Sync).map(|task| task.wave);
         // This wave follows every other task of the Sync phase, including other prunes.
@@ -97,6 +90,13 @@ impl TaskPlanner<'_> {
         }
         tasks
     }
+}
+
+/// Skips the prune of data whose swap the running operation approves.
+pub(super) fn leave_to_next_sync(task: &mut Task) {
+    task.state = TaskState::Skipped;
+    task.skip_reason = Some(PruneSkipReason::NotRequested);
+    "approved: the next sync creates the replacement, and then prunes this resource".clone_into(&mut task.message);
 }
 
 /// Lets the sync finish without a prune. Released CLIs read the messages instead of the reason.

@@ -147,6 +147,13 @@ impl Reconciler {
         found.find(|(_, object)| stays(object)).map(|(key, _)| key)
     }
 
+    /// Returns whether the Application has a resource that matches `is_such`, and that its options keep beyond its deletion.
+    pub fn keeps_on_deletion(&self, is_such: &dyn Fn(&ResourceKey) -> bool) -> bool {
+        let options = crate::options::SyncOptions::new(&self.inputs.assignment.policy.sync_options);
+        let mut found = self.cache.ours().filter(|(key, _)| is_such(key));
+        found.any(|(_, live)| crate::prune::outlives_application(&live.object, &options))
+    }
+
     /// Returns whether the Application itself is being deleted.
     #[must_use]
     pub fn is_ending(&self) -> bool {

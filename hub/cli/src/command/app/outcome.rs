@@ -266,7 +266,11 @@ fn pending_prune_message(app: &Value, again: &str) -> Option<String> {
     let what = match () {
         () if reasons.is_empty() => return None,
         () if reasons.contains(&PruneSkipReason::NeedsApproval) => {
-            format!("require pruning: restore them in Git or, to delete them with any data, {again} --approve-prune")
+            let name = view::qualified(app);
+            format!(
+                "require an approval: `windlass app explain {name}` prints the command. Unless they contain data, you \
+                 can {again} --approve-prune"
+            )
         }
         () if reasons.contains(&PruneSkipReason::IncompleteBundle) => {
             let name = view::qualified(app);

@@ -45,8 +45,8 @@ pub(crate) struct Sync {
     prune: bool,
     /// Approve a large prune, or one that waits
     ///
-    /// Pruning more than half of the resources requires this approval if they are more than 5 or include a claim. It
-    /// applies only to the revision that the Application currently shows. To end the wait of a resource with data, also
+    /// Pruning more than half of the resources requires this approval if they are more than 5 or include data. It
+    /// applies only to the revision that the Application currently shows. To delete or replace a resource with data, also
     /// name it with --resource.
     #[arg(long)]
     approve_prune: bool,

@@ -12,7 +12,7 @@ use windlass_hub_core::{
     state::{ObjectKey, ObjectRecord},
 };
 use windlass_model::{
-    resource::{APPROVED_ANNOTATION, GENERATORS_ANNOTATION, WITHHELD_ANNOTATION},
+    resource::{APPROVED_ANNOTATION, DELETION_BUDGET_ANNOTATION, GENERATORS_ANNOTATION, WITHHELD_ANNOTATION},
     status::conditions::{DELETION_PENDING, HELD},
 };
 
@@ -125,6 +125,16 @@ impl<'a> SetReport<'a> {
              windlass.io/deletion-budget, or the generators return a different result"
         ));
         self.annotate(WITHHELD_ANNOTATION, Some(approval));
+    }
+
+    /// Returns whether no user has set a budget on the ApplicationSet, or has been asked for an approval. An upgrade must
+    /// not release the deletions that wait for one.
+    pub(super) fn may_approve_previews(&self) -> bool {
+        self.annotation(DELETION_BUDGET_ANNOTATION).is_empty() && self.annotation(WITHHELD_ANNOTATION).is_empty()
+    }
+
+    pub(super) fn approve(&mut self, approval: String) {
+        self.annotate(APPROVED_ANNOTATION, Some(approval));
     }
 
     /// Records that these writes do not happen, and neither do the moves or deletions of the `withheld` Applications.

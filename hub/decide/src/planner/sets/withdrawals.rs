@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_generate::GeneratedApplication;
+use windlass_generate::{GeneratedApplication, GeneratorCount};
 use windlass_hub_core::{
     command::{Command, Withdrawal},
     deletion_safeguard,
@@ -14,6 +14,8 @@ use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::{APPROVED_ANNOTATION, Kind},
 };
+
+use crate::planner::previews;
 
 /// The maximum number of deletions and moves per log entry.
 const PART_CHANGES_MAX: usize = 200;
@@ -69,6 +71,22 @@ impl<'a> Withdrawals<'a> {
         deletion_safeguard::approval(&self.digests)
     }
 
+    fn is_approved(&self) -> bool {
+        json::text(&self.set.value(), &["metadata", "annotations", APPROVED_ANNOTATION]) == self.approval()
+    }
+
+    /// Returns whether the changes only delete previews, and have no approval yet. `counts` are those of the run.
+    pub(super) fn close_previews(&self, counts: &[GeneratorCount]) -> bool {
+        // Another generator of a matrix may have become empty by mistake.
+        let is_explained =
+            self.emptied.is_empty() || counts.iter().any(|it| it.count == 0 && it.generator.ends_with(".pullRequest"));
+        !self.digests.is_empty()
+            && is_explained
+            && self.parts.iter().flatten().all(|change| change.body.is_none())
+            && previews::generates_previews(self.set)
+            && !self.is_approved()
+    }
+
     /// Returns whether the `generated` Applications are independent of these changes. A move or an empty generator may be a
     /// mistake that affects them too, and a renamed Application would deploy beside its predecessor.
     pub(super) fn are_only_deletions(&self, generated: &[GeneratedApplication]) -> bool {
@@ -96,10 +114,8 @@ impl<'a> Withdrawals<'a> {
         if !changes.is_empty() {
             reasons.extend(deletion_safeguard::approval_reasons(self.state, self.key, self.set, &changes, 0));
         }
-        let approved =
-            || json::text(&self.set.value(), &["metadata", "annotations", APPROVED_ANNOTATION]) == self.approval();
         let pause = deletion_safeguard::pause(self.state, self.key, &changes);
-        if pause.is_none() && (reasons.is_empty() || approved()) {
+        if pause.is_none() && (reasons.is_empty() || self.is_approved()) {
             return None;
         }
         reasons.extend(pause);

@@ -1,5 +1,6 @@
 //! Tests of the deletion safeguard of ApplicationSets: the budget, approvals, the undelete period and restoring.
 
+mod previews;
 mod unsent;
 
 use std::collections::BTreeMap;
@@ -77,7 +78,11 @@ impl Fleet {
     }
 
     fn apply_as_hub(&mut self, command: Command) -> Result<Reply, Rejection> {
-        let envelope = Envelope { subject: "hub".to_owned(), ..self.hub.envelope(command, Vec::new()) };
+        self.apply_as("hub", command)
+    }
+
+    fn apply_as(&mut self, subject: &str, command: Command) -> Result<Reply, Rejection> {
+        let envelope = Envelope { subject: subject.to_owned(), ..self.hub.envelope(command, Vec::new()) };
         self.hub.state.apply(&envelope).result
     }
 
@@ -85,9 +90,9 @@ impl Fleet {
         for command in plan.first {
             self.apply_as_hub(command).unwrap();
         }
-        for writes in [plan.writes, plan.report] {
-            self.apply_as_hub(Command::Write { writes }).unwrap();
-        }
+        self.apply_as_hub(Command::Write { writes: plan.writes }).unwrap();
+        let subject = if plan.approves_previews { crate::planner::previews::APPROVER } else { "hub" };
+        self.apply_as(subject, Command::Write { writes: plan.report }).unwrap();
     }
 
     fn generate(&mut self, names: &[String]) {

@@ -9,7 +9,7 @@ use tokio::{task::spawn_blocking, time::Instant};
 use windlass_decide::{
     access::{self, SetLimits},
     planner::{
-        GeneratedApplications, SetOutcome, SetRender, WrittenApplication,
+        GeneratedApplications, SetOutcome, SetRender, WrittenApplication, previews,
         regeneration::{self, SetInputs},
         sets::{self, SetPlan},
         turns::{self, Throttling},
@@ -130,7 +130,7 @@ impl SetChanges {
 
     async fn update(&mut self, replica: &Replica) {
         for command in std::mem::take(&mut self.plan.first) {
-            if !propose_for(replica, (&self.key, &self.set), command).await {
+            if !propose_for(replica, "hub", (&self.key, &self.set), command).await {
                 // The result is incomplete, whatever the plan was.
                 (self.has_failed, self.plan.is_applied) = (true, true);
                 return;
@@ -139,18 +139,19 @@ impl SetChanges {
         let (changed, writes) = (std::mem::take(&mut self.plan.writes), std::mem::take(&mut self.plan.report));
         self.write(replica, changed).await;
         if !writes.is_empty() {
-            self.has_failed |= !propose_for(replica, (&self.key, &self.set), Command::Write { writes }).await;
+            let subject = if self.plan.approves_previews { previews::APPROVER } else { "hub" };
+            self.has_failed |= !propose_for(replica, subject, (&self.key, &self.set), Command::Write { writes }).await;
         }
     }
 }
 
 /// Proposes a command on condition that the ApplicationSet is unchanged, so that no deletion rests on an outdated spec.
-async fn propose_for(replica: &Replica, (key, set): SetRef<'_>, command: Command) -> bool {
+async fn propose_for(replica: &Replica, subject: &str, (key, set): SetRef<'_>, command: Command) -> bool {
     // A change of the computed status raises the resource version, and leaves the stored content as it is.
     let equal_revision = || replica.state().object(key).filter(|it| it.has_content_of(set)).map(|it| it.revision);
     let propose = |revision, command| {
         let unchanged = Precondition::Object { key: key.clone(), uid: set.uid.clone(), revision: Some(revision) };
-        replica.propose("hub", "applicationset", vec![unchanged], command)
+        replica.propose(subject, "applicationset", vec![unchanged], command)
     };
     let revision = equal_revision().unwrap_or(set.revision);
     let mut proposed = propose(revision, command.clone()).await;
@@ -238,7 +239,7 @@ impl Planner {
     /// Gives an ApplicationSet the condition `Throttled`. Clear its fingerprint too, since only a run removes it.
     pub(super) async fn report_set(&self, state: &State, (key, record): SetRef<'_>, reason: Throttling) {
         let Some(write) = turns::report_set(key, record, reason, time_of_day(state)) else { return };
-        propose_for(&self.replica, (key, record), Command::Write { writes: vec![write] }).await;
+        propose_for(&self.replica, "hub", (key, record), Command::Write { writes: vec![write] }).await;
     }
 
     pub(super) fn generate(

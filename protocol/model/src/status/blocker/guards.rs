@@ -51,6 +51,7 @@ guards! {
     RolloutDecision => RolloutDecision,
     UnverifiedImage => UnverifiedImage,
     Undecryptable => ComparisonFailed,
+    DataSwap => DataSwap,
 }
 
 impl Guard {

@@ -70,6 +70,7 @@ reasons! {
     SyncWindow, Wait, SYNC_PENDING, "a sync window blocks the sync";
     Dependency, Wait, SYNC_PENDING, "a dependency is not synced and healthy yet";
     LocalHold, User, SYNC_PENDING, "a user at the site has put updates on hold";
+    DataSwap, User, SYNC_PENDING, "the sync would replace data with an empty copy";
     EmptyManifests, User, SYNC_ERROR, "an automated sync would delete all resources";
     ManualSync, User, "", "automated sync is off";
     SyncRunning, Wait, "", "a sync is running";
@@ -85,7 +86,7 @@ reasons! {
     KeptSinceUpgrade, User, PRUNE_BLOCKED, "the prune was waiting when Windlass was upgraded";
     IncompleteBundle, Error, "", "a manifest or the resource exclusions are invalid, so Git may still contain the resource";
     LargePrune, User, SYNC_ERROR, "the sync would prune most of the Application's resources";
-    ReplacedClaim, User, PRUNE_BLOCKED, "the claim is part of a large prune, and the sync has created an empty claim in its place";
+    ReplacedClaim, User, PRUNE_BLOCKED, "an empty copy replaces the data, and no approval has named the old resource";
     UnknownReceiver, Wait, PRUNE_PENDING, "the resource may have moved to an Application whose manifests are unknown";
     BrokenReceiver, Wait, PRUNE_DELAYED, "the change that removed the resource also broke a related Application";
     EarlierStep, Wait, PRUNE_DELAYED, "the same prune waits in an earlier rollout step";

@@ -53,6 +53,8 @@ pub const RELEASE_RULES: [(Guard, &[ReleaseAction]); Guard::ALL.len()] = [
     (Guard::UnverifiedImage, &[AutomaticSync]),
     // A manual sync starts, and fails with the decryption error.
     (Guard::Undecryptable, &[AutomaticSync, Rollback]),
+    // A manual sync starts, and fails before its first write. If it waited, no approval could follow it.
+    (Guard::DataSwap, &[AutomaticSync]),
 ];
 
 /// Returns the permit for an action.

@@ -41,11 +41,6 @@ impl Fleet {
         self.hub.apply(Command::Write { writes: vec![write] }).unwrap();
     }
 
-    fn apply_as(&mut self, subject: &str, command: Command) -> Result<Reply, Rejection> {
-        let envelope = Envelope { subject: subject.to_owned(), ..self.hub.envelope(command, Vec::new()) };
-        self.hub.state.apply(&envelope).result
-    }
-
     fn delete_as(&mut self, subject: &str, key: ObjectKey) {
         self.apply_as(subject, Command::Write { writes: vec![Write::Delete { key }] }).unwrap();
     }
