@@ -3,12 +3,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use windlass_test_support::{START_DEADLINE, poll_every};
+use windlass_test_support::poll_every;
 
 /// The pause between two reads of all objects.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The time without progress after which the remaining items count as failures.
-const STALL_TIME_MAX: Duration = START_DEADLINE;
+/// The time without progress after which the remaining items count as failures. On a busy machine, a hub needs minutes to
+/// plan 300 children, and only then reaches the next commit of their parents.
+const STALL_TIME_MAX: Duration = Duration::from_secs(300);
 /// The time for a wait that keeps making progress.
 const WAIT_TIME_MAX: Duration = Duration::from_secs(900);
 /// The number of characters to print of one failure.

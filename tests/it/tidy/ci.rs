@@ -54,9 +54,13 @@ fn ci_fails_if_any_part_fails() -> Result<()> {
 }
 
 #[test]
-fn ci_stops_at_its_budget_and_fails_without_the_upgrade_tests() -> Result<()> {
-    let checkout = Checkout::with_parts("[ $# = 0 ] || tail -f /dev/null")?;
-    checkout.expect("WINDLASS_CI_SECONDS=33 .ci/run", 1, &["left out: .ci/test --long upgrade", "\n2 passed, 1 failed"])
+fn ci_stops_at_its_budget_but_always_runs_the_upgrade_tests() -> Result<()> {
+    let checkout = Checkout::with_parts("[ \"$2\" != fast ] || tail -f /dev/null")?;
+    for budget in [0, 33] {
+        let expected = ["==== upgrade", "left out: .ci/test --long fast", "\n4 passed, 0 failed"];
+        checkout.expect(&format!("WINDLASS_CI_SECONDS={budget} .ci/run"), 0, &expected)?;
+    }
+    Ok(())
 }
 
 #[test]

@@ -72,8 +72,7 @@ impl LargePrune {
                 managed = managed.saturating_sub(1);
             } else if record.large_prune.contains(key) {
                 resources.insert(key.clone());
-            } else if !record.waiting_prunes.contains(key) {
-                // A waiting prune was measured by its sync, which has since created the resource's successor.
+            } else if !was_measured(record, key) {
                 new.insert(key.clone());
             }
         }
@@ -131,6 +130,13 @@ impl LargePrune {
             record.edit().large_prune.extend(found);
         }
     }
+}
+
+/// Returns whether an earlier sync has found a prune to be small, and left it out for another reason. That sync has since
+/// created the successor of a renamed resource.
+fn was_measured(record: &Record, key: &ResourceKey) -> bool {
+    let cause = record.running.as_ref().map(|running| &running.cause);
+    record.waiting_prunes.contains(key) || matches!(cause, Some(Cause::Heal(keys)) if keys.contains(key))
 }
 
 /// Returns the resources that a sync creates, including those that its earlier attempts may have created.

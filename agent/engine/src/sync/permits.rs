@@ -130,6 +130,8 @@ impl<'a> PermitRequest<'a> {
             && dependencies::installed(self.view, self.record).is_some()
             // Rules arrive before their assignment, so a release from before a freeze may only look like a rollback.
             && !self.is_frozen()
+            // So does a new destination namespace, because it keeps the bundle.
+            && self.record.data_swap != SwapStage::Waiting
     }
 
     fn is_window_closed(&self) -> bool {

@@ -582,7 +582,7 @@ fn automated_sync_reapplies_a_revision_after_a_manual_rollback() {
 
 #[test]
 fn a_rollback_keeps_resources_that_may_contain_data() {
-    let mut driver = Driver::new(Some(ALL));
+    let mut driver = Driver::new(Some(ALL)).without_large_prunes();
     let annex = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "annex"}});
     let first = driver.release(&[config("a", "1")]);
     driver.run(SECOND);

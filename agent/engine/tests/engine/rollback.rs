@@ -11,7 +11,10 @@ use windlass_model::{
 };
 use windlass_protocol::{message::Automated, rules::ApplicationRules};
 
-use crate::driver::*;
+use crate::{
+    driver::*,
+    waiting_prunes::{approve, key},
+};
 
 const MINUTE: Millis = Millis(60_000);
 const CLAIM: &str = "PersistentVolumeClaim";
@@ -59,6 +62,7 @@ fn with_renamed_claim(self_heal: bool) -> Driver {
     let mut driver = Driver::new(Some(Automated { self_heal, ..ALL })).without_large_prunes();
     driver.roll_out(&[claim("data", "1Gi"), config("a", "1"), config("y", "1"), config("z", "1")]);
     driver.roll_out(&[claim("data2", "1Gi"), config("b", "1"), config("y", "1"), config("z", "1")]);
+    approve(&mut driver, vec![key(CLAIM, "data")]);
     assert_eq!((driver.names_of(CLAIM), driver.names_of("ConfigMap")), (vec!["data", "data2"], vec!["b", "y", "z"]));
     driver
 }
@@ -82,7 +86,7 @@ fn a_claim_is_pruned_after_the_rollout_succeeds() {
         assert_eq!(driver.names_of(CLAIM), ["data2"]);
         driver.assert_state(SyncStatus::Synced, HealthStatus::Healthy);
         driver.release(&[claim("data3", "1Gi"), config("y", "1"), config("z", "1")]);
-        driver.run(Millis(20_000));
+        approve(&mut driver, vec![key(CLAIM, "data2")]);
         assert_eq!(driver.names_of(CLAIM), ["data3"], "without a rollout policy, pruning is immediate");
     }
 }

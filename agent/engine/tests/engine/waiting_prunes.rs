@@ -26,12 +26,12 @@ pub(crate) fn synced(automated: Automated, manifests: &[Value]) -> Driver {
     driver
 }
 
+/// Returns the names of the deleted objects. Self-heal can repeat a request before the watch shows the first one.
 pub(crate) fn deletions(driver: &mut Driver) -> Vec<String> {
-    driver
-        .writes()
-        .iter()
-        .filter_map(|line| Some(line.strip_prefix("delete ")?.rsplit('/').next()?.to_owned()))
-        .collect()
+    let name = |line: &String| Some(line.strip_prefix("delete ")?.rsplit('/').next()?.to_owned());
+    let mut names: Vec<String> = driver.writes().iter().filter_map(name).collect();
+    names.dedup();
+    names
 }
 
 fn messages(driver: &Driver, kind: &str) -> Vec<String> {

@@ -18,7 +18,7 @@ fn set_cause(site: &mut Site, cause: &str) {
             });
         }
         "paused cluster" => site.pause_cluster("a", true),
-        "observed" => site.edit_cluster("a", |cluster| cluster["spec"] = json!({"mode": "observe"})),
+        "observed" => site.edit_cluster("a", |cluster| cluster["spec"] = json!({"mode": "Observe"})),
         "window" => {
             let window = json!({"kind": "allow", "schedule": "1", "duration": "1m", "applications": ["a"]});
             let project = json!({
@@ -90,7 +90,8 @@ fn a_step_updates_only_the_applications_whose_turn_it_is() {
 
 #[test]
 fn a_held_application_is_not_rolled_back() {
-    for (cause, content) in [("frozen", "v1"), ("held", "v2")] {
+    // A held Application has no released bundle.
+    for (cause, content) in [("frozen", "v1"), ("held", "-")] {
         let mut site = site(CANARY);
         let rollout = site.roll_out("v2");
         site.annotate(&rollout, "rollback").unwrap();

@@ -256,7 +256,8 @@ fn a_new_application_holds_only_resources_that_its_project_may_deploy() {
         let rules = rules(&hub);
         rules.deletion_waits.unwrap().find("o", &key, &rules.projects).is_some()
     };
-    assert!(holds("PersistentVolumeClaim", "tenant") && !holds("PersistentVolume", ""));
+    assert!(holds("PersistentVolumeClaim", "shop"), "its destination");
+    assert!(!holds("PersistentVolumeClaim", "other") && !holds("PersistentVolume", ""));
 }
 
 #[test]

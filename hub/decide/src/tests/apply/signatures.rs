@@ -199,9 +199,10 @@ fn a_verification_frees_only_its_own_bundle_under_its_own_keys() {
 
     let approval = json!({"sync": {"syncOptions": [windlass_model::resource::APPROVE_PRUNE_OPTION]}});
     let (name, record) = (app("shop"), hub.state.object(&key()).unwrap());
-    let (applications, asked) = (Applications::new(&hub.state), serde_json::from_value(approval).unwrap());
-    let prepared = planner::requests::RequestedSync::prepare(&hub.state, &applications, (&name, record), &asked);
-    assert!(prepared.is_err_and(|message| message.starts_with(UNVERIFIED_SIGNATURE)));
+    let moment = Moment { calendar: &Hours, now: Millis(0) };
+    let admitted =
+        planner::requests::admit(&hub.state, (&name, record), Ok(serde_json::from_value(approval).unwrap()), moment);
+    assert!(admitted.is_err_and(|message| message.starts_with(UNVERIFIED_SIGNATURE)));
 }
 
 fn unverified_at(hub: &Hub, revision: &str) -> TargetChange {

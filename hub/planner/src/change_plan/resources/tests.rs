@@ -68,7 +68,8 @@ fn the_options_of_a_resource_decide_about_pruning_and_deletion_separately() {
         (with_options(config_map("a"), "Prune=confirm"), DeleteAfterConfirmation, Delete),
         (with_options(config_map("a"), "Delete=confirm"), Delete, DeleteAfterConfirmation),
         (annotated(config_map("a"), "helm.sh/resource-policy", "keep"), Keep, Keep),
-        (definition, Delete, Keep),
+        // It is data, and the only resource.
+        (definition, DeleteAfterConfirmation, Keep),
     ];
     for (resource, when_removed, when_deleted) in cases {
         let removed = comparison(std::slice::from_ref(&resource), &[]);
@@ -199,7 +200,7 @@ fn a_skipped_resource_and_a_spared_argo_cd_are_kept() {
         (object("v1", "Namespace", "shop"), Keep),
         (config_map("other"), Delete),
     ] {
-        let removed = comparison(&[resource], &[]);
+        let removed = comparison(&[resource, config_map("kept")], &[config_map("kept")]);
         assert_eq!(actions(&removed), [Delete]);
         assert_eq!(actions(&Comparison { argo_cd_namespace: Some("shop".to_owned()), ..removed }), [spared]);
     }
