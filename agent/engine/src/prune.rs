@@ -88,7 +88,9 @@ impl PruneScope<'_> {
         let mut data = self.removed.clone();
         data.retain(|key| self.is_own_data(key));
         let lost = self.removed.len().saturating_sub(self.count_renamed());
-        if (lost > settings.prune_budget || !data.is_empty()) && self.is_most(settings, lost) {
+        // The contents of a Namespace or CRD are checked before its prune, so it does not make a small prune wait.
+        let has_data = data.iter().any(|key| !is_container(key));
+        if (lost > settings.prune_budget || has_data) && self.is_most(settings, lost) {
             self.removed.clone()
         } else if self.is_most(settings, self.removed.len()) {
             data
@@ -236,7 +238,7 @@ mod tests {
         );
     }
 
-    /// Returns the large prune and the replaced data. A resource is `KIND/NAMESPACE/NAME`, and only a `Database` is data.
+    /// Returns the large prune and the replaced data. A resource is `KIND/NAMESPACE/NAME`, and a `Database` is data.
     fn measure(removed: &str, created: &str, managed: usize) -> (usize, usize) {
         let keys = |text: &str| -> BTreeSet<ResourceKey> {
             let key = |word: &str| {
@@ -247,7 +249,7 @@ mod tests {
             text.split_whitespace().map(key).collect()
         };
         let (removed, created) = (keys(removed), keys(created));
-        let is_data = |key: &ResourceKey| matches!(key.kind.as_str(), "Database" | "Application");
+        let is_data = |key: &ResourceKey| matches!(key.kind.as_str(), "Database" | "Application" | "Namespace");
         let scope = PruneScope { removed: &removed, created: &Vec::from_iter(&created), managed, is_data: &is_data };
         (scope.large_prune(&Settings::default()).len(), scope.replaced_data(&Settings::default()).len())
     }
@@ -262,6 +264,7 @@ mod tests {
         assert_eq!([large(5, 5), large(6, 6), large(6, 12), large(7, 13)], [0, 6, 0, 7]);
         assert_eq!(measure("Database/a/one", "", 2).0, 0);
         assert_eq!(measure("Database/a/one Service/a/one", "", 3).0, 2);
+        assert_eq!(measure("Namespace//a Service/a/one", "", 3).0, 1);
     }
 
     #[test]

@@ -22,6 +22,7 @@ pub mod reported_resources;
 mod same_repository;
 mod shares;
 pub(crate) mod sops;
+pub(crate) mod successors;
 pub mod terminal;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -19,7 +19,7 @@ pub struct DeletionWaits {
     pub namespaces: BTreeMap<String, KeptResources>,
     /// The projects of new receivers. Every cluster-scoped resource that one of them permits is kept.
     pub projects: BTreeSet<String>,
-    /// The UIDs of the deleted Applications that share a repository with a receiver, and so keep all their data.
+    /// The UIDs of the deleted Applications that keep all their data: they share a repository with a receiver, or were renamed.
     pub siblings: BTreeSet<String>,
     /// The UIDs of the deleted Applications that keep nothing.
     pub exempt: BTreeSet<String>,

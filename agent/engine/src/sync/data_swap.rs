@@ -46,9 +46,8 @@ impl DataSwaps {
         if let Some(released) = &view.inputs.assignment.released
             && let Some(comparison) = view.bundles.comparison(released.digest)
         {
-            let is_applied = placement::reported_applied(view.inputs, record) == Some(released.digest);
             let is_syncing = record.running.as_ref().is_some_and(|it| it.bundle.digest == released.digest);
-            if is_applied {
+            if is_deployed(view, record, released) {
                 self.left_behind = view.cache.orphans(comparison).map(|(key, _)| key.clone()).collect();
             } else if !is_syncing {
                 self.note(view, record, released);
@@ -78,7 +77,7 @@ impl DataSwaps {
         }
         let is_released = rollback::digest(view.inputs.assignment.released.as_ref()) == Some(running.bundle.digest);
         let old = if is_released {
-            if placement::reported_applied(view.inputs, record) != Some(running.bundle.digest) {
+            if !is_deployed(view, record, &running.bundle) {
                 self.note(view, record, &running.bundle);
             }
             if record.data_swap == SwapStage::Waiting { record.replaced_claims.clone() } else { BTreeSet::new() }
@@ -156,6 +155,18 @@ impl DataSwaps {
     }
 }
 
+/// Returns whether the cluster has a bundle in its destination. Without a rollout, a new namespace is no new release, and
+/// shows only in the resources that have yet to move.
+fn is_deployed(view: View<'_>, record: &Record, bundle: &BundleRef) -> bool {
+    let Some(comparison) = view.bundles.comparison(bundle.digest) else { return false };
+    let has_to_move = |key: &ResourceKey| {
+        let moved = ResourceKey { namespace: view.inputs.assignment.namespace.clone(), ..key.clone() };
+        comparison.desires(&moved) && view.cache.get(&moved).is_none()
+    };
+    placement::reported_applied(view.inputs, record) == Some(bundle.digest)
+        && !view.cache.orphans(comparison).any(|(key, _)| has_to_move(key))
+}
+
 /// Returns whether a resource is a claim, or a workload with claim templates.
 fn creates_volumes(comparison: &Comparison, key: &ResourceKey) -> bool {
     let item = comparison.placed.items.get(key);
@@ -173,9 +184,7 @@ fn only_prunes(view: View<'_>, requested: &Operation, bundle: &BundleRef) -> boo
 /// copies, so that the data survives a manifest that is rejected.
 pub(super) fn is_approving(view: View<'_>, record: &Record, running: &RunningPoint) -> bool {
     let is_selective = matches!(&running.cause, Cause::Requested(it) if approves_prune(it) && !it.resources.is_empty());
-    is_selective
-        && record.data_swap == SwapStage::Approved
-        && placement::reported_applied(view.inputs, record) != Some(running.bundle.digest)
+    is_selective && record.data_swap == SwapStage::Approved && !is_deployed(view, record, &running.bundle)
 }
 
 fn blocker(view: View<'_>, old: &BTreeSet<ResourceKey>) -> Blocker {

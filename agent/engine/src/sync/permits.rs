@@ -83,7 +83,10 @@ impl<'a> PermitRequest<'a> {
             is_withdrawn: !matches!(self.intent, Intent::SiteConfirmation)
                 && released.is_some_and(|bundle| inputs.rules.withdrawn.contains(&bundle)),
             is_undecryptable: self.view.bundles.is_release_undecryptable(inputs),
-            swaps_data: self.record.data_swap == SwapStage::Waiting,
+            // Self-heal follows the applied bundle, which differs from the released one unless only the namespace is new.
+            swaps_data: self.record.data_swap == SwapStage::Waiting
+                && (!matches!(self.intent, Intent::SelfHeal)
+                    || rollback::digest(self.record.applied.as_ref()) == released),
         };
         may_release(guards::collect(&inputs.rules, facts), self.action())
     }

@@ -144,3 +144,18 @@ fn an_application_without_automated_sync_shows_the_wait_and_syncs_after_the_appr
     driver.run(MINUTE);
     assert!(driver.live(CLAIM, "old").is_none() && driver.live(CLAIM, "new").is_some());
 }
+
+#[test]
+fn a_new_namespace_waits_even_without_a_new_release() {
+    let mut driver = synced(ALL, &shop(claim("data", "1Gi")));
+    driver.assignment.policy.sync_options = vec!["CreateNamespace=true".to_owned()];
+    "other".clone_into(&mut driver.assignment.namespace);
+    driver.assign();
+    driver.run(MINUTE);
+    driver.sync(|_| {});
+    driver.run(MINUTE);
+    assert_eq!((awaited(&driver), driver.writes()), (vec![key(CLAIM, "data")], Vec::new()));
+    approve(&mut driver, vec![key(CLAIM, "data")]);
+    assert!(driver.cluster.iter().all(|(key, _)| key.namespace != "default"));
+    assert_eq!((driver.status().sync, driver.status().blockers), (SyncStatus::Synced, Vec::new()));
+}

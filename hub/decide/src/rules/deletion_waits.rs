@@ -13,7 +13,7 @@ use windlass_model::{
 };
 use windlass_protocol::rules::{DeletionWaits, KeptResources};
 
-use super::{data_kinds, deletions, same_repository::sibling_test};
+use super::{data_kinds, deletions, same_repository::sibling_test, successors::successor};
 use crate::planner::{awaiting_site_values, previews::is_preview};
 
 /// The maximum number of unplanned Applications that are read to explain one wait. A new fleet has thousands for a moment.
@@ -103,7 +103,10 @@ pub(super) fn of_cluster(state: &State, cluster: &str, incoming: &BTreeMap<Strin
     if deleted.is_empty() {
         return None;
     }
-    Some(decide(state, cluster, &UnknownReceivers::collect(state, cluster, incoming).0, &deleted))
+    let mut waits = decide(state, cluster, &UnknownReceivers::collect(state, cluster, incoming).0, &deleted);
+    let renamed = deleted.iter().filter(|deleted| successor(state, cluster, **deleted).is_some());
+    waits.siblings.extend(renamed.map(|(_, record)| record.uid.clone()));
+    Some(waits)
 }
 
 /// Returns the first receiver for which a deleted Application keeps one of its `resources`.
@@ -171,7 +174,7 @@ fn decide<'a>(
 }
 
 /// Returns whether a deleted Application waits for no receiver, because a user has confirmed that nothing has moved.
-fn is_exempt(deleted: &ObjectRecord) -> bool {
+pub(crate) fn is_exempt(deleted: &ObjectRecord) -> bool {
     if !deleted.has_annotation(NOT_MOVED_ANNOTATION) {
         return false;
     }

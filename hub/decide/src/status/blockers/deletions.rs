@@ -10,7 +10,11 @@ use windlass_model::{
 };
 
 use super::{Owners, deletion_command};
-use crate::rules::{deletion_waits::awaited_receiver, older_agents::has_own_move_guard};
+use crate::rules::{
+    deletion_waits::{awaited_receiver, is_exempt},
+    older_agents::has_own_move_guard,
+    successors::successor,
+};
 
 /// Adds the hub's wait for a receiver. It replaces the agent's report of that wait, which is only text.
 pub(super) fn add_receiver_wait(
@@ -30,19 +34,34 @@ pub(super) fn add_receiver_wait(
         let facts = ending.and_then(|(_, it)| owners.content.report_facts(&it.receipt.as_ref()?.detail?));
         facts.iter().flat_map(|facts| &facts.places).chain(&reported).cloned().collect()
     };
-    let Some(receiver) = awaited_receiver(state, cluster, (name, record), resources) else { return };
+    let (cause, message, remedy) = if let Some(receiver) = awaited_receiver(state, cluster, (name, record), resources) {
+        let message = format!(
+            "some resources are not deleted yet, because they may have moved to Application {receiver}, whose manifests are unknown"
+        );
+        let remedy = format!("fix or delete Application {receiver}, or wait until its agent has its manifests");
+        (receiver, message, remedy)
+    } else if reported.is_some()
+        && !is_exempt(record)
+        && let Some(successor) = successor(state, cluster, (name, record))
+    {
+        let message = format!(
+            "data is not deleted, because Application {successor} replaces this one, but has not taken it over"
+        );
+        let remedy =
+            format!("make Application {successor} deploy the old resources, for a chart with `helm.releaseName`");
+        (successor, message, remedy)
+    } else {
+        return;
+    };
     let command = if has_own_move_guard(state, cluster) {
         // Such an agent ignores the confirmation.
         reported.map(|resource| deletion_command(name, &resource))
     } else {
         Some(format!("windlass app confirm-deletion {name} --not-moved"))
     };
-    let message = format!(
-        "some resources are not deleted yet, because they may have moved to Application {receiver}, whose manifests are unknown"
-    );
     let blocker = Blocker::new(Reason::DeletionBlocked, message)
-        .caused_by(Kind::Application.info().name, &receiver)
-        .with_remedy(format!("fix or delete Application {receiver}, or wait until its agent has its manifests"));
+        .caused_by(Kind::Application.info().name, &cause)
+        .with_remedy(remedy);
     let since = Some(json::text(&record.value(), &["metadata", "deletionTimestamp"]).to_owned());
     blockers.retain(|blocker| reported_in(blocker).is_none());
     blockers.push(Blocker { since, command, ..blocker });

@@ -200,7 +200,8 @@ fn a_skipped_resource_and_a_spared_argo_cd_are_kept() {
         (object("v1", "Namespace", "shop"), Keep),
         (config_map("other"), Delete),
     ] {
-        let removed = comparison(&[resource, config_map("kept")], &[config_map("kept")]);
+        let kept = object("rbac.authorization.k8s.io/v1", "ClusterRole", "kept");
+        let removed = comparison(&[resource, kept.clone()], &[kept]);
         assert_eq!(actions(&removed), [Delete]);
         assert_eq!(actions(&Comparison { argo_cd_namespace: Some("shop".to_owned()), ..removed }), [spared]);
     }

@@ -54,7 +54,7 @@ pub const RELEASE_RULES: [(Guard, &[ReleaseAction]); Guard::ALL.len()] = [
     // A manual sync starts, and fails with the decryption error.
     (Guard::Undecryptable, &[AutomaticSync, Rollback]),
     // A manual sync starts, and fails before its first write. If it waited, no approval could follow it.
-    (Guard::DataSwap, &[AutomaticSync]),
+    (Guard::DataSwap, &[AutomaticSync, SelfHeal]),
 ];
 
 /// Returns the permit for an action.

@@ -77,3 +77,24 @@ fn only_a_confirmation_of_this_deletion_ends_the_wait() {
     annotate(&mut hub, "old", NOT_MOVED_ANNOTATION, &deleted_at);
     assert_eq!(kept(&hub, Millis(0)), [false; 3]);
 }
+
+#[test]
+fn a_renamed_application_keeps_its_data_for_the_new_one() {
+    for (path, delay, is_kept) in [("chart", 60, true), ("other", 60, false), ("chart", 7_200, false)] {
+        let mut hub = Hub::new();
+        for (report, name, path, pause) in [(1, "old", "chart", 60), (2, "new", path, delay)] {
+            let spec = json!({"destination": {"name": "east", "namespace": "shop"}, "source": {"repoURL": SHOP, "path": path}});
+            let metadata = json!({"name": name, "finalizers": [RESOURCES_FINALIZER]});
+            hub.create(Kind::Application, "argocd", name, name, json!({"metadata": metadata, "spec": spec})).unwrap();
+            hub.target(name, name, "v1", true).unwrap();
+            hub.receipt(report, name, "v1", HealthStatus::Healthy).unwrap();
+            hub.clock = hub.clock.plus(Millis::from_secs(pause));
+        }
+        hub.delete("old");
+        let claim =
+            ResourceKey { kind: "PersistentVolumeClaim".into(), namespace: "shop".into(), ..ResourceKey::default() };
+        let wait = rules(&hub).deletion_waits.unwrap().find("old", &claim, &Default::default());
+        assert_eq!(wait.is_some_and(|it| it.include(true, Millis(HOUR))), is_kept, "{path} {delay}");
+        assert!(wait.is_none_or(|it| !it.include(false, Millis(0))));
+    }
+}
