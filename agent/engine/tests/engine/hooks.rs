@@ -48,6 +48,22 @@ fn a_running_hook_ends_before_a_newer_release_is_taken() {
 }
 
 #[test]
+fn a_sync_of_one_wave_waits_only_for_its_hook() {
+    let mut paused = deployment("web", "web:1");
+    paused["spec"]["paused"] = json!(true);
+    for (other_wave, phase) in [(0, OperationPhase::Succeeded), (-1, OperationPhase::Running)] {
+        let mut driver = slow();
+        driver.assignment.namespace = "fresh".to_owned();
+        driver.assignment.policy.sync_options = vec!["CreateNamespace=true".to_owned()];
+        driver.release(&[wave(config("a", "1"), other_wave), hook("migrate", "Sync", "ok"), paused.clone()]);
+        driver.run(Millis(10_000));
+        assert_eq!(driver.phase().0, OperationPhase::Running, "the hook has not finished");
+        driver.run(MINUTE);
+        assert_eq!(driver.phase().0, phase, "{other_wave}: {:?}", driver.phase());
+    }
+}
+
+#[test]
 fn a_hook_that_runs_again_is_not_shown_as_it_was() {
     let mut driver = slow();
     for value in ["1", "2"] {

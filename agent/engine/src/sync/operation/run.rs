@@ -23,7 +23,7 @@ use super::{
     Operation, OperationStep, Runner,
     finish::OperationResult,
     outcome::wait_message,
-    task::{Stage, Task, TaskState},
+    task::{Stage, Task, TaskState, TaskWork},
 };
 use crate::{
     metadata::Metadata as _,
@@ -173,8 +173,11 @@ impl Runner<'_> {
             if now < evaluated_from {
                 self.schedule.wake(evaluated_from);
             }
-            if now < evaluated_from || tasks().any(|task| !task.is_final()) {
-                operation.message = self.waiting_for(tasks());
+            // As in Argo CD, a sync of one wave waits for its hooks, but not until its resources are healthy.
+            let awaits_health = !is_only_stage(operation, stage);
+            let awaited = || tasks().filter(|task| awaits_health || !matches!(task.work, TaskWork::Apply { .. }));
+            if now < evaluated_from || awaited().any(|task| !task.is_final()) {
+                operation.message = self.waiting_for(awaited());
                 return OperationStep::Wait;
             }
             operation.passed = Some(stage);
@@ -406,6 +409,11 @@ impl Runner<'_> {
 fn conclude(operation: &mut Operation, message: &str) -> OperationStep {
     operation.verdict = Some((OperationPhase::Succeeded, message.to_owned()));
     OperationStep::Again
+}
+
+/// Returns whether the operation has no other wave or phase, apart from the creation of namespaces.
+fn is_only_stage(operation: &Operation, stage: Stage) -> bool {
+    operation.tasks().iter().all(|task| task.stage() == stage || task.stage() == Stage::FIRST)
 }
 
 /// Returns a failed task's message, prefixed with the resource key unless it already contains the name.
