@@ -86,6 +86,8 @@ fn sandbox() -> mlua::Result<Lua> {
     let libraries = StdLib::TABLE | StdLib::STRING | StdLib::UTF8 | StdLib::MATH | StdLib::OS;
     let lua = Lua::new_with(libraries, LuaOptions::new())?;
     lua.set_memory_limit(MEMORY_MAX)?;
+    // This metatable marks lists, so that an empty one stays a list. Scripts pass it on when they copy a list.
+    lua.array_metatable().raw_set("__metatable", mlua::Value::Nil)?;
     lua.load(PRELUDE).set_name("=prelude").exec()?;
     Ok(lua)
 }
@@ -156,6 +158,17 @@ mod tests {
         assert!(said("return {", &json!({})).starts_with("script:1:"));
         assert_eq!(said("return 7", &json!({})), "expected a table from the health script, got 7");
         assert!(said("local t = {} for i = 1, 1e9 do t[i] = i end", &json!({})).contains("not enough memory"));
+    }
+
+    #[test]
+    fn a_list_can_be_copied_with_its_metatable() {
+        let script = "
+            for _, name in ipairs({'full', 'empty'}) do
+              obj.copies[name] = setmetatable({unpack(obj[name])}, getmetatable(obj[name]))
+            end
+            return obj";
+        let made = act(script, &json!({"full": ["a", "b"], "empty": [], "copies": {}}), &BTreeMap::new()).unwrap();
+        assert_eq!(made["copies"], json!({"full": ["a", "b"], "empty": []}));
     }
 
     #[test]
