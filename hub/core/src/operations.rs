@@ -92,13 +92,13 @@ pub fn operation(asked: &ApplicationOperation, bundle: Option<BundleRef>) -> Ope
     }
 }
 
-/// Converts `syncPolicy.retry` to a retry policy, with Argo CD's defaults for unset fields.
+/// Converts `syncPolicy.retry` to a retry policy, with Argo CD's defaults: a `retry` without `limit` means no retry.
 pub fn retry(strategy: Option<&RetryStrategy>) -> RetryPolicy {
     let default = RetryPolicy::default();
     let Some(strategy) = strategy else { return default };
     let backoff = strategy.backoff.clone().unwrap_or_default();
     RetryPolicy {
-        limit: strategy.limit.unwrap_or(default.limit),
+        limit: strategy.limit.unwrap_or(0),
         initial: Millis::parse_duration(&backoff.duration).unwrap_or(default.initial),
         factor_percent: backoff.factor.map_or(default.factor_percent, |factor| factor.saturating_mul(100)),
         max: Millis::parse_duration(&backoff.max_duration).unwrap_or(default.max),

@@ -274,7 +274,7 @@ pub struct SyncPolicyAutomated {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RetryStrategy {
-    /// The maximum number of retries. A negative value means unlimited, and the default is 5.
+    /// The maximum number of retries. A negative value means unlimited, and no value means no retry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<i64>,
     /// Whether a retry uses the latest revision instead of the one that failed.

@@ -12,6 +12,7 @@ use windlass_model::{
     resource::{APPROVE_PRUNE_OPTION, HELD_FINALIZER, OVERRIDE_OPTION},
     status::conditions,
 };
+use windlass_protocol::message::RetryPolicy;
 
 use super::{
     TargetApps, app_path,
@@ -395,9 +396,8 @@ impl Retry {
             "duration": self.retry_backoff_duration, "maxDuration": self.retry_backoff_max_duration,
             "factor": self.retry_backoff_factor,
         }});
-        if let Some(limit) = self.retry_limit {
-            json::set(&mut retry, &["limit"], json!(limit));
-        }
+        // Without a limit, `--retry-refresh` would have no retry to act on.
+        json::set(&mut retry, &["limit"], json!(self.retry_limit.unwrap_or_else(|| RetryPolicy::default().limit)));
         if self.retry_refresh {
             json::set(&mut retry, &["refresh"], json!(true));
         }

@@ -315,3 +315,14 @@ fn a_late_write_by_an_application_set_keeps_user_requests() {
     assert_eq!((&now["operation"], &now["spec"]["revisionHistoryLimit"]), (&json!({"sync": {}}), &json!(3)));
     assert_eq!(now["metadata"]["annotations"]["argocd.argoproj.io/refresh"], "normal");
 }
+
+#[test]
+fn a_retry_without_a_limit_repeats_nothing() {
+    use windlass_protocol::retry::OperationRetry;
+    for (retry, limit) in [(json!({}), 0), (json!({"backoff": {"duration": "1s"}}), 0), (json!({"limit": 2}), 2)] {
+        let asked = serde_json::from_value(json!({"sync": {}, "retry": retry})).unwrap();
+        let sent = OperationRetry::of_options(&operation(&asked, None).sync_options).unwrap();
+        assert_eq!(sent.policy.limit, limit, "{retry}");
+    }
+    assert_eq!(windlass_hub_core::operations::retry(None).limit, 5, "an automated sync without `retry`");
+}
