@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use windlass_formats::json;
 pub use windlass_model::manifest::Scope;
 use windlass_model::{
     ids::compare_names,
+    kinds,
     manifest::{self, ResourceKey},
 };
 
@@ -125,10 +125,6 @@ impl Kinds {
 /// Returns the kind and scope that a CustomResourceDefinition defines, or `None` for any other manifest.
 #[must_use]
 pub fn defined_by(crd: &Value) -> Option<(GroupKind, Scope)> {
-    if manifest::kind(crd) != "CustomResourceDefinition" || manifest::group_version(crd).0 != "apiextensions.k8s.io" {
-        return None;
-    }
-    let kind = GroupKind::new(json::text(crd, &["spec", "group"]), json::text(crd, &["spec", "names", "kind"]));
-    let scope = if json::text(crd, &["spec", "scope"]) == "Cluster" { Scope::Cluster } else { Scope::Namespaced };
-    (!kind.kind.is_empty()).then_some((kind, scope))
+    let (group, kind, scope) = kinds::defined_by(crd)?;
+    Some((GroupKind::new(group, kind), scope))
 }

@@ -11,7 +11,7 @@ mod workload;
 use serde_json::Value;
 use windlass_formats::json;
 use windlass_model::{
-    manifest,
+    kinds, manifest,
     status::{Health, HealthStatus},
 };
 
@@ -59,7 +59,7 @@ pub fn assess(live: &Value, extension: &dyn Extension) -> Option<(Health, Health
         ("autoscaling", "HorizontalPodAutoscaler") => workload::autoscaler(live),
         _ => match rules::assess(live) {
             Some(health) => health,
-            None if is_built_in(group) => return None,
+            None if kinds::is_built_in_group(group) => return None,
             None => return conditions::generic(live).map(|health| (health, HealthSource::Conditions)),
         },
     };
@@ -84,17 +84,6 @@ pub fn affects_application_health(object: &impl Metadata) -> bool {
 #[must_use]
 pub fn worst(all: impl IntoIterator<Item = HealthStatus>) -> HealthStatus {
     all.into_iter().max().unwrap_or(HealthStatus::Healthy)
-}
-
-/// Returns whether an API group is built into Kubernetes. Built-in kinds without a health check have no health status.
-fn is_built_in(group: &str) -> bool {
-    group.is_empty()
-        || group == "apps"
-        || group == "batch"
-        || group == "autoscaling"
-        || group == "policy"
-        || group == "extensions"
-        || (group.ends_with(".k8s.io") && manifest::scope(group, "").is_some())
 }
 
 fn healthy(message: impl Into<String>) -> Health {

@@ -8,37 +8,19 @@
 use serde_json::{Map, Value, json};
 use windlass_engine::prepare;
 use windlass_formats::json;
-use windlass_model::manifest::{self, FIELD_MANAGER};
+use windlass_model::{
+    kinds,
+    manifest::{self, FIELD_MANAGER},
+};
 
 /// The annotation in which `kubectl apply` records the last applied manifest.
 pub(super) const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// Returns whether an API group is built into Kubernetes, so that its types support strategic merge patches.
-pub(super) fn is_built_in(group: &str) -> bool {
-    BUILT_IN.contains(&group)
+/// Returns whether kubectl sends strategic merge patches for an API group. It does for the built-in groups, except for those
+/// of the extension API servers.
+pub(super) fn supports_strategic(group: &str) -> bool {
+    kinds::is_built_in_group(group) && !matches!(group, "apiextensions.k8s.io" | "apiregistration.k8s.io")
 }
-
-/// The built-in API groups, from the API reference of Kubernetes 1.36. Custom resources and aggregated APIs do not
-/// support strategic merge patches.
-const BUILT_IN: &[&str] = &[
-    "",
-    "admissionregistration.k8s.io",
-    "apps",
-    "autoscaling",
-    "batch",
-    "certificates.k8s.io",
-    "coordination.k8s.io",
-    "discovery.k8s.io",
-    "events.k8s.io",
-    "flowcontrol.apiserver.k8s.io",
-    "networking.k8s.io",
-    "node.k8s.io",
-    "policy",
-    "rbac.authorization.k8s.io",
-    "resource.k8s.io",
-    "scheduling.k8s.io",
-    "storage.k8s.io",
-];
 
 /// Returns the object with the last-applied annotation set. A Secret is returned unchanged, to keep its values out of
 /// annotations.

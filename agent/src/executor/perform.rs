@@ -286,7 +286,7 @@ impl Performer {
         let Some(live) = self.port.get(target).await? else {
             return self.port.write(target, Write::Create(&desired), options).await;
         };
-        if merge::is_built_in(&target.resource.group) {
+        if merge::supports_strategic(&target.resource.group) {
             let patch = merge::strategic(&live, &desired, reclaimed);
             self.port.write(target, Write::Strategic(&patch), options).await
         } else {

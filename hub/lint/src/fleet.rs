@@ -20,7 +20,8 @@ use windlass_generate::{
 use windlass_model::{
     ids::NamespacedName,
     jsonnet::Evaluator,
-    manifest::{self, ResourceKey, Scope},
+    kinds::KnownScopes,
+    manifest::{ResourceKey, Scope},
     resource::{
         AppProjectSpec, ApplicationSetSpec, ApplicationSource, ApplicationSpec, CONTROL_NAMESPACE, ClusterSecret,
         GitItem, IN_CLUSTER_SERVER, SETTINGS_CONFIG_MAP, allows_unresolved_secrets, parse,
@@ -213,17 +214,23 @@ impl<'r> Application<'r> {
     /// Returns every rendered resource, keyed with the namespace that it will be deployed to.
     pub(crate) fn objects(&self) -> impl Iterator<Item = (ResourceKey, &Value, &Source)> {
         let rendered = self.sources.iter().filter_map(|source| Some((source, source.outcome.as_ref().ok()?)));
-        rendered.flat_map(move |(source, rendered)| {
-            rendered.manifests.iter().map(move |manifest| {
-                let mut key = ResourceKey::of(manifest);
-                match manifest::scope(&key.group, &key.kind) {
-                    Some(Scope::Cluster) => key.namespace.clear(),
-                    _ if key.namespace.is_empty() => key.namespace.clone_from(&self.spec.destination.namespace),
-                    _ => {}
-                }
-                (key, manifest, source)
-            })
+        let manifests = rendered.flat_map(|(source, rendered)| rendered.manifests.iter().map(move |it| (it, source)));
+        let scopes = self.scopes();
+        manifests.map(move |(manifest, source)| {
+            let mut key = ResourceKey::of(manifest);
+            match scopes.scope(&key.group, &key.kind) {
+                Some(Scope::Cluster) => key.namespace.clear(),
+                _ if key.namespace.is_empty() => key.namespace.clone_from(&self.spec.destination.namespace),
+                _ => {}
+            }
+            (key, manifest, source)
         })
+    }
+
+    /// Returns the scopes of the built-in kinds, and of the CRDs that the Application renders.
+    pub(crate) fn scopes(&self) -> KnownScopes<'_> {
+        let rendered = self.sources.iter().filter_map(|source| source.outcome.as_ref().ok());
+        KnownScopes::of(rendered.flat_map(|rendered| rendered.manifests.iter()))
     }
 
     /// Maps each `$ref` name to its root directory, for a source that was found at `path`. A ref to another repository
@@ -371,7 +378,7 @@ fn generate_applications<'r>(
 
 /// Returns whether any generator of the ApplicationSet, including nested ones, queries an external service.
 fn needs_network(set: Document<'_>) -> bool {
-    const SERVICES: [&str; 4] = ["scmProvider", "pullRequest", "plugin", "clusterDecisionResource"];
+    const SERVICES: [&str; 5] = ["scmProvider", "pullRequest", "plugin", "clusterDecisionResource", "oci"];
     let mut open: Vec<&Value> = json::at(set.value, &["spec", "generators"]).into_iter().collect();
     while let Some(value) = open.pop() {
         match value {

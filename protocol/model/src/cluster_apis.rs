@@ -198,6 +198,7 @@ pub fn is_custom_kind(name: &str) -> bool {
     name.matches('/').count() == 2 && is_custom_group(name)
 }
 
+/// Counts every group under `k8s.io` as Kubernetes' own, so that a shortened list keeps the kinds of the Gateway API.
 fn is_custom_group(name: &str) -> bool {
     name.split_once('/').is_some_and(|(group, _)| group.contains('.') && !group.ends_with(".k8s.io"))
 }

@@ -6,32 +6,12 @@ use windlass_formats::{
     json,
 };
 
-use crate::manifest::ResourceKey;
+use crate::{kinds::is_custom_group, manifest::ResourceKey};
 
 /// The `argocd-cm` key that adds custom kinds to the stateless ones, or removes them with `!`.
 pub const STATELESS_KINDS_SETTING: &str = "windlass.stateless-kinds";
 
 const EXTERNAL_SECRET: &str = "ExternalSecret";
-
-/// The API groups of Kubernetes itself that have a dot. Many CRDs also have a group that ends in `.k8s.io`.
-const BUILT_IN_GROUPS: &[&str] = &[
-    "admissionregistration.k8s.io",
-    "apiextensions.k8s.io",
-    "apiregistration.k8s.io",
-    "certificates.k8s.io",
-    "coordination.k8s.io",
-    "discovery.k8s.io",
-    "events.k8s.io",
-    "flowcontrol.apiserver.k8s.io",
-    "internal.apiserver.k8s.io",
-    "networking.k8s.io",
-    "node.k8s.io",
-    "rbac.authorization.k8s.io",
-    "resource.k8s.io",
-    "scheduling.k8s.io",
-    "storage.k8s.io",
-    "storagemigration.k8s.io",
-];
 
 /// The well-known custom kinds without data, by group. An empty list stands for all kinds of the group.
 const STATELESS: &[(&str, &[&str])] = &[
@@ -93,7 +73,7 @@ impl DataKinds {
             let pattern = entry.strip_prefix('!').unwrap_or(entry);
             match pattern.split_once('/') {
                 Some((group, kind))
-                    if (group == "*" || is_custom(group)) && !kind.is_empty() && !kind.contains('/') =>
+                    if (group == "*" || is_custom_group(group)) && !kind.is_empty() && !kind.contains('/') =>
                 {
                     Ok((pattern.to_owned(), pattern == entry))
                 }
@@ -113,7 +93,7 @@ impl DataKinds {
     #[must_use]
     pub fn is_data(&self, resource: &ResourceKey, spec_has_data: bool) -> bool {
         let (group, kind) = (resource.group.as_str(), resource.kind.as_str());
-        if !is_custom(group) {
+        if !is_custom_group(group) {
             let is_volume = is_claim(resource) || (group, kind) == ("", "PersistentVolume");
             return spec_has_data || is_volume || is_container(resource);
         }
@@ -157,7 +137,7 @@ pub fn spec_has_data(object: &Value) -> bool {
 /// Returns whether the resource may own data under any setting.
 #[must_use]
 pub fn may_own_data(resource: &ResourceKey) -> bool {
-    is_custom(&resource.group) || DataKinds::default().may_own(resource)
+    is_custom_group(&resource.group) || DataKinds::default().may_own(resource)
 }
 
 /// Returns whether Kubernetes deletes other objects with this resource: the contents of a Namespace, or those of a CRD.
@@ -173,10 +153,6 @@ pub fn is_container(resource: &ResourceKey) -> bool {
 #[must_use]
 pub fn is_claim(resource: &ResourceKey) -> bool {
     resource.group.is_empty() && resource.kind == "PersistentVolumeClaim"
-}
-
-fn is_custom(group: &str) -> bool {
-    group.contains('.') && !BUILT_IN_GROUPS.contains(&group)
 }
 
 #[cfg(test)]

@@ -197,31 +197,10 @@ pub enum Scope {
     Cluster,
 }
 
-/// Returns the scope of a built-in kind, or `None` for other kinds, which need API discovery.
-///
-/// The list is taken from the Kubernetes 1.36 API reference.
+/// Returns the scope of a built-in kind, or `None` for other kinds, which need their CRD or API discovery.
 #[must_use]
 pub fn scope(group: &str, kind: &str) -> Option<Scope> {
-    let cluster = match group {
-        "" => matches!(kind, "Namespace" | "Node" | "PersistentVolume" | "ComponentStatus"),
-        "apps" | "batch" | "autoscaling" | "policy" | "events.k8s.io" | "coordination.k8s.io" | "discovery.k8s.io" => {
-            false
-        }
-        "rbac.authorization.k8s.io" => kind.starts_with("Cluster"),
-        "networking.k8s.io" => matches!(kind, "IngressClass" | "IPAddress" | "ServiceCIDR"),
-        "storage.k8s.io" => kind != "CSIStorageCapacity",
-        "apiextensions.k8s.io"
-        | "apiregistration.k8s.io"
-        | "admissionregistration.k8s.io"
-        | "node.k8s.io"
-        | "scheduling.k8s.io"
-        | "flowcontrol.apiserver.k8s.io" => true,
-        "certificates.k8s.io" => matches!(kind, "CertificateSigningRequest" | "ClusterTrustBundle"),
-        "resource.k8s.io" => matches!(kind, "DeviceClass" | "ResourceSlice"),
-        "argoproj.io" => false,
-        _ => return None,
-    };
-    Some(if cluster { Scope::Cluster } else { Scope::Namespaced })
+    crate::kinds::known_scope(group, kind)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_model::{manifest, secrets};
+use windlass_model::{kinds, manifest, secrets};
 
 use super::live_cache::Live;
 use crate::{
@@ -226,7 +226,7 @@ impl Pair {
         let mut found = diff::compare(&self.desired, &self.live, self.deployed.as_ref(), Precision::Approximate);
         found.retain(|it| matches!(it.kind, DifferenceKind::Owned | DifferenceKind::Unowned));
         let (group, _) = manifest::group_version(&self.live);
-        if self.may_drop_fields && group.contains('.') && !group.ends_with(".k8s.io") {
+        if self.may_drop_fields && kinds::is_custom_group(group) {
             // Unlike a built-in kind, a custom resource stores `false`, `0` and `""` if its CRD has the field.
             let exact = diff::compare(&self.desired, &self.live, self.deployed.as_ref(), Precision::Exact);
             found.extend(exact.into_iter().filter(|it| it.is_missing && it.kind == DifferenceKind::Unowned));

@@ -238,6 +238,23 @@ fn an_api_server_that_is_down_is_waited_for() {
     driver.assert_state(SyncStatus::Synced, HealthStatus::Healthy);
 }
 
+#[test]
+fn a_crd_in_the_manifests_decides_the_scope_in_any_group() {
+    let definition = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": {"name": "clusterworkflowtemplates.argoproj.io"},
+        "spec": {"group": "argoproj.io", "scope": "Cluster", "names": {"kind": "ClusterWorkflowTemplate"},
+            "versions": [{"name": "v1alpha1", "served": true}]}});
+    let template =
+        json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "ClusterWorkflowTemplate", "metadata": {"name": "build"}});
+    let mut driver = Driver::new(Some(ALL));
+    // The project denies every namespaced resource.
+    driver.assignment.policy.permitted.namespaces.clear();
+    driver.release(&[definition, template.clone()]);
+    driver.run(MINUTE);
+    assert_eq!(driver.phase().0, OperationPhase::Succeeded, "{:?}", driver.phase());
+    assert!(driver.cluster.get(&ResourceKey::of(&template)).is_some());
+}
+
 /// A namespace's labels control which Pods may run in it.
 #[test]
 fn the_namespace_of_another_application_keeps_its_metadata() {

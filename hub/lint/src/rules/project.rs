@@ -222,11 +222,17 @@ fn kinds(
     findings: &mut Findings,
 ) {
     let (mut seen, destination) = (BTreeSet::new(), &application.spec.destination.namespace);
+    let scopes = application.scopes();
     for (key, _, source) in application.objects() {
-        let resource = [&key.group, &key.kind, &key.namespace].map(String::as_str);
-        let is_global = manifest::scope(&key.group, &key.kind) == Some(Scope::Cluster);
-        let by_name = || permitted.check_object(&key, Scope::Cluster).err().filter(|_| is_global);
-        let Some(denied) = resource_denial(permitted, destination, resource).or_else(by_name) else { continue };
+        let scope = scopes.scope(&key.group, &key.kind);
+        let denied = match scope {
+            Some(Scope::Cluster) => permitted.check_object(&key, Scope::Cluster).err(),
+            Some(Scope::Namespaced) => permitted.check(&key.group, &key.kind, Scope::Namespaced, &key.namespace).err(),
+            None => {
+                resource_denial(permitted, destination, [&key.group, &key.kind, &key.namespace].map(String::as_str))
+            }
+        };
+        let Some(denied) = denied else { continue };
         let is_kind = matches!(denied, NotPermitted::Kind { .. });
         // `denials` has already reported a denied destination namespace.
         if (!is_kind && is_denied && key.namespace == *destination) || !seen.insert(denied.to_string()) {
@@ -235,7 +241,7 @@ fn kinds(
         let message = format!("{} renders {key}: {denied}", application.title());
         let finding =
             Finding::new(&KIND, application.document.file, application.at_source(source, &["path"]).place(), message);
-        let list = match manifest::scope(&key.group, &key.kind) {
+        let list = match scope {
             Some(Scope::Cluster) => "clusterResourceWhitelist",
             Some(Scope::Namespaced) | None => "namespaceResourceWhitelist",
         };
