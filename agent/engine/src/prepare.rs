@@ -10,16 +10,26 @@ use windlass_model::{
 
 use crate::normalize;
 
-/// Returns the normalized manifest with the tracking annotation and owner label.
+/// Returns the normalized manifest of a namespaced resource, with the tracking annotation and owner label.
 #[must_use]
 pub fn prepare(manifest: &Value, key: &ResourceKey, tracking_name: &str) -> Value {
-    into_prepared(manifest.clone(), key, tracking_name)
+    into_prepared(manifest.clone(), key, tracking_name, &key.namespace)
 }
 
-/// Prepares a manifest in place; see [`prepare`].
-pub(crate) fn into_prepared(manifest: Value, key: &ResourceKey, tracking_name: &str) -> Value {
+/// Returns the tracking ID to write. As in Argo CD, that of a cluster-scoped resource has the destination namespace.
+pub(crate) fn tracking_id(key: &ResourceKey, tracking_name: &str, destination: &str) -> String {
+    if key.namespace.is_empty() {
+        ResourceKey { namespace: destination.to_owned(), ..key.clone() }.tracking_id(tracking_name)
+    } else {
+        key.tracking_id(tracking_name)
+    }
+}
+
+/// Prepares a manifest of either scope in place; see [`prepare`]. `destination` is the Application's destination namespace.
+#[must_use]
+pub fn into_prepared(manifest: Value, key: &ResourceKey, tracking_name: &str, destination: &str) -> Value {
     let mut object = normalize::into_desired(manifest);
-    let tracking = key.tracking_id(tracking_name);
+    let tracking = tracking_id(key, tracking_name, destination);
     json::set(&mut object, &["metadata", "annotations", TRACKING_ANNOTATION], Value::from(tracking));
     json::set(&mut object, &["metadata", "labels", OWNER_LABEL], Value::from(owner_label(tracking_name)));
     if key.kind == "NetworkPolicy" && key.group == "networking.k8s.io" {

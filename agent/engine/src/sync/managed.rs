@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use serde_json::Value;
-use windlass_model::manifest::ResourceKey;
+use windlass_formats::json;
+use windlass_model::manifest::{ResourceKey, TRACKING_ANNOTATION};
 
 use super::{
     baselines::Baselines,
@@ -20,24 +21,24 @@ use crate::{
     normalize,
     options::{self, SyncOptions},
     packed::Packed,
-    prepare::into_prepared,
-    tracking::Owner,
+    prepare::{self, into_prepared},
+    tracking::{self, Owner},
 };
 
 /// A manifest that gets its tracking metadata when it is parsed, so that listing the managed objects parses none.
 #[derive(Clone, Debug)]
 pub struct DesiredManifest {
     manifest: Packed,
-    /// The tracking name to add, or `None` for a manifest that is shown as it is.
-    tracking_name: Option<String>,
+    /// The tracking name to add and the destination namespace, or `None` for a manifest that is shown as it is.
+    tracking: Option<(String, String)>,
 }
 
 impl DesiredManifest {
     /// Returns the manifest as it is applied.
     #[must_use]
     pub fn parse(&self) -> Value {
-        match &self.tracking_name {
-            Some(name) => into_prepared(self.manifest.parse(), &self.manifest.key(), name),
+        match &self.tracking {
+            Some((name, destination)) => into_prepared(self.manifest.parse(), &self.manifest.key(), name, destination),
             None => self.manifest.parse(),
         }
     }
@@ -64,6 +65,8 @@ pub struct ManagedObject {
     reclaims: bool,
     displaced: Option<Arc<Value>>,
     ignored: IgnoredFields,
+    /// The tracking ID that a write would set, if the Application manages the object and its kind is cluster-scoped.
+    tracking_id: Option<String>,
     selectors: Option<(SelectorHistory, RecordKey)>,
 }
 
@@ -102,6 +105,12 @@ impl ManagedObject {
     #[must_use]
     pub fn normalized(&self, object: &Value, extension: &dyn Extension) -> Value {
         let mut normalized = normalize::stable(object);
+        // The namespace in the ID of a cluster-scoped object has no meaning, but `argocd app diff` compares it.
+        if let Some(id) = &self.tracking_id
+            && tracking::tracked_by(object).is_some()
+        {
+            json::set(&mut normalized, &["metadata", "annotations", TRACKING_ANNOTATION], Value::from(id.as_str()));
+        }
         let mut desired = Value::Null;
         // The comparison has already reported any jq error.
         let _ = self.ignored.strip(&mut desired, &mut normalized, extension);
@@ -120,8 +129,8 @@ pub(super) fn collect(view: View<'_>, baselines: &Baselines) -> BTreeMap<Resourc
         let remark = comparison.and_then(|comparison| comparison.remarks().get(key));
         let modified = remark.is_some_and(Remark::is_out_of_sync)
             || !matches!(verdict, None | Some(ResourceComparison::Synced | ResourceComparison::Unknown(..)));
-        let tracking_name = Some(view.inputs.assignment.tracking_name.clone());
-        let target = DesiredManifest { manifest: item.manifest.clone(), tracking_name };
+        let tracking = Some((view.inputs.assignment.tracking_name.clone(), view.inputs.assignment.namespace.clone()));
+        let target = DesiredManifest { manifest: item.manifest.clone(), tracking };
         let managed = managed_one(view, key, item.version.to_string(), Some(target), modified, false);
         let displaced = baselines.get(key).and_then(|baseline| baseline.displaced.clone());
         let reclaims = options::migrates(&item.manifest, &options);
@@ -129,7 +138,7 @@ pub(super) fn collect(view: View<'_>, baselines: &Baselines) -> BTreeMap<Resourc
     }
     for (item, phases) in comparison.into_iter().flat_map(|comparison| &comparison.placed.hooks) {
         if !item.key.name.is_empty() && phases.iter().any(|phase| phase.is_of_sync()) {
-            let target = DesiredManifest { manifest: item.manifest.clone(), tracking_name: None };
+            let target = DesiredManifest { manifest: item.manifest.clone(), tracking: None };
             let one = managed_one(view, &item.key, item.version.to_string(), Some(target), false, true);
             all.entry(ResourceKey::clone(&item.key)).or_insert(one);
         }
@@ -138,7 +147,7 @@ pub(super) fn collect(view: View<'_>, baselines: &Baselines) -> BTreeMap<Resourc
         let key = namespace::key(&view.inputs.assignment.namespace);
         let target = DesiredManifest {
             manifest: Packed::of(&NewNamespace::of(&view.inputs.assignment).object()),
-            tracking_name: None,
+            tracking: None,
         };
         all.insert(key.clone(), managed_one(view, &key, "v1".to_owned(), Some(target), true, false));
     }
@@ -173,18 +182,25 @@ fn managed_one(
     if comparison.is_some_and(|comparison| comparison.placed.autoscaled.contains(key)) {
         ignored.pointers.push(diff::REPLICAS.to_owned());
     }
+    let (assignment, ours) = (&view.inputs.assignment, live.is_some_and(|live| live.owner == Owner::Ours));
+    let tracking_id = if ours && key.namespace.is_empty() {
+        Some(prepare::tracking_id(key, &assignment.tracking_name, &assignment.namespace))
+    } else {
+        None
+    };
     ManagedObject {
         key: key.clone(),
         version,
         target,
         live: live.map(|live| live.object.clone()),
-        ours: live.is_some_and(|live| live.owner == Owner::Ours),
+        ours,
         hook,
         modified,
         withheld: String::new(),
         reclaims: false,
         displaced: None,
         ignored,
+        tracking_id,
         selectors: live.map(|live| live.selectors.clone()).zip(view.inputs.environment.record_key),
     }
 }

@@ -1,10 +1,10 @@
 //! Tests that every edit is written, that drift is measured from what was stored, and that old edits wait for a user.
 
 use serde_json::{Value, json};
-use windlass_engine::{DryRun, Work, prepare::prepare};
+use windlass_engine::{DryRun, NoExtension, Work, prepare::prepare};
 use windlass_formats::{json::Json, time::Millis};
 use windlass_model::{
-    manifest::{APPLIED_ANNOTATION, FIELD_MANAGER, ResourceKey},
+    manifest::{APPLIED_ANNOTATION, FIELD_MANAGER, ResourceKey, TRACKING_ANNOTATION},
     resource::BY_STEP_OPTION,
     status::{
         SyncStatus,
@@ -316,4 +316,29 @@ fn drift_waits_with_a_lost_edit_if_a_write_cannot_leave_the_edit_out() {
     assert_eq!((driver.writes().len(), driver.status().sync), (0, SyncStatus::OutOfSync));
     assert_eq!(conditions(&driver), [UNAPPLIED_EDITS]);
     assert!(driver.status().resources[0].message.contains("/spec/replicas"));
+}
+
+#[test]
+fn a_tracking_id_without_the_destination_namespace_is_no_difference() {
+    let role =
+        json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": "reader"}});
+    let (key, manifests) = (ResourceKey::of(&role), [role, config("a", "1")]);
+    let id = |object: &Value| object["metadata"]["annotations"][TRACKING_ANNOTATION].clone();
+    let current = "shop:rbac.authorization.k8s.io/ClusterRole:default/reader";
+    let earlier = "shop:rbac.authorization.k8s.io/ClusterRole:/reader";
+    let mut driver = deployed(&manifests);
+    assert_eq!(id(driver.cluster.get(&key).unwrap()), current);
+
+    let patch = json!({"metadata": {"annotations": {TRACKING_ANNOTATION: earlier}}});
+    driver.cluster.patch(&key, &patch, FIELD_MANAGER).unwrap();
+    driver.restart();
+    driver.run(LONG);
+    assert_eq!(driver.writes(), NONE);
+    assert_eq!(driver.status().sync, SyncStatus::Synced);
+    let shown = driver.reconciler.managed()[&key].shown(None, &NoExtension);
+    assert_eq!([shown.live, shown.normalized, shown.target].map(|it| id(&it.unwrap())), [earlier, current, current]);
+
+    driver.release(&manifests[1..]);
+    driver.run(LONG);
+    assert!(driver.cluster.get(&key).is_none(), "the object is still tracked, and so it is pruned");
 }

@@ -7,9 +7,15 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::Method;
 use serde_json::{Value, json};
 use windlass_decide::{access::Need, rules::access::masked_annotations};
-use windlass_engine::prepare::prepare;
+use windlass_engine::prepare::into_prepared;
 use windlass_formats::json;
-use windlass_model::{application, ids::NamespacedName, manifest::ResourceKey, resource::Kind, secrets};
+use windlass_model::{
+    application,
+    ids::NamespacedName,
+    manifest::{ResourceKey, TRACKING_ANNOTATION},
+    resource::Kind,
+    secrets,
+};
 use windlass_protocol::message::tracking_name;
 
 use super::{
@@ -130,7 +136,9 @@ async fn compare(
     let (current, live, mut predicted) =
         (state("targetState"), state("normalizedLiveState"), state("predictedLiveState"));
     let tracking_name = tracking_name(application, gate.control_namespace());
-    let prepared = (!target.is_null()).then(|| prepare(&target, key, &tracking_name));
+    // Older agents leave the namespace out of a cluster-scoped resource's tracking ID, so follow the agent.
+    let destination = tracked_namespace(&current).or_else(|| tracked_namespace(&live)).unwrap_or_default();
+    let prepared = (!target.is_null()).then(|| into_prepared(target.clone(), key, &tracking_name, destination));
     if !known.is_null() && (target == current || prepared.as_ref() == Some(&current)) {
         let modified = known.get("modified") == Some(&Value::Bool(true));
         if let Some(prepared) = prepared.as_ref().filter(|_| modified && !live.is_null()) {
@@ -155,6 +163,13 @@ async fn compare(
     };
     let modified = predicted != live;
     Ok((predicted, live, modified))
+}
+
+/// Returns the namespace in an object's tracking ID, `APPLICATION:GROUP/KIND:NAMESPACE/NAME`.
+fn tracked_namespace(object: &Value) -> Option<&str> {
+    let id = json::text(object, &["metadata", "annotations", TRACKING_ANNOTATION]);
+    let (namespace, _) = id.splitn(3, ':').nth(2)?.split_once('/')?;
+    Some(namespace)
 }
 
 fn key_of(resource: &Value) -> ResourceKey {

@@ -70,9 +70,15 @@ impl RequestedJob<'_> {
             json::set(&mut job, &["spec", "backoffLimit"], Value::from(retries));
         }
         let is_lenient = inputs.sync_options(record).is(&job, "Validate", "false");
+        let assignment = &inputs.assignment;
         Work::Apply(Apply {
             key: self.key.clone(),
-            manifest: Arc::new(prepare::into_prepared(job, &self.key, &inputs.assignment.tracking_name)),
+            manifest: Arc::new(prepare::into_prepared(
+                job,
+                &self.key,
+                &assignment.tracking_name,
+                &assignment.namespace,
+            )),
             mode: ApplyMode::Create,
             dry_run: DryRun::No,
             validation: if is_lenient { Validation::Ignore } else { Validation::Strict },

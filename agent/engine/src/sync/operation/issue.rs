@@ -173,7 +173,8 @@ impl Runner<'_> {
             ApplyMode::ClientSide => WriteMethod::Merge,
             ApplyMode::Replace | ApplyMode::Recreate(_) | ApplyMode::Create => WriteMethod::Whole,
         };
-        let mut object = prepare::into_prepared(parsed, &task.key, &self.inputs.assignment.tracking_name);
+        let assignment = &self.inputs.assignment;
+        let mut object = prepare::into_prepared(parsed, &task.key, &assignment.tracking_name, &assignment.namespace);
         let respects = options.is(manifest, "RespectIgnoreDifferences", "true");
         let comparison = bundle.and_then(|digest| self.bundles.comparison(digest));
         let is_autoscaled = comparison.is_some_and(|comparison| comparison.placed.autoscaled.contains(&*task.key));
