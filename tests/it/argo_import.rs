@@ -61,7 +61,7 @@ fn installation(url: &str, server: &str, commit: &str) -> Vec<Value> {
         argo("Application", "north", spec(url, "shop")),
         argo("ApplicationSet", "regions", json!({"generators": generators, "template": template})),
         core("ConfigMap", "argocd-cmd-params-cm", json!({"application.namespaces": "team-*"})),
-        core("ConfigMap", "argocd-cm", json!({"kustomize.path.v3": "/bin/kustomize"})),
+        core("ConfigMap", "argocd-cm", json!({"jsonnet.enable": "false"})),
         core("Secret", "argocd-secret", json!({"webhook.github.secret": PASSWORD})),
     ]);
     let empty = ["argocd-rbac-cm", "argocd-ssh-known-hosts-cm", "argocd-tls-certs-cm"];
@@ -101,7 +101,7 @@ async fn export(argocd: &Path, plane: &ControlPlane, file: &str) -> Result<()> {
 /// Runs `migrate check`, and returns the names of the objects with their results.
 async fn check(hub: &Hub, source: &[&str]) -> Result<Value> {
     let (code, printed) = hub.windlass(&[&["migrate", "check", "-o", "json"][..], source].concat()).await?;
-    ensure!(code == 1, "kustomize.path.v3 is unsupported, but the exit code is {code}");
+    ensure!(code == 1, "jsonnet.enable is unsupported, but the exit code is {code}");
     ensure!(!printed.contains(PASSWORD), "the report contains a secret");
     let report: Value = serde_json::from_str(&printed)?;
     let objects = report["objects"].as_array().context("no objects")?.iter();
@@ -145,7 +145,7 @@ fn an_argo_cd_installation_is_checked_and_imported() -> Result<()> {
         import(&hub, &[&file, "--dry-run"]).await?;
         ensure!(hub.look.find("namespaces", "", "team-a").await?.is_none(), "a dry run has written");
         let imported = crate::backup::run("windlass", &hub.kubeconfig, &["admin", "import", &file])?;
-        ensure!(imported.code == 0 && imported.err.matches("kustomize.path.v3").count() == 1, "{}", imported.err);
+        ensure!(imported.code == 0 && imported.err.matches("jsonnet.enable").count() == 1, "{}", imported.err);
         hub.look.get("applications", "team-a", "own").await?;
         hub.look.get("clusters", "", "in-cluster").await?;
         same(&hub.look.get("configmaps", "argocd", "argocd-cm").await?, "/data/windlass.trustedProjects", "default")?;

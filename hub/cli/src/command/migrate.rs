@@ -7,7 +7,9 @@ mod differences;
 pub(crate) mod findings;
 pub(crate) mod fleet;
 mod image_updater;
+mod impact;
 pub(crate) mod installation;
+mod leftovers;
 pub(crate) mod live;
 pub(crate) mod parents;
 mod readiness;
@@ -28,7 +30,8 @@ pub(crate) enum Migrate {
     /// The command reads a file that `argocd admin export` wrote, or a running Argo CD. It needs no hub and writes
     /// nothing. Each object works, needs an action, or has an unsupported setting. Applications are not rendered.
     ///
-    /// The exit code is 1 if something would deploy differently or not at all, and 20 if the installation cannot be read.
+    /// The exit code is 1 if Windlass is known to deploy differently or to grant other access, and 20 if the installation
+    /// cannot be read.
     Check(check::Check),
     /// List the Applications whose manifests or status differ from a running Argo CD's
     ///

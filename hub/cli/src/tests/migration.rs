@@ -147,8 +147,8 @@ async fn settings_that_cannot_matter_are_one_note() {
     assert_eq!(check(&config_map("argocd-cm", &operator)).await.code, 0);
     for (key, code, advice) in [
         ("server.insecure", 0, "listen_http"),
-        ("server.disable.auth", 0, "authentication"),
-        ("hydrator.enabled", 1, "hydrator"),
+        ("server.disable.auth", 1, "authentication"),
+        ("hydrator.enabled", 0, "hydrator"),
     ] {
         let ended = check(&config_map("argocd-cmd-params-cm", &json!({key: "true"}))).await;
         assert!(ended.code == code && ended.stdout.contains(advice), "{ended:?}");
@@ -215,9 +215,13 @@ async fn plain_manifests_are_checked_as_the_import_reads_them() {
 }
 
 #[tokio::test]
-async fn only_a_setting_that_can_change_a_deployment_fails_the_check() {
+async fn only_a_setting_that_is_known_to_matter_fails_the_check() {
     let setting = |key: &str| config_map("argocd-cm", &json!({key: "x"}));
     let field = |path: &[&str], value: Value| application(path, value).to_string();
+    let hydrator = json!({
+        "drySource": {"repoURL": "https://git.example.com/a", "targetRevision": "main", "path": "web"},
+        "syncSource": {"targetBranch": "live", "path": "web"},
+    });
     for (object, code, named) in [
         (field(&["spec", "syncPolicy", "syncOptions"], json!(["SelfHeal=true"])), 0, "SelfHeal"),
         (field(&["metadata", "annotations", "argocd.argoproj.io/sync-wav"], json!("1")), 0, "sync-wav"),
@@ -225,11 +229,53 @@ async fn only_a_setting_that_can_change_a_deployment_fails_the_check() {
         (setting("ga.trackingid"), 0, "ga.trackingid"),
         (setting("resource.compareoptions"), 0, "compareoptions"),
         (config_map("argocd-cmd-params-cm", &json!({"controller.k8s.client.qps": "50"})), 0, "client.qps"),
-        (setting("kustomize.path.v3"), 1, "kustomize.path"),
+        (setting("a.key.of.no.version"), 0, "a.key.of.no.version"),
+        (setting("repositories"), 0, "windlass repo add"),
+        (setting("resource.selectors"), 1, "resource.selectors"),
+        (field(&["spec", "sourceHydrator"], hydrator), 1, "would not deploy"),
+        (config_map("argocd-cm", &json!({"helm.enable": "false"})), 1, "disabled tool"),
+        (config_map("argocd-cmd-params-cm", &json!({"helm.enable": "false"})), 0, "helm.enable"),
+        (config_map("argocd-cmd-params-cm", &json!({"applicationsetcontroller.dryrun": "False"})), 0, "dryrun"),
     ] {
         let ended = check(&object).await;
         assert!(ended.code == code && ended.stdout.contains(named), "{named}: {ended:?}");
     }
+}
+
+#[tokio::test]
+async fn a_setting_of_a_feature_fails_the_check_only_if_the_feature_is_used() {
+    let kustomize = |version: &str| application(&["spec", "source", "kustomize", "version"], json!(version));
+    let set = |field: &str| {
+        let git = json!({"repoURL": "https://git.example.com/a", "revision": "main", field: [{"path": "*"}]});
+        let template = json!({"metadata": {"name": "web"}, "spec": kustomize("")["spec"]});
+        json!({
+            "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet", "metadata": {"name": "all"},
+            "spec": {"generators": [{"git": git}], "template": template},
+        })
+    };
+    let globbing = "applicationsetcontroller.enable.new.git.file.globbing";
+    for (name, key, user, other) in [
+        ("argocd-cm", "kustomize.path.v3", kustomize("v3"), kustomize("v4")),
+        ("argocd-cmd-params-cm", globbing, set("files"), set("directories")),
+    ] {
+        for (object, code) in [(user, 1), (other, 0)] {
+            let ended = check(&format!("{}\n---\n{object}", config_map(name, &json!({key: "true"})))).await;
+            assert!(ended.code == code && ended.stdout.contains(key), "{object}: {ended:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn every_resource_that_git_no_longer_has_is_listed() {
+    let resources = json!([
+        {"group": "apps", "kind": "Deployment", "namespace": "shop", "name": "old", "requiresPruning": true},
+        {"kind": "Namespace", "name": "gone", "requiresPruning": true},
+        {"kind": "Pod", "namespace": "shop", "name": "hook", "requiresPruning": true, "hook": true},
+        {"kind": "Service", "namespace": "shop", "name": "current"},
+    ]);
+    let ended = check(&application(&["status", "resources"], resources).to_string()).await;
+    let listed: Vec<&str> = ended.stdout.lines().filter_map(|line| line.trim().strip_prefix("not in Git: ")).collect();
+    assert_eq!((ended.code, listed), (0, vec!["Deployment.apps shop/old", "Namespace gone"]));
 }
 
 #[tokio::test]

@@ -76,5 +76,8 @@ fn print(report: &ObjectReport, output: &mut Output) -> Result<()> {
         };
         output.line(format!("{:16}{word}: {}", "", clean(&finding.message)))?;
     }
+    for resource in &report.not_in_git {
+        output.line(format!("{:16}not in Git: {}", "", clean(&resource.to_string())))?;
+    }
     Ok(())
 }

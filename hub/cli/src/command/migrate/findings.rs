@@ -15,10 +15,7 @@ use windlass_decide::{
     settings::{self, WarningKind, is_unset, kind_of},
     validate::{Scope, validate},
 };
-use windlass_formats::{
-    glob::{self, Dialect},
-    json,
-};
+use windlass_formats::json;
 use windlass_hub_core::ObjectKey;
 use windlass_model::{
     application,
@@ -33,8 +30,9 @@ use windlass_model::{
 };
 
 use super::{
-    image_updater,
+    image_updater, impact,
     installation::{Installation, NEVER_EXPORTED, generator_fields, resources},
+    leftovers::{self, TrackedResource},
     parents::{ParentAccess, Parents},
     readiness::without_hash,
 };
@@ -43,14 +41,6 @@ use crate::view;
 const INSTALL_AGENT: &str =
     "the cluster needs an agent: after the import, run `windlass cluster add --waiting --image IMAGE`";
 const LIVE_IMPORT: &str = "`windlass admin import --argocd-kube-context CONTEXT`";
-/// The keys of Argo CD's ConfigMaps for its API, sign-in, web UI, monitoring and diffs. Any other key may affect manifests.
-const UNRELATED_KEYS: [&str; 5] = [
-    "{accounts,admin,exec,extension,ga,notificationscontroller,oidc,server,statusbadge,ui,users,webhook}.*",
-    "{additionalUrls,passwordPattern,resource.compareoptions,resource.customLabels,resource.respectRBAC}",
-    "resource.customizations.{knownTypeFields,useOpenLibs}.*",
-    "{application.allowedNodeLabels,commit.author.*,*.requeue.after,*.user.agent}",
-    "*.metrics.*",
-];
 
 /// How well an object or a setting works, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -82,6 +72,9 @@ pub(crate) struct ObjectReport {
     /// Whether the object has manifests, which the result does not cover.
     #[serde(rename = "notRendered", skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_unrendered: bool,
+    /// The resources that Argo CD tracks for an Application, but that Git no longer has.
+    #[serde(rename = "notInGit", skip_serializing_if = "Vec::is_empty")]
+    pub(crate) not_in_git: Vec<TrackedResource>,
 }
 
 impl ObjectReport {
@@ -93,6 +86,7 @@ impl ObjectReport {
             result,
             findings,
             is_unrendered: ["Application", "ApplicationSet"].contains(&kind),
+            not_in_git: Vec::new(),
         }
     }
 }
@@ -134,7 +128,7 @@ pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
         if counts.get(&identity(object)).is_some_and(|count| *count > 1) {
             findings.push(action("appears more than once, and the last copy replaces the others: keep only one"));
         }
-        ObjectReport::new(manifest::kind(object), name, findings)
+        ObjectReport { not_in_git: leftovers::of(object), ..ObjectReport::new(manifest::kind(object), name, findings) }
     };
     let mut reports: Vec<ObjectReport> = installation.objects().map(report).collect();
     if installation.has_implicit_in_cluster() {
@@ -168,7 +162,7 @@ fn of_object(installation: &Installation, parents: &Parents<'_>, object: &Value)
     let Some(kind) = kind_of(object) else {
         return vec![finding(Support::Unsupported, "the hub does not store objects of this kind")];
     };
-    let mut findings = by_hub_rules(kind, object);
+    let mut findings = by_hub_rules(installation, kind, object);
     findings.extend(settings::newly_effective(object).into_iter().map(|message| finding(Support::Works, message)));
     if json::at(object, &["metadata", "deletionTimestamp"]).is_some_and(|time| !time.is_null()) {
         findings.push(action("Argo CD is deleting this object, so it is not imported: let the deletion finish"));
@@ -215,7 +209,7 @@ fn of_object(installation: &Installation, parents: &Parents<'_>, object: &Value)
 }
 
 /// Returns the errors and warnings that the hub has for an object.
-fn by_hub_rules(kind: Kind, object: &Value) -> Vec<Finding> {
+fn by_hub_rules(installation: &Installation, kind: Kind, object: &Value) -> Vec<Finding> {
     let mut stored = object.clone();
     json::remove(&mut stored, &["operation"]);
     let namespace = match manifest::namespace(object) {
@@ -238,14 +232,12 @@ fn by_hub_rules(kind: Kind, object: &Value) -> Vec<Finding> {
     let mut unneeded = Vec::new();
     for warning in settings::check(Some(kind), &stored).into_iter().filter(|it| !it.path.last().is_some_and(is_covered))
     {
-        match warning.kind {
-            WarningKind::Unnecessary => unneeded.extend(warning.path.last().map(|name| settings::shorten(name))),
-            WarningKind::Unsupported if may_change_deployments(kind, &warning.path) => {
-                findings.push(by_hub(Support::Unsupported, warning.to_string()));
-            }
-            WarningKind::Replaced | WarningKind::Unsupported | WarningKind::SyncOption => {
-                findings.push(by_hub(Support::NeedsAction, warning.to_string()));
-            }
+        if warning.kind == WarningKind::Unnecessary {
+            unneeded.extend(warning.path.last().map(|name| settings::shorten(name)));
+        } else if let Some(effect) = impact::of_setting(installation, object, &warning.path) {
+            findings.push(by_hub(Support::Unsupported, format!("{warning} ({effect})")));
+        } else {
+            findings.push(by_hub(Support::NeedsAction, warning.to_string()));
         }
     }
     unneeded.dedup();
@@ -253,13 +245,6 @@ fn by_hub_rules(kind: Kind, object: &Value) -> Vec<Finding> {
         findings.push(by_hub(Support::Works, format!("not needed with Windlass: {}", unneeded.join(", "))));
     }
     findings
-}
-
-/// Returns whether a setting that Windlass ignores can make Argo CD deploy differently. Windlass has the annotations, labels
-/// and fields of Secrets that can.
-fn may_change_deployments(kind: Kind, path: &[String]) -> bool {
-    let is_unrelated = |key: &String| UNRELATED_KEYS.iter().any(|pattern| glob::matches(pattern, key, Dialect::Text));
-    kind != Kind::Secret && path.iter().all(|field| field != "metadata") && !path.get(1).is_some_and(is_unrelated)
 }
 
 /// Returns the findings about the plugins and encrypted files of an Application or a template.
@@ -375,20 +360,7 @@ fn of_status(installation: &Installation, application: &Value) -> Vec<Finding> {
         findings
             .push(action("Argo CD cannot render or compare it: fix the ComparisonError that `argocd app get` shows"));
     }
-    // Argo CD also sets `requiresPruning` on hooks, but never prunes them.
-    let is_set = |resource: &Value, field: &str| resource.get(field) == Some(&Value::Bool(true));
-    let extra: Vec<String> = resources(application)
-        .filter(|resource| is_set(resource, "requiresPruning") && !is_set(resource, "hook"))
-        .map(|resource| format!("{} {}", json::text(resource, &["kind"]), json::text(resource, &["name"])))
-        .collect();
-    if let Some((first, others)) = extra.split_first() {
-        let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-        findings.push(action(format!(
-            "has resources that are no longer in Git ({first}{others}), which Windlass would not prune: run `argocd app \
-             sync {} --prune` before the cutover",
-            if manifest::namespace(application).is_empty() { manifest::name(application).to_owned() } else { view::qualified(application) }
-        )));
-    }
+    findings.extend(leftovers::advice(application).map(action));
     let namespace = installation.control_namespace();
     let has = |kinds: &[&str], suffix: &str| {
         let is_it = |resource: &Value| {

@@ -1,0 +1,59 @@
+//! Finds the resources that Argo CD tracks but Git no longer has. Windlass never sees them, so it would not prune them.
+
+use std::fmt;
+
+use serde::Serialize;
+use serde_json::Value;
+use windlass_formats::json;
+use windlass_model::manifest;
+
+use super::installation::resources;
+use crate::view;
+
+/// A resource in the status of an Application of Argo CD.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct TrackedResource {
+    group: String,
+    kind: String,
+    namespace: String,
+    name: String,
+}
+
+impl fmt::Display for TrackedResource {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { group, kind, namespace, name } = self;
+        let dot = if group.is_empty() { "" } else { "." };
+        let slash = if namespace.is_empty() { "" } else { "/" };
+        write!(formatter, "{kind}{dot}{group} {namespace}{slash}{name}")
+    }
+}
+
+/// Returns the resources that Argo CD would prune.
+pub(super) fn of(application: &Value) -> Vec<TrackedResource> {
+    let mut found = Vec::new();
+    for resource in resources(application) {
+        let is_set = |field: &str| resource.get(field) == Some(&Value::Bool(true));
+        // Argo CD also sets `requiresPruning` on hooks, but never prunes them.
+        if is_set("requiresPruning") && !is_set("hook") {
+            let [group, kind, namespace, name] =
+                ["group", "kind", "namespace", "name"].map(|field| json::text(resource, &[field]).to_owned());
+            found.push(TrackedResource { group, kind, namespace, name });
+        }
+    }
+    found
+}
+
+/// Returns the next step for an Application that has such resources.
+pub(super) fn advice(application: &Value) -> Option<String> {
+    let found = of(application);
+    let (first, others) = found.split_first()?;
+    let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    let name = match manifest::namespace(application) {
+        "" => manifest::name(application).to_owned(),
+        _ => view::qualified(application),
+    };
+    Some(format!(
+        "has resources that are no longer in Git ({first}{others}), which Windlass would neither show nor prune: run \
+         `argocd app sync {name} --prune` before the cutover"
+    ))
+}
