@@ -43,6 +43,7 @@ mod session;
 mod sets;
 mod stream;
 mod sync_checks;
+mod tool_blocks;
 mod trust_store;
 mod warnings;
 pub(crate) mod webhook;

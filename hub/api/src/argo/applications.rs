@@ -334,6 +334,7 @@ async fn update_spec(gate: &ArgoRequest<'_>, name: &str, spec: &Value) -> ArgoRe
     let mut application = fetch(gate, name).await?;
     let mut spec = spec.clone();
     complete_spec(gate, &application, &mut spec);
+    super::tool_blocks::drop_emptied(application.get("spec").unwrap_or(&Value::Null), &mut spec);
     json::set(&mut application, &["spec"], spec.clone());
     validate(gate, gate.namespace(), &application).await?;
     let path = object(Kind::Application, gate.namespace(), name);
