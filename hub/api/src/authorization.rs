@@ -169,7 +169,9 @@ impl ApiServer {
                 continue;
             };
             let (lack, message) = if let WriteDenied::Permission(lack) = &denied {
-                (lack.clone(), format!("{kind} {name:?} is forbidden: User {:?}: {denied}", request.account))
+                let is_internal = request.is_for_argo && key.kind == Kind::Secret;
+                let object = if is_internal { String::new() } else { format!("{kind} {name:?} is forbidden: ") };
+                (lack.clone(), format!("{object}User {:?}: {denied}", request.account))
             } else {
                 (denied.to_string(), denied.to_string())
             };
@@ -295,7 +297,11 @@ fn audit_event(route: &Route, request: &ApiRequest, content: &Value, lack: Optio
 
 fn forbidden_error(route: &Route, request: &ApiRequest, lack: Option<&str>) -> ApiError {
     let user = &request.account;
-    let mut error = if let Route::Resource(target) = route {
+    // A client of Argo CD's API has named a repository, and not the Secret or the check that serve its request.
+    let is_secret = matches!(route, Route::Resource(target) if target.kind == Kind::Secret);
+    let mut error = if request.is_for_argo && (is_secret || matches!(route, Route::RepositoryCheck)) {
+        ApiError::new(StatusCode::FORBIDDEN, "Forbidden", format!("User {user:?}"))
+    } else if let Route::Resource(target) = route {
         let name = target.name.as_deref().unwrap_or_default();
         ApiError::forbidden(user, verb(request, target), target.kind.info(), target.namespace.as_deref(), name)
     } else {

@@ -92,6 +92,17 @@ async fn objects_cannot_be_created_in_or_moved_to_another_tenant() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_denied_repository_request_names_only_the_missing_permission() {
+    let hub = Hub::shared(OWNER).await;
+    for (path, field) in [("repositories", "repo"), ("repositories?validate=false", "repo"), ("repocreds", "url")] {
+        let answer = hub.guest("POST", &format!("/api/v1/{path}"), &json!({field: url("other")})).await;
+        let message = answer.body["message"].as_str().unwrap();
+        assert!(answer.code == 403 && message.contains("permission denied: repositories, create"), "{message}");
+        assert!(!message.contains("secrets") && !message.contains("/apis/"), "{message}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn generators_read_only_what_their_author_could() {
     let hub = Hub::shared(OWNER).await;
     let git = |url: &str| json!({"git": {"repoURL": url, "revision": "main", "files": [{"path": "*"}]}});
