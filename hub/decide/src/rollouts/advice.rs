@@ -10,7 +10,7 @@ use windlass_hub_core::{
 use windlass_model::{ids::NamespacedName, resource::Decision};
 use windlass_rollout::{Halt, MemberState, RolloutId, ScopeId, Stage, Wait as Reason};
 
-use super::RolloutView;
+use super::{RolloutView, kept_changes::FAILURE_ADVICE};
 
 /// The maximum number of rollouts, or of members, that are examined to find an obstacle.
 const EXAMINED_MAX: usize = 32;
@@ -106,6 +106,7 @@ impl<'a> RolloutView<'a> {
                 "commit the images to the earlier step and wait for its soak, or revert the commit. If that step already runs \
                      them, any change to its manifests verifies them",
             ),
+            Reason::Approval if self.approval_repeats_failure() => manual(FAILURE_ADVICE),
             Reason::Approval
             | Reason::ManualSync
             | Reason::Misconfigured

@@ -161,7 +161,12 @@ impl RolloutView<'_> {
         }
         let at =
             if step == self.rollout.step { String::new() } else { format!(" of step {}", self.rollout.step_name()) };
-        self.blocker(manual, format!("{what}, which waits for an approval{at}: run `{approve}`")).ended_by(approve)
+        let blocker = self.blocker(manual, format!("{what}, which waits for an approval{at}: run `{approve}`"));
+        if !self.approval_repeats_failure() {
+            return blocker.ended_by(approve);
+        }
+        let blocker = blocker.with_remedy(super::kept_changes::FAILURE_ADVICE);
+        blocker.with_override(&approve, "deploys a change that has failed before").ended_by(approve)
     }
 }
 

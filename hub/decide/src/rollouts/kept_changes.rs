@@ -14,6 +14,9 @@ use super::{RolloutView, controller::Memory, messages::some};
 /// The field of a Rollout's status with its [`ApprovalRequest`].
 pub(super) const FIELD: &str = "keptChange";
 
+/// The advice for an approval that would deploy a failed change again.
+pub(super) const FAILURE_ADVICE: &str = "fix or revert the change that failed";
+
 /// The reason for an approval that the policy need not have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -53,6 +56,11 @@ impl RolloutView<'_> {
     #[must_use]
     pub fn approval_needs_override(&self) -> bool {
         ApprovalRequest::stored(self.state, self.name).is_some_and(|request| request.needs_override)
+    }
+
+    /// Returns whether the pending approval would deploy a change that has failed.
+    pub(super) fn approval_repeats_failure(&self) -> bool {
+        self.approval_request().is_some_and(|request| !request.needs_override)
     }
 
     pub(super) fn approval_request(&self) -> Option<ApprovalRequest> {

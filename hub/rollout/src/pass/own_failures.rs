@@ -15,7 +15,11 @@ use crate::{
 impl Pass<'_> {
     /// Returns whether a member's version keeps its own failed change, and has new inputs that other Applications read too.
     pub(super) fn carries_own_failure(&self, id: RolloutId, application: &NamespacedName, member: &Member) -> bool {
-        let Some(version) = &member.version else { return false };
+        member.version.as_ref().is_some_and(|version| self.keeps_own_failure(id, application, version))
+    }
+
+    /// Returns the same for any version. Such a version is no fix, although its manifests differ from the failed ones.
+    pub(super) fn keeps_own_failure(&self, id: RolloutId, application: &NamespacedName, version: &Version) -> bool {
         let Some(kept) = self.kept_failure(id, application, version).filter(|it| !it.is_shared) else { return false };
         let Some(failed) = self.scope.member(kept.rollout, application).and_then(|it| it.version.as_ref()) else {
             return false;

@@ -2,7 +2,7 @@
 //!
 //! A quarantine is not a list of versions. It blocks the manifests that failed, and the other readers of the change for as
 //! long as a failed member would get those manifests again. Any other manifests are a fix, which may need an
-//! [approval](super::attempts).
+//! [approval](super::attempts), unless only shared changes were added to [its own](super::own_failures).
 
 use std::{
     cell::LazyCell,
@@ -174,6 +174,8 @@ impl Pass<'_> {
             let is_unrendered = later.map_or_else(is_broken, |member| member.state == MemberState::Unrendered);
             fix.is_repeated |= is_unrendered && track.settled().is_none_or(|entry| entry.rollout <= id);
             let Some(version) = own.or(track.target.as_ref()) else { continue };
+            // The rollout of a shared change leaves this Application out, so its step would not stop the others' copies of the fault.
+            fix.is_repeated |= self.keeps_own_failure(as_of.unwrap_or(RolloutId(u64::MAX)), name, version);
             if self.keeps_rejected((id, name), failed, version, likeness) || self.repeats((id, name), failed, version) {
                 fix.is_repeated = true;
                 let settled = track.settled().map(|entry| &entry.version.inputs);

@@ -49,6 +49,7 @@ fn a_change_that_failed_in_a_later_step_is_tried_there_first_after_an_approval()
     assert_eq!(site.runs(), "v2+2 v1+1 v1+1 v1+1");
     assert!(site.message().contains("argocd/b would get the whole change that failed"), "{}", site.message());
     assert!(!site.needs_override());
+    assert_eq!(site.recommendation("b"), "fix or revert the change that failed");
     site.decide("approve");
     assert_eq!(site.runs(), "v2+2 v2+2 v1+1 v1+1");
     site.work(100);

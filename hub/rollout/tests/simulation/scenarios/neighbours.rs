@@ -37,6 +37,22 @@ fn shared_changes_leave_out_a_tenant_whose_own_change_has_failed() {
 }
 
 #[test]
+fn a_shared_change_does_not_release_the_copy_of_a_failed_change_in_a_later_step() {
+    for kind in SCOPES {
+        let mut hub = fleet(two_steps(kind), &[0, 0, 1, 1], 1);
+        let bad = hub.push(&[(tenant(0), STUCK), (tenant(2), STUCK)]);
+        hub.wait(150);
+        let chart = hub.push(&[(BASE, None)]);
+        hub.wait(50);
+        hub.expect(chart, "c1e0 c3e0");
+        hub.expect(bad, "");
+        hub.push(&[(tenant(0), None), (tenant(2), None)]);
+        hub.wait(50);
+        hub.expect(chart, "c0e0 c1e0 c2e0 c3e0");
+    }
+}
+
+#[test]
 fn the_routine_approval_of_a_shared_change_does_not_break_the_tenant_again() {
     let mut hub = staged(defaults(), approval());
     hub.push(&[(tenant(1), STUCK)]);
