@@ -138,7 +138,7 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
     ),
     (
         "its ApplicationSet no longer makes it; what it runs stays for {seconds} s, then it is deleted. `windlass appset undelete` brings it back",
-        "the ApplicationSet no longer generates this Application. Its resources keep running for {seconds} s and are then deleted. To restore it, run `windlass appset undelete`",
+        "the ApplicationSet no longer generates this Application. Its resources keep running for {seconds} s and are then deleted. To restore it, run `windlass appset undelete APPLICATIONSET NAME`",
     ),
     // Audit records (`legacy/apply/audit.rs`, `legacy/apply/releases.rs`).
     ("^its window is open", "the step's window opened"),

@@ -179,14 +179,15 @@ fn check_results<'a>(
             problems.extend(pending_prune_message(app, again).map(|left| format!("{name}: {left}")));
         } else if again.is_none()
             && skipped_prunes(app).any(|(_, reason)| {
-                matches!(
-                    reason,
+                match reason {
                     PruneSkipReason::NeedsApproval
-                        | PruneSkipReason::Cancelled
-                        | PruneSkipReason::MayHaveMoved
-                        | PruneSkipReason::Blocked
-                        | PruneSkipReason::Frozen
-                )
+                    | PruneSkipReason::Cancelled
+                    | PruneSkipReason::Blocked
+                    | PruneSkipReason::Frozen => true,
+                    // The dry run of a full sync has the exit code of that sync.
+                    PruneSkipReason::MayHaveMoved => selects_resources(app),
+                    _ => false,
+                }
             })
         {
             // The selected resources were to be pruned, and will not be without another sync.
@@ -196,6 +197,11 @@ fn check_results<'a>(
         }
     }
     if problems.is_empty() { Ok(()) } else { Err(Failure::new(problems.join("\n")).into()) }
+}
+
+fn selects_resources(app: &Value) -> bool {
+    let selected = json::at(app, &["status", "operationState", "operation", "sync", "resources"]);
+    selected.and_then(Value::as_array).is_some_and(|resources| !resources.is_empty())
 }
 
 /// Returns an error message if the last operation failed. Returns `None` if it succeeded, is still running or does not
@@ -413,6 +419,17 @@ mod tests {
         );
         let error = check_results(std::iter::once(&app), &BTreeMap::new(), Some("sync again with")).unwrap_err();
         assert!(error.to_string().ends_with("sync again with --approve-prune"), "{error}");
+    }
+
+    #[test]
+    fn a_wait_for_a_receiver_fails_only_a_sync_that_selects_resources() {
+        for (selected, is_ok) in [(json!([]), true), (json!([{"kind": "ConfigMap", "name": "old"}]), false)] {
+            let result = json!({"resources": [{"status": "PruneSkipped", "skipReason": "MayHaveMoved"}]});
+            let operation = json!({"sync": {"dryRun": true, "resources": selected}});
+            let app = json!({"metadata": {"namespace": "argocd", "name": "a"},
+                "status": {"operationState": {"phase": "Succeeded", "operation": operation, "syncResult": result}}});
+            assert_eq!(check_results(std::iter::once(&app), &BTreeMap::new(), None).is_ok(), is_ok);
+        }
     }
 
     #[test]
