@@ -13,6 +13,9 @@ use windlass_model::{
 
 use crate::projects::{self, ClusterEntry, ResolvedDestination};
 
+/// The annotation that requests a new run of an ApplicationSet's generators, as Argo CD's webhook server sets it. The
+/// hub removes it afterwards.
+pub const REFRESH_ANNOTATION: &str = "argocd.argoproj.io/application-set-refresh";
 /// The path of the annotation that limits an ApplicationSet's generators to the clusters that its project may deploy
 /// to.
 pub const OWN_CLUSTERS: [&str; 3] = ["metadata", "annotations", "windlass.io/project-clusters-only"];

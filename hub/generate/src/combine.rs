@@ -18,7 +18,8 @@ use super::{
 };
 
 /// The generator types whose `values` may refer to the generator's own parameters.
-const WITH_VALUES: [&str; 6] = ["clusterDecisionResource", "clusters", "git", "plugin", "pullRequest", "scmProvider"];
+const WITH_VALUES: [&str; 7] =
+    ["clusterDecisionResource", "clusters", "git", "oci", "plugin", "pullRequest", "scmProvider"];
 
 /// The generator types that contain child generators.
 const NESTING: [&str; 2] = ["matrix", "merge"];

@@ -111,6 +111,12 @@ pub enum GenerateCause {
     /// An entry of `spec.generators` has no supported generator type.
     #[error("the entry has no supported generator type; existing Applications are left unchanged")]
     NoKind,
+    /// The ApplicationSet has an `oci` generator from before the hub could run it.
+    #[error(
+        "the oci generator had no effect before the hub was upgraded, so no Application is changed yet: change the \
+         ApplicationSet's spec, or set its annotation argocd.argoproj.io/application-set-refresh to \"true\""
+    )]
+    AwaitsRefresh,
     /// A matrix or merge generator has the wrong number of children, or no merge keys.
     #[error("{problem}")]
     Children {

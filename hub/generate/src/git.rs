@@ -146,47 +146,67 @@ impl Selection {
 }
 
 pub(super) fn sets<'a>(generator: &GitGenerator, inputs: &Inputs<'a>) -> Result<ParameterSets<'a>, GenerateCause> {
-    let Inputs { sources, engine, limits, budget, .. } = inputs;
-    let revision = if generator.revision.is_empty() { "HEAD" } else { generator.revision.as_str() };
-    // The caller keeps every Git reference that a run reads, so this charge is never released.
-    budget.charge(Size::of_bytes(generator.repo_url.len() + revision.len()))?;
-    let mut result = ParameterSets::new(budget);
     if !generator.directories.is_empty() {
-        let globs = compile(&generator.directories, Dialect::GoPath)?;
-        for item in generator.directories.iter().filter(|item| clean(&item.path).as_deref() != Some(item.path.as_str()))
-        {
-            let effect = if item.exclude { "excludes" } else { "matches" };
-            inputs.warn(format!(
-                "directories: the path {:?} {effect} nothing: remove any ./, // or trailing /",
-                item.path
-            ));
-        }
-        let mut paths = sources.directories(&generator.repo_url, revision, &generator.directories)?;
-        paths.retain(|path| is_visible(path) && is_selected(&globs, path));
-        paths.sort();
-        paths.dedup();
-        check_count(paths.len(), limits)?;
-        for path in &paths {
-            let mut set = Map::new();
-            insert_path(engine, &generator.path_param_prefix, path, None, &mut set);
-            engine.append_values(&generator.values, &mut set, budget)?;
-            // The generator reads only the name of a directory. Its files are inputs of the render.
-            result.push(set, vec![Fingerprint::of(&[b"directory", generator.repo_url.as_bytes(), path.as_bytes()])])?;
-        }
+        sets_of_directories(generator, inputs)
     } else if !generator.files.is_empty() {
         let globs = compile(&generator.files, Dialect::Pathspec)?;
-        let mut files = sources.files(&generator.repo_url, revision, &generator.files)?;
-        files.retain(|file| is_selected(&globs, &file.path));
-        files.sort_by(|left, right| left.path.cmp(&right.path));
-        files.dedup_by(|left, right| left.path == right.path);
-        check_count(files.len(), limits)?;
-        budget.charge(files.iter().map(|file| Size::of_bytes(file.content.len())).sum())?;
-        for file in files {
-            budget.release(Size::of_bytes(file.content.len()));
-            file_sets(generator, &file, inputs, &mut result)?;
-        }
+        sets_of_files(generator, &generator.files, &|path| is_selected(&globs, path), inputs)
     } else {
-        return Err(GenerateCause::NoPaths);
+        Err(GenerateCause::NoPaths)
+    }
+}
+
+/// Returns the revision that a generator reads, and charges the budget for it.
+fn charge_revision<'g>(generator: &'g GitGenerator, inputs: &Inputs<'_>) -> Result<&'g str, GenerateCause> {
+    let revision = if generator.revision.is_empty() { "HEAD" } else { generator.revision.as_str() };
+    // The caller keeps every Git reference that a run reads, so this charge is never released.
+    inputs.budget.charge(Size::of_bytes(generator.repo_url.len() + revision.len()))?;
+    Ok(revision)
+}
+
+fn sets_of_directories<'a>(generator: &GitGenerator, inputs: &Inputs<'a>) -> Result<ParameterSets<'a>, GenerateCause> {
+    let Inputs { sources, engine, limits, budget, .. } = inputs;
+    let revision = charge_revision(generator, inputs)?;
+    let mut result = ParameterSets::new(budget);
+    let globs = compile(&generator.directories, Dialect::GoPath)?;
+    for item in generator.directories.iter().filter(|item| clean(&item.path).as_deref() != Some(item.path.as_str())) {
+        let effect = if item.exclude { "excludes" } else { "matches" };
+        inputs.warn(format!("directories: the path {:?} {effect} nothing: remove any ./, // or trailing /", item.path));
+    }
+    let mut paths = sources.directories(&generator.repo_url, revision, &generator.directories)?;
+    paths.retain(|path| is_visible(path) && is_selected(&globs, path));
+    paths.sort();
+    paths.dedup();
+    check_count(paths.len(), limits)?;
+    for path in &paths {
+        let mut set = Map::new();
+        insert_path(engine, &generator.path_param_prefix, path, None, &mut set);
+        engine.append_values(&generator.values, &mut set, budget)?;
+        // The generator reads only the name of a directory. Its files are inputs of the render.
+        result.push(set, vec![Fingerprint::of(&[b"directory", generator.repo_url.as_bytes(), path.as_bytes()])])?;
+    }
+    Ok(result)
+}
+
+/// Returns the parameter sets of the files that are wanted, among those that `pathspecs` find.
+pub(super) fn sets_of_files<'a>(
+    generator: &GitGenerator,
+    pathspecs: &[GitItem],
+    is_wanted: &dyn Fn(&str) -> bool,
+    inputs: &Inputs<'a>,
+) -> Result<ParameterSets<'a>, GenerateCause> {
+    let Inputs { sources, limits, budget, .. } = inputs;
+    let revision = charge_revision(generator, inputs)?;
+    let mut result = ParameterSets::new(budget);
+    let mut files = sources.files(&generator.repo_url, revision, pathspecs)?;
+    files.retain(|file| is_wanted(&file.path));
+    files.sort_by(|left, right| left.path.cmp(&right.path));
+    files.dedup_by(|left, right| left.path == right.path);
+    check_count(files.len(), limits)?;
+    budget.charge(files.iter().map(|file| Size::of_bytes(file.content.len())).sum())?;
+    for file in files {
+        budget.release(Size::of_bytes(file.content.len()));
+        file_sets(generator, &file, inputs, &mut result)?;
     }
     Ok(result)
 }

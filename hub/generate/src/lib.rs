@@ -25,6 +25,7 @@ mod git;
 mod ignored;
 mod list;
 mod names;
+mod oci;
 pub mod provider;
 mod run;
 mod size;
@@ -435,14 +436,14 @@ fn generate_from(
     Ok(())
 }
 
-/// Returns the smallest positive `requeueAfterSeconds` of an ApplicationSet's Git generators, including nested ones.
+/// Returns the smallest positive `requeueAfterSeconds` of an ApplicationSet's Git and OCI generators, including nested ones.
 #[must_use]
 pub fn polling_seconds(spec: &ApplicationSetSpec) -> Option<u64> {
     fn shortest(generator: &Value) -> Option<u64> {
-        let own = generator.pointer("/git/requeueAfterSeconds").and_then(Value::as_u64);
+        let own = ["git", "oci"].map(|kind| generator.get(kind)?.get("requeueAfterSeconds")?.as_u64());
         let nested = ["/matrix/generators", "/merge/generators"].into_iter().filter_map(|path| generator.pointer(path));
         let nested = nested.filter_map(Value::as_array).flatten().filter_map(shortest);
-        nested.chain(own).filter(|seconds| *seconds > 0).min()
+        nested.chain(own.into_iter().flatten()).filter(|seconds| *seconds > 0).min()
     }
     spec.generators.iter().filter_map(|generator| shortest(&serde_json::to_value(generator).ok()?)).min()
 }
@@ -504,6 +505,9 @@ fn produce<'a, 'b>(
     if let Some(one) = &generator.plugin {
         let request = provider::Request::plugin(&inputs.set.namespace, &inputs.set.name, one);
         add("plugin", &one.template, provider::sets(&request, &one.values, inputs))?;
+    }
+    if let Some(one) = &generator.oci {
+        add("oci", &one.template, oci::sets(one, inputs))?;
     }
     // An unknown generator type must be an error, because an empty result would delete Applications.
     if produced.is_empty() { Err(("unknown", GenerateCause::NoKind)) } else { Ok(produced) }

@@ -52,3 +52,32 @@ fn a_tag_is_followed_and_its_digest_remembered() -> Result<()> {
         site.prints("app manifests web", "3.0.0 chart").await
     })
 }
+
+#[test]
+fn an_oci_generator_follows_a_version_range() -> Result<()> {
+    scenario(async {
+        let site = SourcesFixture::start().await?;
+        let registry = OciRegistry::start(&site.folder.path().join("registry")).await?;
+        let folder = site.folder.path().join("files");
+        let with_file = |path: &str| {
+            write(&folder, path, "{}")?;
+            output(&folder, "tar", &["-cz", "."])
+        };
+        with_file("apps/one/nested/app.json")?;
+        registry.push_files("team/all", "1.0.0", &[&with_file("apps/one/app.json")?]).await?;
+        let (url, (username, password)) = (format!("oci://{}/team/all", registry.address()), registry.credentials());
+        let add = format!("repo add {url} --type oci --insecure-oci-force-http --username {username} --password");
+        site.windlass(&format!("{add} {password}"))?.expect_success()?;
+        let oci = json!({"repoURL": url, "revision": "1.x", "files": [{"path": "apps/*/app.json"}], "requeueAfterSeconds": 1});
+        let spec = application("source", &json!({"repoURL": url, "targetRevision": "1.x", "path": "."}))["spec"].take();
+        site.apply(&json!({
+            "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet", "metadata": {"name": "all"},
+            "spec": {"generators": [{"oci": oci}], "template": {"metadata": {"name": "web-{{path.basename}}"}, "spec": spec}},
+        }))?;
+        site.prints("app list -o name", "web-one").await?;
+        registry.push_files("team/all", "1.1.0", &[&with_file("apps/two/app.json")?]).await?;
+        site.prints("app list -o name", "web-two").await?;
+        ensure!(site.windlass("app list -o name")?.expect_success()?.lines().count() == 2);
+        Ok(())
+    })
+}

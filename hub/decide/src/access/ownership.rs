@@ -161,7 +161,9 @@ impl Rights {
     /// Annotates an ApplicationSet so that its generators use only its project's repositories and clusters, unless the writer
     /// has wider access.
     pub fn restrict_set(&self, set: &mut Value) {
-        if !self.have(&Permission::administrators()) && sets::has_generator(set, "git") {
+        let reads_repository =
+            crate::set_projects::generators(set).iter().any(|(kind, _)| sets::reads_repository(kind));
+        if !self.have(&Permission::administrators()) && reads_repository {
             json::set(set, &sets::OWN_REPOSITORIES, json!("true"));
         }
         if !self.have(&Authorizer::on_all(Kind::Cluster)) && sets::has_generator(set, "clusters") {

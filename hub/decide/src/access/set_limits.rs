@@ -33,7 +33,7 @@ pub struct SetLimits {
     /// The command that lifts the limits, if they apply only because a parent could have written the ApplicationSet.
     approval: Option<String>,
     denial: Option<WriteDenied>,
-    /// The likely reason for a failure: a Git generator names a repository whose credentials the project lacks.
+    /// The likely reason for a failure: a generator names a repository whose credentials the project lacks.
     unreadable: Option<WriteDenied>,
 }
 
@@ -142,7 +142,7 @@ fn masked_reference(state: &State, set: &Value, all: &[ClusterView]) -> Option<W
 fn names_foreign_repository(state: &State, set: &Value) -> bool {
     let rules = || SourceRules::named(state, json::text(set, &["spec", "template", "spec", "project"]));
     let mut all = generators(set).into_iter();
-    all.any(|(kind, generator)| kind == "git" && !rules().may_read(json::text(generator, &["repoURL"])))
+    all.any(|(kind, generator)| sets::reads_repository(kind) && !rules().may_read(json::text(generator, &["repoURL"])))
 }
 
 /// Returns whether a cluster generator could select a cluster that the restrictions of `set` hide.

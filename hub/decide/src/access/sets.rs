@@ -16,16 +16,18 @@ use super::{
     need::{Permission, Resource},
     objects::{Authorizer, Verb},
 };
-pub use crate::set_projects::{OWN_CLUSTERS, own_clusters, projects};
+pub use crate::set_projects::{OWN_CLUSTERS, REFRESH_ANNOTATION, own_clusters, projects};
 use crate::set_projects::{generators, masked_names};
 
-/// The annotation that requests a new run of an ApplicationSet's generators, as Argo CD's webhook server sets it. The
-/// hub removes it afterwards.
-pub const REFRESH_ANNOTATION: &str = "argocd.argoproj.io/application-set-refresh";
 /// The path of the annotation that limits an ApplicationSet's generators to its project's repository credentials.
 pub const OWN_REPOSITORIES: [&str; 3] = ["metadata", "annotations", "windlass.io/project-repositories-only"];
 /// The paths of the annotations that restrict a tenant's ApplicationSet.
 pub const MARKS: [[&str; 3]; 2] = [OWN_CLUSTERS, OWN_REPOSITORIES];
+
+/// Returns whether a generator of this kind reads its `repoURL` with the hub's repository credentials.
+pub(super) fn reads_repository(kind: &str) -> bool {
+    matches!(kind, "git" | "oci")
+}
 
 /// Returns whether an ApplicationSet has a generator of this kind, at any nesting depth.
 #[must_use]
@@ -62,8 +64,8 @@ impl Authorizer<'_> {
                 "the generator can list all clusters unless the annotation windlass.io/project-clusters-only is \
                  \"true\"",
             ),
-            "git" if json::text(new, &OWN_REPOSITORIES) == "true" => Permission::NONE,
-            "git" => Permission::administrators().because(
+            "git" | "oci" if json::text(new, &OWN_REPOSITORIES) == "true" => Permission::NONE,
+            "git" | "oci" => Permission::administrators().because(
                 "the generator can read any repository unless the annotation \
                  windlass.io/project-repositories-only is \"true\"",
             ),
@@ -73,7 +75,7 @@ impl Authorizer<'_> {
         // The rights of a parent limit these generators on each run.
         let is_limited = manifest::annotation(new, PARENT_PROJECT_ANNOTATION).is_some();
         let each = each.zip(generators(new)).map(|(own, (kind, _))| match kind {
-            "clusters" | "git" if is_limited => own.or(Permission::Granted(ProjectGrant::Always)),
+            "clusters" | "git" | "oci" if is_limited => own.or(Permission::Granted(ProjectGrant::Always)),
             _ => own,
         });
         Permission::All(each.collect())

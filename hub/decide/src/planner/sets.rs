@@ -10,6 +10,7 @@ pub mod capacity;
 mod content;
 pub(crate) mod held;
 mod moves;
+mod oci_upgrade;
 mod report;
 mod withdrawals;
 
@@ -32,8 +33,8 @@ use windlass_model::{
     resource::{ApplicationSetSpec, ApplicationsSync, Kind},
 };
 
-pub use self::moves::Moves;
 pub(crate) use self::{content::ApplicationBuilder, moves::new_parent};
+pub use self::{moves::Moves, oci_upgrade::OciUpgrade};
 use self::{report::SetReport, withdrawals::Withdrawals};
 use crate::{
     adoption, deletions,

@@ -279,6 +279,7 @@ fn an_applicationset_loses_its_rights_with_its_parent() {
     let selecting = |tier: &str| json!({"clusters": {"selector": {"matchLabels": {"tier": tier}}}});
     for (manifest, is_denied) in [
         (set("shop", &json!({"git": {"repoURL": "https://git.example/bank"}})), false),
+        (set("shop", &json!({"oci": {"repoURL": "oci://registry.example/bank"}})), false),
         (set("shop", &selecting("shop")), false),
         (set("shop", &selecting("bank")), true),
         (set("shop", &selecting("{{tier}}")), true),

@@ -16,7 +16,7 @@ use windlass_decide::{
         receivers::{Awaited, Delay},
         references::SourceTypes as _,
         regeneration::{SetInputs, SharedInputs},
-        sets::{Moves, capacity},
+        sets::{Moves, OciUpgrade, capacity},
         turns::{Throttling, project_of_set},
     },
     quotas,
@@ -62,7 +62,7 @@ pub(super) struct SetCache {
     fingerprint: Option<Digest>,
     /// The inputs that the last generator run requested.
     requested: RequestedInputs,
-    /// The shortest `requeueAfterSeconds` of the ApplicationSet's Git generators.
+    /// The shortest `requeueAfterSeconds` of the ApplicationSet's Git and OCI generators.
     pub(super) period: Option<Duration>,
     /// The time at which this ApplicationSet last triggered a poll of its repositories.
     polled_at: Option<Instant>,
@@ -233,6 +233,15 @@ impl Planner {
         seen.is_waiting = false;
         let mut trees = Trees::new(Arc::clone(state), self.providers.clone()).ok()?;
         let mut value = record.value();
+        let is_edited = seen.generation.is_some_and(|generation| generation != record.generation);
+        let wait = match OciUpgrade::of(key, &value, record.generation, is_edited) {
+            OciUpgrade::Run => None,
+            OciUpgrade::Wait(error) => Some(*error),
+            OciUpgrade::Record(write) => {
+                self.record_upgrade((key, record), *write, seen).await;
+                return None;
+            }
+        };
         seen.limits.restrict(&mut value);
         let reader = repositories.reader_for_set(&self.sources, state, &value);
         let mut commits = ReadCommits::default();
@@ -266,6 +275,7 @@ impl Planner {
             set: Arc::clone(record),
             project: project_of_set(record).to_owned(),
             limits: seen.limits.clone(),
+            wait,
             state: Arc::clone(state),
             spec,
             clusters,

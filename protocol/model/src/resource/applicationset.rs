@@ -138,6 +138,9 @@ pub struct Generator {
     /// Generates parameters from the files or directories in a Git repository.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub git: Option<GitGenerator>,
+    /// Generates parameters from the files or directories in an OCI artifact.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub oci: Option<GitGenerator>,
     /// Generates every combination of the parameters of two generators.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub matrix: Option<MatrixGenerator>,
@@ -243,7 +246,7 @@ pub struct ClusterGenerator {
     pub template: Option<Json>,
 }
 
-/// The `git` generator, which produces parameter sets from the directories or files in a repository.
+/// The `git` or `oci` generator, which produces parameter sets from the directories or files in a repository.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct GitGenerator {

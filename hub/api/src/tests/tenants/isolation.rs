@@ -138,6 +138,9 @@ async fn generators_read_only_what_their_author_could() {
     hub.allows("POST", SETS, &set("shop", &nested(git(&url("bank"))))).await;
     let bare = hub.allows("PATCH", &format!("{SETS}/set"), &json!({"metadata": {"annotations": null}})).await;
     assert_eq!(bare["metadata"]["annotations"]["windlass.io/project-repositories-only"], "true");
+    let oci = json!({"oci": {"repoURL": "oci://registry.example/bank", "revision": "v1", "files": [{"path": "*"}]}});
+    let made = hub.allows("POST", &own, &set("shop", &nested(oci))).await;
+    assert_eq!(made["metadata"]["annotations"]["windlass.io/project-repositories-only"], "true");
     hub.allows("POST", &own, &set("shop", &token("token"))).await;
     let made = hub.allows("POST", &own, &set("shop", &nested(json!({"clusters": {}})))).await;
     let state = hub.replica.state();

@@ -26,7 +26,7 @@ const UP_TO_DATE: &str = "ResourcesUpToDate";
 const PLAN_PROBLEM: &str = "ApplicationGenerationError";
 
 /// Returns the stored condition of an ApplicationSet that has this type.
-fn stored_condition(set: &Value, kind: &str) -> Option<ApplicationSetCondition> {
+pub(super) fn stored_condition(set: &Value, kind: &str) -> Option<ApplicationSetCondition> {
     let all = json::at(set, &["status", "conditions"])?.as_array()?;
     all.iter().filter_map(|it| ApplicationSetCondition::deserialize(it).ok()).find(|it| it.kind == kind)
 }

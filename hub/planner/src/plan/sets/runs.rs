@@ -17,7 +17,7 @@ use windlass_decide::{
     quotas,
 };
 use windlass_formats::time::Millis;
-use windlass_generate::{ClusterView, GeneratorRun};
+use windlass_generate::{ClusterView, GenerateError, GeneratorRun};
 use windlass_hub_core::{Command, ObjectKey, ObjectRecord, Precondition, Rejection, State, command::Write};
 use windlass_hub_state::{
     clock::time_of_day,
@@ -52,6 +52,8 @@ pub(super) struct RunContext {
     pub(super) set: Arc<ObjectRecord>,
     pub(super) project: String,
     pub(super) limits: SetLimits,
+    /// The reason why the generators must not run yet.
+    pub(super) wait: Option<GenerateError>,
     pub(super) state: Arc<State>,
     pub(super) spec: Arc<ApplicationSetSpec>,
     pub(super) clusters: Arc<Vec<ClusterView>>,
@@ -242,6 +244,15 @@ impl Planner {
         propose_for(&self.replica, "hub", (key, record), Command::Write { writes: vec![write] }).await;
     }
 
+    /// Stores whether an ApplicationSet waits after an upgrade. The next pass runs it accordingly.
+    pub(super) async fn record_upgrade(&mut self, (key, record): SetRef<'_>, write: Write, seen: &mut SetCache) {
+        seen.fingerprint = None;
+        self.background.backlog.keep_waiting(key.clone());
+        if propose_for(&self.replica, "hub", (key, record), Command::Write { writes: vec![write] }).await {
+            self.watches.schedule_pass();
+        }
+    }
+
     pub(super) fn generate(
         &self,
         key: &ObjectKey,
@@ -251,14 +262,17 @@ impl Planner {
     ) -> StepWork {
         let (name, spec, clusters) = (key.name.clone(), Arc::clone(&context.spec), Arc::clone(&context.clusters));
         let (limits, of_parent, renderer) = (self.set_limits, context.limits.clone(), self.renderer.clone());
+        let wait = context.wait.clone();
         trees.cancellation = tokio_util::sync::CancellationToken::new();
         let cancel_on_drop = trees.cancellation.clone().drop_guard();
         Work::spawn(self.watches.signal(), async move {
             let _cancel_on_drop = cancel_on_drop;
             let generating = spawn_blocking(move || {
                 let started = Instant::now();
-                let run = of_parent
-                    .run(|| windlass_generate::generate_again(&name, &spec, &clusters, &trees, &limits, &settled));
+                let run = of_parent.run(|| match wait {
+                    Some(error) => Err(error).into(),
+                    None => windlass_generate::generate_again(&name, &spec, &clusters, &trees, &limits, &settled),
+                });
                 renderer.metrics().generations.observe([&name.namespace, &name.name], started.elapsed());
                 RunStep::Generated(Box::new((run, trees, settled)))
             });
