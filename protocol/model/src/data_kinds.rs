@@ -6,7 +6,7 @@ use windlass_formats::{
     json,
 };
 
-use crate::{kinds::is_custom_group, manifest::ResourceKey};
+use crate::manifest::{ResourceKey, kinds::is_custom_group};
 
 /// The `argocd-cm` key that adds custom kinds to the stateless ones, or removes them with `!`.
 pub const STATELESS_KINDS_SETTING: &str = "windlass.stateless-kinds";

@@ -9,7 +9,7 @@
 //! | decision | file |
 //! |---|---|
 //! | whether a project permits a kind or namespace | `permitted.rs`, on the hub and again on the agent |
-//! | which kinds are built in, and their scope without a cluster | `kinds.rs` |
+//! | which kinds are built in, and their scope without a cluster | `manifest/kinds.rs` |
 //! | which APIs charts see after an incomplete report | `cluster_apis.rs` |
 //! | how Secret values are hidden | `secrets.rs` |
 //! | whether the audit log was modified | `audit.rs` |
@@ -29,7 +29,6 @@ pub mod ids;
 pub mod images;
 pub mod job_checks;
 pub mod jsonnet;
-pub mod kinds;
 pub mod live_object;
 pub mod manifest;
 pub mod older_peers;
@@ -50,3 +49,5 @@ pub mod sources;
 pub mod status;
 pub mod views;
 pub mod windows;
+
+pub use manifest::kinds;

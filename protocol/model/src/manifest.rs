@@ -2,6 +2,8 @@
 //!
 //! Manifests are JSON values with sorted keys. This module does no schema validation and never contacts a cluster.
 
+pub mod kinds;
+
 use std::{collections::BTreeSet, fmt};
 
 use serde::{Deserialize, Serialize};
@@ -200,7 +202,7 @@ pub enum Scope {
 /// Returns the scope of a built-in kind, or `None` for other kinds, which need their CRD or API discovery.
 #[must_use]
 pub fn scope(group: &str, kind: &str) -> Option<Scope> {
-    crate::kinds::known_scope(group, kind)
+    kinds::known_scope(group, kind)
 }
 
 #[cfg(test)]

@@ -85,7 +85,7 @@ pub fn is_custom_group(group: &str) -> bool {
 }
 
 /// Returns the scope of a kind of Kubernetes or of Argo CD, or `None` for a kind that needs its CRD or discovery.
-pub(crate) fn known_scope(group: &str, kind: &str) -> Option<Scope> {
+pub(super) fn known_scope(group: &str, kind: &str) -> Option<Scope> {
     // The hub serves these kinds itself. Other projects share their group.
     if group == "argoproj.io" && matches!(kind, "Application" | "ApplicationSet" | "AppProject") {
         return Some(Scope::Namespaced);
