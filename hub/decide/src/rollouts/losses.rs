@@ -76,7 +76,10 @@ impl RolloutView<'_> {
 
     pub(super) fn loss_advice(&self) -> String {
         match self.lost_clusters(true) {
-            Some(_) => format!("{}; if the cause was an outage, retry the rollout", self.fix()),
+            Some(_) => format!(
+                "{}, and abort this rollout if the fix keeps the change; if the cause was an outage, retry the rollout",
+                self.fix()
+            ),
             None => {
                 format!("reconnect the lost clusters; if the change has cut them off, revert {}", self.change_to_fix())
             }

@@ -34,6 +34,8 @@ pub(super) enum Likeness {
 pub(super) struct Fix {
     /// Whether one of them would get the failed manifests again.
     is_repeated: bool,
+    /// Whether shared changes leave one of them out, so that its step would not stop the same fault in its dependants.
+    is_left_out: bool,
     /// Whether one of them was deleted, so that only the inputs can show a fix.
     is_unknown: bool,
     /// Whether none has failed. The Applications that a user rolled back then take their place.
@@ -136,7 +138,9 @@ impl Pass<'_> {
             return None;
         }
         let is_unfixed = fix.is_repeated && (is_dependent || reads_culprit || fix.inputs.overlaps(&version.inputs));
-        (is_unfixed || (fix.is_unknown && reads_culprit)).then_some(BlockCause::Dependent)
+        let is_untested =
+            fix.is_left_out && is_dependent && member.is_some_and(|it| it.hold == Some(QuarantineScope::Dependent));
+        (is_unfixed || is_untested || (fix.is_unknown && reads_culprit)).then_some(BlockCause::Dependent)
     }
 
     /// Returns whether a version replaces the same input as a change that a user has rolled back, and that still blocks
@@ -174,8 +178,7 @@ impl Pass<'_> {
             let is_unrendered = later.map_or_else(is_broken, |member| member.state == MemberState::Unrendered);
             fix.is_repeated |= is_unrendered && track.settled().is_none_or(|entry| entry.rollout <= id);
             let Some(version) = own.or(track.target.as_ref()) else { continue };
-            // The rollout of a shared change leaves this Application out, so its step would not stop the others' copies of the fault.
-            fix.is_repeated |= self.keeps_own_failure(as_of.unwrap_or(RolloutId(u64::MAX)), name, version);
+            fix.is_left_out |= self.keeps_own_failure(as_of.unwrap_or(RolloutId(u64::MAX)), name, version);
             if self.keeps_rejected((id, name), failed, version, likeness) || self.repeats((id, name), failed, version) {
                 fix.is_repeated = true;
                 let settled = track.settled().map(|entry| &entry.version.inputs);
