@@ -3,7 +3,11 @@ steps:
 - commit: all
 - operation: Succeeded
 - kubectl: [create, -f, $folder/claim.yaml, --namespace, kept-namespace-claim]
+# A Namespace could have moved to a broken Application of another case. The finalizer keeps the deletion open for the confirmation.
+- kubectl: [patch, configmap, deleted, --namespace, kept-namespace-own, --type=merge, -p, '{"metadata": {"finalizers": ["example.com/wait"]}}']
 - hub: [delete, applications.argoproj.io, kept-namespace, --cascade=background, --wait=false]
+- windlass: [app, confirm-deletion, kept-namespace, --not-moved]
+- kubectl: [patch, configmap, deleted, --namespace, kept-namespace-own, --type=merge, -p, '{"metadata": {"finalizers": null}}']
 - expect:
   - {get: namespace/kept-namespace-empty, path: .status.phase, is-not: Active}
 - expect:
