@@ -4,6 +4,7 @@
 use std::{cell::Cell, collections::BTreeMap};
 
 use windlass_decide::{
+    images::Image,
     planner::{
         Applications,
         joins::{EarlierSet, PreparedJoin, pinned_revision},
@@ -16,7 +17,7 @@ use windlass_hub_core::{
     Command, State,
     rollouts::{JoinRender, Recipe},
 };
-use windlass_model::ids::{NamespacedName, uuid_v4};
+use windlass_model::ids::{Digest, NamespacedName, uuid_v4};
 
 use super::{
     World,
@@ -62,20 +63,21 @@ impl World {
         let new_uid = || uuid_v4(next.replace(next.get().wrapping_add(1)).to_le_bytes());
         let Work { commands, comparisons, joins, questions } =
             controller.pass(&state, &node.planner.tracker.renders, &NoCalendar, &new_uid);
-        let has_answers = !comparisons.is_empty() || !joins.is_empty() || !questions.is_empty();
+        let unread = controller.images.take_unread();
+        let has_answers = !comparisons.is_empty() || !joins.is_empty() || !questions.is_empty() || !unread.is_empty();
         // The simulated faults are all in changed resources.
         questions.into_iter().for_each(|question| controller.answered(question, true));
-        // The controller decides nothing until it knows the comparisons.
-        if comparisons.is_empty() {
+        // The controller decides nothing until it knows the comparisons, and the images of a failed change.
+        if comparisons.is_empty() && unread.is_empty() {
             let verdict = self.invariants.checks.decided(&state, applied, commands.iter().flatten());
             self.record_check(verdict);
         }
         for comparison in comparisons {
-            let contents: Vec<_> = Controller::bundles(&comparison).into_iter().map(|it| self.resources(it)).collect();
-            let parse = |digest| serde_json::from_slice(self.blobs.get(&digest)?).ok();
-            let manifests: Vec<Vec<serde_json::Value>> =
-                contents.iter().map(|all| all.iter().filter_map(|it| parse(it.digest)).collect()).collect();
+            let manifests: Vec<_> = Controller::bundles(&comparison).into_iter().map(|it| self.manifests(it)).collect();
             controller.remember(comparison, Controller::compare_manifests(&comparison, &manifests));
+        }
+        for query in unread {
+            controller.images.remember(query, Some(Image::in_manifests(&self.manifests(query.bundle))));
         }
         for work in joins {
             controller.joined(&work, self.render_joins(&state, &work));
@@ -87,6 +89,11 @@ impl World {
         if has_answers {
             self.control_soon(hub);
         }
+    }
+
+    fn manifests(&mut self, bundle: Digest) -> Vec<serde_json::Value> {
+        let resources = self.resources(bundle);
+        resources.iter().filter_map(|it| serde_json::from_slice(self.blobs.get(&it.digest)?).ok()).collect()
     }
 
     /// Proposes the first of a scope's commands. The next one follows when it has been accepted.
