@@ -91,7 +91,7 @@ impl World {
         }
     }
 
-    fn manifests(&mut self, bundle: Digest) -> Vec<serde_json::Value> {
+    fn manifests(&self, bundle: Digest) -> Vec<serde_json::Value> {
         let resources = self.resources(bundle);
         resources.iter().filter_map(|it| serde_json::from_slice(self.blobs.get(&it.digest)?).ok()).collect()
     }
