@@ -1,6 +1,6 @@
 //! Measures how much one project's load delays another project's commit and its notification.
 //!
-//! Run `cargo it fair_share -- --ignored --nocapture` on an idle machine. The budget is twice the usual time plus 2 s.
+//! Run `cargo it fair_share --ignored --nocapture` on an idle machine. The budget is twice the usual time plus 2 s.
 //! `FAIR_SHARE_LOAD` selects the loads whose name contains it.
 
 mod background;
