@@ -106,6 +106,7 @@ impl Hub {
                 .await?;
         fs::copy(&original, directory.join(KUBECONFIG))?;
         // This fails only if a provider is already installed.
+        #[expect(deprecated, reason = "ring lacks post-quantum algorithms, but is the only provider in this build")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let (client, token) = (client(&kubeconfig)?, field(&kubeconfig, "token:")?.to_owned());
         let (cli, home) = (programs.path("windlass")?, directory.path().to_owned());

@@ -25,7 +25,7 @@ pub fn to(server: &Uri, configured: &str) -> Result<Option<Uri>, ProxyError> {
 /// Returns whether `host` matches a list in the format of `NO_PROXY`.
 #[must_use]
 pub fn is_exempt(host: &str, list: &str) -> bool {
-    let matcher = Matcher::builder().all("http://proxy.invalid").no(list).build();
+    let matcher = Matcher::builder().all("http://proxy.invalid").no(list).build_lossy();
     list.trim() == "*" || format!("https://{host}").parse().is_ok_and(|server| matcher.intercept(&server).is_none())
 }
 

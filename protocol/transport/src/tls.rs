@@ -60,7 +60,7 @@ impl Protocol {
 /// the start of `main`; later calls have no effect. This crate does not need it.
 pub fn install_crypto_provider() {
     // This fails only if a provider is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = Arc::unwrap_or_clone(provider()).install_default();
 }
 
 /// Whether a listener admits peers without a certificate.
@@ -440,6 +440,7 @@ fn refused(error: IdentityError) -> rustls::Error {
     rustls::Error::Other(OtherError(Arc::new(error)))
 }
 
+#[expect(deprecated, reason = "ring lacks post-quantum algorithms, but is the only provider in this build")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -110,7 +110,7 @@ async fn an_agent_cannot_pose_as_a_hub() {
     let world = World::new("fleet.example");
     let agent = world.agent(around_now(DAY));
     // `ServerTls` rejects an agent certificate, so build the rustls configuration directly.
-    let mut tls = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let mut tls = rustls::ServerConfig::builder_with_provider(crate::tls::provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
         .with_no_client_auth()

@@ -27,7 +27,7 @@ async fn browse(
     for root in world.bundle().store().unwrap().roots {
         roots.roots.push(root);
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crate::tls::provider();
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -86,7 +86,7 @@ pub(crate) async fn direct(remotes: &[SocketAddr]) -> io::Result<Route> {
 /// Opens a tunnel to `server` through `proxy`, which resolves the server's name.
 pub(crate) async fn tunnel(proxy: &Uri, server: &Uri) -> Result<Route, TunnelError> {
     // The matcher separates the credentials from the URL and encodes them.
-    let parsed = Matcher::builder().all(proxy.to_string()).build().intercept(server).ok_or(TunnelError::Url)?;
+    let parsed = Matcher::builder().all(proxy.to_string()).build_lossy().intercept(server).ok_or(TunnelError::Url)?;
     let (Some("http"), Some(host), Some(target)) = (parsed.uri().scheme_str(), parsed.uri().host(), server.authority())
     else {
         return Err(TunnelError::Url);
