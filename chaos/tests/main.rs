@@ -3,3 +3,5 @@
 mod fuzz;
 mod sessions;
 mod sim;
+#[path = "../../tests/harness/skip.rs"]
+mod skip;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use windlass_story::{Options, Report, play};
 use windlass_test_support::short_or_long;
-use windlass_tests::Binaries;
+use windlass_tests::{Binaries, skip};
 
 /// The kinds of actions that get an episode of their own, because a short story ends before it would choose them.
 const LATE_KINDS: [&str; 10] = [
@@ -38,6 +38,9 @@ fn play_story(seed: u64, kinds: &[&str], duration: Duration) -> Result<Report> {
         is_verbose: false,
     })?;
     println!("{report}");
+    for (kind, reason) in &report.unplayed {
+        skip::skipped(&format!("the action {kind} was not played: {reason}"));
+    }
     ensure!(report.failures.is_empty(), "{}", report.failures.join("\n"));
     Ok(report)
 }

@@ -73,7 +73,7 @@ pub struct Report {
     /// The kinds of actions that were played at least once.
     pub played: BTreeSet<&'static str>,
     /// The kinds of actions that this machine or these binaries could not play, each with the reason.
-    unplayed: BTreeMap<&'static str, String>,
+    pub unplayed: BTreeMap<&'static str, String>,
     episodes: usize,
     coverage: Coverage,
 }

@@ -41,7 +41,7 @@ impl Checkout {
 
 #[test]
 fn ci_names_the_parts_that_cannot_run_or_do_not_fit() -> Result<()> {
-    let expected = ["--long pods: no root", "--long slow: too little", "\n6 passed, 0 failed, 3 skipped\n"];
+    let expected = ["--long pods: no root", "--long slow: too little", "\n6 passed, 0 failed, 5 skipped\n"];
     Checkout::with_parts("")?.expect(".ci/run", 0, &expected)
 }
 
