@@ -23,12 +23,12 @@ use windlass_model::ids::Digest;
 use self::{fields::OwnedFields, walk::DiffWalker};
 pub use self::{
     ignore::{IgnoreRules, IgnoredFields},
-    replicas::{REPLICAS, keep_replicas},
+    replicas::{REPLICAS, controls_replicas, keep_replicas},
     respect::WriteMethod,
 };
 pub(crate) use self::{
     lists::{DuplicateKey, duplicate_keys, list_keys},
-    replicas::{changes_replicas, leave_replicas},
+    replicas::{changes_replicas, has_no_replicas, leave_replicas, stops_at_zero},
     selectors::{SelectorHistory, selector_keys},
     unapplied::{can_omit_edits, without_unapplied_edits},
 };

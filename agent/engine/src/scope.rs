@@ -2,11 +2,7 @@
 //! duplicates, and checks the project's restrictions again. Problems are only recorded here; the sync decides how to
 //! handle them.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use serde_json::Value;
 use windlass_formats::json;
@@ -75,8 +71,8 @@ pub struct ResolvedBundle {
     pub skipped: Vec<ResourceKey>,
     /// The Job templates of rollout checks with their names. A template is `None` if the settings exclude Jobs.
     pub job_templates: Vec<(String, Option<ResolvedManifest>)>,
-    /// The workloads that a HorizontalPodAutoscaler in this bundle targets.
-    pub autoscaled: BTreeSet<ResourceKey>,
+    /// The workloads that an autoscaler in this bundle targets, each with whether it can scale them from zero.
+    pub autoscaled: BTreeMap<ResourceKey, bool>,
     /// The kinds that CRDs in this bundle define.
     pub defines: BTreeMap<GroupKind, Scope>,
     /// The warnings and errors found in the manifests.
@@ -161,11 +157,24 @@ pub(crate) fn resolve_packed_bundle(
     if placed.items.len() > reused + reused / REUSED_PER_INSERTION {
         placed.items = std::mem::take(&mut placed.items).into_iter().collect();
     }
-    let autoscalers = placed.items.values().filter(|item| AUTOSCALERS.contains(&(&item.key.group, &item.key.kind)));
-    placed.autoscaled = autoscalers.filter_map(|item| autoscaled(&item.manifest.parse())).collect();
+    placed.autoscaled = autoscaled_workloads(&placed);
     placed.conditions.sort();
     placed.conditions.dedup();
     placed
+}
+
+fn autoscaled_workloads(placed: &ResolvedBundle) -> BTreeMap<ResourceKey, bool> {
+    let mut found = BTreeMap::new();
+    for item in placed.items.values().filter(|item| AUTOSCALERS.contains(&(&item.key.group, &item.key.kind))) {
+        let autoscaler = item.manifest.parse();
+        let Some(key) = autoscaled(&autoscaler) else { continue };
+        let is_switched_off = || placed.items.get(&key).is_some_and(|it| diff::has_no_replicas(&it.manifest.parse()));
+        let scales_from_zero = !diff::stops_at_zero(&autoscaler);
+        if scales_from_zero || !is_switched_off() {
+            *found.entry(key).or_default() |= scales_from_zero;
+        }
+    }
+    found
 }
 
 /// The groups and kinds of autoscalers. KEDA deletes the HorizontalPodAutoscaler of a paused ScaledObject, but still controls the

@@ -178,10 +178,11 @@ impl SimulatedCluster {
     /// Returns the write with the live replica count if an autoscaler targets the object, as the agent would send it.
     fn scaled(&self, apply: &Apply) -> Apply {
         let mut apply = apply.clone();
-        let mut scaled = self.store.iter().filter_map(|(_, object)| scope::autoscaled(object));
+        let key = Some(apply.key.clone());
+        let mut autoscalers = self.store.iter().filter(|(_, it)| scope::autoscaled(it) == key);
         if apply.may_be_scaled
-            && scaled.any(|key| key == apply.key)
             && let Some(live) = self.store.get(&apply.key)
+            && autoscalers.any(|(_, it)| diff::controls_replicas(it, &apply.manifest, live))
         {
             diff::keep_replicas(Arc::make_mut(&mut apply.manifest), live);
         }

@@ -231,7 +231,8 @@ impl Performer {
         }
     }
 
-    async fn has_autoscaler(&self, target: &Target) -> Result<bool, ClusterError> {
+    async fn autoscalers_of(&self, target: &Target) -> Result<Vec<Value>, ClusterError> {
+        let mut autoscalers = Vec::new();
         for (group, kind) in AUTOSCALERS {
             let Ok(resource) = self.discovery.find(group, kind, None) else { continue };
             let found = match self.port.list(resource, &target.namespace, "").await {
@@ -240,19 +241,22 @@ impl Performer {
                 Err(ClusterError::Refused { code: 403 | 404, .. }) => continue,
                 Err(error) => return Err(error),
             };
-            if found.iter().any(|it| !it.is_terminating() && autoscaled(it) == Some(target.key())) {
-                return Ok(true);
-            }
+            autoscalers
+                .extend(found.into_iter().filter(|it| !it.is_terminating() && autoscaled(it) == Some(target.key())));
         }
-        Ok(false)
+        Ok(autoscalers)
     }
 
-    /// Returns the manifest with the live replica count if an autoscaler targets it. Otherwise returns `None`.
+    /// Returns the manifest with the live replica count if an autoscaler decides it. Otherwise returns `None`.
     pub(crate) async fn scaled(&self, target: &Target, object: &Value) -> Result<Option<Value>, ClusterError> {
-        if !self.has_autoscaler(target).await? {
+        let autoscalers = self.autoscalers_of(target).await?;
+        if autoscalers.is_empty() {
             return Ok(None);
         }
         let Some(live) = self.port.get(target).await? else { return Ok(None) };
+        if !autoscalers.iter().any(|autoscaler| diff::controls_replicas(autoscaler, object, &live)) {
+            return Ok(None);
+        }
         let mut object = object.clone();
         diff::keep_replicas(&mut object, &live);
         Ok(Some(object))

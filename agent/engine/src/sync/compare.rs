@@ -179,7 +179,7 @@ impl Comparison {
         let changed = items.filter(|((item, before), known)| {
             let key: &ResourceKey = &item.key;
             let had_in_sync = |it: &Self| {
-                it.placed.autoscaled.contains(key) == placed.autoscaled.contains(key)
+                it.placed.autoscaled.get(key) == placed.autoscaled.get(key)
                     && !it.unsynced.contains_key(key)
                     && !it.remarks.contains_key(key)
             };
@@ -211,11 +211,17 @@ impl Comparison {
         }
     }
 
+    /// Returns whether an autoscaler in the bundle decides a workload's replica count now.
+    pub(super) fn is_autoscaled(&self, key: &ResourceKey, cache: &LiveCache) -> bool {
+        let Some(scales_from_zero) = self.placed.autoscaled.get(key) else { return false };
+        *scales_from_zero || !cache.get(key).is_some_and(|live| live.facts.is_scaled_to_zero)
+    }
+
     /// Compares one resource, or adds it to `postponed` once a jq result is not ready.
     fn compare(&mut self, item: &ResolvedManifest, comparer: &mut Comparer<'_>) {
         let (key, extension): (&ResourceKey, _) = (&item.key, comparer.criteria.extension);
         let is_ready = || !extension.has_postponed();
-        let result = is_ready().then(|| comparer.verdict(item, self.placed.autoscaled.contains(key)));
+        let result = is_ready().then(|| comparer.verdict(item, self.is_autoscaled(key, comparer.cache)));
         let (verdict, remark) = result.filter(|_| is_ready()).unwrap_or_else(|| {
             self.postponed.insert(key.clone());
             let message = "not compared yet, because the project's jqPathExpressions are slow; simplify them";

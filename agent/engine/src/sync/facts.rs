@@ -21,6 +21,7 @@ pub(super) struct LiveFacts {
     pub(super) spec_has_data: bool,
     pub(super) has_claim_templates: bool,
     pub(super) has_replicas: bool,
+    pub(super) is_scaled_to_zero: bool,
     /// Another tool owns fields that a sync would take over.
     pub(super) can_be_taken_over: bool,
     /// Fields have another owner than Windlass's server-side apply.
@@ -36,6 +37,7 @@ impl LiveFacts {
             spec_has_data: spec_has_data(live),
             has_claim_templates: has_claim_templates(live),
             has_replicas: live.pointer(diff::REPLICAS).is_some(),
+            is_scaled_to_zero: diff::has_no_replicas(live),
             can_be_taken_over: takeover::is_possible(live),
             has_other_writers: takeover::has_other_writers(live),
             has_selector: !diff::selector_keys(live).is_empty(),

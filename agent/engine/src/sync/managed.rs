@@ -179,7 +179,7 @@ fn managed_one(
     let live = view.cache.get(key);
     let mut ignored = view.bundles.ignore_rules().of(key);
     let comparison = view.inputs.assignment.target.as_ref().and_then(|target| view.bundles.comparison(target.digest));
-    if comparison.is_some_and(|comparison| comparison.placed.autoscaled.contains(key)) {
+    if comparison.is_some_and(|comparison| comparison.is_autoscaled(key, view.cache)) {
         ignored.pointers.push(diff::REPLICAS.to_owned());
     }
     let (assignment, ours) = (&view.inputs.assignment, live.is_some_and(|live| live.owner == Owner::Ours));

@@ -45,6 +45,12 @@ impl EarlierFields {
             }
             None => updated = field_set::of_entries(entries(live).filter(|entry| is_our_update(entry))),
         }
+        if manifest::kind(live) == "PersistentVolumeClaim" {
+            // An applied copy of a live claim lists what Kubernetes has assigned, and no write can remove that.
+            for field in ["f:volumeName", "f:storageClassName", "f:volumeMode"] {
+                field_set::remove(&mut inherited, &["f:spec", field]);
+            }
+        }
         Self { applied, updated, inherited, foreign }
     }
 

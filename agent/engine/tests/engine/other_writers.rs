@@ -118,11 +118,15 @@ fn replicas(driver: &Driver) -> i64 {
     driver.live("Deployment", "web").unwrap()["spec"]["replicas"].as_i64().unwrap()
 }
 
+fn autoscaler() -> Value {
+    json!({"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler",
+        "metadata": {"name": "web", "namespace": "default"},
+        "spec": {"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}}})
+}
+
 /// Returns a Deployment that an autoscaler outside Git has scaled to 8, and the key of the autoscaler.
 fn scaled(self_heal: bool) -> (Driver, ResourceKey) {
-    let autoscaler = json!({"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler",
-        "metadata": {"name": "web", "namespace": "default"},
-        "spec": {"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}}});
+    let autoscaler = autoscaler();
     let mut driver = deployed(&[web(json!({}))]);
     driver.assignment.policy.automated.as_mut().unwrap().self_heal = self_heal;
     driver.assign();
@@ -158,6 +162,75 @@ fn without_self_heal_the_status_follows_the_autoscaler() {
     driver.cluster.delete(&autoscaler, None, Propagation::Background).unwrap();
     driver.run(LONG);
     assert_eq!((replicas(&driver), driver.status().sync), (8, SyncStatus::OutOfSync));
+}
+
+#[test]
+fn a_count_that_git_never_set_outlives_its_autoscaler() {
+    let workload = |hostname: &str| {
+        let mut workload = web(json!({"hostname": hostname}));
+        workload["spec"].as_object_mut().unwrap().remove("replicas");
+        workload
+    };
+    let mut driver = deployed(&[workload("a"), autoscaler()]);
+    edit(&mut driver, "kube-controller-manager", json!({"spec": {"replicas": 7}}));
+    driver.release(&[workload("b"), autoscaler()]);
+    driver.run(LONG);
+    commit(&mut driver, workload("b"));
+    assert_eq!(replicas(&driver), 7);
+}
+
+#[test]
+fn git_scales_to_and_from_zero_despite_a_horizontal_pod_autoscaler() {
+    for is_in_git in [false, true] {
+        let (mut driver, _) = scaled(true);
+        for count in [0, 3] {
+            let mut manifests = vec![web(json!({}))];
+            manifests[0]["spec"]["replicas"] = json!(count);
+            manifests.extend(is_in_git.then(autoscaler));
+            driver.release(&manifests);
+            driver.run(LONG);
+            assert_eq!(replicas(&driver), count, "{is_in_git}");
+        }
+        for (scaled, expected) in [(8, 8), (0, 3)] {
+            edit(&mut driver, "scaler", json!({"spec": {"replicas": scaled}}));
+            driver.run(LONG);
+            assert_eq!((replicas(&driver), driver.status().sync), (expected, SyncStatus::Synced), "{is_in_git}");
+        }
+    }
+}
+
+#[test]
+fn a_takeover_keeps_the_volume_of_a_claim_that_was_applied_from_a_copy() {
+    let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data", "namespace": "default"},
+        "spec": {"accessModes": ["ReadWriteOnce"]}});
+    let mut bound = claim.clone();
+    bound["spec"]["volumeName"] = json!("volume-1");
+    let mut driver = Driver::new(Some(ALL));
+    let copy = annotated(bound.clone(), LAST_APPLIED_ANNOTATION, &bound.to_string());
+    driver.cluster.replace(&copy, "kubectl-client-side-apply", DryRun::No).unwrap();
+    commit(&mut driver, claim);
+    assert_eq!(driver.live("PersistentVolumeClaim", "data").unwrap()["spec"]["volumeName"], "volume-1");
+    assert_eq!(driver.status().sync, SyncStatus::Synced);
+}
+
+#[test]
+fn a_job_that_a_webhook_has_changed_is_not_written_again() {
+    let job = |image: &str| {
+        let job = json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "migrate"},
+            "spec": {"template": {"spec": {"containers": [{"name": "main", "image": image}]}}}});
+        annotated(job, OPTIONS_ANNOTATION, "Force=true")
+    };
+    let mut driver = Driver::new(Some(ALL));
+    driver.admission = Some(|object| {
+        if let Some(image) = object.pointer_mut("/spec/template/spec/containers/0/image") {
+            *image = json!("mirror/migrate:1");
+        }
+    });
+    driver.release(&[job("migrate:1"), config("settings", "a")]);
+    driver.run(LONG);
+    driver.writes();
+    sync(&mut driver);
+    assert_eq!(driver.writes(), NONE);
 }
 
 #[test]

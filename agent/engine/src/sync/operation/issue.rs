@@ -177,7 +177,7 @@ impl Runner<'_> {
         let mut object = prepare::into_prepared(parsed, &task.key, &assignment.tracking_name, &assignment.namespace);
         let respects = options.is(manifest, "RespectIgnoreDifferences", "true");
         let comparison = bundle.and_then(|digest| self.bundles.comparison(digest));
-        let is_autoscaled = comparison.is_some_and(|comparison| comparison.placed.autoscaled.contains(&*task.key));
+        let is_autoscaled = comparison.is_some_and(|comparison| comparison.is_autoscaled(&task.key, self.cache));
         // Most writes take no value from the live object, and do not parse it.
         let reads_live = respects
             || is_autoscaled

@@ -115,8 +115,8 @@ impl TaskPlanner<'_> {
             let is_rewritten = match remark {
                 Some(remark) if remark.needs_manual_sync() => self.is_manual,
                 // The cause of the difference may have ended since the last check.
-                Some(Remark::Accepted(..) | Remark::Approximate(_)) if self.is_manual => true,
-                Some(_) | None => self.rewrites(key, &item.manifest) || self.takes_over(&known, &item.manifest),
+                Some(Remark::Accepted(..) | Remark::Approximate(_)) if self.is_manual && !runs_once(key) => true,
+                Some(_) | None => self.rewrites(key, &item.manifest) || self.takes_over(key, &known, &item.manifest),
             };
             let in_sync = synced && !is_rewritten;
             let work = TaskWork::Apply { manifest: item.manifest.clone(), in_sync };
@@ -145,7 +145,7 @@ impl TaskPlanner<'_> {
     /// Returns whether the resource is a Job that runs in every sync, as a hook does. Argo CD's manual recommends its options for
     /// that purpose.
     fn runs_again(&self, key: &ResourceKey, manifest: &Packed) -> bool {
-        matches!((key.group.as_str(), key.kind.as_str()), ("batch", "Job") | ("", "Pod") | ("argoproj.io", "Workflow"))
+        runs_once(key)
             && matches!((self.only, self.hooks), (None, Hooks::All))
             && !self.is_continued
             && options::on_object(manifest, "Force") == Some("true")
@@ -179,12 +179,13 @@ impl TaskPlanner<'_> {
     }
 
     /// Returns whether a resource that is in sync must be written anyway, to track it or to take over another tool's fields.
-    fn takes_over(&self, known: &CacheLookup<'_>, manifest: &Packed) -> bool {
+    fn takes_over(&self, key: &ResourceKey, known: &CacheLookup<'_>, manifest: &Packed) -> bool {
         let CacheLookup::Live(live) = known else { return false };
         let is = |option: &str, value: &str| self.options.is(manifest, option, value);
         let applies = || !is("Replace", "true") && !is("ServerSideApply", "false") && !is("ApplyOutOfSyncOnly", "true");
         tracking::tracked_by(&live.object).is_none()
             || (live.facts.can_be_taken_over
+                && !runs_once(key)
                 && applies()
                 && options::migrates(manifest, self.options)
                 && diff::duplicate_keys(&manifest.parse()).is_empty())
@@ -221,6 +222,11 @@ impl TaskPlanner<'_> {
         deny_task(&mut task, wanted.denied.as_deref());
         Some(task)
     }
+}
+
+/// Returns whether a resource runs to completion. Its spec is immutable, so a needless write can only fail or run it again.
+fn runs_once(key: &ResourceKey) -> bool {
+    matches!((key.group.as_str(), key.kind.as_str()), ("batch", "Job") | ("", "Pod") | ("argoproj.io", "Workflow"))
 }
 
 /// Returns the tasks for the bundle's hooks in the phases that `is_due` selects. `run` identifies the attempt.

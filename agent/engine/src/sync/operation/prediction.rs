@@ -154,7 +154,7 @@ impl Runner<'_> {
 
     /// Returns `None` if a jq expression fails, which the comparison reports, or if its result is not ready.
     fn pair(&self, bundle: Digest, item: &ResolvedManifest, object: &Packed) -> Option<Pair> {
-        let is_autoscaled = self.bundles.comparison(bundle)?.placed.autoscaled.contains(&*item.key);
+        let is_autoscaled = self.bundles.comparison(bundle)?.is_autoscaled(&item.key, self.cache);
         self.bundles.criteria(self.inputs).pair(item, is_autoscaled, object, self.cache.get(&item.key)).ok()
     }
 }
