@@ -18,7 +18,7 @@ fn sample(seeds: RangeInclusive<u64>) -> impl Iterator<Item = u64> {
 }
 
 fn run(seeds: RangeInclusive<u64>) {
-    for seed in sample(seeds).filter(|seed| !KNOWN_FAULTS.contains(&(None, *seed))) {
+    for seed in sample(seeds).filter(|seed| !skips_known_fault(None, *seed)) {
         let options = Options { steps: STEPS, ..Options::new(seed) };
         let outcome = simulate(&options);
         assert!(outcome.failure.is_none(), "{}", cli::describe(&options, &outcome));
@@ -61,18 +61,24 @@ fn seeds_of_old_bugs_hold() {
 }
 
 /// The seeds that fail because of a known fault. In each, the fleet does not converge without a user.
-const KNOWN_FAULTS: [(Option<Trouble>, u64); 3] = [
-    // An Application is deleted and created again for another cluster, and the first cluster keeps its resources.
+const KNOWN_FAULTS: [(Option<Trouble>, u64); 1] = [
+    // An Application leaves a cluster, returns, and is deleted while the agent is disconnected. The report of the first deletion
+    // is still uncommitted, and names no generation, so it ends the second one too. The resources stay in the cluster.
     (None, 4),
-    // A manually synced dependant waits for its dependency, which its step does not update meanwhile.
-    (Some(Trouble::Dependencies), 18),
-    // After an emergency, its rollback and an abort, two Applications stay quarantined from the last commit.
-    (Some(Trouble::RestoredRollouts), 2),
 ];
 
 /// Returns the seeds up to `last`, without those of known faults.
 fn seeds_of(trouble: Trouble, last: u64) -> impl Iterator<Item = u64> {
-    (1..=last).filter(move |seed| !KNOWN_FAULTS.contains(&(Some(trouble), *seed)))
+    (1..=last).filter(move |seed| !skips_known_fault(Some(trouble), *seed))
+}
+
+/// Returns whether a seed is in [`KNOWN_FAULTS`], and reports a skip if it is.
+fn skips_known_fault(trouble: Option<Trouble>, seed: u64) -> bool {
+    let is_known = KNOWN_FAULTS.contains(&(trouble, seed));
+    if is_known {
+        crate::skip::skipped(&format!("seed {seed} fails because of a known fault"));
+    }
+    is_known
 }
 
 fn holds(options: &Options) -> Coverage {

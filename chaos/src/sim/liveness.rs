@@ -183,7 +183,8 @@ impl World {
             return Err("the target bundle is not from the latest commit".to_owned());
         }
         if record.released != record.target {
-            return Err("the target bundle has not been rolled out".to_owned());
+            let block = state.ledger().track(&key.name).and_then(|(_, _, track)| track.block);
+            return Err(format!("the target bundle has not been rolled out (quarantine: {block:?})"));
         }
         let agent = self.agents.get(&spec.destination.name).ok_or("no such cluster")?;
         if agent.cluster_uid() != Some(&record.cluster) {

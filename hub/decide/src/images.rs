@@ -15,7 +15,7 @@ use std::{
 };
 
 use windlass_model::ids::Digest;
-use windlass_rollout::Version;
+use windlass_rollout::{ImageVersion, Version};
 
 pub use self::{
     evidence::ImageState,
@@ -78,15 +78,18 @@ impl<'a> ImageReader<'a> {
         answer.as_deref().ok_or(ImageGap::Unreadable)
     }
 
-    /// Returns the last path segments of a version's images and charts, because each environment may have its own registry.
-    /// It sets `is_unread` until the bundle has been read.
-    pub(crate) fn names(&self, version: &Version, is_unread: &std::cell::Cell<bool>) -> BTreeSet<String> {
+    /// Returns a version's images and charts for the rollout rules. It sets `is_unread` until the bundle has been read.
+    pub(crate) fn versions(&self, version: &Version, is_unread: &std::cell::Cell<bool>) -> BTreeSet<ImageVersion> {
         let mut gap = None;
         let images = self.images(version, &mut gap);
         if gap == Some(ImageGap::Unread) {
             is_unread.set(true);
         }
-        images.iter().filter_map(|image| image.repository.rsplit('/').next()).map(str::to_owned).collect()
+        let shorten = |image: &Image| ImageVersion {
+            name: image.repository.rsplit('/').next().unwrap_or_default().to_owned(),
+            version: format!("{}@{}", image.tag, image.digest),
+        };
+        images.iter().map(shorten).collect()
     }
 
     /// Returns the images and charts of a version. If they are not known, it returns none and sets `gap`.

@@ -151,8 +151,8 @@ pub trait Fleet {
         ImageGate::Open
     }
 
-    /// Returns the names of a version's images and charts, without registry, path and tag. It is empty if they are not known.
-    fn image_names(&self, _version: &Version) -> BTreeSet<String> {
+    /// Returns a version's images and charts. It is empty if they are not known.
+    fn images(&self, _version: &Version) -> BTreeSet<ImageVersion> {
         BTreeSet::new()
     }
 
@@ -175,6 +175,15 @@ pub trait Fleet {
     fn failed_revision(&self, _application: &NamespacedName) -> Option<&str> {
         None
     }
+}
+
+/// An image or a chart.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ImageVersion {
+    /// The name without registry and path, because each environment may have its own.
+    pub name: String,
+    /// The tag and the digest.
+    pub version: String,
 }
 
 /// The effect of `requireVerifiedImages` on a step.

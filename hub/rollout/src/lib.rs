@@ -37,7 +37,7 @@ mod track_state;
 pub use windlass_ledger::*;
 
 pub use self::{
-    facts::{Comparison, Facts, Fleet, ImageGate, Link, Repetition, Report, SiteFacts},
+    facts::{Comparison, Facts, Fleet, ImageGate, ImageVersion, Link, Repetition, Report, SiteFacts},
     fields::{KeptFields, kept_fields},
     losses::{MAX_LOST, Presence, has_lost_clusters, is_lost},
     order::{Order, Peer, PeerApplication, Precedence},

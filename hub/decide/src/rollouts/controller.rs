@@ -158,9 +158,9 @@ impl Controller {
             let images = checks.review(id);
             let image_gate = |rollout, step| checks.gate(&images, &members, (rollout, step));
             let lacks_images = std::cell::Cell::new(false);
-            let image_names = |version: &windlass_rollout::Version| reader.names(version, &lacks_images);
+            let image_versions = |version: &windlass_rollout::Version| reader.versions(version, &lacks_images);
             let mut fleet = HubFleet::new(hub, id, &members);
-            fleet.image_names = &image_names;
+            fleet.images = &image_versions;
             fleet.image_gate = &image_gate;
             let selection = fleet.selection_hash(self.applications.selection_hash, &members);
             // Earlier state versions cannot store the gates.

@@ -27,9 +27,9 @@ use windlass_protocol::{
     message::{AssignmentPolicy, BundleRef},
 };
 use windlass_rollout::{
-    CheckProgress, CheckRules, CheckState, Comparison, Cursor, DependencyState, Facts, Fleet, ImageGate, JoinRender,
-    Link, MAX_LOST, Order, PinnedRevision, Plan, Presence, Recipe, Render, Repetition, Report, RolloutId, Scope,
-    ScopeId, Share, Step, SyncRules, Track, Version,
+    CheckProgress, CheckRules, CheckState, Comparison, Cursor, DependencyState, Facts, Fleet, ImageGate, ImageVersion,
+    JoinRender, Link, MAX_LOST, Order, PinnedRevision, Plan, Presence, Recipe, Render, Repetition, Report, RolloutId,
+    Scope, ScopeId, Share, Step, SyncRules, Track, Version,
 };
 
 use super::{
@@ -75,7 +75,7 @@ pub(super) struct HubFleet<'a> {
     /// The questions that a rule has asked, and whose answers are not known.
     pub(super) questions: RefCell<BTreeSet<HealthQuestion>>,
     pub(super) image_gate: &'a dyn Fn(RolloutId, usize) -> ImageGate,
-    pub(super) image_names: &'a dyn Fn(&Version) -> BTreeSet<String>,
+    pub(super) images: &'a dyn Fn(&Version) -> BTreeSet<ImageVersion>,
 }
 
 impl<'a> HubFleet<'a> {
@@ -101,7 +101,7 @@ impl<'a> HubFleet<'a> {
             are_gates_recorded: false,
             questions,
             image_gate: &|_, _| ImageGate::Open,
-            image_names: &|_| BTreeSet::new(),
+            images: &|_| BTreeSet::new(),
         }
     }
 
@@ -550,8 +550,8 @@ impl Fleet for HubFleet<'_> {
         NamespacedName::new(self.scope.name.namespace.clone(), format!("{stem}-{suffix}"))
     }
 
-    fn image_names(&self, version: &Version) -> BTreeSet<String> {
-        (self.image_names)(version)
+    fn images(&self, version: &Version) -> BTreeSet<ImageVersion> {
+        (self.images)(version)
     }
 
     fn image_gate(&self, rollout: RolloutId, step: usize) -> ImageGate {

@@ -10,7 +10,8 @@ use windlass_rollout::{Entry, Member, MemberState, rule_inputs};
 use super::{RolloutView, kept_changes::may_be_kept_back, messages::some};
 
 /// The advice for a rollout that a hotfix keeps from an Application.
-pub(crate) const MERGE_ADVICE: &str = "merge the hotfix into the branch that the Application follows";
+pub(crate) const MERGE_ADVICE: &str = "merge the hotfix into the branch that the Application follows; if that branch has the \
+                                       fix already, commit any change to the Application's manifests";
 
 impl<'a> RolloutView<'a> {
     /// Returns the revision of the hotfix that an Application got in place of this rollout's version.
@@ -20,13 +21,14 @@ impl<'a> RolloutView<'a> {
             return None;
         }
         let history = &self.scope.track(name)?.history;
-        let next = history.iter().find(|it| it.rollout >= self.id && !member.deploys(&it.version));
+        let mut later = history.iter().skip_while(|it| it.rollout < self.id || member.deploys(&it.version));
+        let next = later.next();
         if next.is_none() {
             // An older hotfix is the cause only while its sync blocks the version.
             self.state.quarantine(&ObjectKey::application(name), &member.version.as_ref()?.bundle.digest)?;
         }
-        let entry = next.or_else(|| history.last())?;
-        self.hotfix_revision(name, entry)
+        let first = self.hotfix_revision(name, next.or_else(|| history.last())?)?;
+        Some(later.map_while(|entry| self.hotfix_revision(name, entry)).last().unwrap_or(first))
     }
 
     /// Returns the clause that names the members which got a hotfix in place of this rollout's version.

@@ -272,7 +272,7 @@ impl RolloutView<'_> {
         };
         if has_lost_clusters(other.rollout) {
             let why = format!(
-                "{step} waits, because this rollout keeps the change with which rollout {} lost clusters",
+                "{step} waits, because this rollout does not revert the change with which rollout {} lost clusters",
                 other.name
             );
             return other.offer(

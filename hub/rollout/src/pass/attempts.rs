@@ -197,7 +197,8 @@ impl Pass<'_> {
         (!is_approved).then_some(block)
     }
 
-    /// Withdraws the approvals of later rollouts that keep a change which this pass has rolled back.
+    /// Withdraws the approvals of later rollouts that keep a change which this pass has rolled back. A shared change keeps its
+    /// approval if it can leave out the Application whose own change has failed.
     pub(super) fn withdraw_approvals(&mut self) {
         let marks = |member: &Member| (has_own_hold(member), member.extension.rejection.is_some());
         let is_new = |(id, name): &&(RolloutId, NamespacedName)| {
@@ -211,10 +212,16 @@ impl Pass<'_> {
                     continue;
                 };
                 let is_due = matches!(member.state, MemberState::Waiting | MemberState::Deferred);
-                if !is_due || member.step > rollout.step || self.kept_change(id, &name, &member).is_none() {
+                if !is_due || member.step > rollout.step {
                     continue;
                 }
-                if member.step < rollout.step {
+                let Some(kept) = self.kept_change(id, &name, &member) else { continue };
+                let is_dispensable = rollout.run.is_approved
+                    && !kept.is_by_user
+                    && !member.is_canary()
+                    && self.carries_own_failure(id, &name, &member)
+                    && !self.needs_members(id, &rollout, &[kept]);
+                if member.step < rollout.step || is_dispensable {
                     self.set_state(id, &name, MemberState::Quarantined);
                 } else {
                     self.edit_rollout(id, |rollout| rollout.run.is_approved = false);

@@ -8,13 +8,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use windlass_model::ids::NamespacedName;
 
 use super::{Members, Pass};
-use crate::{Input, Member, MemberState, RolloutId};
+use crate::{ImageVersion, Input, Member, MemberState, RolloutId};
 
 /// The maximum number of different changes whose images are read, which delays the rollback. Further ones count as related.
 const READ_CHANGES_MAX: usize = 64;
 
-/// The image names of one member for each change.
-type ImageNames = BTreeMap<Vec<Input>, BTreeSet<String>>;
+/// The images of one member for each change.
+type KnownImages = BTreeMap<Vec<Input>, Images>;
+
+#[derive(Clone, Default)]
+struct Images {
+    names: BTreeSet<String>,
+    /// The images that the change introduces.
+    added: BTreeSet<ImageVersion>,
+}
 
 impl Pass<'_> {
     /// Returns the members whose change the failure may concern.
@@ -22,14 +29,16 @@ impl Pass<'_> {
         let mut concerned = self.with_connected(id, failed.iter().map(|(name, _)| name.clone()).collect());
         let step = failed.iter().map(|(_, member)| member.step).min().unwrap_or_default();
         let tested = self.separately_tested_inputs(id, step);
-        let mut images = ImageNames::new();
+        let mut images = KnownImages::new();
         for (name, member) in self.scope.members(id) {
             if !matches!(member.state, MemberState::Waiting | MemberState::Deferred) || concerned.contains(name) {
                 continue;
             }
             let has_own_test =
                 member.changed_inputs().next().is_some() && member.changed_inputs().all(|it| tested.contains(&it));
-            if !has_own_test && !failed.iter().all(|(_, other)| self.run_other_images(other, member, &mut images)) {
+            if !has_own_test
+                && !failed.iter().all(|(it, other)| self.run_other_images([(it, other), (name, member)], &mut images))
+            {
                 concerned.insert(name.clone());
             }
         }
@@ -75,17 +84,32 @@ impl Pass<'_> {
         steps.into_keys().collect()
     }
 
-    /// Returns whether both members are known to run images, and have none in common.
-    fn run_other_images(&self, one: &Member, other: &Member, known: &mut ImageNames) -> bool {
-        let [one, other] = [one, other].map(|member| {
+    /// Returns whether both members are known to run other images. Within one step, other new tags suffice. Two steps may run
+    /// the same build under different tags.
+    fn run_other_images(&self, members: [(&NamespacedName, &Member); 2], known: &mut KnownImages) -> bool {
+        let [(_, first), (_, second)] = members;
+        let [one, other] = members.map(|(name, member)| {
             let change: Vec<Input> = member.change.iter().collect();
-            match &member.version {
-                Some(version) if !change.is_empty() && known.len() < READ_CHANGES_MAX => {
-                    known.entry(change).or_insert_with(|| self.fleet.image_names(version)).clone()
-                }
-                _ => known.get(&change).cloned().unwrap_or_default(),
+            if !change.is_empty() && known.len() < READ_CHANGES_MAX {
+                known.entry(change).or_insert_with(|| self.images_of(name, member)).clone()
+            } else {
+                known.get(&change).cloned().unwrap_or_default()
             }
         });
-        !one.is_empty() && !other.is_empty() && one.is_disjoint(&other)
+        are_apart(&one.names, &other.names)
+            || (first.selection.last() == second.selection.last() && are_apart(&one.added, &other.added))
     }
+
+    fn images_of(&self, application: &NamespacedName, member: &Member) -> Images {
+        let Some(version) = &member.version else { return Images::default() };
+        let images = self.fleet.images(version);
+        let good = self.scope.track(application).and_then(|track| track.healthy_before(version));
+        let before = good.map(|entry| self.fleet.images(&entry.version)).unwrap_or_default();
+        let added = if before.is_empty() { BTreeSet::new() } else { &images - &before };
+        Images { names: images.into_iter().map(|image| image.name).collect(), added }
+    }
+}
+
+fn are_apart<T: Ord>(one: &BTreeSet<T>, other: &BTreeSet<T>) -> bool {
+    !one.is_empty() && !other.is_empty() && one.is_disjoint(other)
 }

@@ -35,6 +35,14 @@ impl Pass<'_> {
         members.any(|member| member.step == step && member.state == MemberState::Waiting)
     }
 
+    /// Returns whether a member cannot start before its step has updated a dependency. A manual sync can release it that early.
+    pub(super) fn awaits_queued_dependency(&self, id: RolloutId, application: &NamespacedName) -> bool {
+        self.fleet.dependencies(application).iter().any(|dependency| {
+            self.scope.member(id, dependency).is_some_and(|it| it.state == MemberState::Waiting)
+                && self.fleet.awaits_release_of(application, dependency)
+        })
+    }
+
     /// Returns whether the rollout `running` waits for a dependency that only the rollout `id` can update. It must then let
     /// that one pass.
     pub(super) fn needs_rollout(&self, running: RolloutId, id: RolloutId) -> bool {

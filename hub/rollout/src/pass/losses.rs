@@ -165,17 +165,35 @@ impl Pass<'_> {
             if !is_stopped || has_passed_step {
                 continue;
             }
+            let needs_revert = self.is_second_loss(other);
             let mut away =
                 self.scope.members(other).filter(|(name, it)| is_lost(it) || self.is_missing(older, name, it));
-            if away.any(|(name, member)| self.keeps_lost_change(id, name, member)) {
+            if away.any(|(name, member)| self.keeps_lost_change(id, name, member, needs_revert)) {
                 return Some(other);
             }
         }
         None
     }
 
-    /// Returns whether a rollout keeps any field of the change with which a cluster was lost.
-    fn keeps_lost_change(&self, id: RolloutId, application: &NamespacedName, lost: &Member) -> bool {
+    /// Returns whether a cluster that the predecessor of a rollout has lost is still away. The rollout was then no fix, and every
+    /// further attempt could cost another cluster.
+    fn is_second_loss(&self, id: RolloutId) -> bool {
+        self.scope.members(id).any(|(name, _)| {
+            let running = self.scope.track(name).and_then(|track| track.running()).filter(|it| it.rollout < id);
+            let earlier = running.and_then(|entry| self.scope.member(entry.rollout, name));
+            earlier.is_some_and(|member| is_lost(member)) && self.is_away(name)
+        })
+    }
+
+    /// Returns whether a rollout keeps any field of the change with which a cluster was lost. With `needs_revert`, any value other
+    /// than the last healthy one counts as kept.
+    fn keeps_lost_change(
+        &self,
+        id: RolloutId,
+        application: &NamespacedName,
+        lost: &Member,
+        needs_revert: bool,
+    ) -> bool {
         let Some((member, suspect)) = self.scope.member(id, application).zip(lost.version.as_deref()) else {
             return false;
         };
@@ -188,8 +206,12 @@ impl Pass<'_> {
             return false;
         }
         let good = self.scope.track(application).and_then(|track| track.healthy_before(suspect));
-        let comparison = Comparison::of(good.map(|entry| entry.version.key()), suspect, candidate);
-        comparison.is_some_and(|it| self.compare(it) > Repetition::Nothing)
+        let Some(comparison) = Comparison::of(good.map(|entry| entry.version.key()), suspect, candidate) else {
+            return false;
+        };
+        let revert =
+            good.filter(|_| needs_revert).and_then(|it| Comparison::of(Some(suspect.key()), &it.version, candidate));
+        self.compare(comparison) > Repetition::Nothing || revert.is_some_and(|it| self.compare(it) < Repetition::All)
     }
 
     /// Stops counting the clusters that a step has lost so far. They catch up when they return.

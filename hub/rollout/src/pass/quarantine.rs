@@ -15,7 +15,7 @@ use windlass_model::{ids::NamespacedName, status::blocker::Guard};
 use super::Pass;
 use crate::{
     Block, BlockCause, Cause, Comparison, Facts, FailureReason, Input, Inputs, Member, MemberState, QuarantineScope,
-    Relaxation, Render, Repetition, Rollout, RolloutId, Track, Version, permits,
+    Relaxation, Render, Repetition, Rollout, RolloutId, Scope, Track, Version, permits,
 };
 
 /// The state of each quarantined rollout's failure as of a later rollout, or as of the targets.
@@ -212,7 +212,11 @@ impl Pass<'_> {
         let is_inherited = || {
             let block = Some(Block { rollout: id, cause: BlockCause::Repeats });
             let target = self.before.track(application).filter(|it| it.block == block).and_then(|it| it.pending());
+            // The same block marks an objection, which ends in the pass in which a replacement succeeds.
+            let settled = |scope: &Scope| Some(scope.track(application)?.settled()?.rollout);
+            let is_answered = member.extension.rejection.is_some() && settled(self.before) != settled(&self.scope);
             target.is_some_and(|target| target.is_same(candidate))
+                && !is_answered
                 && !self.keeps_rejected((id, application), member, candidate, Likeness::Partial)
         };
         let has_changed_manifests = good.is_none_or(|good| good.bundle != failed.bundle.digest);

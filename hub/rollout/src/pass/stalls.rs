@@ -37,16 +37,21 @@ impl Pass<'_> {
         if stalled.is_empty() {
             return false;
         }
-        let shared = self.shared_inputs(older);
+        let (shared, now_shared) = (self.shared_inputs(older), self.shared_inputs(id));
         stalled.into_iter().all(|(name, member, fix)| {
-            let Some(candidate) = &fix.version else { return false };
-            let mut suspects = self.culprits(name, member, &shared);
-            if suspects.is_empty() {
-                suspects = self.suspects(name, member);
-            }
+            let Some((stalled, candidate)) = member.version.as_ref().zip(fix.version.as_ref()) else { return false };
+            let culprits = self.culprits(name, member, &shared);
+            let is_private = culprits.is_empty();
+            let suspects = if is_private { self.suspects(name, member) } else { culprits };
             // An overlay that only pins staging's image must not hide the failure of the base from production.
-            suspects.iter().any(|input| !candidate.inputs.contains(*input))
-                && self.replaces_field(name, member, fix)
+            let edits_suspect = suspects.iter().any(|input| !candidate.inputs.contains(*input));
+            let added = candidate.inputs.difference(&stalled.inputs);
+            let has_same_reach = added.iter().any(|input| now_shared.contains(&input)) != is_private;
+            // A commit that leaves the stalled fields alone may add what they lack, or be unrelated. It gets one attempt.
+            let may_complete = (edits_suspect || has_same_reach)
+                && !stalled.has_same_manifests(candidate)
+                && self.earlier_attempts(older, name, rollout) == 0;
+            (may_complete || (edits_suspect && self.replaces_field(name, member, fix)))
                 && self.kept_change(id, name, fix).is_none()
         })
     }
@@ -65,24 +70,30 @@ impl Pass<'_> {
     }
 
     fn is_stalled(&self, id: RolloutId, application: &NamespacedName, member: &Member, fix: &Rollout) -> bool {
-        let Some((facts, track)) = self.facts(application).zip(self.scope.track(application)) else { return false };
-        if facts.site.is_some() || !facts.has_attempted() {
+        if self.facts(application).is_none_or(|facts| facts.site.is_some() || !facts.has_attempted()) {
             return false;
         }
-        let mut limit = DEGRADED_MAX;
-        // A step with an approval supersedes many rollouts, and its approver sets the pace.
-        if !fix.run.is_approved && !fix.run.is_promoted {
-            let passed = track.history.iter().rfind(|it| it.is_healthy).map(|it| it.rollout).unwrap_or_default();
-            for earlier in self.rollouts(|it| it.stage == Stage::Ended(Outcome::Superseded)) {
-                if passed < earlier && earlier < id && self.scope.member(earlier, application).is_some() {
-                    limit = Millis(limit.0.saturating_mul(2));
-                }
-            }
-        }
-        self.has_expired(member.since, limit)
+        let factor = 2_u64.saturating_pow(self.earlier_attempts(id, application, fix));
+        self.has_expired(member.since, Millis(DEGRADED_MAX.0.saturating_mul(factor)))
     }
 
-    /// Returns whether `fix` alters a field that the member's change has set. Other commits must not restart the deadline.
+    /// Returns the number of rollouts before `id` that were superseded since the Application last passed a step.
+    fn earlier_attempts(&self, id: RolloutId, application: &NamespacedName, fix: &Rollout) -> u32 {
+        // A step with an approval supersedes many rollouts, and its approver sets the pace.
+        if fix.run.is_approved || fix.run.is_promoted {
+            return 0;
+        }
+        let history = self.scope.track(application).map(|track| track.history.as_slice()).unwrap_or_default();
+        let passed = history.iter().rfind(|it| it.is_healthy).map(|it| it.rollout).unwrap_or_default();
+        let mut attempts = 0;
+        for earlier in self.rollouts(|it| it.stage == Stage::Ended(Outcome::Superseded)) {
+            attempts +=
+                u32::from(passed < earlier && earlier < id && self.scope.member(earlier, application).is_some());
+        }
+        attempts
+    }
+
+    /// Returns whether `fix` alters a field that the member's change has set.
     fn replaces_field(&self, application: &NamespacedName, member: &Member, fix: &Member) -> bool {
         let Some((stalled, candidate)) = member.version.as_deref().zip(fix.version.as_deref()) else { return false };
         let good = self.scope.track(application).and_then(|track| track.healthy_before(stalled));

@@ -195,10 +195,11 @@ impl Pass<'_> {
             self.set_state(id, &kept.application, MemberState::Quarantined);
         }
         let (mut size, mut updating, mut failed, mut has_led, mut is_leading) = (0, 0, 0, false, false);
-        let (tested, mut is_stopped) = (self.members_under_test(id, rollout, rules), false);
+        let (tested, mut is_stopped, mut unstarted) = (self.members_under_test(id, rollout, rules), false, 0);
         for (name, member) in self.scope.members(id).filter(|(_, member)| !member.is_late) {
             size += usize::from(member.step == rollout.step);
             updating += usize::from(member.is_in_progress());
+            unstarted += usize::from(member.state == MemberState::Updating && self.awaits_queued_dependency(id, name));
             is_stopped |= stops_later_steps(member, rollout);
             failed += usize::from(member.state == MemberState::Failed && rollout.is_plain());
             let is_first = member.is_first && member.step == rollout.step;
@@ -217,7 +218,7 @@ impl Pass<'_> {
             let Some((version, facts)) = member.version.as_ref().zip(self.facts(&name)) else { continue };
             let is_away = facts.is_deferred() || (facts.link == Link::Lost && rules.skips_unreachable);
             let has_it = self.scope.track(&name).is_some_and(|track| track.runs(version));
-            let has_room = !is_stopped && updating + failed + tested.len() < most;
+            let has_room = !is_stopped && updating - unstarted + failed + tested.len() < most;
             let is_its_turn = has_it || (has_room && (member.is_first || has_led || !is_leading));
             let is_dependant = !has_it && is_its_turn && self.has_queued_dependency(id, &name, rollout.step);
             let guards = facts.guards.with(Guard::RolloutStep, !is_its_turn).with(Guard::Dependency, is_dependant);

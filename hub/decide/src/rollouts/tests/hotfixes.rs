@@ -15,6 +15,7 @@ fn a_hotfix_is_no_failure_and_the_approval_that_overwrites_it_names_it() {
     for mut site in both_scopes(APPROVAL) {
         site.commit("v2");
         site.work(50);
+        sync_revision(&mut site, &["b"], "hasty");
         sync_revision(&mut site, &["b", "c", "d"], "urgent");
         for view in RolloutView::all(site.state()).filter(|view| view.rollout.revision == "commit-of-v2") {
             let explanation = site.explain(view.name);

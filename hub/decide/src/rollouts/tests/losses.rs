@@ -136,13 +136,33 @@ fn only_a_newer_rollout_that_keeps_the_change_waits() {
     site.commit("cut+more");
     site.work(200);
     assert_eq!(site.runs(), "cut v1 v1 v1");
-    assert!(site.message().contains("keeps the change with which rollout"), "{}", site.message());
+    assert!(site.message().contains("does not revert the change with which rollout"), "{}", site.message());
     for content in ["v1+more", "fixed+more", "v1"] {
         let mut site = site.copy();
         site.commit(content);
         site.work(200);
         assert_eq!(site.content("d"), content);
         site.set_reachable("a", true);
+        site.work(200);
+        assert_eq!(site.runs(), [content; 4].join(" "));
+    }
+}
+
+#[test]
+fn after_a_second_loss_only_a_revert_reaches_another_cluster() {
+    let mut site = with_lost_canary("cut");
+    site.commit("cut2");
+    site.work(10);
+    site.cut_off("b");
+    site.commit("cut3");
+    site.work(200);
+    assert_eq!(site.runs(), "cut cut2 v1 v1");
+    assert!(site.try_suggestions() >= 1);
+    for content in ["v1+more", "v1"] {
+        let mut site = site.copy();
+        site.commit(content);
+        site.work(200);
+        ["a", "b"].into_iter().for_each(|name| site.set_reachable(name, true));
         site.work(200);
         assert_eq!(site.runs(), [content; 4].join(" "));
     }

@@ -242,3 +242,16 @@ fn only_the_previous_deployment_is_exempt_from_chart_signatures() {
     assert!(refusal(&site, &first, "rollback-to").is_some_and(|why| why.contains("commit-of-v2")));
     assert_eq!((refusal(&site, &second, "rollback-to"), refusal(&site, &third, "rollback")), (None, None));
 }
+
+#[test]
+fn a_commit_that_keeps_a_rejected_field_continues_once_a_replacement_has_succeeded() {
+    let mut site = site(CANARY);
+    site.roll_out("v1+1");
+    site.roll_out("v2+1");
+    site.decide("rollback");
+    site.work(100);
+    site.commit("v3+1");
+    site.commit("v2+2");
+    site.work(600);
+    assert_eq!(site.runs(), ["v2+2"; 4].join(" "));
+}

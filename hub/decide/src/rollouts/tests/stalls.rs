@@ -32,12 +32,16 @@ fn a_fix_takes_the_step_from_the_release_that_does_not_become_healthy() {
 }
 
 #[test]
-fn a_commit_that_keeps_the_change_does_not_restart_its_deadline() {
+fn commits_that_keep_the_change_restart_its_deadline_only_once() {
     let mut site = site(CANARY);
     stall(&mut site);
     site.commit("typo+2");
+    site.wait(40);
+    assert_eq!(site.content("a"), "typo+2");
+    site.report("a", Progressing);
+    site.commit("typo+3");
     site.wait(100);
-    assert_eq!(site.content("a"), "typo+1");
+    assert_eq!(site.content("a"), "typo+2");
 }
 
 #[test]

@@ -67,6 +67,19 @@ fn the_routine_approval_of_a_shared_change_does_not_break_the_tenant_again() {
 }
 
 #[test]
+fn a_shared_change_keeps_its_approval_when_a_tenant_fails() {
+    let mut hub = staged(defaults(), approval());
+    let bad = hub.push(&[(tenant(1), STUCK)]);
+    hub.command(Decision::Approve);
+    let chart = hub.push(&[(BASE, None)]);
+    hub.wait(30);
+    hub.command(Decision::Approve);
+    hub.wait(180);
+    hub.expect(chart, "c0e0 c2e0");
+    hub.expect(bad, "");
+}
+
+#[test]
 fn a_step_asks_for_the_approval_if_only_the_failed_tenant_can_test_the_change() {
     let mut hub = staged(defaults(), defaults());
     hub.push(&[(tenant(0), STUCK)]);
