@@ -8,6 +8,7 @@ import { lazy, preloadViews } from "./lib/lazy.js";
 import * as live from "./lib/live.js";
 import { button, icon, loading, notice, renderResult, status } from "./lib/parts.js";
 import { may } from "./lib/rights.js";
+import { rooted, viewPath } from "./lib/root.js";
 import { isFinished, pendingApprovalId } from "./lib/status.js";
 import { define, redraw, View } from "./lib/view.js";
 import { formatMessage, number } from "./lib/words.js";
@@ -100,7 +101,7 @@ class Page extends View {
     if (!api.session.loggedIn) return h("main.login", {}, login({}));
     live.follow();
     if (live.applications.isLoaded && live.clusters.isLoaded) preloadViews();
-    const [first, ...rest] = location.pathname.split("/").filter(Boolean);
+    const [first, ...rest] = viewPath().split("/").filter(Boolean);
     const home = live.clusters.isForbidden ? SECTIONS[2] : SECTIONS[0];
     const section = SECTIONS.find(({ path }) => path === first) ?? home;
     const [name, namespace = api.controlNamespace()] = rest.reverse();
@@ -149,7 +150,7 @@ function sidebar(open) {
     const { badge } = section;
     const count = badge?.items().length ?? 0;
     const counter = badge && count > 0 && h(`span.count.${badge.tone}`, { title: badge.title }, number(count));
-    return h("a", { href: `/${section.path}`, "aria-current": section === open }, section.icon, section.title, counter);
+    return h("a", { href: rooted(`/${section.path}`), "aria-current": section === open }, section.icon, section.title, counter);
   });
   const user = h("div.user", {}, h("strong", { title: api.session?.username }, api.session?.username), connection());
   const tools = [
@@ -160,7 +161,7 @@ function sidebar(open) {
   return h(
     "header.sidebar",
     {},
-    h("a.brand", { href: "/" }, h("img", { src: "/ui/icon.svg", alt: "" }), "Windlass"),
+    h("a.brand", { href: rooted("/") }, h("img", { src: rooted("/ui/icon.svg"), alt: "" }), "Windlass"),
     h("nav", { "aria-label": "Views" }, links),
     h("div.account", {}, user, tools),
   );
@@ -197,7 +198,7 @@ function showShortcuts() {
 function focusSearch() {
   const field = () => /** @type {HTMLElement | null} */ (document.querySelector("input[type=search]"));
   if (field()) return field()?.focus();
-  navigate("/applications");
+  navigate(rooted("/applications"));
   requestAnimationFrame(() => field()?.focus());
 }
 
@@ -229,7 +230,7 @@ addEventListener("keydown", (event) => {
     return;
   }
   const section = lastKey === "g" && SECTIONS.find(({ key }) => key === event.key);
-  const action = section ? () => navigate(`/${section.path}`) : SHORTCUTS[event.key];
+  const action = section ? () => navigate(rooted(`/${section.path}`)) : SHORTCUTS[event.key];
   lastKey = event.key;
   if (action) event.preventDefault();
   action?.();

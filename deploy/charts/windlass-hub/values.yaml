@@ -61,6 +61,8 @@ http:
   enabled: false
   # Addresses or CIDRs of the proxies whose X-Forwarded-For header is trusted.
   trustedProxies: []
+  # The path that the Ingress or the HTTPRoute forwards, such as /argocd. Also set server.rootpath in argocd-cmd-params-cm to it.
+  path: ""
 
 ingress:
   enabled: false
@@ -82,7 +84,7 @@ dex:
   enabled: false
   # The text of dex.config in Argo CD's argocd-cm.
   config: ""
-  # The value of `url` in argocd-cm. Default: https://INGRESS_HOST.
+  # The value of `url` in argocd-cm. Default: https://INGRESS_HOST, followed by http.path.
   url: ""
   additionalUrls: []
   # The Secret with the keys that the configuration refers to as $KEY.

@@ -21,6 +21,7 @@ mod serving;
 mod settings;
 mod sign_in;
 mod slots;
+mod sub_path;
 mod tenants;
 mod validation;
 mod watches;

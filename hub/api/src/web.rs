@@ -6,9 +6,10 @@ use std::{collections::BTreeMap, sync::LazyLock};
 use axum::body::Body;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, header, request::Parts};
+use windlass_decide::sub_path::VIEWS;
 use windlass_model::ids::Digest;
 
-use crate::server::response;
+use crate::server::{entry::ApiServer, response};
 
 macro_rules! embedded {
     ($($name:literal),* $(,)?) => { &[$(($name, include_str!(concat!("../../ui/", $name)))),*] };
@@ -43,6 +44,7 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
     "lib/parts.js",
     "lib/pods.js",
     "lib/rights.js",
+    "lib/root.js",
     "lib/services.js",
     "lib/status.js",
     "lib/styled-lines.js",
@@ -97,22 +99,8 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
     "views/warnings.js",
 ];
 
-/// The first path segments that the web UI routes on the client side, including those of Argo CD's links. These paths
-/// get `index.html`.
-const VIEWS: [&str; 12] = [
-    "",
-    "applications",
-    "applicationsets",
-    "audit",
-    "clusters",
-    "hubs",
-    "login",
-    "notifications",
-    "plan",
-    "rollouts",
-    "settings",
-    "user-info",
-];
+/// The file that every view of the web UI gets.
+const PAGE: &str = "index.html";
 
 /// The Content Security Policy of the web UI. It forbids inline code and other origins. It allows no Trusted Types
 /// policy, so browsers refuse to parse any string as HTML.
@@ -122,20 +110,31 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 
 /// The contents and `ETag` of each file, by name. The tag is a content hash, so all hubs of one Windlass version return
 /// the same tag.
-static TAGGED: LazyLock<BTreeMap<&str, (&str, String)>> = LazyLock::new(|| {
-    FILES.iter().map(|(name, text)| (*name, (*text, format!("\"{}\"", Digest::of(text.as_bytes()))))).collect()
-});
+static TAGGED: LazyLock<BTreeMap<&str, (&str, String)>> =
+    LazyLock::new(|| FILES.iter().map(|(name, text)| (*name, (*text, entity_tag(text)))).collect());
+
+fn entity_tag(text: &str) -> String {
+    format!("\"{}\"", Digest::of(text.as_bytes()))
+}
 
 /// Returns the response for a web UI file, or `None` if the request is for the API.
-pub(super) fn file(parts: &Parts) -> Option<Response<Body>> {
+pub(super) fn file(parts: &Parts, api: &ApiServer) -> Option<Response<Body>> {
     let name = name_of(parts.uri.path()).filter(|_| matches!(parts.method, Method::GET | Method::HEAD))?;
     let (text, tag) = TAGGED.get(name)?;
+    let (content, tag) = if name == PAGE {
+        // The scripts derive the sub-path from their own URLs.
+        let page = text.replace("\"/ui/", &format!("\"{}/ui/", api.sub_path().as_str()));
+        let tag = entity_tag(&page);
+        (Bytes::from(page), tag)
+    } else {
+        (Bytes::from_static(text.as_bytes()), tag.clone())
+    };
     let known = parts.headers.get(header::IF_NONE_MATCH).and_then(|tags| tags.to_str().ok()).unwrap_or_default();
-    let (code, text) = if known.contains(tag) { (StatusCode::NOT_MODIFIED, "") } else { (StatusCode::OK, *text) };
-    let mut response =
-        response::typed(code, HeaderValue::from_static(media(name)), Bytes::from_static(text.as_bytes()));
+    let (code, content) =
+        if known.contains(&tag) { (StatusCode::NOT_MODIFIED, Bytes::new()) } else { (StatusCode::OK, content) };
+    let mut response = response::typed(code, HeaderValue::from_static(media(name)), content);
     let headers = response.headers_mut();
-    headers.insert(header::ETAG, HeaderValue::from_str(tag).ok()?);
+    headers.insert(header::ETAG, HeaderValue::from_str(&tag).ok()?);
     headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("same-origin"));
@@ -143,8 +142,8 @@ pub(super) fn file(parts: &Parts) -> Option<Response<Body>> {
 }
 
 fn name_of(path: &str) -> Option<&str> {
-    let is_view = path.split('/').nth(1).is_some_and(|first| VIEWS.contains(&first)) && !path.starts_with("//");
-    if is_view { Some("index.html") } else { path.strip_prefix("/ui/") }
+    let is_view = path == "/" || path.split('/').nth(1).is_some_and(|first| VIEWS.contains(&first));
+    if is_view { Some(PAGE) } else { path.strip_prefix("/ui/") }
 }
 
 fn media(name: &str) -> &'static str {

@@ -71,6 +71,7 @@ pub mod site_description;
 pub mod status;
 pub mod step_coverage;
 pub mod stored_time;
+pub mod sub_path;
 pub mod timers;
 pub mod validate;
 pub mod windows;

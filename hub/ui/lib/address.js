@@ -1,5 +1,6 @@
 // Routing. The URL stores the view, filters, tab and selected resource, so that every screen can be shared as a link.
 
+import { rooted, viewPath } from "./root.js";
 import { redraw } from "./view.js";
 
 /** Returns a query parameter of the current URL, or an empty string. @param {string} name */
@@ -37,13 +38,13 @@ export function navigate(href) {
 
 /** Returns the URL path of an object's detail view. @param {Kind} kind @param {ObjectName} objectName */
 export function pageOf(kind, { namespace, name }) {
-  return `/${(namespace ? [kind, namespace, name] : [kind, name]).map(encodeURIComponent).join("/")}`;
+  return rooted(`/${(namespace ? [kind, namespace, name] : [kind, name]).map(encodeURIComponent).join("/")}`);
 }
 
 /** Rewrites a URL of the Argo CD UI to the equivalent Windlass URL. */
 function rewriteArgoLink() {
   const returnUrl = URL.parse(param("return_url"), location.origin);
-  if (location.pathname === "/login" && returnUrl?.origin === location.origin) history.replaceState(null, "", returnUrl);
+  if (viewPath() === "/login" && returnUrl?.origin === location.origin) history.replaceState(null, "", returnUrl);
   /** @type {Record<string, string | undefined>} */
   const redirects = {
     "/settings/accounts": "/settings?tab=accounts",
@@ -52,9 +53,11 @@ function rewriteArgoLink() {
     "/settings/repos": "/settings?tab=repositories",
     "/user-info": "/settings?tab=accounts",
   };
-  const project = /^\/settings\/projects\/([^/]+)/.exec(location.pathname)?.[1];
-  if (project) history.replaceState(null, "", `/settings?search=${project}`);
-  history.replaceState(null, "", redirects[location.pathname.split("/").slice(0, 3).join("/")]);
+  const project = /^\/settings\/projects\/([^/]+)/.exec(viewPath())?.[1];
+  if (project) history.replaceState(null, "", rooted(`/settings?search=${project}`));
+  const redirect = redirects[viewPath().split("/").slice(0, 3).join("/")];
+  // This also moves a link without the sub-path below it.
+  history.replaceState(null, "", location.origin + rooted(redirect ?? viewPath() + location.search + location.hash));
   if (param("operation") === "true") setParams({ operation: "", tab: "operation" });
   if (param("rollback")) setParams({ rollback: "", tab: "history" });
   if (param("node")) {

@@ -1,6 +1,7 @@
 // The client for the hub's public API. All requests of the web UI go through this module.
 
 import { parseExact } from "./exact-json.js";
+import { rooted } from "./root.js";
 import { redraw } from "./view.js";
 import { messageOf } from "./words.js";
 
@@ -48,7 +49,7 @@ export let session;
 async function send(method, path, options) {
   const { query = {}, body, type = "application/json", accept = "application/json", signal } = options;
   const before = session;
-  const url = new URL(path, location.origin);
+  const url = new URL(rooted(path), location.origin);
   for (const [name, value] of Object.entries(query)) {
     if (value !== undefined && value !== "") url.searchParams.set(name, String(value));
   }
@@ -141,11 +142,11 @@ export async function signIn(body) {
 export async function signOut() {
   /** @type {{logoutURL: string | null}} */
   const { logoutURL } = await call("DELETE", "/auth/session");
-  location.assign(logoutURL ?? "/");
+  location.assign(logoutURL ?? rooted("/"));
 }
 
 /** Returns the URL that starts single sign-on and then redirects to `returnUrl`. @param {string} returnUrl */
-export const ssoAddress = (returnUrl) => `/auth/login?return_url=${encodeURIComponent(returnUrl)}`;
+export const ssoAddress = (returnUrl) => rooted(`/auth/login?return_url=${encodeURIComponent(returnUrl)}`);
 
 /**
  * Returns whether the user may perform a Kubernetes verb on a resource.
@@ -274,7 +275,7 @@ export const logs = async (app, query, signal) => lines(await send("GET", `${pat
 /** Opens the WebSocket of a terminal. @param {Record<string, string | undefined>} query */
 export function terminal(query) {
   const parameters = new URLSearchParams(Object.entries(query).map(([name, value = ""]) => [name, value]));
-  return new WebSocket(`wss://${location.host}/terminal?${parameters}`);
+  return new WebSocket(`wss://${location.host}${rooted("/terminal")}?${parameters}`);
 }
 
 /** Returns the reason why the hub refuses a terminal. A request that is not a WebSocket always fails. @param {Query} query */

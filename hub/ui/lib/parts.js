@@ -2,6 +2,7 @@
 
 import { pageOf, param, setParams, urlWith } from "./address.js";
 import { h } from "./dom.js";
+import { rooted } from "./root.js";
 import { TONES, toneOf } from "./status.js";
 import { ago, labelPairs, number, shortenShas } from "./words.js";
 
@@ -114,7 +115,7 @@ export function unavailable({ kind, isLoaded, isForbidden }) {
 /** Renders the view for an object that is not in its live list. @param {{isLoaded: boolean}} asArray @param {string} name */
 export function notFound({ isLoaded }, name) {
   const next = "The object may have been deleted, or you may not have permission to view it.";
-  return [heading(name, ""), isLoaded ? empty("Not found", next, h("a", { href: "/" }, "Go to Fleet")) : loading()];
+  return [heading(name, ""), isLoaded ? empty("Not found", next, h("a", { href: rooted("/") }, "Go to Fleet")) : loading()];
 }
 
 /** Renders a list of labelled values, omitting the empty ones. @param {[string, Content][]} all */

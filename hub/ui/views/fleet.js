@@ -20,6 +20,7 @@ import {
   tabs,
   unavailable,
 } from "../lib/parts.js";
+import { rooted } from "../lib/root.js";
 import { widespreadFailures } from "../lib/services.js";
 import { agentProblems, isOpen, phaseOf, TONE_TITLES, TONES, toneOf, worst, worstFirst } from "../lib/status.js";
 import { memo } from "../lib/view.js";
@@ -148,7 +149,7 @@ function failuresNotice([first, ...rest]) {
   if (!first) return undefined;
   const others = rest.slice(0, FAILURES_MAX - 1).map(({ name, clusters }) => `${name} on ${number(clusters)}`);
   if (rest.length > others.length) others.push(`${number(rest.length - others.length)} more`);
-  const open = h("a.button", { href: "/clusters?tab=by+application&show=problems" }, "Show by application");
+  const open = h("a.button", { href: rooted("/clusters?tab=by+application&show=problems") }, "Show by application");
   return notice(
     "bad",
     `${first.name} is failing on ${count(first.clusters, "cluster")}`,
@@ -189,8 +190,8 @@ function byCluster({ cells, counts, partialCounts, failures, keys, needAttention
     const total = [status(TONE_TITLES[tone], counts[tone] || partly ? tone : "idle"), amount];
     return h("a", { href: urlWith({ tone: isChosen ? "" : tone }), "aria-current": isChosen }, total);
   });
-  /** @param {unknown[]} all @param {string} href */
-  const more = (all, href) => all.length > TABLE_ROWS_MAX && h("a", { href }, `and ${number(all.length - TABLE_ROWS_MAX)} more`);
+  /** @param {unknown[]} all @param {string} path */
+  const more = (all, path) => all.length > TABLE_ROWS_MAX && h("a", { href: rooted(path) }, `and ${number(all.length - TABLE_ROWS_MAX)} more`);
   return [
     h("nav.totals", { "aria-label": "Clusters by state" }, totals),
     failuresNotice(failures),

@@ -4,6 +4,7 @@ import * as api from "../lib/api.js";
 import { field, valuesOf } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { button, notice } from "../lib/parts.js";
+import { rooted } from "../lib/root.js";
 import { define, redraw, View } from "../lib/view.js";
 import { formatMessage, messageOf } from "../lib/words.js";
 
@@ -24,7 +25,7 @@ class Login extends View {
     return h(
       "form.card.stack",
       { onsubmit: this.#submit },
-      h("h1.brand", {}, h("img", { src: "/ui/icon.svg", alt: "" }), "Windlass"),
+      h("h1.brand", {}, h("img", { src: rooted("/ui/icon.svg"), alt: "" }), "Windlass"),
       sso &&
         h("a.button.primary", { href: api.ssoAddress(location.pathname + location.search), target: "_self" }, `Sign in with ${sso.name}`),
       h("div.stack", { key: this.#byToken }, fields),

@@ -7,6 +7,7 @@ import { h } from "../lib/dom.js";
 import * as live from "../lib/live.js";
 import { button, revisions, tags } from "../lib/parts.js";
 import { mayApp, maySync } from "../lib/rights.js";
+import { rooted, viewPath } from "../lib/root.js";
 import { asArray, sourcesOf } from "../lib/status.js";
 import { count, messageOf, number } from "../lib/words.js";
 import { SyncReview, syncReview } from "./sync-review.js";
@@ -199,7 +200,7 @@ function remove(apps, fullApp) {
         const query = { appNamespace: app.namespace, cascade: Boolean(cascade), ...expectations(app, fullApp, app.revisions) };
         return api.argo("DELETE", ["applications", app.name], { query });
       });
-      if (location.pathname !== "/applications") navigate("/applications");
+      if (viewPath() !== "/applications") navigate(rooted("/applications"));
       return `Started deleting ${subject}.`;
     },
   });

@@ -25,6 +25,7 @@ import {
   time,
 } from "../lib/parts.js";
 import { may, mayApp } from "../lib/rights.js";
+import { rooted } from "../lib/root.js";
 import { asArray, displayPhaseOf, isFinished, revisionsOf, toneOf } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 import { count, countdown, formatMessage, messageOf, number, shortenShas } from "../lib/words.js";
@@ -199,7 +200,7 @@ function decisions(found, explanation) {
       if (now && decision === "skip" && leftOut(now) !== leftOut(explanation))
         throw new Error("The Applications to skip changed after this dialog was opened. Review them again.");
       await api.annotate("rollouts", found, { "windlass.io/decision": decision });
-      if (decision === "retry") navigate("/rollouts");
+      if (decision === "retry") navigate(rooted("/rollouts"));
     };
     const text = (commit && `This applies to revision ${commit}. `) + stepText + effect + (decision === "skip" ? leftOut(explanation) : "");
     const openDialog = () => confirm(label, `the rollout of ${found.object.spec?.owner?.name}`, text, decide, look === "danger");

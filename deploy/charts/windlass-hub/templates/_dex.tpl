@@ -35,8 +35,9 @@ Replaces each string `$KEY` or `$SECRET:KEY` with a reference to an environment 
 {{/* Dex's configuration file and the Secret keys of its environment variables, as JSON with the keys `config` and `env`. */}}
 {{- define "windlass-hub.dex" -}}
 {{- $dex := .Values.dex }}
-{{- $url := $dex.url | default (printf "https://%s" (include "windlass-hub.proxyHost" .)) | trimSuffix "/" }}
-{{- if eq $url "https:/" }}
+{{- $host := include "windlass-hub.proxyHost" . }}
+{{- $url := $dex.url | default (printf "https://%s%s" $host (.Values.http.path | default "")) | trimSuffix "/" }}
+{{- if not (or $dex.url $host) }}
 {{- fail "dex.enabled needs dex.url or ingress.host. Set dex.url to the value of url in argocd-cm" }}
 {{- end }}
 {{- $config := fromYaml $dex.config }}

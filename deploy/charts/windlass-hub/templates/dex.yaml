@@ -64,7 +64,7 @@ spec:
               containerPort: 5556
           readinessProbe:
             httpGet:
-              path: /api/dex/healthz
+              path: {{ regexReplaceAll "^https://[^/]+" $dex.config.issuer "" }}/healthz
               port: dex
           resources: {{ toJson .Values.dex.resources }}
           securityContext: {{ toJson .Values.securityContext }}

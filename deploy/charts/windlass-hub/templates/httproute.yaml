@@ -8,6 +8,8 @@ spec:
   hostnames: [{{ quote .Values.httpRoute.host }}]
   # Watches and logs are streams, so requests have no time limit.
   rules:
+    {{- /* A call of native gRPC has no sub-path, so clients use gRPC-web there. */}}
+    {{- if not .Values.http.path }}
     - matches:
         - headers: [{name: content-type, value: application/grpc}]
         - headers: [{name: content-type, value: application/grpc+proto}]
@@ -16,9 +18,14 @@ spec:
           port: 81
       timeouts:
         request: 0s
+    {{- end }}
     - backendRefs:
         - name: {{ include "windlass-hub.name" . }}-http
           port: 80
+      {{- with .Values.http.path }}
+      matches:
+        - path: {type: PathPrefix, value: {{ quote . }}}
+      {{- end }}
       timeouts:
         request: 0s
 {{- end }}

@@ -15,7 +15,7 @@ spec:
     - host: {{ quote .Values.ingress.host }}
       http:
         paths:
-          - path: /
+          - path: {{ .Values.http.path | default "/" }}
             pathType: Prefix
             backend:
               service:

@@ -20,7 +20,11 @@ const REQUEST_HEADERS: [HeaderName; 5] =
 
 /// Returns whether a request path belongs to Dex.
 pub(crate) fn is_dex_path(path: &str) -> bool {
-    path.strip_prefix(DEX_PATH).is_some_and(|rest| rest.starts_with('/'))
+    is_below(path, DEX_PATH)
+}
+
+fn is_below(path: &str, parent: &str) -> bool {
+    path.strip_prefix(parent).is_some_and(|rest| rest.starts_with('/'))
 }
 
 fn is_hub_cookie(pair: &str) -> bool {
@@ -32,8 +36,10 @@ impl ApiServer {
         let provider = self.sign_in_settings(&self.context.replica.state())?.provider.clone()?;
         // Parsing resolves `..`, so the path is checked again.
         let target = parts.uri.path_and_query().map(|target| target.as_str()).unwrap_or_default();
-        let url = provider.config.dex_server.as_ref().and_then(|server| server.join(target).ok());
-        let url = url.filter(|url| is_dex_path(url.path())).ok_or_else(ApiError::no_such_path)?;
+        let issuer_path = provider.config.issuer_path();
+        let target = target.replacen(DEX_PATH, &issuer_path, 1);
+        let url = provider.config.dex_server.as_ref().and_then(|server| server.join(&target).ok());
+        let url = url.filter(|url| is_below(url.path(), &issuer_path)).ok_or_else(ApiError::no_such_path)?;
         let _permit = self
             .authenticator
             .dex_requests

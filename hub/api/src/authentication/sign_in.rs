@@ -84,12 +84,13 @@ impl ApiServer {
             (SignInRoute::Session, &Method::DELETE) => self.handle_sign_out(&parts, address).await,
             (SignInRoute::Token, &Method::POST) => self.handle_token_request(&input, address).await,
             (SignInRoute::Login, &Method::GET) => {
-                self.start_browser_sso(&parts).await.or_else(|error| redirect_to_login(&parts, error))
+                self.start_browser_sso(&parts).await.or_else(|error| redirect_to_login(&parts, &self.sub_path(), error))
             }
             (SignInRoute::Login, &Method::POST) => self.start_cli_sso(&input).await,
-            (SignInRoute::Callback, &Method::GET) => {
-                self.finish_browser_sso(&parts, address).await.or_else(|error| redirect_to_login(&parts, error))
-            }
+            (SignInRoute::Callback, &Method::GET) => self
+                .finish_browser_sso(&parts, address)
+                .await
+                .or_else(|error| redirect_to_login(&parts, &self.sub_path(), error)),
             (SignInRoute::Logout, &Method::POST) => {
                 let headers = crate::argo::with_cookie_token(&parts.headers);
                 self.sign_out(&headers, address).await.map(|_| response::json(StatusCode::OK, &json!({})))

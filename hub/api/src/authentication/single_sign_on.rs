@@ -8,6 +8,7 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use http::{HeaderValue, Response, StatusCode, header, request::Parts, uri::Authority};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use windlass_decide::sub_path::SubPath;
 
 use super::{
     accounts::{
@@ -42,7 +43,8 @@ impl ApiServer {
     /// Starts single sign-on for a browser by redirecting it to the identity provider. Handles `GET /auth/login`.
     pub(super) async fn start_browser_sso(&self, parts: &Parts) -> Result<Response<Body>, ApiError> {
         let query = Query::of(&parts.uri)?;
-        let return_url = query.get("return_url").unwrap_or("/");
+        let home = format!("{}/", self.sub_path().as_str());
+        let return_url = query.get("return_url").unwrap_or(&home);
         if !is_local(return_url) {
             return Err(ApiError::bad_request("return_url must be a path of this hub, such as /applications"));
         }
@@ -161,13 +163,17 @@ impl ApiServer {
 }
 
 /// Redirects a browser to the login page, which shows `error`. For other clients, it returns the error unchanged.
-pub(super) fn redirect_to_login(parts: &Parts, error: ApiError) -> Result<Response<Body>, ApiError> {
+pub(super) fn redirect_to_login(
+    parts: &Parts,
+    sub_path: &SubPath,
+    error: ApiError,
+) -> Result<Response<Body>, ApiError> {
     let accepted = parts.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
     if !accepted.is_some_and(|accepted| accepted.contains("text/html")) {
         return Err(error);
     }
     let words: String = error.message.chars().take(REFUSAL_CHARS_MAX).collect();
-    let mut response = redirect("/login")?;
+    let mut response = redirect(&format!("{}/login", sub_path.as_str()))?;
     browser::set_cookie(&mut response, browser::REFUSAL, &URL_SAFE_NO_PAD.encode(words), REFUSAL_SECONDS);
     Ok(response)
 }
@@ -177,14 +183,18 @@ pub(super) fn stored_sign_in_error(parts: &Parts) -> Option<String> {
     String::from_utf8(URL_SAFE_NO_PAD.decode(browser::cookie(&parts.headers, browser::REFUSAL)?).ok()?).ok()
 }
 
-/// Returns the hub's base URL for a browser: the requested host if it is a configured URL or if none is configured, and
-/// the first configured URL otherwise. The host is safe to use because the provider accepts only registered redirect
-/// URLs.
+/// Returns the hub's base URL for a browser: the configured URL that has the requested host, or else the first one. If
+/// none is configured, it is the requested host, which is safe because the provider accepts only registered redirect URLs.
 pub(super) fn base_url(settings: &Settings, parts: &Parts) -> String {
     let host = parts.headers.get(header::HOST).and_then(|host| host.to_str().ok());
     let host = host.or_else(|| parts.uri.authority().map(Authority::as_str));
     let requested = format!("https://{}", host.unwrap_or_default());
-    settings.urls.first().filter(|_| !settings.urls.contains(&requested)).cloned().unwrap_or(requested)
+    if settings.urls.contains(&requested) {
+        return requested;
+    }
+    let below = format!("{requested}/");
+    let with_path = settings.urls.iter().find(|url| url.starts_with(&below));
+    with_path.or_else(|| settings.urls.first()).cloned().unwrap_or(requested)
 }
 
 /// Returns whether a URL is a path on this hub. Backslashes and tabs are rejected, because browsers read `\` as `/` and

@@ -4,12 +4,13 @@ use std::{fmt, sync::Arc, time::Instant};
 
 use axum::{Router, body::Body, extract::State as Shared};
 use bytes::Bytes;
-use http::{HeaderMap, Method, Request, Response, StatusCode, request::Parts};
+use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, request::Parts};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use windlass_decide::{
     access::{Identity, Rights},
     fitness::Problem,
+    sub_path::SubPath,
 };
 use windlass_hub_core::ObjectKey;
 use windlass_raft::Majority;
@@ -123,6 +124,10 @@ impl ApiServer {
         let server = Arc::new(self);
         tokio::spawn(key_groups::list_copies_at_start(Arc::downgrade(&server)));
         Router::new().fallback(entry).with_state(server)
+    }
+
+    pub(crate) fn sub_path(&self) -> SubPath {
+        SubPath::of(&self.context.replica.state())
     }
 
     /// Handles a request. Returns the response and the caller's user name, which is empty if the caller was not
@@ -371,18 +376,30 @@ impl ApiServer {
     }
 }
 
-async fn entry(Shared(api): Shared<Arc<ApiServer>>, request: Request<Body>) -> Response<Body> {
+async fn entry(Shared(api): Shared<Arc<ApiServer>>, mut request: Request<Body>) -> Response<Body> {
+    if let Some(uri) = without_sub_path(&api.sub_path(), request.uri()) {
+        *request.uri_mut() = uri;
+    }
     match argo::grpc::GrpcProtocol::of(&request) {
         Some(protocol) => Box::pin(argo::grpc::handle(api, protocol, request)).await,
         None => respond(api, request).await,
     }
 }
 
+/// Returns the URI at the root that a URI below the sub-path stands for. Handlers see only such URIs.
+fn without_sub_path(sub_path: &SubPath, uri: &Uri) -> Option<Uri> {
+    let path = sub_path.strip(uri.path())?;
+    let target = uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
+    let mut parts = uri.clone().into_parts();
+    parts.path_and_query = Some(target.parse().ok()?);
+    Uri::from_parts(parts).ok()
+}
+
 /// Handles an HTTP request, or a gRPC call that has been translated to one.
 pub(crate) async fn respond(api: Arc<ApiServer>, request: Request<Body>) -> Response<Body> {
     let started = Instant::now();
     let (parts, body) = request.into_parts();
-    if let Some(file) = crate::web::file(&parts) {
+    if let Some(file) = crate::web::file(&parts, &api) {
         return file;
     }
     let (method, path) = (parts.method.clone(), parts.uri.path().to_owned());

@@ -130,7 +130,8 @@ pub(super) async fn client_from_entries(
 /// # Errors
 /// The address is invalid, or it uses plain HTTP to a remote host, which would expose the token.
 pub(crate) fn server_url(text: &str) -> Result<String> {
-    let bad = || Failure::usage(format!("invalid hub address {text:?}: use HOST, HOST:PORT or https://HOST:PORT"));
+    let bad =
+        || Failure::usage(format!("invalid hub address {text:?}: use HOST, HOST:PORT or https://HOST:PORT[/PATH]"));
     let text = text.trim();
     let url = if text.contains("://") { text.to_owned() } else { format!("https://{text}") };
     let url = url.trim_end_matches('/').to_owned();
@@ -296,6 +297,7 @@ mod tests {
             ("hub", "https://hub:7443"),
             ("hub:8443", "https://hub:8443"),
             ("https://hub/", "https://hub:7443"),
+            ("hub:443/argocd/", "https://hub:443/argocd"),
             ("[::1]:9", "https://[::1]:9"),
             ("http://127.0.0.1:8080", "http://127.0.0.1:8080"),
         ] {

@@ -22,12 +22,13 @@ use crate::{
     quotas::{QUOTAS_SETTING, Quotas},
     rules::terminal,
     secret_mirror::{MIRROR_SETTING, MirrorSource},
+    sub_path::{self, SubPath},
 };
 
 const SELF_SERVICE_KEY: &str = "notificationscontroller.selfservice.enabled";
 /// The other keys of `argocd-cmd-params-cm` that have an effect, each with its valid values and its effect. Without a list of values,
 /// every value is valid.
-const PARAMETERS: [(&str, &[&str], &str); 6] = [
+const PARAMETERS: [(&str, &[&str], &str); 7] = [
     (
         parameters::APPLICATION_NAMESPACES,
         &[],
@@ -46,6 +47,7 @@ const PARAMETERS: [(&str, &[&str], &str); 6] = [
     (parameters::POLICY_OVERRIDE, BOOLEANS, "it decides whether the applicationsSync of an ApplicationSet applies"),
     (parameters::PRESERVED_ANNOTATIONS, &[], "ApplicationSets keep these annotations on their Applications"),
     (parameters::PRESERVED_LABELS, &[], "ApplicationSets keep these labels on their Applications"),
+    (parameters::SYNC_TIMEOUT, &[], "syncs that take longer are terminated"),
 ];
 const OIDC_KEY: &str = "oidc.config";
 
@@ -134,6 +136,10 @@ pub(super) fn check(config_map: &Value) -> Vec<SettingWarning> {
             let is_valid = value.as_str().is_some_and(|value| GO_BOOLEANS.contains(&value.trim()));
             let message = || format!("{name}: key {key} has no effect: the value must be {}", alternatives(BOOLEANS));
             (!is_valid).then(|| SettingWarning::unsupported(&[], message())).into_iter().collect()
+        } else if sub_path::KEYS.contains(&key.as_str()) {
+            let error = SubPath::parse(value.as_str().unwrap_or_default()).err();
+            let message = error.map(|error| format!("{name}: key {key} has no effect: {error}"));
+            message.map(|message| SettingWarning::unsupported(&[], message)).into_iter().collect()
         } else if let Some((_, values, _)) = PARAMETERS.iter().find(|(known, ..)| *known == key.as_str()) {
             check_parameter(key, values, value.as_str().unwrap_or_default().trim()).into_iter().collect()
         } else {
@@ -160,10 +166,18 @@ pub fn newly_effective(config_map: &Value) -> Vec<String> {
         _ => Vec::new(),
     };
     let present = keys.into_iter().filter(|&(key, _)| json::at(config_map, &["data", key]).is_some());
+    // Argo CD's Helm chart writes out the timeout 0.
+    let has_timeout = parameters::Parameters::parse("", config_map).sync_timeout.is_some();
+    let present = present.filter(|(key, _)| has_timeout || *key != parameters::SYNC_TIMEOUT);
     present.map(|(key, effect)| format!("key {key} takes effect: {effect}")).collect()
 }
 
 fn check_parameter(key: &str, values: &[&str], value: &str) -> Option<SettingWarning> {
+    if key == parameters::SYNC_TIMEOUT && !value.is_empty() && parameters::parse_timeout(value).is_none() {
+        let message =
+            format!("{PARAMETERS_CONFIG_MAP}: key {key} has no effect: the value must be a number of seconds");
+        return Some(SettingWarning::unsupported(&[], message));
+    }
     let is_policy = key == parameters::POLICY;
     let is_listed =
         values.iter().any(|valid| if is_policy { *valid == value } else { valid.eq_ignore_ascii_case(value) });

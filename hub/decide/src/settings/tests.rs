@@ -81,6 +81,11 @@ fn keys_of_argocd_cm_are_implemented_or_reported() {
         expect(Kind::ConfigMap, &config_map("argocd-cm", key, value), expected);
     }
     expect(Kind::ConfigMap, &config_map("argocd-cmd-params-cm", "server.insecure", "true"), &["key server.insecure"]);
+    let timeout = |value| config_map("argocd-cmd-params-cm", "controller.sync.timeout.seconds", value);
+    expect(Kind::ConfigMap, &timeout("300"), &[]);
+    expect(Kind::ConfigMap, &timeout("5m"), &["must be a number of seconds"]);
+    expect(Kind::ConfigMap, &config_map("argocd-cmd-params-cm", "server.rootpath", "/argocd"), &[]);
+    expect(Kind::ConfigMap, &config_map("argocd-cmd-params-cm", "server.basehref", "/ui"), &["its own route /ui"]);
     expect(Kind::ConfigMap, &config_map("other", "server.insecure", "true"), &[]);
     let elsewhere = ObjectKey::new(Kind::ConfigMap, "default", "argocd-cm");
     assert!(

@@ -94,6 +94,11 @@ impl OidcConfig {
         Ok(Self { adds_offline_access: true, dex_server: Some(server), ..Self::parse(&text.to_string(), |_| None)? })
     }
 
+    /// Returns the path below which Dex serves its routes. It starts with the hub's sub-path if `url` has one.
+    pub(crate) fn issuer_path(&self) -> String {
+        Url::parse(&self.issuer).map_or_else(|_| DEX_PATH.to_owned(), |issuer| issuer.path().to_owned())
+    }
+
     /// Returns the client ID with which `frontend` signs in.
     pub(super) fn client_of(&self, frontend: Frontend) -> &str {
         self.cli_client_id.as_ref().filter(|_| frontend == Frontend::CommandLine).unwrap_or(&self.client_id)

@@ -8,7 +8,7 @@ use windlass_outgoing::{
     Addresses, Cause, Client, Connection, Failure, Purpose, Redirects, Request, TimeLimit, Trust, Url,
 };
 
-use super::{DEX_PATH, OidcConfig, OidcError, config::wrong};
+use super::{OidcConfig, OidcError, config::wrong};
 
 /// The timeout of a request to the identity provider. It is short because a user is waiting.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
@@ -20,6 +20,7 @@ pub(super) struct Http {
     client: Client,
     /// The Dex server that receives all requests, whatever host their URLs name.
     dex_server: Option<Url>,
+    issuer_path: String,
 }
 
 impl Http {
@@ -32,7 +33,7 @@ impl Http {
         client
             .check_settings(connection.clone())
             .map_err(|_| wrong("rootCA", "must contain PEM-encoded certificates"))?;
-        Ok(Self { client: client.with_connection(connection), dex_server })
+        Ok(Self { client: client.with_connection(connection), dex_server, issuer_path: config.issuer_path() })
     }
 
     pub(super) async fn send(&self, request: HttpRequest) -> Result<HttpResponse, Failure> {
@@ -40,8 +41,8 @@ impl Http {
         let mut request = Request::parse(parts.method.clone(), &parts.uri.to_string())?;
         let given = request.url().clone();
         if let Some(mut url) = self.dex_server.clone() {
-            if !given.path().starts_with(DEX_PATH) {
-                return Err(Failure::new(Cause::Address, format!("{given} is not below {DEX_PATH}")));
+            if !given.path().starts_with(&self.issuer_path) {
+                return Err(Failure::new(Cause::Address, format!("{given} is not below {}", self.issuer_path)));
             }
             url.set_path(given.path());
             url.set_query(given.query());
