@@ -135,6 +135,7 @@ pub(crate) fn api(config: &Config, replica: Replica, sealer: Arc<Sealer>, backen
         addresses: config.addresses.clone(),
         dex_server: config.dex_server.clone(),
         confirm_key_groups: config.confirm_key_groups,
+        anonymous_access: config.anonymous_access,
     })
 }
 

@@ -129,6 +129,7 @@ struct File {
     operator_key_file: Option<PathBuf>,
     webhook_secret_file: Option<PathBuf>,
     dex_server: Option<String>,
+    anonymous_access: bool,
     initial_admin_password_file: Option<PathBuf>,
     tls_certificate_file: Option<PathBuf>,
     tls_key_file: Option<PathBuf>,
@@ -208,6 +209,8 @@ pub struct Config {
     pub webhook_secret_file: Option<PathBuf>,
     /// The URL of the Dex server that the hub serves at `/api/dex`, and uses if `argocd-cm` has no `oidc.config`.
     pub dex_server: Option<String>,
+    /// Whether `users.anonymous.enabled` in `argocd-cm` takes effect. Use the same value on all hubs.
+    pub anonymous_access: bool,
     /// The file with the password that the `admin` account gets when the hub cluster is created.
     pub initial_admin_password_file: Option<PathBuf>,
     /// The file with the CA certificates and revocation lists for authenticating API clients by certificate.
@@ -341,6 +344,7 @@ impl Config {
             webhook_secret_file: flags.webhook_secret_file.clone().or(file.webhook_secret_file),
             initial_admin_password_file: flags.initial_admin_password_file.clone().or(file.initial_admin_password_file),
             dex_server: file.dex_server,
+            anonymous_access: file.anonymous_access,
             client_ca_file: file.client_ca_file,
             log_format: flags.log_format.or(file.log_format).unwrap_or_default(),
             trust_domain: file.trust_domain,
@@ -457,6 +461,8 @@ mod tests {
         check("data = '/x'\n[raft]\nheartbeat_milliseconds = 1", &none, Err("raft.heartbeat_milliseconds"));
         check("data = '/x'\n[outgoing]\nprivate_networks = ['10.0.0.0/8', '::1']", &none, Ok("10.0.0.0/8"));
         check("data = '/x'\n[outgoing]\nprivate_networks = ['lan']", &none, Err("outgoing.private_networks"));
+        check("data = '/x'", &none, Ok("anonymous_access: false"));
+        check("data = '/x'\nanonymous_access = true", &none, Ok("anonymous_access: true"));
         check("data = '/x'", &none, Ok("confirm_key_groups: false"));
         check("data = '/x'\n[key_groups]\nconfirm_after_restart = true", &none, Ok("confirm_key_groups: true"));
         check("data = '/x'\nagent_certificate_seconds = 5", &none, Err("agent_certificate_seconds"));

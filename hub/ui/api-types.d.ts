@@ -219,6 +219,7 @@ declare namespace Api {
   /** The result of a sync for one resource. */
   interface ResourceResult extends ResourceKey {
     status?: string;
+    hookType?: string;
     hookPhase?: string;
     syncPhase?: string;
     message?: string;
@@ -616,6 +617,8 @@ declare namespace Api {
     username: string;
     groups: string[];
     csrfToken: string;
+    /** Whether the user is not signed in, but may read. */
+    anonymous?: boolean;
     controlNamespace?: string;
     sso: { name: string } | null;
     /** The reason why the last single sign-on attempt failed. */

@@ -1,6 +1,6 @@
 // The application shell: session handling, sidebar, routing and keyboard shortcuts.
 
-import { navigate, param } from "./lib/address.js";
+import { navigate, param, urlWith } from "./lib/address.js";
 import * as api from "./lib/api.js";
 import { dialog, reportOutcome } from "./lib/dialog.js";
 import { h } from "./lib/dom.js";
@@ -98,7 +98,9 @@ const SECTIONS = [
 class Page extends View {
   render() {
     if (!api.session) return h("main", {}, renderResult(this.request("session", api.renewSession), loading));
-    if (!api.session.loggedIn) return h("main.login", {}, login({}));
+    const isReading = api.session.anonymous && !param("signin") && viewPath() !== "/login";
+    if (!api.session.loggedIn && !isReading) return h("main.login", {}, login({}));
+    if (param("signin")) history.replaceState(null, "", urlWith({ signin: "" }));
     live.follow();
     if (live.applications.isLoaded && live.clusters.isLoaded) preloadViews();
     const [first, ...rest] = viewPath().split("/").filter(Boolean);
@@ -152,11 +154,14 @@ function sidebar(open) {
     const counter = badge && count > 0 && h(`span.count.${badge.tone}`, { title: badge.title }, number(count));
     return h("a", { href: rooted(`/${section.path}`), "aria-current": section === open }, section.icon, section.title, counter);
   });
-  const user = h("div.user", {}, h("strong", { title: api.session?.username }, api.session?.username), connection());
+  const name = api.session?.anonymous ? "Not signed in" : api.session?.username;
+  const user = h("div.user", {}, h("strong", { title: name }, name), connection());
   const tools = [
     button("Theme", switchTheme, "plain"),
     button("Shortcuts", showShortcuts, "plain"),
-    button("Sign out", () => reportOutcome(api.signOut(), ""), "plain"),
+    api.session?.anonymous
+      ? button("Sign in", () => navigate(urlWith({ signin: "true" })), "plain")
+      : button("Sign out", () => reportOutcome(api.signOut(), ""), "plain"),
   ];
   return h(
     "header.sidebar",

@@ -7,7 +7,7 @@ const RETRY_MS = 3000;
 
 // Errors are ignored here because main.js repeats the request and displays the error.
 api.renewSession().then(
-  () => (api.session?.loggedIn ? follow() : undefined),
+  () => (api.session?.loggedIn || api.session?.anonymous ? follow() : undefined),
   () => {},
 );
 import("./main.js").catch(() => {

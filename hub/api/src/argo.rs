@@ -161,6 +161,7 @@ async fn serve(
         return Err(ArgoError::invalid("resource name may not be empty"));
     }
     let route = route.ok_or_else(ArgoError::no_such_path)?;
+    crate::authentication::refuse_anonymous_write(gate.identity().await?, &gate.method)?;
     gate.take_slot(account)?;
     let body = parameters::admit(gate, route, body).await?;
     Box::pin(route.access.authorize(gate, path)).await?;

@@ -5,6 +5,7 @@
 //! behind the same address cannot lock its owner out.
 
 pub mod accounts;
+mod anonymous;
 mod browser;
 mod credentials;
 mod dex;
@@ -37,6 +38,7 @@ use self::{
     throttle::Throttle,
 };
 pub(super) use self::{
+    anonymous::{anonymous_warning, refuse_anonymous_write},
     browser::{is_cross_site, require_same_site},
     credentials::CredentialRoute,
     dex::is_dex_path,
@@ -80,7 +82,8 @@ impl Authenticator {
 }
 
 impl ApiServer {
-    /// Authenticates a request and returns the caller's identity.
+    /// Authenticates a request and returns the caller's identity. An invalid credential never becomes an anonymous
+    /// caller, so a pipeline notices that its token has expired.
     pub(super) async fn identify(
         &self,
         headers: &HeaderMap,
@@ -115,7 +118,7 @@ impl ApiServer {
                 ..Identity::account(&certificate.common_name)
             })
         } else {
-            None
+            self.allows_anonymous()?.then(Identity::anonymous)
         };
         identity.ok_or_else(|| self.authenticator.count_failure(address))
     }

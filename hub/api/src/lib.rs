@@ -36,6 +36,7 @@
 //! | decision | file |
 //! |---|---|
 //! | the identity of a caller | `authentication.rs`; `authentication/accounts/vault.rs` stores tokens and sessions |
+//! | whether a caller needs no credentials | `authentication/anonymous.rs` |
 //! | the address of a caller behind a proxy | `server/proxies.rs` |
 //! | the permissions that a request needs | `authorization/permission.rs`, `hub/decide/src/access/writes.rs` |
 //! | which users may see a notification | `subresources/notifications.rs` |

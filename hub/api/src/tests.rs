@@ -3,6 +3,7 @@
 //! The tests never sleep: they read a watch until the expected event arrives.
 
 mod access;
+mod anonymous;
 mod argo;
 mod argo_parity;
 mod deletes;

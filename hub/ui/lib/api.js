@@ -131,12 +131,16 @@ async function renew() {
   }
   // Reload after a sign-out or a change of user, so that the previous user's data does not remain in the tab.
   if (before?.loggedIn && (!session?.loggedIn || session.username !== before.username)) location.reload();
+  if (before?.anonymous && !session?.anonymous) location.reload();
   redraw();
 }
 
 /** @param {Record<string, string>} body a token, or username and password */
 export async function signIn(body) {
+  const wasAnonymous = session?.anonymous;
   session = await call("POST", "/auth/session", { body });
+  // The lists and permissions in the tab are those of the anonymous user.
+  if (wasAnonymous) location.reload();
 }
 
 export async function signOut() {

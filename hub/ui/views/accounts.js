@@ -22,6 +22,7 @@ async function visibleAccounts() {
 /** @extends {View<{}>} */
 class Accounts extends View {
   render() {
+    if (api.session?.anonymous) return h("p.quiet", {}, "Sign in to see accounts.");
     return [
       facts([
         ["Signed in as", api.session?.username],

@@ -214,6 +214,7 @@ const mayDelete = (app) => mayApp("delete", app);
  * @param {ApplicationRow[]} apps @param {Api.Application} [fullApp] @param {Content} [more] extra buttons, placed before Delete
  */
 export function operationButtons(apps, fullApp, more) {
+  if (api.session?.anonymous) return [more];
   const sample = apps.slice(0, NAMED_MAX);
   // For a large selection, skip the permission check per Application. The hub still rejects forbidden requests.
   const permitted = (/** @type {(app: ApplicationRow) => boolean} */ isAllowed) =>

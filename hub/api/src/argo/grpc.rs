@@ -178,6 +178,9 @@ async fn admit(api: &ApiServer, parts: &mut Parts) -> Result<(&'static Method, O
         return Ok((method, Some(api.anonymous_slot(&parts.extensions)?)));
     }
     let identity = Box::pin(api.identify(&parts.headers, &parts.method, parts.extensions.get())).await?;
+    if identity.is_anonymous() {
+        return Ok((method, Some(api.anonymous_slot(&parts.extensions)?)));
+    }
     parts.extensions.insert(api.request_slot(None, &identity.name)?);
     Ok((method, None))
 }

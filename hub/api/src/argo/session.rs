@@ -64,14 +64,14 @@ pub(super) async fn delete(gate: &ArgoRequest<'_>) -> ArgoResult {
 pub(super) async fn user_info(gate: &ArgoRequest<'_>) -> Response<Body> {
     let account = if gate.has_token() { gate.identity().await } else { Err(ArgoError::no_such_path()) };
     match account {
-        Ok(who) => {
+        Ok(who) if !who.is_anonymous() => {
             let settings = gate.api.sign_in_settings(&gate.api.context.replica.state()).ok();
             let provider = settings.and_then(|it| it.provider.clone().ok()).filter(|_| who.origin == Origin::Provider);
             let issuer = provider.as_ref().map_or("argocd", |provider| &provider.config.issuer);
             request::json(&json!({"loggedIn": true, "username": who.name, "iss": issuer, "groups": who.groups}))
         }
         Err(error) if error.code == Code::ResourceExhausted => error.response(),
-        Err(_) => request::json(&json!({"loggedIn": false})),
+        _ => request::json(&json!({"loggedIn": false})),
     }
 }
 
@@ -109,7 +109,7 @@ pub(super) async fn settings(gate: &ArgoRequest<'_>) -> ArgoResult {
         });
         json::set(&mut settings, &["oidcConfig"], shown);
     }
-    if gate.has_token() {
+    if gate.has_token() || gate.api.allows_anonymous()? {
         gate.identity().await?;
         let path = object(Kind::ConfigMap, gate.control_namespace(), "argocd-cm");
         let config = match gate.get(&path).await {

@@ -25,10 +25,11 @@ pub(super) async fn list(gate: &ArgoRequest<'_>) -> ArgoResult {
     let (state, _) = gate.api.read_state(None).await?;
     let rights = gate.api.policies.rights(&state, gate.identity().await?);
     let view = gate.api.view(state, rights);
-    Ok(request::json(&off_thread(move || Ok(collect(&view))).await?))
+    let anonymous_access = gate.api.context.anonymous_access;
+    Ok(request::json(&off_thread(move || Ok(collect(&view, anonymous_access))).await?))
 }
 
-fn collect(view: &View) -> Value {
+fn collect(view: &View, anonymous_access: bool) -> Value {
     let mut by_message: BTreeMap<String, (Vec<String>, usize)> = BTreeMap::new();
     let mut is_truncated = false;
     let objects = KINDS.into_iter().flat_map(|kind| view.state.objects(kind, None));
@@ -41,6 +42,7 @@ fn collect(view: &View) -> Value {
             .into_iter()
             .chain(link)
             .chain(notifications)
+            .chain(crate::authentication::anonymous_warning(anonymous_access, &view.state, key, &object))
             .chain(crate::deep_links::warnings(key, &object))
         {
             if by_message.len() >= WARNINGS_MAX && !by_message.contains_key(&message) {

@@ -260,13 +260,23 @@ impl ApiServer {
         let (vault, settings) = (self.vault()?, self.sign_in_settings(&self.context.replica.state())?);
         let sso = settings.provider.as_ref().ok().map(|provider| json!({"name": provider.config.name}));
         let Some((ticket, identity)) = found else {
-            let mut anonymous = json!({"loggedIn": false, "username": "", "groups": [], "expiresAt": null, "csrfToken": "", "sso": sso});
-            let Some(refusal) = stored_sign_in_error(parts) else {
-                return Ok(response::json(StatusCode::OK, &anonymous));
-            };
-            response::put(&mut anonymous, "refusal", refusal.into());
-            let mut response = response::json(StatusCode::OK, &anonymous);
-            browser::set_cookie(&mut response, browser::REFUSAL, "", 0);
+            let mut shown = json!({"loggedIn": false, "username": "", "groups": [], "expiresAt": null, "csrfToken": "", "sso": sso});
+            let (is_anonymous, refusal) = (self.allows_anonymous()?, stored_sign_in_error(parts));
+            if is_anonymous {
+                response::put(&mut shown, "anonymous", true.into());
+                response::put(&mut shown, "controlNamespace", self.context.replica.state().control_namespace().into());
+            }
+            if let Some(refusal) = &refusal {
+                response::put(&mut shown, "refusal", refusal.as_str().into());
+            }
+            let mut response = response::json(StatusCode::OK, &shown);
+            if refusal.is_some() {
+                browser::set_cookie(&mut response, browser::REFUSAL, "", 0);
+            }
+            // The cookie of an ended session would make every anonymous request fail.
+            if is_anonymous && browser::cookie(&parts.headers, browser::SESSION).is_some() {
+                browser::set_cookie(&mut response, browser::SESSION, "", 0);
+            }
             return Ok(response);
         };
         let shown = json!({

@@ -57,6 +57,9 @@ impl Route {
             Self::Credential(route) => route.permission(input.method, input.identity),
             Self::AuditRecords => whole_audit(),
             Self::RolloutDecisions => whole_audit().or(some_application()),
+            Self::Resource(target) if target.kind == Kind::Secret && input.identity.is_anonymous() => {
+                Permission::administrators().concealed("anonymous users cannot read Secrets")
+            }
             Self::Resource(target) => resource(target, input.method, objects),
             // An export reveals as much as the cluster's agent can download.
             Self::JoinToken { cluster } | Self::Export { cluster } => objects.on_join_token(cluster),

@@ -11,7 +11,7 @@ use windlass_decide::{
 };
 use windlass_formats::{json, suggest};
 use windlass_hub_core::{ObjectKey, State, feature::Feature, gating::Policy, state::schedule_error};
-use windlass_hub_state::{calendar, clock::time_of_day, sealing::Sealer};
+use windlass_hub_state::{calendar, clock::time_of_day};
 use windlass_model::{
     application_status::ApplicationStatus,
     ids::StateRevision,
@@ -25,7 +25,7 @@ use windlass_model::{
 use windlass_protocol::bandwidth::{BANDWIDTH_ANNOTATION, Bandwidth};
 
 use super::query::{FieldValidation, parse_revision};
-use crate::server::{entry::ApiRequest, error::ApiError, route::TargetPart};
+use crate::server::{context::ApiContext, entry::ApiRequest, error::ApiError, route::TargetPart};
 
 /// Checks that an object's kind, API version and namespace match the request path, and fills in those that are missing.
 pub(crate) fn check_type_and_namespace(kind: Kind, namespace: &str, value: &mut Value) -> Result<(), ApiError> {
@@ -88,7 +88,7 @@ fn set_initiator(request: &ApiRequest, key: &ObjectKey, value: &mut Value, old: 
 
 /// Validates an object and removes its unknown fields. Returns the warnings, or an error if the object is invalid.
 pub(crate) fn check(
-    (request, state, sealer): (&ApiRequest, &State, &Sealer),
+    (request, state, context): (&ApiRequest, &State, &ApiContext),
     key: &ObjectKey,
     part: TargetPart,
     value: &mut Value,
@@ -130,7 +130,7 @@ pub(crate) fn check(
         return Err(ApiError::invalid(key, &errors));
     }
     // `kubectl --validate=false` turns off schema checks, not the warnings about settings.
-    let ineffective = ineffective_settings(request, (state, sealer), key, value, old);
+    let ineffective = ineffective_settings(request, (state, context), key, value, old);
     if policy == FieldValidation::Ignore {
         return Ok(ineffective);
     }
@@ -169,7 +169,7 @@ fn invalid_connection_schedule(state: &State, key: &ObjectKey, new: &Value, old:
 /// because it has no status that could show them. Other kinds get only the new warnings.
 fn ineffective_settings(
     request: &ApiRequest,
-    (state, sealer): (&State, &Sealer),
+    (state, context): (&State, &ApiContext),
     key: &ObjectKey,
     new: &Value,
     old: Option<&Value>,
@@ -177,7 +177,8 @@ fn ineffective_settings(
     let all = |object| {
         [
             settings::warnings(state.control_namespace(), key, object),
-            super::notification_settings::warnings(state, sealer, key, object),
+            super::notification_settings::warnings(state, &context.sealer, key, object),
+            Vec::from_iter(crate::authentication::anonymous_warning(context.anonymous_access, state, key, object)),
             crate::deep_links::warnings(key, object),
         ]
         .concat()

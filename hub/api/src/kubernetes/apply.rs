@@ -86,14 +86,8 @@ impl ApiServer {
         );
         let mut new = applied.map_err(|conflicts| conflict_error(key, &conflicts))?;
         set_defaults(request, key, &mut new);
-        let warnings = check(
-            (request, &state, &self.context.sealer),
-            key,
-            part,
-            &mut new,
-            old.as_ref(),
-            &configuration.duplicates,
-        )?;
+        let warnings =
+            check((request, &state, &self.context), key, part, &mut new, old.as_ref(), &configuration.duplicates)?;
         let (Some(record), Some(old)) = (record, old) else {
             return match self.create_at(request, key, new, &warnings).await? {
                 Err(error @ CommandError::Rejected(Rejection::AlreadyExists { .. })) => {

@@ -97,8 +97,8 @@ struct ReviewSubject<'a> {
 impl ReviewSubject<'_> {
     fn identity(&self) -> Value {
         let own = self.user.groups.iter().map(String::as_str).chain(self.user.is_admin().then_some("system:masters"));
-        let mut info =
-            json!({"username": self.user.name, "groups": own.chain(["system:authenticated"]).collect::<Vec<_>>()});
+        let common = if self.user.is_anonymous() { "system:unauthenticated" } else { "system:authenticated" };
+        let mut info = json!({"username": self.user.name, "groups": own.chain([common]).collect::<Vec<_>>()});
         if self.user.subject != self.user.name {
             json::set(&mut info, &["uid"], json!(self.user.subject));
         }
@@ -110,7 +110,7 @@ impl ReviewSubject<'_> {
             Some(path) => self.on_path(json::text(path, &["verb"]), json::text(path, &["path"])),
             None => self.on_resource(spec.get("resourceAttributes").unwrap_or(&Value::Null)),
         };
-        // Anonymous users have no access, and an action without a route is allowed only for administrators.
+        // A review without a user allows nothing, and an action without a route is allowed only for administrators.
         let is_somebody = !self.user.subject.is_empty() || !self.user.groups.is_empty();
         json!({"allowed": is_somebody && self.rights.have(&permission.unwrap_or_else(Permission::administrators))})
     }

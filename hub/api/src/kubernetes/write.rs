@@ -62,7 +62,7 @@ impl ApiServer {
             set_defaults(request, &key, &mut value);
             let state = self.context.replica.state();
             let warnings = check(
-                (request, &state, &self.context.sealer),
+                (request, &state, &self.context),
                 &key,
                 TargetPart::Whole,
                 &mut value,
@@ -133,7 +133,7 @@ impl ApiServer {
         if key.kind == Kind::Secret {
             cluster_secrets::keep_link(&old, &mut value);
         }
-        let warnings = check((request, &state, &self.context.sealer), key, part, &mut value, Some(&old), &duplicates)?;
+        let warnings = check((request, &state, &self.context), key, part, &mut value, Some(&old), &duplicates)?;
         record_field_manager(request, self.context.replica.time_of_day(), key, part, Some(&old), &mut value)?;
         // Without a `resourceVersion`, a concurrent write may change a Secret's data, so always send the encrypted
         // data.
@@ -214,7 +214,7 @@ impl ApiServer {
         }
         unchanged_identity(key, &old, &new)?;
         set_defaults(request, key, &mut new);
-        let warnings = check((request, &state, &self.context.sealer), key, part, &mut new, Some(&old), duplicates)
+        let warnings = check((request, &state, &self.context), key, part, &mut new, Some(&old), duplicates)
             .map_err(|error| as_patch_error(key, patch, error))?;
         if new == old {
             return Ok(self.object_response(request, StatusCode::OK, key, record, &warnings).await?);

@@ -28,6 +28,8 @@ pub struct ApiContext {
     pub dex_server: Option<String>,
     /// Whether only a user's confirmation verifies a member of a key group after the hub's start.
     pub confirm_key_groups: bool,
+    /// Whether `argocd-cm` may enable anonymous reading.
+    pub anonymous_access: bool,
 }
 
 impl fmt::Debug for ApiContext {

@@ -22,14 +22,14 @@ use super::{
     error::ApiError,
     recorder::AuditRecorder,
     response,
-    route::{PublicRoute, ResourceTarget, Route, TargetPart},
+    route::{PublicRoute, ResourceTarget, Review, Route, TargetPart},
     serve::Remote,
     slots::{ANONYMOUS_NETWORKS_MIN, RequestSlot},
 };
 use crate::{
     administration::directory::{HUBS_HEADER, HubDirectory},
     argo,
-    authentication::Authenticator,
+    authentication::{Authenticator, refuse_anonymous_write},
     authorization::{self, ForArgo, PolicyCache},
     kubernetes::{
         definitions, discovery, encoded_events::EncodedEvents, key_groups, openapi, pins::PinnedSnapshots, query::Query,
@@ -250,6 +250,9 @@ impl ApiServer {
         slot: Option<RequestSlot>,
         body: Body,
     ) -> Result<Response<Body>, ApiError> {
+        if !matches!(route, Route::Review(Review::Access | Review::Rules | Review::Identity)) {
+            refuse_anonymous_write(&request.identity, &request.method)?;
+        }
         if let Route::Resource(target) = route
             && request.method == Method::GET
             && request.query.flag("watch")

@@ -97,6 +97,7 @@ impl Hub {
         let context = ApiContext {
             dex_server: None,
             confirm_key_groups: false,
+            anonymous_access: false,
             fitness: Fitness::new(replica.clone(), Arc::clone(&sealer), Millis::default),
             replica: replica.clone(),
             sealer,

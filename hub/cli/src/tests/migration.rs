@@ -156,6 +156,12 @@ async fn settings_that_cannot_matter_are_one_note() {
 }
 
 #[tokio::test]
+async fn anonymous_access_needs_a_setting_of_the_hub() {
+    let ended = check(&config_map("argocd-cm", &json!({"users.anonymous.enabled": "true"}))).await;
+    assert!(ended.code == 0 && ended.stdout.contains("config.anonymous_access=true"), "{ended:?}");
+}
+
+#[tokio::test]
 async fn an_export_that_is_cut_off_is_an_error() {
     let names = ["argocd-cm", "argocd-rbac-cm", "argocd-ssh-known-hosts-cm", "argocd-tls-certs-cm"];
     let settings = names.map(|name| format!("{}\n---\n", config_map(name, &json!({})))).concat();

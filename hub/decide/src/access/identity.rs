@@ -2,8 +2,12 @@
 
 /// The built-in account that has every permission, regardless of the RBAC policy.
 pub const ADMIN_ACCOUNT: &str = "admin";
+/// The key of `argocd-cm` that lets callers without credentials read, if the hub's configuration file allows it too.
+pub const ANONYMOUS_SETTING: &str = "users.anonymous.enabled";
+/// The name of callers without credentials, as in Kubernetes. No account name can contain a colon.
+const ANONYMOUS_USER: &str = "system:anonymous";
 
-/// An authenticated user, token or client certificate.
+/// An authenticated user, token or client certificate, or an anonymous reader.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Identity {
     pub origin: Origin,
@@ -25,6 +29,8 @@ pub enum Origin {
     Certificate,
     /// A single sign-on provider.
     Provider,
+    /// No credentials.
+    Anonymous,
 }
 
 impl Identity {
@@ -40,12 +46,23 @@ impl Identity {
         }
     }
 
+    /// Returns the identity that all callers without credentials share.
+    #[must_use]
+    pub fn anonymous() -> Self {
+        Self { origin: Origin::Anonymous, ..Self::account(ANONYMOUS_USER) }
+    }
+
+    #[must_use]
+    pub fn is_anonymous(&self) -> bool {
+        self.origin == Origin::Anonymous
+    }
+
     /// Returns the name for audit records. External identities get a prefix, so that they cannot pass for a local
     /// account.
     #[must_use]
     pub fn label(&self) -> String {
         match self.origin {
-            Origin::Account | Origin::ProjectRole => self.name.clone(),
+            Origin::Account | Origin::ProjectRole | Origin::Anonymous => self.name.clone(),
             Origin::Certificate => format!("cert:{}", self.name),
             Origin::Provider => format!("sso:{}", self.name),
         }

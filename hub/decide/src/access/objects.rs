@@ -71,6 +71,9 @@ impl Authorizer<'_> {
         if key.kind == Kind::Application {
             return rights.show_application(record.project(), &key.name);
         }
+        if key.kind == Kind::Secret && rights.are_anonymous() {
+            return false;
+        }
         if key.kind == Kind::Rollout
             && (self.state.rollout(&key.name).is_some() || self.state.ledger().find(&key.name).is_some())
         {

@@ -26,6 +26,17 @@ use super::{
 
 /// The maximum depth of role inheritance, as in Casbin.
 const CHAIN_MAX: usize = 10;
+/// The resources that the default role can let an anonymous caller read. The others are stored in Secrets, or name users.
+const ANONYMOUS_RESOURCES: [Resource; 8] = [
+    Resource::Applications,
+    Resource::ApplicationSets,
+    Resource::Certificates,
+    Resource::Clusters,
+    Resource::GpgKeys,
+    Resource::Hubs,
+    Resource::Logs,
+    Resource::Projects,
+];
 
 #[derive(Debug)]
 pub struct Rights {
@@ -51,7 +62,11 @@ struct IdentityGrants {
 
 /// The rules of one subject or group, including those of its roles.
 #[derive(Debug, Default, PartialEq)]
-struct Grant(Vec<Arc<PolicyRule>>);
+struct Grant {
+    rules: Vec<Arc<PolicyRule>>,
+    /// Whether the rules apply only to `get` on the [`ANONYMOUS_RESOURCES`].
+    is_anonymous: bool,
+}
 
 impl Rights {
     #[must_use]
@@ -141,11 +156,16 @@ impl Rights {
         self.given.is_admin
     }
 
+    /// Returns whether these are the rights of a caller without credentials.
+    pub(super) const fn are_anonymous(&self) -> bool {
+        self.given.by_default.is_anonymous
+    }
+
     /// Returns whether no policy rule applies to the identity.
     #[must_use]
     pub fn are_none(&self) -> bool {
         !self.given.is_admin
-            && self.given.by_default.0.is_empty()
+            && self.given.by_default.rules.is_empty()
             && self.given.common.is_empty()
             && self.given.in_projects.is_empty()
     }
@@ -348,15 +368,15 @@ impl IdentityGrants {
         let subjects = || {
             std::iter::once(who.subject.as_str())
                 .chain(who.alias.as_deref())
-                .filter(|subject| is_ours || !is_role(subject))
+                .filter(|subject| !who.is_anonymous() && (is_ours || !is_role(subject)))
         };
         let groups = || who.groups.iter().map(String::as_str).filter(|group| !is_role(group));
         let default_role = policy.default_role.as_str();
         let grants = |lines: &[&PolicyLines], more: Option<&str>| -> Vec<Grant> {
             // Argo CD considers only groups that appear in a `g` line.
             let groups = groups().filter(|group| lines.iter().any(|lines| lines.roles.contains_key(*group)));
-            let grants = subjects().chain(groups).map(|name| Grant::of(name, lines));
-            grants.chain(more.map(|name| Grant::of(name, lines))).filter(|grant| !grant.0.is_empty()).collect()
+            let grants = subjects().chain(groups).map(|name| Grant::of(who, name, lines));
+            grants.chain(more.map(|name| Grant::of(who, name, lines))).filter(|grant| !grant.rules.is_empty()).collect()
         };
         let common = [&policy.common];
         let names: BTreeSet<&str> =
@@ -369,7 +389,7 @@ impl IdentityGrants {
         Self {
             is_admin: false,
             delegate: None,
-            by_default: Grant::of(default_role, &common),
+            by_default: Grant::of(who, default_role, &common),
             common: grants(&common, None),
             in_projects: in_projects.collect(),
             confined_to: who.subject.split(':').nth(1).filter(|_| who.origin == Origin::ProjectRole).map(str::to_owned),
@@ -378,19 +398,17 @@ impl IdentityGrants {
 }
 
 impl Grant {
-    fn of(name: &str, lines: &[&PolicyLines]) -> Self {
+    fn of(who: &Identity, name: &str, lines: &[&PolicyLines]) -> Self {
         let names = with_roles(name, lines).into_iter();
-        Self(
-            names
-                .flat_map(|name| lines.iter().filter_map(move |lines| lines.rules.get(name)))
-                .flatten()
-                .cloned()
-                .collect(),
-        )
+        let rules = names.flat_map(|name| lines.iter().filter_map(move |lines| lines.rules.get(name))).flatten();
+        Self { rules: rules.cloned().collect(), is_anonymous: who.is_anonymous() }
     }
 
     fn about(&self, resource: Resource, action: &str) -> impl Iterator<Item = &Arc<PolicyRule>> {
-        self.0.iter().filter(move |rule| rule.resources.contains(&resource) && rule.action.matches(action))
+        let applies = !self.is_anonymous || (action == "get" && ANONYMOUS_RESOURCES.contains(&resource));
+        self.rules
+            .iter()
+            .filter(move |rule| applies && rule.resources.contains(&resource) && rule.action.matches(action))
     }
 
     fn has_matching_rule(&self, effect: Effect, need: &Need) -> bool {

@@ -113,7 +113,6 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("timeout.reconciliation", "120s"),
     ("timeout.reconciliation", "180s"),
     ("timeout.reconciliation.jitter", "60s"),
-    ("users.anonymous.enabled", "false"),
 ];
 
 /// Returns the category of an ignored key of `argocd-cm`, and its advice, which may be empty.

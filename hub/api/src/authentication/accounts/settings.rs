@@ -5,6 +5,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::Value;
+use windlass_decide::access::ANONYMOUS_SETTING;
 use windlass_formats::{time::Millis, yaml};
 use windlass_hub_core::{ObjectKey, ObjectRecord, State};
 use windlass_hub_state::sealing::{SealError, Sealer};
@@ -34,6 +35,8 @@ pub(crate) struct Settings {
     /// The hub's external URLs: `url`, followed by `additionalUrls`.
     pub(crate) urls: Vec<String>,
     pub(crate) provider: Result<Arc<Provider>, OidcError>,
+    /// Whether `argocd-cm` enables anonymous reading.
+    pub(crate) enables_anonymous: bool,
     /// One message for each invalid setting.
     pub(crate) problems: Vec<String>,
     read: Vec<(ObjectKey, Option<StateRevision>)>,
@@ -87,6 +90,7 @@ impl Settings {
             password_pattern: config.get("passwordPattern").cloned(),
             urls: urls.filter(|url| !url.is_empty()).collect(),
             provider,
+            enables_anonymous: config.get(ANONYMOUS_SETTING).is_some_and(|value| value.trim() == "true"),
             problems: reader.problems,
             read: reader.read,
         })

@@ -9,7 +9,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::Serialize;
 use serde_json::{Value, json};
 use windlass_decide::{
-    access::{POLICY_CONFIG_MAP, Policy},
+    access::{ANONYMOUS_SETTING, POLICY_CONFIG_MAP, Policy},
     planner::{Admission, resource_denial},
     projects::ProjectRule,
     settings::{self, WarningKind, is_unset, kind_of},
@@ -415,6 +415,12 @@ fn of_settings(installation: &Installation, settings: &Value) -> Vec<Finding> {
         findings.push(action(
             "users sign in through Dex: install the hub with `--set dex.enabled=true --set-file dex.config=FILE` \
              (how-to/sign-in.md#use-dex)",
+        ));
+    }
+    if json::text(settings, &["data", ANONYMOUS_SETTING]).trim() == "true" {
+        findings.push(action(
+            "anonymous users have access: to let them read, install the hub with `--set config.anonymous_access=true`, or \
+             with anonymous_access = true in its configuration file (how-to/sign-in.md#allow-anonymous-reading)",
         ));
     }
     if installation.is_live && installation.image_updaters.is_none() {

@@ -48,7 +48,6 @@ fn of_settings_key(installation: &Installation, settings: &Value, key: &str) -> 
         {
             Some("an Application without a matching service account would not sync")
         }
-        ("users.anonymous.enabled", Some(true)) => Some("anonymous users would lose their access"),
         ("accounts.admin.enabled", Some(false)) => Some("the account admin would be enabled"),
         _ => None,
     }
