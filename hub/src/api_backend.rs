@@ -136,6 +136,7 @@ pub(crate) fn api(config: &Config, replica: Replica, sealer: Arc<Sealer>, backen
         dex_server: config.dex_server.clone(),
         confirm_key_groups: config.confirm_key_groups,
         anonymous_access: config.anonymous_access,
+        cli_file: std::env::current_exe().ok().map(|hub| hub.with_file_name("windlass")),
     })
 }
 

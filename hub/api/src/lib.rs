@@ -80,6 +80,7 @@ mod argo;
 mod authentication;
 mod authorization;
 mod deep_links;
+mod download;
 mod kubernetes;
 mod server;
 mod subresources;

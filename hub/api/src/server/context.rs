@@ -30,6 +30,8 @@ pub struct ApiContext {
     pub confirm_key_groups: bool,
     /// Whether `argocd-cm` may enable anonymous reading.
     pub anonymous_access: bool,
+    /// The `windlass` binary that the hub serves for download, if that file exists.
+    pub cli_file: Option<PathBuf>,
 }
 
 impl fmt::Debug for ApiContext {

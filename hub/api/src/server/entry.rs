@@ -31,6 +31,7 @@ use crate::{
     argo,
     authentication::{Authenticator, refuse_anonymous_write},
     authorization::{self, ForArgo, PolicyCache},
+    download,
     kubernetes::{
         definitions, discovery, encoded_events::EncodedEvents, key_groups, openapi, pins::PinnedSnapshots, query::Query,
     },
@@ -57,6 +58,7 @@ pub struct ApiServer {
     pub(crate) quota_checks: windlass_formats::fair::FairPool,
     pub(crate) key_groups: key_groups::GroupEvidence,
     pub(crate) webhooks: ConcurrencyLimit,
+    pub(crate) downloads: ConcurrencyLimit,
     pub(crate) directory: Mutex<HubDirectory>,
 }
 
@@ -99,6 +101,7 @@ impl ApiServer {
             anonymous: ConcurrencyLimit::new(limits.in_flight, limits.in_flight.div_ceil(ANONYMOUS_NETWORKS_MIN)),
             watches: ConcurrencyLimit::new(limits.watches, limits.watches_per_account),
             terminals: ConcurrencyLimit::new(terminal::TERMINALS_PER_HUB, terminal::TERMINALS_PER_ACCOUNT),
+            downloads: ConcurrencyLimit::new(download::DOWNLOADS_MAX, download::DOWNLOADS_PER_NETWORK),
             policies: Arc::default(),
             directory: Mutex::default(),
             recorder: AuditRecorder::new(context.replica.clone()),
@@ -162,6 +165,7 @@ impl ApiServer {
         match route {
             PublicRoute::Webhook => self.webhook(parts, body).await,
             PublicRoute::Badge => self.badge(&parts.uri).await,
+            PublicRoute::Download => Box::pin(self.download_cli(&parts)).await,
             PublicRoute::SignIn(route) => {
                 let _slot = self.anonymous_slot(&parts.extensions)?;
                 Box::pin(self.sign_in(route, parts, body)).await

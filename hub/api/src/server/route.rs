@@ -130,6 +130,8 @@ pub(crate) enum PublicRoute {
     Ready,
     Webhook,
     Badge,
+    /// The download of the CLI, at `/download/NAME`.
+    Download,
     SignIn(SignInRoute),
 }
 
@@ -261,6 +263,7 @@ impl Route {
             ["openapi", "v3", "apis", group, version] => {
                 Some(Self::OpenApiV3Of { group: (*group).to_owned(), version: (*version).to_owned() })
             }
+            ["download", _] => Some(Self::Public(PublicRoute::Download)),
             ["api", "badge"] => Some(Self::Public(PublicRoute::Badge)),
             ["auth", name] => SignInRoute::of(name).map(|route| Self::Public(PublicRoute::SignIn(route))),
             ["api", "webhook"] => Some(Self::Public(PublicRoute::Webhook)),

@@ -98,6 +98,7 @@ impl Hub {
             dex_server: None,
             confirm_key_groups: false,
             anonymous_access: false,
+            cli_file: Some(directory.path().join("windlass")),
             fitness: Fitness::new(replica.clone(), Arc::clone(&sealer), Millis::default),
             replica: replica.clone(),
             sealer,

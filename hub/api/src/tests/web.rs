@@ -47,6 +47,22 @@ async fn unauthenticated_clients_get_only_the_web_ui_files() {
 }
 
 #[tokio::test]
+async fn the_cli_is_served_once_it_is_installed() {
+    let hub = Hub::start().await;
+    let path = |binary: &str| format!("/download/{binary}-{}", crate::download::platform());
+    assert!(get_unauthenticated(&hub, &path("windlass")).await.failure().contains("install windlass"));
+    let content = "several chunks ".repeat(20_000);
+    fs::write(hub.context.cli_file.as_ref().unwrap(), &content).unwrap();
+    for binary in ["windlass", "argocd"] {
+        let download = get_unauthenticated(&hub, &path(binary)).await;
+        assert!(download.body == content && download.headers[header::CONTENT_LENGTH] == content.len().to_string());
+    }
+    for other in ["/download/argocd-windows-amd64.exe", &path("windlass-hub")] {
+        assert_eq!(get_unauthenticated(&hub, other).await.code, 404, "{other}");
+    }
+}
+
+#[tokio::test]
 async fn a_summary_contains_only_overview_fields() {
     let hub = Hub::start().await;
     hub.create(APPLICATIONS, &application("a")).await;
