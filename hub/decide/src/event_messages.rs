@@ -70,6 +70,7 @@ pub fn of_change(change: &Change, origin: Option<&DeletionOrigin>) -> Vec<EventC
         Kind::ApplicationSet => "applicationset",
         Kind::Rollout => "rollout",
         Kind::Cluster => "cluster",
+        Kind::AppProject => "project",
         _ => return Vec::new(),
     };
     let previous = match (change.change, &change.previous) {
@@ -94,6 +95,8 @@ pub fn of_change(change: &Change, origin: Option<&DeletionOrigin>) -> Vec<EventC
         Kind::Application => application(&old, &new),
         Kind::Cluster => cluster(&old, &new),
         Kind::Rollout => rollout(&old, &new),
+        Kind::AppProject if change.is_status_only() => Vec::new(),
+        Kind::AppProject => vec![EventContent::normal(RESOURCE_UPDATED, "updated project")],
         _ => set(&old, &new),
     };
     if change.object.deleting && !previous.deleting {

@@ -40,7 +40,7 @@ pub struct EventDraft {
 pub enum Importance {
     /// The ordinary progress of an Application, a Cluster or a Rollout, of which a fleet produces thousands.
     Routine,
-    /// Deletions, the steps and rollbacks of Rollouts, and the progress of ApplicationSets.
+    /// Deletions, the steps and rollbacks of Rollouts, the progress of ApplicationSets, and changes of projects.
     Notable,
     Warning,
 }

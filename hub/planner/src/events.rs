@@ -1,5 +1,5 @@
-//! Writes `core/v1` Events about Applications, ApplicationSets, Rollouts and Clusters, for `kubectl describe` and
-//! `kubectl get events`. Only the leader writes them. A repeated Event increases `count`. At most [`BATCH_EVENTS`] are
+//! Writes `core/v1` Events about Applications, ApplicationSets, AppProjects, Rollouts and Clusters, for `kubectl describe`
+//! and `kubectl get events`. Only the leader writes them. A repeated Event increases `count`. At most [`BATCH_EVENTS`] are
 //! written per second, in one command, and at most [`EVENTS_MAX`] are kept, for one hour.
 //!
 //! Events are best effort and never delay other work: the least important Events beyond the limits are dropped, and a failed

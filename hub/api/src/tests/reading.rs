@@ -155,6 +155,23 @@ async fn creating_an_application_emits_an_event() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn creating_and_editing_a_project_emit_events() {
+    let hub = Hub::start().await;
+    let projects = "/apis/argoproj.io/v1alpha1/namespaces/argocd/appprojects";
+    hub.create(projects, &json!({"metadata": {"name": "shop"}, "spec": {}})).await;
+    assert_eq!(hub.merge(&format!("{projects}/shop"), &json!({"spec": {"description": "a"}})).await.code, 200);
+    let mut watch = Lines::open(&hub, "/api/v1/events?watch=1&fieldSelector=involvedObject.name=shop").await;
+    for _ in 0..2 {
+        assert_eq!(watch.next().await.unwrap()["type"], "ADDED");
+    }
+    let list = hub.get("/api/v1/projects/shop/events").await.body;
+    let items = list["items"].as_array().unwrap();
+    for (reason, message) in [("ResourceCreated", "created project"), ("ResourceUpdated", "updated project")] {
+        assert!(items.iter().any(|event| event["reason"] == reason && event["message"] == message), "{list}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn access_reviews_report_an_accounts_permissions() {
     let hub = Hub::start().await;
     let ask = async |token: &str, path: &str, spec: Value| {
