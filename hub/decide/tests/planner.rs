@@ -441,6 +441,44 @@ fn a_cluster_follows_its_secret_or_the_write_gets_a_warning() {
 }
 
 #[test]
+fn only_a_secret_without_a_project_claims_in_cluster() {
+    let (key, local) =
+        (ObjectKey::new(Kind::Secret, "argocd", "local"), ObjectKey::new(Kind::Cluster, "", "in-cluster"));
+    for (project, spec, is_claimed) in [
+        ("", json!({"mode": "Observe"}), true),
+        ("shop", json!({}), false),
+        ("", json!({"project": "shop"}), false),
+        ("", json!({"namespaces": ["shop"]}), false),
+    ] {
+        let mut hub = Hub::new();
+        let metadata = json!({"name": "in-cluster"});
+        let cluster =
+            json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": metadata, "spec": spec});
+        hub.create(Kind::Cluster, "", &cluster);
+        let metadata = json!({"name": "local", "labels": {"argocd.argoproj.io/secret-type": "cluster", "ring": "a"}});
+        let mut secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata});
+        hub.create(Kind::Secret, "argocd", &secret);
+        secret["stringData"] =
+            json!({"name": "in-cluster", "server": "https://kubernetes.default.svc", "project": project});
+        let read = ClusterSecret::read(&secret).unwrap();
+        assert_eq!(cluster_secrets::is_claim(&hub.state, &secret, &read), is_claimed, "{project} {spec}");
+        assert_eq!(cluster_secrets::secret_warning(&hub.state, &key, &secret).is_none(), is_claimed);
+        assert!(cluster_secrets::stored_secret_warning(&hub.state, &key, &secret).is_some());
+        let writes = cluster_secrets::plan(&hub.state, &key, hub.state.object(&key).unwrap(), &read, "new".to_owned());
+        assert_eq!(!writes.is_empty(), is_claimed);
+        if is_claimed {
+            hub.apply(Command::Write { writes });
+            let cluster = hub.value(&local);
+            assert_eq!(
+                (&cluster["metadata"]["labels"]["ring"], &cluster["spec"]["mode"]),
+                (&json!("a"), &spec["mode"])
+            );
+            assert_eq!(cluster_secrets::secret_of(&hub.state, hub.state.object(&local).unwrap()), Some(&key));
+        }
+    }
+}
+
+#[test]
 fn an_unregistered_in_cluster_destination_suggests_adding_the_cluster() {
     let mut hub = Hub::new();
     for (name, destination) in

@@ -110,6 +110,8 @@ pub struct Planner {
     application_index: ApplicationIndex,
     /// The cluster Secrets that have been processed, each with its revision at that time.
     cluster_secrets: BTreeMap<ObjectKey, StateRevision>,
+    /// The revision of the state when this hub began to lead. An older Secret does not claim `in-cluster`.
+    led_since: Option<StateRevision>,
     /// The cluster Secrets that a quota refused in the last pass.
     secrets_over_quota: BTreeSet<ObjectKey>,
     background: Background,
@@ -173,6 +175,7 @@ impl Planner {
             cluster_cache: ClusterCache::default(),
             application_index: ApplicationIndex::default(),
             cluster_secrets: BTreeMap::new(),
+            led_since: None,
             secrets_over_quota: BTreeSet::new(),
             background: Background::default(),
             admission: OnceLock::new(),
@@ -297,6 +300,7 @@ impl Planner {
         self.open_trees.clear();
         self.sets.clear();
         self.cluster_secrets.clear();
+        self.led_since = None;
         self.unrendered.clear();
         self.pending_prunes.clear();
         self.prune_search.clear();

@@ -36,7 +36,7 @@ fn collect(view: &View, anonymous_access: bool) -> Value {
     for (key, record) in objects.filter(|(key, record)| view.may_read(key, record)) {
         // A Secret that cannot be decrypted is reported wherever it is used.
         let Ok(object) = view.stored(key, record) else { continue };
-        let link = cluster_secrets::secret_warning(&view.state, key, &object);
+        let link = cluster_secrets::stored_secret_warning(&view.state, key, &object);
         let notifications = notification_settings::warnings(&view.state, &view.sealer, key, &object);
         for message in settings::warnings(view.state.control_namespace(), key, &object)
             .into_iter()

@@ -116,7 +116,9 @@ impl Admission {
         let secrets = of_kind(Kind::Secret).filter(|it| ["", control_namespace].contains(&manifest::namespace(it)));
         for secret in secrets.filter_map(ClusterSecret::read) {
             let name = cluster_secrets::object_name(&secret);
-            if !clusters.contains_key(&name) && servers.insert(plain(&secret.server)) {
+            if let Some(claimed) = clusters.get(&name).and_then(|it| cluster_secrets::claimed_cluster(it, &secret)) {
+                clusters.insert(name, claimed);
+            } else if !clusters.contains_key(&name) && servers.insert(plain(&secret.server)) {
                 clusters.insert(name, cluster_secrets::new_cluster(&secret));
             }
         }

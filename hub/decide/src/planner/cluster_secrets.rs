@@ -4,6 +4,8 @@
 //! While both exist, the Cluster follows every change to its Secret. A Secret that cannot take effect gets a warning. A
 //! Cluster that a user created is not modified, a deleted Cluster is not recreated, and deleting a Secret does not
 //! delete its Cluster.
+//!
+//! The exception is `in-cluster`, which exists in Argo CD before any Secret. Its Secret claims it, whoever created it.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +18,7 @@ use windlass_hub_core::{
     state::{ObjectKey, ObjectRecord, State},
 };
 use windlass_model::{
+    application::is_skipped,
     manifest,
     resource::{
         AUTO_LABEL_CLUSTER_INFO_LABEL, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, ClusterMode, ClusterSecret,
@@ -40,6 +43,8 @@ enum Link<'a> {
     Linked(&'a str, &'a ObjectRecord),
     /// This Cluster was created from a Secret, and no Secret is linked to it any more: that Secret was deleted and created again.
     Lost(&'a str, &'a ObjectRecord),
+    /// The Cluster `in-cluster` was not created from a Secret, and this Secret takes it over.
+    Claim(&'a str, &'a ObjectRecord),
     /// No Cluster has the name yet.
     New,
     /// The Secret has no effect, for this reason.
@@ -75,6 +80,16 @@ impl<'a> Link<'a> {
         let Some(record) = state.object(&cluster_key(&name)) else { return Self::New };
         match with_uid(&record.uid) {
             None => Self::Inactive("the Cluster named in the Secret is being deleted"),
+            Some((name, record)) if !is_from_secret(record) && may_claim(secret) => {
+                if keeps_limits(&record.value(), secret) {
+                    Self::Claim(name, record)
+                } else {
+                    Self::Inactive(
+                        "the Cluster in-cluster has a project, a namespace limit, another URL or a pause that the Secret \
+                         would remove. Remove that from the Cluster, and write the Secret again",
+                    )
+                }
+            }
             Some(_) if !is_from_secret(record) => Self::Inactive(
                 "a Cluster with the name in this Secret already exists and was not created from a Secret. Edit \
                      that Cluster instead",
@@ -117,7 +132,7 @@ pub fn plan(state: &State, key: &ObjectKey, record: &ObjectRecord, secret: &Clus
     let (write, uid) = match link {
         Link::Inactive(_) => return Vec::new(),
         Link::Linked(name, cluster) => return update(name, cluster).into_iter().collect(),
-        Link::Lost(name, cluster) => (update(name, cluster), cluster.uid.clone()),
+        Link::Lost(name, cluster) | Link::Claim(name, cluster) => (update(name, cluster), cluster.uid.clone()),
         Link::New => {
             let name = object_name(secret);
             let mut cluster = new_cluster(secret);
@@ -133,6 +148,55 @@ pub fn plan(state: &State, key: &ObjectKey, record: &ObjectRecord, secret: &Clus
     };
     json::set(&mut own, &LINK, json!(uid));
     write.into_iter().chain([replace(key.clone(), &own)]).collect()
+}
+
+/// Returns whether [`plan`] would let a stored Secret take over the Cluster `in-cluster`.
+///
+/// Hubs before 0.4.0 ignored such a Secret, and its labels can create or delete Applications. A leader therefore applies
+/// only a claim that is written while it leads.
+#[must_use]
+pub fn is_claim(state: &State, stored: &Value, secret: &ClusterSecret) -> bool {
+    matches!(Link::find(state, json::text(stored, &LINK), secret), Link::Claim(..))
+}
+
+/// Returns whether a Secret describes `in-cluster` for no tenant. The write gate reserves that URL for administrators and the
+/// parents that they name. A mirrored Secret was written in another cluster.
+fn may_claim(secret: &ClusterSecret) -> bool {
+    secret.server.trim_end_matches('/') == IN_CLUSTER_SERVER
+        && secret.project.is_empty()
+        && !secret.annotations.contains_key(MIRRORED_FROM_ANNOTATION)
+}
+
+/// Returns whether a Cluster stays as restricted and as reachable as it is once it follows a Secret.
+fn keeps_limits(cluster: &Value, secret: &ClusterSecret) -> bool {
+    let after = body(IN_CLUSTER_NAME, secret, cluster.clone());
+    let is_kept =
+        |field: &str| json::at(cluster, &["spec", field]).is_none() || json::at(&after, &["spec", field]).is_some();
+    let mut servers = json::at(cluster, &["spec", "servers"]).and_then(Value::as_array).into_iter().flatten();
+    is_kept("project")
+        && is_kept("namespaces")
+        && (!is_skipped(cluster) || is_skipped(&after))
+        && servers.all(|server| server.as_str().is_some_and(|url| url.trim_end_matches('/') == IN_CLUSTER_SERVER))
+}
+
+/// Returns the Cluster that results if a Secret claims `cluster`, for checks without a hub.
+pub(super) fn claimed_cluster(cluster: &Value, secret: &ClusterSecret) -> Option<Value> {
+    let is_free = manifest::label(cluster, SECRET_TYPE_LABEL) != Some("cluster");
+    (is_free && may_claim(secret) && keeps_limits(cluster, secret))
+        .then(|| body(IN_CLUSTER_NAME, secret, cluster.clone()))
+}
+
+/// Like [`secret_warning`], for a Secret that is not being written.
+#[must_use]
+pub fn stored_secret_warning(state: &State, key: &ObjectKey, value: &Value) -> Option<String> {
+    let secret = ClusterSecret::read(value).filter(|_| key.name.namespace == state.control_namespace())?;
+    if !is_claim(state, value, &secret) {
+        return secret_warning(state, key, value);
+    }
+    Some(
+        "the cluster Secret has no effect yet: change it, for example with an annotation, to apply it to in-cluster"
+            .to_owned(),
+    )
 }
 
 /// Copies the link to the Cluster into the replacement of a Secret. The hub writes that annotation, so manifests do not contain it.
@@ -166,7 +230,7 @@ pub fn secret_warning(state: &State, key: &ObjectKey, value: &Value) -> Option<S
                 "changing the field `name` of a cluster Secret has no effect: Cluster {name} cannot be renamed"
             ));
         }
-        Link::Linked(_, cluster) | Link::Lost(_, cluster) => Some(cluster),
+        Link::Linked(_, cluster) | Link::Lost(_, cluster) | Link::Claim(_, cluster) => Some(cluster),
         Link::New => None,
     };
     let is_taken = own.is_none_or(|cluster| !cluster.has_server(&secret.server))

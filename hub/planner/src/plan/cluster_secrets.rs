@@ -10,6 +10,10 @@ use super::Planner;
 
 impl Planner {
     pub(super) async fn plan_cluster_secrets(&mut self) {
+        // Without the barrier, the entries that an earlier leader has committed could look new.
+        if self.led_since.is_none() && self.replica.read_barrier().await.is_ok() {
+            self.led_since = Some(self.replica.state().meta().revision);
+        }
         let state = self.replica.state();
         let mut seen = std::mem::take(&mut self.cluster_secrets);
         let reported = std::mem::take(&mut self.secrets_over_quota);
@@ -25,7 +29,12 @@ impl Planner {
                 tracing::warn!(secret = %key, %error, "failed to decrypt a cluster Secret");
                 continue;
             }
+            let is_new = self.led_since.is_some_and(|since| record.revision > since);
             let writes = match (ClusterSecret::read(&secret), self.replica.new_uid()) {
+                (Some(cluster), _) if !is_new && cluster_secrets::is_claim(&state, &secret, &cluster) => {
+                    tracing::warn!(secret = %key, "a cluster Secret applies to in-cluster only after its next change");
+                    Vec::new()
+                }
                 (Some(cluster), Ok(uid)) => cluster_secrets::plan(&state, key, record, &cluster, uid),
                 _ => Vec::new(),
             };
