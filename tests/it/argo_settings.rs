@@ -143,3 +143,37 @@ fn stored_parameters_and_the_finalizer_of_a_project_take_effect() -> Result<()> 
         hub.look.until_gone("appprojects", CONTROL, "team").await
     })
 }
+
+#[test]
+fn a_stored_secret_labels_in_cluster_only_after_its_next_change() -> Result<()> {
+    scenario(async {
+        let mut hub = start_hub().await?;
+        let cluster = |spec: Value| {
+            let metadata = json!({"name": "in-cluster"});
+            json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": metadata, "spec": spec})
+        };
+        let secret = |name: &str, server: &str, ring: &str| {
+            let labels = json!({"argocd.argoproj.io/secret-type": "cluster", "ring": ring});
+            let metadata = json!({"name": name, "namespace": CONTROL, "labels": labels});
+            json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": {"name": name, "server": server}})
+        };
+        let local = |ring: &str| secret("in-cluster", "https://kubernetes.default.svc", ring);
+        // The planner reads Secrets in the order of their names, so the Cluster of a later one shows that it has read this one.
+        let ring_after_pass = async |hub: &Hub, name: &str| -> Result<Value> {
+            hub.apply(&secret(name, &format!("https://{name}.example"), "other")).await?;
+            hub.look.until("clusters", "", name, |_| Ok(())).await?;
+            let found = hub.look.find("clusters", "", "in-cluster").await?.context("in-cluster is missing")?;
+            Ok(found["metadata"]["labels"]["ring"].clone())
+        };
+        // The limit makes this leader ignore the Secret, as an older hub did.
+        hub.apply(&cluster(json!({"namespaces": ["shop"]}))).await?;
+        hub.apply(&local("stored")).await?;
+        ensure!(ring_after_pass(&hub, "north").await?.is_null(), "the Secret has lifted a limit");
+        hub.apply(&cluster(json!({}))).await?;
+        hub.restart().await?;
+        ensure!(ring_after_pass(&hub, "south").await?.is_null(), "a restart has applied the Secret");
+        hub.apply(&local("changed")).await?;
+        ensure!(ring_after_pass(&hub, "west").await? == "changed", "the change was not applied");
+        Ok(())
+    })
+}

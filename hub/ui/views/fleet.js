@@ -191,7 +191,8 @@ function byCluster({ cells, counts, partialCounts, failures, keys, needAttention
     return h("a", { href: urlWith({ tone: isChosen ? "" : tone }), "aria-current": isChosen }, total);
   });
   /** @param {unknown[]} all @param {string} path */
-  const more = (all, path) => all.length > TABLE_ROWS_MAX && h("a", { href: rooted(path) }, `and ${number(all.length - TABLE_ROWS_MAX)} more`);
+  const more = (all, path) =>
+    all.length > TABLE_ROWS_MAX && h("a", { href: rooted(path) }, `and ${number(all.length - TABLE_ROWS_MAX)} more`);
   return [
     h("nav.totals", { "aria-label": "Clusters by state" }, totals),
     failuresNotice(failures),
