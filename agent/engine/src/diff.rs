@@ -7,6 +7,7 @@
 //! JSON pointers and digests, never field values.
 
 mod approximate;
+mod claim_labels;
 mod defaults;
 mod fields;
 mod ignore;
@@ -20,18 +21,20 @@ mod walk;
 use serde_json::Value;
 use windlass_model::ids::Digest;
 
-use self::{fields::OwnedFields, walk::DiffWalker};
-pub use self::{
-    ignore::{IgnoreRules, IgnoredFields},
-    replicas::{REPLICAS, controls_replicas, keep_replicas},
-    respect::WriteMethod,
-};
 pub(crate) use self::{
+    claim_labels::has_claim_labels,
     lists::{DuplicateKey, duplicate_keys, list_keys},
     replicas::{changes_replicas, has_no_replicas, leave_replicas, stops_at_zero},
     selectors::{SelectorHistory, selector_keys},
     unapplied::{can_omit_edits, without_unapplied_edits},
 };
+pub use self::{
+    claim_labels::keep_claim_labels,
+    ignore::{IgnoreRules, IgnoredFields},
+    replicas::{REPLICAS, controls_replicas, keep_replicas},
+    respect::WriteMethod,
+};
+use self::{fields::OwnedFields, walk::DiffWalker};
 
 /// The JSON pointer length, in bytes, at which a search stops descending.
 const POINTER_MAX: usize = 4096;

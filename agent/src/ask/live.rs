@@ -125,7 +125,7 @@ impl Live {
     /// Returns the predicted state of an object after a sync. Without a dry run, the manifest is merged locally.
     async fn predicted(&self, managed: &ManagedObject, mut target: Value, may_dry_run: bool) -> Option<Value> {
         let live = managed.live.as_ref().map(Packed::parse);
-        live.iter().for_each(|live| managed.keep_selector_keys(&mut target, live));
+        live.iter().for_each(|live| managed.keep_live_values(&mut target, live));
         // Only the status code is logged: the message may quote a Secret.
         let log = |error: &ClusterError| tracing::debug!(object = %managed.key, code = error.code(), "the dry-run apply failed");
         let reclaimed = self.reclaimed(managed, &target).await;

@@ -84,8 +84,9 @@ impl ManagedObject {
         self.target.is_some()
     }
 
-    /// Adds the selector keys of controllers to a manifest, as a sync does.
-    pub fn keep_selector_keys(&self, manifest: &mut Value, live: &Value) {
+    /// Adds the selector keys of controllers and the labels of claim templates to a manifest, as a sync does.
+    pub fn keep_live_values(&self, manifest: &mut Value, live: &Value) {
+        diff::keep_claim_labels(&self.key, manifest, live);
         if let Some((selectors, key)) = &self.selectors {
             selectors.keep(manifest, live, key.record(live).as_ref());
         }

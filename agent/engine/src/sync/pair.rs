@@ -80,7 +80,8 @@ impl Criteria<'_> {
         }
         let has_other_writers = live.is_some_and(|live| live.facts.has_other_writers);
         // A CRD is large, and has its schemas in one atomic list, so its placeholders hide no owner.
-        let needs_all_fields = has_other_writers && item.manifest.defined_kind().is_none();
+        let needs_all_fields =
+            (has_other_writers && item.manifest.defined_kind().is_none()) || diff::has_claim_labels(&item.key);
         let (mut desired, mut parsed) = if ignored.is_empty() && !needs_all_fields {
             packed::parse_for_comparison(&item.manifest, object)
         } else {
@@ -88,6 +89,7 @@ impl Criteria<'_> {
         };
         let record = self.record_key.and_then(|key| key.record(&parsed));
         let is_written_by_us = takeover::entries(&parsed).any(takeover::is_ours);
+        diff::keep_claim_labels(&item.key, &mut desired, &parsed);
         ignored.strip(&mut desired, &mut parsed, self.extension)?;
         if let Some(label) = self.instance_label
             && !is_written_by_us

@@ -4,6 +4,7 @@
 
 mod argo_cd;
 mod baseline_health;
+mod claim_labels;
 mod comparison;
 mod confirmation;
 mod data_swap;
@@ -36,6 +37,7 @@ mod postponed_prunes;
 mod projects;
 mod random;
 mod recreation;
+mod results;
 mod resume;
 mod rollback;
 mod rules;

@@ -14,7 +14,7 @@ use crate::{
     action::{Apply, ApplyMode, DryRun, Validation, Work},
     applied,
     diff::{self, WriteMethod},
-    discovery::GroupKind,
+    discovery::{GroupKind, Kinds},
     metadata::Metadata as _,
     options::{self, SyncOptions},
     packed::Packed,
@@ -134,10 +134,7 @@ impl Runner<'_> {
         let timeout = if defined { self.inputs.environment.settings.crd_timeout } else { LOOK_UP_TIMEOUT };
         if waited >= timeout {
             task.state = TaskState::Failed;
-            task.message = format!(
-                "The Kubernetes API could not find {}/{} for requested resource {}/{}. Make sure the \"{}\" CRD is installed on the destination cluster.",
-                kind.group, kind.kind, task.key.namespace, task.key.name, kind.kind
-            );
+            task.message = unserved_message(task, kind, self.observer.kinds());
             return false;
         }
         let due = self.observer.rediscover_with_backoff(now);
@@ -183,10 +180,14 @@ impl Runner<'_> {
             || is_autoscaled
             || task.keeps_unapplied_edits
             || mode == ApplyMode::Replace
+            || diff::has_claim_labels(&task.key)
             || task.key.kind == "PersistentVolumeClaim";
         let live = known.filter(|live| reads_live || live.facts.has_replicas || live.facts.has_selector);
         let live = live.map(|live| live.object.parse());
         let live = live.as_ref();
+        if let Some(live) = live.filter(|_| !matches!(mode, ApplyMode::Recreate(_))) {
+            diff::keep_claim_labels(&task.key, &mut object, live);
+        }
         let has_kept_keys = self.finish_content(task, manifest, &mut object, live, (writing, respects));
         if let Some(live) = live.filter(|_| bundle.is_some()) {
             self.keep_size(&task.key, &mut object, live);
@@ -302,3 +303,23 @@ pub(super) fn new_apply(key: &ResourceKey, manifest: Arc<Value>, mode: ApplyMode
 const LOOK_UP_TIMEOUT: Millis = Millis(1_500);
 /// The retry interval after a temporary failure.
 const NOT_YET_RETRY: Millis = Millis(500);
+
+/// Returns Argo CD's message for a resource whose API version is not served. It names a served version of the kind, if
+/// necessary from another API group.
+fn unserved_message(task: &Task, kind: &GroupKind, kinds: Option<&Kinds>) -> String {
+    let installed = kinds.and_then(|kinds| {
+        let namesakes = kinds.iter().map(|(other, _)| other).filter(|other| other.kind == kind.kind);
+        std::iter::once(kind).chain(namesakes).find_map(|other| Some((&other.group, kinds.versions(other).next()?)))
+    });
+    let (GroupKind { group, kind }, wanted) = (kind, &task.version);
+    let subject = format!("{group}/{kind} for requested resource {}/{}", task.key.namespace, task.key.name);
+    match installed {
+        Some((other, version)) => format!(
+            "The Kubernetes API could not find version \"{wanted}\" of {subject}. Version \"{version}\" of {other}/{kind} is \
+             installed on the destination cluster."
+        ),
+        None => format!(
+            "The Kubernetes API could not find {subject}. Make sure the \"{kind}\" CRD is installed on the destination cluster."
+        ),
+    }
+}
