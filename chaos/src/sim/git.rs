@@ -45,7 +45,7 @@ pub(crate) struct Directory {
 pub(crate) struct Rendered {
     pub(crate) bundle: BundleRef,
     pub(crate) blobs: Vec<(Digest, Arc<Vec<u8>>)>,
-    pub(crate) kinds: Vec<(String, String, String)>,
+    pub(crate) kinds: Vec<windlass_model::kinds::ManifestKind>,
     /// Whether the bundle's Deployment never becomes available.
     pub(crate) crashes: bool,
 }
@@ -161,7 +161,7 @@ impl Git {
         for manifest in directory.manifests.values() {
             let content = manifest::canonical(manifest);
             let (digest, key) = (Digest::of(&content), ResourceKey::of(manifest));
-            kinds.push((key.group.clone(), key.kind.clone(), key.namespace.clone()));
+            kinds.extend(windlass_model::kinds::ManifestKind::of_all(std::slice::from_ref(manifest)));
             let size = u32::try_from(content.len()).map_err(|error| error.to_string())?;
             resources.push(ResourceRef { key, digest, size, sealed: false });
             blobs.push((digest, Arc::new(content)));

@@ -229,7 +229,22 @@ fn a_custom_kind_is_denied_before_the_sync_only_if_no_scope_permits_it() {
     let rules = project(json!({"destinations": [{"name": "a", "namespace": "own"}]}));
     let rules = permitted("p", &rules, &to("https://a", "a"));
     for (namespace, is_denied) in [("own", false), ("kube-system", true)] {
-        let denial = windlass_decide::planner::resource_denial(&rules, "own", ["example.com", "Widget", namespace]);
+        let denial =
+            windlass_decide::planner::resource_denial(&rules, "own", ["example.com", "Widget", namespace], None);
         assert_eq!(denial.is_some(), is_denied, "{namespace}");
+    }
+}
+
+#[test]
+fn a_crd_in_the_manifests_decides_the_scope_before_the_sync() {
+    let rules = project(json!({"destinations": [{"name": "a", "namespace": "own"}]}));
+    let rules = permitted("p", &rules, &to("https://a", "a"));
+    for (scope, is_denied) in [("Namespaced", false), ("Cluster", true)] {
+        let crd = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+            "spec": {"group": "example.com", "scope": scope, "names": {"kind": "Widget"}}});
+        let widget = json!({"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "a"}});
+        let known = windlass_model::kinds::ManifestKind::of_all(&[widget, crd])[0].scope;
+        let denial = windlass_decide::planner::resource_denial(&rules, "own", ["example.com", "Widget", ""], known);
+        assert_eq!(denial.is_some(), is_denied, "{scope}");
     }
 }

@@ -193,7 +193,7 @@ pub fn canonical(manifest: &Value) -> Vec<u8> {
 }
 
 /// Whether a resource kind is namespaced or cluster-scoped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Scope {
     Namespaced,
     Cluster,

@@ -131,12 +131,12 @@ fn refused_by_hub(tree: &MemoryTree) -> BTreeSet<String> {
     let planner = Applications::new(draft.state());
     let refused = draft.state().objects(Kind::Application, None).filter(|(key, record)| {
         let PreparedApplication::Render(prepared) = planner.prepare(&key.name, record) else { return true };
-        let keys = rendered(tree, &prepared.sources[0].path).into_iter().map(|it| manifest::ResourceKey::of(&it));
+        let kinds = windlass_model::kinds::ManifestKind::of_all(&rendered(tree, &prepared.sources[0].path));
         let change = prepared.finish(Ok(RenderedSources {
             bundle: BundleRef { digest: Digest::of(b"manifests"), revision: "commit".to_owned() },
             source_type: "Directory".to_owned(),
             images: Vec::new(),
-            kinds: keys.map(|key| (key.group, key.kind, key.namespace)).collect(),
+            kinds,
             shares: ApplyTargets { hub: false, agent: true },
             features: Vec::new(),
             warnings: Vec::new(),

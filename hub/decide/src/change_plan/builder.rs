@@ -102,7 +102,7 @@ impl PlanBuilder {
         }
         let endangered = entry.resources.iter().filter(|resource| resource.endangers_data()).count();
         summary.data_deletions += endangered;
-        entry.group = diff.and_then(|(change, resources)| self.group(state, &change, resources, &entry.cluster));
+        entry.group = diff.and_then(|(change, resources)| self.group(state, &change, resources, &entry));
         let total = entry.resources.len();
         if self.plan.applications.len() >= APPLICATIONS_MAX && (endangered == 0 || self.is_full(true)) {
             self.plan.omitted.applications += 1;
@@ -130,7 +130,7 @@ impl PlanBuilder {
         state: &State,
         change: &PendingChange,
         resources: Vec<ResourceDiff>,
-        cluster: &str,
+        entry: &ChangedApplication,
     ) -> Option<usize> {
         let (identity, destination) = diff_identity(state, change, &resources);
         let is_moved = change.from.is_some() && destination.before != destination.after;
@@ -162,6 +162,9 @@ impl PlanBuilder {
                 before: json!({"destination": destination.before}),
                 after: json!({"destination": destination.after}),
             }));
+            // The keys of the entry have the scopes of the Application's CRDs.
+            let keys = entry.resources.iter().map(|it| &it.key).filter(|key| key.namespace.is_empty());
+            let cluster_kinds: BTreeSet<(&str, &str)> = keys.map(|key| (&*key.group, &*key.kind)).collect();
             for resource in resources {
                 if self.diff_bytes + resource.bytes() > DIFF_BYTES_MAX {
                     group.omitted_diffs += 1;
@@ -169,7 +172,9 @@ impl PlanBuilder {
                 }
                 self.diff_bytes += resource.bytes();
                 let ResourceDiff { mut key, states, .. } = resource;
-                if key.namespace.is_empty() && manifest::scope(&key.group, &key.kind) != Some(Scope::Cluster) {
+                let is_cluster_scoped = manifest::scope(&key.group, &key.kind) == Some(Scope::Cluster)
+                    || cluster_kinds.contains(&(&*key.group, &*key.kind));
+                if key.namespace.is_empty() && !is_cluster_scoped {
                     key.namespace.clone_from(&change.to.placement.namespace);
                 }
                 group.diffs.push(PlanDiff { key, before: states.before, after: states.after });
@@ -178,7 +183,7 @@ impl PlanBuilder {
             self.plan.groups.push(group);
         }
         let (index, clusters) = self.groups.get_mut(&identity)?;
-        clusters.insert(cluster.to_owned());
+        clusters.insert(entry.cluster.clone());
         let group = self.plan.groups.get_mut(*index)?;
         (group.applications, group.clusters) = (group.applications + 1, clusters.len());
         Some(*index)

@@ -265,17 +265,18 @@ impl Admission {
 
 /// Returns the reason why a resource is not permitted. `destination` is the namespace of a resource that has none.
 ///
-/// Only the cluster knows whether a custom kind is cluster-scoped, so such a resource is denied here only if it would be in
+/// Without its CRD, only the cluster knows the `scope` of a custom kind. Such a resource is denied here only if it would be in
 /// both scopes.
 #[must_use]
 pub fn resource_denial(
     permitted: &Permitted,
     destination: &str,
     [group, kind, namespace]: [&str; 3],
+    scope: Option<manifest::Scope>,
 ) -> Option<NotPermitted> {
     let namespace = if namespace.is_empty() { destination } else { namespace };
     let denial = |scope| permitted.check(group, kind, scope, namespace).err();
-    match manifest::scope(group, kind) {
+    match scope.or_else(|| manifest::scope(group, kind)) {
         Some(scope) => denial(scope),
         None => denial(manifest::Scope::Cluster).and_then(|_| denial(manifest::Scope::Namespaced)),
     }

@@ -1,21 +1,18 @@
 //! Describes the resources of a bundle that its project does not permit.
 
+use windlass_model::kinds::ManifestKind;
 use windlass_protocol::message::AssignmentPolicy;
 
 use super::resource_denial;
 
 /// Returns an error for each kind or namespace that the project does not permit. `destination` is the default
 /// namespace.
-pub(super) fn denied_kinds(
-    policy: &AssignmentPolicy,
-    destination: &str,
-    kinds: &[(String, String, String)],
-) -> Vec<String> {
+pub(super) fn denied_kinds(policy: &AssignmentPolicy, destination: &str, kinds: &[ManifestKind]) -> Vec<String> {
     let mut denied: Vec<String> = kinds
         .iter()
-        .filter_map(|(group, kind, namespace)| {
+        .filter_map(|ManifestKind { group, kind, namespace, scope }| {
             Some(
-                resource_denial(&policy.permitted, destination, [group, kind, namespace].map(String::as_str))?
+                resource_denial(&policy.permitted, destination, [group, kind, namespace].map(String::as_str), *scope)?
                     .to_string(),
             )
         })

@@ -228,9 +228,12 @@ fn kinds(
         let denied = match scope {
             Some(Scope::Cluster) => permitted.check_object(&key, Scope::Cluster).err(),
             Some(Scope::Namespaced) => permitted.check(&key.group, &key.kind, Scope::Namespaced, &key.namespace).err(),
-            None => {
-                resource_denial(permitted, destination, [&key.group, &key.kind, &key.namespace].map(String::as_str))
-            }
+            None => resource_denial(
+                permitted,
+                destination,
+                [&key.group, &key.kind, &key.namespace].map(String::as_str),
+                None,
+            ),
         };
         let Some(denied) = denied else { continue };
         let is_kind = matches!(denied, NotPermitted::Kind { .. });

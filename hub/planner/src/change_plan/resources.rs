@@ -15,6 +15,7 @@ use windlass_hub_core::app_of_apps;
 use windlass_model::{
     argo_cd::{Component, is_controller},
     data_kinds::{DataKinds, spec_has_data},
+    kinds::KnownScopes,
     manifest::{self, ResourceKey, Scope},
     resource::{Kind, RESOURCES_FINALIZER},
     status::blocker::Reason,
@@ -27,15 +28,23 @@ type Resources<'a> = BTreeMap<ResourceKey, &'a Value>;
 
 /// Returns the resources before and after a change, without hooks, and with the destination namespace filled in.
 pub(super) fn by_key(comparison: &Comparison) -> (Resources<'_>, Resources<'_>) {
-    let after: Resources<'_> = with_keys(&comparison.after, comparison.to.as_deref()).into_iter().collect();
-    let unpruned = with_keys(&comparison.unpruned, None).into_iter().filter(|(key, _)| !after.contains_key(key));
-    (unpruned.chain(with_keys(&comparison.before, comparison.from.as_deref())).collect(), after)
+    let scopes = known_scopes(comparison);
+    let after: Resources<'_> = with_keys(&comparison.after, comparison.to.as_deref(), &scopes).into_iter().collect();
+    let unpruned =
+        with_keys(&comparison.unpruned, None, &scopes).into_iter().filter(|(key, _)| !after.contains_key(key));
+    (unpruned.chain(with_keys(&comparison.before, comparison.from.as_deref(), &scopes)).collect(), after)
+}
+
+/// Returns the scopes for both sides of a change, so that a resource keeps its key if its CRD is added or removed.
+fn known_scopes(comparison: &Comparison) -> KnownScopes<'_> {
+    KnownScopes::of(comparison.before.iter().chain(&comparison.after))
 }
 
 /// Returns a warning for each resource that only the new manifests contain more than once.
 pub(super) fn new_duplicates(comparison: &Comparison) -> Vec<Finding> {
-    let before = duplicates(&comparison.before, comparison.from.as_deref());
-    let after = duplicates(&comparison.after, comparison.to.as_deref());
+    let scopes = known_scopes(comparison);
+    let before = duplicates(&comparison.before, comparison.from.as_deref(), &scopes);
+    let after = duplicates(&comparison.after, comparison.to.as_deref(), &scopes);
     let warn = |key: &ResourceKey| {
         Finding::new(
             ProblemType::Warning,
@@ -45,21 +54,30 @@ pub(super) fn new_duplicates(comparison: &Comparison) -> Vec<Finding> {
     after.difference(&before).map(warn).collect()
 }
 
-fn duplicates(manifests: &[Value], version: Option<&Version>) -> BTreeSet<ResourceKey> {
+fn duplicates(manifests: &[Value], version: Option<&Version>, scopes: &KnownScopes<'_>) -> BTreeSet<ResourceKey> {
     let mut seen = BTreeSet::new();
-    let keys = with_keys(manifests, version).into_iter().map(|(key, _)| key);
+    let keys = with_keys(manifests, version, scopes).into_iter().map(|(key, _)| key);
     keys.filter(|key| !key.name.is_empty() && !seen.insert(key.clone())).collect()
 }
 
-fn with_keys<'a>(manifests: &'a [Value], version: Option<&Version>) -> Vec<(ResourceKey, &'a Value)> {
-    with_role(manifests, version, &Role::Resource)
+fn with_keys<'a>(
+    manifests: &'a [Value],
+    version: Option<&Version>,
+    scopes: &KnownScopes<'_>,
+) -> Vec<(ResourceKey, &'a Value)> {
+    with_role(manifests, version, scopes, &Role::Resource)
 }
 
-fn with_role<'a>(manifests: &'a [Value], version: Option<&Version>, role: &Role) -> Vec<(ResourceKey, &'a Value)> {
+fn with_role<'a>(
+    manifests: &'a [Value],
+    version: Option<&Version>,
+    scopes: &KnownScopes<'_>,
+    role: &Role,
+) -> Vec<(ResourceKey, &'a Value)> {
     let namespace = version.map_or("", |version| &version.placement.namespace);
     let keyed = manifests.iter().filter(|object| hook::role(*object) == *role).map(|object| {
         let mut key = ResourceKey::of(object);
-        if manifest::scope(&key.group, &key.kind) == Some(Scope::Cluster) {
+        if scopes.scope(&key.group, &key.kind) == Some(Scope::Cluster) {
             key.namespace.clear();
         } else if key.namespace.is_empty() {
             namespace.clone_into(&mut key.namespace);
@@ -118,7 +136,7 @@ pub(super) fn changes(comparison: &Comparison) -> Vec<ChangedResource> {
 
 /// Returns the resources that no sync deletes: those that the new manifests skip, and those of a skipped Argo CD.
 fn spared(comparison: &Comparison, before: &Resources<'_>) -> BTreeSet<ResourceKey> {
-    let skipped = with_role(&comparison.after, comparison.to.as_deref(), &Role::Skipped);
+    let skipped = with_role(&comparison.after, comparison.to.as_deref(), &known_scopes(comparison), &Role::Skipped);
     let mut keys: BTreeSet<ResourceKey> = skipped.into_iter().map(|(key, _)| key).collect();
     let Some(namespace) = comparison.argo_cd_namespace.as_deref() else { return keys };
     let has_controller = before.iter().any(|(key, object)| key.namespace == namespace && is_controller(object));

@@ -41,7 +41,7 @@ impl CachedRender {
     fn bytes(&self) -> usize {
         let RenderedSources { images, kinds, warnings, .. } = &self.observed;
         let paths = self.read.iter().flatten().flat_map(|(path, id)| std::iter::once(path).chain(id));
-        let kinds = kinds.iter().flat_map(|(group, kind, namespace)| [group, kind, namespace]);
+        let kinds = kinds.iter().flat_map(|it| [&it.group, &it.kind, &it.namespace]);
         let strings = paths.chain(kinds).chain(images).chain(warnings).chain(self.unreadable.iter().flatten());
         strings.map(|string| string.len() + STRING_OVERHEAD).sum::<usize>() + size_of_val(&*self.inputs)
     }

@@ -39,7 +39,7 @@ struct SavedRender {
     bundle: BundleRef,
     source_type: String,
     images: Vec<String>,
-    kinds: Vec<(String, String, String)>,
+    kinds: Vec<windlass_model::kinds::ManifestKind>,
     shares: (bool, bool),
     features: Vec<String>,
     warnings: Vec<String>,

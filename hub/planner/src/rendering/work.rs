@@ -13,7 +13,7 @@ use windlass_decide::{
 };
 use windlass_hub_core::app_of_apps::ApplyTargets;
 use windlass_hub_state::blobs::{BundleError, EncodedBundle};
-use windlass_model::{ids::Digest, manifest, resource::ApplicationSource, sources};
+use windlass_model::{ids::Digest, kinds::ManifestKind, manifest, resource::ApplicationSource, sources};
 use windlass_protocol::{agent_feature::AgentFeature, message::BundleRef};
 use windlass_render::{BuildEnvironment, EnvironmentReads, HelmSecrets, MountedTree, OwnOverride, Request, Tree as _};
 use windlass_rollout::Input;
@@ -282,14 +282,9 @@ pub(super) fn observe(
         bundle,
         source_type,
         images: manifest::images(manifests),
-        kinds: manifests.iter().map(kind).collect(),
+        kinds: ManifestKind::of_all(manifests),
         shares: ApplyTargets::of(manifests, namespace, (renderer.surroundings.now.0)().control_namespace()),
         features: AgentFeature::used_by(manifests),
         warnings,
     }
-}
-
-fn kind(manifest: &Value) -> (String, String, String) {
-    let (group, _) = manifest::group_version(manifest);
-    (group.to_owned(), manifest::kind(manifest).to_owned(), manifest::namespace(manifest).to_owned())
 }

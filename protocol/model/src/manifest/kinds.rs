@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_formats::json;
 
@@ -129,6 +130,30 @@ impl<'a> KnownScopes<'a> {
     #[must_use]
     pub fn scope(&self, group: &str, kind: &str) -> Option<Scope> {
         known_scope(group, kind).or_else(|| self.defined.get(&(group, kind)).copied())
+    }
+}
+
+/// The properties of a manifest by which a project permits it before a sync.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ManifestKind {
+    pub group: String,
+    pub kind: String,
+    /// The namespace as written, which may be empty.
+    pub namespace: String,
+    /// The scope, or `None` if only the cluster knows it.
+    pub scope: Option<Scope>,
+}
+
+impl ManifestKind {
+    /// Returns the kind of each manifest, with the scopes of the CRDs among them.
+    #[must_use]
+    pub fn of_all(manifests: &[Value]) -> Vec<Self> {
+        let scopes = KnownScopes::of(manifests);
+        let describe = |object: &Value| {
+            let manifest::ResourceKey { group, kind, namespace, .. } = manifest::ResourceKey::of(object);
+            Self { scope: scopes.scope(&group, &kind), group, kind, namespace }
+        };
+        manifests.iter().map(describe).collect()
     }
 }
 

@@ -318,7 +318,7 @@ fn of_admission(installation: &Installation, admission: &Admission, application:
     if let Some(permitted) = result.permitted.as_ref().filter(|_| result.denials.is_empty()) {
         let fields =
             resources(application).map(|it| ["group", "kind", "namespace"].map(|field| json::text(it, &[field])));
-        let denied = fields.filter_map(|resource| resource_denial(permitted, &destination.namespace, resource));
+        let denied = fields.filter_map(|resource| resource_denial(permitted, &destination.namespace, resource, None));
         refusals.extend(
             denied.map(|denied| {
                 format!("its sync will fail: {denied}; permit it in the AppProject and the cluster Secret")

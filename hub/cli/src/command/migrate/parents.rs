@@ -83,7 +83,7 @@ impl<'a> Parents<'a> {
             (result.permitted.filter(|_| result.denials.is_empty())?, &spec.destination.namespace);
         let keys = resources(parent).filter_map(|it| listed_key(it, parent)).filter(|key| {
             let info = key.kind.info();
-            resource_denial(&permitted, namespace, [info.group, info.name, key.name.namespace.as_str()]).is_none()
+            resource_denial(&permitted, namespace, [info.group, info.name, key.name.namespace.as_str()], None).is_none()
         });
         let (own, others): (Vec<_>, Vec<_>) =
             keys.partition(|key| name.namespace == control && key.name.namespace == control);

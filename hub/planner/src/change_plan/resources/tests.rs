@@ -206,3 +206,14 @@ fn a_skipped_resource_and_a_spared_argo_cd_are_kept() {
         assert_eq!(actions(&Comparison { argo_cd_namespace: Some("shop".to_owned()), ..removed }), [spared]);
     }
 }
+
+#[test]
+fn a_crd_in_the_manifests_decides_the_scope_of_its_kind() {
+    for (scope, namespaces) in [("Cluster", vec![]), ("Namespaced", vec!["other", "shop"])] {
+        let mut crd = object("apiextensions.k8s.io/v1", "CustomResourceDefinition", "widgets.example.com");
+        crd["spec"] = json!({"group": "example.com", "scope": scope, "names": {"kind": "Widget"}});
+        let manifests = [crd, object("example.com/v1", "Widget", "a")];
+        let moved = Comparison { to: version("east", "other"), ..comparison(&manifests, &manifests) };
+        assert_eq!(Vec::from_iter(changes(&moved).into_iter().map(|it| it.key.namespace)), namespaces, "{scope}");
+    }
+}
