@@ -6,7 +6,9 @@
 //! [`Corrections::has`] returns false. Nothing else is needed: after either version has increased, the hub does not
 //! automatically sync Applications whose manifests changed only because of the upgrade.
 
-use windlass_model::renderer::RendererVersion::{self, HelmMethods, Release02, WiderInputs};
+use windlass_model::renderer::RendererVersion::{
+    self, HelmMethods, Kustomize583Helm43, Release02, UnlabelledClaims, WiderInputs,
+};
 
 /// A change to how sources are rendered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +45,12 @@ pub(crate) enum Correction {
     HelmMethods,
     /// Cluster values can have commas, `*` and a type, and a chart can validate them.
     WiderClusterValues,
+    /// The changes from Kustomize 5.8.1 to 5.8.3, except for [`Self::UnlabelledClaims`].
+    Kustomize583,
+    /// Charts have the duration functions and the default capabilities of Helm 4.3.
+    Helm43,
+    /// `includeTemplates` does not label the claim templates of a StatefulSet.
+    UnlabelledClaims,
 }
 
 impl Correction {
@@ -63,6 +71,8 @@ impl Correction {
             Self::BuildMetadata | Self::SopsYamlSyntax => (8, Release02),
             Self::HelmMethods => (8, HelmMethods),
             Self::WiderClusterValues => (8, WiderInputs),
+            Self::Kustomize583 | Self::Helm43 => (8, Kustomize583Helm43),
+            Self::UnlabelledClaims => (8, UnlabelledClaims),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Renders Helm charts with the same output as `helm template` in Helm 4.2.
+//! Renders Helm charts with the same output as `helm template` in Helm 4.3.
 //!
 //! The steps follow Helm's, because charts depend on each of them:
 //!
@@ -14,6 +14,7 @@ mod archive;
 mod capabilities;
 mod chart;
 mod dependencies;
+mod details;
 mod engine;
 mod files;
 mod ignore;
@@ -44,11 +45,12 @@ use windlass_template::{
 
 pub use self::{
     archive::{ArchiveError, ArchiveLimits, unpack_chart, unpack_files},
+    details::{ChartDetails, chart_details},
     manifest::ChartDocument,
     warnings::HelmWarnings,
 };
 use self::{
-    capabilities::{Capabilities, KUBERNETES_VERSION, KubeVersion},
+    capabilities::{Capabilities, HelmDefaults, KubeVersion},
     chart::Chart,
     metadata::record,
     set::ValueSyntax,
@@ -315,8 +317,9 @@ fn template(
     limits: &Limits,
     corrections: Corrections,
 ) -> Result<RenderedChart, Problem> {
+    let defaults = HelmDefaults::of(corrections);
     let version = match options.kube_version.as_str() {
-        "" => KUBERNETES_VERSION,
+        "" => defaults.kubernetes_version,
         named => named,
     };
     let version =
@@ -347,7 +350,7 @@ fn template(
         check_cluster(chart, &version)?;
         let top = record([
             ("Release", release(options)),
-            ("Capabilities", Value::Object(Rc::new(Capabilities::new(&version, &options.api_versions)))),
+            ("Capabilities", Value::Object(Rc::new(Capabilities::new(defaults, &version, &options.api_versions)))),
             ("Values", Value::Map(values)),
         ]);
         let Value::Map(top) = top else { return Ok(Vec::new()) };

@@ -27,6 +27,7 @@ mod hash;
 pub(crate) mod id;
 mod json_patch;
 mod json_text;
+mod json_value;
 mod ksops;
 mod merge;
 mod name_reference;
@@ -46,7 +47,7 @@ mod variables;
 mod yaml_text;
 
 use serde_json::Value;
-use windlass_formats::yaml::{self, Dialect, Node};
+use windlass_formats::yaml::{self, Node};
 
 use self::{
     build::Build,
@@ -56,6 +57,7 @@ use self::{
     resource_map::ResourceMap,
 };
 use crate::{
+    corrections::{Correction, Corrections},
     error::{Problem, RenderError},
     helm::Randomness,
     limits::Limits,
@@ -63,8 +65,10 @@ use crate::{
     tree::Tree,
 };
 
-/// The Kustomize version whose output is reproduced. It appears in the `managedByLabel` value.
-const VERSION: &str = "v5.8.1";
+/// Returns the Kustomize version whose output is reproduced. It appears in the `managedByLabel` value.
+fn version(corrections: Corrections) -> &'static str {
+    if corrections.has(Correction::Kustomize583) { "v5.8.3" } else { "v5.8.1" }
+}
 
 /// The supported flags of `kustomize build`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -166,6 +170,7 @@ pub(crate) fn build_adjusted(
     }
     let metadata = |option: &str| kustomization.build_metadata.iter().any(|known| known == option);
     let finish = Finish {
+        corrections: build.reader.corrections,
         managed_by: flags.managed_by_label || metadata("managedByLabel"),
         origins: metadata("originAnnotations"),
         transformations: metadata("transformerAnnotations"),
@@ -174,6 +179,7 @@ pub(crate) fn build_adjusted(
 }
 
 struct Finish {
+    corrections: Corrections,
     managed_by: bool,
     origins: bool,
     transformations: bool,
@@ -184,9 +190,7 @@ impl Finish {
         let mut values = Vec::with_capacity(map.list.len());
         for mut resource in map.list {
             self.annotate(&mut resource)?;
-            let value = resource
-                .node
-                .into_value(Dialect::Kyaml)
+            let value = json_value::of(resource.node, self.corrections)
                 .map_err(|error| Problem::object(format!("{}: {}", resource.id, error.kind)).at_line(error.line))?;
             values.push(value);
         }
@@ -197,7 +201,7 @@ impl Finish {
     /// values to strings.
     fn annotate(&self, resource: &mut Resource) -> Result<(), Problem> {
         if self.managed_by {
-            let label = Node::string(format!("kustomize-{VERSION}"));
+            let label = Node::string(format!("kustomize-{}", version(self.corrections)));
             let metadata = fields::child_mapping(&mut resource.node, "metadata")?;
             let labels = fields::child_mapping(metadata, "labels")?;
             if labels.is_null() {

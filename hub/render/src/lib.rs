@@ -42,8 +42,9 @@ pub use crate::{
     environment::{BuildEnvironment, ClusterCapabilities, ClusterValues, EnvironmentReads},
     error::{Problem, ProblemKind, RenderError},
     helm::{
-        ArchiveError, ArchiveLimits, ChartDocument, ChartLocation, HelmOptions, HelmValues, HelmWarnings, Randomness,
-        ReadFile, helm_release_name, helm_show_only, helm_template, helm_text, unpack_chart, unpack_files,
+        ArchiveError, ArchiveLimits, ChartDetails, ChartDocument, ChartLocation, HelmOptions, HelmValues, HelmWarnings,
+        Randomness, ReadFile, chart_details, helm_release_name, helm_show_only, helm_template, helm_text, unpack_chart,
+        unpack_files,
     },
     kustomize::{KustomizeFlags, KustomizeHelm, KustomizeOutput, LoadRestrictions, Reorder, kustomize_build},
     limits::{Limits, STACK_BYTES},

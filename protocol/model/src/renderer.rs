@@ -15,6 +15,10 @@ pub enum RendererVersion {
     AllKinds,
     /// More forms of cluster values and of chart signatures are accepted.
     WiderInputs,
+    /// The behaviour of Kustomize 5.8.3 and Helm 4.3, except for [`Self::UnlabelledClaims`].
+    Kustomize583Helm43,
+    /// Kustomize's `includeTemplates` does not label the claim templates of a StatefulSet.
+    UnlabelledClaims,
 }
 
 impl RendererVersion {
@@ -24,11 +28,15 @@ impl RendererVersion {
         (Self::HelmMethods, [0, 3, 0]),
         (Self::AllKinds, [0, 3, 0]),
         (Self::WiderInputs, [0, 3, 0]),
+        (Self::Kustomize583Helm43, [0, 4, 0]),
+        (Self::UnlabelledClaims, [0, 4, 0]),
     ];
     pub const CURRENT: Self = match Self::ALL {
         [.., (newest, _)] => *newest,
         [] => Self::Release02,
     };
+    /// The newest version for an agent before 0.4.0. It cannot update a StatefulSet whose claim templates have other labels.
+    pub const FOR_AGENTS_BEFORE_04: Self = Self::Kustomize583Helm43;
 
     /// Returns the newest version that all hubs have, from their software, such as `windlass-hub/0.2.0`. Any leader
     /// then renders the same manifests.
@@ -54,6 +62,7 @@ mod tests {
         let own = concat!("windlass-hub/", env!("CARGO_PKG_VERSION"));
         assert_eq!(RendererVersion::of([own, own].into_iter()), RendererVersion::CURRENT);
         assert_eq!(RendererVersion::of([own, "windlass-hub/10.0.0"].into_iter()), RendererVersion::CURRENT);
+        assert_eq!(RendererVersion::of([own, "windlass-hub/0.3.0"].into_iter()), RendererVersion::WiderInputs);
         for older in ["windlass-hub/0.1.0", "windlass-hub/0.2.0", "windlass-hub/0.2.11"] {
             assert_eq!(RendererVersion::of([own, older].into_iter()), RendererVersion::Release02, "{older}");
         }

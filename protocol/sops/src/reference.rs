@@ -80,6 +80,12 @@ impl Reference {
         };
         Some(Self { file: (*file).to_owned(), selection, encoding })
     }
+
+    /// Returns the reference to the same value in base64, or `None` if the value is encoded already.
+    #[must_use]
+    pub fn into_base64(self) -> Option<Self> {
+        (self.encoding == Encoding::Plain).then_some(Self { encoding: Encoding::Base64, ..self })
+    }
 }
 
 /// A function that returns the replacement for a reference, given the name of its field.
@@ -169,16 +175,15 @@ pub fn attach<'f>(
 /// tool that cannot resolve them applies it.
 fn move_references_to_data(secret: &mut Value) {
     let Some(Value::Object(texts)) = secret.get("stringData") else { return };
-    let plain = |(key, value): (&String, &Value)| {
-        Some((key.clone(), Reference::parse(value.as_str()?).filter(|it| it.encoding == Encoding::Plain)?))
-    };
+    let plain =
+        |(key, value): (&String, &Value)| Some((key.clone(), Reference::parse(value.as_str()?)?.into_base64()?));
     let moved: Vec<(String, Reference)> = texts.iter().filter_map(plain).collect();
     if !moved.is_empty() && moved.len() == texts.len() {
         json::remove(secret, &["stringData"]);
     }
     for (key, reference) in moved {
         json::remove(secret, &["stringData", &key]);
-        json::set(secret, &["data", &key], Reference { encoding: Encoding::Base64, ..reference }.to_string().into());
+        json::set(secret, &["data", &key], reference.to_string().into());
     }
 }
 

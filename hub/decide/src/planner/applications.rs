@@ -25,6 +25,7 @@ use windlass_model::{
     application_status::ApplicationStatus,
     cluster_values::{PublishedValues, ValueProblem},
     ids::{Digest, NamespacedName},
+    kinds::ManifestKind,
     permitted::Permitted,
     renderer::RendererVersion,
     resource::{
@@ -46,7 +47,10 @@ use super::{
     rerendering::upgrade::{keep_waiting, renderer_version},
     routes::ApplicationRoutes,
 };
-use crate::projects::{self, SourceRules, verification::Requirement};
+use crate::{
+    projects::{self, SourceRules, verification::Requirement},
+    rules::older_agents::has_agent_before_04,
+};
 
 /// The maximum length of a condition message. It is enough for files and line numbers, and keeps log entries small.
 const CONDITION_CHARS_MAX: usize = 4_000;
@@ -82,6 +86,8 @@ pub struct Applications {
     /// The state version.
     version: u32,
     renderer: RendererVersion,
+    /// The UIDs of the Clusters whose agents are from before 0.4.0.
+    older_agents: BTreeSet<String>,
     control_namespace: String,
     values: ValueSources,
 }
@@ -148,8 +154,7 @@ pub struct RenderedSources {
     pub source_type: String,
     /// The container images in the manifests, sorted.
     pub images: Vec<String>,
-    /// The group, kind and namespace of each manifest.
-    pub kinds: Vec<(String, String, String)>,
+    pub kinds: Vec<ManifestKind>,
     /// Whether the hub or the agent applies the manifests, if the destination is `in-cluster`.
     pub shares: ApplyTargets,
     /// The agent features that the manifests use.
@@ -178,6 +183,7 @@ impl Applications {
         let requirement = |name: &String| Some((name.clone(), Requirement::named(state, name).digest()?));
         let requirements = admission.projects.keys().filter_map(requirement).collect();
         let build_options = build_options(state).into();
+        let older_agents = state.objects(Kind::Cluster, None).filter(|(_, record)| has_agent_before_04(record));
         Self {
             admission,
             names: uids.iter().map(|(name, uid)| (uid.clone(), name.clone())).collect(),
@@ -192,6 +198,7 @@ impl Applications {
             build_options,
             version: state.meta().version,
             renderer: renderer_version(state),
+            older_agents: older_agents.map(|(_, record)| record.uid.clone()).collect(),
             control_namespace: state.control_namespace().to_owned(),
             values: ValueSources::of(state),
         }
@@ -206,6 +213,15 @@ impl Applications {
     /// Keeps renders from being recorded as verified, because they use other OpenPGP keys than the state has.
     pub fn record_no_verifications(&mut self) {
         self.requirements.clear();
+    }
+
+    /// Returns the newest renderer version whose manifests the agent of the Cluster with this UID can apply.
+    fn renderer_for(&self, cluster: Option<&String>) -> RendererVersion {
+        if cluster.is_some_and(|uid| self.older_agents.contains(uid)) {
+            self.renderer.min(RendererVersion::FOR_AGENTS_BEFORE_04)
+        } else {
+            self.renderer
+        }
     }
 
     /// Checks an Application's spec, project and destination before its sources are fetched.
@@ -257,7 +273,7 @@ impl Applications {
             build_options,
             rules,
             state_version: self.version,
-            renderer: self.renderer,
+            renderer: self.renderer_for(change.cluster.as_ref()),
             hub_version: self.version,
             has_listed_sources: !spec.sources.is_empty(),
             allows_unresolved_secrets: allows_unresolved_secrets(record),
@@ -728,8 +744,7 @@ fn condition(kind: &str, message: String) -> Condition {
 /// quarantined the running revision.
 #[must_use]
 pub fn rollback_denial(render: &RenderableApplication, manifests: &[Value]) -> Option<String> {
-    let keys = manifests.iter().map(windlass_model::manifest::ResourceKey::of);
-    let kinds = Vec::from_iter(keys.map(|key| (key.group, key.kind, key.namespace)));
+    let kinds = ManifestKind::of_all(manifests);
     let denied = denied_kinds(&render.change().policy, &render.change().namespace, &kinds);
     (!denied.is_empty()).then(|| format!("cannot roll back: {}", denied.join("; ")))
 }

@@ -26,6 +26,7 @@ use super::{Applications, build_options};
 use crate::{
     parameters::Parameters,
     projects::{ClusterLimit, GlobalProjects, verification::Requirement},
+    rules::older_agents::has_agent_before_04,
 };
 
 /// The planner's cache of clusters and projects. It is kept between passes, so that only changed objects are parsed
@@ -57,6 +58,7 @@ struct Cluster {
     is_paused: bool,
     /// The revision of the object, and the hash of its version and APIs.
     capabilities: (StateRevision, u64),
+    has_older_agent: bool,
 }
 
 impl ClusterCache {
@@ -107,7 +109,8 @@ impl ClusterCache {
         let views = same.is_none_or(|known| known.view != view);
         let destinations = same.is_none_or(|known| place(&known.view) != place(&view) || known.is_paused != is_paused);
         let destinations = destinations || same.is_some_and(|known| known.limit != limit);
-        let cluster = Cluster { head: record.head_id(), uid: record.uid.clone(), view, limit, is_paused, capabilities };
+        let (head, uid, has_older_agent) = (record.head_id(), record.uid.clone(), has_agent_before_04(record));
+        let cluster = Cluster { head, uid, view, limit, is_paused, capabilities, has_older_agent };
         self.clusters.insert(name.to_owned(), cluster);
         self.count(views, destinations);
     }
@@ -124,6 +127,11 @@ impl ClusterCache {
             let (_, earlier) = std::mem::replace(&mut known.capabilities, hash());
             if earlier != known.capabilities.1 {
                 self.changed_capabilities.insert(record.uid.clone());
+            }
+            let has_older_agent = has_agent_before_04(record);
+            if std::mem::replace(&mut known.has_older_agent, has_older_agent) != has_older_agent {
+                // The next render for this cluster uses another version. The context stays, so that the fleet is not planned again.
+                self.applications = None;
             }
         }
         known.capabilities

@@ -45,9 +45,13 @@ pub(crate) fn predates_prune_approvals(cluster: &ObjectRecord) -> bool {
 #[must_use]
 pub fn has_own_move_guard(state: &State, cluster: &str) -> bool {
     let Some(record) = state.cluster(cluster) else { return false };
-    let Some(object) = state.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str())) else { return false };
+    state.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str())).is_some_and(|it| has_agent_before_04(it))
+}
+
+/// Returns whether the agent of this Cluster is from before 0.4.0.
+pub(crate) fn has_agent_before_04(cluster: &ObjectRecord) -> bool {
     // The planner calls this for every Application, and a Cluster's status is too long to parse that often.
-    let version = object.status_text().and_then(|status| status.split_once(r#""agentVersion":""#));
+    let version = cluster.status_text().and_then(|status| status.split_once(r#""agentVersion":""#));
     version.is_some_and(|(_, version)| ["0.1.", "0.2.", "0.3."].iter().any(|release| version.starts_with(release)))
 }
 

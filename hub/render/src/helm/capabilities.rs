@@ -10,14 +10,37 @@ use windlass_template::go::{
 };
 
 use super::metadata::record;
+use crate::corrections::{Correction, Corrections};
 
-/// The Helm version reported to charts. Conformance tests compare the output with this version's.
-const HELM_VERSION: &str = "v4.2.4";
-/// The default Kubernetes version, which is the one that this Helm version was built for.
-pub(super) const KUBERNETES_VERSION: &str = "v1.36.0";
+/// The capabilities that are compiled into one version of Helm.
+pub(super) struct HelmDefaults {
+    helm_version: &'static str,
+    /// The Kubernetes version that this Helm version was built for.
+    pub(super) kubernetes_version: &'static str,
+    /// The entries of [`API_VERSIONS`] that this Helm version does not have.
+    absent_apis: &'static [&'static str],
+}
 
-/// The API versions that Helm assumes every cluster serves.
-const API_VERSIONS: [&str; 55] = [
+impl HelmDefaults {
+    pub(super) fn of(corrections: Corrections) -> &'static Self {
+        if corrections.has(Correction::Helm43) { &HELM_4_3 } else { &HELM_4_2 }
+    }
+}
+
+/// Conformance tests compare the output with this version's.
+static HELM_4_3: HelmDefaults = HelmDefaults {
+    helm_version: "v4.3.3",
+    kubernetes_version: "v1.37.0",
+    absent_apis: &["scheduling.k8s.io/v1alpha2"],
+};
+static HELM_4_2: HelmDefaults = HelmDefaults {
+    helm_version: "v4.2.4",
+    kubernetes_version: "v1.36.0",
+    absent_apis: &["lifecycle.k8s.io/v1alpha1", "scheduling.k8s.io/v1alpha3", "storagemigration.k8s.io/v1"],
+};
+
+/// The API versions that a version of Helm assumes every cluster serves, in Helm's order.
+const API_VERSIONS: [&str; 58] = [
     "v1",
     "admissionregistration.k8s.io/v1",
     "admissionregistration.k8s.io/v1alpha1",
@@ -50,6 +73,7 @@ const API_VERSIONS: [&str; 55] = [
     "flowcontrol.apiserver.k8s.io/v1beta1",
     "flowcontrol.apiserver.k8s.io/v1beta2",
     "flowcontrol.apiserver.k8s.io/v1beta3",
+    "lifecycle.k8s.io/v1alpha1",
     "networking.k8s.io/v1",
     "networking.k8s.io/v1beta1",
     "node.k8s.io/v1",
@@ -65,11 +89,13 @@ const API_VERSIONS: [&str; 55] = [
     "resource.k8s.io/v1beta1",
     "resource.k8s.io/v1alpha3",
     "scheduling.k8s.io/v1alpha2",
+    "scheduling.k8s.io/v1alpha3",
     "scheduling.k8s.io/v1beta1",
     "scheduling.k8s.io/v1",
     "storage.k8s.io/v1beta1",
     "storage.k8s.io/v1",
     "storage.k8s.io/v1alpha1",
+    "storagemigration.k8s.io/v1",
     "storagemigration.k8s.io/v1beta1",
     "apiextensions.k8s.io/v1beta1",
     "apiextensions.k8s.io/v1",
@@ -167,11 +193,11 @@ pub(super) struct Capabilities(Value);
 
 impl Capabilities {
     /// Creates the capabilities of a cluster that serves the API versions in `served` in addition to Helm's defaults.
-    pub(super) fn new(version: &KubeVersion, served: &[String]) -> Self {
-        let known = API_VERSIONS.iter().map(|version| (*version).to_owned());
-        let client = KUBERNETES_VERSION.rsplit_once('.').map_or(KUBERNETES_VERSION, |(minor, _)| minor);
+    pub(super) fn new(defaults: &HelmDefaults, version: &KubeVersion, served: &[String]) -> Self {
+        let known = API_VERSIONS.into_iter().filter(|api| !defaults.absent_apis.contains(api)).map(str::to_owned);
+        let client = defaults.kubernetes_version.trim_end_matches(".0");
         let helm = record([
-            ("Version", HELM_VERSION.into()),
+            ("Version", defaults.helm_version.into()),
             ("GitCommit", "".into()),
             ("GitTreeState", "".into()),
             ("GoVersion", "".into()),

@@ -5,7 +5,7 @@ use std::{
     cmp::Ordering,
     collections::BTreeMap,
     rc::Rc,
-    sync::{Arc, LazyLock},
+    sync::{Arc, OnceLock},
 };
 
 use windlass_template::{
@@ -45,14 +45,12 @@ pub(super) fn parse<'c>(
     corrections: Corrections,
     skip_failures: bool,
 ) -> Result<ChartTemplates<'c>, Problem> {
-    static FUNCTIONS: LazyLock<Arc<Functions>> = LazyLock::new(|| Arc::new(helm::functions()));
-    static LENIENT: LazyLock<Arc<Functions>> = LazyLock::new(|| Arc::new(helm::lenient_functions()));
     let mut found = BTreeMap::new();
     let has_methods = corrections.has(Correction::HelmMethods);
     gather(chart, "", top, has_methods, &mut found);
     let mut files: Vec<(String, Template<'c>)> = found.into_iter().collect();
     files.sort_by(|(first, _), (other, _)| order(first, other));
-    let mut templates = Templates::new(Arc::clone(if skip_failures { &LENIENT } else { &FUNCTIONS }));
+    let mut templates = Templates::new(functions(corrections.has(Correction::Helm43), skip_failures));
     // As in Helm, the resulting `<no value>` strings are removed after execution.
     templates.option("missingkey=zero").map_err(|error| Problem::new(ProblemKind::Syntax, error.to_string()))?;
     let mut known = ParseCache::default();
@@ -64,6 +62,21 @@ pub(super) fn parse<'c>(
     }
     templates.share();
     Ok(ChartTemplates { templates, files, root_type: has_methods.then_some(&TYPE) })
+}
+
+/// Returns the functions of templates. Each variant is built once.
+fn functions(has_durations: bool, skip_failures: bool) -> Arc<Functions> {
+    static VARIANTS: [[OnceLock<Arc<Functions>>; 2]; 2] = [const { [const { OnceLock::new() }; 2] }; 2];
+    let [earlier, current] = &VARIANTS;
+    let [strict, lenient] = if has_durations { current } else { earlier };
+    let variant = if skip_failures { lenient } else { strict };
+    Arc::clone(variant.get_or_init(|| {
+        let mut functions = if skip_failures { helm::lenient_functions() } else { helm::functions() };
+        if has_durations {
+            helm::add_duration_functions(&mut functions);
+        }
+        Arc::new(functions)
+    }))
 }
 
 impl ChartTemplates<'_> {

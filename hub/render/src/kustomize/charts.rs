@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use windlass_formats::yaml::{self, Dialect, Node, Outline, OutlineContent};
+use windlass_formats::yaml::{self, Node, Outline, OutlineContent};
 use windlass_model::repository_url::without_password;
 
 use super::{
@@ -17,6 +17,7 @@ use super::{
     resource::Resource,
 };
 use crate::{
+    corrections::Correction,
     dependencies::{ChartDependency, ChartOrigin},
     error::{Problem, ProblemKind, RenderError},
     helm::{self, HelmOptions, NamedFiles},
@@ -70,6 +71,9 @@ impl Build<'_, '_> {
         if chart.name.is_empty() {
             return Err(Problem::field("chart name cannot be empty"));
         }
+        if chart.name.starts_with('-') && self.reader.corrections.has(Correction::Kustomize583) {
+            return Err(Problem::field(format!("chart name must not start with '-', got {:?}", chart.name)));
+        }
         let directory = self.within_repository(root, &entry(chart))?;
         if self.reader.is_directory(&directory)? {
             return Ok(directory);
@@ -114,7 +118,7 @@ impl Build<'_, '_> {
             _ => merge::merge(self.values_of_file(root, file)?, inline, &self.schema),
         };
         let merged = merged.map_err(|problem| problem.with_context("could not merge values"))?;
-        let value = merged.unwrap_or_else(Node::null).into_value(Dialect::Kyaml);
+        let value = super::json_value::of(merged.unwrap_or_else(Node::null), self.reader.corrections);
         let value = value.map_err(|error| Problem::from_yaml(file, &error))?;
         Ok(yaml::to_yaml(&value))
     }

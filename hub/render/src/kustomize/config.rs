@@ -11,9 +11,15 @@ use super::{
     id::Gvk,
     sort,
 };
-use crate::error::Problem;
+use crate::{
+    corrections::{Correction, Corrections},
+    error::Problem,
+};
 
-pub(super) use self::decode::{from_bytes, from_crds};
+pub(super) use self::{
+    decode::{from_bytes, from_crds},
+    defaults::claim_template_labels,
+};
 
 /// The transformer configuration of a kustomization, merged with that of its bases.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,6 +30,7 @@ pub(super) struct Config {
     pub(super) common_labels: FieldSpecs,
     pub(super) labels: FieldSpecs,
     pub(super) template_labels: FieldSpecs,
+    pub(super) claim_template_labels: FieldSpecs,
     pub(super) common_annotations: FieldSpecs,
     pub(super) name_reference: Vec<NameReference>,
     pub(super) var_reference: FieldSpecs,
@@ -38,16 +45,20 @@ pub(super) struct NameReference {
     pub(super) referrers: FieldSpecs,
 }
 
-static DEFAULT: LazyLock<Arc<Config>> = LazyLock::new(|| {
-    let mut config = defaults::config();
-    config.sort();
-    Arc::new(config)
+/// The default configurations before and with [`Correction::Kustomize583`].
+static DEFAULTS: LazyLock<[Arc<Config>; 2]> = LazyLock::new(|| {
+    [false, true].map(|has_cron_job_volumes| {
+        let mut config = defaults::config(has_cron_job_volumes);
+        config.sort();
+        Arc::new(config)
+    })
 });
 
 impl Config {
     /// Returns the default transformer configuration, which all kustomizations share.
-    pub(super) fn built_in() -> Arc<Self> {
-        Arc::clone(&DEFAULT)
+    pub(super) fn built_in(corrections: Corrections) -> Arc<Self> {
+        let [earlier, current] = &*DEFAULTS;
+        Arc::clone(if corrections.has(Correction::Kustomize583) { current } else { earlier })
     }
 
     /// Adds the field specs of `other` that this configuration does not cover yet.
@@ -62,6 +73,7 @@ impl Config {
         self.common_labels.merge(&other.common_labels).map_err(name("CommonLabels"))?;
         self.labels.merge(&other.labels).map_err(name("Labels"))?;
         self.template_labels.merge(&other.template_labels).map_err(name("TemplateLabels"))?;
+        self.claim_template_labels.merge(&other.claim_template_labels).map_err(name("VolumeClaimTemplateLabels"))?;
         self.var_reference.merge(&other.var_reference).map_err(name("VarReference"))?;
         for reference in &other.name_reference {
             self.add_name_reference(reference).map_err(name("NameReference"))?;
@@ -82,6 +94,7 @@ impl Config {
             &mut self.common_labels,
             &mut self.labels,
             &mut self.template_labels,
+            &mut self.claim_template_labels,
             &mut self.common_annotations,
             &mut self.var_reference,
             &mut self.images,
@@ -108,7 +121,7 @@ pub(super) fn merge_shared(config: &mut Option<Arc<Config>>, other: &Arc<Config>
     match config {
         Some(known) if Arc::ptr_eq(known, other) => Ok(()),
         Some(known) => Arc::make_mut(known).merge(other),
-        None if Arc::ptr_eq(other, &DEFAULT) => {
+        None if DEFAULTS.iter().any(|default| Arc::ptr_eq(other, default)) => {
             *config = Some(Arc::clone(other));
             Ok(())
         }

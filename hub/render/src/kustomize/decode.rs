@@ -18,7 +18,7 @@ enum Mode {
 }
 
 /// The canonical spelling of known field names, used to match keys case-insensitively as Go does.
-const FIELDS: [&str; 116] = [
+const FIELDS: [&str; 117] = [
     "additionalValuesFiles",
     "allowKindChange",
     "allowNameChange",
@@ -74,6 +74,7 @@ const FIELDS: [&str; 116] = [
     "includeCRDs",
     "includeSelectors",
     "includeTemplates",
+    "includeVolumeClaimTemplates",
     "index",
     "jsonOp",
     "kind",

@@ -109,6 +109,27 @@ pub(super) fn data_key(key: &str) -> Scalar {
     Scalar::untyped(key)
 }
 
+/// Encodes a Secret's `stringData` into its `data`, as the API server does. Errors quote no value.
+pub(super) fn move_string_data(secret: &mut Node) -> Result<(), Problem> {
+    let Some(strings) = secret.remove("stringData").filter(|strings| !strings.is_null()) else { return Ok(()) };
+    let strings = strings.entries().ok_or_else(|| Problem::object("stringData must be a map"))?;
+    let old = secret.remove("data");
+    let mut data = old.as_ref().and_then(Node::entries).unwrap_or_default().to_vec();
+    for (key, value) in strings {
+        let refuse = |reason: &str| Problem::object(format!("stringData value for key {:?} {reason}", key.text));
+        let scalar = value.scalar().ok_or_else(|| refuse("must be a scalar"))?;
+        let encoded = match Reference::parse(&scalar.text) {
+            Some(reference) => reference.into_base64().ok_or_else(|| refuse("is encrypted as base64"))?.to_string(),
+            None if scalar.is_null() => String::new(),
+            None => encode(scalar.text.as_bytes()),
+        };
+        data.retain(|(known, _)| known.text != key.text);
+        data.push(entry(&key.text, encoded));
+    }
+    push(secret, "data", data);
+    Ok(())
+}
+
 fn base(kind: Kind, generator: &Generator) -> Node {
     let kind = match kind {
         Kind::ConfigMap => "ConfigMap",

@@ -79,7 +79,7 @@ pub(super) fn generators(build: &mut Build<'_, '_>, level: &Level<'_>) -> Result
 
 /// Renders the chart that a `HelmChartInflationGenerator` configuration describes.
 fn inflated(build: &mut Build<'_, '_>, level: &Level<'_>, config: &Resource) -> Result<Vec<Resource>, Problem> {
-    let value = config.node.clone().into_value(Dialect::Kyaml);
+    let value = super::json_value::of(config.node.clone(), build.reader.corrections);
     let value = value.map_err(|error| Problem::from_yaml(&level.file, &error))?;
     let mut decoder = Decoder::lenient(&level.file);
     let chart = HelmChart::read_generator(&mut decoder, &Node::from_value(value));

@@ -14,7 +14,7 @@ use super::{
     selector::CompiledSelector,
     shared_scalar,
 };
-use crate::{error::Problem, reader::Reader};
+use crate::{corrections::Correction, error::Problem, reader::Reader};
 
 const DEFAULT_PATH: &str = "metadata.name";
 
@@ -152,10 +152,11 @@ fn write_field(
     };
     let parts = split_path_with_brackets(path, '.');
     let extent = Extent::of_node(value);
+    let inner_options = options.filter(|_| reader.corrections.has(Correction::Kustomize583));
     let mut count = || extent.place(parts.len(), reader);
     // Check the limits before the walk, which creates missing parent fields.
     count()?;
-    if write_inside_text(node, value, &parts, create, &mut count) {
+    if write_inside_text(node, value, &parts, create, inner_options, &mut count) {
         return Ok(());
     }
     let verb = if create == Create::No { "find" } else { "find or create" };
@@ -220,6 +221,7 @@ fn write_inside_text(
     value: &Node,
     parts: &[String],
     create: Create,
+    options: Option<&FieldOptions>,
     count: &mut impl FnMut() -> Result<(), Problem>,
 ) -> bool {
     for length in 1..parts.len() {
@@ -229,8 +231,7 @@ fn write_inside_text(
         let Some(mut inner) = inner else { return false };
         let mut set = |place: &mut Node| {
             count()?;
-            overwrite(place, value.clone());
-            Ok(())
+            set_value(place, value, options)
         };
         let found = Visitor { create, visit: &mut set }.walk(&mut inner, rest);
         if !matches!(found, Ok(count) if count > 0) {

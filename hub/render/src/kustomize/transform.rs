@@ -137,7 +137,7 @@ impl Transformer {
             Self::Suffix { suffix, specs } => metadata::suffix(map, schema, suffix, specs),
             Self::Labels { pairs, specs } => metadata::pairs(map, schema, pairs, specs),
             Self::Replicas { replica, specs } => replicas(map, schema, replica, specs),
-            Self::Images { image, specs } => images::apply(map, schema, image, specs),
+            Self::Images { image, specs } => images::apply(map, schema, image, specs, reader),
             Self::Replacements(replacements) => replacement::apply(map, schema, replacements, reader),
             Self::Hash => add_hashes(map, schema),
             Self::ValueAdd { value, targets } => add_value(map, schema, value, targets),

@@ -51,6 +51,83 @@ fn the_methods_of_values_apply_from_their_renderer_version() {
     }
 }
 
+/// Returns a field of the first manifest at the last renderer version of 0.3.0, and at the two after it.
+fn since_release_03(files: &[(&str, &str)], pointer: &str) -> [Value; 3] {
+    use RendererVersion::{Kustomize583Helm43, UnlabelledClaims, WiderInputs};
+    [WiderInputs, Kustomize583Helm43, UnlabelledClaims].map(|renderer| {
+        let environment = BuildEnvironment { corrections: Corrections::at(8).up_to(renderer), ..environment() };
+        run_in(files, json!({"path": "app"}), &environment).map_or_else(
+            |_| json!("error"),
+            |it| it.manifests[0].pointer(pointer).cloned().unwrap_or_else(|| json!("absent")),
+        )
+    })
+}
+
+#[test]
+fn kustomize_5_8_3_applies_from_its_renderer_versions() {
+    let set = "{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: a}, spec: {volumeClaimTemplates: [{metadata: {name: b}}]}}";
+    let claim = "/spec/volumeClaimTemplates/0/metadata/labels/a";
+    for (settings, resource, pointer, expected) in [
+        ("labels: [{pairs: {a: b}, includeTemplates: true}]", set, claim, ["b", "b", "absent"]),
+        ("labels: [{pairs: {a: b}, includeVolumeClaimTemplates: true}]", set, claim, ["error", "b", "b"]),
+        (
+            "buildMetadata: [managedByLabel]",
+            set,
+            "/metadata/labels/app.kubernetes.io~1managed-by",
+            ["kustomize-v5.8.1", "kustomize-v5.8.3", "kustomize-v5.8.3"],
+        ),
+        (
+            "namespace: shop",
+            "{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingAdmissionPolicy, metadata: {name: a}}",
+            "/metadata/namespace",
+            ["shop", "absent", "absent"],
+        ),
+        (
+            "secretGenerator: [{name: a, behavior: merge, literals: [c=d]}]",
+            "{apiVersion: v1, kind: Secret, metadata: {name: a}, stringData: {b: x}}",
+            "/data/b",
+            ["absent", "eA==", "eA=="],
+        ),
+        (
+            "images: [{name: web, newTag: v2}]",
+            "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{image: 'web@sha512:a'}]}}",
+            "/spec/containers/0/image",
+            ["web@sha512:a", "web:v2", "web:v2"],
+        ),
+        (
+            "replacements: [{sourceValue: v2, targets: [{select: {name: a}, fieldPaths: [data.b.c], options: {delimiter: '-', index: 1}}]}]",
+            "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}, data: {b: 'c: web-v1'}}",
+            "/data/b",
+            ["c: v2", "c: web-v2", "c: web-v2"],
+        ),
+        (
+            "",
+            "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}, data: {0x10: b}}",
+            "/data/16",
+            ["error", "b", "b"],
+        ),
+    ] {
+        let kustomization = format!("resources: [a.yaml]\n{settings}\n");
+        let files = [("app/kustomization.yaml", kustomization.as_str()), ("app/a.yaml", resource)];
+        assert_eq!(since_release_03(&files, pointer), expected, "{settings}");
+    }
+}
+
+#[test]
+fn helm_4_3_applies_from_its_renderer_version() {
+    for (expression, before, after) in [
+        (r#"durationSeconds "1m30s""#, "error", "90"),
+        (".Capabilities.HelmVersion.Version", "v4.2.4", "v4.3.3"),
+        (".Capabilities.HelmVersion.KubeClientVersion", "v1.36", "v1.37"),
+        (r#".Capabilities.APIVersions.Has "storagemigration.k8s.io/v1""#, "false", "true"),
+        (r#".Capabilities.APIVersions.Has "scheduling.k8s.io/v1alpha2""#, "true", "false"),
+    ] {
+        let template = format!("{HEAD}value: {{{{ {expression} | quote }}}}\n");
+        let found = since_release_03(&[CHART, ("app/templates/a.yaml", &template)], "/value");
+        assert_eq!(found, [before, after, after], "{expression}");
+    }
+}
+
 #[test]
 fn a_block_scalar_at_the_end_keeps_its_line_break() {
     let source = json!({"path": "app"});

@@ -1,4 +1,4 @@
-//! The flags of `kustomize build` 5.8.1. Each is implemented, ignored or rejected.
+//! The flags of `kustomize build` 5.8.3. Each is implemented, ignored or rejected.
 
 use anyhow::Result;
 use clap::{ArgAction, Args, ValueEnum};

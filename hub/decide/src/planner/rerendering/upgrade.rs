@@ -14,7 +14,7 @@ use windlass_model::{
     application_status::ApplicationStatus,
     cluster_values::{ValueProblem, ValueReferences},
     ids::Digest,
-    older_peers::is_unknown_ca_of_release_02,
+    older_peers::{self, NEWLY_REACHABLE, is_unknown_ca_of_release_02},
     renderer::RendererVersion,
     status::{ComparisonReason, Condition, conditions::RENDERING_CHANGED},
 };
@@ -23,8 +23,6 @@ use windlass_rollout::Input;
 
 use crate::planner::RenderableApplication;
 
-/// The start of the condition of a source that the earlier version could not reach. Only the condition records that.
-const NEWLY_REACHABLE: &str = "since the upgrade, Windlass can fetch this source, because it uses your added CA";
 const RENDERS_DIFFERENTLY: &str = "since the upgrade, Windlass gets other manifests from the same source";
 
 /// A leader's knowledge of its own last render of an Application. It separates a user's changes from the upgrade.
@@ -54,6 +52,7 @@ pub enum UpgradeDecision {
 #[derive(Clone, Debug)]
 pub struct UpgradeCheck {
     renderer: RendererVersion,
+    has_older_hubs: bool,
     target: Option<Digest>,
     released: Option<Digest>,
     /// The revision at which the present sources have failed, unless the current version caused that.
@@ -88,6 +87,8 @@ impl UpgradeCheck {
         (cluster, namespace, policy.parameters).hash(&mut inputs);
         Self {
             renderer: render.renderer,
+            has_older_hubs: render.renderer != RendererVersion::CURRENT
+                && renderer_version(state) != RendererVersion::CURRENT,
             target: assignment.and_then(|it| Some(it.target.as_ref()?.digest)),
             released: assignment.and_then(|it| Some(it.released.as_ref()?.digest)),
             failed_revision: failure
@@ -108,8 +109,8 @@ impl UpgradeCheck {
         files.hash(&mut self.inputs);
         let is_edited = matches!(self.last, LastRender::Rendered(known) if known != self.inputs.finish());
         let is_new = ![self.target, self.released].contains(&Some(rendered.digest)) && !self.is_accepted;
-        let waits_as_unreachable = self.is_waiting(rendered)
-            && self.condition.as_ref().is_some_and(|it| it.message.starts_with(NEWLY_REACHABLE));
+        let waits_as_unreachable =
+            self.is_waiting(rendered) && self.condition.as_ref().is_some_and(older_peers::is_newly_reachable);
         self.was_unreachable = is_new && (self.was_unreachable || waits_as_unreachable);
         let has_earlier_result = self.target.is_some() || self.has_failed_at(&rendered.revision);
         let is_needed = is_new && (self.is_waiting(rendered) || (has_earlier_result && !is_edited));
@@ -149,7 +150,7 @@ impl UpgradeCheck {
         }));
         // If the current version refuses a signature too, only a user can end the failure.
         let is_unverified = change.conditions.iter().any(|it| it.kind == ComparisonReason::UnverifiedSignature.code());
-        if self.renderer != RendererVersion::CURRENT {
+        if self.has_older_hubs {
             LastRender::Unknown
         } else if change.target.is_some() || self.waiting.is_some() {
             LastRender::Rendered(self.inputs.finish())
@@ -165,7 +166,7 @@ impl UpgradeCheck {
     }
 
     fn is_waiting(&self, rendered: &BundleRef) -> bool {
-        self.condition.as_ref().is_some_and(|condition| condition.message.contains(&rendered.digest.to_string()))
+        self.condition.as_ref().is_some_and(|condition| older_peers::keeps_back(condition, &rendered.digest))
     }
 }
 

@@ -33,16 +33,11 @@ pub(in crate::kustomize) fn from_bytes(file: &str, content: &[u8]) -> Result<Con
             "commonLabels" => &mut config.common_labels,
             "labels" => &mut config.labels,
             "templateLabels" => &mut config.template_labels,
+            "volumeClaimTemplateLabels" => &mut config.claim_template_labels,
             "commonAnnotations" => &mut config.common_annotations,
             "varReference" => &mut config.var_reference,
             "images" => &mut config.images,
             "replicas" => &mut config.replicas,
-            // Only later Kustomize versions have this key, but users copy their defaults. Here volume claim templates
-            // get the same labels as pod templates.
-            "volumeClaimTemplateLabels" => {
-                decoder.list(value, path, Decoder::field_spec);
-                return true;
-            }
             "nameReference" => {
                 config.name_reference = decoder.list(value, path, name_reference);
                 return true;

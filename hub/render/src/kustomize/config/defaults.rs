@@ -46,7 +46,7 @@ const VARIABLE_FIELDS: [&str; 8] = [
     "spec/initContainers/volumeMounts/mountPath",
 ];
 
-pub(super) fn config() -> Config {
+pub(super) fn config(has_cron_job_volumes: bool) -> Config {
     Config {
         name_prefix: FieldSpecs(vec![FieldSpec::everywhere("metadata/name", false)].into()),
         name_suffix: FieldSpecs(vec![FieldSpec::everywhere("metadata/name", false)].into()),
@@ -54,10 +54,11 @@ pub(super) fn config() -> Config {
         common_labels: common_labels(),
         labels: FieldSpecs::default(),
         template_labels: FieldSpecs(metadata("labels").into()),
+        claim_template_labels: FieldSpecs(vec![claim_template_labels()].into()),
         common_annotations: common_annotations(),
         name_reference: name_references(),
         var_reference: var_references(),
-        images: FieldSpecs(images().into()),
+        images: FieldSpecs(images(has_cron_job_volumes).into()),
         replicas: FieldSpecs(
             ["Deployment", "ReplicationController", "ReplicaSet", "StatefulSet"]
                 .iter()
@@ -104,17 +105,20 @@ fn metadata(field: &str) -> Vec<FieldSpec> {
         of_kind("ReplicaSet", template.as_str(), true),
         of_kind("DaemonSet", template.as_str(), true),
         of("apps", "StatefulSet", &template, true),
-        of("apps", "StatefulSet", &format!("spec/volumeClaimTemplates[]/metadata/{field}"), true),
         of("batch", "Job", &template, true),
         of("batch", "CronJob", &format!("spec/jobTemplate/metadata/{field}"), true),
         of("batch", "CronJob", &format!("spec/jobTemplate/spec/template/metadata/{field}"), true),
     ]
 }
 
+/// Returns the field spec for the labels of a StatefulSet's claim templates.
+pub(in crate::kustomize) fn claim_template_labels() -> FieldSpec {
+    of("apps", "StatefulSet", "spec/volumeClaimTemplates[]/metadata/labels", true)
+}
+
 fn common_annotations() -> FieldSpecs {
     let mut specs = metadata("annotations");
-    // For annotations, Kustomize skips a StatefulSet's volume claim templates and matches any API group.
-    specs.retain(|spec| !spec.path.starts_with("spec/volumeClaimTemplates"));
+    // For annotations, Kustomize matches a StatefulSet of any API group.
     for spec in &mut specs {
         if spec.gvk.kind == "StatefulSet" {
             spec.gvk.group.clear();
@@ -149,15 +153,19 @@ fn common_labels() -> FieldSpecs {
         specs.extend(AFFINITY.iter().map(|path| of("apps", kind, &format!("spec/template/spec/{path}"), false)));
     }
     specs.extend(metadata("labels"));
+    specs.push(claim_template_labels());
     FieldSpecs(specs.into())
 }
 
-fn images() -> Vec<FieldSpec> {
+fn images(has_cron_job_volumes: bool) -> Vec<FieldSpec> {
     let mut specs = Vec::new();
     for prefix in ["spec/", "spec/template/spec/"] {
         for path in ["containers[]/image", "initContainers[]/image", "volumes[]/image/reference"] {
             specs.push(FieldSpec::everywhere(&format!("{prefix}{path}"), true));
         }
+    }
+    if has_cron_job_volumes {
+        specs.push(FieldSpec::everywhere("spec/jobTemplate/spec/template/spec/volumes[]/image/reference", true));
     }
     specs
 }

@@ -16,6 +16,8 @@ pub(crate) struct Label {
     pub(crate) pairs: BTreeMap<String, String>,
     pub(crate) include_selectors: bool,
     pub(crate) include_templates: bool,
+    /// `includeVolumeClaimTemplates`, if it is written.
+    pub(crate) include_claim_templates: Option<bool>,
     pub(crate) fields: Vec<FieldSpec>,
 }
 
@@ -27,6 +29,7 @@ impl Label {
                 "pairs" => made.pairs = decoder.string_map(value, path),
                 "includeSelectors" => made.include_selectors = decoder.boolean(value, path),
                 "includeTemplates" => made.include_templates = decoder.boolean(value, path),
+                "includeVolumeClaimTemplates" => made.include_claim_templates = Some(decoder.boolean(value, path)),
                 "fields" => made.fields = decoder.list(value, path, Decoder::field_spec),
                 _ => return false,
             }

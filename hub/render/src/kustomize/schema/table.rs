@@ -109,3 +109,9 @@ pub(super) fn is_cluster_scoped(group: &str, version: &str, kind: &str) -> bool 
         _ => false,
     }
 }
+
+/// Returns whether the kind is one of the cluster-scoped kinds that Kustomize 5.8.1 does not know.
+pub(super) fn is_admission_policy(group: &str, version: &str, kind: &str) -> bool {
+    matches!(kind, "ValidatingAdmissionPolicy" | "ValidatingAdmissionPolicyBinding")
+        && (group, version) == ("admissionregistration.k8s.io", "v1")
+}

@@ -6,6 +6,7 @@ use regex::Regex;
 use windlass_formats::yaml::{Node, Scalar};
 
 use crate::{
+    corrections::Correction,
     error::Problem,
     kustomize::{
         fields::{Create, set_scalar, wrong_kind},
@@ -15,10 +16,25 @@ use crate::{
         resource_map::ResourceMap,
         schema::Schema,
     },
+    reader::Reader,
 };
 
-pub(super) fn apply(map: &mut ResourceMap, schema: &Schema, image: &Image, specs: &FieldSpecs) -> Result<(), Problem> {
-    let name = Name::new(&image.name)?;
+pub(super) fn apply(
+    map: &mut ResourceMap,
+    schema: &Schema,
+    image: &Image,
+    specs: &FieldSpecs,
+    reader: &mut Reader<'_>,
+) -> Result<(), Problem> {
+    let is_current = reader.corrections.has(Correction::Kustomize583);
+    let algorithms = if is_current { Algorithms::Any } else { Algorithms::Sha256 };
+    let name = match Name::new(&image.name, algorithms) {
+        Err(problem) if is_current => {
+            reader.warnings.push(format!("an entry of images matches nothing: {}", problem.message));
+            Name::Invalid
+        }
+        name => name?,
+    };
     let update = Update { image, name };
     for resource in map.list.iter_mut().filter(|resource| resource.id.gvk.kind != "CustomResourceDefinition") {
         update.walk(&mut resource.node)?;
@@ -92,48 +108,73 @@ impl Update<'_> {
     }
 }
 
+/// The digest algorithms that a matching image may have.
+#[derive(Clone, Copy)]
+enum Algorithms {
+    Sha256,
+    Any,
+}
+
+impl Algorithms {
+    const fn pattern(self) -> &'static str {
+        match self {
+            Self::Sha256 => "sha256",
+            Self::Any => "[a-zA-Z0-9]+([.+_-][a-zA-Z0-9]+)*",
+        }
+    }
+
+    /// Returns whether `algorithm` matches [`Self::pattern`].
+    fn contains(self, algorithm: &str) -> bool {
+        let is_word = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        match self {
+            Self::Sha256 => algorithm == "sha256",
+            Self::Any => algorithm.split(['.', '+', '_', '-']).all(is_word),
+        }
+    }
+}
+
 /// A matcher for the `name` of an `images` entry. Kustomize treats it as a regular expression, although users rarely
 /// intend that.
 enum Name<'i> {
     /// A name whose only special characters are dots, which match any character.
-    Plain(&'i str),
+    Plain(&'i str, Algorithms),
     Regex(Regex),
+    Invalid,
 }
 
 impl<'i> Name<'i> {
-    fn new(name: &'i str) -> Result<Self, Problem> {
+    fn new(name: &'i str, algorithms: Algorithms) -> Result<Self, Problem> {
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'/' | b':' | b'.' | b'@');
         if name.bytes().all(plain) {
-            return Ok(Self::Plain(name));
+            return Ok(Self::Plain(name, algorithms));
         }
-        let whole = format!("^{name}(:[a-zA-Z0-9_.{{}}-]*)?(@sha256:[a-zA-Z0-9_.{{}}-]*)?$");
+        let whole = format!("^{name}(:[a-zA-Z0-9_.{{}}-]*)?(@{}:[a-zA-Z0-9_.{{}}-]*)?$", algorithms.pattern());
         pattern::compile(&whole, name).map(Self::Regex).map_err(|problem| problem.in_field("images"))
     }
 
     fn fits(&self, text: &str) -> bool {
         match self {
             Self::Regex(regex) => regex.is_match(text),
-            Self::Plain(name) => {
+            Self::Invalid => false,
+            Self::Plain(name, algorithms) => {
                 let mut rest = text.chars();
                 let same = name
                     .chars()
                     .all(|wanted| rest.next().is_some_and(|found| found == wanted || (wanted == '.' && found != '\n')));
-                same && is_tag_and_digest(rest.as_str())
+                same && is_tag_and_digest(rest.as_str(), *algorithms)
             }
         }
     }
 }
 
-/// Returns whether `text` matches `(:[a-zA-Z0-9_.{}-]*)?(@sha256:[a-zA-Z0-9_.{}-]*)?`.
-fn is_tag_and_digest(text: &str) -> bool {
+/// Returns whether `text` matches `(:[a-zA-Z0-9_.{}-]*)?(@ALGORITHM:[a-zA-Z0-9_.{}-]*)?`.
+fn is_tag_and_digest(text: &str, algorithms: Algorithms) -> bool {
     let legal = |text: &str| {
         text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'{' | b'}' | b'-'))
     };
-    let (tag, digest) = match text.split_once("@sha256:") {
-        Some((tag, digest)) => (tag, digest),
-        None => (text, ""),
-    };
-    (tag.is_empty() || tag.strip_prefix(':').is_some_and(legal)) && legal(digest)
+    let is_tag = |tag: &str| tag.is_empty() || tag.strip_prefix(':').is_some_and(legal);
+    let Some((tag, digest)) = text.split_once('@') else { return is_tag(text) };
+    is_tag(tag) && digest.split_once(':').is_some_and(|(algorithm, hash)| algorithms.contains(algorithm) && legal(hash))
 }
 
 /// Splits an image reference into name, tag and digest. A colon before the first slash belongs to a registry port.

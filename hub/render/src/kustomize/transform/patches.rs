@@ -2,7 +2,7 @@
 
 use windlass_formats::{
     json,
-    yaml::{Dialect, Node, Scalar},
+    yaml::{Node, Scalar},
 };
 
 use crate::{
@@ -13,6 +13,7 @@ use crate::{
         file::Selector,
         growth::Extent,
         json_patch::JsonPatch,
+        json_value,
         merge::strategic_merge,
         resource::{Resource, metadata_map, set_metadata_map},
         resource_map::{ResourceMap, set_namespace},
@@ -153,8 +154,7 @@ fn apply_json(
     reader: &mut Reader<'_>,
 ) -> Result<(), Problem> {
     resource.ensure_annotations()?;
-    let mut value = std::mem::replace(&mut resource.node, Node::null())
-        .into_value(Dialect::Kyaml)
+    let mut value = json_value::of(std::mem::replace(&mut resource.node, Node::null()), reader.corrections)
         .map_err(|error| Problem::object(error.kind.to_string()).at_line(error.line))?;
     if let Some(annotations) = value.pointer_mut("/metadata/annotations")
         && annotations.is_null()

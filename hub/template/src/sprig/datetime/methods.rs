@@ -28,13 +28,13 @@ impl Duration {
     }
 
     /// Returns the duration as a fractional number of `unit` nanoseconds.
-    fn fraction(self, unit: i64) -> f64 {
+    pub(crate) fn fraction(self, unit: i64) -> f64 {
         // Dividing in two parts keeps the precision of long durations, and gives Go's result.
         (self.0 / unit) as f64 + (self.0 % unit) as f64 / unit as f64
     }
 
     /// Rounds to a multiple of `unit`: to the nearest one with halves away from zero, or else toward zero.
-    fn rounded(self, unit: i64, to_nearest: bool) -> Self {
+    pub(crate) fn rounded(self, unit: i64, to_nearest: bool) -> Self {
         if unit <= 0 {
             return self;
         }
