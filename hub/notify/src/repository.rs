@@ -60,15 +60,17 @@ pub struct AppDetails {
     pub source_type: String,
     pub helm_value_files: Vec<String>,
     pub helm_values: String,
-    /// The name and value of each Helm parameter.
+    /// The name and value of each parameter in the chart's defaults and the selected value files.
     pub helm_parameters: Vec<(String, String)>,
+    /// The name and value of each parameter that the Application sets.
+    pub helm_parameter_overrides: Vec<(String, String)>,
     /// The name and path of each Helm file parameter.
     pub helm_file_parameters: Vec<(String, String)>,
     pub kustomize_images: Vec<String>,
 }
 
 impl AppDetails {
-    /// Returns the details that an Application specifies for its first source. If `source_type` is empty, the type is
+    /// Returns the details of the first source that the Application itself contains, which excludes a chart's files. If `source_type` is empty, the type is
     /// taken from the Application's status or spec.
     #[must_use]
     pub fn from_source(application: &Value, source_type: &str) -> Self {
@@ -82,7 +84,8 @@ impl AppDetails {
         };
         let source_type = [source_type, reported.unwrap_or_default()].into_iter().find(|name| !name.is_empty());
         let items = |path: &str| source.pointer(path).and_then(Value::as_array).into_iter().flatten();
-        let strings = |path: &str| items(path).filter_map(Value::as_str).map(str::to_owned).collect();
+        let images =
+            json::at(application, &["status", "summary", "images"]).and_then(Value::as_array).into_iter().flatten();
         let pairs = |path: &str, field: &str| {
             items(path)
                 .map(|item| (json::text(item, &["name"]).to_owned(), json::text(item, &[field]).to_owned()))
@@ -90,11 +93,10 @@ impl AppDetails {
         };
         Self {
             source_type: source_type.unwrap_or(declared).to_owned(),
-            helm_value_files: strings("/helm/valueFiles"),
-            helm_values: json::text(source, &["helm", "values"]).to_owned(),
-            helm_parameters: pairs("/helm/parameters", "value"),
+            helm_parameter_overrides: pairs("/helm/parameters", "value"),
             helm_file_parameters: pairs("/helm/fileParameters", "path"),
-            kustomize_images: strings("/kustomize/images"),
+            kustomize_images: images.filter_map(Value::as_str).map(str::to_owned).collect(),
+            ..Self::default()
         }
     }
 }
@@ -129,6 +131,13 @@ fn split_url(url: &str) -> (&str, String) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_kustomization_has_the_rendered_images() {
+        let application = serde_json::json!({"spec": {"source": {"kustomize": {"images": ["web=shop:2"]}}},
+            "status": {"summary": {"images": ["db:1", "shop:2"]}}});
+        assert_eq!(AppDetails::from_source(&application, "").kustomize_images, ["db:1", "shop:2"]);
+    }
 
     #[test]
     fn urls_lose_their_scheme_and_credentials() {

@@ -128,11 +128,13 @@ fn helm_details(details: &AppDetails) -> Value {
     let find = |pairs: &[(String, String)], wanted: &str| -> Value {
         pairs.iter().find(|(name, _)| name == wanted).map_or("", |(_, value)| value.as_str()).into()
     };
-    let (parameters, files) = (details.helm_parameters.clone(), details.helm_file_parameters.clone());
+    let (overrides, files) = (&details.helm_parameter_overrides, details.helm_file_parameters.clone());
+    let parameters = [overrides.as_slice(), details.helm_parameters.as_slice()].concat();
     Record::new("shared.CustomHelmAppSpec")
         .field("ValueFiles", strings(&details.helm_value_files))
         .field("Values", details.helm_values.as_str())
-        .field("Parameters", records("v1alpha1.HelmParameter", "Value", &parameters))
+        .field("Parameters", records("v1alpha1.HelmParameter", "Value", &details.helm_parameters))
+        .field("HelmParameterOverrides", records("v1alpha1.HelmParameter", "Value", overrides))
         .field("FileParameters", records("v1alpha1.HelmFileParameter", "Path", &files))
         .method("GetParameterValueByName", &[Type::Text], move |arguments| Ok(find(&parameters, &arguments.text(0))))
         .method("GetFileParameterPathByName", &[Type::Text], move |arguments| Ok(find(&files, &arguments.text(0))))

@@ -7,6 +7,8 @@ use windlass_hub_core::ObjectRecord;
 use windlass_hub_planner::rendering::{OpenedSource, SourceRef};
 use windlass_hub_state::repositories::Repositories;
 use windlass_model::{ids::NamespacedName, sources};
+use windlass_render::ChartDetails;
+use windlass_source::SourceError;
 
 use super::NodeBackend;
 
@@ -57,6 +59,30 @@ impl NodeBackend {
             }
         }
         Ok(commits)
+    }
+
+    /// Returns the values of the chart that is an Application's first source, at `revision` or else at its target revision.
+    pub(crate) async fn chart_details(
+        &self,
+        name: &NamespacedName,
+        application: &Value,
+        revision: &str,
+    ) -> Result<ChartDetails, BackendError> {
+        let (render, repositories) = self.prepare(name, application)?;
+        // The status can still have the revisions of earlier sources.
+        let asked = sources::requested_revisions(render.sources.len(), revision, &[]);
+        let asked = asked.unwrap_or_else(|_| vec![""; render.sources.len()]);
+        let unavailable = |error: SourceError| BackendError::Unavailable(error.to_string());
+        let (named, mut commits) = (SourceRef::with_revisions(&render, &asked, &repositories), Vec::new());
+        for SourceRef { repository, reference } in &named {
+            commits.push(self.sources.resolve(repository, reference).await.map_err(unavailable)?);
+        }
+        let reader = repositories.reader(&self.sources, &render.rules);
+        let opened =
+            OpenedSource::all(&reader, &named, SourceRef::unify(&named, &commits)).await.map_err(unavailable)?;
+        let read = tokio::task::spawn_blocking(move || OpenedSource::chart_details(&opened, &render.sources)).await;
+        read.map_err(|error| BackendError::Unavailable(error.to_string()))?
+            .map_err(|error| BackendError::Invalid(error.to_string()))
     }
 
     /// Renders an Application with one source from an uploaded archive. The result is never deployed.

@@ -30,16 +30,19 @@ use windlass_model::{
     sources,
 };
 use windlass_notify::{AppDetails, CommitMetadata, LookupError, Repository};
+use windlass_render::ChartDetails;
 
 use super::fleet::ChangeSummary;
 use crate::api_backend::NodeBackend;
 
-/// The time limit for reading a commit, which the hub may have to fetch first.
+/// The time limit for reading a commit or a chart, which the hub may have to fetch first.
 pub(super) const LOOKUP_TIME_MAX: Duration = Duration::from_secs(20);
-/// The maximum number of commits that are read at the same time.
+/// The maximum number of commits, and of charts, that are read at the same time.
 const LOOKUPS_MAX: usize = 8;
 /// The maximum number of remembered commits.
 const COMMITS_MAX: usize = 1_000;
+/// The maximum number of Applications whose chart values are remembered.
+const CHARTS_MAX: usize = 64;
 /// The time for which a failed lookup is not repeated.
 const FAILURE_MEMORY: Duration = Duration::from_secs(30);
 /// The maximum length of a commit message, in characters.
@@ -65,22 +68,60 @@ pub(super) trait Sources: Repository {
 
 /// The project, repository URL and revision of a commit. The project selects the credentials.
 type CommitKey = (String, String, String);
+/// The name of an Application, the digest of its spec, and its revision.
+type ChartKey = (NamespacedName, Digest, String);
 
 #[derive(Debug)]
-struct Lookup {
+struct Lookup<T> {
     started: Instant,
-    result: Result<CommitMetadata, LookupError>,
+    result: Result<T, LookupError>,
 }
 
-#[derive(Debug, Default)]
-struct Lookups {
-    commits: Mutex<BTreeMap<CommitKey, Lookup>>,
+/// The running and finished lookups of one type.
+#[derive(Debug)]
+struct Lookups<K, T> {
+    entries: Mutex<BTreeMap<K, Lookup<T>>>,
+    capacity: usize,
     finished: AtomicU64,
 }
 
-impl Lookups {
-    fn commits(&self) -> MutexGuard<'_, BTreeMap<CommitKey, Lookup>> {
-        self.commits.lock().unwrap_or_else(PoisonError::into_inner)
+impl<K: Ord + Clone + Send + 'static, T: Clone + Send + 'static> Lookups<K, T> {
+    fn new(capacity: usize) -> Arc<Self> {
+        Arc::new(Self { entries: Mutex::default(), capacity, finished: AtomicU64::new(0) })
+    }
+
+    fn entries(&self) -> MutexGuard<'_, BTreeMap<K, Lookup<T>>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the remembered result. Without one, it starts `read` unless too many lookups are running.
+    fn get(
+        self: &Arc<Self>,
+        runtime: &Handle,
+        key: K,
+        read: impl Future<Output = Result<T, String>> + Send + 'static,
+    ) -> Result<T, LookupError> {
+        let mut entries = self.entries();
+        entries.retain(|_, lookup| lookup.result.is_ok() || lookup.started.elapsed() < FAILURE_MEMORY);
+        if let Some(lookup) = entries.get(&key) {
+            return lookup.result.clone();
+        }
+        if entries.values().filter(|lookup| matches!(lookup.result, Err(LookupError::Pending))).count() < LOOKUPS_MAX {
+            let oldest = entries.iter().min_by_key(|(_, lookup)| lookup.started).map(|(key, _)| key.clone());
+            if let Some(oldest) = oldest.filter(|_| entries.len() >= self.capacity) {
+                entries.remove(&oldest);
+            }
+            entries.insert(key.clone(), Lookup { started: Instant::now(), result: Err(LookupError::Pending) });
+            let lookups = Arc::clone(self);
+            runtime.spawn(async move {
+                let result = timeout(LOOKUP_TIME_MAX, read).await;
+                let result = result.unwrap_or_else(|_| Err("timed out waiting for the repository".to_owned()));
+                let result = result.map_err(LookupError::Failed);
+                lookups.entries().insert(key, Lookup { started: Instant::now(), result });
+                lookups.finished.fetch_add(1, Ordering::Relaxed);
+            });
+        }
+        Err(LookupError::Pending)
     }
 }
 
@@ -89,12 +130,18 @@ impl Lookups {
 pub(super) struct HubSources {
     backend: Arc<NodeBackend>,
     runtime: Handle,
-    lookups: Arc<Lookups>,
+    commits: Arc<Lookups<CommitKey, CommitMetadata>>,
+    charts: Arc<Lookups<ChartKey, ChartDetails>>,
 }
 
 impl HubSources {
     pub(super) fn new(backend: Arc<NodeBackend>) -> Self {
-        Self { backend, runtime: Handle::current(), lookups: Arc::default() }
+        Self {
+            backend,
+            runtime: Handle::current(),
+            commits: Lookups::new(COMMITS_MAX),
+            charts: Lookups::new(CHARTS_MAX),
+        }
     }
 
     /// Returns whether the Application's project permits its sources. Otherwise a template could read the commits of
@@ -105,28 +152,6 @@ impl HubSources {
         let repositories = Repositories::new(&state, &self.backend.sealer);
         let prepared = repositories.applications(&state).prepare(&name, &ObjectRecord::unstored(application));
         matches!(prepared, PreparedApplication::Render(_))
-    }
-
-    fn start_lookup(&self, key: CommitKey, source: ApplicationSource) {
-        let (backend, lookups) = (Arc::clone(&self.backend), Arc::clone(&self.lookups));
-        self.runtime.spawn(async move {
-            let (project, _, revision) = &key;
-            let result = match timeout(LOOKUP_TIME_MAX, backend.authorship(project, &source, revision)).await {
-                Ok(Ok(Some(commit))) => Ok(CommitMetadata {
-                    message: commit.message.chars().take(COMMIT_MESSAGE_CHARS_MAX).collect(),
-                    author: commit.author,
-                    date: commit.at.unwrap_or_default(),
-                    tags: Vec::new(),
-                }),
-                Ok(Ok(None)) => Err(format!("{revision:?} is not the full ID of a Git commit")),
-                Ok(Err(error)) => Err(error.to_string()),
-                Err(_) => Err("timed out waiting for the repository".to_owned()),
-            };
-            lookups
-                .commits()
-                .insert(key, Lookup { started: Instant::now(), result: result.map_err(LookupError::Failed) });
-            lookups.finished.fetch_add(1, Ordering::Relaxed);
-        });
     }
 }
 
@@ -139,26 +164,46 @@ impl Repository for HubSources {
         }
         let url = json::text(source, &["repoURL"]);
         let key = (application::project(application).to_owned(), url.to_owned(), revision.to_owned());
-        let mut commits = self.lookups.commits();
-        commits.retain(|_, lookup| lookup.result.is_ok() || lookup.started.elapsed() < FAILURE_MEMORY);
-        if let Some(lookup) = commits.get(&key) {
-            return lookup.result.clone();
-        }
-        if commits.values().filter(|lookup| lookup.result == Err(LookupError::Pending)).count() < LOOKUPS_MAX {
-            let source =
-                parse::<ApplicationSource>("source", source).map_err(|it| LookupError::Failed(it.to_string()))?;
-            let oldest = commits.iter().min_by_key(|(_, lookup)| lookup.started).map(|(key, _)| key.clone());
-            if let Some(oldest) = oldest.filter(|_| commits.len() >= COMMITS_MAX) {
-                commits.remove(&oldest);
-            }
-            commits.insert(key.clone(), Lookup { started: Instant::now(), result: Err(LookupError::Pending) });
-            self.start_lookup(key, source.value);
-        }
-        Err(LookupError::Pending)
+        let source = parse::<ApplicationSource>("source", source).map_err(|it| LookupError::Failed(it.to_string()))?;
+        let (backend, (project, _, revision)) = (Arc::clone(&self.backend), key.clone());
+        self.commits.get(&self.runtime, key, async move {
+            let commit = backend.authorship(&project, &source.value, &revision).await.map_err(|it| it.to_string())?;
+            let commit = commit.ok_or_else(|| format!("{revision:?} is not the full ID of a Git commit"))?;
+            Ok(CommitMetadata {
+                message: commit.message.chars().take(COMMIT_MESSAGE_CHARS_MAX).collect(),
+                author: commit.author,
+                date: commit.at.unwrap_or_default(),
+                tags: Vec::new(),
+            })
+        })
     }
 
     fn app_details(&self, application: &Value) -> Result<AppDetails, LookupError> {
-        Ok(AppDetails::from_source(application, ""))
+        let details = AppDetails::from_source(application, "");
+        if details.source_type != "Helm" {
+            return Ok(details);
+        }
+        let name = NamespacedName::new(manifest::namespace(application), manifest::name(application));
+        let spec = Digest::of(application.get("spec").unwrap_or(&Value::Null).to_string().as_bytes());
+        let key = (name.clone(), spec, compared_revision(application));
+        let (backend, application, revision) = (Arc::clone(&self.backend), application.clone(), key.2.clone());
+        let chart = self.charts.get(&self.runtime, key, async move {
+            Box::pin(backend.chart_details(&name, &application, &revision)).await.map_err(|it| it.to_string())
+        })?;
+        Ok(AppDetails {
+            helm_value_files: chart.value_files,
+            helm_values: chart.values,
+            helm_parameters: chart.parameters.into_iter().collect(),
+            ..details
+        })
+    }
+}
+
+/// Returns the revisions in an Application's `status.sync`, joined.
+fn compared_revision(application: &Value) -> String {
+    match json::at(application, &["status", "sync", "revisions"]).and_then(Value::as_array) {
+        Some(revisions) => sources::join(revisions.iter().filter_map(Value::as_str)),
+        None => json::text(application, &["status", "sync", "revision"]).to_owned(),
     }
 }
 
@@ -205,6 +250,6 @@ impl Sources for HubSources {
     }
 
     fn finished_lookups(&self) -> u64 {
-        self.lookups.finished.load(Ordering::Relaxed)
+        self.commits.finished.load(Ordering::Relaxed) + self.charts.finished.load(Ordering::Relaxed)
     }
 }

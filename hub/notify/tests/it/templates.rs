@@ -78,7 +78,8 @@ impl Repository for OneCommit {
     }
 
     fn app_details(&self, application: &Value) -> Result<AppDetails, LookupError> {
-        NoRepository.app_details(application)
+        let defaults = [("tag", "1.0"), ("port", "80")].map(|(name, value)| (name.to_owned(), value.to_owned()));
+        Ok(AppDetails { helm_parameters: defaults.to_vec(), ..NoRepository.app_details(application)? })
     }
 }
 
@@ -88,12 +89,13 @@ fn templates_read_the_repository() {
     application["spec"]["source"] = json!({"helm": {"parameters": [{"name": "tag", "value": "2.0"}]}});
     let (settings, notification) = queue(
         "{{with call .repo.GetCommitMetadata .app.status.sync.revision}}{{.Author}}: {{.Message}} {{.Tags}} \
-         {{.Date.Year}}{{end}} {{with call .repo.GetAppDetails}}{{.Type}} {{.Helm.GetParameterValueByName \"tag\"}}{{end}}",
+         {{.Date.Year}}{{end}} {{with call .repo.GetAppDetails}}{{.Type}} {{.Helm.GetParameterValueByName \"tag\"}} \
+         {{.Helm.GetParameterValueByName \"port\"}}{{end}}",
         application,
     );
     let prepare = |is_fetched| settings.prepare(&notification, NOW, Arc::new(OneCommit { is_fetched }));
     assert_eq!(prepare(false).unwrap_err(), PrepareError::Pending);
-    assert_eq!(prepare(true).unwrap().message.text, "Ada: Fix c1 [v1] 2026 Helm 2.0");
+    assert_eq!(prepare(true).unwrap().message.text, "Ada: Fix c1 [v1] 2026 Helm 2.0 80");
 }
 
 #[test]

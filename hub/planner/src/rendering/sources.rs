@@ -1,12 +1,12 @@
 //! The sources of an Application as inputs to a render: each source's repository and revision, and its files at a
 //! commit.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_decide::planner::RenderableApplication;
 use windlass_hub_state::repositories::{Reader, Repositories};
 use windlass_model::{resource::ApplicationSource, sources};
-use windlass_render::Tree;
+use windlass_render::{ChartDetails, Limits, RenderError, Tree};
 use windlass_source::{CommitId, Origin, Repository, SourceError, among_tags};
 
 use crate::generator_trees::reference;
@@ -72,6 +72,21 @@ impl OpenedSource {
     #[must_use]
     pub fn uploaded(commit: CommitId, tree: Arc<dyn Tree>) -> Self {
         Self { commit, tree, warning: None }
+    }
+
+    /// Reads the values of the chart that is the first of an Application's `sources`. This blocks.
+    ///
+    /// # Errors
+    /// A value file cannot be read.
+    pub fn chart_details(opened: &[Self], sources: &[ApplicationSource]) -> Result<ChartDetails, RenderError> {
+        let all = || sources.iter().zip(opened);
+        let Some((chart, first)) = all().next() else { return Ok(ChartDetails::default()) };
+        let references: BTreeMap<&str, &dyn Tree> =
+            all().map(|(source, opened)| (source.reference.as_str(), &*opened.tree as &dyn Tree)).collect();
+        let listed = chart.helm.as_ref().and_then(|helm| helm.0.get("valueFiles")?.as_array()).into_iter().flatten();
+        let value_files: Vec<String> = listed.filter_map(|file| Some(file.as_str()?.to_owned())).collect();
+        let root = if chart.chart.is_empty() { chart.path.as_str() } else { "" };
+        windlass_render::chart_details((&*first.tree, root), &value_files, &references, &Limits::default())
     }
 
     /// Returns the same source with a wrapper around its files.
