@@ -6,7 +6,7 @@
 //! does not miss a brief failure.
 //!
 //! A detailed status (JSON) is created at most once per interval for each assignment. It is created immediately if it
-//! is the first, if the sync or health status changes, or if an operation first fails or finishes.
+//! is the first, if the target or the sync or health status changes, or if an operation first fails or finishes.
 //!
 //! This module does no I/O; the hub connection calls [`Reporter::next_stamped_upload`]. It is public so that load
 //! tests send the same reports as an agent.
@@ -400,6 +400,8 @@ impl Reporter {
         // The per-resource details must not contradict a new sync or health status.
         let told = entry.and_then(Entry::told);
         let judged = told.is_some_and(|told| told.health != view.health || told.sync != view.sync);
+        // A client selects resources as soon as the hub shows that the new target is compared.
+        let has_new_target = view.target.is_some() && told.is_some_and(|told| told.target != view.target);
         // Only the detail explains why a sync does not start, and a user may be waiting for that sync.
         // The same applies to a rollback at the site, after which a user writes a report at once.
         let waits = entry
@@ -410,7 +412,7 @@ impl Reporter {
         let due = entry
             .and_then(|entry| entry.detail_at)
             .map_or(now, |at| at.plus(Millis::from_secs(self.limits.detail_interval_seconds)));
-        if !ended && !retried && !judged && !waits && due > now {
+        if !ended && !retried && !judged && !has_new_target && !waits && due > now {
             // Skip serializing too. With thousands of objects, that would be most of the work of a sync.
             return (None, Some(due));
         }

@@ -114,6 +114,19 @@ fn the_first_failure_of_an_operation_is_reported_immediately() {
 }
 
 #[test]
+fn the_resources_of_a_new_target_are_not_rate_limited() {
+    let mut reporter = reporter();
+    let with = |target: &[u8], message: &str| StatusView {
+        target: Some(Digest::of(target)),
+        conditions: vec![Condition::new("Other", message)],
+        ..view(HealthStatus::Healthy)
+    };
+    let offered =
+        [with(b"1", "a"), with(b"1", "b"), with(b"2", "c")].map(|view| reporter.offer(&view, Millis(0)).is_none());
+    assert_eq!(offered, [true, false, true]);
+}
+
+#[test]
 fn the_start_and_the_end_of_a_wait_are_not_rate_limited() {
     let mut reporter = reporter();
     let with = |kind: &str, message: &str| StatusView {

@@ -28,8 +28,6 @@ use crate::kubernetes::delete::CASCADE_OPTION;
 
 /// How long a `get` with `refresh` waits for the refresh to finish. After that, it returns the current Application.
 const REFRESH_TIME_MAX: Duration = Duration::from_secs(30);
-/// How long such a `get` then waits for the agent to compare new manifests with the cluster.
-const COMPARISON_TIME_MAX: Duration = Duration::from_secs(15);
 const FINALIZER_FOREGROUND: &str = "resources-finalizer.argocd.argoproj.io/foreground";
 const FINALIZER_BACKGROUND: &str = "resources-finalizer.argocd.argoproj.io/background";
 
@@ -158,11 +156,7 @@ async fn wait_for_refresh(gate: &ArgoRequest<'_>, name: &str) {
     });
     // A timeout is not an error: the caller returns the Application as it is.
     let _ = tokio::time::timeout(REFRESH_TIME_MAX, done).await;
-    let compared = revisions.wait_for(|_| {
-        let state = replica.state();
-        !state.object(&key).is_some_and(|record| state.status_inputs(&key.name, &record.uid).awaits_comparison())
-    });
-    let _ = tokio::time::timeout(COMPARISON_TIME_MAX, compared).await;
+    super::comparison_wait::until_compared(gate, name).await;
 }
 
 /// Fills in a missing or empty project, as Argo CD does.
@@ -173,10 +167,26 @@ fn default_project(spec: &mut Value) {
 }
 
 /// Returns an Application with the project that it is deployed in. Argo CD's clients request that project by name. The
-/// hub's own annotations are omitted.
+/// hub's own annotations and the joined revisions are omitted.
 pub(super) fn with_project(mut application: Value) -> Value {
     application.get_mut("spec").into_iter().for_each(default_project);
+    omit_joined_revisions(&mut application);
     super::hub_annotations::omitted(application)
+}
+
+/// Removes each `revision` of the status that only joins the `revisions` next to it. Argo CD's clients would take it for
+/// a commit.
+fn omit_joined_revisions(application: &mut Value) {
+    for pointer in ["/status/sync", "/status/operationState/syncResult", "/status/history"] {
+        let holders = match application.pointer_mut(pointer) {
+            Some(Value::Array(entries)) => entries.as_mut_slice(),
+            Some(holder) => std::slice::from_mut(holder),
+            None => continue,
+        };
+        for holder in holders.iter_mut().filter(|holder| holder.pointer("/revisions/0").is_some()) {
+            json::remove(holder, &["revision"]);
+        }
+    }
 }
 
 /// Completes the spec that replaces the spec of the Application `stored`.
@@ -195,7 +205,10 @@ async fn create(gate: &ArgoRequest<'_>, application: &Value) -> ArgoResult {
     let name = request::name(&application).to_owned();
     validate(gate, &namespace, &application).await?;
     match gate.post(&collection(Kind::Application, &namespace), &application).await {
-        Ok(created) => Ok(request::json(&created)),
+        Ok(created) => {
+            Box::pin(super::comparison_wait::after_creation(gate, &name, &created)).await;
+            Ok(request::json(&created))
+        }
         Err(error) if error.reason == "AlreadyExists" => {
             let path = object(Kind::Application, &namespace, &name);
             let existing = with_project(fetch(gate, &name).await?);
@@ -211,7 +224,7 @@ async fn create(gate: &ArgoRequest<'_>, application: &Value) -> ArgoResult {
                 copy_spec_and_metadata(existing, &application, true);
                 Ok(())
             });
-            Ok(request::json(&updated.await?))
+            Ok(request::json(&with_project(updated.await?)))
         }
         Err(error) => Err(error),
     }
@@ -327,7 +340,7 @@ async fn update(gate: &ArgoRequest<'_>, name: &str, application: &Value) -> Argo
     let mut revisions = replica.live().revision();
     let planned = revisions.wait_for(|_| !reconciled_at::awaits_plan(&replica.state(), &key.name));
     let _ = tokio::time::timeout(PLAN_TIME_MAX, planned).await;
-    Ok(request::json(&updated))
+    Ok(request::json(&with_project(updated)))
 }
 
 async fn update_spec(gate: &ArgoRequest<'_>, name: &str, spec: &Value) -> ArgoResult {
