@@ -30,8 +30,8 @@ pub struct Customizations {
     instance_label: Option<String>,
     data_kinds: DataKinds,
     problems: Vec<String>,
-    /// Whether `resource.exclusions` or `resource.inclusions` is invalid, so that the excluded kinds are unknown.
-    is_undecided: bool,
+    /// The error in `resource.exclusions` or `resource.inclusions`, because of which the excluded kinds are unknown.
+    exclusion_error: Option<String>,
 }
 
 /// The customizations for the kinds that match one `group/Kind` pattern (`Kind` for the core group).
@@ -81,8 +81,11 @@ impl Customizations {
                 },
             };
             if let Err(problem) = result {
-                read.is_undecided |= key.ends_with("clusions");
-                read.problems.push(format!("argocd-cm, {key}: {problem}"));
+                let problem = format!("argocd-cm, {key}: {problem}");
+                if key.ends_with("clusions") {
+                    read.exclusion_error.get_or_insert_with(|| problem.clone());
+                }
+                read.problems.push(problem);
             }
         }
         let method = settings.get("application.resourceTrackingMethod").map(|method| method.trim());
@@ -104,8 +107,7 @@ impl Customizations {
     /// that case, because any kind might be excluded.
     #[must_use]
     pub fn exclusion_error(&self) -> Option<&str> {
-        let problem = self.problems.iter().find(|problem| problem.contains("clusions: "));
-        problem.filter(|_| self.is_undecided).map(String::as_str)
+        self.exclusion_error.as_deref()
     }
 
     /// Returns the kinds that may contain data.

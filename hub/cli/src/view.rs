@@ -12,7 +12,7 @@ use windlass_formats::{json, time::Millis};
 use windlass_model::{
     application::project_or_default,
     application_status::{ApplicationStatus, ConditionView, HealthView},
-    sources,
+    older_peers, sources,
 };
 
 pub(crate) use self::{
@@ -149,10 +149,9 @@ pub(crate) fn app_row(app: &Value) -> Vec<String> {
 pub(crate) fn disconnected_counts(apps: &[Value]) -> BTreeMap<&str, usize> {
     let mut silences = BTreeMap::new();
     for app in apps.iter().filter(|app| health(app) == "Unknown") {
-        // The condition repeats the health message and adds how long the cluster has been disconnected.
         let reason = ApplicationStatus::of(app).health().message();
-        let messages = ApplicationStatus::of(app).conditions().map(ConditionView::message);
-        if let Some(silence) = messages.filter(|_| !reason.is_empty()).find(|message| message.starts_with(reason)) {
+        let mut messages = ApplicationStatus::of(app).conditions().map(ConditionView::message);
+        if let Some(silence) = messages.find(|message| older_peers::is_disconnection(message, reason)) {
             *silences.entry(silence).or_default() += 1;
         }
     }
@@ -347,13 +346,11 @@ impl ResourceRow {
 pub(crate) fn resource_rows(app: &Value) -> Vec<ResourceRow> {
     let mut results: BTreeMap<[String; 4], ResourceRow> = BTreeMap::new();
     for result in result::results(app) {
-        let hook = result::hook(result, None);
-        let status = if hook.is_empty() { "status" } else { "hookPhase" };
         let row = ResourceRow {
             key: key(result),
-            status: json::text(result, &[status]).to_owned(),
+            status: result::status(result).to_owned(),
             health: String::new(),
-            hook: hook.to_owned(),
+            hook: result::hook(result).to_owned(),
             message: result::with_cause(json::text(result, &["message"]), result),
         };
         results.insert(row.key.clone(), row);
@@ -364,10 +361,10 @@ pub(crate) fn resource_rows(app: &Value) -> Vec<ResourceRow> {
         let (mut status, own) = (json::text(resource, &["status"]), json::text(resource, &["message"]));
         let health_message = HealthView::of_resource(resource).message();
         let hook = result.as_ref().map(|row| row.hook.clone()).unwrap_or_default();
-        if let Some(row) = result.as_ref().filter(|row| !row.hook.is_empty()) {
+        let is_hook = resource.get("hook") == Some(&Value::Bool(true));
+        if let Some(row) = result.as_ref().filter(|row| is_hook || !row.hook.is_empty()) {
             status = &row.status;
         }
-        let is_hook = resource.get("hook") == Some(&Value::Bool(true));
         // For a hook, the reason why it cannot start is more useful than "created".
         let messages = if is_hook { [health_message, own] } else { [own, health_message] };
         let message = messages.into_iter().find(|text| !text.is_empty()).map(str::to_owned);
@@ -502,7 +499,7 @@ mod tests {
         let reason = "Back-off pulling image \"migrat:1\"";
         let hook = json!({"kind": "Pod", "name": "migrate", "hook": true, "status": "Synced", "message": "created",
             "health": {"status": "Degraded", "message": reason}});
-        let result = json!({"kind": "Pod", "name": "migrate", "status": "", "syncPhase": "PreSync", "hookPhase": "Running",
+        let result = json!({"kind": "Pod", "name": "migrate", "status": "Synced", "hookType": "PreSync", "hookPhase": "Running",
             "message": "created"});
         let state = json!({"syncResult": {"resources": [result]}});
         let rows = resource_rows(&json!({"status": {"resources": [hook], "operationState": state}}));

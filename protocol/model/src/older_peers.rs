@@ -4,6 +4,7 @@
 //! field. The phrases therefore cannot be reworded.
 
 use crate::{
+    ids::Digest,
     manifest::ResourceKey,
     permitted::NotPermitted,
     status::{
@@ -96,6 +97,50 @@ pub fn is_deletion_for_move(condition: &Condition) -> bool {
     condition.kind == conditions::DELETION_ERROR && awaited_move(&condition.message).is_some()
 }
 
+/// Returns whether a condition reports the disconnected agent of an Application whose health is Unknown. It shares its
+/// type with the errors of the source, and repeats the `health` message.
+#[must_use]
+pub fn is_disconnection(condition: &str, health: &str) -> bool {
+    !health.is_empty() && condition.starts_with(health)
+}
+
+/// Returns whether a blocker's message suggests a command. Released agents put it there.
+pub(crate) fn suggests_command(message: &str) -> bool {
+    message.contains('`')
+}
+
+/// Splits a condition's message into the cause and the last command that it suggests.
+pub(crate) fn split_command(message: &str) -> Option<(&str, &str)> {
+    message.rsplit_once(": run `")
+}
+
+/// Fills in the Application of the command in a stored message about its deletion. `State::apply` writes no name there.
+#[must_use]
+pub fn with_deleted_application(message: &str, application: &dyn std::fmt::Display) -> String {
+    message.replace("app delete NAME ", &format!("app delete {application} "))
+}
+
+/// Returns whether a part of an operation's message was left out. `OperationReport` is a released bincode type.
+#[must_use]
+pub fn is_shortened(message: &str) -> bool {
+    message.contains('…')
+}
+
+/// The start of the condition `RenderingChanged` for a source that the earlier Windlass version could not reach.
+pub const NEWLY_REACHABLE: &str = "since the upgrade, Windlass can fetch this source, because it uses your added CA";
+
+/// Returns whether a `RenderingChanged` condition has the cause [`NEWLY_REACHABLE`]. Only its message is stored.
+#[must_use]
+pub fn is_newly_reachable(condition: &Condition) -> bool {
+    condition.message.starts_with(NEWLY_REACHABLE)
+}
+
+/// Returns whether a `RenderingChanged` condition keeps back this bundle. Only its message is stored.
+#[must_use]
+pub fn keeps_back(condition: &Condition, bundle: &Digest) -> bool {
+    condition.message.contains(&bundle.to_string())
+}
+
 /// A reason for the end of an operation that its phase does not show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OperationEnd {
@@ -179,6 +224,13 @@ pub fn names_immutable_field(message: &str) -> bool {
     ["immutable", "updates to ", "may not change", "may not be changed", "cannot change", "cannot be changed"]
         .iter()
         .any(|phrase| message.contains(phrase))
+}
+
+/// Returns whether the API server's own validation has rejected a change of an immutable field. A webhook can use the
+/// same words, but recreating the resource does not help then.
+#[must_use]
+pub fn is_immutable_change(message: &str) -> bool {
+    message.contains(" is invalid") && names_immutable_field(message)
 }
 
 /// Returns whether a resource's sync result reports that only a sync of that resource alone may recreate it. Released

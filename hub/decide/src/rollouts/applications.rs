@@ -156,8 +156,9 @@ impl RolloutView<'_> {
         let [automatic, manual] = reasons;
         let approve = self.command(Decision::Approve);
         if self.rollout.wait != Wait::Approval {
-            let blocker = self.blocker(automatic, format!("{what}{DETAILS}{}` for details", self.name));
-            return Blocker { needs_rollout_state: automatic == Reason::RolloutStep, ..blocker };
+            let details = format!("{DETAILS}{}` for details", self.name);
+            let bytes_after_rollout_state = (automatic == Reason::RolloutStep).then_some(details.len());
+            return Blocker { bytes_after_rollout_state, ..self.blocker(automatic, format!("{what}{details}")) };
         }
         let at =
             if step == self.rollout.step { String::new() } else { format!(" of step {}", self.rollout.step_name()) };
@@ -173,9 +174,7 @@ impl RolloutView<'_> {
 /// Adds the rollout's own wait to the blocker of an Application that waits for its step. The condition lacks it, because
 /// that wait changes without a new resource version of the Application.
 pub(crate) fn add_current_wait(state: &State, blocker: &mut Blocker) {
-    if !std::mem::take(&mut blocker.needs_rollout_state) {
-        return;
-    }
+    let Some(last_bytes) = blocker.bytes_after_rollout_state.take() else { return };
     let name = blocker.object.as_ref().map(|it| NamespacedName::new(it.namespace.as_str(), it.name.as_str()));
     let Some(view) = name.and_then(|name| RolloutView::find(state, &name)) else { return };
     let step = view.rollout.step_name();
@@ -186,7 +185,9 @@ pub(crate) fn add_current_wait(state: &State, blocker: &mut Blocker) {
         Wait::Soak(end) => format!("watches step {step} until {}", view.wall_at(end).rfc3339()),
         _ => format!("is at step {step}"),
     };
-    blocker.message = blocker.message.replacen(DETAILS, &format!(", which {cause}{DETAILS}"), 1);
+    if let Some((what, details)) = blocker.message.split_at_checked(blocker.message.len().saturating_sub(last_bytes)) {
+        blocker.message = format!("{what}, which {cause}{details}");
+    }
     if is_stopped {
         blocker.ends = Ending::Manually;
         let remedy = format!("follow the recommendation of `windlass rollout explain {}`", view.name);

@@ -25,7 +25,8 @@ pub fn correct_advice(
         return;
     }
     let mut failures = read_results();
-    failures.retain(|result| result.status == "SyncFailed");
+    // A hook is recreated in every sync, so `--force` does not help it.
+    failures.retain(|result| result.status == "SyncFailed" && result.hook_type.is_empty());
     if failures.is_empty() {
         return;
     }
@@ -92,10 +93,7 @@ fn after_failures(
 }
 
 fn has_immutable_change(result: &SyncResultResource) -> bool {
-    // A webhook can use the same words, but a forced sync acts only on the API server's own validation.
-    let is_invalid = result.message.contains(" is invalid");
-    (is_invalid && older_peers::names_immutable_field(&result.message))
-        || older_peers::needs_named_recreation(&result.message)
+    older_peers::is_immutable_change(&result.message) || older_peers::needs_named_recreation(&result.message)
 }
 
 fn key_of(result: &SyncResultResource) -> ResourceKey {

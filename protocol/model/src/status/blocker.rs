@@ -19,7 +19,7 @@ pub use self::{
     release::{RELEASE_RULES, ReleaseAction, ReleasePermit, may_release},
 };
 use super::Condition;
-use crate::{ids::NamespacedName, manifest::ResourceKey};
+use crate::{ids::NamespacedName, manifest::ResourceKey, older_peers};
 
 /// The maximum number of resources that one blocker lists, which keeps its command short enough to paste.
 pub const RESOURCES_MAX: usize = 20;
@@ -57,9 +57,9 @@ pub struct Blocker {
     /// The way to end the wait by defeating its safeguard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub r#override: Option<BlockerOverride>,
-    /// Whether the hub has yet to add the state of the rollout in `object` to the message.
+    /// The length of the message's last clause, if the hub has yet to put the state of the rollout in `object` before it.
     #[serde(skip)]
-    pub needs_rollout_state: bool,
+    pub bytes_after_rollout_state: Option<usize>,
 }
 
 /// The way in which a wait ends if no user runs its command.
@@ -101,7 +101,7 @@ impl BlockingObject {
             if bare == name { word.replacen(bare, HIDDEN, 1) } else { word.to_owned() }
         };
         let hidden: String = text.split_inclusive(is_separator).map(hide).collect();
-        match hidden.rsplit_once(": run `") {
+        match older_peers::split_command(&hidden) {
             Some((cause, command)) if command.contains(HIDDEN) => format!("{cause}: ask an administrator"),
             _ => hidden,
         }
@@ -183,7 +183,7 @@ impl Blocker {
     pub fn describe(&self) -> String {
         let Some((first, others)) = self.resources.split_first() else { return self.message.clone() };
         let others = if others.is_empty() { "" } else { " and others" };
-        let command = self.command.as_ref().filter(|_| !self.message.contains('`'));
+        let command = self.command.as_ref().filter(|_| !older_peers::suggests_command(&self.message));
         let command = command.map(|command| format!(". To prune now, run `{command}`")).unwrap_or_default();
         format!("{first}{others}: {}{command}", self.message)
     }

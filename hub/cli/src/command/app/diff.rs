@@ -14,7 +14,7 @@ use windlass_formats::{json, unified, yaml};
 use windlass_model::{
     application_status::{ApplicationStatus, ConditionView},
     manifest::{OWNER_LABEL, TRACKING_ANNOTATION},
-    sources,
+    older_peers, sources,
     status::{SyncStatus, conditions},
 };
 
@@ -185,11 +185,11 @@ fn messages<'a>(app: &'a Value, types: &'a [&str]) -> Vec<&'a str> {
 /// may reconnect, so that condition is not a lasting error.
 pub(super) fn blocking_conditions<'a>(app: &'a Value, types: &'a [&str]) -> impl Iterator<Item = ConditionView<'a>> {
     let silence = ApplicationStatus::of(app).health().message();
-    let is_silent = view::health(app) == "Unknown" && !silence.is_empty();
+    let is_unknown = view::health(app) == "Unknown";
     ApplicationStatus::of(app)
         .conditions()
         .filter(|condition| types.contains(&condition.kind()))
-        .filter(move |condition| !is_silent || !condition.message().starts_with(silence))
+        .filter(move |condition| !is_unknown || !older_peers::is_disconnection(condition.message(), silence))
 }
 
 /// Converts an item of the hub's `managedresources` response into a change. Returns `None` for hooks and unchanged

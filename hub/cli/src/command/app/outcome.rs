@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use windlass_formats::json;
 use windlass_model::{
     application_status::{ApplicationStatus, SyncResultView},
-    older_peers::ConditionCause,
+    older_peers::{self, ConditionCause},
     status::PruneSkipReason,
 };
 
@@ -212,8 +212,8 @@ pub(super) fn failed(app: &Value) -> Option<String> {
     let colon = if message.is_empty() { "" } else { ": " };
     let has_failed = !is_operating(app) && matches!(phase, "Failed" | "Error");
     has_failed.then(|| {
-        let whole = if message.contains('…') { failed_resource_lines(app) } else { String::new() };
-        let is_immutable = message.contains(IMMUTABLE_FIELD) || whole.contains(IMMUTABLE_FIELD);
+        let whole = if older_peers::is_shortened(message) { failed_resource_lines(app) } else { String::new() };
+        let is_immutable = older_peers::is_immutable_change(message) || older_peers::is_immutable_change(&whole);
         let advice = if is_immutable { IMMUTABLE_ADVICE } else { "" };
         format!("operation has completed with phase {phase}{colon}{message}{whole}{advice}")
     })
@@ -253,8 +253,6 @@ fn failed_resource_lines(app: &Value) -> String {
     resources.take(FAILED_RESOURCES_MAX).map(line).collect()
 }
 
-/// The API server's words for a change that needs a new object.
-const IMMUTABLE_FIELD: &str = "field is immutable";
 const IMMUTABLE_ADVICE: &str = "\nKubernetes cannot change this field. Revert the change, or let the sync delete and recreate the \
                                 resource: annotate it with `argocd.argoproj.io/sync-options: Force=true`";
 /// The maximum number of failed resources listed in an error message. The resource table shows all of them.
@@ -388,6 +386,7 @@ mod tests {
         };
         assert!(advises(r#"Job.batch "migrate" is invalid: spec.template: Invalid value: {}: field is immutable"#));
         assert!(!advises(r#"Job.batch "migrate" is invalid: spec.template: Required value"#));
+        assert!(!advises("admission webhook denied the request: field is immutable"));
     }
 
     #[test]
