@@ -51,6 +51,9 @@ pub const ARGO_CD_COMPONENTS_CAPABILITY: &str = "argo-cd-components";
 /// The capability of an agent that obeys [`ApplicationRules::confirmation`].
 pub const CONFIRM_CONNECTION_CAPABILITY: &str = "confirm-connection";
 
+/// The capability of an agent that obeys [`ClusterRules::sync_timeout`].
+pub const SYNC_TIMEOUT_CAPABILITY: &str = "sync-timeout";
+
 /// The key in `status.facts` of a Cluster whose agent obeys [`ApplicationRules::freeze`]. It is not a capability, because
 /// the agent of an air-gapped cluster sends no hello.
 pub const FREEZE_FACT: &str = "supportsFreeze";
@@ -117,6 +120,9 @@ pub struct ClusterRules {
     /// The namespace of an Argo CD installation. The agent neither prunes nor deletes it or Argo CD's components.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub argo_cd_namespace: Option<String>,
+    /// The time after which a sync is terminated, including its retries.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sync_timeout: Option<Millis>,
 }
 
 /// The rules that the agent must follow for one Application.
@@ -217,6 +223,10 @@ pub struct ApplicationRules {
     /// Whether that delay only lasts until the hub has evaluated a related Application, so that a sync should await it.
     #[serde(rename = "evaluating", skip_serializing_if = "std::ops::Not::not")]
     pub is_evaluating_receiver: bool,
+    /// Whether data waits until a user fixes another Application, so that a sync should not await its prune. It is not
+    /// set together with `is_evaluating_receiver`.
+    #[serde(rename = "repair", skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_repair: bool,
     /// Whether a prune that waits for a receiver leaves the Application Synced. A hub before 0.4.0 would conclude that
     /// the prune is done, and end the wait.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -255,6 +265,9 @@ pub struct ApplicationRules {
     /// The namespace of the Argo CD whose components are kept, filled in from [`ClusterRules::argo_cd_namespace`].
     #[serde(skip)]
     pub argo_cd_namespace: Option<String>,
+    /// The time after which a sync is terminated, filled in from [`ClusterRules::sync_timeout`].
+    #[serde(skip)]
+    pub sync_timeout: Option<Millis>,
 }
 
 /// The limits of a frozen Application. The agent heals it, and starts and prunes only what the hub has permitted during
@@ -455,6 +468,7 @@ impl ClusterRules {
                 || (!rules.unknown_sibling.is_empty() && !rules.hub_awaits_sibling),
             observes: self.observes,
             argo_cd_namespace: self.argo_cd_namespace.clone(),
+            sync_timeout: self.sync_timeout,
             frozen_owners: Arc::clone(&self.frozen_owners),
             is_held: self.hold.as_ref().is_some_and(|hold| !hold.current.contains(uid)),
             ..rules
@@ -583,6 +597,7 @@ mod tests {
             has_pending_prune: true,
             has_delayed_prune: true,
             is_evaluating_receiver: !is_deleting,
+            awaits_repair: false,
             stays_synced: !is_deleting,
             hub_awaits_sibling: true,
             keeps_data_in_older_agents: true,
@@ -598,6 +613,7 @@ mod tests {
             dependencies: None,
             frozen_owners: Arc::default(),
             argo_cd_namespace: None,
+            sync_timeout: None,
             freeze: Some(FreezeRules {
                 ordinal: Ordinal(u64::MAX),
                 operation: OperationId(u64::MAX),

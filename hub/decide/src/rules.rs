@@ -62,6 +62,7 @@ use windlass_protocol::{
     rules::{ApplicationRules, ClusterRules, LastReportedStatus, RulesDocument, RulesTooLarge},
 };
 
+use crate::parameters::{PARAMETERS_CONFIG_MAP, Parameters};
 use crate::projects::verification::{self, ReleaseCheck, Requirement};
 use crate::rollouts;
 use crate::secret_mirror::MirrorSource;
@@ -99,7 +100,8 @@ enum WindowDetail {
 /// The agent rules that all clusters share, cached for one revision of `argocd-cm`.
 #[derive(Debug)]
 pub struct CommonRules {
-    revision: Option<StateRevision>,
+    /// The revisions of the ConfigMaps in [`common_keys`].
+    revisions: [Option<StateRevision>; 2],
     /// Whether any setting applies to only some clusters.
     differs_by_cluster: bool,
     skips_argo_cd: bool,
@@ -125,12 +127,13 @@ impl CommonRules {
         let data: BTreeMap<String, String> = serde_json::from_value(data).unwrap_or_default();
         let concerns = |key: &String| SETTINGS.iter().any(|known| key.starts_with(known));
         let settings = data.into_iter().filter(|(key, _)| concerns(key)).collect();
-        let rules = ClusterRules { settings, ..ClusterRules::default() };
+        let rules =
+            ClusterRules { settings, sync_timeout: Parameters::of(state).sync_timeout, ..ClusterRules::default() };
         let document = rules.document();
         let differs_by_cluster = kinds::name_clusters(&rules.settings);
         let skips_argo_cd = argo_cd::is_skipped(state);
         Self {
-            revision: map.map(|record| record.revision),
+            revisions: common_revisions(state),
             differs_by_cluster,
             skips_argo_cd,
             mirror: MirrorSource::of(state),
@@ -139,10 +142,10 @@ impl CommonRules {
         }
     }
 
-    /// Returns whether `argocd-cm` is unchanged since these rules were read.
+    /// Returns whether `argocd-cm` and `argocd-cmd-params-cm` are unchanged since these rules were read.
     #[must_use]
     pub fn is_current(&self, state: &State) -> bool {
-        self.revision == state.object(&settings_key(state)).map(|record| record.revision)
+        self.revisions == common_revisions(state)
     }
 
     /// Returns the rules document for the cluster with this UID.
@@ -252,12 +255,21 @@ impl CommonRules {
     }
 }
 
+/// Returns the keys of the ConfigMaps that [`CommonRules`] are read from.
+fn common_keys(state: &State) -> [ObjectKey; 2] {
+    [settings_key(state), state.control_key(Kind::ConfigMap, PARAMETERS_CONFIG_MAP)]
+}
+
+fn common_revisions(state: &State) -> [Option<StateRevision>; 2] {
+    common_keys(state).map(|key| state.object(&key).map(|record| record.revision))
+}
+
 /// Returns the clusters whose agent rules must be recomputed after a change to an object.
 #[must_use]
 pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
     match change.kind() {
         Kind::ConfigMap
-            if change.key == settings_key(state)
+            if common_keys(state).contains(&change.key)
                 || change.key == verification::keyring_key(state)
                 || windlass_hub_core::key_groups::is_group_record(state.control_namespace(), &change.key.name) =>
         {
@@ -301,6 +313,7 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
                     flags.has_pending_prune,
                     flags.has_delayed_prune,
                     is_evaluating_receiver(object),
+                    awaits_repair(object),
                 )
             };
             let turns = change.previous.as_deref().is_some_and(|before| {
@@ -351,6 +364,7 @@ pub fn of_application(state: &State, name: &NamespacedName, moment: Moment<'_>) 
     let mut rules = ApplicationRules { skip_reconcile, dependencies: dependencies::hub_rules(state, name), ..said };
     rollouts::add_agent_rules(state, app_of_apps::CLUSTER, name, &mut rules);
     rules.freeze = freezes::of_application(state, app_of_apps::CLUSTER, name);
+    rules.sync_timeout = Parameters::of(state).sync_timeout;
     rules
 }
 
@@ -397,6 +411,7 @@ impl<'a> RulesBuilder<'a> {
         let flags = record.status_flags();
         (rules.has_pending_prune, rules.has_delayed_prune) = (flags.has_pending_prune, flags.has_delayed_prune);
         rules.is_evaluating_receiver = is_evaluating_receiver(record);
+        rules.awaits_repair = !rules.is_evaluating_receiver && awaits_repair(record);
         // The hub learns from OutOfSync that an air-gapped site needs an export in order to prune.
         rules.stays_synced = (flags.has_pending_prune || flags.has_delayed_prune)
             && !state.on_agent(name).is_some_and(|it| state.is_air_gapped(&it.cluster));
@@ -538,6 +553,14 @@ fn is_for_unseen_sync(state: &State, name: &NamespacedName, approved: Millis) ->
 /// Returns whether all prunes of an Application wait for the evaluation of a receiver.
 fn is_evaluating_receiver(application: &ObjectRecord) -> bool {
     crate::status::blockers::stored_delay(application).is_some_and(|it| it.reason == Reason::UnknownReceiver)
+}
+
+/// Returns whether the data of an Application waits for a broken or paused receiver, or for an earlier step that does.
+fn awaits_repair(application: &ObjectRecord) -> bool {
+    use crate::{planner::receivers::Awaited, status::blockers::stored};
+    let follows_step = || stored(&application.value()).iter().any(|it| it.reason == Reason::EarlierStep);
+    application.status_flags().has_pending_prune
+        && (matches!(Awaited::stored_in(application), Some(Awaited::Repair(_))) || follows_step())
 }
 
 /// Returns whether an Application has a `ComparisonError` condition.

@@ -111,6 +111,23 @@ fn a_delayed_prune_does_not_delay_its_sync() {
 }
 
 #[test]
+fn a_claim_that_waits_for_a_repair_delays_no_sync() {
+    let kept = configs("kept", 3);
+    let mut driver = synced(ALL, &[kept.clone(), vec![claim("data", "1Gi")]].concat());
+    let rules = ApplicationRules { has_pending_prune: true, awaits_repair: true, ..ApplicationRules::default() };
+    driver.reconciler.handle_rules(rules);
+    driver.release(&kept);
+    driver.run(Millis(2_000));
+    assert_eq!(driver.phase().0, OperationPhase::Succeeded);
+    driver.sync(|operation| operation.prune = true);
+    driver.run(Millis(2_000));
+    assert_eq!((driver.phase().0, deletions(&mut driver).len()), (OperationPhase::Succeeded, 0));
+    driver.reconciler.handle_rules(ApplicationRules::default());
+    driver.run(MINUTE);
+    assert_eq!(deletions(&mut driver), ["data"]);
+}
+
+#[test]
 fn an_approval_ends_the_wait_of_data_only_if_it_names_the_resource() {
     let kept = configs("kept", 3);
     let mut driver = synced(ALL, &[kept.clone(), vec![config("old", "1"), claim("data", "1Gi")]].concat());

@@ -174,7 +174,8 @@ impl Runner<'_> {
         if let Some((blocker, last_wave)) = wait {
             let limit = if self.record.waiting_prunes.contains(&*task.key) { SHORT_WAIT_MAX } else { PRUNE_WAIT_MAX };
             // Only the search for receivers is likely to end soon.
-            if blocker.reason == Reason::UnknownReceiver && !has_waited(task, limit, now) {
+            let is_searching = blocker.reason == Reason::UnknownReceiver && !self.inputs.rules.awaits_repair;
+            if is_searching && !has_waited(task, limit, now) {
                 self.wait_behind(task, last_wave, PENDING, now);
                 task.awaits_data_move = true;
             } else {

@@ -79,6 +79,18 @@ fn settings_of_clusters_reach_their_agents() {
 }
 
 #[test]
+fn the_sync_timeout_reaches_every_agent() {
+    let mut hub = Hub::new();
+    let (common, name) = (CommonRules::new(&hub.state), crate::parameters::PARAMETERS_CONFIG_MAP);
+    let data = json!({"controller.sync.timeout.seconds": "90"});
+    let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": data});
+    hub.create(Kind::ConfigMap, "argocd", name, "cm", map).unwrap();
+    assert!(!common.is_current(&hub.state));
+    assert_eq!(told(&hub), BTreeSet::from(["all".to_owned()]));
+    assert_eq!(rules(&hub).of(&NamespacedName::new("argocd", "shop"), "shop").sync_timeout, Some(Millis(90_000)));
+}
+
+#[test]
 fn the_initial_status_of_a_skipped_application_never_replaces_that_of_a_client() {
     let name = NamespacedName::new("argocd", "frozen");
     let key = ObjectKey::application(&name);
@@ -455,6 +467,27 @@ fn a_pending_prune_reaches_current_and_older_agents() {
         let (current, older) = (rules.of(&name, "u"), rules.applications.get("argocd/shop"));
         assert_eq!((current.has_pending_prune, current.keeps_data), (is_pending, false));
         assert_eq!(older.is_some_and(|older| older.keeps_data), is_pending);
+    }
+}
+
+#[test]
+fn an_agent_learns_when_a_pending_prune_starts_to_wait_for_a_repair() {
+    use crate::planner::receivers::Awaited;
+    let mut hub = Hub::new();
+    hub.application("shop", "u", &[]);
+    let (name, blog) = (NamespacedName::new("argocd", "shop"), ObjectKey::new(Kind::Application, "argocd", "blog"));
+    for (rollout, awaited, is_repair) in [
+        ("first", Awaited::Evaluation(blog.clone()), false),
+        ("second", Awaited::Repair(blog.clone()), true),
+        ("third", Awaited::Others, false),
+        ("fourth", Awaited::EarlierStep(blog.name), true),
+    ] {
+        let mut change = change("shop", "u", "v1", true);
+        change.conditions.push(awaited.blocker("Resources").to_stored("PrunePending"));
+        hub.effects.clear();
+        hub.activate(NamespacedName::new("argocd", rollout), ObjectKey::application(&name), change).unwrap();
+        assert!(told(&hub).contains(CLUSTER) || rollout == "first");
+        assert_eq!(rules(&hub).of(&name, "u").awaits_repair, is_repair, "{rollout}");
     }
 }
 
