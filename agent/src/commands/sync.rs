@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use tokio::time::{Instant, sleep};
 use windlass_engine::sync::SiteRequest;
-use windlass_model::{ids::NamespacedName, older_peers::OperationWait, status::OperationPhase};
+use windlass_model::{ids::NamespacedName, manifest::ResourceKey, older_peers::OperationWait, status::OperationPhase};
 
 use super::{
     rollback::{find, parse_timeout},
@@ -24,7 +24,10 @@ Examples:
   windlass-agent sync shop --data ./agent
 
   # Also delete the resources that it no longer has, however many they are
-  windlass-agent sync shop --data ./agent --prune --approve-prune";
+  windlass-agent sync shop --data ./agent --prune --approve-prune
+
+  # Approve the deletion or replacement of a claim
+  windlass-agent sync shop --data ./agent --prune --approve-prune --resource :PersistentVolumeClaim:shop/orders";
 
 const CONFIRM_EXAMPLES: &str = "\
 Examples:
@@ -40,9 +43,13 @@ pub struct SyncArgs {
     /// Delete the resources that the revision does not contain, including those with data
     #[arg(long)]
     prune: bool,
-    /// Let this sync prune more resources than the deletion safeguard allows
+    /// Approve the prunes that wait for an approval, except data that --resource does not name
     #[arg(long)]
     approve_prune: bool,
+    /// Sync only this resource, and approve its prune even if it contains data (repeatable)
+    #[arg(long = "resource", value_name = "GROUP:KIND:NAME", value_parser = parse_resource)]
+    #[arg(requires = "prune", requires = "approve_prune")]
+    resources: Vec<ResourceKey>,
     /// Time to wait until the sync has finished
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_timeout)]
     timeout: Duration,
@@ -54,6 +61,18 @@ pub struct SyncArgs {
 pub struct ConfirmArgs {
     /// Application whose sync waits, as NAME or NAMESPACE/NAME
     application: String,
+}
+
+/// Parses `GROUP:KIND:NAME`, where the name may be `NAMESPACE/NAME`.
+fn parse_resource(text: &str) -> Result<ResourceKey, String> {
+    let mut parts = text.splitn(3, ':');
+    let mut next = || parts.next().unwrap_or_default();
+    let (group, kind, name) = (next(), next(), next());
+    let (namespace, name) = name.split_once('/').unwrap_or(("", name));
+    if kind.is_empty() || name.is_empty() || text.contains(['*', '!']) {
+        return Err("expected GROUP:KIND:NAME without wildcards, such as :PersistentVolumeClaim:shop/orders".to_owned());
+    }
+    Ok(ResourceKey { group: group.into(), kind: kind.into(), namespace: namespace.into(), name: name.into() })
 }
 
 /// Sends a request for the Application that a user has named. Returns its full name and the revision.
@@ -70,8 +89,13 @@ pub(super) async fn confirm(args: ConfirmArgs, control: &mut Client) -> Result<S
 }
 
 pub(super) async fn sync(args: SyncArgs, control: &mut Client) -> Result<String> {
-    let SyncArgs { application, prune, approve_prune, timeout } = args;
-    let (name, revision) = request(control, &application, SiteRequest::Sync { prune, approve_prune }).await?;
+    let SyncArgs { application, prune, approve_prune, resources, timeout } = args;
+    let (sync, result) = if resources.is_empty() {
+        (SiteRequest::Sync { prune, approve_prune }, "synced")
+    } else {
+        (SiteRequest::ApproveByName(resources), "synced only the named resources")
+    };
+    let (name, revision) = request(control, &application, sync).await?;
     let started = Instant::now();
     loop {
         let site: SiteSummary = control.call(Request::Status).await?;
@@ -81,7 +105,7 @@ pub(super) async fn sync(args: SyncArgs, control: &mut Client) -> Result<String>
             .with_context(|| format!("the result of the sync of {name} is unknown; see `windlass-agent status`"))?;
         let message = &operation.message;
         if operation.phase == OperationPhase::Succeeded {
-            let lines = std::iter::once(format!("{name}: synced to {revision}")).chain(notes(summary));
+            let lines = std::iter::once(format!("{name}: {result} to {revision}")).chain(notes(summary));
             return Ok(lines.collect::<Vec<_>>().join("\n"));
         } else if operation.phase.is_final() {
             bail!("the sync of {name} to {revision} failed: {message}");
@@ -91,5 +115,20 @@ pub(super) async fn sync(args: SyncArgs, control: &mut Client) -> Result<String>
             bail!("the sync of {name} has not finished within {} s, and continues: {message}", timeout.as_secs());
         }
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_resource_is_named_exactly() {
+        let parsed = |text| parse_resource(text).map(|key| key.to_string());
+        assert_eq!(parsed(":PersistentVolumeClaim:shop/orders").unwrap(), "PersistentVolumeClaim shop/orders");
+        assert_eq!(parsed("apps:StatefulSet:db").unwrap(), "apps/StatefulSet db");
+        for text in ["orders", "PersistentVolumeClaim:orders", ":PersistentVolumeClaim:*", "!:Namespace:shop"] {
+            assert!(parsed(text).is_err(), "{text}");
+        }
     }
 }

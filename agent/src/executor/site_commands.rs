@@ -56,7 +56,7 @@ impl Executor {
                 drop(reply.send(self.slots.iter().map(|(key, slot)| self.summarize(key, slot)).collect()));
             }
             SiteCommand::Request { application, request, only_checks, reply } => {
-                drop(reply.send(self.handle_site_request(&application, request, only_checks)));
+                drop(reply.send(self.handle_site_request(&application, &request, only_checks)));
             }
             SiteCommand::Checked(results) => {
                 for result in results {
@@ -74,7 +74,7 @@ impl Executor {
     fn handle_site_request(
         &mut self,
         application: &NamespacedName,
-        request: SiteRequest,
+        request: &SiteRequest,
         only_checks: bool,
     ) -> Option<Result<String, SiteRefusal>> {
         self.follow_local_hold();

@@ -49,18 +49,19 @@ pub(crate) async fn handle(site: &Site, application: NamespacedName, request: Si
         site.running.is_none() || site.config.air_gapped,
         "the running agent reports to a hub; use `windlass app sync` or `windlass app confirm-deletion` there"
     );
-    let revision = send(site, &application, request, true).await?;
+    let revision = send(site, &application, request.clone(), true).await?;
     let kind = match request {
         SiteRequest::Sync { prune, approve_prune } => SiteActionKind::Sync { prune, approve_prune },
+        SiteRequest::ApproveByName(_) => SiteActionKind::Sync { prune: true, approve_prune: true },
         SiteRequest::ConfirmPrune => SiteActionKind::ConfirmPrune,
     };
     record(site, kind, vec![(application.clone(), revision)], Box::pin(send(site, &application, request, false))).await
 }
 
 async fn send(site: &Site, name: &NamespacedName, request: SiteRequest, only_checks: bool) -> anyhow::Result<String> {
+    let action = if request == SiteRequest::ConfirmPrune { "confirm the prunes of" } else { "sync" };
     let application = name.clone();
     let command = move |reply| Command::Site(SiteCommand::Request { application, request, only_checks, reply });
     let result = site.ask_executor(command).await?.with_context(|| format!("this agent has no Application {name}"))?;
-    let action = if request == SiteRequest::ConfirmPrune { "confirm the prunes of" } else { "sync" };
     result.with_context(|| format!("cannot {action} {name}"))
 }

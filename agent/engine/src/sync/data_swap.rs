@@ -87,9 +87,7 @@ impl DataSwaps {
         if old.is_empty() {
             return Ok(());
         }
-        // A user at a site cannot name resources, and no pipeline runs there.
-        let names_all = site_request::is_of_site(&running.cause) || old.iter().all(|key| names(requested, key));
-        if approves_prune(requested) && names_all {
+        if approves_prune(requested) && old.iter().all(|key| names(requested, key)) {
             if is_released && !requested.dry_run {
                 let point = record.edit();
                 point.data_swap = SwapStage::Approved;
@@ -102,10 +100,12 @@ impl DataSwaps {
             return Ok(());
         }
         let Blocker { message, command, .. } = blocker(view, &old);
-        Err(format!(
-            "nothing was synced: {message}. Restore the old names in Git, or run `{}`",
+        let command = if site_request::is_of_site(&running.cause) {
+            prune_blockers::approval_at_site(view, &Vec::from_iter(old))
+        } else {
             command.unwrap_or_default()
-        ))
+        };
+        Err(format!("nothing was synced: {message}. Restore the old names in Git, or run `{command}`"))
     }
 
     fn note(&self, view: View<'_>, record: &mut Record, released: &BundleRef) {

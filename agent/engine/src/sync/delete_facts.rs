@@ -4,7 +4,7 @@
 
 use windlass_model::manifest::ResourceKey;
 
-use super::{freeze, hub_restore, lost_takeovers, pruning::PruneGuard, record::Record, site_request, view::View};
+use super::{freeze, hub_restore, lost_takeovers, pruning::PruneGuard, record::Record, view::View};
 use crate::{
     may_delete::{DeleteFacts, DeletionPermission},
     options::SyncOptions,
@@ -56,8 +56,6 @@ pub(super) fn collect(
     let has_history = is_prune && !is_postponed;
     let is_data = is_postponed || view.may_contain_data(key);
     let is_replaced = record.replaced_claims.contains(key) && record.data_swap != SwapStage::Approved;
-    // A sync at the site cannot name resources, and no pipeline runs it.
-    let is_approved_at_site = is_running && site_request::is_prune_approved(record);
     DeleteFacts {
         is_data,
         option: option(view, record, key, occasion),
@@ -69,7 +67,7 @@ pub(super) fn collect(
         is_bundle_incomplete: plan.is_some_and(|plan| plan.is_bundle_incomplete)
             || (is_postponed && rules.has_render_failure),
         is_in_large_prune: plan.is_some_and(|plan| plan.is_in_large_prune),
-        is_replaced_data: has_history && is_replaced && !is_approved_at_site,
+        is_replaced_data: has_history && is_replaced,
         is_frozen: match occasion {
             // A freeze may end before the prune is due.
             Occasion::Idle(_) | Occasion::Planned(_) => false,

@@ -64,8 +64,18 @@ pub(super) fn command(view: View<'_>, reason: Reason, resources: &[ResourceKey])
 
 /// Returns the approval that names these resources.
 pub(super) fn approval_by_name(view: View<'_>, resources: &[ResourceKey]) -> Option<String> {
-    let named = resources.iter().take(NAMED_MAX).map(|ResourceKey { group, kind, namespace, name }| {
+    Override::Approval.command(&view.inputs.assignment.application, &Vec::from_iter(selectors(resources)))
+}
+
+/// Returns the same approval for a user at an air-gapped site.
+pub(super) fn approval_at_site(view: View<'_>, resources: &[ResourceKey]) -> String {
+    let named = Vec::from_iter(selectors(resources)).join(" --resource ");
+    format!("windlass-agent sync {} --prune --approve-prune --resource {named}", view.inputs.assignment.application)
+}
+
+/// Returns the values of `--resource` for these resources.
+fn selectors(resources: &[ResourceKey]) -> impl Iterator<Item = String> {
+    resources.iter().take(NAMED_MAX).map(|ResourceKey { group, kind, namespace, name }| {
         format!("{group}:{kind}:{namespace}{}{name}", if namespace.is_empty() { "" } else { "/" })
-    });
-    Override::Approval.command(&view.inputs.assignment.application, &Vec::from_iter(named))
+    })
 }

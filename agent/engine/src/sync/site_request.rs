@@ -6,6 +6,7 @@
 use windlass_formats::time::Millis;
 use windlass_model::{
     ids::OperationId,
+    manifest::ResourceKey,
     older_peers::OperationWait,
     resource::APPROVE_PRUNE_OPTION,
     status::blocker::{Guard, ReleasePermit},
@@ -13,6 +14,7 @@ use windlass_model::{
 use windlass_protocol::message::{Operation as RequestedOperation, OperationReport};
 
 use super::{
+    large_prune::approves_prune,
     permits::{Intent, ON_HOLD, PermitRequest},
     record::Record,
     view::View,
@@ -23,10 +25,12 @@ use crate::resume::Cause;
 const SITE_OPERATION: OperationId = OperationId(0);
 
 /// A request of a user at the site.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum SiteRequest {
-    /// Syncs the released bundle. `approve_prune` applies to this sync only.
+    /// Syncs the released bundle. `approve_prune` applies to this sync only, and not to data.
     Sync { prune: bool, approve_prune: bool },
+    /// Syncs only these resources, and approves their prunes even if they contain data.
+    ApproveByName(Vec<ResourceKey>),
     /// Confirms the prunes that the running sync waits for.
     ConfirmPrune,
 }
@@ -70,19 +74,24 @@ pub enum SiteRefusal {
     Blocked(String),
 }
 
-/// Returns the operation for a sync at the site.
-pub(super) fn operation(prune: bool, approve_prune: bool) -> RequestedOperation {
-    RequestedOperation {
+/// Returns the operation of a request, unless it starts no sync.
+pub(super) fn operation(request: &SiteRequest) -> Option<RequestedOperation> {
+    let (prune, approve_prune, resources) = match request {
+        SiteRequest::Sync { prune, approve_prune } => (*prune, *approve_prune, Vec::new()),
+        SiteRequest::ApproveByName(resources) => (true, true, resources.clone()),
+        SiteRequest::ConfirmPrune => return None,
+    };
+    Some(RequestedOperation {
         id: SITE_OPERATION,
         bundle: None,
         prune,
         dry_run: false,
         force: false,
-        resources: Vec::new(),
+        resources,
         sync_options: Vec::from_iter(approve_prune.then(|| APPROVE_PRUNE_OPTION.to_owned())),
         terminate: false,
         initiated_by: "a user at the site".to_owned(),
-    }
+    })
 }
 
 /// Returns whether a user at the site has requested an operation.
@@ -93,7 +102,7 @@ pub(super) fn is_of_site(cause: &Cause) -> bool {
 /// Returns whether a user at the site has requested the running operation with `--approve-prune`.
 pub(super) fn is_prune_approved(record: &Record) -> bool {
     let cause = record.running.as_ref().map(|running| &running.cause).filter(|cause| is_of_site(cause));
-    matches!(cause, Some(Cause::Requested(it)) if it.sync_options.iter().any(|option| option == APPROVE_PRUNE_OPTION))
+    matches!(cause, Some(Cause::Requested(it)) if approves_prune(it))
 }
 
 /// Returns the permit for a request, or the reason for its refusal. `reported` is the latest operation.
@@ -101,7 +110,7 @@ pub(super) fn admit(
     view: View<'_>,
     record: &Record,
     reported: Option<&OperationReport>,
-    request: SiteRequest,
+    request: &SiteRequest,
     now: Millis,
 ) -> Result<ReleasePermit, SiteRefusal> {
     let inputs = view.inputs;
@@ -112,21 +121,21 @@ pub(super) fn admit(
     if record.is_deleting() {
         return Err(SiteRefusal::Deleting);
     }
-    let SiteRequest::Sync { prune, approve_prune } = request else {
+    let Some(sync) = operation(request) else {
         let permit = request_permit(view, record, Intent::SiteConfirmation, now)?;
         let waits = reported.and_then(OperationReport::awaited) == Some(OperationWait::PruneConfirmation);
         let (Some(running), true) = (&record.running, waits) else { return Err(SiteRefusal::NothingToConfirm) };
         let is_released = inputs.assignment.released.as_ref().is_some_and(|it| it.digest == running.bundle.digest);
         return if is_released { Ok(permit) } else { Err(SiteRefusal::OutdatedSync) };
     };
-    let permit = request_permit(view, record, Intent::SiteSync(&operation(prune, approve_prune)), now)?;
+    let permit = request_permit(view, record, Intent::SiteSync(&sync), now)?;
     if inputs.assignment.released.is_none() {
         Err(SiteRefusal::NotReleased)
     } else if record.is_rolled_back_at_site() {
         Err(SiteRefusal::RolledBack)
     } else if record.running.is_some() || inputs.pending_request(record).is_some() {
         Err(SiteRefusal::Busy)
-    } else if approve_prune && !prune && !inputs.prunes_automatically() {
+    } else if approves_prune(&sync) && !sync.prune && !inputs.prunes_automatically() {
         Err(SiteRefusal::NotPruning)
     } else {
         Ok(permit)

@@ -212,7 +212,7 @@ fn guards_of_a_sync_at_the_site() {
             let mut driver = with_update(None);
             impose(&mut driver, obstacle, site_rules());
             let request = SiteRequest::Sync { prune: false, approve_prune: false };
-            let is_accepted = driver.reconciler.handle_site_request(request, driver.now).is_ok();
+            let is_accepted = driver.reconciler.handle_site_request(&request, driver.now).is_ok();
             driver.run(MINUTE);
             assert_eq!(has_value(&driver, "2"), is_accepted, "{obstacle:?}");
             is_accepted
@@ -229,7 +229,7 @@ fn guards_of_a_confirmation_at_the_site() {
         driver.release(&[config("a", "2")]);
         driver.run(MINUTE);
         impose(&mut driver, obstacle, site_rules());
-        drop(driver.reconciler.handle_site_request(SiteRequest::ConfirmPrune, driver.now));
+        drop(driver.reconciler.handle_site_request(&SiteRequest::ConfirmPrune, driver.now));
         driver.run(MINUTE);
         driver.live("ConfigMap", "marked").is_none()
     });

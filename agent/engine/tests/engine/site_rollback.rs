@@ -240,7 +240,7 @@ fn a_withdrawn_version_is_neither_restored_nor_synced_at_the_site() {
     site.rules.withdrawn = vec![site.driver.assignment.released.as_ref().unwrap().digest];
     site.driver.reconciler.handle_rules(site.rules.clone());
     let sync = SiteRequest::Sync { prune: false, approve_prune: false };
-    assert_eq!(site.driver.reconciler.check_site_request(sync, site.driver.now), Err(SiteRefusal::Withdrawn));
+    assert_eq!(site.driver.reconciler.check_site_request(&sync, site.driver.now), Err(SiteRefusal::Withdrawn));
 }
 
 #[test]

@@ -26,7 +26,6 @@ use crate::{
         record::is_full_sync,
         restarts,
         rollback::{self, is_of_release},
-        site_request,
         view::view_of,
     },
 };
@@ -152,9 +151,6 @@ impl Runner<'_> {
 
     /// Returns the large prune of the running sync, apart from the resources that a stored approval covers.
     fn unapproved_prune(&self, bundle: &BundleRef, manual: Option<&RequestedOperation>) -> LargePrune {
-        if site_request::is_prune_approved(self.record) {
-            return LargePrune::default();
-        }
         let mut large = LargePrune::unapproved(view_of!(self), self.record, bundle);
         if let Some(manual) = manual.filter(|it| !it.resources.is_empty()) {
             large.select(view_of!(self), |key| names(manual, key));

@@ -26,7 +26,7 @@ impl Reconciler {
     ///
     /// # Errors
     /// Returns the reason why the request is refused.
-    pub fn check_site_request(&self, request: SiteRequest, now: Millis) -> Result<String, SiteRefusal> {
+    pub fn check_site_request(&self, request: &SiteRequest, now: Millis) -> Result<String, SiteRefusal> {
         self.admit_site_request(request, now).map(|(revision, _)| revision)
     }
 
@@ -40,7 +40,7 @@ impl Reconciler {
         }
     }
 
-    fn admit_site_request(&self, request: SiteRequest, now: Millis) -> Result<(String, ReleasePermit), SiteRefusal> {
+    fn admit_site_request(&self, request: &SiteRequest, now: Millis) -> Result<(String, ReleasePermit), SiteRefusal> {
         let reported = self.operations.report(&self.inputs, &self.record, &self.schedule);
         let permit = site_request::admit(view_of!(self), &self.record, reported.as_ref(), request, now)?;
         let running = self.record.running.as_ref().map(|running| &running.bundle);
@@ -52,19 +52,13 @@ impl Reconciler {
     ///
     /// # Errors
     /// Returns the reason why the request is refused.
-    pub fn handle_site_request(&mut self, request: SiteRequest, now: Millis) -> Result<String, SiteRefusal> {
+    pub fn handle_site_request(&mut self, request: &SiteRequest, now: Millis) -> Result<String, SiteRefusal> {
         let (revision, permit) = self.admit_site_request(request, now)?;
-        match request {
-            SiteRequest::Sync { prune, approve_prune } => {
-                let bundle = self.inputs.assignment.released.clone().ok_or(SiteRefusal::NotReleased)?;
-                let cause = Cause::Requested(Box::new(site_request::operation(prune, approve_prune)));
-                self.decider().begin_permitted(cause, bundle, permit, now);
-            }
-            SiteRequest::ConfirmPrune => {
-                if let Some(running) = self.record.edit_running() {
-                    running.confirmed_at_site = Some(self.inputs.time.offset.apply(now));
-                }
-            }
+        if let Some(operation) = site_request::operation(request) {
+            let bundle = self.inputs.assignment.released.clone().ok_or(SiteRefusal::NotReleased)?;
+            self.decider().begin_permitted(Cause::Requested(Box::new(operation)), bundle, permit, now);
+        } else if let Some(running) = self.record.edit_running() {
+            running.confirmed_at_site = Some(self.inputs.time.offset.apply(now));
         }
         Ok(revision)
     }
