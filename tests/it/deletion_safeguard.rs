@@ -158,6 +158,8 @@ async fn losing_most(setting: &Fixture) -> Result<()> {
     ensure!(said.contains("delete 7") && said.contains("changes approved"), "{said}");
     let held = setting.wait_for_condition(&format!("{APPLICATIONS}/t9"), "HeldForUndelete").await?;
     ensure!(held.pointer("/metadata/deletionTimestamp").is_some(), "{held}");
+    let conditions = held["status"]["conditions"].to_string();
+    ensure!(conditions.contains("DeletionPending") && !conditions.contains("DeletionError"), "{conditions}");
     ensure!(setting.running() == TENANTS, "resources were deleted during the undelete period");
 
     let said = setting.windlass(&["appset", "undelete", "tenants"]).await?;

@@ -60,6 +60,15 @@ pub fn ignores_extraneous(live: &impl Metadata) -> bool {
     options.split(',').any(|option| option.trim() == "IgnoreExtraneous")
 }
 
+/// The annotation with which the hub presents a deleted child to its parent's reconciler, while the child's deletion waits
+/// for a broken receiver.
+pub const AWAITS_RECEIVER_ANNOTATION: &str = "windlass.io/awaits-receiver";
+
+/// Returns whether a pruned child remains only because of another Application's problem.
+pub(crate) fn awaits_receiver(live: &impl Metadata) -> bool {
+    tracking::is_terminating(live) && live.control_annotation(AWAITS_RECEIVER_ANNOTATION).is_some()
+}
+
 /// Returns whether `PruneLast=true` applies to the resource.
 #[must_use]
 pub fn is_last(live: &impl Metadata, sync: &SyncOptions) -> bool {

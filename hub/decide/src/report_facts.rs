@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use windlass_hub_core::ObjectKey;
 use windlass_model::{
+    data_kinds::is_claim,
     manifest::ResourceKey,
     older_peers,
     resource::Kind,
     status::{
-        Condition, ResourceStatus, SyncStatus,
+        Condition, HealthStatus, ResourceStatus, SyncStatus,
         blocker::{Blocker, Reason},
     },
 };
@@ -28,8 +29,10 @@ pub struct ReportFacts {
     pub requires_pruning: bool,
     /// Whether the last sync has pruned a resource, and has left out no prune.
     pub has_finished_prunes: bool,
-    /// The Application's resources. Those in a namespace have no name, which keeps the set small.
+    /// The Application's resources. In a namespace, only claims have a name, which keeps the set small.
     pub places: BTreeSet<ResourceKey>,
+    /// The result of [`health_of_existing`].
+    pub health_of_existing: Option<HealthStatus>,
 }
 
 impl ReportFacts {
@@ -43,9 +46,11 @@ impl ReportFacts {
         };
         let outdated = detail.resources.iter().filter(|it| it.status == SyncStatus::OutOfSync && !it.requires_pruning);
         let has_result = |status: &str| detail.sync_result.iter().any(|it| it.status == status);
-        let place =
-            |key: ResourceKey| if key.namespace.is_empty() { key } else { ResourceKey { name: String::new(), ..key } };
+        let place = |key: ResourceKey| {
+            if key.namespace.is_empty() || is_claim(&key) { key } else { ResourceKey { name: String::new(), ..key } }
+        };
         Self {
+            health_of_existing: health_of_existing(&detail.resources),
             has_finished_prunes: has_result("Pruned") && !has_result("PruneSkipped"),
             places: detail.resources.iter().map(ResourceStatus::key).map(place).collect(),
             conditions: known
@@ -61,6 +66,32 @@ impl ReportFacts {
     }
 }
 
+/// Returns the health that users see in place of a reported Missing, or `None` if they see Missing.
+///
+/// As in Argo CD, an Application with only some missing resources has the health of the others. Rollouts, dependencies and
+/// sync waves read the reported health instead, so that they never take a missing resource for ready.
+#[must_use]
+pub fn health_of_existing(resources: &[ResourceStatus]) -> Option<HealthStatus> {
+    if !resources.iter().any(ResourceStatus::is_missing) {
+        return None;
+    }
+    let of_line = |line: &ResourceStatus| {
+        let health = line.health.as_ref().map_or(HealthStatus::Healthy, |health| health.status);
+        let info = Kind::Application.info();
+        let is_child = line.group == info.group && line.kind == info.name;
+        match health {
+            HealthStatus::Missing if line.status != SyncStatus::Synced && !line.requires_pruning => None,
+            _ if line.is_health_ignored => Some(HealthStatus::Healthy),
+            HealthStatus::Missing if is_child => Some(HealthStatus::Healthy),
+            // The list contradicts the reported health, for example because it is older.
+            HealthStatus::Degraded | HealthStatus::Unknown if !line.requires_pruning => Some(HealthStatus::Missing),
+            _ => Some(health),
+        }
+    };
+    let known = resources.iter().filter(|line| !line.hook && line.status != SyncStatus::Unknown);
+    known.filter_map(of_line).max().filter(|health| *health != HealthStatus::Missing)
+}
+
 /// Returns a report's blockers, with one more for each blocking condition that is not derived from them.
 #[must_use]
 pub fn reported_blockers(mut blockers: Vec<Blocker>, conditions: &[Condition]) -> Vec<Blocker> {
@@ -70,4 +101,40 @@ pub fn reported_blockers(mut blockers: Vec<Blocker>, conditions: &[Condition]) -
         conditions.iter().filter(|it| !is_derived(it)).filter_map(Blocker::from_condition).collect();
     blockers.extend(others);
     blockers
+}
+
+#[cfg(test)]
+mod tests {
+    use HealthStatus::{Healthy, Progressing};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn an_application_is_missing_only_if_none_of_its_resources_exists() {
+        let line = |sync: &str, health: &str| json!({"kind": "Pod", "status": sync, "health": {"status": health}});
+        let with = |mut line: Value, flag: &str| {
+            line[flag] = json!(true);
+            line
+        };
+        let (missing, plain) = (line("OutOfSync", "Missing"), json!({"kind": "ConfigMap", "status": "Synced"}));
+        let child =
+            json!({"group": "argoproj.io", "kind": "Application", "status": "Synced", "health": {"status": "Missing"}});
+        for (resources, expected) in [
+            (json!([]), None),
+            (json!([plain]), None),
+            (json!([missing]), None),
+            (json!([missing, plain]), Some(Healthy)),
+            (json!([missing, plain, line("Synced", "Progressing")]), Some(Progressing)),
+            (json!([missing, with(line("Synced", "Degraded"), "isHealthIgnored")]), Some(Healthy)),
+            (json!([missing, with(line("Synced", "Healthy"), "hook")]), None),
+            (json!([missing, with(line("OutOfSync", "Healthy"), "requiresPruning")]), Some(Healthy)),
+            (json!([missing, plain, line("Synced", "Degraded")]), None),
+            (json!([plain, line("Synced", "Missing")]), None),
+            (json!([child]), Some(Healthy)),
+        ] {
+            let lines: Vec<ResourceStatus> = serde_json::from_value(resources.clone()).unwrap();
+            assert_eq!(health_of_existing(&lines), expected, "{resources}");
+        }
+    }
 }

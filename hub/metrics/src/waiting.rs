@@ -3,10 +3,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    sync::Arc,
 };
 
 use windlass_decide::{
     quotas::StoredContent,
+    report_facts::ReportFacts,
     rollouts::RolloutView,
     status::{
         ComputedConditions as _, Findings,
@@ -41,10 +43,7 @@ pub(crate) fn count<'a>(
     content: &dyn StoredContent,
     mut compute: impl FnMut(&NamespacedName, &str) -> Findings,
 ) -> Counts<'a> {
-    let applications = state.objects(Kind::Application, None);
-    let details: BTreeSet<Digest> =
-        applications.filter_map(|(key, record)| detail_of(state, &key.name, &record.uid)).collect();
-    let (reported, sets) = (content.reports(&details), SetBlockers::default());
+    let (reported, sets) = (reports(state, content), SetBlockers::default());
     let (owners, mut counts) = (Owners::new(state, content, &sets), Counts::default());
     let unannounced = state.unannounced_applications();
     for (key, record) in state.objects(Kind::Application, None) {
@@ -60,7 +59,7 @@ pub(crate) fn count<'a>(
         let of_agent = Some(&reported).filter(|all| !all.is_empty());
         let of_agent = of_agent.and_then(|all| all.get(&detail_of(state, &key.name, &record.uid)?));
         let mut kinds: BTreeSet<String> = found.conditions.into_iter().map(|condition| condition.kind).collect();
-        kinds.extend(fields.conditions(record).iter().cloned());
+        kinds.extend(fields.conditions(record).iter().map(|it| blockers::shown_condition_type(record, it).to_owned()));
         kinds.extend(of_agent.iter().flat_map(|facts| &facts.conditions).map(|kind| (*kind).to_owned()));
         for kind in kinds {
             *counts.conditions.entry((&*fields.project, kind)).or_default() += 1;
@@ -94,6 +93,12 @@ pub(crate) fn write_conditions(
         samples.add(&[("project", project), ("reason", reason.as_str())], count)?;
     }
     Ok(())
+}
+
+/// Returns the facts of the Applications' detailed status reports, for the reports that have any.
+pub(crate) fn reports(state: &State, content: &dyn StoredContent) -> BTreeMap<Digest, Arc<ReportFacts>> {
+    let applications = state.objects(Kind::Application, None);
+    content.reports(&applications.filter_map(|(key, record)| detail_of(state, &key.name, &record.uid)).collect())
 }
 
 /// Returns the digest of the agent's detailed status report on an Application.

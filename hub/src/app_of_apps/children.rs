@@ -4,14 +4,19 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use windlass_decide::{
+    quotas::StoredContent,
+    status::blockers::{AwaitedReceiver, receiver_of_deletion},
+};
 use windlass_engine::{
     health::AWAITED_ANNOTATION,
     hook::{self, Role},
     order::Phase,
+    prune::AWAITS_RECEIVER_ANNOTATION,
 };
 use windlass_formats::json as fields;
 use windlass_hub_core::{
-    ObjectKey, State,
+    ObjectKey, ObjectRecord, State,
     app_of_apps::{self, AwaitedChildren},
 };
 use windlass_model::{
@@ -81,6 +86,30 @@ pub(super) fn as_seen_by(
     };
     fields::set(Arc::make_mut(&mut object), &["metadata", "annotations", AWAITED_ANNOTATION], json!(mark));
     object
+}
+
+/// Marks a deleted child whose deletion waits for a broken receiver, so that its parent stays Synced. Returns whether
+/// that can begin without a change of the child, which must then be polled.
+pub(super) fn mark_receiver_wait(
+    state: &State,
+    content: &dyn StoredContent,
+    key: &ObjectKey,
+    object: &mut Arc<Value>,
+) -> bool {
+    let Some(record) = state.object(key).filter(|record| record.deleting) else { return false };
+    let wait = |key: &ObjectKey, record: &ObjectRecord| receiver_of_deletion(state, content, (&key.name, record));
+    let awaited = if key.kind == Kind::ApplicationSet {
+        let owned = state.applications_owned_by(&record.uid, &key.name.namespace);
+        let mut is_stalled = owned.map(|(key, record)| wait(key, record) == Some(AwaitedReceiver::Stalled));
+        let first = is_stalled.next();
+        first.map(|first| first && is_stalled.all(|it| it))
+    } else {
+        wait(key, record).filter(|_| key.kind == Kind::Application).map(|it| it == AwaitedReceiver::Stalled)
+    };
+    if awaited == Some(true) {
+        fields::set(Arc::make_mut(object), &["metadata", "annotations", AWAITS_RECEIVER_ANNOTATION], json!("true"));
+    }
+    awaited == Some(false)
 }
 
 #[cfg(test)]

@@ -198,14 +198,22 @@ impl ParentSync {
 
     fn reload_object(&mut self, port: &HubApiAdapter, state: &State, key: &ObjectKey) {
         // If the object was deleted in the meantime, a separate event reports that.
-        if let Some(object) = port::live(&port.sealer, state, key).and_then(|live| self.present(state, key, live)) {
+        if let Some(object) = port::live(&port.sealer, state, key).and_then(|live| self.present(port, state, key, live))
+        {
             self.reconciler.handle_live(LiveChange::Present(object));
         }
     }
 
     /// Returns a live object for the reconciler, or `None` if the parent's deletion must neither delete it nor wait for it.
-    fn present(&mut self, state: &State, key: &ObjectKey, live: LiveHubObject) -> Option<Arc<serde_json::Value>> {
-        self.note_unready(key, live.is_unready);
+    fn present(
+        &mut self,
+        port: &HubApiAdapter,
+        state: &State,
+        key: &ObjectKey,
+        mut live: LiveHubObject,
+    ) -> Option<Arc<serde_json::Value>> {
+        let may_stall = children::mark_receiver_wait(state, &port.bundles, key, &mut live.object);
+        self.note_unready(key, live.is_unready || may_stall);
         let parent = (&self.reconciler.assignment().application, self.awaited);
         self.claims.note(state, parent.0, key, &live.object);
         (!self.is_spared(state, key)).then(|| children::as_seen_by(state, parent, key, live.object))
@@ -410,7 +418,7 @@ impl ParentSync {
         }
         let mut found = Vec::new();
         for (key, live) in port::observe(&port.sealer, &state, kind, &self.label, keys) {
-            found.extend(self.present(&state, &key, live));
+            found.extend(self.present(port, &state, &key, live));
         }
         found
     }

@@ -237,7 +237,7 @@ pub(super) fn blocks() -> Vec<String> {
              Run `windlass app get NAME` to see the conditions.",
         ),
         entry_table("type", &application),
-        text("The message of a `DeletionError` condition can begin with one of these reasons:"),
+        text("The message of a `DeletionError` or `DeletionPending` condition can begin with one of these reasons:"),
         entry_table("reason", DELETION_REASONS),
         text("While an Application waits for its [dependencies](../how-to/order-applications.md), each has a state:"),
         entry_table("state", DEPENDENCY_STATES),

@@ -10,6 +10,7 @@ use std::{
 
 use windlass_formats::time::Millis;
 use windlass_model::{
+    ids::NamespacedName,
     manifest::ResourceKey,
     status::blocker::{Blocker, Reason},
 };
@@ -29,6 +30,7 @@ use super::{
 };
 use crate::{
     may_delete::{Consent, DeleteAction, may_delete},
+    metadata::Metadata,
     prune,
     resume::Cause,
     tracking,
@@ -105,7 +107,7 @@ impl PruneGuard {
                 .cache
                 .orphans(comparison)
                 .filter(|(key, live)| tracking::is_terminating(&live.object) && is_shown(key));
-            let pruned = pruned.map(|(key, _)| (key, vec![Blocker::of(Reason::Terminating)]));
+            let pruned = pruned.map(|(key, live)| (key, vec![termination_blocker(key, &live.object)]));
             self.blockers = prune_blockers::group(view, found.chain(pruned), &self.blockers);
         }
     }
@@ -166,8 +168,8 @@ impl PruneGuard {
         allowed.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Returns the resources whose prune a sync has left out, and that now wait only for a receiver. Another
-    /// Application's problem must fail no pipeline, so they do not make this one OutOfSync.
+    /// Returns the resources whose prune or termination waits only for a receiver. Another Application's problem must
+    /// fail no pipeline, so they do not make this one OutOfSync.
     pub(super) fn awaiting_receiver<'a>(
         &'a self,
         view: View<'a>,
@@ -175,7 +177,8 @@ impl PruneGuard {
         comparison: &'a Comparison,
     ) -> BTreeSet<&'a ResourceKey> {
         let rules = &view.inputs.rules;
-        let mut found = BTreeSet::new();
+        let terminating = view.cache.orphans(comparison).filter(|(_, live)| prune::awaits_receiver(&live.object));
+        let mut found: BTreeSet<&ResourceKey> = terminating.map(|(key, _)| key).collect();
         let Some(target) = &view.inputs.assignment.target else { return found };
         let may_wait = rules.stays_synced || (!self.blocked.is_empty() && !self.had_hub_wait);
         if !may_wait {
@@ -279,6 +282,17 @@ impl PruneGuard {
         self.spared_until = None;
         mem::take(&mut record.edit().spared).intersection(prunable).cloned().collect()
     }
+}
+
+/// Returns the blocker of a pruned resource that still exists.
+fn termination_blocker(key: &ResourceKey, live: &impl Metadata) -> Blocker {
+    if !prune::awaits_receiver(live) {
+        return Blocker::of(Reason::Terminating);
+    }
+    let message = "the deletion waits for a broken Application, to which resources may have moved";
+    Blocker::new(Reason::Terminating, message)
+        .caused_by(&key.kind, &NamespacedName::new(key.namespace.as_str(), key.name.as_str()))
+        .with_remedy("find the broken Application with `windlass app list --waiting`, and fix it")
 }
 
 /// Returns whether a sync plans a prune despite this reason, and decides when the prune is due. It waits for a

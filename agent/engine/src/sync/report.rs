@@ -8,7 +8,7 @@ use windlass_model::{
     secret_references::REFERENCES_ANNOTATION,
     secrets,
     status::{
-        Condition, HealthStatus, OperationPhase, ResourceStatus, SyncStatus,
+        Condition, Health, HealthStatus, OperationPhase, ResourceStatus, SyncStatus,
         blocker::{Blocker, Ending, Reason},
         conditions,
     },
@@ -40,7 +40,9 @@ use crate::{
     health,
     hook::{self, Role},
     metadata::Metadata as _,
-    order, prune,
+    order,
+    packed::Packed,
+    prune,
     scope::ResolvedManifest,
     status::{DeletionProgress, ListEntry, ResourceEntry as _, ResourceList, StatusView},
     tracking,
@@ -252,7 +254,16 @@ impl Reporter<'_> {
         let was_unhealthy =
             health.as_ref().is_some_and(|health| baseline_health::was_unhealthy(self.record, key, health.status));
         let line = line(key, &item.version, status, message);
-        ListEntry::full(ResourceStatus { health, was_unhealthy, origin, unapplied, sync_wave, ..line })
+        let is_health_ignored = is_health_ignored(health.as_ref(), &item.manifest);
+        ListEntry::full(ResourceStatus {
+            health,
+            was_unhealthy,
+            is_health_ignored,
+            origin,
+            unapplied,
+            sync_wave,
+            ..line
+        })
     }
 
     /// Returns the statuses of the hooks and of the resources to prune, with the messages of their last sync.
@@ -276,6 +287,7 @@ impl Reporter<'_> {
             let mut line = line(key, version, status, String::new());
             let health = live.health.as_ref().filter(|_| !self.operations.is_recreating_hook(key));
             line.health = health.map(|(health, _)| self.view.pods.with_cause(key, health.clone()));
+            line.is_health_ignored = is_health_ignored(line.health.as_ref(), &live.object);
             line.sync_wave = order::wave(&live.object);
             line.origin = lost_takeovers::origin(self.record, key).filter(|_| !is_hook);
             line.hook = is_hook;
@@ -380,6 +392,8 @@ impl Reporter<'_> {
             (report, released.filter(|_| self.view.inputs.assignment.policy.automated.is_some()))
             && report.bundle == released.digest
             && report.phase != OperationPhase::Succeeded
+            // Every sync is refused until the swap is approved, and its blocker names the only command that helps.
+            && self.pruning.swaps.wait().is_none()
         {
             let text = format!("Failed last sync attempt to {}: {}", released.revision, report.message);
             conditions.push(Condition::new(conditions::SYNC_ERROR, text));
@@ -474,6 +488,10 @@ impl Reporter<'_> {
             None => conditions.first().map(|condition| condition.message.clone()).unwrap_or_default(),
         }
     }
+}
+
+fn is_health_ignored(health: Option<&Health>, object: &Packed) -> bool {
+    health.is_some_and(|health| health.status != HealthStatus::Healthy) && !health::affects_application_health(object)
 }
 
 fn line(key: &ResourceKey, version: &str, status: SyncStatus, message: String) -> ResourceStatus {

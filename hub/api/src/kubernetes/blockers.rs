@@ -29,8 +29,7 @@ pub(super) fn complete(
 ) -> Vec<Blocker> {
     let mut all = blockers::collect(owners, object, of_hub, of_agent);
     for blocker in &mut all {
-        let command = format!("app delete {} ", object.0.name);
-        blocker.message = wording::translate(&blocker.message).replace("app delete NAME ", &command);
+        blocker.message = older_peers::with_deleted_application(&wording::translate(&blocker.message), &object.0.name);
     }
     let flags = object.1.status_flags();
     if flags.has_pending_prune || flags.has_delayed_prune {
@@ -44,10 +43,20 @@ pub(super) fn complete(
         }
         set_conditions(value, &conditions);
     }
+    if object.1.deleting {
+        let mut conditions = ApplicationStatus::of(value).parse_conditions();
+        for condition in &mut conditions {
+            condition.kind = blockers::shown_condition_type(object.1, &condition.kind).to_owned();
+        }
+        if !conditions.is_empty() {
+            set_conditions(value, &conditions);
+        }
+    }
     if let Some(wait) = all.iter().find(|it| it.reason == Reason::DeletionBlocked && it.object.is_some()) {
         let mut conditions = ApplicationStatus::of(value).parse_conditions();
         conditions.retain(|condition| !older_peers::is_deletion_for_move(condition));
-        conditions.extend(wait.condition());
+        // The command is no prune, and the blocker offers it together with its risk.
+        conditions.extend(Blocker { command: None, ..wait.clone() }.condition());
         set_conditions(value, &conditions);
     }
     all

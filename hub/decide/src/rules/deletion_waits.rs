@@ -109,13 +109,13 @@ pub(super) fn of_cluster(state: &State, cluster: &str, incoming: &BTreeMap<Strin
     Some(waits)
 }
 
-/// Returns the first receiver for which a deleted Application keeps one of its `resources`.
+/// Returns the first receiver for which a deleted Application keeps some of its `resources`, and those.
 pub(crate) fn awaited_receiver(
     state: &State,
     cluster: &str,
     deleted: (&NamespacedName, &ObjectRecord),
     resources: impl FnOnce() -> BTreeSet<ResourceKey>,
-) -> Option<NamespacedName> {
+) -> Option<(NamespacedName, Vec<ResourceKey>)> {
     let incoming = deletions::incoming_among(state, cluster, EXPLAINED_UNASSIGNED_MAX);
     let UnknownReceivers(receivers) = UnknownReceivers::collect(state, cluster, &incoming);
     if receivers.is_empty() {
@@ -132,8 +132,9 @@ pub(crate) fn awaited_receiver(
                 .find(&deleted.1.uid, key, &permissions)
                 .is_some_and(|kept| kept.include(kinds.may_own(key), Millis(0)))
         };
-        if resources.iter().any(is_kept) {
-            return Some(name.clone());
+        let kept: Vec<ResourceKey> = resources.iter().filter(|key| is_kept(key)).cloned().collect();
+        if !kept.is_empty() {
+            return Some((name.clone(), kept));
         }
     }
     None

@@ -18,14 +18,18 @@ use windlass_model::{
     ids::NamespacedName,
     manifest::ResourceKey,
     older_peers::{self, OperationWait},
-    resource::{Kind, SKIP_RECONCILE_ANNOTATION},
+    resource::{HELD_FINALIZER, Kind, SKIP_RECONCILE_ANNOTATION},
     status::{
         OperationPhase, SyncStatus,
         blocker::{Blocker, Reason},
+        conditions::{DELETION_ERROR, DELETION_PENDING},
     },
 };
 
-pub use self::owners::{OUTDATED_APPLICATIONS, Owners, SetBlockers};
+pub use self::{
+    deletions::{AwaitedReceiver, receiver_of_deletion},
+    owners::{OUTDATED_APPLICATIONS, Owners, SetBlockers},
+};
 
 /// Returns a blocker that the Cluster with this name causes.
 pub(crate) fn of_cluster(reason: Reason, message: impl Into<String>, cluster: &str) -> Blocker {
@@ -44,6 +48,12 @@ pub fn is_stalled(state: &State, name: &NamespacedName, record: &ObjectRecord) -
 
 fn is_paused(record: &ObjectRecord) -> bool {
     record.has_annotation(SKIP_RECONCILE_ANNOTATION) && windlass_model::application::is_skipped(&record.value())
+}
+
+/// Returns the type under which a stored condition is shown. The undelete period is stored as an error, but is none.
+#[must_use]
+pub fn shown_condition_type<'a>(application: &ObjectRecord, stored: &'a str) -> &'a str {
+    if stored == DELETION_ERROR && application.has_finalizer(HELD_FINALIZER) { DELETION_PENDING } else { stored }
 }
 
 /// Returns the blockers among the conditions of a stored Application.

@@ -60,7 +60,7 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
     CatalogueEntry {
         name: conditions::DELETION_PENDING,
         meaning: "Git no longer contains the Application, or a child that it prunes. The deletion is waiting for its \
-                  rollout step.",
+                  rollout step, or for the end of the undelete period.",
         next_step: "Run the command that the message names, or restore the Application in Git.",
     },
     CatalogueEntry {

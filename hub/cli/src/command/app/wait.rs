@@ -17,7 +17,11 @@ use windlass_model::{
     application_status::{ApplicationStatus, ConditionView, HealthView},
     older_peers::ConditionCause,
     resource::{Kind, REFRESH_ANNOTATION, SKIP_RECONCILE_ANNOTATION},
-    status::{SyncStatus, blocker::Reason, conditions},
+    status::{
+        SyncStatus,
+        blocker::{Blocker, Reason},
+        conditions,
+    },
 };
 
 use super::{
@@ -290,9 +294,13 @@ pub(super) fn is_refreshing(app: &Value) -> bool {
 fn source_warnings(app: &Value) -> Vec<String> {
     let status = ApplicationStatus::of(app);
     let ignored = status.conditions().filter(|condition| condition.kind() == conditions::SOURCE_WARNING);
-    let is_shown =
-        |reason: Reason| reason.awaits_receiver() || matches!(reason, Reason::OwnerPaused | Reason::ReceiverLoading);
-    let owners = status.blockers().into_iter().filter(|it| is_shown(it.reason)).map(|it| {
+    let is_shown = |blocker: &Blocker| match blocker.reason {
+        Reason::OwnerPaused | Reason::ReceiverLoading => true,
+        // Only a child that waits for a receiver is named as the cause.
+        Reason::Terminating => blocker.object.is_some(),
+        reason => reason.awaits_receiver(),
+    };
+    let owners = status.blockers().into_iter().filter(is_shown).map(|it| {
         if it.reason == Reason::OwnerPaused { it.message } else { format!("{}: {}", it.reason.as_str(), it.describe()) }
     });
     let messages = ignored.map(|condition| condition.message().to_owned()).chain(owners);
@@ -533,6 +541,16 @@ mod tests {
         let app = json!({"metadata": {"namespace": "argocd", "name": "a"}, "status": {"conditions": [
             {"type": "SourceWarning", "message": "base/a.yaml is ignored"}, {"type": "SyncPending", "message": "later"}]}});
         assert_eq!(source_warnings(&app), ["Warning: argocd/a: base/a.yaml is ignored"]);
+    }
+
+    #[test]
+    fn only_a_termination_that_waits_for_another_application_is_a_warning() {
+        let blockers = json!([
+            {"reason": "Terminating", "message": "finalizers"},
+            {"reason": "Terminating", "message": "receiver", "object": {"kind": "Application", "name": "db"}},
+        ]);
+        let app = json!({"metadata": {"namespace": "argocd", "name": "a"}, "status": {"blockers": blockers}});
+        assert_eq!(source_warnings(&app), ["Warning: argocd/a: Terminating: receiver"]);
     }
 
     #[test]
