@@ -1,6 +1,6 @@
 //! Plays an ordinary month in both products, and counts the commands that each needs.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, fs, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use futures::future::try_join_all;
@@ -23,7 +23,7 @@ const COMMANDS_MAX: usize = 3;
 
 /// An entry of `month.yaml`.
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
 struct Change {
     before: Vec<Value>,
     after: Vec<Value>,
@@ -31,6 +31,14 @@ struct Change {
     /// The repository and the branch to which the manifests move.
     repository: Option<String>,
     branch: Option<String>,
+    /// The manifests that a second Application gets with the change.
+    #[serde(default)]
+    split: Vec<Value>,
+    /// Whether the change replaces the branch's history.
+    #[serde(default)]
+    force_push: bool,
+    /// The state that the cluster must reach before the change.
+    ready: Option<Goal>,
     until: Goal,
     /// The number of commands that Windlass needs on purpose, in addition to those of Argo CD.
     #[serde(default)]
@@ -103,35 +111,46 @@ fn commit(
     installation: &Installation,
     (repository, branch): (&str, &str),
     twins: &[Twin],
-    manifests: &[Value],
+    (manifests, split): (&[Value], &[Value]),
 ) -> Result<String> {
     let mut files = vec![("legacy/kustomization.yaml".to_owned(), b"resources: [gone.yaml]".to_vec())];
     for twin in twins {
-        let documents: String = manifests.iter().map(|manifest| format!("---\n{}\n", twin.render(manifest))).collect();
-        files.push((format!("{}/all.yaml", twin.name), documents.into_bytes()));
+        for (suffix, manifests) in [("", manifests), ("-split", split)].into_iter().filter(|(_, it)| !it.is_empty()) {
+            let documents: String = manifests.iter().map(|it| format!("---\n{}\n", twin.render(it))).collect();
+            files.push((format!("{}{suffix}/all.yaml", twin.name), documents.into_bytes()));
+        }
     }
     installation.git.import(repository, branch, files)
+}
+
+async fn create_application(installation: &Installation, product: Product, name: &str, spec: Value) -> Result<()> {
+    let object =
+        json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": name}, "spec": spec});
+    send(&installation.client(product), Method::POST, APPLICATIONS, &object).await?;
+    Ok(())
 }
 
 /// Returns the number of commands that Argo CD and Windlass need for a change.
 async fn play(installation: &Installation, name: &str, change: &Change) -> Result<[usize; 2]> {
     let twins = Product::BOTH.map(|product| Twin::new(product, name));
-    let first = commit(installation, (name, "main"), &twins, &change.before)?;
+    let first = commit(installation, (name, "main"), &twins, (&change.before, &[]))?;
     for twin in &twins {
         for (application, directory) in [(format!("{}-legacy", twin.name), "legacy"), (twin.name.clone(), &twin.name)] {
-            let object = json!({
-                "apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": application},
-                "spec": spec(installation, twin.product, name, directory),
-            });
-            send(&installation.client(twin.product), Method::POST, APPLICATIONS, &object).await?;
+            let spec = spec(installation, twin.product, name, directory);
+            create_application(installation, twin.product, &application, spec).await?;
         }
     }
     for twin in &twins {
-        ensure!(count_commands(installation, twin, &first, None).await? == 0, "{} was not installed", twin.name);
+        let commands = count_commands(installation, twin, &first, change.ready.as_ref()).await?;
+        ensure!(commands == 0, "{} was not installed", twin.name);
+    }
+    if change.force_push {
+        // The next commit then has no parent.
+        fs::remove_file(installation.git.root().join(format!("{name}.git/refs/heads/main")))?;
     }
     let repository = change.repository.as_deref().unwrap_or(name);
     let branch = change.branch.as_deref().unwrap_or("main");
-    let second = commit(installation, (repository, branch), &twins, &change.after)?;
+    let second = commit(installation, (repository, branch), &twins, (&change.after, &change.split))?;
     let source = json!({"source": {"repoURL": installation.git.repository_url(repository), "targetRevision": branch}});
     let mut commands = [0; 2];
     for (twin, count) in twins.iter().zip(&mut commands) {
@@ -139,6 +158,12 @@ async fn play(installation: &Installation, name: &str, change: &Change) -> Resul
             let patch: Value = serde_json::from_str(&twin.render(&json!({"spec": patch})))?;
             send(&installation.client(twin.product), Method::PATCH, &format!("{APPLICATIONS}/{}", twin.name), &patch)
                 .await?;
+        }
+        if !change.split.is_empty() {
+            let second = format!("{}-split", twin.name);
+            let mut spec = spec(installation, twin.product, repository, &second);
+            spec["destination"]["namespace"] = json!(twin.name);
+            create_application(installation, twin.product, &second, spec).await?;
         }
         *count = count_commands(installation, twin, &second, Some(&change.until)).await?;
     }

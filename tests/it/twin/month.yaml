@@ -98,3 +98,42 @@ branch:
   after: [*two]
   branch: trunk
   until: *updated
+force-push:
+  before: [*one]
+  after: [*two]
+  force-push: true
+  until: *updated
+split:
+  before: [{<<: *one, metadata: {name: stays}}, *one]
+  after: [{<<: *one, metadata: {name: stays}}]
+  split: [*two]
+  until: *updated
+larger-claim:
+  before:
+    - &class {apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: $APP}, provisioner: twin.test, allowVolumeExpansion: true}
+    - &volume
+      apiVersion: v1
+      kind: PersistentVolume
+      metadata: {name: $APP}
+      spec: {storageClassName: $APP, accessModes: [ReadWriteOnce], capacity: {storage: 1Gi}, csi: {driver: twin.test, volumeHandle: unused}}
+    - &claim
+      apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
+      spec: {storageClassName: $APP, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
+  # Only a bound claim can grow.
+  ready: {path: /api/v1/namespaces/$APP/persistentvolumeclaims/data, field: /status/phase, is: Bound}
+  after:
+    - *class
+    - *volume
+    - <<: *claim
+      spec: {storageClassName: $APP, accessModes: [ReadWriteOnce], resources: {requests: {storage: 2Gi}}}
+  until: {path: /api/v1/namespaces/$APP/persistentvolumeclaims/data, field: /spec/resources/requests/storage, is: 2Gi}
+operator:
+  before:
+    - *one
+    - {<<: *web, metadata: {name: operator}}
+    - {apiVersion: v1, kind: ServiceAccount, metadata: {name: operator}}
+    - {apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRole, metadata: {name: $APP}, rules: [{apiGroups: [''], resources: [pods], verbs: [get]}]}
+  after: [*one]
+  until: {path: /apis/rbac.authorization.k8s.io/v1/clusterroles/$APP, field: /kind, is: null}
