@@ -12,7 +12,7 @@ use crate::{
         CLUSTER_VALUES_CAPABILITY, DISMISSAL_CAPABILITY, Hello, JOB_CHECKS_CAPABILITY, SECRET_REFERENCES_CAPABILITY,
         WAVE_OPERATIONS_CAPABILITY,
     },
-    rules::{ARGO_CD_COMPONENTS_CAPABILITY, CONFIRM_CONNECTION_CAPABILITY},
+    rules::{ARGO_CD_COMPONENTS_CAPABILITY, CONFIRM_CONNECTION_CAPABILITY, SYNC_TIMEOUT_CAPABILITY},
     session,
 };
 
@@ -58,13 +58,15 @@ pub enum AgentFeature {
     SecretReferences,
     /// The agent undoes a release after which it cannot open a new connection to a hub.
     ConfirmConnection,
+    /// The agent terminates a sync after `controller.sync.timeout.seconds`.
+    SyncTimeout,
 }
 
 impl AgentFeature {
     /// The features that [`VERIFIED_RELEASES_FACT`] stands for.
     pub const OF_VERIFIED_RELEASES: [Self; 4] =
         [Self::ArgoCdComponents, Self::JobChecks, Self::ClusterValues, Self::SecretReferences];
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 17] = [
         Self::ApplicationRules,
         Self::CompleteCheckResults,
         Self::ScopedRequests,
@@ -81,6 +83,7 @@ impl AgentFeature {
         Self::ClusterValues,
         Self::SecretReferences,
         Self::ConfirmConnection,
+        Self::SyncTimeout,
     ];
 
     /// Returns the name of the feature in [`MISSING_FEATURES_FACT`].
@@ -103,6 +106,7 @@ impl AgentFeature {
             Self::ClusterValues => CLUSTER_VALUES_CAPABILITY,
             Self::SecretReferences => SECRET_REFERENCES_CAPABILITY,
             Self::ConfirmConnection => CONFIRM_CONNECTION_CAPABILITY,
+            Self::SyncTimeout => SYNC_TIMEOUT_CAPABILITY,
         }
     }
 
@@ -127,6 +131,7 @@ impl AgentFeature {
             Self::ClusterValues => offers(CLUSTER_VALUES_CAPABILITY),
             Self::SecretReferences => offers(SECRET_REFERENCES_CAPABILITY),
             Self::ConfirmConnection => offers(CONFIRM_CONNECTION_CAPABILITY),
+            Self::SyncTimeout => offers(SYNC_TIMEOUT_CAPABILITY),
         };
         Self::ALL.into_iter().filter(|feature| !is_offered(*feature)).collect()
     }

@@ -39,6 +39,7 @@ pub const CAPABILITIES: &[&str] = &[
     crate::message::CLUSTER_VALUES_CAPABILITY,
     crate::message::SECRET_REFERENCES_CAPABILITY,
     crate::rules::CONFIRM_CONNECTION_CAPABILITY,
+    crate::rules::SYNC_TIMEOUT_CAPABILITY,
 ];
 
 /// Returns the hello message of this build, with its protocol versions and capabilities.

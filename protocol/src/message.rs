@@ -69,6 +69,8 @@ pub fn facts_fit(facts: &serde_json::Value) -> bool {
 /// The maximum number of characters of a message in a status report. Longer messages are truncated; the [`Detail`] has
 /// the full text.
 pub const RECEIPT_MESSAGE_MAX: usize = 160;
+/// The maximum number of characters of an operation's message in a [`Detail`].
+pub const OPERATION_MESSAGE_MAX: usize = 8_000;
 
 /// The first frame on each stream that an agent opens, which selects the stream's purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -505,6 +507,9 @@ pub struct Detail {
     /// The start time of the operation in `sync_result`, formatted as in the status. Older agents leave it empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub sync_started_at: String,
+    /// The message of that operation, if the status report has shortened it. Agents before 0.4.0 omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sync_message: Option<LongMessage>,
     /// The entries of `status.conditions` that the agent detected.
     pub conditions: Vec<windlass_model::status::Condition>,
     /// The entries of `status.blockers` that the agent detected. Agents before 0.3.0 report only conditions.
@@ -515,6 +520,16 @@ pub struct Detail {
     pub images: Option<Vec<String>>,
     #[serde(skip_serializing_if = "ComparisonState::is_empty")]
     pub comparison: ComparisonState,
+}
+
+/// An operation's message that does not fit into a status report.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LongMessage {
+    /// The message in the status report. A [`Detail`] can be older than that report, so `whole` replaces only this string.
+    pub short: String,
+    /// The message with at most [`OPERATION_MESSAGE_MAX`] characters.
+    pub whole: String,
 }
 
 /// The part of an agent's knowledge about an Application's resources that the cluster does not show. The hub only returns it to
@@ -559,6 +574,10 @@ pub struct SyncResultResource {
     pub sync_phase: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub hook_phase: String,
+    /// The phase in which a hook runs, or empty for an ordinary resource. Agents before 0.4.0 omit it, and give hooks no
+    /// `status`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub hook_type: String,
     /// Windlass only: the reason for the status `PruneSkipped`. Older agents omit it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub skip_reason: Option<windlass_model::status::PruneSkipReason>,

@@ -61,7 +61,8 @@ fn an_agent_of_the_release_syncs_prunes_and_heals() -> Result<()> {
         let facts = &fleet.hub.look.get("clusters", "", "east").await?["status"]["facts"];
         // Expect here each `AgentFeature` that is newer than the release.
         ensure!(
-            facts["agentVersion"].is_string() && facts["missingFeatures"] == json!(["confirm-connection"]),
+            facts["agentVersion"].is_string()
+                && facts["missingFeatures"] == json!(["confirm-connection", "sync-timeout"]),
             "{facts}"
         );
         Ok(())

@@ -375,6 +375,14 @@ pub struct RunningPoint {
     /// The reason why the operation must stop early, if it must.
     #[serde(default)]
     pub stop: Option<StopReason>,
+    /// The time of day at which the operation is terminated. It is fixed at the start, so that neither an upgrade nor a new
+    /// timeout interrupts a running hook.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deadline: Option<Millis>,
+    /// Whether the deadline, and not a user, has terminated the operation. It is no [`StopReason`], because an older agent
+    /// could not read that after a downgrade.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_overdue: bool,
     /// Whether another placement has been released since the tasks were planned.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_old_placement: bool,

@@ -10,8 +10,8 @@ use windlass_model::{
     status::{Condition, DRY_RUN, HealthStatus, ResourceStatus, SyncStatus, blocker::Blocker, conditions},
 };
 use windlass_protocol::message::{
-    Assignment, AssignmentReceipt, ComparisonState, OperationReport, RECEIPT_MESSAGE_MAX, Receipt, ReleaseHealth,
-    SyncResultResource,
+    Assignment, AssignmentReceipt, ComparisonState, LongMessage, OPERATION_MESSAGE_MAX, OperationReport,
+    RECEIPT_MESSAGE_MAX, Receipt, ReleaseHealth, SyncResultResource,
 };
 
 use self::list::write_field;
@@ -144,6 +144,24 @@ impl StatusView {
         Receipt::of(receipt, release)
     }
 
+    /// Returns the operation's message for the detailed report, or `None` if the short status report has all of it.
+    #[must_use]
+    pub fn long_message(&self) -> Option<LongMessage> {
+        let message = &self.operation.as_ref()?.message;
+        let count = message.chars().count();
+        if count <= RECEIPT_MESSAGE_MAX {
+            return None;
+        }
+        let whole = if count <= OPERATION_MESSAGE_MAX {
+            message.clone()
+        } else {
+            // The end gives the cause, or announces a retry.
+            let kept = (OPERATION_MESSAGE_MAX - ELLIPSIS_CHARS) / 2;
+            message.chars().take(kept).chain(" … ".chars()).chain(message.chars().skip(count - kept)).collect()
+        };
+        Some(LongMessage { short: truncate_message(message), whole })
+    }
+
     /// Returns the detailed report, which is the JSON of a [`windlass_protocol::message::Detail`].
     ///
     /// # Errors
@@ -156,6 +174,9 @@ impl StatusView {
         self.sync_result.write_json(&mut json)?;
         if let Some(operation) = &self.operation {
             write_field(&mut json, r#","syncStartedAt":"#, &operation.started_at.rfc3339())?;
+        }
+        if let Some(message) = self.long_message() {
+            write_field(&mut json, r#","syncMessage":"#, &message)?;
         }
         write_field(&mut json, r#","conditions":"#, &self.conditions)?;
         if !self.blockers.is_empty() {

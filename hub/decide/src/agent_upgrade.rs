@@ -67,6 +67,7 @@ fn restriction(
         AgentFeature::ScopedRequests
         | AgentFeature::SingleWriter
         | AgentFeature::HubTime
+        | AgentFeature::SyncTimeout
         | AgentFeature::UserRollbacks
         | AgentFeature::WaveOperations
         | AgentFeature::ClusterValues

@@ -3,7 +3,7 @@
 //! An absent key restricts nothing. An invalid value selects the behaviour that changes the fewest Applications.
 
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{feature::Feature, state::State};
 use windlass_model::resource::{ApplicationsSync, Kind};
 
@@ -17,6 +17,7 @@ pub const APPLICATION_NAMESPACES: &str = "application.namespaces";
 pub const SET_NAMESPACES: &str = "applicationsetcontroller.namespaces";
 pub(crate) const PRESERVED_ANNOTATIONS: &str = "applicationsetcontroller.global.preserved.annotations";
 pub(crate) const PRESERVED_LABELS: &str = "applicationsetcontroller.global.preserved.labels";
+pub(crate) const SYNC_TIMEOUT: &str = "controller.sync.timeout.seconds";
 
 /// The parsed keys of `argocd-cmd-params-cm`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,6 +31,8 @@ pub struct Parameters {
     pub(crate) preserved_annotations: Vec<String>,
     /// The labels that every ApplicationSet preserves on its Applications.
     pub(crate) preserved_labels: Vec<String>,
+    /// The time after which a sync is terminated.
+    pub(crate) sync_timeout: Option<Millis>,
 }
 
 impl Parameters {
@@ -56,6 +59,7 @@ impl Parameters {
             set_namespaces: list(SET_NAMESPACES),
             preserved_annotations: list(PRESERVED_ANNOTATIONS).unwrap_or_default(),
             preserved_labels: list(PRESERVED_LABELS).unwrap_or_default(),
+            sync_timeout: text(SYNC_TIMEOUT).and_then(parse_timeout).filter(|timeout| *timeout > Millis(0)),
         }
     }
 
@@ -85,6 +89,11 @@ impl Parameters {
             format!("namespace '{namespace}' is not enabled: add it to {key} in the ConfigMap {PARAMETERS_CONFIG_MAP}")
         })
     }
+}
+
+/// Parses a value of `controller.sync.timeout.seconds`.
+pub(crate) fn parse_timeout(text: &str) -> Option<Millis> {
+    text.parse::<u32>().ok().map(|seconds| Millis::from_secs(seconds.into()))
 }
 
 /// Parses a value of `applicationsetcontroller.policy` or `spec.syncPolicy.applicationsSync`.
@@ -128,5 +137,12 @@ mod tests {
         assert_eq!(enabled(json!({APPLICATION_NAMESPACES: ""})), [true, false, false]);
         assert_eq!(enabled(json!({APPLICATION_NAMESPACES: "other, team-*"})), [true, true, false]);
         assert_eq!(enabled(json!({APPLICATION_NAMESPACES: "/^sh.p$/"})), [true, false, true]);
+    }
+
+    #[test]
+    fn only_a_positive_number_is_a_sync_timeout() {
+        for (value, expected) in [(" 90 ", Some(Millis(90_000))), ("0", None), ("", None), ("-1", None), ("5m", None)] {
+            assert_eq!(parameters(&json!({SYNC_TIMEOUT: value})).sync_timeout, expected, "{value}");
+        }
     }
 }

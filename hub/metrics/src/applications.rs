@@ -1,10 +1,12 @@
 //! The metrics of Applications: one series each, and their sums.
 
 use std::{
+    cell::LazyCell,
     collections::{BTreeMap, HashMap},
     fmt,
 };
 
+use windlass_decide::quotas::StoredContent;
 use windlass_formats::time::Millis;
 use windlass_hub_core::{ObjectRecord, State, status_inputs::StatusSummary};
 use windlass_metrics::Exposition;
@@ -133,18 +135,30 @@ pub(crate) struct GroupSizes<'a> {
 pub(crate) struct Applications<'a>(Vec<Row<'a>>);
 
 impl<'a> Applications<'a> {
-    pub(crate) fn of(state: &'a State, clusters: &'a Clusters<'a>, sets: &Sets<'a>, now: Millis) -> Self {
+    pub(crate) fn of(
+        state: &'a State,
+        content: &dyn StoredContent,
+        clusters: &'a Clusters<'a>,
+        sets: &Sets<'a>,
+        now: Millis,
+    ) -> Self {
+        let reports = LazyCell::new(|| crate::waiting::reports(state, content));
         let rows = state.status_summaries().filter_map(|(key, object, summary, scope)| {
             let (fields, assignment) = (ApplicationFields::of(object)?, summary.assignment);
             let is_watched =
                 assignment.is_some_and(|it| it.receipt.is_some()) && !summary.is_failing && !fields.is_skipped;
+            let mut status = Status::of(&key.name, &summary, scope);
+            if status.health == HealthStatus::Missing {
+                let detail = assignment.and_then(|it| it.receipt.as_ref()?.detail);
+                status.health = detail.and_then(|it| reports.get(&it)?.health_of_existing).unwrap_or(status.health);
+            }
             Some(Row {
                 name: &key.name,
                 object,
                 fields,
                 cluster: assignment.and_then(|it| clusters.destination(&it.cluster)),
                 set: sets.owner(object),
-                status: Status::of(&key.name, &summary, scope),
+                status,
                 is_syncing: fields.has_operation
                     || assignment.is_some_and(|it| it.operation.is_some() && !it.has_ended()),
                 watched_until: is_watched.then(|| summary.unreachable_since.unwrap_or(now)),

@@ -65,7 +65,7 @@ pub fn write_fleet(
     now: Millis,
 ) -> Result<StateUsage, fmt::Error> {
     let (clusters, sets) = (Clusters::of(state), Sets::of(state));
-    let applications = Applications::of(state, &clusters, &sets, now);
+    let applications = Applications::of(state, content, &clusters, &sets, now);
     let counters = history.export(state.sync_counters());
     if !settings.aggregates_only {
         applications.write_each(out, &settings.application_labels, &counters)?;

@@ -64,8 +64,9 @@ pub(crate) fn have_run(part: &AssignmentRecord, may_be_older: bool, detail: Opti
     let is_of_report =
         |it: &&Detail| it.sync_started_at.is_empty() || it.sync_started_at == report.started_at.rfc3339();
     let lines = &detail.filter(is_of_report).filter(|_| report.phase.is_final())?.sync_result;
-    // Only a hook ends without a status.
-    Some(has_succeeded && lines.iter().any(|line| line.status.is_empty() && line.hook_phase == "Succeeded"))
+    // Before 0.4.0, a hook has no type, and only a hook ends without a status.
+    let mut hooks = lines.iter().filter(|line| !line.hook_type.is_empty() || line.status.is_empty());
+    Some(has_succeeded && hooks.any(|line| line.hook_phase == "Succeeded"))
 }
 
 impl HookRecord {

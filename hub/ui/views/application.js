@@ -225,7 +225,7 @@ function operation(state) {
       [
         ["Kind", (one) => one.kind],
         ["Name", (one) => one.name, "name"],
-        ["Result", (one) => status(one.status || one.hookPhase)],
+        ["Result", (one) => status((one.hookType && one.hookPhase) || one.status || one.hookPhase)],
         ["Phase", (one) => one.syncPhase, "minor"],
         ["Message", resultMessage, "prose"],
       ],

@@ -253,6 +253,9 @@ pub struct ResourceStatus {
     /// Windlass only: whether the resource was already unhealthy before the last sync, which did not change it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub was_unhealthy: bool,
+    /// Windlass only: whether the resource is not healthy, but `ignore-healthcheck` excludes it from the Application's health.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_health_ignored: bool,
     /// Windlass only: how the Application got the resource, if no verified revision contains it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<ResourceOrigin>,
@@ -267,6 +270,14 @@ pub struct ResourceStatus {
 }
 
 impl ResourceStatus {
+    /// Returns whether the resource is Missing, and its health is part of the Application's.
+    #[must_use]
+    pub fn is_missing(&self) -> bool {
+        !self.hook
+            && !self.is_health_ignored
+            && self.health.as_ref().is_some_and(|it| it.status == HealthStatus::Missing)
+    }
+
     /// Returns the key of the resource.
     #[must_use]
     pub fn key(&self) -> ResourceKey {

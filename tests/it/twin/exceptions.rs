@@ -9,7 +9,7 @@ use super::{
     outcome::Difference,
 };
 
-const PAGE: &str = "deploy/docs/reference/differences-from-argo-cd.md";
+pub(super) const PAGE: &str = "deploy/docs/reference/differences-from-argo-cd.md";
 
 pub(super) struct Exception {
     pub(super) id: &'static str,
@@ -48,7 +48,6 @@ static EXCEPTIONS: &[Exception] = &[
     Exception::ending("server-side-hotfix", matchers::server_side_hotfix),
     Exception::ending("refused-before-writing", matchers::refused_before_writing),
     Exception::ending("force-with-server-side", matchers::force_with_server_side),
-    Exception::new("missing-health", matchers::missing_health),
     Exception::new("untracked-resources", matchers::untracked_resources),
 ];
 

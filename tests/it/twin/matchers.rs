@@ -296,12 +296,6 @@ pub(super) fn force_with_server_side(evidence: &Evidence<'_>, _: &Difference) ->
     failed_with(evidence.argo_cd, "--force cannot be used with --server-side")
 }
 
-pub(super) fn missing_health(evidence: &Evidence<'_>, difference: &Difference) -> bool {
-    let lacks_resource =
-        evidence.inputs.manifests.0.keys().any(|name| name != HOOK && evidence.windlass.field(name).is_null());
-    difference.aspect == Aspect::Health && difference.windlass == "Missing" && lacks_resource
-}
-
 pub(super) fn untracked_resources(evidence: &Evidence<'_>, difference: &Difference) -> bool {
     let is_untracked =
         |step: &Step| matches!(step, Step::Install(tool) if !matches!(tool, Tool::ArgoCd | Tool::Restore));

@@ -181,7 +181,12 @@ impl Operations {
             syncs.push(started_at);
         }
         super::confirmation::note_operation(record.edit_lazily(), &cause);
+        // Delete hooks are retried without limit.
+        let timeout = inputs.rules.sync_timeout.filter(|_| !matches!(cause, Cause::End(_)));
         record_start(inputs, record.edit_lazily(), cause, bundle, started_at, 0);
+        if let Some(running) = &mut record.edit_lazily().running {
+            running.deadline = timeout.map(|timeout| started_at.plus(timeout));
+        }
         record.save_before_change();
         (self.current, self.began_at) = (Some(Operation::default()), Some(now));
     }
@@ -240,7 +245,7 @@ impl Operations {
         let Some(running) = reported_operation(record) else { return record.report.clone() };
         // Only a user's request is reported as Terminating. Hubs treat that phase as a request, and would terminate the
         // next operation too.
-        let is_terminated = running.stop == Some(StopReason::Terminated);
+        let is_terminated = running.stop == Some(StopReason::Terminated) && !running.is_overdue;
         let wait = record.disk_wait().or_else(|| schedule.unavailable_message(inputs.polled_at));
         Some(OperationReport {
             id: requested_id(&running.cause),
@@ -264,10 +269,11 @@ impl Operations {
 
     /// Returns the per-resource results of the reported operation, or else of the last finished one.
     pub(super) fn current_results(&self, record: &Record) -> Vec<ListEntry<SyncResultResource>> {
-        if reported_operation(record).is_some() && !self.tasks().is_empty() {
-            self.tasks().iter().map(Task::result).collect()
-        } else {
-            self.results.clone()
+        match &self.current {
+            Some(operation) if reported_operation(record).is_some() && !operation.tasks().is_empty() => {
+                operation.results()
+            }
+            Some(_) | None => self.results.clone(),
         }
     }
 
@@ -296,7 +302,7 @@ impl Operations {
 
     /// Stores the per-resource results of the operation for the status report.
     fn note_results(&mut self, operation: &Operation) {
-        self.results = operation.tasks().iter().map(Task::result).collect();
+        self.results = operation.results();
     }
 }
 
@@ -316,6 +322,12 @@ impl Operation {
 
     fn tasks(&self) -> &[Task] {
         self.tasks.as_deref().unwrap_or_default()
+    }
+
+    fn results(&self) -> Vec<ListEntry<SyncResultResource>> {
+        let mut results = Vec::with_capacity(self.tasks().len());
+        results.extend(self.tasks().iter().filter(|task| task.has_result()).map(Task::result));
+        results
     }
 
     fn task_mut(&mut self, index: usize) -> Option<&mut Task> {
@@ -371,6 +383,8 @@ fn record_start(
         tried: false,
         prunes_last: false,
         stop: None,
+        deadline: None,
+        is_overdue: false,
         has_old_placement: false,
     });
 }

@@ -194,8 +194,8 @@ fn terminating_an_operation_deletes_its_running_hooks() {
         driver.run(MINUTE);
         assert!(driver.live("ConfigMap", "a").is_none(), "the terminated sync was restarted automatically");
         let result = driver.status().sync_result;
-        let line = result.iter().find(|line| line.name == "migrate").unwrap();
         if !restarts {
+            let line = result.iter().find(|line| line.name == "migrate").unwrap();
             assert_eq!((line.hook_phase.as_str(), line.message.as_str()), ("Failed", "Terminated"));
         }
     };

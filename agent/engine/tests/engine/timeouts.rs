@@ -1,9 +1,10 @@
-//! Tests of syncs whose writes hang, as behind an admission webhook that does not respond.
+//! Tests of syncs that exceed their timeout, or whose writes hang, as behind an admission webhook that does not respond.
 
 use serde_json::Value;
 use windlass_engine::settings::Settings;
 use windlass_formats::time::Millis;
 use windlass_model::status::OperationPhase;
+use windlass_protocol::rules::ApplicationRules;
 
 use crate::driver::*;
 
@@ -62,4 +63,28 @@ fn a_new_revision_does_not_wait_for_every_hanging_write() {
         assert_eq!(driver.time_out(), Settings::default().concurrency);
     }
     assert_eq!(driver.live("ConfigMap", "webhook").unwrap()["data"]["value"], "repaired");
+}
+
+#[test]
+fn the_sync_timeout_ends_only_syncs_that_start_after_it_is_set() {
+    let rules = ApplicationRules { sync_timeout: Some(Millis(25_000)), ..ApplicationRules::default() };
+    for is_set_before in [true, false] {
+        let mut driver = Driver::new(Some(ALL));
+        driver.cluster.delays.job = Millis(60_000);
+        if is_set_before {
+            driver.reconciler.handle_rules(rules.clone());
+        }
+        driver.release(&[hook("migrate", "PreSync", "ok"), config("a", "1")]);
+        driver.run(SECONDS);
+        driver.stored_rules = Some(rules.clone());
+        driver.restart();
+        driver.run(SECONDS);
+        assert_eq!(driver.phase().0, OperationPhase::Running);
+        driver.run(SECONDS);
+        assert_eq!(driver.live("Job", "migrate").is_none(), is_set_before);
+        driver.run(Millis(120_000));
+        assert_eq!(driver.live("ConfigMap", "a").is_none(), is_set_before, "the sync must not start again");
+        let overdue = (OperationPhase::Failed, "Operation terminated, triggered by controller sync timeout".to_owned());
+        assert_eq!(driver.phase() == overdue, is_set_before, "{:?}", driver.phase());
+    }
 }

@@ -36,7 +36,10 @@ impl ApiServer {
         let (query, view) = (Query::of(uri)?, self.view(self.context.replica.state(), Rights::none().into()));
         let is_enabled = is_enabled(&view.state);
         let words = match (query.get("name"), query.get("project")) {
-            (Some(name), _) if is_enabled => of_application(&view, name, &query),
+            (Some(name), _) if is_enabled => {
+                let name = name.to_owned();
+                off_thread(move || Ok(of_application(&view, &name, &query))).await?
+            }
             (None, Some(_)) if is_enabled => {
                 let busy =
                     |_| ApiError::too_many_requests("too many concurrent requests for project badges, try again later");
@@ -63,7 +66,7 @@ fn of_application(view: &View, name: &str, query: &Query) -> Vec<String> {
         name,
     );
     let Some(record) = view.state.object(&key) else { return vec!["Not Found".to_owned()] };
-    let found = cells_of(record);
+    let found = cells_of(view, &key, record);
     let revision = found.pointer("/Revisions/0").or_else(|| found.get("Revision"));
     let revision = revision.and_then(Value::as_str).filter(|_| query.flag("revision"));
     let revision = revision.map(|full| full.get(..SHORT).filter(|_| !query.flag("keepFullRevision")).unwrap_or(full));
@@ -75,9 +78,10 @@ fn of_application(view: &View, name: &str, query: &Query) -> Vec<String> {
 /// Returns the labels of a badge for projects. They are `Healthy` and `Synced` only if all Applications of those
 /// projects are.
 fn of_projects(view: &View, query: &Query) -> Vec<String> {
-    let all = view.state.objects(Kind::Application, None).map(|(_, record)| record);
-    let theirs =
-        all.filter(|one| query.all("project").any(|project| project == one.project())).map(|one| cells_of(one));
+    let all = view.state.objects(Kind::Application, None);
+    let theirs = all
+        .filter(|(_, one)| query.all("project").any(|project| project == one.project()))
+        .map(|(key, one)| cells_of(view, key, one));
     let each = theirs.map(|one| (status(&one, "Health Status") == "Healthy", status(&one, "Sync Status") == "Synced"));
     let words = each.reduce(|a, b| (a.0 && b.0, a.1 && b.1)).map_or([UNKNOWN; 2], |(healthy, synced)| {
         [if healthy { "Healthy" } else { "Degraded" }, if synced { "Synced" } else { "OutOfSync" }]

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 use windlass_decide::{
     access::check_hub_object,
-    report_facts::reported_blockers,
+    report_facts::{health_of_existing, reported_blockers},
     rules::redaction::{self, Corrections},
 };
 use windlass_formats::json::{self, RawFragment};
@@ -20,7 +20,7 @@ use windlass_model::{
     },
     ids::NamespacedName,
     resource::{KINDS, Kind},
-    status::{Condition, ResourceStatus, SyncStatus, blocker::Blocker},
+    status::{Condition, HealthStatus, ResourceStatus, SyncStatus, blocker::Blocker},
 };
 use windlass_protocol::message;
 
@@ -33,6 +33,7 @@ pub(crate) struct Detail<'a> {
     #[serde(borrow)]
     sync_result: Option<&'a RawValue>,
     sync_started_at: String,
+    sync_message: Option<message::LongMessage>,
     conditions: Vec<Value>,
     blockers: Vec<Blocker>,
     images: Option<Vec<String>>,
@@ -69,6 +70,11 @@ impl<'a> Detail<'a> {
         self.sync_result.and_then(|list| serde_json::from_str(list.get()).ok()).unwrap_or_default()
     }
 
+    /// Returns the health that users see in place of a stored Missing, or `None` if they see Missing.
+    pub(super) fn health_of_existing(&self) -> Option<HealthStatus> {
+        health_of_existing(&serde_json::from_str::<Vec<ResourceStatus>>(self.resources?.get()).ok()?)
+    }
+
     /// Returns the report's resource lists, each with its path in the Application.
     pub(crate) fn lists(&self) -> Vec<RawFragment<'a>> {
         [(RESOURCES, self.resources), (SYNC_RESULT_RESOURCES, self.sync_result)]
@@ -82,6 +88,11 @@ impl<'a> Detail<'a> {
         if self.resources.is_some() {
             json::set(value, RESOURCES, Value::Null);
         }
+        if ApplicationStatus::of(value).health().status() == Some(HealthStatus::Missing)
+            && let Some(health) = self.health_of_existing()
+        {
+            ApplicationStatusMut::of(value).set_health_status(health);
+        }
         if let Some(images) = &self.images {
             // The hub knows only the images of the target manifests, which a rollout may not have deployed yet.
             ApplicationStatusMut::of(value).set_images(json!(images));
@@ -91,8 +102,12 @@ impl<'a> Detail<'a> {
         let state = ApplicationStatus::of(value).operation_state();
         let shown = reported_start(state);
         let is_of_shown = self.sync_started_at.is_empty() || self.sync_started_at == shown;
+        let long = self.sync_message.as_ref().filter(|long| is_of_shown && long.short == state.message());
         if self.sync_result.is_some() && is_of_shown && state.sync_result().exists() {
             json::set(value, SYNC_RESULT_RESOURCES, Value::Null);
+        }
+        if let Some(long) = long {
+            ApplicationStatusMut::of(value).set_operation_message(&long.whole);
         }
         if !self.conditions.is_empty() {
             let ours = ApplicationStatus::of(value).conditions_json();

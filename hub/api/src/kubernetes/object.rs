@@ -35,7 +35,7 @@ use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::{Kind, SECRET_TYPE_LABEL},
     secrets,
-    status::blocker::Blocker,
+    status::{HealthStatus, blocker::Blocker},
 };
 
 use super::{
@@ -217,6 +217,7 @@ impl View {
             }
             Kind::ApplicationSet => {
                 status::application_set(&mut value, &self.state, key, record);
+                self.correct_member_health(&mut value);
                 status::derived::add_set_health(&mut value);
             }
             Kind::Rollout => status::rollout(&mut value, &self.state, &key.name, self.held(&key.name)),
@@ -264,6 +265,38 @@ impl View {
             Some(sealed) => Ok(self.sealer.join_secret(value, sealed)?),
             None => Ok(()),
         }
+    }
+
+    /// Returns the health that users see for an Application, if it is not the stored one. It may read a file.
+    pub(crate) fn corrected_health(&self, key: &ObjectKey, record: &ObjectRecord) -> Option<HealthStatus> {
+        let name = (key.kind == Kind::Application).then_some(&key.name)?;
+        let reported = self.state.assignment(name)?.receipt.as_ref()?.health;
+        // The first comparison is cheap, and excludes nearly all Applications.
+        if reported != HealthStatus::Missing || self.state.status_inputs(&key.name, &record.uid).health() != reported {
+            return None;
+        }
+        Detail::read(Some(&self.detail(key, record)?.0)).health_of_existing()
+    }
+
+    /// Gives the Applications in an ApplicationSet's `status.resources` the health that they show themselves.
+    fn correct_member_health(&self, set: &mut Value) {
+        let members = set.pointer_mut("/status/resources").and_then(Value::as_array_mut).into_iter().flatten();
+        for member in members.filter(|it| json::text(it, &["health", "status"]) == HealthStatus::Missing.as_str()) {
+            let key =
+                ObjectKey::new(Kind::Application, json::text(member, &["namespace"]), json::text(member, &["name"]));
+            if let Some(health) = self.state.object(&key).and_then(|record| self.corrected_health(&key, record)) {
+                json::set(member, &["health", "status"], json!(health.as_str()));
+            }
+        }
+    }
+
+    /// Returns a stored object, with [`Self::corrected_health`] if it is an Application.
+    pub(crate) fn with_corrected_health(&self, key: &ObjectKey, record: &ObjectRecord) -> Value {
+        let mut value = record.value();
+        if let Some(health) = self.corrected_health(key, record) {
+            application_status::ApplicationStatusMut::of(&mut value).set_health_status(health);
+        }
+        value
     }
 
     /// Returns an Application's detailed status report, without the resources that users may not see.
@@ -425,6 +458,29 @@ mod tests {
         }});
         assert_eq!(value, expect);
         assert_eq!(text, expect.to_string());
+    }
+
+    #[test]
+    fn a_missing_application_shows_the_health_of_its_existing_resources() {
+        let resources = json!([{"status": "Synced"}, {"status": "OutOfSync", "health": {"status": "Missing"}}]);
+        let detail = json!({"resources": resources}).to_string();
+        for (stored, shown) in [("Missing", "Healthy"), ("Unknown", "Unknown")] {
+            let mut value = json!({"status": {"health": {"status": stored}}});
+            Detail::read(Some(&detail)).merge(&mut value);
+            assert_eq!(value["status"]["health"]["status"], shown);
+        }
+    }
+
+    #[test]
+    fn a_whole_message_replaces_only_its_own_short_form() {
+        let detail = json!({"syncStartedAt": "now", "syncMessage": {"short": "a … z", "whole": "a to z"}}).to_string();
+        for (started, stored, shown) in
+            [("now", "a … z", "a to z"), ("now", "done", "done"), ("later", "a … z", "a … z")]
+        {
+            let mut value = json!({"status": {"operationState": {"startedAt": started, "message": stored}}});
+            Detail::read(Some(&detail)).merge(&mut value);
+            assert_eq!(value["status"]["operationState"]["message"], shown);
+        }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use windlass_hub_core::{
     ObjectKey, ObjectRecord,
     summary::{self, application},
 };
-use windlass_model::resource::Kind;
+use windlass_model::{application_status::ApplicationStatusMut, resource::Kind};
 
 use super::object::View;
 use crate::server::error::ApiError;
@@ -33,6 +33,8 @@ pub(crate) fn row(view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mu
     // Part of a Rollout's status is computed on read, so the stored summary is not enough.
     let found = if key.kind == Kind::Rollout {
         summary::of(key.kind, &view.text(key, record)?).map(Cow::Owned)
+    } else if let Some(corrected) = corrected_summary(view, key, record) {
+        Some(Cow::Owned(corrected))
     } else {
         record.summary(key.kind).map(|summary| wording::translate_object_text(key.kind, summary))
     };
@@ -49,9 +51,19 @@ pub(crate) fn row(view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mu
     Ok(())
 }
 
+/// Returns the summary of an Application whose health is not the stored one.
+fn corrected_summary(view: &View, key: &ObjectKey, record: &ObjectRecord) -> Option<String> {
+    let health = view.corrected_health(key, record)?;
+    let mut value = record.value();
+    ApplicationStatusMut::of(&mut value).set_health_status(health);
+    summary::of(key.kind, &value.to_string())
+}
+
 /// Returns an Application's summary as a map from column name to value.
-pub(crate) fn cells_of(application: &ObjectRecord) -> Value {
+pub(crate) fn cells_of(view: &View, key: &ObjectKey, application: &ObjectRecord) -> Value {
     let cells = application.summary(Kind::Application).and_then(|summary| summary.parse::<Vec<Value>>().ok());
     let names = application::COLUMNS.into_iter().map(|(name, _)| name.to_owned());
-    names.zip(cells.unwrap_or_default()).collect::<Map<_, _>>().into()
+    let mut cells: Map<_, _> = names.zip(cells.unwrap_or_default()).collect();
+    cells.extend(view.corrected_health(key, application).map(|health| ("Health Status".to_owned(), json!(health))));
+    cells.into()
 }

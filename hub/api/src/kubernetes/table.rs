@@ -202,7 +202,7 @@ impl Presentation {
             (IncludeObject::Object, _) | (_, Kind::Secret | Kind::Namespace | Kind::Rollout | Kind::Cluster) => {
                 view.value(key, record)?
             }
-            _ => record.value(),
+            _ => view.with_corrected_health(key, record),
         };
         let cells = cells(self.kind, &value, self.now);
         let row = match self.included {

@@ -29,24 +29,20 @@ pub(super) fn results(app: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// Returns the hook type of a result, such as `PreSync`, or `""` for an ordinary resource.
-///
-/// Agents do not report `hookType`, so it is inferred: a result without a status is a hook if it has finished, is
-/// outside the Sync phase, or its live resource is marked as a hook.
-pub(super) fn hook<'a>(result: &'a Value, live: Option<&Value>) -> &'a str {
-    let text = |field: &str| json::text(result, &[field]);
-    let is_over = matches!(text("hookPhase"), "Succeeded" | "Failed");
-    let is_live_hook = live.is_some_and(|live| live.get("hook") == Some(&Value::Bool(true)));
-    let is_hook = text("status").is_empty() && (is_over || is_live_hook || !matches!(text("syncPhase"), "" | "Sync"));
-    match json::text(result, &["hookType"]) {
-        "" if is_hook => json::text(result, &["syncPhase"]),
-        kind => kind,
-    }
+pub(super) fn hook(result: &Value) -> &str {
+    json::text(result, &["hookType"])
+}
+
+/// Returns the result of a task. For a hook, that is the result of its run.
+pub(super) fn status(result: &Value) -> &str {
+    let status = Some(json::text(result, &["status"])).filter(|status| !status.is_empty() && hook(result).is_empty());
+    status.unwrap_or_else(|| json::text(result, &["hookPhase"]))
 }
 
 /// Returns `message`, followed by the cause if the operation has pruned or recreated the resource. Hooks are deleted in
 /// most syncs, so their cause is left to the JSON output.
 pub(super) fn with_cause(message: &str, result: &Value) -> String {
-    let cause = result.get("deletionCause").filter(|_| hook(result, None).is_empty());
+    let cause = result.get("deletionCause").filter(|_| hook(result).is_empty());
     match cause.and_then(|cause| serde_json::from_value::<DeletionCause>(cause.clone()).ok()) {
         Some(cause) => format!("{message} ({cause})"),
         None => message.to_owned(),
@@ -56,13 +52,13 @@ pub(super) fn with_cause(message: &str, result: &Value) -> String {
 fn row(result: &Value, live: Option<&Value>) -> ResourceRow {
     let text = |field: &str| json::text(result, &[field]);
     let seen = |path: &[&str]| live.map(|live| json::text(live, path)).unwrap_or_default();
-    let hook = hook(result, live);
+    let hook = hook(result);
     let (health, reason) = (seen(&["health", "status"]), seen(&["health", "message"]));
-    let (status, health, messages) = match text("status") {
+    let (status, health, messages) = match status(result) {
         // The current health says nothing about the result of a dry run.
         _ if SyncResultView::is_of_dry_run(result) => (seen(&["status"]), "", ["", "", text("message")]),
         // Prefer the reason why the hook is stuck over the result message.
-        _ if !hook.is_empty() => (text("hookPhase"), "", [reason, "", text("message")]),
+        status if !hook.is_empty() || text("status").is_empty() => (status, "", [reason, "", text("message")]),
         // The health of a pruned resource is irrelevant, however long its deletion takes.
         "Pruned" => ("Pruned", "", ["", "", text("message")]),
         "PruneSkipped" => ("PruneSkipped", health, ["", "", text("message")]),
@@ -104,6 +100,9 @@ mod tests {
         let result = |name: &str, status: &str, phase: &str, hook_phase: &str, message: &str| {
             object(name, json!({"status": status, "syncPhase": phase, "hookPhase": hook_phase, "message": message}))
         };
+        let hook = |name: &str, phase: &str, hook_phase: &str, message: &str| {
+            object(name, json!({"status": "Synced", "hookType": phase, "hookPhase": hook_phase, "message": message}))
+        };
         let healthy = json!({"status": "Synced", "health": {"status": "Healthy"}});
         let app = json!({"status": {
             "resources": [
@@ -115,10 +114,11 @@ mod tests {
                 object("untouched", healthy),
             ],
             "operationState": {"syncResult": {"resources": [
-                result("migrate", "", "PreSync", "Succeeded", "done"),
+                hook("migrate", "PreSync", "Succeeded", "done"),
                 result("kept", "Synced", "Sync", "Succeeded", "configured"),
                 result("old", "Pruned", "Sync", "Succeeded", "pruned"),
-                result("check", "", "Sync", "Running", "created"),
+                hook("check", "Sync", "Running", "created"),
+                result("of-older-agent", "", "Sync", "Failed", "exit 1"),
                 result("notify", "", "PostSync", "", ""),
             ]}},
         }});
@@ -132,6 +132,7 @@ mod tests {
                 ["kept", "Synced", "Healthy", "", "configured"],
                 ["old", "Pruned", "", "", "pruned"],
                 ["check", "Running", "", "Sync", "Back-off pulling image \"chekc:1\""],
+                ["of-older-agent", "Failed", "", "", "exit 1"],
             ]
         );
     }

@@ -72,6 +72,9 @@ fn redact_secrets(detail: &mut Detail) -> bool {
     for condition in detail.conditions.iter_mut().filter(|_| has_redactions) {
         condition.message = secrets::redact(&condition.message, &[]);
     }
+    if let Some(long) = detail.sync_message.as_mut().filter(|_| has_redactions) {
+        (long.short, long.whole) = (secrets::redact(&long.short, &[]), secrets::redact(&long.whole, &[]));
+    }
     has_redactions
 }
 

@@ -170,6 +170,10 @@ impl AgentWaves {
             merge_comparison(view, &receipt);
         }
         let Some(detail) = read_detail(port, Some(&receipt)).await else { return };
+        if let Some((operation, long)) = view.operation.as_mut().zip(detail.sync_message) {
+            // The parent's message quotes the agent's short status report.
+            operation.message = operation.message.replacen(&long.short, &long.whole, 1);
+        }
         view.resources.extend(detail.resources);
         // Of an object on the hub and in the cluster, a copy that is not in sync is shown.
         view.resources.sort_by_key(|line| (line.key(), line.status == SyncStatus::Synced));

@@ -9,7 +9,7 @@ use windlass_hub_core::{
     Change, ChangeType, ObjectKey, ObjectRecord,
     notifications::{Destination, Subject},
 };
-use windlass_model::{application_status::ApplicationStatus, manifest, resource::Kind};
+use windlass_model::{application_status::ApplicationStatus, manifest, resource::Kind, status::HealthStatus};
 use windlass_notify::{
     ApplicationInput, CONFIG_MAP, Evaluation, Keys, Mode, NAME_TAKEN, NOTIFIED_ANNOTATION, Notification, Problem,
     ProblemKind, StringMap, TenantTurn,
@@ -157,8 +157,10 @@ impl Evaluator {
             };
             rules.evaluate_in_turn(&input, &stored.keys, turn)
         };
-        // The details are in a file, which is read only if a trigger or a message can need them.
-        let quick = (!self.settings.reads_details(namespace)).then(|| evaluate(translated(plain)));
+        // The details are in a file, which is read only if a trigger or a message can need them. They can also
+        // change the health Missing.
+        let is_missing = ApplicationStatus::of(&plain).health().status() == Some(HealthStatus::Missing);
+        let quick = (!is_missing && !self.settings.reads_details(namespace)).then(|| evaluate(translated(plain)));
         let quick_steps = quick.as_ref().filter(|it| !it.notifications.is_empty()).map_or(0, |it| it.tenant_steps);
         let quick = quick.filter(|evaluation| evaluation.notifications.is_empty());
         let mut evaluation = quick.unwrap_or_else(|| evaluate(inputs.sources.application(&inputs.state, key, record)));

@@ -40,12 +40,13 @@ const REPORTED_CONDITIONS: [&str; 18] = [
 ];
 
 impl Bundles {
-    /// Summarizes a detailed status report, or returns `None` if this hub lacks it. Most reports have no condition and no
-    /// blocker, and are parsed only `with_children`.
+    /// Summarizes a detailed status report, or returns `None` if this hub lacks it. Most reports have no condition, no
+    /// blocker and no missing resource, and are parsed only `with_children`.
     fn read_facts(&self, detail: &Digest, with_children: bool) -> Option<Arc<ReportFacts>> {
         let content = self.cached_detail(detail).or_else(|| self.read(&BlobDigest(detail.0)).ok().flatten())?;
         let text = String::from_utf8_lossy(&content);
-        let is_needed = with_children || !text.contains(r#""conditions":[],"images""#);
+        let is_needed =
+            with_children || !text.contains(r#""conditions":[],"images""#) || text.contains(r#""status":"Missing""#);
         let parsed = is_needed.then(|| serde_json::from_str::<Detail>(&text).ok()).flatten();
         Some(Arc::new(ReportFacts::of(parsed.unwrap_or_default(), &REPORTED_CONDITIONS)))
     }
@@ -83,7 +84,9 @@ impl StoredContent for Bundles {
                 earlier.remove(detail).or_else(|| self.read_facts(detail, false)).map(|facts| (*detail, facts)),
             );
         }
-        let notable = known.iter().filter(|(_, facts)| !facts.conditions.is_empty() || !facts.reasons.is_empty());
+        let notable = known.iter().filter(|(_, facts)| {
+            !facts.conditions.is_empty() || !facts.reasons.is_empty() || facts.health_of_existing.is_some()
+        });
         notable.map(|(detail, facts)| (*detail, Arc::clone(facts))).collect()
     }
 

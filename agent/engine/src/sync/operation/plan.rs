@@ -127,6 +127,7 @@ impl TaskPlanner<'_> {
             task.is_settled = in_sync && matches!(known, CacheLookup::Live(live) if live.owner == Owner::Ours);
             let was_changed = self.changes.contains(key);
             task.changes = !synced || was_changed;
+            task.is_left_out = in_sync && !was_changed && self.options.is(&item.manifest, "ApplyOutOfSyncOnly", "true");
             task.affects_result = was_changed || (!synced && !verdict.differs_only_in_tracking());
             deny_task(&mut task, self.cache.denial(item));
             if let ResourceComparison::Unknown(UnknownReason::IgnoreFailed, message) = verdict {

@@ -38,6 +38,7 @@ impl Runner<'_> {
     pub(in crate::sync) fn step(&mut self, now: Millis) -> OperationStep {
         let Some(mut operation) = self.operations.current.take() else { return OperationStep::Wait };
         operation.is_stuck = false;
+        self.stop_if_overdue(&operation, now);
         let mut step = self.step_operation(&mut operation, now);
         if matches!(step, OperationStep::Wait) {
             step = self.step_succession(&mut operation, now);
@@ -116,7 +117,8 @@ impl Runner<'_> {
                 task.state = TaskState::Failed;
             }
         }
-        self.finish(operation, OperationPhase::Failed, stop.as_str(), now)
+        let message = self.overdue_message().unwrap_or_else(|| stop.as_str().to_owned());
+        self.finish(operation, OperationPhase::Failed, message, now)
     }
 
     fn retry(&mut self, operation: &mut Operation) -> OperationStep {

@@ -41,6 +41,8 @@ pub(super) struct Task {
     pub(super) is_settled: bool,
     /// Whether the task is done without a request and has nothing else to report. Its result then replaces `message`.
     pub(super) is_unchanged: bool,
+    /// Whether `ApplyOutOfSyncOnly=true` leaves the resource out of the sync.
+    pub(super) is_left_out: bool,
     /// Whether this attempt, or an earlier attempt of the operation, changes the resource.
     pub(super) changes: bool,
     /// Whether the resource's health can fail the operation. This is true if the operation changes more than its
@@ -140,6 +142,7 @@ impl Task {
             replacing: None,
             is_settled: false,
             is_unchanged: false,
+            is_left_out: false,
             changes: false,
             affects_result: false,
             keeps_unapplied_edits: false,
@@ -206,6 +209,17 @@ impl Task {
         (!self.is_prune(), self.rank, &self.key.kind)
     }
 
+    /// Returns whether the operation's `syncResult` lists the task. As in Argo CD, it lists only attempted tasks.
+    pub(super) const fn has_result(&self) -> bool {
+        match self.state {
+            TaskState::InFlight(_) if self.is_hook() => true,
+            // The message explains why the task waits.
+            TaskState::Pending | TaskState::InFlight(_) => !self.message.is_empty(),
+            TaskState::Applied | TaskState::Done | TaskState::Skipped => !self.is_left_out || self.was_written,
+            TaskState::Failed => true,
+        }
+    }
+
     /// Returns the task's entry in the operation's `syncResult`.
     pub(super) fn result(&self) -> ListEntry<SyncResultResource> {
         if self.is_unchanged {
@@ -225,7 +239,9 @@ impl Task {
         let status = match (&self.work, self.state) {
             (TaskWork::Prune, TaskState::Skipped) => "PruneSkipped",
             (TaskWork::Prune, TaskState::Applied | TaskState::Done) => "Pruned",
-            (TaskWork::Hook { .. }, _) | (_, TaskState::Pending | TaskState::InFlight(_)) => "",
+            (TaskWork::Hook { .. }, TaskState::Skipped) | (_, TaskState::Pending | TaskState::InFlight(_)) => "",
+            // The status of a hook describes its creation, and `hookPhase` describes its run.
+            (TaskWork::Hook { .. }, TaskState::Failed) if self.was_written => "Synced",
             (_, TaskState::Failed) => "SyncFailed",
             (_, TaskState::Applied | TaskState::Done | TaskState::Skipped) => "Synced",
         };
@@ -249,6 +265,7 @@ impl Task {
             message: self.message.clone(),
             sync_phase: phase.as_str().to_owned(),
             hook_phase: hook_phase.to_owned(),
+            hook_type: if self.is_hook() { phase.as_str().to_owned() } else { String::new() },
             skip_reason: self.skip_reason,
             images: self.images.clone(),
             deletion_cause: self.deletion_cause.clone(),

@@ -1,11 +1,13 @@
-//! Limits the time that a sync spends on writes that hang. Each of them takes about 30 seconds, and a webhook may intercept
-//! hundreds, including those that precede its own repair.
+//! Limits the duration of a sync, and the time that it spends on writes that hang. Each of those takes about 30 seconds, and
+//! a webhook may intercept hundreds, including those that precede its own repair.
+
+use windlass_formats::time::Millis;
 
 use super::{
     Operation, Runner, SupersedePolicy,
     task::{Stage, Task, TaskState},
 };
-use crate::discovery::GroupKind;
+use crate::{discovery::GroupKind, resume::StopReason};
 
 impl Operation {
     /// Drops the dry runs that have not started, for later waves and for the kind of `timed_out`.
@@ -34,6 +36,27 @@ impl Operation {
 }
 
 impl Runner<'_> {
+    /// Terminates the operation once its deadline has passed, unless it only has to clean up after its success.
+    pub(super) fn stop_if_overdue(&mut self, operation: &Operation, now: Millis) {
+        let running = self.record.running.as_ref().filter(|it| it.stop.is_none() && !operation.is_decided());
+        let Some(deadline) = running.and_then(|running| running.deadline) else { return };
+        let time_of_day = self.inputs.time.offset.apply(now);
+        if time_of_day < deadline {
+            self.schedule.wake(now.plus(deadline.since(time_of_day)));
+        } else if !self.inputs.time.is_provisional
+            && let Some(running) = self.record.edit_running()
+        {
+            (running.stop, running.is_overdue) = (Some(StopReason::Terminated), true);
+        }
+    }
+
+    /// Returns Argo CD's message for an operation that its deadline has terminated, with the error of the last attempt.
+    pub(super) fn overdue_message(&self) -> Option<String> {
+        let running = self.record.running.as_ref().filter(|running| running.is_overdue)?;
+        let failure = running.failure.as_ref().map(|failure| format!("; last error: {failure}")).unwrap_or_default();
+        Some(format!("{}, triggered by controller sync timeout{failure}", StopReason::Terminated.as_str()))
+    }
+
     /// Retries a task after its first timeout, which a lost connection can cause too. It fails at once if the attempt
     /// has failed anyway.
     pub(super) fn settle_timeout(&self, task: &mut Task, message: String) {

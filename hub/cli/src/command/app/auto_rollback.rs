@@ -10,7 +10,7 @@ use windlass_formats::json;
 use windlass_model::{
     application_status::ApplicationStatus,
     older_peers::OperationFailure,
-    status::{HealthStatus, OperationPhase, ResourceStatus, conditions},
+    status::{HealthStatus, OperationPhase, ResourceStatus, SyncStatus, conditions},
 };
 
 use super::{
@@ -141,7 +141,12 @@ fn evaluate_deployment(app: &Value, degraded: &mut Option<Instant>) -> Option<De
             DeploymentResult::Unchanged(failure)
         });
     }
-    let (health, why) = attributed_health(app);
+    let (health, why) = match (attributed_health(app), missing_resource(app)) {
+        ((health, _), Some(missing)) if health < HealthStatus::Missing => {
+            (HealthStatus::Missing, missing.key().to_string())
+        }
+        (attributed, _) => attributed,
+    };
     if !matches!(health, HealthStatus::Degraded | HealthStatus::Missing) {
         *degraded = None;
         let is_done = view::sync_status(app) == "Synced" && health == HealthStatus::Healthy;
@@ -169,6 +174,13 @@ fn attributed_health(app: &Value) -> (HealthStatus, String) {
         Some((resource, health)) => (health.status.min(status), format!("{}: {}", resource.key(), health.message)),
         None => (HealthStatus::Healthy, String::new()),
     }
+}
+
+/// Returns a resource that is missing although its revision was synced. The Application's health does not show that.
+fn missing_resource(app: &Value) -> Option<ResourceStatus> {
+    let (status, state) = (ApplicationStatus::of(app), ApplicationStatus::of(app).operation_state());
+    let is_synced = !state.is_dry_run() && state.sync_result().revision() == status.sync().revision();
+    resources(app).find(|resource| is_synced && resource.is_missing() && resource.status == SyncStatus::OutOfSync)
 }
 
 fn resources(app: &Value) -> impl Iterator<Item = ResourceStatus> {
@@ -263,5 +275,19 @@ mod tests {
             assert_eq!((is_healthy, degraded.is_some()), expected, "{was_unhealthy} {other}");
         }
         assert!(attributed_health(&app(true, "Degraded")).1.contains("new"));
+    }
+
+    #[test]
+    fn a_resource_that_is_missing_after_its_sync_starts_the_timer_for_a_rollback() {
+        for (synced, is_failing) in [("new", true), ("old", false)] {
+            let app = json!({"status": {
+                "sync": {"status": "OutOfSync", "revision": "new"}, "health": {"status": "Healthy"},
+                "operationState": {"phase": "Succeeded", "syncResult": {"revision": synced}},
+                "resources": [{"kind": "Pod", "name": "web", "status": "OutOfSync", "health": {"status": "Missing"}}],
+            }});
+            let mut degraded = None;
+            assert!(evaluate_deployment(&app, &mut degraded).is_none());
+            assert_eq!(degraded.is_some(), is_failing, "{synced}");
+        }
     }
 }

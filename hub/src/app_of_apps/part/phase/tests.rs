@@ -204,8 +204,11 @@ fn an_older_agent_has_run_its_hooks_only_if_the_result_of_its_sync_lists_them() 
         };
         Some(Detail { sync_result: vec![line], sync_started_at: Millis(at).rfc3339(), ..Detail::default() })
     };
+    let mut typed = detail("Synced", 9_000);
+    typed.iter_mut().flat_map(|it| &mut it.sync_result).for_each(|line| line.hook_type.push_str("PreSync"));
     for (phase, result, expected) in [
         (Succeeded, detail("", 9_000), Some(true)),
+        (Succeeded, typed, Some(true)),
         (Succeeded, detail("Synced", 9_000), Some(false)),
         (Succeeded, detail("", 1_000), None),
         (Succeeded, None, None),
