@@ -5,6 +5,7 @@
 mod access;
 mod anonymous;
 mod argo;
+mod argo_input;
 mod argo_parity;
 mod deletes;
 mod fixture;

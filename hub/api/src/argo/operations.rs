@@ -199,7 +199,7 @@ async fn operate(
             Err(error) => return Err(error),
             Ok(mut started) => {
                 sync_checks::show_commits(&mut started, &commits);
-                return Ok(request::json(&started));
+                return Ok(request::json(&applications::with_project(started)));
             }
         }
     }

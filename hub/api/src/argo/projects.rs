@@ -18,8 +18,8 @@ use windlass_model::{
 
 use super::{
     ArgoResult, clusters,
-    error::ArgoError,
-    repositories,
+    error::{ArgoError, Code},
+    project_checks, repositories,
     request::{self, ArgoRequest, collection, object},
     role_tokens,
 };
@@ -80,6 +80,7 @@ async fn list(gate: &ArgoRequest<'_>) -> ArgoResult {
 /// Creates a project, or updates it if `upsert` is set. The body is `{"project": {...}, "upsert": true}`.
 async fn create(gate: &ArgoRequest<'_>, input: &Value) -> ArgoResult {
     let project = &payload(input)?;
+    project_checks::check_spec(&gate.api.context.replica.state(), project)?;
     match gate.post(&collection(Kind::AppProject, gate.control_namespace()), project).await {
         Err(error) if error.reason == "AlreadyExists" => {
             let name = request::name(project);
@@ -112,7 +113,24 @@ async fn update(gate: &ArgoRequest<'_>, name: &str, input: &Value) -> ArgoResult
         json::set(&mut stale, &["spec"], project.get("spec").cloned().unwrap_or_default());
         return gate.put(&path, &stale).await.map(|project| request::json(&project));
     }
+    let mut updated = existing;
+    super::applications::copy_spec_and_metadata(&mut updated, project, false);
+    if let Err(problem) = check_update(gate, updated.clone()).await {
+        // A caller who may not update the project must get that error, and no facts about its Applications.
+        gate.put(&format!("{path}?dryRun=All"), &updated).await?;
+        return Err(problem);
+    }
     replace_spec(gate, &path, project, false).await
+}
+
+/// Checks an updated project on another thread, because the check reads all of its Applications.
+async fn check_update(gate: &ArgoRequest<'_>, project: Value) -> Result<(), ArgoError> {
+    let state = gate.api.context.replica.state();
+    let check = tokio::task::spawn_blocking(move || {
+        project_checks::check_spec(&state, &project)?;
+        project_checks::check_applications(&state, &project)
+    });
+    check.await.map_err(|error| ArgoError::new(Code::Internal, format!("failed to check the project: {error}")))?
 }
 
 fn payload(input: &Value) -> Result<Value, ArgoError> {

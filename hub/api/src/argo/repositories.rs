@@ -109,6 +109,10 @@ async fn create(gate: &ArgoRequest<'_>, kind: SecretType, wanted: &Value) -> Arg
     if url.is_empty() {
         return Err(ArgoError::invalid(format!("{}: required", kind.argo_url_field())));
     }
+    let wanted_type = json::text(wanted, &["type"]);
+    if !["", "git", "helm", "oci"].iter().any(|known| known.eq_ignore_ascii_case(wanted_type)) {
+        return Err(ArgoError::invalid(format!("unknown repository type {wanted_type:?}: use git, helm or oci")));
+    }
     let entries = secrets::list(gate, kind).await?;
     let stored = match select(gate, &entries, url, Some(json::text(wanted, &["project"])))? {
         None => {

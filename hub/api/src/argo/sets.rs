@@ -56,6 +56,7 @@ async fn create(gate: &ArgoRequest<'_>, set: &Value) -> ArgoResult {
     let mut set = set.clone();
     let namespace = gate.or_control(json::text(&set, &["metadata", "namespace"])).to_owned();
     json::set(&mut set, &["metadata", "namespace"], json!(namespace));
+    require_project(gate, &set)?;
     if gate.flag("dryRun") == Some(true) {
         return Box::pin(preview_creation(gate, &namespace, set)).await;
     }
@@ -78,6 +79,21 @@ async fn create(gate: &ArgoRequest<'_>, set: &Value) -> ArgoResult {
         }
         done => done.map(|set| request::json(&set)),
     }
+}
+
+/// Refuses an ApplicationSet whose template names a project that does not exist. A templated name is not checked.
+fn require_project(gate: &ArgoRequest<'_>, set: &Value) -> Result<(), ArgoError> {
+    let (state, project) =
+        (gate.api.context.replica.state(), json::text(set, &["spec", "template", "spec", "project"]));
+    if project.is_empty()
+        || project.contains("{{")
+        || state.object(&state.control_key(Kind::AppProject, project)).is_some()
+    {
+        return Ok(());
+    }
+    Err(ArgoError::invalid(format!(
+        "ApplicationSet references project {project} which does not exist: create the project first"
+    )))
 }
 
 /// Returns an ApplicationSet with the Applications that it would generate in `status.resources`. As in Argo CD, this also

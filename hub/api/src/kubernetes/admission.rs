@@ -123,6 +123,7 @@ pub(crate) fn check(
     errors.extend(unsupported_cluster_values(state, key, value).or(edited_values));
     errors.extend(unsupported_chart_signatures(state, key, value, old));
     errors.extend(invalid_bandwidth(key, value, old));
+    errors.extend(invalid_label_prefix(value, old).filter(|_| request.is_for_argo));
     errors.extend(invalid_connection_schedule(state, key, value, old));
     if !errors.is_empty() {
         errors.extend(other_policy_problems(key, value, &errors));
@@ -195,6 +196,18 @@ fn ineffective_settings(
         _ => None,
     };
     link.into_iter().chain(warnings.iter().map(|warning| wording::translate(warning).into_owned())).collect()
+}
+
+/// Returns an error for a new label whose prefix Kubernetes refuses. Only Argo CD's API applies this rule, so that manifests
+/// which earlier versions accepted stay valid.
+fn invalid_label_prefix(new: &Value, old: Option<&Value>) -> Option<FieldError> {
+    let mut keys = json::at(new, &["metadata", "labels"])?.as_object()?.keys();
+    let key = keys.find(|key| {
+        key.rsplit_once('/').is_some_and(|(prefix, _)| !windlass_hub_core::names::is_subdomain(prefix))
+            && old.and_then(|old| manifest::label(old, key)).is_none()
+    })?;
+    let message = format!("Invalid value: {key:?}: the prefix of a label key must be a DNS subdomain");
+    Some(FieldError::new("metadata.labels", message))
 }
 
 /// Returns the error in a Cluster's rate limit, unless the stored Cluster already has it.

@@ -4,12 +4,16 @@ use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_model::{
     application_status::ApplicationStatus,
-    status::{HealthStatus, conditions::DELETION_PENDING},
+    status::{
+        HealthStatus,
+        conditions::{DELETION_PENDING, INVALID_SPEC_ERROR},
+    },
 };
 
 /// Adds `controllerNamespace` to an Application's status, and names the revision and the source in an operation that
 /// was requested without them.
 pub fn complete_application(value: &mut Value, control_namespace: &str) {
+    add_health_time(value);
     let result = ApplicationStatus::of(value).operation_state().as_json().and_then(|state| state.get("syncResult"));
     let fields = match result {
         Some(result) if result.get("sources").is_some() => ["revisions", "sources"],
@@ -23,6 +27,19 @@ pub fn complete_application(value: &mut Value, control_namespace: &str) {
         if let Some(used) = used.filter(|_| json::at(status, &path).is_none_or(|it| it.is_null() || it == "")) {
             json::set(status, &path, used);
         }
+    }
+}
+
+/// Adds `health.lastTransitionTime` to an Application that has never had a cluster. Its health is as old as the error in
+/// its spec.
+fn add_health_time(value: &mut Value) {
+    let (path, status) = (["status", "health", "lastTransitionTime"], ApplicationStatus::of(value));
+    if status.health().status().is_none() || json::at(value, &path).is_some() {
+        return;
+    }
+    let error = status.conditions().find(|condition| condition.kind() == INVALID_SPEC_ERROR);
+    if let Some(since) = error.and_then(|error| error.last_transition_time()).map(Value::from) {
+        json::set(value, &path, since);
     }
 }
 
@@ -44,4 +61,22 @@ pub fn add_set_health(value: &mut Value) {
     });
     let health = found.unwrap_or_else(|| json!({"status": HealthStatus::Unknown.as_str()}));
     json::set(value, &["status", "health"], health);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_health_of_an_unknown_destination_has_a_transition_time() {
+        let error = json!({"type": INVALID_SPEC_ERROR, "message": "no such cluster", "lastTransitionTime": "then"});
+        for (health, expected) in [
+            (json!({"status": "Unknown"}), "then"),
+            (json!({"status": "Healthy", "lastTransitionTime": "earlier"}), "earlier"),
+        ] {
+            let mut application = json!({"status": {"health": health, "conditions": [error]}});
+            complete_application(&mut application, "argocd");
+            assert_eq!(application["status"]["health"]["lastTransitionTime"], expected);
+        }
+    }
 }
