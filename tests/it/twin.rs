@@ -8,8 +8,10 @@
 //! | `player`, `writers` | play one history, and act as the other tools |
 //! | `round`, `outcome` | wait for both products, and find the differences |
 //! | `exceptions`, `matchers` | accept the documented differences |
+//! | `api` | sends the same commands of the `argocd` CLI to both products |
 //! | `month`, `previews` | count the commands that an ordinary month needs |
 
+mod api;
 mod cluster;
 mod exceptions;
 mod generator;

@@ -31,7 +31,7 @@ pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(8);
 /// Both products, their cluster and their Git server. Dropping it stops all processes.
 pub(super) struct Installation {
     pub(super) recorder: Recorder,
-    argo_cd: ArgoCdInstallation,
+    pub(super) argo_cd: ArgoCdInstallation,
     argocd_program: PathBuf,
     pub(super) site: Site,
     pub(super) hub: Hub,
@@ -196,7 +196,8 @@ impl Installation {
         }
     }
 
-    async fn run_argocd(&self, product: Product, arguments: &[&str]) -> Result<CommandResult> {
+    /// Runs the real `argocd` CLI once.
+    pub(super) async fn run_argocd(&self, product: Product, arguments: &[&str]) -> Result<CommandResult> {
         let mut command = Command::new(&self.argocd_program);
         command.args(arguments).env_clear().env("HOME", self.argo_cd.home.path()).env("PATH", env::var("PATH")?);
         command.env("TMPDIR", self.argo_cd.home.join("tmp"));
