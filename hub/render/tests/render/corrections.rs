@@ -58,7 +58,7 @@ fn since_release_03(files: &[(&str, &str)], pointer: &str) -> [Value; 3] {
         let environment = BuildEnvironment { corrections: Corrections::at(8).up_to(renderer), ..environment() };
         run_in(files, json!({"path": "app"}), &environment).map_or_else(
             |_| json!("error"),
-            |it| it.manifests[0].pointer(pointer).cloned().unwrap_or_else(|| json!("absent")),
+            |it| it.manifests.first().and_then(|it| it.pointer(pointer)).cloned().unwrap_or_else(|| json!("absent")),
         )
     })
 }
