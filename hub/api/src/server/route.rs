@@ -257,12 +257,8 @@ impl Route {
             ["apis", group, version] => Some(Self::group_version(group, version)),
             ["openapi", "v2"] => Some(Self::OpenApiV2),
             ["openapi", "v3"] => Some(Self::OpenApiV3),
-            ["openapi", "v3", "api", "v1"] => {
-                Some(Self::OpenApiV3Of { group: CORE.0.to_owned(), version: CORE.1.to_owned() })
-            }
-            ["openapi", "v3", "apis", group, version] => {
-                Some(Self::OpenApiV3Of { group: (*group).to_owned(), version: (*version).to_owned() })
-            }
+            ["openapi", "v3", "api", "v1"] => Some(Self::open_api_of(CORE.0, CORE.1)),
+            ["openapi", "v3", "apis", group, version] => Some(Self::open_api_of(group, version)),
             ["download", _] => Some(Self::Public(PublicRoute::Download)),
             ["api", "badge"] => Some(Self::Public(PublicRoute::Badge)),
             ["auth", name] => SignInRoute::of(name).map(|route| Self::Public(PublicRoute::SignIn(route))),
@@ -333,6 +329,10 @@ impl Route {
             ("windlass.io", "rollouts", ["diff"]) => Self::RolloutDiff { namespace, name },
             _ => return None,
         })
+    }
+
+    fn open_api_of(group: &str, version: &str) -> Self {
+        Self::OpenApiV3Of { group: group.to_owned(), version: version.to_owned() }
     }
 
     fn group_version(group: &str, version: &str) -> Self {
