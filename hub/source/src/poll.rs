@@ -96,11 +96,11 @@ impl Sources {
 
     /// Triggers an immediate poll of the revisions that a push to `reference` (`refs/heads/main` or a short name) can
     /// affect, or of all the repository's revisions if it is `None`. URLs are compared with
-    /// [`RepositoryUrl::identity`], without ports and the prefixes of SSH hosts. Returns the number of pollers woken.
+    /// [`RepositoryUrl::location`], because a wrong match costs only a poll. Returns the number of pollers woken.
     pub async fn refresh(&self, repository_url: &str, reference: Option<&str>) -> usize {
         let (reply, answer) = oneshot::channel();
         let command = Command::Refresh {
-            repository: RepositoryUrl::new(repository_url).identity(),
+            repository: RepositoryUrl::new(repository_url).location(),
             reference: reference.map(str::to_owned),
             reply,
         };
@@ -247,10 +247,10 @@ impl Sources {
             Some(chart) => (chart.parse_revision(reference)?, &repository.url),
             None => (TargetRevision::parse(reference)?, &remote.label),
         };
-        let name = RepositoryUrl::new(url).identity();
+        let name = RepositoryUrl::new(url).location();
         let in_registry = remote.chart.as_ref().filter(|chart| chart.is_oci).map(|chart| {
             let below = format!("{}/{}", remote.label, chart.name.trim_matches('/'));
-            vec![RepositoryUrl::new(&remote.label).identity(), RepositoryUrl::new(&below).identity()]
+            vec![RepositoryUrl::new(&remote.label).location(), RepositoryUrl::new(&below).location()]
         });
         Ok(Target { wanted, name, registry_names: in_registry.unwrap_or_default(), remote: Arc::new(remote) })
     }
@@ -342,7 +342,7 @@ impl PollerSupervisor {
                 for poller in self.pollers.values() {
                     let hit = reference.as_deref().is_none_or(|reference| poller.target.wanted.affected_by(reference));
                     let mut names = std::iter::once(&poller.target.name).chain(&poller.target.registry_names);
-                    if hit && names.any(|name| crate::webhook::is_same_repository(name, &repository)) {
+                    if hit && names.any(|name| *name == repository) {
                         poller.wake.notify_one();
                         woken += 1;
                     }

@@ -112,18 +112,6 @@ pub fn receive(secret: &[u8], headers: &HeaderMap, body: &[u8]) -> Result<Event,
     }
 }
 
-/// Returns whether a push to one repository may be a push to another. Both are results of `RepositoryUrl::identity`. As
-/// in Argo CD, ports and the prefixes of the hosts for SSH on port 443 are ignored. A wrong match costs only a poll.
-pub(crate) fn is_same_repository(first: &str, second: &str) -> bool {
-    fn parts(identity: &str) -> (&str, &str) {
-        let (host, path) = identity.split_once('/').unwrap_or((identity, ""));
-        let host = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(host, _)| host);
-        (["ssh.", "altssh."].iter().find_map(|prefix| host.strip_prefix(prefix)).unwrap_or(host), path)
-    }
-    let (first, second) = (parts(first), parts(second));
-    first == second || hosted::azure_repository(first).is_some_and(|it| hosted::azure_repository(second) == Some(it))
-}
-
 fn unknown(event: &str) -> WebhookError {
     WebhookError::Event(event.chars().take(64).collect())
 }
@@ -315,40 +303,6 @@ mod tests {
             assert_eq!(hint.reference, "refs/heads/main");
             let names: Vec<String> = hint.urls.iter().map(|url| RepositoryUrl::new(url).identity()).collect();
             assert_eq!(names, vec!["github.com/codertocat/hello-world"; 3]);
-        }
-    }
-
-    #[test]
-    fn a_push_matches_every_url_of_an_azure_repository() {
-        let is_same = |one: &str, other: &str| {
-            is_same_repository(&RepositoryUrl::new(one).identity(), &RepositoryUrl::new(other).identity())
-        };
-        let urls = [
-            "https://acme@dev.azure.com/acme/shop/_git/shop",
-            "https://dev.azure.com/acme/_git/shop",
-            "https://acme.visualstudio.com/shop/_git/shop",
-            "https://acme.visualstudio.com/DefaultCollection/shop/_git/shop",
-            "git@ssh.dev.azure.com:v3/acme/shop/shop",
-            "acme@vs-ssh.visualstudio.com:v3/acme/shop/shop",
-        ];
-        for one in urls {
-            assert!(urls.iter().all(|other| is_same(one, other)), "{one}");
-            assert!(!is_same(one, "https://dev.azure.com/acme/ops/_git/shop"), "{one}");
-        }
-    }
-
-    #[test]
-    fn a_push_matches_other_ports_and_the_hosts_for_ssh() {
-        let is_same = |url: &str| is_same_repository(&RepositoryUrl::new(url).identity(), "git.test/acme/shop");
-        for url in [
-            "ssh://git@ssh.git.test:443/acme/shop.git",
-            "git@altssh.git.test:acme/shop",
-            "ssh://git.test:2222/acme/shop",
-        ] {
-            assert!(is_same(url), "{url}");
-        }
-        for url in ["https://other.git.test/acme/shop", "ssh://git.test:2222/acme/cart", "file:///git.test/acme/shop"] {
-            assert!(!is_same(url), "{url}");
         }
     }
 

@@ -5,13 +5,16 @@
 //!
 //! | comparison | used for | equates HTTPS and SSH |
 //! |---|---|---|
-//! | [`identity`](RepositoryUrl::identity) | webhooks, change plans, postponed pruning, dependencies | yes |
+//! | [`location`](RepositoryUrl::location) | webhooks, postponed pruning | yes |
+//! | [`is_same_repository`](RepositoryUrl::is_same_repository) | the sources that a change plan or a promotion affects | yes |
+//! | [`identity`](RepositoryUrl::identity) | dependencies, the inputs that a change plan may read | on the same host and port |
 //! | [`normalized`](RepositoryUrl::normalized) | project permissions, and the names in stored records | no |
 //! | [`credential_scope`](RepositoryUrl::credential_scope) | choosing credentials | no |
 //! | [`is_same_entry`](RepositoryUrl::is_same_entry) | finding the entry that a command or API request names | no |
 //! | [`spelling`](RepositoryUrl::spelling) | dependencies on any kind of source | no |
 
 mod credential_scope;
+mod location;
 #[cfg(test)]
 mod tests;
 
@@ -55,7 +58,7 @@ impl<'a> RepositoryUrl<'a> {
 
     /// Returns the host and path, which are equal for every protocol and user. Never use it to grant access.
     ///
-    /// This is how Argo CD matches webhooks: `git@GitHub.com:a/b.git` equals `https://github.com/a/b`. The ports 22, 80
+    /// For example, `git@GitHub.com:a/b.git` equals `https://github.com/a/b`. The ports 22, 80
     /// and 443, `.git` and trailing slashes are removed, and all but a local path is converted to lower case.
     /// `State::apply` calls this, so a different result needs a new state version.
     #[must_use]
@@ -72,6 +75,25 @@ impl<'a> RepositoryUrl<'a> {
         let host = [":443", ":80", ":22"].iter().find_map(|port| host.strip_suffix(port)).unwrap_or(host);
         let path = if url.contains("://") { path } else { path.trim_start_matches('/') };
         trim(&format!("{host}/{path}").to_lowercase())
+    }
+
+    /// Returns the [`identity`](Self::identity) without the parts in which providers distinguish SSH from HTTPS: the
+    /// port, the host prefixes `ssh.` and `altssh.`, and the paths of Azure DevOps and Bitbucket Data Center. Equal
+    /// identities have equal locations. Never use it to grant access.
+    #[must_use]
+    pub fn location(self) -> String {
+        location::of_identity(&self.identity())
+    }
+
+    /// Returns whether two URLs have the same [`location`](Self::location), and are not two HTTP servers on different
+    /// ports of one host. Never use it to grant access.
+    #[must_use]
+    pub fn is_same_repository(self, other: RepositoryUrl<'_>) -> bool {
+        let (own, others) = (self.identity(), other.identity());
+        let is_ssh = |url: RepositoryUrl<'_>| url.credential_scope().is_some_and(|scope| scope.is_ssh());
+        let has_same_port = location::split_identity(&own).1 == location::split_identity(&others).1;
+        location::of_identity(&own) == location::of_identity(&others)
+            && (has_same_port || is_ssh(self) || is_ssh(other))
     }
 
     /// Returns the URL as Argo CD's `NormalizeGitURL` does: lower case, no `.git` suffix, and one form for

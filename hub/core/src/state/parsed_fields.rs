@@ -192,13 +192,13 @@ impl ObjectRecord {
         self.known.head().parent.get_or_init(|| parse().map(Box::new)).as_deref()
     }
 
-    /// Returns the identities of the repositories that an Application uses or has used, without duplicates.
+    /// Returns the [`RepositoryUrl::location`] of each repository that an Application uses or has used, without duplicates.
     #[must_use]
     pub fn repository_identities(&self) -> &[String] {
         self.known.rare().repositories.get_or_init(|| {
             let value = self.value();
             let identities: BTreeSet<_> =
-                sources::current_and_past_repositories(&value).map(RepositoryUrl::identity).collect();
+                sources::current_and_past_repositories(&value).map(RepositoryUrl::location).collect();
             identities.into_iter().collect()
         })
     }

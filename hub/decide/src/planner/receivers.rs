@@ -180,13 +180,13 @@ impl Claim {
     /// Adds a repository, unless its URL is missing or templated.
     pub fn add_repository(&mut self, url: &str) {
         if is_literal(url) {
-            self.repositories.push(RepositoryUrl::new(url).identity());
+            self.repositories.push(RepositoryUrl::new(url).location());
         }
     }
 
     /// Records that the hub has read a repository with the receiver's credentials.
     pub fn add_readable(&mut self, url: &str) {
-        self.readable.push(RepositoryUrl::new(url).identity());
+        self.readable.push(RepositoryUrl::new(url).location());
     }
 
     /// Records the author of `record` and of its ApplicationSet, and the repositories that it shares with their parents.

@@ -108,7 +108,7 @@ struct Spelling {
 impl Spelling {
     fn of(url: &str) -> Self {
         let written = url.trim_end_matches('/').trim_end_matches(".git").to_owned();
-        Self { identity: RepositoryUrl::new(url).identity(), written }
+        Self { identity: RepositoryUrl::new(url).location(), written }
     }
 }
 

@@ -38,8 +38,7 @@ pub(super) fn find_repository(
     access: &PlanAccess,
     url: &str,
 ) -> Result<Repository, PlanError> {
-    let wanted = RepositoryUrl::new(url).identity();
-    let is_wanted = |url: &String| RepositoryUrl::new(url).identity() == wanted;
+    let is_wanted = |used: &String| RepositoryUrl::new(used).is_same_repository(RepositoryUrl::new(url));
     let mut applications = live.objects(Kind::Application, None).filter(|(key, _)| access.may_plan(&[live], &key.name));
     let of_application = applications.find_map(|(_, record)| {
         let url = SourceUse::of(record).sources().iter().filter_map(|it| it.repo_url.clone()).find(is_wanted)?;

@@ -136,7 +136,14 @@ impl ProposedChange {
         self.label == self.base_commit
     }
 
+    /// Returns whether the repository at `url` gets the change.
     pub(super) fn is_in(&self, url: &str) -> bool {
+        url == self.url || RepositoryUrl::new(url).is_same_repository(RepositoryUrl::new(&self.repository.url))
+    }
+
+    /// Returns whether `url` has the host, port and path of the planned repository. A plan may contact only such a URL
+    /// without the permission of a project.
+    pub(super) fn has_address(&self, url: &str) -> bool {
         url == self.url || RepositoryUrl::new(url).identity() == self.identity
     }
 

@@ -232,7 +232,7 @@ impl PlanRun {
             self.access.may_plan_in(live, &rules.project, &key.name)
                 && is_within_project(&self.repositories.repository(url, &rules))
         };
-        if !(permitted.is_none_or(|it| it.references.contains(reference)) || self.change.is_in(url) || is_own()) {
+        if !(permitted.is_none_or(|it| it.references.contains(reference)) || self.change.has_address(url) || is_own()) {
             return Err(NotGenerated::Refused(format!(
                 "the repository {}, which is outside its project",
                 without_password(url)

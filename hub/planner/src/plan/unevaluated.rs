@@ -51,7 +51,7 @@ impl Planner {
         // One push can move a resource to another branch, whose poller has not noticed that yet.
         for url in self.tracker.repositories_of(removing) {
             if self.older_references(&url).is_some() {
-                identities.insert(RepositoryUrl::new(&url).identity());
+                identities.insert(RepositoryUrl::new(&url).location());
             }
         }
         UnevaluatedRepositories::Identities(identities)

@@ -41,25 +41,6 @@ pub(super) fn parse_azure(body: &[u8]) -> Result<Event, WebhookError> {
     }
 }
 
-/// Returns the organization, project and name of an Azure DevOps repository, given a lower-case host without `ssh.` and
-/// a path. An organization has an old and a new host, each with a host for SSH, and events contain only one web URL.
-pub(super) fn azure_repository<'a>((host, path): (&'a str, &'a str)) -> Option<[&'a str; 3]> {
-    let segments: Vec<&str> = path.split('/').collect();
-    let (organization, rest) = match (host, segments.as_slice()) {
-        ("dev.azure.com" | "vs-ssh.visualstudio.com", &["v3", organization, project, name]) => {
-            return Some([organization, project, name]);
-        }
-        ("dev.azure.com", [organization, rest @ ..]) => (*organization, rest),
-        (_, all) => (host.strip_suffix(".visualstudio.com")?, all.strip_prefix(&["defaultcollection"]).unwrap_or(all)),
-    };
-    match *rest {
-        [project, "_git", name] => Some([organization, project, name]),
-        // The URL omits a project that is named like its repository.
-        ["_git", name] => Some([organization, name, name]),
-        _ => None,
-    }
-}
-
 /// Returns `project/repository` from the given fields of a repository and of its project.
 fn full_name(repository: &Value, project: &str, name: &str) -> Option<String> {
     Some(format!("{}/{}", repository.get("project")?.get(project)?.as_str()?, repository.get(name)?.as_str()?))

@@ -42,12 +42,11 @@ mod tests {
     use windlass_model::repository_url::RepositoryUrl;
 
     use super::*;
-    use crate::webhook::is_same_repository;
 
     fn matches(event: &Result<Event, WebhookError>, source: &str) -> bool {
         let Ok(Event::Push(hint)) = event else { panic!("{event:?}") };
-        let identity = |url: &str| RepositoryUrl::new(url).identity();
-        hint.urls.iter().any(|url| is_same_repository(&identity(url), &identity(source)))
+        let location = |url: &str| RepositoryUrl::new(url).location();
+        hint.urls.iter().any(|url| location(url) == location(source))
     }
 
     #[test]

@@ -48,6 +48,44 @@ fn each_comparison_ignores_only_its_own_differences() {
 }
 
 #[test]
+fn the_ssh_and_https_urls_of_a_provider_match_without_sharing_any_permission() {
+    let azure = "https://acme@dev.azure.com/acme/shop/_git/shop";
+    for (one, other) in [
+        ("https://git.test/acme/shop", "ssh://git@ssh.git.test:443/acme/shop.git"),
+        ("https://git.test/acme/shop", "git@altssh.git.test:acme/shop"),
+        ("https://git.test:3000/acme/shop", "ssh://git.test:2222/acme/shop"),
+        ("https://git.test/scm/acme/shop.git", "ssh://git@git.test:7999/acme/shop.git"),
+        (azure, "https://dev.azure.com/acme/_git/shop"),
+        (azure, "https://acme.visualstudio.com/shop/_git/shop"),
+        (azure, "https://acme.visualstudio.com/DefaultCollection/shop/_git/shop"),
+        (azure, "git@ssh.dev.azure.com:v3/acme/shop/shop"),
+        (azure, "acme@vs-ssh.visualstudio.com:v3/acme/shop/shop"),
+    ] {
+        assert_eq!(equated_by(one, other), "", "{one} {other}");
+        let (one, other) = (RepositoryUrl::new(one), RepositoryUrl::new(other));
+        assert_eq!(one.location(), other.location());
+        assert!(one.is_same_repository(other) && other.is_same_repository(one), "{}", other.identity());
+    }
+}
+
+#[test]
+fn other_hosts_paths_and_http_ports_are_other_repositories() {
+    let shop = "https://git.test/acme/shop";
+    for (one, other, has_same_location) in [
+        (shop, "https://other.git.test/acme/shop", false),
+        (shop, "ssh://git.test:2222/acme/cart", false),
+        (shop, "file:///git.test/acme/shop", false),
+        ("/scm/acme/shop", "/acme/shop", false),
+        ("https://dev.azure.com/acme/ops/_git/shop", "git@ssh.dev.azure.com:v3/acme/shop/shop", false),
+        (shop, "https://git.test:8443/acme/shop", true),
+    ] {
+        let (one, other) = (RepositoryUrl::new(one), RepositoryUrl::new(other));
+        assert_eq!(one.location() == other.location(), has_same_location, "{}", other.identity());
+        assert!(!one.is_same_repository(other), "{}", other.identity());
+    }
+}
+
+#[test]
 fn spellings_of_one_repository_have_one_identity() {
     let identity = |url| RepositoryUrl::new(url).identity();
     for url in [

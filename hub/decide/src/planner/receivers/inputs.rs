@@ -21,7 +21,7 @@ pub(super) fn chosen_in(spec: &Value, namespace: &str) -> Option<Vec<String>> {
     while let Some(entry) = pending.pop() {
         match parse::<Generator>("", &entry).map(|it| it.value).unwrap_or_default() {
             Generator { git: Some(git), .. } if is_literal(&git.repo_url) => {
-                repositories.push(RepositoryUrl::new(&git.repo_url).identity());
+                repositories.push(RepositoryUrl::new(&git.repo_url).location());
             }
             Generator { matrix: Some(matrix), .. } => pending.extend(matrix.generators.into_iter().map(|it| it.0)),
             Generator { merge: Some(merge), .. } => pending.extend(merge.generators.into_iter().map(|it| it.0)),

@@ -93,7 +93,7 @@ impl ReceiverClaims {
             let spec = record.spec().unwrap_or_default();
             let template = json::at(&spec, &["template", "spec"]).unwrap_or(&Value::Null);
             let urls = sources::of(template).iter().map(|source| literal(json::text(source, &["repoURL"])));
-            let repositories: Option<Vec<_>> = urls.map(|url| Some(RepositoryUrl::new(&url?).identity())).collect();
+            let repositories: Option<Vec<_>> = urls.map(|url| Some(RepositoryUrl::new(&url?).location())).collect();
             let repositories = repositories.filter(|all| !all.is_empty());
             (Reach::AnyCluster, ReceiverClaim { project: literal(project_of_set(record)), repositories })
         };
