@@ -21,9 +21,10 @@ const fn only(fields: &'static [&'static str]) -> FieldSelection {
 const USUAL_BYTES: usize = 512;
 const NAMES: &[&str] = &["name", "namespace", "labels", "resourceVersion", "creationTimestamp", "deletionTimestamp"];
 const METADATA: (&str, FieldSelection) = ("metadata", only(NAMES));
-/// The Cluster facts in a summary: the Kubernetes version and the problems that an agent reports.
+/// The Cluster facts in a summary: the versions of Kubernetes and of the agent, and the problems that an agent reports.
 const CLUSTER_FACTS: FieldSelection = only(&[
     "kubernetesVersion",
+    "agentVersion",
     "apiServerError",
     "diskError",
     "writesBlocked",

@@ -14,6 +14,10 @@ pub const KUBERNETES_VERSION_FACT: &str = "kubernetesVersion";
 pub const API_VERSIONS_FACT: &str = "apiVersions";
 /// The key in a Cluster's `status.facts` for the transport of the agent's connection.
 pub const TRANSPORT_FACT: &str = "transport";
+/// The key in a Cluster's `status.facts` for the Windlass version of its agent.
+pub const AGENT_VERSION_FACT: &str = "agentVersion";
+/// The key in a Cluster's `status.facts` for the hub addresses that its agent tries when it connects.
+pub const HUB_ADDRESSES_FACT: &str = "hubAddresses";
 
 /// The key in a Cluster's `status.facts` for the error that prevents its agent from reaching the API server. Absent if
 /// there is none.

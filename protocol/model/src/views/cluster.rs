@@ -3,7 +3,10 @@
 use super::{MetadataRef, OpenEnum, view};
 use crate::{
     resource::{ClusterPhase, OBSERVING_FACT},
-    status::{API_SERVER_ERROR, DISK_ERROR, KUBERNETES_VERSION_FACT, LEASE_WARNING, TRANSPORT_FACT, WRITES_BLOCKED},
+    status::{
+        AGENT_VERSION_FACT, API_SERVER_ERROR, DISK_ERROR, HUB_ADDRESSES_FACT, KUBERNETES_VERSION_FACT, LEASE_WARNING,
+        TRANSPORT_FACT, WRITES_BLOCKED,
+    },
 };
 
 view! {
@@ -83,6 +86,9 @@ view! {
     /// The facts that an agent reports about itself and its cluster. Agents write them with the same constants.
     pub struct FactsRef<'a> {
         kubernetes_version: &'a str = KUBERNETES_VERSION_FACT,
+        agent_version: &'a str = AGENT_VERSION_FACT,
+        /// Returns the hub addresses that the agent knows, or `None` if the agent is too old to report them.
+        hub_addresses: Option<Vec<&'a str>> = HUB_ADDRESSES_FACT,
         /// Returns the transport of the connection. Agents that report none support only QUIC.
         transport: &'a str = TRANSPORT_FACT,
         api_server_error: &'a str = API_SERVER_ERROR,
