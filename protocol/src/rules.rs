@@ -21,7 +21,7 @@ use windlass_model::{
     manifest::ResourceKey,
     permitted::Permitted,
     resource::ConfirmConnection,
-    status::{ResourceOrigin, ResourceStatus, SyncStatus},
+    status::{HealthStatus, ResourceOrigin, ResourceStatus, SyncStatus},
     windows::SyncWindowSchedule,
 };
 
@@ -354,6 +354,9 @@ pub struct ReportedResources {
     /// Those of `desired` that were OutOfSync.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub differing: Vec<ResourceKey>,
+    /// Those of `differing` that existed. Older hubs send none, so no missing resource is taken for an existing one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub modified: Vec<ResourceKey>,
     /// The resources with edits that wait for a manual sync, each with its [`ResourceStatus::unapplied`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unapplied: Vec<(ResourceKey, Box<str>)>,
@@ -376,6 +379,8 @@ impl ReportedResources {
         let from = |origin| known.clone().filter(|it| it.origin == Some(origin)).map(ResourceStatus::key).collect();
         let (created, taken_over) = (from(ResourceOrigin::Created), from(ResourceOrigin::MayBeTakenOver));
         let differing = known.clone().filter(|it| it.status == SyncStatus::OutOfSync && !it.requires_pruning);
+        let exists = |it: &&ResourceStatus| it.health.as_ref().is_none_or(|it| it.status != HealthStatus::Missing);
+        let modified = differing.clone().filter(exists).map(ResourceStatus::key).collect();
         let differing = differing.map(ResourceStatus::key).collect();
         let unapplied = resources.iter().filter_map(|it| Some((it.key(), it.unapplied.clone()?))).collect();
         Self {
@@ -384,6 +389,7 @@ impl ReportedResources {
             created,
             taken_over,
             differing,
+            modified,
             unapplied,
             comparison: ComparisonState::default(),
         }

@@ -184,6 +184,12 @@ impl State {
         self.fleet.requests.iter().map(|(key, request)| (key, &**request)).filter(|(_, request)| !request.is_rejected)
     }
 
+    /// Returns the pending or rejected request of the agent with this key.
+    #[must_use]
+    pub fn cluster_request(&self, key: &Digest) -> Option<&ClusterRequest> {
+        self.fleet.requests.get(key).map(|request| &**request)
+    }
+
     /// Returns the request for a new Cluster that an enrolment would make, with the grant of its token.
     #[must_use]
     pub fn requested_cluster(&self, enrolment: &FleetEnrolment) -> Option<(ClusterRequest, &FleetGrant)> {
