@@ -1,5 +1,6 @@
 //! Implements the API server's [`Backend`] trait with this hub's blobs, Git sources, agent sessions, keys and backups.
 
+mod browsing;
 mod generators;
 mod requested_sources;
 mod running;
@@ -21,7 +22,7 @@ use windlass_engine::sync::ManagedObject;
 use windlass_generate::{GenerateCause, GenerateError, GeneratedApplication};
 use windlass_hub_api::{
     AgentResponseStream, ApiContext, ApiLimits, ApiServer, ApplicationSetPreview, Backend, BackendError, BackupStream,
-    JoinToken, RepositoryFields, RunningManifests, ScopedRequest,
+    HelmValue, JoinToken, RepositoryFields, RepositoryListing, RunningManifests, ScopedRequest,
 };
 use windlass_hub_core::{Command, ObjectKey, State};
 use windlass_hub_planner::{
@@ -324,6 +325,24 @@ impl Backend for NodeBackend {
             let read = self.sources.authorship(&repository, &commit).await;
             read.map(Some).map_err(|error| BackendError::Unavailable(error.to_string()))
         })
+    }
+
+    fn browse<'a>(
+        &'a self,
+        project: &'a str,
+        source: ApplicationSource,
+        listing: RepositoryListing,
+    ) -> BoxFuture<'a, Result<Value, BackendError>> {
+        Box::pin(self.list_repository(project, source, listing))
+    }
+
+    fn helm_values<'a>(
+        &'a self,
+        name: &'a NamespacedName,
+        application: &'a Value,
+        index: usize,
+    ) -> BoxFuture<'a, Result<(String, Vec<HelmValue>), BackendError>> {
+        Box::pin(self.list_helm_values(name, application, index))
     }
 
     fn generate<'a>(

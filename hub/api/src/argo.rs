@@ -11,6 +11,7 @@
 
 mod applications;
 pub(crate) mod badge;
+mod browsing;
 mod certificates;
 mod cluster_create;
 mod cluster_update;
@@ -23,6 +24,7 @@ mod expectations;
 mod fields;
 mod gpg_keys;
 pub(crate) mod grpc;
+mod helm_values;
 mod hub_annotations;
 mod links;
 mod listing;

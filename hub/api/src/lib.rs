@@ -92,8 +92,8 @@ pub use self::authentication::accounts;
 pub use self::kubernetes::object::application_with_status;
 pub use self::server::{
     backend::{
-        AgentResponseStream, ApplicationSetPreview, Backend, BackendError, BackupStream, JoinToken, RepositoryFields,
-        RunningManifests, ScopedRequest,
+        AgentResponseStream, ApplicationSetPreview, Backend, BackendError, BackupStream, HelmValue, JoinToken,
+        RepositoryFields, RepositoryListing, RunningManifests, ScopedRequest,
     },
     concurrency::ApiLoad,
     context::{ApiContext, ApiLimits},

@@ -13,6 +13,7 @@ mod cache;
 mod cache_copy;
 mod cache_file;
 mod fetching;
+mod helm_values;
 mod inputs;
 mod memo;
 mod plugin_jobs;

@@ -47,6 +47,7 @@ pub use self::{
     archive::{ArchiveError, ArchiveLimits, unpack_chart, unpack_files},
     details::{ChartDetails, chart_details},
     manifest::ChartDocument,
+    source::origins::{EffectiveValue, OriginKind, ValueOrigin, effective_values},
     warnings::HelmWarnings,
 };
 use self::{

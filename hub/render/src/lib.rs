@@ -13,6 +13,7 @@ mod corrections;
 mod dependencies;
 mod detect;
 mod directory;
+mod discovery;
 mod encoding;
 mod environment;
 mod error;
@@ -38,13 +39,14 @@ pub use crate::{
     dependencies::{ChartDependency, ChartOrigin},
     detect::SourceType,
     directory::{contains_manifests, list_items, parse_yaml_manifests},
+    discovery::{deployable_directories, detect_source_type},
     encoding::decode_manifest_file,
     environment::{BuildEnvironment, ClusterCapabilities, ClusterValues, EnvironmentReads},
     error::{Problem, ProblemKind, RenderError},
     helm::{
-        ArchiveError, ArchiveLimits, ChartDetails, ChartDocument, ChartLocation, HelmOptions, HelmValues, HelmWarnings,
-        Randomness, ReadFile, chart_details, helm_release_name, helm_show_only, helm_template, helm_text, unpack_chart,
-        unpack_files,
+        ArchiveError, ArchiveLimits, ChartDetails, ChartDocument, ChartLocation, EffectiveValue, HelmOptions,
+        HelmValues, HelmWarnings, OriginKind, Randomness, ReadFile, ValueOrigin, chart_details, effective_values,
+        helm_release_name, helm_show_only, helm_template, helm_text, unpack_chart, unpack_files,
     },
     kustomize::{KustomizeFlags, KustomizeHelm, KustomizeOutput, LoadRestrictions, Reorder, kustomize_build},
     limits::{Limits, STACK_BYTES},

@@ -9,6 +9,7 @@
 
 mod archive;
 mod artifact;
+mod catalogue;
 mod cosign;
 mod index;
 mod manifests;

@@ -43,6 +43,7 @@ pub use self::credentials::access::{Access, Installation, ServiceAccount, Servic
 pub use self::credentials::identity::{CloudIdentity, IdentityEnvironment};
 pub use self::credentials::repository::{Chart, Credentials, Origin, Repository, Scope, TlsOptions};
 pub use self::git::authorship::Authorship;
+pub use self::git::check::References;
 pub use self::git::checkout::Checkouts;
 pub use self::git::reference::CommitId;
 pub use self::git::reference::among_tags;

@@ -1,16 +1,16 @@
 //! Resolves and renders the sources that an API request specifies, without changing the replicated state.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use windlass_decide::planner::{PreparedApplication, RenderableApplication};
-use windlass_hub_api::BackendError;
+use windlass_hub_api::{BackendError, HelmValue};
 use windlass_hub_core::ObjectRecord;
 use windlass_hub_planner::rendering::{OpenedSource, SourceRef};
 use windlass_hub_state::repositories::Repositories;
 use windlass_model::{ids::NamespacedName, sources};
-use windlass_render::ChartDetails;
+use windlass_render::{ChartDetails, EffectiveValue};
 use windlass_source::SourceError;
 
-use super::NodeBackend;
+use super::{NodeBackend, browsing::source_error};
 
 impl NodeBackend {
     /// Checks an Application against its project and destination, for a render that is never deployed.
@@ -83,6 +83,39 @@ impl NodeBackend {
         let read = tokio::task::spawn_blocking(move || OpenedSource::chart_details(&opened, &render.sources)).await;
         read.map_err(|error| BackendError::Unavailable(error.to_string()))?
             .map_err(|error| BackendError::Invalid(error.to_string()))
+    }
+
+    /// Returns the resolved target revision and the Helm values of the source with this index.
+    pub(super) async fn list_helm_values(
+        &self,
+        name: &NamespacedName,
+        application: &Value,
+        index: usize,
+    ) -> Result<(String, Vec<HelmValue>), BackendError> {
+        let (render, repositories) = self.prepare(name, application)?;
+        let failed = |error: SourceError| source_error(&error);
+        let (named, mut commits) = (SourceRef::with_revisions(&render, &[], &repositories), Vec::new());
+        for SourceRef { repository, reference } in &named {
+            commits.push(match self.sources.cached_revision(repository, reference).await {
+                Some(commit) => commit,
+                None => self.sources.resolve(repository, reference).await.map_err(failed)?,
+            });
+        }
+        let commits = SourceRef::unify(&named, &commits);
+        let revision = commits.get(index).map(ToString::to_string).unwrap_or_default();
+        let reader = repositories.reader(&self.sources, &render.rules);
+        let opened = OpenedSource::all(&reader, &named, commits).await.map_err(failed)?;
+        let values = Box::pin(self.renderer.helm_values(&render, &opened, &repositories, index)).await;
+        let values =
+            values.map_err(|refused| BackendError::Invalid(refused.problems.join("; ")))?.ok_or_else(|| {
+                BackendError::Invalid(format!("source {index} of Application {name} is not rendered with Helm"))
+            })?;
+        let convert = |EffectiveValue { name, value, origin }| HelmValue {
+            name,
+            origin: json!({"kind": origin.kind, "name": origin.name}),
+            value,
+        };
+        Ok((revision, values.into_iter().map(convert).collect()))
     }
 
     /// Renders an Application with one source from an uploaded archive. The result is never deployed.

@@ -60,6 +60,7 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, name: &str, path: &[&str], 
             let input = gate.body(body).await?;
             run_action(gate, name, &input).await
         }
+        ("GET", ["helm-values"]) => super::helm_values::list(gate, name).await,
         ("GET", ["links"]) => super::links::of_application(gate, name).await,
         ("GET", ["resource", "links"]) => super::links::of_resource(gate, name).await,
         ("POST", ["overwrites"]) => super::overwrites::list(gate, name, &gate.body(body).await?).await,

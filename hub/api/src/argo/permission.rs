@@ -29,6 +29,8 @@ pub(crate) enum Access {
     Delete(Kind),
     /// `get` and `update` on the Application that the path names.
     Edit,
+    /// `create` or `update` on some Application. The handler checks the project, which must permit the repository.
+    Browse,
     /// `update` on the account or project that the path names.
     Tokens,
     /// An action on at least one object. The handler checks the object that the request selects.
@@ -54,6 +56,11 @@ impl Access {
             Self::Read(kind) => require_on(gate, Verb::Get, kind, name).await,
             Self::Delete(kind) => require_on(gate, Verb::Delete, kind, name).await,
             Self::Edit => require_on(gate, Verb::Update, Kind::Application, name).await,
+            Self::Browse => {
+                let to = |action| Permission::Somewhere(Resource::Applications, action, None);
+                // The repository's URL can contain a password, which must not reach the audit log.
+                require(gate, &["repositories"], &to("create").or(to("update"))).await
+            }
             Self::Tokens if path.first() == Some(&"account") => require(gate, path, &own(Resource::Accounts)).await,
             Self::Tokens => {
                 let role = path.get(3).copied().unwrap_or_default();

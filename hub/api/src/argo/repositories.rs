@@ -15,12 +15,13 @@ use windlass_model::{
 };
 
 use super::{
-    ArgoResult,
+    ArgoResult, browsing,
     connection_states::with_states,
     error::{ArgoError, Code},
     request::{self, ArgoRequest},
-    secrets, unimplemented,
+    secrets,
 };
+use crate::server::backend::RepositoryListing;
 
 /// Dispatches requests under `/api/v1/repositories`.
 pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) -> ArgoResult {
@@ -43,10 +44,11 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
         ("PUT", [url]) => update(gate, Repository, url, &gate.body(body).await?).await,
         ("DELETE", [url]) => delete(gate, Repository, url).await,
         ("POST", [url, "validate"]) => validate(gate, url, body).await,
-        ("GET", [_, "apps" | "helmcharts" | "oci-tags" | "refs"]) | ("POST", [_, "appdetails"]) => Err(unimplemented(
-            "browsing a repository is not supported; to see the rendered manifests of an Application, run \
-                 `windlass app manifests`",
-        )),
+        ("GET", [url, "refs"]) => browsing::list(gate, url, RepositoryListing::References).await,
+        ("GET", [url, "apps"]) => browsing::list(gate, url, RepositoryListing::Directories).await,
+        ("GET", [url, "helmcharts"]) => browsing::list(gate, url, RepositoryListing::Charts).await,
+        ("GET", [url, "oci-tags"]) => browsing::list(gate, url, RepositoryListing::Tags).await,
+        ("POST", [url, "appdetails"]) => browsing::details(gate, url, &gate.body(body).await?).await,
         _ => Err(ArgoError::no_such_path()),
     }
 }

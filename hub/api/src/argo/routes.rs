@@ -7,7 +7,7 @@
 use windlass_decide::access::Resource;
 use windlass_model::resource::Kind;
 
-use super::permission::Access::{self, Any, Create, Delete, Edit, List, Public, Read, SignedIn, Tokens};
+use super::permission::Access::{self, Any, Browse, Create, Delete, Edit, List, Public, Read, SignedIn, Tokens};
 
 /// The type of a query parameter or a body field.
 #[derive(Clone, Copy, Debug)]
@@ -272,11 +272,6 @@ const ROUTES: &[Route] = &[
     bare("GET projects/*/syncwindows", Read(Kind::AppProject)),
     // These routes only explain that they are not supported.
     bare("POST clusters/*/rotate-auth", SignedIn),
-    bare("GET repositories/*/apps", SignedIn),
-    bare("GET repositories/*/helmcharts", SignedIn),
-    bare("GET repositories/*/oci-tags", SignedIn),
-    bare("GET repositories/*/refs", SignedIn),
-    bare("POST repositories/*/appdetails", SignedIn),
     bare("* write-repositories/**", SignedIn),
     bare("* write-repocreds/**", SignedIn),
     with_body(
@@ -322,6 +317,7 @@ const ROUTES: &[Route] = &[
         READ_APPLICATION,
         &[APPLICATION, &[any("resourceNamespace"), any("resourceName"), any("resourceUID")]],
     ),
+    route("GET applications/*/helm-values", READ_APPLICATION, &[APPLICATION, &[any("sourceIndex")]]),
     route("GET applications/*/links", READ_APPLICATION, &[APPLICATION, &[selecting("namespace")]]),
     route("GET applications/*/logs", READ_APPLICATION, &[APPLICATION, LOGS]),
     route("GET applications/*/pods/*/logs", READ_APPLICATION, &[APPLICATION, LOGS]),
@@ -404,6 +400,11 @@ const ROUTES: &[Route] = &[
         &[CREDENTIALS, &[any("repo")]],
     ),
     route("DELETE repositories/*", Any(Resource::Repositories, "delete"), &[&[APP_PROJECT]]),
+    route("GET repositories/*/apps", Browse, &[&[APP_PROJECT, any("appName"), any("revision")]]),
+    route("GET repositories/*/helmcharts", Browse, &[&[APP_PROJECT, FORCE_REFRESH, any("chart")]]),
+    route("GET repositories/*/oci-tags", Browse, &[&[APP_PROJECT, FORCE_REFRESH]]),
+    route("GET repositories/*/refs", Browse, &[&[APP_PROJECT, FORCE_REFRESH]]),
+    with_body("POST repositories/*/appdetails", Browse, &[], &[&[APP_PROJECT, selecting("appName"), any("source")]]),
     with_object("POST repositories/*/validate", List(Kind::Secret), &[ACCESS]),
     route(
         "GET stream/applications",

@@ -106,6 +106,23 @@ pub trait Backend: Send + Sync {
         revision: &'a str,
     ) -> BoxFuture<'a, Result<Option<Authorship>, BackendError>>;
 
+    /// Lists the repository of `source` with the credentials of `project`, and returns the response of Argo CD's API. The
+    /// caller must have checked that the project permits the repository.
+    fn browse<'a>(
+        &'a self,
+        project: &'a str,
+        source: ApplicationSource,
+        listing: RepositoryListing,
+    ) -> BoxFuture<'a, Result<Value, BackendError>>;
+
+    /// Returns the resolved target revision and the Helm values of the Application's source with this index.
+    fn helm_values<'a>(
+        &'a self,
+        name: &'a NamespacedName,
+        application: &'a Value,
+        index: usize,
+    ) -> BoxFuture<'a, Result<(String, Vec<HelmValue>), BackendError>>;
+
     /// Returns the Applications that an ApplicationSet would generate, without storing anything.
     fn generate<'a>(
         &'a self,
@@ -203,6 +220,31 @@ pub enum BackendError {
     /// Reported as HTTP 500. The message is logged but not sent to the client.
     #[error("{0}")]
     Internal(String),
+}
+
+/// The part of a repository that [`Backend::browse`] lists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RepositoryListing {
+    /// The branches and tags of a Git repository.
+    References,
+    /// The directories that an Application can deploy.
+    Directories,
+    /// The versions of the source's chart, or of all charts if it names none.
+    Charts,
+    /// The tags of an OCI artifact.
+    Tags,
+    /// The tool that renders the source, and the values of its chart.
+    Details,
+}
+
+/// One value that a chart gets.
+#[derive(Clone, Debug)]
+pub struct HelmValue {
+    pub name: String,
+    /// The input that has set the value, as `{"kind", "name"}`.
+    pub origin: Value,
+    /// The value, or `None` if it is encrypted. The API removes it for a caller who may not see it.
+    pub value: Option<Value>,
 }
 
 /// A preview of the Applications that an ApplicationSet would generate.

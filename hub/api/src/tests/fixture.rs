@@ -312,6 +312,26 @@ impl Backend for Stub {
         Box::pin(async { Ok(ApplicationSetPreview { list, warnings: vec!["one is refused".to_owned()] }) })
     }
 
+    fn browse<'a>(
+        &'a self,
+        project: &'a str,
+        source: windlass_model::resource::ApplicationSource,
+        _: RepositoryListing,
+    ) -> BoxFuture<'a, Result<Value, BackendError>> {
+        Box::pin(async move { Ok(json!({"project": project, "url": source.repo_url})) })
+    }
+
+    fn helm_values<'a>(
+        &'a self,
+        _: &'a NamespacedName,
+        _: &'a Value,
+        _: usize,
+    ) -> BoxFuture<'a, Result<(String, Vec<HelmValue>), BackendError>> {
+        let origin = json!({"kind": "ValueFile", "name": "prod.yaml"});
+        let value = HelmValue { name: "password".to_owned(), origin, value: Some(json!("hunter2")) };
+        Box::pin(async { Ok(("1.0.0".to_owned(), vec![value])) })
+    }
+
     fn check_repository<'a>(
         &'a self,
         url: &'a str,

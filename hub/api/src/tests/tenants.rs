@@ -1,6 +1,7 @@
 //! Tests of a hub that the tenants `shop` and `bank` share, accessed by the account `guest` under different RBAC
 //! policies.
 
+mod browsing;
 mod fleet_tokens;
 mod freezes;
 mod isolation;

@@ -1,5 +1,6 @@
 //! Translates `spec.source.helm` into the arguments that Argo CD would pass to `helm template`.
 
+pub(super) mod origins;
 mod value_files;
 
 use std::{collections::BTreeMap, sync::Arc, sync::LazyLock};
@@ -21,6 +22,9 @@ use crate::{
     reader::Reader,
     secrets::Input,
 };
+
+/// The name of the inline values among the value files.
+const INLINE_FILE: &str = "spec.source.helm.values";
 
 /// File contents by path.
 type Contents = BTreeMap<String, Arc<[u8]>>;
@@ -169,7 +173,7 @@ fn values(
     if !inline.is_empty() {
         let field = if options.values_object.is_some() { "helm.valuesObject" } else { "helm.values" };
         reader.encrypted.record_helm_values(&Input::Inline(field.to_owned()), inline.as_bytes());
-        values.files.push(("spec.source.helm.values".to_owned(), inline.into_bytes().into()));
+        values.files.push((INLINE_FILE.to_owned(), inline.into_bytes().into()));
     }
     // If two parameters have the same name, the later one wins. Parameters are applied in name order.
     let (mut typed, mut texts) = (BTreeMap::new(), BTreeMap::new());

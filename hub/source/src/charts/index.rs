@@ -68,6 +68,58 @@ pub(super) fn releases(index: &[u8], chart: &str) -> Result<Option<Vec<ChartVers
     }
 }
 
+/// Returns the versions of all charts, by chart name.
+///
+/// # Errors
+/// Returns a message if the index cannot be parsed.
+pub(super) fn catalogue(index: &[u8]) -> Result<BTreeMap<String, Vec<String>>, String> {
+    let text = std::str::from_utf8(index).map_err(|_| "index.yaml is not UTF-8".to_owned())?;
+    let (text, mut charts) = (text.trim_start_matches('\u{feff}'), BTreeMap::new());
+    let mut add = |name: String, entries: serde_json::Value| {
+        if let serde_json::Value::Array(entries) = entries {
+            charts.insert(name, valid_versions(entries).into_iter().map(|release| release.version).collect());
+        }
+    };
+    if text.trim_start().starts_with('{') {
+        let index: JsonIndex<'_> = serde_json::from_str(text).map_err(|error| unreadable(&error))?;
+        for (name, entries) in index.entries {
+            add(name, serde_json::from_str(entries.get()).map_err(|error| unreadable(&error))?);
+        }
+        return Ok(charts);
+    }
+    for part in split_by_chart(text).unwrap_or_else(|| vec![text.to_owned()]) {
+        let documents = yaml::values(part.as_bytes(), &OPTIONS).map_err(|error| unreadable(&error))?;
+        let mut value = documents.into_iter().next().map(|document| document.value).unwrap_or_default();
+        if let Some(serde_json::Value::Object(entries)) = value.get_mut("entries").map(serde_json::Value::take) {
+            entries.into_iter().for_each(|(name, entries)| add(name, entries));
+        }
+    }
+    Ok(charts)
+}
+
+/// Returns one index for each chart, because a whole index can exceed the parser's limits. Returns `None` if the index is
+/// not in the format that Helm writes.
+fn split_by_chart(text: &str) -> Option<Vec<String>> {
+    let (mut own, mut parts) = (None, Vec::new());
+    for line in text.split_inclusive('\n').skip_while(|line| line.trim_end() != "entries:").skip(1) {
+        let (content, column) = (line.trim_start(), line.len() - line.trim_start_matches(' ').len());
+        if !content.is_empty() && !content.starts_with('#') {
+            if column == 0 {
+                break;
+            }
+            let is_key = column <= *own.get_or_insert(column) && !content.starts_with('-');
+            if is_key && content.starts_with(['&', '*', '!', '?', '{']) {
+                return None;
+            }
+            parts.extend(is_key.then(|| "entries:\n".to_owned()));
+        }
+        if let Some(part) = parts.last_mut() {
+            part.push_str(line);
+        }
+    }
+    own.map(|_| parts)
+}
+
 fn unreadable(error: &dyn std::fmt::Display) -> String {
     format!("index.yaml cannot be read: {error}")
 }
@@ -179,6 +231,22 @@ mod tests {
         assert_eq!(releases(index().as_bytes(), "red"), Ok(None));
         let first = releases(index().as_bytes(), "redis").unwrap().unwrap().remove(0);
         assert_eq!(first.digest, ArchiveDigest::parse(DIGEST));
+    }
+
+    #[test]
+    fn the_catalogue_has_every_chart_with_its_versions() {
+        let listed = |index: &str| {
+            let charts = catalogue(index.as_bytes()).unwrap();
+            Vec::from_iter(charts.iter().map(|(name, versions)| format!("{name} {}", versions.join(" "))))
+        };
+        assert_eq!(listed(&index()), ["nginx 9.9.9", "redis 1.2.0 1.1.0", "redis-cluster 3.0.0"]);
+        assert_eq!(split_by_chart(&index()).unwrap().len(), 3);
+        for index in [
+            "entries: {redis: [{version: 1.0.0, urls: [r.tgz]}]}",
+            r#"{"entries": {"redis": [{"version": "1.0.0", "urls": ["r.tgz"]}], "other": 7}}"#,
+        ] {
+            assert_eq!(listed(index), ["redis 1.0.0"]);
+        }
     }
 
     #[test]

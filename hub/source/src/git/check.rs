@@ -1,5 +1,5 @@
-//! Checks that a repository is reachable and accepts the credentials. The check lists references; it fetches no objects
-//! and creates no mirror.
+//! Checks that a repository is reachable and accepts the credentials, and lists its references. Both fetch no objects
+//! and create no mirror.
 //!
 //! Checks have a timeout and share the concurrency limits of polls, so they cannot starve deployments.
 
@@ -14,6 +14,7 @@ use super::{
     backend::Backend,
     fetch::{Server, describe},
     local::LocalRepository,
+    reference::ListedRef,
 };
 use crate::{
     Repository, SourceConfig, SourceError, Sources,
@@ -23,6 +24,13 @@ use crate::{
 
 /// The timeout of a connection check. A user waits for the result, and a working server lists its references sooner.
 const CHECK_TIME: Duration = Duration::from_secs(20);
+
+/// The short names of the branches and tags of a Git repository, sorted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct References {
+    pub branches: Vec<String>,
+    pub tags: Vec<String>,
+}
 
 /// The empty local repository that gix needs in order to list remote references. It is created by the first check.
 #[derive(Debug, Default)]
@@ -66,16 +74,45 @@ impl Sources {
         let backend = Arc::clone(self.backend());
         let remote = backend.admit(repository)?;
         let label = remote.label.clone();
-        let late = || SourceError::TimedOut { repository: label.clone(), seconds: CHECK_TIME.as_secs() };
         if let Some(chart) = &remote.chart {
-            return tokio::time::timeout(CHECK_TIME, backend.check_charts(&remote, chart)).await.map_err(|_| late())?;
+            return in_time(&label, backend.check_charts(&remote, chart)).await;
         }
         // The guard already limits the operation itself. This timeout also covers the wait for permits.
-        tokio::time::timeout(CHECK_TIME, run(backend, remote)).await.map_err(|_| late())?
+        in_time(&label, run(backend, remote)).await.map(drop)
+    }
+
+    /// Returns the branches and tags of a Git repository.
+    ///
+    /// # Errors
+    /// Fails as [`Self::check`] does.
+    pub async fn references(&self, repository: &Repository) -> Result<References, SourceError> {
+        let remote = self.backend().admit(repository)?;
+        let label = remote.label.clone();
+        if remote.chart.is_some() {
+            let reason = "only a Git repository has branches".to_owned();
+            return Err(SourceError::Url { repository: label, reason });
+        }
+        let listed = in_time(&label, run(Arc::clone(self.backend()), remote)).await?;
+        let below = |prefix: &str| {
+            let mut names =
+                Vec::from_iter(listed.iter().filter_map(|it| Some(it.name.strip_prefix(prefix)?.to_owned())));
+            names.sort();
+            names
+        };
+        Ok(References { branches: below("refs/heads/"), tags: below("refs/tags/") })
     }
 }
 
-async fn run(backend: Arc<Backend>, remote: Remote) -> Result<(), SourceError> {
+/// Runs a request for which a user waits, within [`CHECK_TIME`].
+pub(crate) async fn in_time<T>(
+    label: &str,
+    request: impl Future<Output = Result<T, SourceError>>,
+) -> Result<T, SourceError> {
+    let late = |_| SourceError::TimedOut { repository: label.to_owned(), seconds: CHECK_TIME.as_secs() };
+    tokio::time::timeout(CHECK_TIME, Box::pin(request)).await.map_err(late)?
+}
+
+async fn run(backend: Arc<Backend>, remote: Remote) -> Result<Vec<ListedRef>, SourceError> {
     let permits = backend.permits(&remote).await;
     let config = SourceConfig { operation_timeout: CHECK_TIME, stall_window: CHECK_TIME, ..backend.config().clone() };
     let guard = Guard::new(&remote.label, &config, backend.shutdown().clone());
@@ -91,14 +128,17 @@ async fn run(backend: Arc<Backend>, remote: Remote) -> Result<(), SourceError> {
     })?
 }
 
-fn list(backend: &Backend, config: &SourceConfig, remote: &Arc<Remote>, guard: &Guard) -> Result<(), SourceError> {
+fn list(
+    backend: &Backend,
+    config: &SourceConfig,
+    remote: &Arc<Remote>,
+    guard: &Guard,
+) -> Result<Vec<ListedRef>, SourceError> {
     match &remote.location {
-        RepositoryLocation::Local(path) => LocalRepository::open(path, config, guard).map(drop),
+        RepositoryLocation::Local(path) => LocalRepository::open(path, config, guard)?.list(),
         RepositoryLocation::Http(_) | RepositoryLocation::Ssh(_) => {
             let probe = backend.probe().repository(config, &remote.label)?;
-            Server { client: backend.client(), remote, guard, metrics: &backend.config().metrics }
-                .list(&probe)
-                .map(drop)
+            Server { client: backend.client(), remote, guard, metrics: &backend.config().metrics }.list(&probe)
         }
     }
 }

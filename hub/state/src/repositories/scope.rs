@@ -3,7 +3,10 @@
 
 use std::sync::Arc;
 
-use windlass_decide::{planner::Applications, projects::SourceRules};
+use windlass_decide::{
+    planner::{Admission, Applications},
+    projects::SourceRules,
+};
 use windlass_hub_core::State;
 use windlass_model::repository_url::{CredentialScope, RepositoryUrl};
 use windlass_source::{Access, Chart, Scope, TlsOptions};
@@ -20,6 +23,14 @@ impl Repositories {
         }
         self.exact.iter().for_each(|entry| applications.permit(&entry.project, &entry.url));
         applications
+    }
+
+    /// Returns the rules of the projects in `state`, with each project-scoped repository added to its project's permitted
+    /// sources.
+    pub fn admission(&self, state: &State) -> Admission {
+        let mut admission = Admission::of(state);
+        self.exact.iter().for_each(|entry| admission.permit(&entry.project, &entry.url));
+        admission
     }
 
     /// Returns the credential scope in which a project accesses `url`. Projects without their own Secret for the
