@@ -321,9 +321,7 @@ fn forbidden_error(route: &Route, request: &ApiRequest, lack: Option<&str>) -> A
     let kinds = [Kind::Application, Kind::ApplicationSet, Kind::Rollout, Kind::RolloutPolicy];
     let tenant =
         place.filter(|(kind, _)| kinds.contains(kind)).and_then(|(_, it)| request.rights.tenant_instead_of(&it));
-    error
-        .message
-        .extend(tenant.map(|tenant| format!("; your tenant's objects are in its namespace: pass -n {tenant}")));
+    error.message.extend(tenant.map(|tenant| format!("; your tenant's objects belong in the namespace {tenant}")));
     error
 }
 

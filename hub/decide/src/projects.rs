@@ -11,6 +11,7 @@ mod global;
 mod integrity;
 mod multi_source;
 mod plugins;
+mod private_clusters;
 mod remedies;
 mod repository;
 pub(crate) mod verification;
@@ -33,6 +34,8 @@ pub(crate) use self::global::GLOBAL_PROJECTS;
 pub use self::global::{GlobalProjects, effective_spec};
 pub use self::integrity::{IntegrityError, SourceRules};
 pub use self::plugins::{PLAN_PLUGINS_ANNOTATION, PLUGINS_ANNOTATION, PermittedPlugins};
+pub(crate) use self::private_clusters::is_private_project;
+pub use self::private_clusters::{PrivateClusters, deletion_refusal, has_opted_in, has_private_clusters, is_excluded};
 pub use self::repository::is_source_permitted;
 pub use windlass_model::chart_signatures::key_id;
 
@@ -249,8 +252,7 @@ fn namespaces(project_name: &str, project: &AppProjectSpec, destination: &Resolv
     if is_scoped {
         add("*");
     }
-    for item in &project.destinations {
-        let cluster = ClusterMatch::of(item, destination);
+    for (item, cluster) in ClusterMatch::of_all(project_name, project, destination) {
         if cluster.denied {
             add("!*");
         }
@@ -280,6 +282,20 @@ struct ClusterMatch {
 }
 
 impl ClusterMatch {
+    /// Returns each entry of a project's `destinations` with its result.
+    fn of_all<'a>(
+        project_name: &str,
+        project: &'a AppProjectSpec,
+        destination: &ResolvedDestination,
+    ) -> impl Iterator<Item = (&'a Destination, Self)> {
+        let needs_exact = private_clusters::needs_exact_entry(project_name, project, destination);
+        project.destinations.iter().map(move |item| {
+            let Self { matched, denied } = Self::of(item, destination);
+            let matched = matched && (!needs_exact || private_clusters::is_exact_entry(item, destination));
+            (item, Self { matched, denied })
+        })
+    }
+
     fn of(item: &Destination, destination: &ResolvedDestination) -> Self {
         // Unlike in Argo CD, a Cluster may have no URL, and `*` must still match it.
         let is_half = |pattern: &str, text: &str| pattern == "*" || (!text.is_empty() && is_match(pattern, text));
@@ -312,8 +328,7 @@ pub(crate) fn is_destination_permitted(
         return false;
     }
     let mut any = is_scoped;
-    for item in &project.destinations {
-        let cluster = ClusterMatch::of(item, destination);
+    for (item, cluster) in ClusterMatch::of_all(project_name, project, destination) {
         let is_namespace = is_match(&item.namespace, namespace);
         if cluster.matched && is_namespace {
             any = true;

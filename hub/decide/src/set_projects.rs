@@ -52,7 +52,8 @@ pub fn own_clusters(state: &State, set: &Value, all: &[ClusterView]) -> Option<V
     let is_own = |cluster: &&ClusterView| {
         let (server, alias, project) = (cluster.server.clone(), cluster.name.clone(), cluster.project.clone());
         let name = own_names.get(&alias).unwrap_or(&alias).clone();
-        let destination = ResolvedDestination { server, name, project, alias };
+        // Hiding a private cluster would delete its Applications. `PrivateClusters` leaves out the new ones.
+        let destination = ResolvedDestination { server, name, project, alias, is_private: false };
         own.iter().any(|(name, spec)| projects::is_cluster_permitted(name, spec, &destination))
     };
     let masked = masked_names(state);

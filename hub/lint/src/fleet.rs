@@ -119,7 +119,7 @@ impl<'r> Fleet<'r> {
         for set in repository.of_kind("argoproj.io", "ApplicationSet") {
             match generate_applications(repository.tree, set, control_namespace, &clusters, &mut generated_bytes) {
                 Ok(made) if made.is_empty() => empty_sets.push(set),
-                Ok(made) => applications.extend(made),
+                Ok(made) => applications.extend(made.into_iter().filter(|it| !admission.is_excluded(&it.spec))),
                 Err(message) => failed_sets.push((set, message)),
             }
         }

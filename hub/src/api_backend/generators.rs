@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde_json::Value;
 use windlass_decide::{
     planner::Applications,
+    projects::PrivateClusters,
     recovery::{self, ObjectChange},
 };
 use windlass_formats::json;
@@ -49,7 +50,7 @@ impl NodeBackend {
             Arc::new(windlass_decide::access::sets::own_clusters(&state, set, &clusters).unwrap_or(clusters));
         let reader = repositories.reader_for_set(&self.sources, &state, set);
         let project = json::text(set, &["spec", "template", "spec", "project"]);
-        let run = loop {
+        let mut run = loop {
             let (name, spec, clusters) = (name.clone(), Arc::clone(&spec), Arc::clone(&clusters));
             let (limits, turn) = (self.previews.limits, self.previews.turn(project).await);
             let generating = tokio::task::spawn_blocking(move || {
@@ -74,6 +75,11 @@ impl NodeBackend {
                 trees.insert(reference, tree.map_err(|error| error.to_string()));
             }
         };
+        if PrivateClusters::of(&state).leave_out(&mut run) > 0 {
+            let warning =
+                "the Applications for tenants' private clusters are left out: `windlass cluster get` shows why";
+            run.warnings.push(warning.to_owned());
+        }
         Ok(GeneratorPreview { spec, run, reservation })
     }
 

@@ -68,7 +68,12 @@ pub(super) async fn user_info(gate: &ArgoRequest<'_>) -> Response<Body> {
             let settings = gate.api.sign_in_settings(&gate.api.context.replica.state()).ok();
             let provider = settings.and_then(|it| it.provider.clone().ok()).filter(|_| who.origin == Origin::Provider);
             let issuer = provider.as_ref().map_or("argocd", |provider| &provider.config.issuer);
-            request::json(&json!({"loggedIn": true, "username": who.name, "iss": issuer, "groups": who.groups}))
+            let mut info = json!({"loggedIn": true, "username": who.name, "iss": issuer, "groups": who.groups});
+            // This field is a Windlass extension.
+            if let Some(tenant) = gate.api.policies.rights(&gate.api.context.replica.state(), who).default_tenant() {
+                json::set(&mut info, &["tenant"], json!(tenant));
+            }
+            request::json(&info)
         }
         Err(error) if error.code == Code::ResourceExhausted => error.response(),
         _ => request::json(&json!({"loggedIn": false})),

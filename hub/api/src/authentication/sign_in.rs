@@ -279,8 +279,10 @@ impl ApiServer {
             }
             return Ok(response);
         };
+        let rights = self.policies.rights(&self.context.replica.state(), &identity);
         let shown = json!({
             "loggedIn": true, "username": identity.name, "groups": identity.groups, "sso": sso,
+            "tenant": rights.default_tenant(),
             "controlNamespace": self.context.replica.state().control_namespace(),
             "expiresAt": Millis::from_secs(ticket.until).rfc3339(), "csrfToken": browser::csrf_token(vault, &ticket)?,
         });

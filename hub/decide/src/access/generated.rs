@@ -25,7 +25,7 @@ use super::{
     set_limits::not_permitted,
     sets,
 };
-use crate::{adoption, planner::sets::ApplicationBuilder};
+use crate::{adoption, planner::sets::ApplicationBuilder, projects::PrivateClusters};
 
 /// The annotation of an ApplicationSet whose author may not update and delete every Application of its projects. Only users who
 /// may do that can remove it.
@@ -34,12 +34,14 @@ pub const ADOPTION_ANNOTATION: &str = "windlass.io/adoption";
 /// Authorizes each write that a generator run causes, and returns the first Application that is denied.
 ///
 /// The whole run then fails, so that no Application is changed. A deletion could belong to a denied creation, as in a renaming.
+/// New Applications for a private cluster are only left out, because its tenant must not be able to stop the run.
 pub fn authorize_run(
     state: &State,
     (key, record): (&ObjectKey, &ObjectRecord),
     spec: &ApplicationSetSpec,
     run: &mut GeneratorRun,
 ) -> Option<ObjectKey> {
+    PrivateClusters::of(state).leave_out(run);
     let set = record.value();
     let (principals, content) = (principals(state, key, &set), ApplicationBuilder::new(state, key, record, spec));
     let authorize = |key: &ObjectKey, permission: &dyn Fn(&Authorizer<'_>) -> Permission| {

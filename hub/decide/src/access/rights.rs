@@ -179,6 +179,18 @@ impl Rights {
         (namespace == self.policy.control_namespace).then_some(tenant.as_str())
     }
 
+    /// Returns the tenant whose namespace and project clients use by default. The identity has roles only in that
+    /// project, and nothing suggests that it also works in the control namespace.
+    #[must_use]
+    pub fn default_tenant(&self) -> Option<&str> {
+        let control = self.policy.control_namespace.as_str();
+        let tenant = self.tenant_instead_of(control).filter(|_| self.given.in_projects.len() == 1)?;
+        let resources = [Resource::Applications, Resource::ApplicationSets, Resource::Clusters, Resource::Repositories];
+        let creates_elsewhere =
+            resources.into_iter().any(|it| self.extent(None, it, "create", "") != MatchExtent::None);
+        (!creates_elsewhere && !self.allow_in_namespace("sync", tenant, control)).then_some(tenant)
+    }
+
     /// Returns whether both have the same rules.
     #[must_use]
     pub fn are_same(&self, other: &Self) -> bool {

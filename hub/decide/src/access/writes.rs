@@ -13,7 +13,7 @@ use windlass_model::{
     repository_settings::certificates::TLS_CERTS_CONFIG_MAP,
     resource::{
         CHECK_ENDPOINTS_ANNOTATION, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, DECISION_ANNOTATION, Decision,
-        Kind, OWN_CLUSTER_RESOURCES_ANNOTATION, SETTINGS_CONFIG_MAP, TENANT_ANNOTATION,
+        Kind, OWN_CLUSTER_RESOURCES_ANNOTATION, PRIVATE_CLUSTERS_ANNOTATION, SETTINGS_CONFIG_MAP, TENANT_ANNOTATION,
     },
     sops::GroupMembership,
 };
@@ -221,6 +221,7 @@ impl Authorizer<'_> {
             TENANT_ANNOTATION,
             CHECK_ENDPOINTS_ANNOTATION,
             OWN_CLUSTER_RESOURCES_ANNOTATION,
+            PRIVATE_CLUSTERS_ANNOTATION,
         ] {
             if manifest::annotation(old, annotation) != manifest::annotation(new, annotation) {
                 all.push(

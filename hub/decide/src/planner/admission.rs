@@ -65,7 +65,8 @@ impl Admission {
         let projects = projects.map(|(key, record)| (key.name.name.clone(), globals.stored_spec(state, record)));
         let clusters = state.objects(Kind::Cluster, None);
         let clusters = clusters.map(|(key, record)| (key.name.name.clone(), record.value_without_status()));
-        Self::new(state.control_namespace(), clusters, projects, Parameters::of(state))
+        let is_private = |project: &str| projects::is_private_project(state, project);
+        Self::new(state.control_namespace(), clusters, projects, is_private, Parameters::of(state))
     }
 
     /// Returns the rules of a new hub to which `objects` have been applied, in this order. An object without a namespace is in
@@ -92,8 +93,9 @@ impl Admission {
         let find = |name: &str| written.get(name).map(|project| (*project).clone());
         let projects = written.iter().map(|(name, project)| ((*name).to_owned(), globals.merged_spec(project, find)));
         let parameters = Parameters::parse(control_namespace, &settings(PARAMETERS_CONFIG_MAP));
-        let mut admission =
-            Self::new(control_namespace, Self::clusters_in(control_namespace, objects), projects, parameters);
+        let is_private = |name: &str| written.get(name).is_some_and(|project| projects::has_private_clusters(project));
+        let clusters = Self::clusters_in(control_namespace, objects);
+        let mut admission = Self::new(control_namespace, clusters, projects, is_private, parameters);
         for secret in own(Kind::Secret).filter(|it| manifest::label(it, SECRET_TYPE_LABEL) == Some("repository")) {
             let field = |name: &str| match json::text(secret, &["stringData", name]) {
                 "" => json::at(secret, &["data", name]).map(decode).unwrap_or_default(),
@@ -129,6 +131,7 @@ impl Admission {
         control_namespace: &str,
         clusters: impl IntoIterator<Item = (String, Value)>,
         projects: impl Iterator<Item = (String, Value)>,
+        has_private_clusters: impl Fn(&str) -> bool,
         parameters: Parameters,
     ) -> Self {
         let (mut entries, mut limits) = (Vec::new(), BTreeMap::new());
@@ -136,7 +139,8 @@ impl Admission {
             if json::at(&cluster, &["spec", "namespaces"]).is_some() {
                 limits.insert(name.clone(), ClusterLimit::of_object(&cluster));
             }
-            entries.push(ClusterEntry { name, ..ClusterEntry::of_object(&cluster) });
+            let entry = ClusterEntry::of_object(&cluster);
+            entries.push(ClusterEntry { name, is_private: has_private_clusters(&entry.project), ..entry });
         }
         let read = |spec: &Value| parse::<AppProjectSpec>("spec", spec).map(|it| it.value).map_err(|it| it.to_string());
         Self {
@@ -188,6 +192,13 @@ impl Admission {
             return (ResolvedDestination::in_cluster(), None, Some(message));
         }
         (destination, Some(error), None)
+    }
+
+    /// Returns whether an Application's destination is a private cluster that [excludes](projects::is_excluded) its project.
+    #[must_use]
+    pub fn is_excluded(&self, spec: &ApplicationSpec) -> bool {
+        let (name, (cluster, ..)) = (spec.project_name(), self.resolve(&spec.destination));
+        self.project(name).is_some_and(|project| projects::is_excluded(name, project, &cluster))
     }
 
     /// Checks an Application's spec, project and destination.

@@ -18,7 +18,7 @@ use windlass_model::{
     cluster_apis::BLOB_FACT,
     cluster_values::PublishedValues,
     ids::{Digest, StateRevision},
-    resource::Kind,
+    resource::{Kind, PRIVATE_CLUSTERS_ANNOTATION, TENANT_CLUSTERS_ANNOTATION},
     status::{API_VERSIONS_FACT, KUBERNETES_VERSION_FACT},
 };
 
@@ -196,6 +196,12 @@ impl ClusterCache {
             } else if record.has_annotation(windlass_model::chart_signatures::ANNOTATION) {
                 let policy = windlass_model::chart_signatures::ChartPolicy::of_project(&record.value());
                 text.push_str(&format!("{policy:?}\n"));
+            }
+            for annotation in [PRIVATE_CLUSTERS_ANNOTATION, TENANT_CLUSTERS_ANNOTATION] {
+                if record.has_annotation(annotation) {
+                    let patterns = app_of_apps::patterns(&record.value(), annotation);
+                    text.push_str(&format!("{annotation} {patterns:?}\n"));
+                }
             }
             if record.has_annotation(app_of_apps::HUB_OBJECTS) {
                 text.push_str(&format!("{:?}\n", app_of_apps::patterns(&record.value(), app_of_apps::HUB_OBJECTS)));

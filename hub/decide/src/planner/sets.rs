@@ -39,6 +39,7 @@ use self::{report::SetReport, withdrawals::Withdrawals};
 use crate::{
     adoption, deletions,
     parameters::Parameters,
+    projects::PrivateClusters,
     removal_gate::{Dependents, RemovalGate, waiting_message},
 };
 
@@ -283,8 +284,11 @@ impl Difference {
         // An Application that failed validation is still generated, so it must not be deleted.
         let refused = run.refused.iter().filter_map(GenerateError::application);
         let names: BTreeSet<&str> = made.chain(refused).collect();
+        let private = std::cell::LazyCell::new(|| PrivateClusters::of(state));
         for (app, record) in state.applications_owned_by(&set.uid, &key.name.namespace) {
-            let is_dropped = may_delete(sync) && !names.contains(app.name.name.as_str());
+            // Only a user deletes an Application whose cluster has become private.
+            let is_dropped =
+                may_delete(sync) && !names.contains(app.name.name.as_str()) && !private.has_lost_cluster(record);
             let new_owner = moves.new_owners.get(&app.name);
             let parent = (is_dropped || new_owner.is_some()).then(|| new_parent(state, record)).flatten();
             if parent.is_some() && (is_dropped || parent.as_ref() == new_owner) {

@@ -14,6 +14,8 @@ use windlass_model::{
     },
 };
 
+use super::private_clusters::is_private_project;
+
 /// A destination that has been resolved to a Cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResolvedDestination {
@@ -25,6 +27,8 @@ pub struct ResolvedDestination {
     pub project: String,
     /// The Cluster's name in Argo CD if that differs from `name`, or else empty.
     pub alias: String,
+    /// Whether the Cluster's project has private clusters.
+    pub is_private: bool,
 }
 
 impl ResolvedDestination {
@@ -58,15 +62,23 @@ pub struct ClusterEntry {
     /// The cluster's Argo CD name if that is not a valid object name, or else empty. Applications may use it as their
     /// destination.
     pub alias: String,
+    /// Whether the Cluster's project has private clusters.
+    pub is_private: bool,
 }
 
 impl ClusterEntry {
-    /// Reads a Cluster object.
+    /// Reads a Cluster object, which does not show whether it is private.
     #[must_use]
     pub fn of_object(cluster: &Value) -> Self {
         let spec = cluster.get("spec").and_then(|spec| ClusterSpec::deserialize(spec).ok()).unwrap_or_default();
         let alias = manifest::annotation(cluster, CLUSTER_ALIAS_ANNOTATION).unwrap_or_default().to_owned();
-        Self { name: manifest::name(cluster).to_owned(), servers: spec.servers, project: spec.project, alias }
+        Self {
+            name: manifest::name(cluster).to_owned(),
+            servers: spec.servers,
+            project: spec.project,
+            alias,
+            is_private: false,
+        }
     }
 
     /// Returns the destination of an Application that names this Cluster.
@@ -80,7 +92,7 @@ impl ClusterEntry {
     pub fn stored(state: &State, name: &str) -> Self {
         let record = state.object(&ObjectKey::new(Kind::Cluster, "", name));
         let entry = record.map(|record| Self::of_object(&record.value_without_status())).unwrap_or_default();
-        Self { name: name.to_owned(), ..entry }
+        Self { name: name.to_owned(), is_private: is_private_project(state, &entry.project), ..entry }
     }
 }
 
@@ -194,6 +206,7 @@ fn resolved(cluster: &ClusterEntry, written: Option<&str>) -> ResolvedDestinatio
         name: cluster.name.clone(),
         project: cluster.project.clone(),
         alias: cluster.alias.clone(),
+        is_private: cluster.is_private,
     }
 }
 
@@ -213,6 +226,7 @@ mod tests {
                 servers: vec!["https://a:6443".into(), "https://a2".into()],
                 project: "p".into(),
                 alias: "Old_A".into(),
+                is_private: true,
             },
             ClusterEntry { name: "in-cluster".into(), ..ClusterEntry::default() },
         ];
@@ -236,6 +250,7 @@ mod tests {
             name: "a".into(),
             project: "p".into(),
             alias: "Old_A".into(),
+            is_private: true,
         };
         assert_eq!(index.resolve(&to("", "a")), Ok(expect));
         assert_eq!(index.resolve(&to("https://a:6443/", "")).map(|found| found.name), Ok("a".to_owned()));

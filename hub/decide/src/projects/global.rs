@@ -6,7 +6,9 @@ use serde::Deserialize;
 use serde_json::Value;
 use windlass_formats::{json, yaml};
 use windlass_hub_core::state::{ObjectRecord, State};
-use windlass_model::resource::{Kind, LabelSelector, OWN_CLUSTER_RESOURCES_ANNOTATION, TENANT_ANNOTATION, is_tenant};
+use windlass_model::resource::{
+    Kind, LabelSelector, OWN_CLUSTER_RESOURCES_ANNOTATION, TENANT_ANNOTATION, TENANT_CLUSTERS_ANNOTATION, is_tenant,
+};
 
 /// The key of `argocd-cm` that lists the global projects.
 pub(crate) const GLOBAL_PROJECTS: &str = "globalProjects";
@@ -86,9 +88,11 @@ impl GlobalProjects {
         if is_tenant(project) {
             json::set(&mut spec, &[TENANT_ANNOTATION], Value::Bool(true));
         }
-        json::remove(&mut spec, &[OWN_CLUSTER_RESOURCES_ANNOTATION]);
-        if let Some(kinds) = json::at(project, &["metadata", "annotations", OWN_CLUSTER_RESOURCES_ANNOTATION]) {
-            json::set(&mut spec, &[OWN_CLUSTER_RESOURCES_ANNOTATION], kinds.clone());
+        for annotation in [OWN_CLUSTER_RESOURCES_ANNOTATION, TENANT_CLUSTERS_ANNOTATION] {
+            json::remove(&mut spec, &[annotation]);
+            if let Some(value) = json::at(project, &["metadata", "annotations", annotation]) {
+                json::set(&mut spec, &[annotation], value.clone());
+            }
         }
         spec
     }

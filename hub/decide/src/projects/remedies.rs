@@ -35,14 +35,26 @@ pub(super) fn for_destination(
              --project {name}`, or ask an administrator to unset that field with `windlass proj edit {name}`"
         );
     }
+    let shared = ResolvedDestination { is_private: false, ..resolved.clone() };
+    if resolved.is_private && is_destination_permitted(name, project, &shared, &written.namespace) {
+        return format!(
+            "no wildcard matches a tenant's private cluster. Delete the Application, or ask an administrator to send its \
+             manifests and Secrets to that tenant with `{}`",
+            add_destination(name, written)
+        );
+    }
     let mut widened = project.clone();
     widened.destinations.push(written.clone());
-    if !is_destination_permitted(name, &widened, resolved, &written.namespace) {
+    if !is_destination_permitted(name, &widened, &shared, &written.namespace) {
         return exclusion(name, "destinations");
     }
+    format!("an administrator can allow it with `{}`", add_destination(name, written))
+}
+
+fn add_destination(name: &str, written: &Destination) -> String {
     let (cluster, flag) = if written.server.is_empty() { (&written.name, " --name") } else { (&written.server, "") };
     let (cluster, namespace) = (quoted(cluster), quoted(&written.namespace));
-    format!("an administrator can allow it with `windlass proj add-destination {name} {cluster} {namespace}{flag}`")
+    format!("windlass proj add-destination {name} {cluster} {namespace}{flag}")
 }
 
 fn exclusion(project: &str, list: &str) -> String {

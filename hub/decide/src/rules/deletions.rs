@@ -53,8 +53,7 @@ fn project_and_destination(
     let cluster = projects::ClusterEntry::stored(state, &record.name);
     let written = json::text(&value, &["spec", "destination", "server"]).to_owned();
     let server = if written.is_empty() { cluster.servers.first().cloned().unwrap_or_default() } else { written };
-    let destination =
-        ResolvedDestination { server, name: record.name.clone(), project: cluster.project, alias: cluster.alias };
+    let destination = ResolvedDestination { server, ..cluster.destination() };
     Some((name.to_owned(), project, destination))
 }
 

@@ -196,6 +196,7 @@ fn unimplemented_spec_fields_are_reported() {
         signature_keys: _,
         is_tenant: _,
         own_cluster_resources: _,
+        tenant_clusters: _,
     } = AppProjectSpec::default();
     let ApplicationSpec {
         project: _,

@@ -13,6 +13,10 @@ pub const TENANT_ANNOTATION: &str = "windlass.io/tenant";
 pub const CHECK_ENDPOINTS_ANNOTATION: &str = "windlass.io/check-endpoints";
 /// The annotation with the kinds, as `GROUP/KIND` or `KIND`, that a project may also deploy to its project-scoped clusters.
 pub const OWN_CLUSTER_RESOURCES_ANNOTATION: &str = "windlass.io/own-cluster-resources";
+/// The annotation whose value `"true"` keeps the wildcard destinations of other projects from matching a project's clusters.
+pub const PRIVATE_CLUSTERS_ANNOTATION: &str = "windlass.io/private-clusters";
+/// The annotation with the tenants, as names or globs, whose private clusters a project's wildcard destinations match.
+pub const TENANT_CLUSTERS_ANNOTATION: &str = "windlass.io/tenant-clusters";
 
 /// Returns whether an AppProject, or the manifest of its hub Namespace, is that of a tenant.
 #[must_use]
@@ -69,6 +73,9 @@ pub struct AppProjectSpec {
     /// The value of [`OWN_CLUSTER_RESOURCES_ANNOTATION`], which the hub sets likewise.
     #[serde(rename = "windlass.io/own-cluster-resources", skip_serializing_if = "Option::is_none")]
     pub own_cluster_resources: Option<Json>,
+    /// The value of [`TENANT_CLUSTERS_ANNOTATION`], which the hub sets likewise.
+    #[serde(rename = "windlass.io/tenant-clusters", skip_serializing_if = "Option::is_none")]
+    pub tenant_clusters: Option<Json>,
 }
 
 /// An entry of an AppProject's `spec.syncWindows`.

@@ -122,6 +122,8 @@ async fn a_tenant_reads_its_shared_clusters_but_no_policy_of_the_control_namespa
     assert_eq!(hub.allows("GET", details, &Value::Null).await["sharedClusters"], shared);
     let widened = json!({"metadata": {"annotations": {"windlass.io/own-cluster-resources": "*/*"}}});
     hub.refuses("PATCH", &project, &widened, "administrator").await;
+    let private = json!({"metadata": {"annotations": {"windlass.io/private-clusters": "true"}}});
+    hub.refuses("PATCH", &project, &private, "administrator").await;
 
     hub.grant(&["applications, get, bank/bank", "projects, get, shop"]).await;
     assert_eq!(hub.sees(&policies("")).await[0], "argocd/slow");

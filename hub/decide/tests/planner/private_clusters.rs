@@ -1,0 +1,106 @@
+//! Tests which projects reach a tenant's private cluster, and what ApplicationSets do with the others.
+
+use serde_json::{Value, json};
+use windlass_decide::{
+    access::authorize_run,
+    planner::{Admission, Applications, sets},
+    recovery::set_changes,
+};
+use windlass_formats::time::Millis;
+use windlass_generate::{GenerateLimits, generate_again};
+use windlass_hub_core::{Command, ObjectKey};
+use windlass_model::{
+    ids::{NamespacedName, uuid_v4},
+    resource::{
+        ApplicationSetSpec, ApplicationSpec, Kind, PRIVATE_CLUSTERS_ANNOTATION, TENANT_CLUSTERS_ANNOTATION, parse,
+    },
+};
+
+use super::{BTreeMap, Hub, NoSources};
+
+const PRIVATE: [&str; 3] = ["metadata", "annotations", PRIVATE_CLUSTERS_ANNOTATION];
+const OPTED_IN: [&str; 3] = ["metadata", "annotations", TENANT_CLUSTERS_ANNOTATION];
+
+fn spec(project: &str, cluster: &str) -> Value {
+    json!({"project": project, "source": {"repoURL": "r", "path": "p"}, "destination": {"name": cluster, "namespace": "n"}})
+}
+
+/// Returns a hub with the shared cluster `eu` and the cluster `kiosk` of `shop`, and the keys of `shop` and `ops`.
+fn hub() -> (Hub, ObjectKey, ObjectKey) {
+    let mut hub = Hub::new();
+    let [shop, ops] = [("shop", json!([])), ("ops", json!([{"server": "*", "namespace": "*"}]))].map(|(name, to)| {
+        let project = json!({"metadata": {"name": name}, "spec": {"sourceRepos": ["*"], "destinations": to}});
+        hub.create(Kind::AppProject, "argocd", &project)
+    });
+    hub.create(Kind::Cluster, "", &json!({"metadata": {"name": "eu"}, "spec": {}}));
+    let kiosk = json!({"metadata": {"name": "kiosk"}, "spec": {"project": "shop", "servers": ["https://*.example"]}});
+    hub.create(Kind::Cluster, "", &kiosk);
+    (hub, shop, ops)
+}
+
+fn permits(hub: &Hub, project: &str) -> bool {
+    let spec: ApplicationSpec = parse("spec", &spec(project, "kiosk")).unwrap().value;
+    Admission::of(&hub.state).check(&NamespacedName::new("argocd", "web"), &spec).denials.is_empty()
+}
+
+/// Runs an ApplicationSet as the leader does, applies its writes, and returns the names of the Applications that change.
+fn run(hub: &mut Hub, key: &ObjectKey) -> Vec<String> {
+    let record = hub.state.object(key).unwrap().clone();
+    let spec = parse::<ApplicationSetSpec>("spec", &record.value()["spec"]).unwrap().value;
+    let clusters = Applications::cluster_views(&hub.state);
+    let mut run = generate_again(&key.name, &spec, &clusters, &NoSources, &GenerateLimits::default(), &BTreeMap::new());
+    assert_eq!(authorize_run(&hub.state, (key, &record), &spec, &mut run), None);
+    let changed = set_changes(&hub.state, key, &spec, &run).into_iter().map(|it| it.key.name.name).collect();
+    let mut uids = hub.requests;
+    let new_uid = || {
+        uids += 1;
+        uuid_v4([uids, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2])
+    };
+    let (moves, wall) = (sets::Moves::default(), Millis::from_secs(1_000));
+    let plan = sets::plan(&hub.state, (key, &record), &moves, &spec, &run, wall, new_uid);
+    if !plan.writes.is_empty() {
+        hub.apply(Command::Write { writes: plan.writes });
+    }
+    changed
+}
+
+#[test]
+fn only_an_exact_entry_or_an_opt_in_reaches_a_private_cluster() {
+    let (mut hub, shop, ops) = hub();
+    assert!(permits(&hub, "ops"), "a project without the annotation shares its clusters");
+    hub.change(&shop, &PRIVATE, json!("true"));
+    assert!(permits(&hub, "shop"));
+    for (field, pattern, tenants, expected) in [
+        ("server", "*", "", false),
+        ("name", "k*", "", false),
+        ("name", "!eu", "", false),
+        ("server", "https://*.example", "", false),
+        ("name", "kiosk", "", true),
+        ("server", "*", "bank", false),
+        ("server", "*", "bank, sh*", true),
+        ("name", "eu", "shop", false),
+    ] {
+        hub.change(&ops, &["spec", "destinations"], json!([{field: pattern, "namespace": "*"}]));
+        hub.change(&ops, &OPTED_IN, json!(tenants));
+        assert_eq!(permits(&hub, "ops"), expected, "{pattern} {tenants}");
+    }
+}
+
+#[test]
+fn a_set_leaves_a_private_cluster_out_and_never_deletes_an_application_there() {
+    let (mut hub, shop, ops) = hub();
+    hub.change(&shop, &PRIVATE, json!("true"));
+    let template = json!({"metadata": {"name": "{{name}}"}, "spec": spec("ops", "{{name}}")});
+    let set = json!({"metadata": {"name": "base"}, "spec": {"generators": [{"clusters": {}}], "template": template}});
+    let set = hub.create(Kind::ApplicationSet, "argocd", &set);
+    assert_eq!(run(&mut hub, &set), ["eu"]);
+    hub.change(&ops, &OPTED_IN, json!("shop"));
+    assert_eq!(run(&mut hub, &set), ["kiosk"]);
+
+    hub.change(&ops, &OPTED_IN, json!(""));
+    assert!(run(&mut hub, &set).is_empty() && !permits(&hub, "ops"));
+    hub.change(&set, &["spec", "generators"], json!([{"list": {"elements": [{"name": "eu"}]}}]));
+    assert!(run(&mut hub, &set).is_empty(), "the Application stays although no generator returns it");
+    hub.change(&shop, &PRIVATE, json!("false"));
+    assert_eq!(run(&mut hub, &set), ["kiosk"], "on a shared cluster, the same Application is dropped");
+}
