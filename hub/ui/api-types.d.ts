@@ -620,6 +620,8 @@ declare namespace Api {
     /** Whether the user is not signed in, but may read. */
     anonymous?: boolean;
     controlNamespace?: string;
+    /** The tenant whose namespace and project are the user's defaults. */
+    tenant?: string | null;
     sso: { name: string } | null;
     /** The reason why the last single sign-on attempt failed. */
     refusal?: string;

@@ -61,7 +61,7 @@ pub(crate) struct Query {
 
 impl Client {
     /// Creates a client for the hub that the flags, the environment and the kubeconfig select. If they specify no
-    /// namespace, the hub is queried for its control namespace.
+    /// namespace, it is that of the user's tenant, or else the hub's control namespace.
     pub(crate) async fn new(global: &Global) -> Result<Self> {
         connect::connect(global).await
     }
@@ -139,6 +139,32 @@ impl Client {
             Ok::<_, ApiError>(name.to_owned())
         };
         self.control_namespace.get_or_try_init(|| fetch).await.map(String::as_str)
+    }
+
+    /// Returns the tenant whose namespace and project are the user's defaults, if the hub names one.
+    pub(crate) async fn tenant(&self) -> Result<Option<String>, ApiError> {
+        match Box::pin(self.get("/api/v1/session/userinfo")).await {
+            Ok(info) => Ok(info.get("tenant").and_then(Value::as_str).map(str::to_owned)),
+            Err(ApiError::NotFound { .. } | ApiError::UnknownPath { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the project of a flag or, if that is empty, the user's tenant. It is empty without either.
+    pub(crate) async fn project_or_tenant(&self, given: &str) -> Result<String, ApiError> {
+        Ok(if given.is_empty() { self.tenant().await?.unwrap_or_default() } else { given.to_owned() })
+    }
+
+    /// Adds the likely cause to a denied write of a manifest: it names another namespace than the command's.
+    pub(crate) fn explain_namespace(&self, manifest: &Value, error: anyhow::Error) -> anyhow::Error {
+        let (own, wanted) = (json::text(manifest, &["metadata", "namespace"]), self.namespace());
+        if own.is_empty() || own == wanted || !error.downcast_ref().is_some_and(ApiError::is_forbidden) {
+            return error;
+        }
+        error.context(format!(
+            "the manifest names the namespace {own}, which overrides {wanted} from -n or your login; to use {wanted}, change \
+             or remove metadata.namespace"
+        ))
     }
 
     /// Returns the API path of a collection in the control namespace, or of the object `name` in it.

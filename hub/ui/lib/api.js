@@ -7,6 +7,8 @@ import { messageOf } from "./words.js";
 
 /** Returns the namespace of the hub's settings and projects. */
 export const controlNamespace = () => session?.controlNamespace ?? "argocd";
+/** Returns the namespace and project for a new object: those of the user's tenant, if there is exactly one. */
+export const defaultScope = () => ({ namespace: session?.tenant ?? controlNamespace(), project: session?.tenant ?? "default" });
 const WINDLASS_API = "/apis/windlass.io/v1alpha1";
 const TABLE = "application/json;as=Table;g=meta.k8s.io;v=v1";
 /** The request timeout. It is slightly longer than the hub's own timeout of one minute. */

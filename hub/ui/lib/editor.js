@@ -129,7 +129,12 @@ export const viewButton = (object) => button("View", () => dialog({ title: objec
 
 /** @param {string} label @param {Kind} kind @param {Api.Manifest} example */
 export function newButton(label, kind, example) {
-  const open = () => editor(label, example, (text, isDryRun) => api.writeYaml(kind, { namespace: namespaceOf(text) }, text, isDryRun));
+  const open = () => {
+    const { namespace, project } = api.defaultScope();
+    const fallback = kind === "appprojects" ? api.controlNamespace() : namespace;
+    const own = JSON.parse(JSON.stringify(example, (key, value) => (key === "project" ? project : value)));
+    return editor(label, own, (text, isDryRun) => api.writeYaml(kind, { namespace: namespaceOf(text) ?? fallback }, text, isDryRun));
+  };
   return may("create", kind) && button(label, open);
 }
 
@@ -140,7 +145,7 @@ export function newButton(label, kind, example) {
  */
 function namespaceOf(text) {
   const metadata = /^metadata:.*(\n( .*)?)*/m.exec(text)?.[0] ?? "";
-  return /(?:^ +|[{,] *)namespace: *["']?([\w-]+)/m.exec(metadata)?.[1] ?? api.controlNamespace();
+  return /(?:^ +|[{,] *)namespace: *["']?([\w-]+)/m.exec(metadata)?.[1];
 }
 
 /** @param {Kind} kind @param {ObjectName} objectName @param {string} effect */

@@ -106,18 +106,18 @@ impl Tenant {
     }
 
     async fn add_cluster_and_repository(&self) -> Result<(Site, GitRepo)> {
-        self.run("cluster add own")?.expect_failure(&["--project"])?;
-        let token: Value = serde_json::from_str(&self.succeed("cluster add own --project shop -o json")?)?;
+        let token: Value = serde_json::from_str(&self.succeed("cluster add own -o json")?)?;
         let [plane] = ControlPlane::start_all(["own"]).await?;
         let site = Site::start(&Join::from_response(&token)?, plane, &AgentOptions::default())?;
         let repository = self.git.create("shop")?;
         repository.write("web/settings.json", &settings("red"))?;
         repository.commit_and_push("first")?;
         let template = format!("repocreds add {} --username shop --password secret", self.git.url());
-        self.run(&template)?.expect_failure(&["--project"])?;
-        self.succeed(&format!("{template} --project shop"))?;
-        self.run(&format!("repo add {}", repository.url()))?.expect_failure(&["--project"])?;
-        self.succeed(&format!("repo add {} --project shop", repository.url()))?;
+        self.succeed(&template)?;
+        self.succeed(&format!("repo add {}", repository.url()))?;
+        let url = repository.url();
+        self.succeed(&format!("app create first --repo {url} --path web --dest-name own --dest-namespace first"))?;
+        ensure!(self.succeed("app list")?.contains("shop/first"));
         Ok((site, repository))
     }
 
@@ -257,8 +257,8 @@ impl Tenant {
         ensure!(self.fleet.hub.look.find("applications", "argocd", "child").await?.is_none());
         let mut misplaced = application("misplaced", &source(repository, "web"), ["own", "web"]);
         misplaced["metadata"]["namespace"] = json!("argocd");
-        ensure!(self.apply(&misplaced)?.expect_success().is_err());
-        self.run("app sync web-own")?.expect_failure(&["pass -n shop"])?;
+        self.apply(&misplaced)?.expect_failure(&["the manifest names the namespace argocd", "metadata.namespace"])?;
+        self.run("app sync web-own -n argocd")?.expect_failure(&["belong in the namespace shop"])?;
 
         let edit =
             r#"app patch-resource shop/web-own --kind ConfigMap --resource-name settings --patch {"data":{"a":"b"}}"#;
@@ -281,7 +281,7 @@ fn a_tenant_needs_one_command_of_the_administrator() -> Result<()> {
                 && tenant.fleet.hub.look.find("namespaces", "", "shop").await?.is_none()
         );
         let created = administrator(create)?;
-        ensure!(created.code == 0 && created.err.contains("windlass proj set default"), "{}", created.err);
+        ensure!(created.code == 0 && !created.err.contains("warning"), "{}", created.err);
         ensure!(administrator(create)?.expect_success()?.contains("unchanged"));
         let lint = administrator("proj lint shop")?;
         ensure!(lint.code == 0 && !lint.err.contains("warning"), "{}{}", lint.out, lint.err);
@@ -326,6 +326,56 @@ fn the_administrator_learns_of_overlaps_and_of_the_remains_of_a_tenant() -> Resu
         }
         ensure!(hub.look.find("namespaces", "", "shop").await?.is_none(), "{printed}");
         ensure!(!hub.windlass(&["repocreds", "list"]).await?.1.contains("git.invalid"), "{printed}");
+        Ok(())
+    })
+}
+
+#[test]
+fn the_administrator_makes_the_clusters_of_an_existing_tenant_private() -> Result<()> {
+    scenario(async {
+        let hub = Box::pin(Hub::start()).await?;
+        let start = |line: &str| run("windlass", &hub.kubeconfig, &line.split(' ').collect::<Vec<_>>());
+        let printed = |line: &str| {
+            let ended = start(line)?;
+            ensure!(ended.code == 0, "{line}: {}{}", ended.out, ended.err);
+            Ok(ended.out + &ended.err)
+        };
+        let create = "proj create shop --tenant --group developers";
+        printed(&format!("{create} --private-clusters=false"))?;
+        ensure!(printed(&format!("{create} --upsert"))?.contains("unchanged"));
+        printed("cluster add kiosk --project shop")?;
+        let spec = application("", &json!({"repoURL": "file:///missing", "path": "base"}), ["{{name}}", "base"]);
+        let mut template = json!({"metadata": {"name": "base-{{name}}"}, "spec": spec["spec"]});
+        template["spec"]["project"] = json!("default");
+        hub.apply(&json!({
+            "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet", "metadata": {"name": "base", "namespace": "argocd"},
+            "spec": {"generators": [{"clusters": {}}], "template": template},
+        }))
+        .await?;
+        hub.look.until("applications", "argocd", "base-kiosk", |_| Ok(())).await?;
+        let remedy = "proj set shop --private-clusters";
+        for project in ["shop", "default"] {
+            ensure!(printed(&format!("proj lint {project}"))?.contains(remedy), "{project}");
+        }
+
+        ensure!(printed(remedy)?.contains("argocd/base-kiosk"));
+        let is_denied = |app: &Value| {
+            ensure!(app["status"]["conditions"].to_string().contains("private cluster"), "{app}");
+            Ok(())
+        };
+        hub.look.until("applications", "argocd", "base-kiosk", is_denied).await?;
+        let shown = printed("cluster get kiosk")?;
+        ensure!(shown.contains("--tenant-clusters shop") && shown.contains("argocd/base-kiosk"), "{shown}");
+        start("proj delete shop --yes")?.expect_failure(&["cluster rm kiosk"])?;
+        printed("cluster add till --project shop")?;
+        printed("cluster add west")?;
+        hub.look.until("applications", "argocd", "base-west", |_| Ok(())).await?;
+        ensure!(hub.look.find("applications", "argocd", "base-till").await?.is_none());
+
+        printed("proj set default --tenant-clusters shop")?;
+        hub.look.until("applications", "argocd", "base-till", |_| Ok(())).await?;
+        let warned = printed("proj set default --dest till,*")?;
+        ensure!(warned.contains("argocd/base-west") && !warned.contains("base-till"), "{warned}");
         Ok(())
     })
 }

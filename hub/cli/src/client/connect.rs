@@ -47,13 +47,14 @@ pub(super) async fn connect(global: &Global) -> Result<Client> {
     let mut client =
         client_from_entries(&chosen.cluster, &chosen.user, &namespace, &chosen.others, cache, timeout).await?;
     if namespace.is_empty() {
-        let control = match client.control_namespace().await {
-            Ok(name) => name.to_owned(),
+        let default = match client.control_namespace().await {
+            // If only this request fails, the command's own request reports the failure.
+            Ok(name) => client.tenant().await.ok().flatten().unwrap_or_else(|| name.to_owned()),
             Err(error @ ApiError::Timeout { .. }) => return Err(error.into()),
             // The command's own request reports the failure, or retries.
             Err(_) => NAMESPACE.to_owned(),
         };
-        client.namespace = control;
+        client.namespace = default;
     }
     Ok(client)
 }

@@ -104,7 +104,8 @@ async fn apply(client: &Client, manifest: &Manifest, dry: DryRun) -> Result<Stri
         json::remove(&mut object, &["status"]);
     }
     let address = Address { kind, namespace, name };
-    let verb = merge(client, &address, &object, dry).await?;
+    let merged = merge(client, &address, &object, dry).await;
+    let verb = merged.map_err(|error| client.explain_namespace(&manifest.object, error))?;
     if verb == Verb::Deleting {
         let message = format!(
             "{}/{} is being deleted: apply it again after the deletion has finished",

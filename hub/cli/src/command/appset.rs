@@ -230,8 +230,9 @@ async fn create(client: &Client, options: Create, output: &mut Output) -> Result
         let dry = if options.dry_run { "?dryRun=All" } else { "" };
         let collection = path(Kind::ApplicationSet, Some(&namespace), None);
         let address = path(Kind::ApplicationSet, Some(&namespace), Some(&name));
-        let (answer, verb) = match client.find(&address).await? {
-            None => (client.create(&format!("{collection}{dry}"), &wanted).await?, "created"),
+        let explain = |error: crate::client::ApiError| client.explain_namespace(&set.object, error.into());
+        let (answer, verb) = match client.find(&address).await.map_err(explain)? {
+            None => (client.create(&format!("{collection}{dry}"), &wanted).await.map_err(explain)?, "created"),
             Some(live) => match patch::three_way(live.get("spec"), spec(&wanted), spec(&live)) {
                 None => (live, "unchanged"),
                 Some(_) if !options.upsert => {

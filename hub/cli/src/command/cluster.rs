@@ -162,6 +162,7 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
         output.field("Hold", &hold.message())?;
     }
     output.field("Project", cluster.spec().project())?;
+    Box::pin(super::proj::private_clusters::show(client, &object, output)).await?;
     output.field("Server", &servers(cluster))?;
     output.field("Labels", &view::labels(metadata.labels()))?;
     output.field("Annotations", &view::labels(metadata.annotations()))?;

@@ -155,7 +155,10 @@ pub(crate) async fn run(global: &Global, options: Login, output: &mut Output) ->
     let cluster = kubeconfig::entry(&config, "clusters", &name).cloned().unwrap_or_default();
     let entered = Box::pin(authenticate(global, &options.way, &cluster, &[], output)).await?;
     if global.namespace.is_none() {
-        entered.client.control_namespace().await?.clone_into(&mut session.namespace);
+        session.namespace = match entered.client.tenant().await? {
+            Some(tenant) => tenant,
+            None => entered.client.control_namespace().await?.to_owned(),
+        };
     }
     let hubs = super::hub::other_hubs(&entered.client).await.unwrap_or_default();
     // Re-read the kubeconfig: an interactive login can take minutes, and the file may have changed.

@@ -10,6 +10,7 @@ mod lint;
 mod lists;
 mod options;
 mod overlaps;
+pub(super) mod private_clusters;
 mod role;
 mod show;
 mod signature;
@@ -20,6 +21,7 @@ mod window;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use windlass_decide::projects;
 use windlass_model::{
     chart_signatures, manifest,
     repository_settings::SecretType,
@@ -56,12 +58,13 @@ pub(crate) enum Proj {
     Edit(edit::Edit),
     /// Change the settings of a project
     ///
-    /// A flag that sets a list, such as --src or --dest, replaces the whole list.
+    /// A flag that sets a list, such as --src or --dest, replaces the whole list. If Applications would lose their destination, the
+    /// command lists them, and asks for confirmation on a terminal.
     Set(Box<create::Set>),
     /// Delete projects
     ///
-    /// A project cannot be deleted while Applications use it. Its repository Secrets and clusters, and a tenant's hub namespace,
-    /// are kept. The command prints how to delete them.
+    /// A project cannot be deleted while Applications use it, or while it has private clusters. Its repository Secrets and other
+    /// clusters, and a tenant's hub namespace, are kept. The command prints how to delete them.
     #[command(visible_alias = "rm")]
     Delete(Delete),
     /// Add a repository to the project's allowed sources
@@ -149,8 +152,8 @@ pub(crate) async fn run(global: &Global, client: &Client, command: Proj, output:
         Proj::Untrust(project) => project.untrust(client, output).await,
         Proj::Lint(options) => lint::run(client, options, output).await,
         Proj::Edit(options) => edit::run(client, options, output).await,
-        Proj::Set(options) => create::set(client, *options, output).await,
-        Proj::Delete(options) => delete(client, &HubCommands::new(global)?, options, output).await,
+        Proj::Set(options) => Box::pin(create::set(client, *options, output)).await,
+        Proj::Delete(options) => Box::pin(delete(client, &HubCommands::new(global)?, options, output)).await,
         Proj::AddSource(options) => lists::add_source(client, options, output).await,
         Proj::RemoveSource(options) => lists::remove_source(client, options, output).await,
         Proj::AddSignatureKey(key) => key.add(client).await,
@@ -217,6 +220,12 @@ async fn delete(client: &Client, hub: &HubCommands, options: Delete, output: &mu
         }
         let body = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
         let address = path(Kind::AppProject, Some(&namespace), Some(&name));
+        if client.get(&address).await.is_ok_and(|project| projects::has_private_clusters(&project)) {
+            let clusters = client.list(Kind::Cluster, None, &Query::default()).await?;
+            if let Some(own) = clusters.iter().find(|cluster| ClusterRef::new(cluster).spec().project() == name) {
+                return Err(Failure::new(projects::deletion_refusal(&name, manifest::name(own))).into());
+            }
+        }
         let commands = Box::pin(cleanup_commands(client, hub, &address, &name)).await.join("\n  ");
         client.delete(&address, &body).await?;
         output.line(format!("project '{name}' deleted"))?;

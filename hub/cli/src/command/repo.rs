@@ -154,9 +154,10 @@ impl Add {
     }
 }
 
-async fn add(client: &Client, options: Add, output: &mut Output) -> Result<()> {
-    let url = options.url.trim();
+async fn add(client: &Client, mut options: Add, output: &mut Output) -> Result<()> {
     let kind = options.kind()?;
+    options.project = client.project_or_tenant(&options.project).await?;
+    let url = options.url.trim();
     let mut fields = options.credentials.fields(url, output)?;
     let flags = [
         ("enableOCI", options.enable_oci),

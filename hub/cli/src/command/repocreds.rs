@@ -81,7 +81,8 @@ pub(crate) async fn run(client: &Client, command: Repocreds, output: &mut Output
     }
 }
 
-async fn add(client: &Client, options: Add, output: &mut Output) -> Result<()> {
+async fn add(client: &Client, mut options: Add, output: &mut Output) -> Result<()> {
+    options.project = client.project_or_tenant(&options.project).await?;
     let url = options.url.trim();
     let mut fields = options.credentials.fields(url, output)?;
     if fields.is_empty() {

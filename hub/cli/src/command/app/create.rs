@@ -52,13 +52,19 @@ pub(crate) struct Create {
 
 pub(super) async fn run(client: &Client, options: Create, output: &mut Output) -> Result<()> {
     let name = options.name.as_deref().or(options.name_option.as_deref());
-    let apps = if options.files.is_empty() {
+    let is_named = name.is_some();
+    let mut apps = if options.files.is_empty() {
         vec![options.object(client, name, json!({}))?]
     } else {
         options.read(client, name, output)?
     };
     let mut problems = Vec::new();
-    for app in &apps {
+    for app in &mut apps {
+        if json::text(app, &["spec", "project"]).is_empty() {
+            let project = client.tenant().await?.unwrap_or_else(|| "default".to_owned());
+            json::set(app, &["spec", "project"], json!(project));
+        }
+        let app = &*app;
         let name = view::qualified(app);
         let submitted = async {
             if options.validate.validate {
@@ -68,7 +74,9 @@ pub(super) async fn run(client: &Client, options: Create, output: &mut Output) -
         };
         match submitted.await {
             Ok(verb) => output.line(format!("application '{name}' {verb}"))?,
-            Err(error) => problems.push(format!("{name}: {error:#}")),
+            // NAME decides the namespace, if it is given.
+            Err(error) if is_named => problems.push(format!("{name}: {error:#}")),
+            Err(error) => problems.push(format!("{name}: {:#}", client.explain_namespace(app, error))),
         }
     }
     if problems.is_empty() { Ok(()) } else { Err(Failure::new(problems.join("\n")).into()) }
@@ -106,7 +114,7 @@ impl Create {
         if problems.is_empty() { Ok(apps) } else { Err(Failure::new(problems.join("\n")).into()) }
     }
 
-    /// Returns `app` with the name, metadata and spec flags applied and defaults filled in.
+    /// Returns `app` with the name, metadata and spec flags applied.
     fn object(&self, client: &Client, name: Option<&str>, mut app: Value) -> Result<Value> {
         let info = Kind::Application.info();
         json::set(&mut app, &["apiVersion"], json!(info.api_version()));
@@ -148,9 +156,6 @@ impl Create {
                  Application first, then change it with `windlass app set`",
             )
             .into());
-        }
-        if json::text(&spec, &["project"]).is_empty() {
-            json::set(&mut spec, &["project"], json!("default"));
         }
         json::set(&mut app, &["spec"], spec);
         Ok(app)

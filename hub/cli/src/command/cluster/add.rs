@@ -39,7 +39,7 @@ pub(super) struct ClusterFields {
     /// API server URL that Applications can use in destination.server; can be repeated
     #[arg(long = "server-url", visible_alias = "api-server", value_name = "URL", conflicts_with_all = ["all_contexts", "waiting"])]
     servers: Vec<String>,
-    /// Project to reserve the cluster for
+    /// Project to reserve the cluster for [default: your tenant, if you have one]
     #[arg(long, value_name = "PROJECT")]
     project: Option<String>,
     /// Register a cluster that has no link to the hub, and print how to enrol it with files instead of a join token
@@ -138,7 +138,10 @@ impl TokenOptions {
 }
 
 pub(super) async fn run(client: &Client, options: Add, output: &mut Output) -> Result<()> {
-    let Add { name, fields, token, install } = options;
+    let Add { name, mut fields, token, install } = options;
+    if fields.project.is_none() {
+        fields.project = client.tenant().await?;
+    }
     match name {
         Some(name) if install.kube_context.is_none() => {
             let verb = store(client, &name, &fields).await?;

@@ -160,7 +160,7 @@ async fn create(client: &Client, options: Create, output: &mut Output) -> Result
         max_uses,
         labels: by_key("--label", options.labels)?,
         allowed_labels: by_key("--allow-label", options.allowed_labels)?,
-        project: options.project.unwrap_or_default(),
+        project: client.project_or_tenant(&options.project.unwrap_or_default()).await?,
         needs_approval: options.require_approval,
     };
     let mut request =

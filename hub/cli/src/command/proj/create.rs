@@ -11,6 +11,7 @@ use windlass_model::resource::Kind;
 use super::{
     edit::{self, Change},
     options::SpecOptions,
+    private_clusters::ProjectRules,
     tenant::{self, Tenant, TenantOptions},
 };
 use crate::{
@@ -51,6 +52,9 @@ pub(crate) struct Set {
     name: String,
     #[command(flatten)]
     spec: SpecOptions,
+    /// Skip the confirmation prompt
+    #[arg(short, long)]
+    yes: bool,
 }
 
 pub(super) async fn create(client: &Client, options: Create, output: &mut Output) -> Result<()> {
@@ -143,6 +147,9 @@ async fn store(
 }
 
 pub(super) async fn set(client: &Client, options: Set, output: &mut Output) -> Result<()> {
+    if options.spec.affect_destinations() && !confirm_invalidation(client, &options, output).await? {
+        return Err(Failure::new(format!("cancelled: project {} was not changed", options.name)).into());
+    }
     edit::project(client, &options.name, |project| {
         if options.spec.write(project)? == 0 {
             return Err(Failure::usage("nothing to change: pass at least one flag, such as --description").into());
@@ -151,6 +158,23 @@ pub(super) async fn set(client: &Client, options: Set, output: &mut Output) -> R
     })
     .await?;
     output.line(format!("project '{}' updated", options.name))
+}
+
+/// Lists the Applications that would lose their destination, and returns whether to proceed. A script is only warned.
+async fn confirm_invalidation(client: &Client, options: &Set, output: &mut Output) -> Result<bool> {
+    let ((_, name), rules) = (client.project(&options.name).await?, ProjectRules::read(client).await?);
+    // The update itself reports a project that is missing or forbidden.
+    let Some(mut changed) = rules.project(&name).cloned() else { return Ok(true) };
+    options.spec.write(&mut changed)?;
+    let invalidated = rules.invalidated_by(client, &changed).await?;
+    if invalidated.is_empty() {
+        return Ok(true);
+    }
+    output.print_message(format!(
+        "warning: with this change, these Applications lose their destination. They stop updating, and are not deleted:\n  {}",
+        invalidated.join("\n  ")
+    ));
+    Ok(options.yes || !output.is_interactive() || output.confirm(&format!("Change project '{name}' anyway?"))?)
 }
 
 /// Returns the `spec` of an object, or null if it is missing.

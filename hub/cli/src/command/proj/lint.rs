@@ -22,7 +22,7 @@ use windlass_model::{
     status::conditions,
 };
 
-use super::{exposure, overlaps};
+use super::{exposure, overlaps, private_clusters};
 use crate::{
     client::{Client, Query, path},
     failure::Failure,
@@ -91,6 +91,10 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
         for overlap in overlaps::find(project, &stored, clusters.as_deref().unwrap_or_default()) {
             output.print_message(format!("warning: project {name} {overlap}"));
         }
+    }
+    for warning in private_clusters::exposures(&projects, &stored, |it| admission.project(manifest::name(it)).cloned())
+    {
+        output.print_message(warning);
     }
     if let Some(format) = options.output {
         let items =

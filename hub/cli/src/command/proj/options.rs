@@ -4,6 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use windlass_formats::json;
+use windlass_model::resource::{PRIVATE_CLUSTERS_ANNOTATION, TENANT_CLUSTERS_ANNOTATION};
 
 use crate::failure::Failure;
 
@@ -16,6 +17,12 @@ pub(super) struct SpecOptions {
     /// Allowed destination, such as https://192.0.2.1:6443,default or in-cluster,*; can be repeated
     #[arg(short, long, value_name = "SERVER,NAMESPACE")]
     dest: Vec<String>,
+    /// Keep the wildcard destinations of other projects from matching this project's clusters [default: true for a new tenant]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    private_clusters: Option<bool>,
+    /// Tenants whose private clusters this project's wildcard destinations match, as names or globs; '' for none
+    #[arg(long, value_name = "TENANT", value_delimiter = ',')]
+    tenant_clusters: Vec<String>,
     /// Allowed source repository; can be repeated
     #[arg(short, long, value_name = "URL")]
     src: Vec<String>,
@@ -87,7 +94,20 @@ impl SpecOptions {
         if !self.dest_service_accounts.is_empty() {
             put("destinationServiceAccounts", Value::Array(all(&self.dest_service_accounts, service_account)?));
         }
+        let private = self.private_clusters.map(|it| it.to_string());
+        let tenants = (!self.tenant_clusters.is_empty()).then(|| self.tenant_clusters.join(","));
+        for (annotation, value) in [(PRIVATE_CLUSTERS_ANNOTATION, private), (TENANT_CLUSTERS_ANNOTATION, tenants)] {
+            if let Some(value) = value {
+                json::set(project, &["metadata", "annotations", annotation], json!(value));
+                given += 1;
+            }
+        }
         Ok(given + self.orphaned(project))
+    }
+
+    /// Returns whether the flags can take a destination away from an Application.
+    pub(super) const fn affect_destinations(&self) -> bool {
+        !self.dest.is_empty() || self.private_clusters.is_some() || !self.tenant_clusters.is_empty()
     }
 
     fn orphaned(&self, project: &mut Value) -> usize {

@@ -1,7 +1,7 @@
 //! Finds the namespaces to which both a tenant and another project can deploy.
 
 use serde_json::Value;
-use windlass_decide::projects::{self, ClusterEntry, ResolvedDestination};
+use windlass_decide::projects::{self, ClusterEntry, GlobalProjects, ResolvedDestination};
 use windlass_model::{
     manifest,
     permitted::Permitted,
@@ -13,13 +13,21 @@ use super::tenant::reaches_clusters_of;
 /// Returns one message for each of `others` that shares a namespace with `project`, if one of the two is a tenant.
 /// `clusters` show which name and URL belong together.
 pub(super) fn find(project: &Value, others: &[Value], clusters: &[Value]) -> Vec<String> {
-    let read = |project: &Value| project.get("spec").and_then(AppProjectSpec::from_json).unwrap_or_default();
-    // A project for everything, such as `default`, is the administrator's, and `proj create --tenant` has named it.
+    let read = |project: &Value| {
+        AppProjectSpec::from_json(&GlobalProjects::default().merged_spec(project, |_| None)).unwrap_or_default()
+    };
+    // A project for everything, such as `default`, is the administrator's.
     let is_universal = |it: &Value| {
-        !is_tenant(it) && reaches_clusters_of(it, "") && read(it).destinations.iter().all(|it| it.namespace == "*")
+        !is_tenant(it)
+            && reaches_clusters_of(manifest::name(it), &read(it), "")
+            && read(it).destinations.iter().all(|it| it.namespace == "*")
     };
     let (name, spec) = (manifest::name(project), read(project));
-    let registered = clusters.iter().map(|it| ClusterEntry::of_object(it).destination());
+    let registered = clusters.iter().map(|it| {
+        let cluster = ClusterEntry::of_object(it).destination();
+        let owner = [project].into_iter().chain(others).find(|it| manifest::name(it) == cluster.project);
+        ResolvedDestination { is_private: owner.is_some_and(projects::has_private_clusters), ..cluster }
+    });
     let mut reached: Vec<_> = registered.chain(spec.destinations.iter().map(ResolvedDestination::as_written)).collect();
     reached.retain(|cluster| projects::is_cluster_permitted(name, &spec, cluster));
     let is_compared = |other: &&Value| {

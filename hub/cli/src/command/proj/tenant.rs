@@ -12,13 +12,13 @@ use windlass_formats::json;
 use windlass_model::{
     manifest,
     resource::{
-        AppProjectSpec, CHECK_ENDPOINTS_ANNOTATION, Kind, OWN_CLUSTER_RESOURCES_ANNOTATION, SETTINGS_CONFIG_MAP,
-        TENANT_ANNOTATION,
+        AppProjectSpec, CHECK_ENDPOINTS_ANNOTATION, Kind, OWN_CLUSTER_RESOURCES_ANNOTATION,
+        PRIVATE_CLUSTERS_ANNOTATION, SETTINGS_CONFIG_MAP, TENANT_ANNOTATION, TENANT_CLUSTERS_ANNOTATION,
     },
     sops::{PRIVILEGED_ANNOTATIONS, SHARED_KEYS_ANNOTATION},
 };
 
-use super::overlaps;
+use super::{overlaps, private_clusters};
 use crate::{
     client::{Client, Query, path},
     failure::Failure,
@@ -26,8 +26,14 @@ use crate::{
 };
 
 /// The annotations that the command sets on a project.
-pub(super) const ANNOTATIONS: [&str; 4] =
-    [TENANT_ANNOTATION, CHECK_ENDPOINTS_ANNOTATION, OWN_CLUSTER_RESOURCES_ANNOTATION, SHARED_KEYS_ANNOTATION];
+pub(super) const ANNOTATIONS: [&str; 6] = [
+    TENANT_ANNOTATION,
+    PRIVATE_CLUSTERS_ANNOTATION,
+    TENANT_CLUSTERS_ANNOTATION,
+    CHECK_ENDPOINTS_ANNOTATION,
+    OWN_CLUSTER_RESOURCES_ANNOTATION,
+    SHARED_KEYS_ANNOTATION,
+];
 /// The endpoints that every tenant may query. It can give such names only in the agents that it configures itself.
 const OWN_ENDPOINTS: &str = "own-*";
 const CI_ROLE: &str = "ci";
@@ -57,8 +63,8 @@ pub(super) struct Tenant {
     name: String,
     /// The new values of the keys of `argocd-cmd-params-cm` that do not enable the tenant's namespace.
     parameters: Vec<(&'static str, String)>,
-    /// The other projects that could deploy to any cluster that the tenant adds.
-    intruders: Vec<String>,
+    /// The warning about other projects that could deploy to any cluster that the tenant adds.
+    exposures: Vec<String>,
     /// The ways in which the tenant's own rules reach into others' resources.
     risks: Vec<String>,
 }
@@ -94,6 +100,12 @@ impl Tenant {
         if !has_keys(project) && !own.is_some_and(has_keys) {
             json::set(project, &["metadata", "annotations", SHARED_KEYS_ANNOTATION], json!("cluster"));
         }
+        // An existing project keeps its setting, because other projects may already deploy to its clusters.
+        let private = own.map_or(Some("true"), |it| manifest::annotation(it, PRIVATE_CLUSTERS_ANNOTATION));
+        if let Some(private) = private.filter(|_| manifest::annotation(project, PRIVATE_CLUSTERS_ANNOTATION).is_none())
+        {
+            json::set(project, &["metadata", "annotations", PRIVATE_CLUSTERS_ANNOTATION], json!(private));
+        }
         let parameters = config_map(client, PARAMETERS_CONFIG_MAP).await?;
         let extended = |key: &'static str| {
             let list = json::at(&parameters, &["data", key])?.as_str()?;
@@ -102,12 +114,14 @@ impl Tenant {
             (!is_enabled).then(|| (key, [items, vec![name.as_str()]].concat().join(",")))
         };
         let parameters = [APPLICATION_NAMESPACES, SET_NAMESPACES].into_iter().filter_map(extended).collect();
-        let others = stored.iter().filter(|other| manifest::name(other) != name && reaches_clusters_of(other, &name));
-        let intruders = others.map(|other| manifest::name(other).to_owned()).collect();
+        let all: Vec<Value> =
+            stored.iter().filter(|it| manifest::name(it) != name).chain([&*project]).cloned().collect();
+        let spec_of = |it: &Value| AppProjectSpec::from_json(&GlobalProjects::default().merged_spec(it, |_| None));
+        let exposures = private_clusters::exposures(std::slice::from_ref(&*project), &all, spec_of);
         let clusters = client.list(Kind::Cluster, None, &Query::default()).await?;
         let mut risks = [overlaps::find(project, &stored, &clusters), risks(project, control)].concat();
         risks.extend(inherited_risks(project, &policy, &config_map(client, SETTINGS_CONFIG_MAP).await?));
-        Ok(Some(Self { name, parameters, intruders, risks }))
+        Ok(Some(Self { name, parameters, exposures, risks }))
     }
 
     /// Returns the hub namespace. The first annotation makes an app-of-apps apply it to the hub. The second is there
@@ -139,20 +153,15 @@ impl Tenant {
         let (name, verb) = (&self.name, if is_dry_run { "also set" } else { "changed" });
         let parameters =
             self.parameters.iter().map(|(key, value)| format!("{verb} {key} in {PARAMETERS_CONFIG_MAP} to {value:?}"));
-        let intruders = self.intruders.iter().map(|other| {
-            format!(
-                "warning: the destinations of project {other} match the clusters that {name} adds, so {name} can receive its \
-                 manifests and Secrets. Limit them with `windlass proj set {other} --dest CLUSTER,NAMESPACE`"
-            )
-        });
-        let next = format!(
-            "The owners can now log in, run `windlass cluster add NAME --project {name}`, and create Applications with \
-             `-n {name}`."
-        );
+        let next = format!("The owners can now log in, and add clusters, repositories and Applications to {name}.");
         let in_git = "To apply this from Git, the parent's project must be trusted, and allow the Namespace: `windlass proj \
                       allow-cluster-resource PARENT '' Namespace '*'`.";
         let risks = self.risks.iter().map(|risk| format!("warning: tenant {name} {risk}"));
-        parameters.chain(intruders).chain(risks).chain([if is_dry_run { in_git.to_owned() } else { next }]).collect()
+        parameters
+            .chain(self.exposures.iter().cloned())
+            .chain(risks)
+            .chain([if is_dry_run { in_git.to_owned() } else { next }])
+            .collect()
     }
 }
 
@@ -174,9 +183,9 @@ fn check_namespace_is_free(name: &str, projects: &[Value]) -> Result<()> {
     Err(Failure::new(message).into())
 }
 
-/// Returns whether a project has a destination for a cluster that a tenant can name or address as it likes.
-pub(super) fn reaches_clusters_of(project: &Value, tenant: &str) -> bool {
-    let spec = project.get("spec").and_then(AppProjectSpec::from_json).unwrap_or_default();
+/// Returns whether a project has a destination for a cluster that a tenant can name or address as it likes, unless
+/// that cluster is private.
+pub(super) fn reaches_clusters_of(project: &str, spec: &AppProjectSpec, tenant: &str) -> bool {
     spec.destinations.iter().any(|entry| {
         let is_open = |pattern: &String| pattern.starts_with('!') || pattern.contains(['*', '?']);
         let example = |pattern: &String| match pattern.starts_with('!') || !is_open(pattern) {
@@ -185,8 +194,7 @@ pub(super) fn reaches_clusters_of(project: &Value, tenant: &str) -> bool {
         };
         let (name, server, owner) = (example(&entry.name), example(&entry.server), tenant.to_owned());
         let cluster = ResolvedDestination { name, server, project: owner, ..ResolvedDestination::default() };
-        (is_open(&entry.name) || is_open(&entry.server))
-            && projects::is_cluster_permitted(manifest::name(project), &spec, &cluster)
+        (is_open(&entry.name) || is_open(&entry.server)) && projects::is_cluster_permitted(project, spec, &cluster)
     })
 }
 
@@ -195,7 +203,7 @@ fn risks(project: &Value, control: &str) -> Vec<String> {
     let (name, spec) =
         (manifest::name(project), project.get("spec").and_then(AppProjectSpec::from_json).unwrap_or_default());
     let mut risks = Vec::new();
-    if reaches_clusters_of(project, "") {
+    if reaches_clusters_of(name, &spec, "") {
         risks.push("can deploy to the clusters of other tenants: name each cluster in --dest".to_owned());
     }
     if projects::permitted(name, &spec, &ResolvedDestination::in_cluster()).permits_namespace(control) {
@@ -318,6 +326,28 @@ mod tests {
     }
 
     #[test]
+    fn only_a_user_who_works_in_one_tenant_gets_it_by_default() {
+        let options = TenantOptions { tenant: true, group: vec!["ann".to_owned()], ..TenantOptions::default() };
+        for (tenants, line, expected) in [
+            (&["shop"][..], "", Some("shop")),
+            (&["shop"], "g, ann, role:readonly", Some("shop")),
+            (&["shop", "bank"], "", None),
+            (&["shop"], "g, ann, role:admin", None),
+            (&["shop"], "p, ann, applications, create, ops/*, allow", None),
+            (&["shop"], "p, ann, applications, sync, shop/*, allow", None),
+        ] {
+            let projects = tenants.iter().map(|name| {
+                let mut project = json!({"metadata": {"name": name}, "spec": {}});
+                add_defaults(&mut project, &options, false);
+                project
+            });
+            let policy = Policy::new(&json!({"data": {"policy.csv": line}}), projects);
+            let rights = Rights::new(Arc::new(policy), &Identity::account("ann"));
+            assert_eq!(rights.default_tenant(), expected, "{tenants:?} {line}");
+        }
+    }
+
+    #[test]
     fn a_destination_that_reaches_others_is_named() {
         let project = |name: &str, cluster: &str, namespace: &str| json!({"metadata": {"name": name}, "spec": {"destinations": [{"name": cluster, "namespace": namespace}]}});
         for (cluster, namespace, expected) in
@@ -340,9 +370,11 @@ mod tests {
             (json!({"name": "eu-1"}), false),
         ] {
             let mut project = json!({"metadata": {"name": "ops"}, "spec": {"destinations": [destination]}});
-            assert_eq!(reaches_clusters_of(&project, "shop"), expected, "{project}");
+            let reaches =
+                |it: &Value| reaches_clusters_of("ops", &AppProjectSpec::from_json(&it["spec"]).unwrap(), "shop");
+            assert_eq!(reaches(&project), expected, "{project}");
             project["spec"]["permitOnlyProjectScopedClusters"] = json!(true);
-            assert!(!reaches_clusters_of(&project, "shop"));
+            assert!(!reaches(&project));
         }
     }
 

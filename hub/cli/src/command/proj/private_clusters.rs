@@ -1,0 +1,173 @@
+//! Explains which projects can deploy to a tenant's clusters, and which Applications lose their destination.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use serde_json::Value;
+use windlass_decide::{
+    planner::Admission,
+    projects::{self, ClusterEntry, ProjectRule, ResolvedDestination},
+};
+use windlass_model::{
+    ids::NamespacedName,
+    manifest,
+    resource::{AppProjectSpec, ApplicationSpec, Kind, SETTINGS_CONFIG_MAP, is_tenant, parse},
+};
+
+use super::tenant::reaches_clusters_of;
+use crate::{
+    client::{ApiError, Client, Query},
+    output::Output,
+    view,
+};
+
+/// The projects and settings of a hub, as far as the user may read them.
+pub(super) struct ProjectRules {
+    control: String,
+    settings: Value,
+    projects: Vec<Value>,
+}
+
+impl ProjectRules {
+    pub(super) async fn read(client: &Client) -> Result<Self> {
+        let control = client.control_namespace().await?.to_owned();
+        let settings = client.control_path(Kind::ConfigMap, Some(SETTINGS_CONFIG_MAP)).await?;
+        let settings = or_unreadable(client.find(&settings).await)?.unwrap_or_default();
+        let projects = or_unreadable(client.list(Kind::AppProject, Some(&control), &Query::default()).await)?;
+        Ok(Self { control, settings, projects })
+    }
+
+    pub(super) fn project(&self, name: &str) -> Option<&Value> {
+        self.projects.iter().find(|it| manifest::name(it) == name)
+    }
+
+    /// Returns the rules for these Clusters. `changed` replaces the stored project of its name.
+    fn admission(&self, clusters: &[Value], changed: Option<&Value>) -> Admission {
+        let objects: Vec<&Value> =
+            clusters.iter().chain([&self.settings]).chain(&self.projects).chain(changed).collect();
+        Admission::of_objects(&self.control, &objects)
+    }
+
+    /// Returns the Applications, of any project, whose destination would no longer be permitted with the `changed` project.
+    pub(super) async fn invalidated_by(&self, client: &Client, changed: &Value) -> Result<Vec<String>> {
+        let clusters = or_unreadable(client.list(Kind::Cluster, None, &Query::default()).await)?;
+        let (before, after) = (self.admission(&clusters, None), self.admission(&clusters, Some(changed)));
+        applications(client, |name, spec| {
+            let denies = |rules: &Admission| {
+                rules.check(name, spec).denials.iter().any(|denial| denial.rule == ProjectRule::Destination)
+            };
+            denies(&after) && !denies(&before)
+        })
+        .await
+    }
+}
+
+/// Treats objects that the user may not read as missing.
+fn or_unreadable<T: Default>(result: Result<T, ApiError>) -> Result<T, ApiError> {
+    match result {
+        Err(error) if error.is_forbidden() => Ok(T::default()),
+        result => result,
+    }
+}
+
+/// Returns the qualified names of the Applications that pass a test.
+async fn applications(
+    client: &Client,
+    is_selected: impl Fn(&NamespacedName, &ApplicationSpec) -> bool,
+) -> Result<Vec<String>> {
+    let all = or_unreadable(client.list(Kind::Application, None, &Query::default()).await)?;
+    let selected = all.iter().filter(|app| {
+        let name = NamespacedName::new(manifest::namespace(app), manifest::name(app));
+        let spec = app.get("spec").and_then(|spec| parse::<ApplicationSpec>("spec", spec).ok());
+        spec.is_some_and(|spec| is_selected(&name, &spec.value))
+    });
+    Ok(selected.map(view::qualified).collect())
+}
+
+/// Prints, for `cluster get`, why other projects leave a private Cluster out, and the Applications that have lost it.
+pub(crate) async fn show(client: &Client, cluster: &Value, output: &mut Output) -> Result<()> {
+    let shared = ClusterEntry::of_object(cluster).destination();
+    if shared.project.is_empty() || shared.is_in_cluster() {
+        return Ok(());
+    }
+    let (rules, tenant) = (ProjectRules::read(client).await?, shared.project.as_str());
+    if !rules.project(tenant).is_some_and(projects::has_private_clusters) {
+        return Ok(());
+    }
+    output.field(
+        "Private",
+        &format!(
+            "the wildcard destinations and ApplicationSets of other projects leave this cluster out, unless an administrator \
+             runs `windlass proj set PROJECT --tenant-clusters {tenant}`"
+        ),
+    )?;
+    let admission = rules.admission(std::slice::from_ref(cluster), None);
+    let private = ResolvedDestination { is_private: true, ..shared.clone() };
+    let is_left_out = |name: &&str| {
+        admission.project(name).is_some_and(|spec| {
+            projects::is_cluster_permitted(name, spec, &shared) && projects::is_excluded(name, spec, &private)
+        })
+    };
+    let left_out: Vec<&str> = rules.projects.iter().map(manifest::name).filter(is_left_out).collect();
+    if left_out.is_empty() {
+        return Ok(());
+    }
+    output.field("Left out by", &left_out.join(", "))?;
+    let stopped = applications(client, |_, spec| admission.is_excluded(spec)).await?;
+    if !stopped.is_empty() {
+        output.field("Not updated", &stopped.join(", "))?;
+    }
+    Ok(())
+}
+
+/// Returns a warning for each tenant without private clusters that the wildcards of other projects reach. It covers the
+/// tenants and the other projects among `selected`. `spec_of` returns a project's spec with the rules that it inherits.
+pub(super) fn exposures(
+    selected: &[Value],
+    all: &[Value],
+    spec_of: impl Fn(&Value) -> Option<AppProjectSpec>,
+) -> Vec<String> {
+    let selected: BTreeSet<&str> = selected.iter().map(manifest::name).collect();
+    let specs: Vec<_> = all.iter().filter_map(|it| Some((manifest::name(it), spec_of(it)?))).collect();
+    let mut warnings = Vec::new();
+    for tenant in all.iter().filter(|it| is_tenant(it) && !projects::has_private_clusters(it)).map(manifest::name) {
+        let mut others = Vec::new();
+        for (other, spec) in &specs {
+            let is_relevant = *other != tenant && (selected.contains(tenant) || selected.contains(other));
+            if is_relevant && !projects::has_opted_in(spec, tenant) && reaches_clusters_of(other, spec, tenant) {
+                others.push(*other);
+            }
+        }
+        if !others.is_empty() {
+            warnings.push(format!(
+                "warning: tenant {tenant} can add a cluster that receives the manifests and Secrets of these projects, because \
+                 their destinations have wildcards: {}; to end that, run `windlass proj set {tenant} --private-clusters`",
+                others.join(", ")
+            ));
+        }
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use windlass_model::resource::{PRIVATE_CLUSTERS_ANNOTATION, TENANT_ANNOTATION};
+
+    use super::*;
+
+    #[test]
+    fn an_exposed_tenant_is_named_for_either_project() {
+        let mut all = [
+            json!({"metadata": {"name": "shop", "annotations": {TENANT_ANNOTATION: "true"}}, "spec": {}}),
+            json!({"metadata": {"name": "ops"}, "spec": {"destinations": [{"name": "prod-*", "namespace": "*"}]}}),
+            json!({"metadata": {"name": "bank"}, "spec": {"destinations": [{"name": "eu", "namespace": "*"}]}}),
+        ];
+        let spec_of = |project: &Value| AppProjectSpec::from_json(&project["spec"]);
+        let found = all.each_ref().map(|it| exposures(std::slice::from_ref(it), &all, spec_of).concat());
+        assert!(found[0].contains("wildcards: ops;") && found[0].contains("proj set shop --private-clusters"));
+        assert_eq!((&found[1], found[2].as_str()), (&found[0], ""));
+        all[0]["metadata"]["annotations"][PRIVATE_CLUSTERS_ANNOTATION] = json!("true");
+        assert!(exposures(&all, &all, spec_of).is_empty());
+    }
+}
