@@ -20,7 +20,12 @@
 //! `import_report` verifies the signature and proposes the report in parts. `State::apply` handles its receipts like
 //! those of a session, and keeps the rest in the cluster's `AirGapRecord`. The rollout rules read the site's durations
 //! in place of the hub's clock (`hub/rollout/src/pass/sites.rs`).
+//!
+//! # Support bundles
+//!
+//! `SupportBundle` packs the files that the CLI or an agent has collected, and masks credentials in them.
 
 pub mod export;
 pub mod kit;
 pub mod report;
+pub mod support;
