@@ -1,6 +1,7 @@
 //! Implements the API server's [`Backend`] trait with this hub's blobs, Git sources, agent sessions, keys and backups.
 
 mod browsing;
+mod diagnostics;
 mod generators;
 mod requested_sources;
 mod running;
@@ -53,6 +54,7 @@ use windlass_source::{
 };
 use windlass_transport::identity::RootPin;
 
+pub(crate) use self::diagnostics::{DiagnosticsLink, DiagnosticsSource};
 use self::generators::GeneratorPreview;
 use crate::{
     airgap_export::Exporter,
@@ -90,6 +92,7 @@ pub(crate) struct NodeBackend {
     pub(crate) previews: Previews,
     pub(crate) plans: ChangePlanner,
     pub(crate) exporter: Exporter,
+    pub(crate) diagnostics: DiagnosticsLink,
 }
 
 impl NodeBackend {
@@ -464,6 +467,10 @@ impl Backend for NodeBackend {
 
     fn api_addresses(&self) -> Vec<String> {
         self.api_addresses.clone()
+    }
+
+    fn diagnostics(&self) -> BoxFuture<'_, Result<Value, BackendError>> {
+        Box::pin(self.diagnostics.read())
     }
 
     fn sessions(&self) -> usize {

@@ -4,6 +4,7 @@
 //! counts each object once.
 
 mod backups;
+mod diagnostics;
 mod limits;
 mod notifications;
 mod problems;
@@ -28,6 +29,7 @@ use crate::{
 };
 
 /// The components that the metrics are read from.
+#[derive(Clone)]
 pub(crate) struct HubComponents {
     pub(crate) backend: Arc<NodeBackend>,
     pub(crate) api: ApiLoad,
@@ -42,23 +44,28 @@ struct HubExporter {
     notifications: NotificationMetrics,
 }
 
-/// Starts the listener if `listen_metrics` is set.
+impl HubExporter {
+    fn new(hub: HubComponents, config: Config) -> Self {
+        let leadership = Leadership::new(hub.backend.replica.clone(), config.heartbeat);
+        Self { hub, config, leadership, notifications: NotificationMetrics::default() }
+    }
+}
+
+/// Offers the metrics to support bundles, and starts the listener if `listen_metrics` is set.
 pub(crate) fn spawn(
     config: &Config,
     hub: HubComponents,
     tasks: &TaskTracker,
     shutdown: &CancellationToken,
 ) -> std::io::Result<()> {
+    diagnostics::spawn(config, &hub, tasks, shutdown);
     let Some(address) = config.listen_metrics else {
         if config.metrics != FleetSettings::default() {
             tracing::warn!("the [metrics] settings have no effect, because listen_metrics is not set");
         }
         return Ok(());
     };
-    let leadership = Leadership::new(hub.backend.replica.clone(), config.heartbeat);
-    let exporter =
-        HubExporter { hub, config: config.clone(), leadership, notifications: NotificationMetrics::default() };
-    let serving = MetricsListener::bind(address)?.serve(exporter);
+    let serving = MetricsListener::bind(address)?.serve(HubExporter::new(hub, config.clone()));
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(serving));
     Ok(())
 }

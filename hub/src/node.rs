@@ -300,6 +300,7 @@ impl Components {
             api_addresses: advertised(&config.api.advertise, sockets.https.local_address()),
             certificate: sockets.certificate.clone(),
             webhook_secret: webhook_secret(config)?,
+            diagnostics: api_backend::DiagnosticsLink::default(),
         });
         let fitness = backend.fitness.clone();
         let gateway = Gateway::new(replica.clone(), Arc::clone(trust), bundles.clone(), registry, fitness, hubs);

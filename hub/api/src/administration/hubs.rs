@@ -69,6 +69,15 @@ impl ApiServer {
         Ok(response::json(StatusCode::OK, &answer))
     }
 
+    /// Returns the settings and metrics of this hub. Handles `GET .../hubdiagnostics`.
+    pub(crate) async fn hub_diagnostics(&self, request: &ApiRequest) -> Result<Response<Body>, ApiError> {
+        require_method(request, &Method::GET)?;
+        let status = self.context.backend.diagnostics().await?;
+        let answer =
+            json!({"apiVersion": "windlass.io/v1alpha1", "kind": "HubDiagnostics", "metadata": {}, "status": status});
+        Ok(response::json(StatusCode::OK, &answer))
+    }
+
     /// Returns every hub in the replicated state or the Raft configuration, with the status that each one reports.
     async fn hubs(&self, status: &Status) -> Vec<Value> {
         let replica = &self.context.replica;

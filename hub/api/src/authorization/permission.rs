@@ -47,6 +47,7 @@ impl Route {
             | Self::HubToken
             | Self::HubTrust(_)
             | Self::HubKeys
+            | Self::HubDiagnostics
             | Self::RotateHubKey
             | Self::HubAction { .. } => Permission::administrators(),
             // Clients read the hub status to find another hub when theirs is down, so read access to any Application is

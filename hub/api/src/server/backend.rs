@@ -186,6 +186,9 @@ pub trait Backend: Send + Sync {
     /// Returns the number of agents that are connected to this hub.
     fn sessions(&self) -> usize;
 
+    /// Returns this hub's `settings` and `metrics` as the fields of an object. Neither contains a credential.
+    fn diagnostics(&self) -> BoxFuture<'_, Result<Value, BackendError>>;
+
     /// Sends a request to the agent of the Cluster with the UID `cluster`, through the hub that the agent is connected
     /// to. Returns once the agent has accepted the request (see [`windlass_protocol::ask`]). The caller must have
     /// authorized the request.

@@ -308,6 +308,7 @@ impl ApiServer {
             Route::AuditRecords => self.audit_records(&request).await,
             Route::NotificationDeliveries => self.notification_deliveries(&request).await,
             Route::HubTrust(step) => self.hub_trust(&request, *step, body).await,
+            Route::HubDiagnostics => self.hub_diagnostics(&request).await,
             Route::HubKeys => self.hub_keys(&request).await,
             Route::RotateHubKey => self.rotate_hub_key(&request, body).await,
             Route::HubAction { node, action } => self.hub_action(&request, node, *action).await,

@@ -36,6 +36,8 @@ pub(crate) enum Route {
     HubTrust(RotationStep),
     /// The status of the operator keys: the key that encrypts Secrets, and the keys that each hub has.
     HubKeys,
+    /// The settings and metrics of the hub that responds, for a support bundle.
+    HubDiagnostics,
     RotateHubKey,
     HubAction {
         node: String,
@@ -276,6 +278,7 @@ impl Route {
             ["apis", "windlass.io", "v1alpha1", "notificationdeliveries"] => Some(Self::NotificationDeliveries),
             ["apis", "windlass.io", "v1alpha1", "hubtrust", "rotate"] => Some(Self::HubTrust(RotationStep::Begin)),
             ["apis", "windlass.io", "v1alpha1", "hubtrust", "finish"] => Some(Self::HubTrust(RotationStep::Finish)),
+            ["apis", "windlass.io", "v1alpha1", "hubdiagnostics"] => Some(Self::HubDiagnostics),
             ["apis", "windlass.io", "v1alpha1", "hubkeys"] => Some(Self::HubKeys),
             ["apis", "windlass.io", "v1alpha1", "hubkeys", "rotate"] => Some(Self::RotateHubKey),
             ["apis", "windlass.io", "v1alpha1", "hubs", node, "remove"] => {

@@ -56,6 +56,7 @@ routes! {
         "/apis/windlass.io/v1alpha1/hubtrust/rotate",
         "/apis/windlass.io/v1alpha1/hubtrust/finish",
     ],
+    Route::HubDiagnostics => Admin ["/apis/windlass.io/v1alpha1/hubdiagnostics"],
     Route::HubKeys => Admin ["/apis/windlass.io/v1alpha1/hubkeys"],
     Route::RotateHubKey => Admin ["/apis/windlass.io/v1alpha1/hubkeys/rotate"],
     Route::HubAction { .. } => Admin [

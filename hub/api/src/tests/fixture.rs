@@ -383,6 +383,10 @@ impl Backend for Stub {
         vec!["hub:7443".to_owned()]
     }
 
+    fn diagnostics(&self) -> BoxFuture<'_, Result<Value, BackendError>> {
+        Box::pin(async { Ok(json!({"settings": "", "metrics": ""})) })
+    }
+
     fn sessions(&self) -> usize {
         3
     }
