@@ -203,6 +203,10 @@ pub(crate) enum Command {
     #[cfg(feature = "demo")]
     #[command(hide = true)]
     DemoHub(crate::demo::DemoHubArgs),
+    /// Write one archive with versions, settings, hub status, blockers, events and metrics, without secrets
+    ///
+    /// The archive contains only objects that you may read. The hub's own settings and metrics need an administrator.
+    SupportBundle(command::support_bundle::SupportBundleOptions),
     /// Print the versions of the CLI and the hub
     Version(command::version::Version),
 }

@@ -28,6 +28,7 @@ pub(crate) mod render;
 pub(crate) mod repo;
 pub(crate) mod repocreds;
 pub(crate) mod rollout;
+pub(crate) mod support_bundle;
 pub(crate) mod version;
 
 mod list;
@@ -101,6 +102,7 @@ async fn dispatch(Arguments { global, command }: Arguments, output: &mut Output)
         Command::DemoHub(_) => {
             Err(anyhow::anyhow!("internal error: the hidden command `demo-hub` was started after the async runtime"))
         }
+        Command::SupportBundle(options) => Box::pin(support_bundle::run(&client().await?, options, output)).await,
         Command::Version(command) => version::run(&global, &command, output).await,
     }
 }

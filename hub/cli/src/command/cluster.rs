@@ -2,6 +2,7 @@
 
 pub(crate) mod add;
 pub(crate) mod approve;
+mod filter;
 mod fleet_token;
 mod install;
 pub(crate) mod join;
@@ -35,7 +36,7 @@ use crate::{
 pub(crate) enum Cluster {
     /// List clusters
     #[command(visible_alias = "ls")]
-    List(ListOptions),
+    List(List),
     /// Show a cluster and the status of its agent
     Get(GetOptions),
     /// Register clusters, and install their agents or print the command that starts one
@@ -76,6 +77,14 @@ pub(crate) enum Cluster {
 }
 
 #[derive(Args, Debug)]
+pub(crate) struct List {
+    #[command(flatten)]
+    options: ListOptions,
+    #[command(flatten)]
+    filter: filter::AgentFilter,
+}
+
+#[derive(Args, Debug)]
 pub(crate) struct Rm {
     /// Names of the clusters
     #[arg(required = true, value_name = "NAME")]
@@ -90,11 +99,15 @@ pub(crate) struct Rm {
 
 pub(crate) async fn run(client: &Client, command: Cluster, output: &mut Output) -> Result<()> {
     match command {
-        Cluster::List(options) => {
+        Cluster::List(List { options, filter }) => {
             let mut clusters = options.fetch(client, Kind::Cluster).await?;
+            clusters.retain(|cluster| filter.matches(ClusterRef::new(cluster)));
+            if let Some(note) = filter.note(clusters.iter().map(ClusterRef::new)) {
+                output.print_message(note);
+            }
             clusters.sort_by_cached_key(list::plain_name);
             let columns = Columns {
-                narrow: &["SERVER", "NAME", "VERSION", "STATUS", "MESSAGE", "PROJECT"],
+                narrow: &["SERVER", "NAME", "VERSION", "STATUS", "MESSAGE", "PROJECT", "AGENT"],
                 wide: &["APPS", "GENERATION", "HUB", "TRANSPORT", "SINCE", "LABELS"],
             };
             list::print(output, options.output, &columns, clusters, list::plain_name, |object| {
@@ -123,6 +136,7 @@ fn row(cluster: ClusterRef<'_>) -> Vec<String> {
         shown_phase(cluster),
         message(cluster),
         cluster.spec().project().to_owned(),
+        status.facts().agent_version().to_owned(),
         number(status.assignments()),
         generation(status),
         number(status.hub()),

@@ -356,7 +356,7 @@ async fn deleting_the_only_copy_of_a_token_needs_confirmation() {
 async fn a_cluster_is_listed_as_argo_lists_it_and_changed() {
     let hub = hub().await;
     good(&hub, "cluster add eu-1 --label region=eu --label old=1 --server-url https://eu:6443").await;
-    let table = "SERVER           NAME  VERSION  STATUS   MESSAGE              PROJECT\n\
+    let table = "SERVER           NAME  VERSION  STATUS   MESSAGE              PROJECT  AGENT\n\
                  https://eu:6443  eu-1           Pending  no agent has joined\n";
     assert_eq!(good(&hub, "cluster list").await, table);
     good(&hub, "cluster add us-1").await;
@@ -395,6 +395,37 @@ async fn appset_commands_warn_about_a_selector_that_matches_no_cluster() {
             assert_eq!((ended.code, has_warned), (0, is_unmatched), "{line}: {ended:?}");
         }
         good(&hub, "cluster set eu-1 --label env=prod").await;
+    }
+}
+
+#[tokio::test]
+async fn the_cluster_list_shows_and_filters_agent_versions_and_hub_addresses() {
+    let hub = hub().await;
+    for (name, phase, facts) in [
+        ("away", "Disconnected", json!({"agentVersion": "0.10.0", "hubAddresses": ["old:7443"]})),
+        ("moved", "Connected", json!({"agentVersion": "0.4.1", "hubAddresses": ["old:7443", "new:7443"]})),
+        ("new", "Pending", json!({})),
+        ("old", "Connected", json!({"agentVersion": "0.3.0"})),
+        ("plant", "AirGapped", json!({"agentVersion": "0.3.0"})),
+    ] {
+        let status = json!({"phase": phase, "facts": facts});
+        hub.put(&format!("{CLUSTERS}/{name}"), json!({"metadata": {"name": name}, "status": status}));
+    }
+    let listed = good(&hub, "cluster list").await;
+    assert!(listed.lines().any(|line| line.contains("moved") && line.ends_with("0.4.1")), "{listed}");
+    for (flags, names) in [
+        ("--agent-version 0.3.0", "old\nplant\n"),
+        ("--agent-version >=0.4", "away\nmoved\n"),
+        ("--agent-version !=0.4.1", "away\nold\nplant\n"),
+        ("--missing-hub-address NEW:7443", "away\nold\n"),
+        ("--missing-hub-address new:7443 --agent-version <0.4", "old\n"),
+    ] {
+        assert_eq!(good(&hub, &format!("cluster list -o name {flags}")).await, names, "{flags}");
+    }
+    let noted = run(&hub, "cluster list --missing-hub-address new:7443").await;
+    assert!(noted.stderr.contains("1 of these clusters"), "{noted:?}");
+    for flags in ["--agent-version newest", "--missing-hub-address new", "--missing-hub-address https://new:7443"] {
+        assert_eq!(bad(&hub, &format!("cluster list {flags}")).await.0, 2, "{flags}");
     }
 }
 
