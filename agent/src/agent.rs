@@ -104,11 +104,15 @@ async fn assemble(
     let uplink = Uplink::new(config.clone(), Arc::clone(&place), Arc::clone(&port), checkpoint.clone(), writer.clone());
     let (time, current) = (SharedTime::start(), watch::Sender::default());
     let pause = UplinkPause::default();
+    let connection = (!config.air_gapped).then(|| uplink.metrics());
+    let (limits, term, disk_error) = (config.limits.clone(), current.subscribe(), checkpoint.disk_error());
+    let metrics = AgentExporter { limits, port: ungated, uplink: connection, term, disk_error };
     let running = RunningAgent {
         port: Arc::clone(&port),
         writer: writer.clone(),
         terms: current.clone(),
         uplink: pause.clone(),
+        metrics: Arc::new(metrics.clone()),
         credential_expiry: Box::pin(cluster::credential_expiry(&config.cluster)).await,
     };
     let site = Site {
@@ -120,10 +124,6 @@ async fn assemble(
         running: Some(running),
     };
     let terms = TermRunner { config, port, checkpoint, identity: place, writer: writer.clone(), time, hold, current };
-    let limits = terms.config.limits.clone();
-    let connection = (!terms.config.air_gapped).then(|| uplink.metrics());
-    let (term, disk_error) = (terms.current.subscribe(), terms.checkpoint.disk_error());
-    let metrics = AgentExporter { limits, port: ungated, uplink: connection, term, disk_error };
     let keep_lease = async {
         match &mut lease {
             Some(lease) => lease.run().await,

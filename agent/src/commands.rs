@@ -8,6 +8,7 @@ mod registry;
 mod report;
 mod rollback;
 mod status;
+mod support_bundle;
 mod sync;
 
 use crate::{
@@ -32,7 +33,8 @@ pub enum Subcommand {
     Install(Box<install::InstallArgs>),
     /// Replace the installed agent with the signed binary in an export.
     ///
-    /// If the new agent does not start, the earlier one returns with its own copy of the data.
+    /// If the new agent fails during its trial, the earlier one returns with its own copy of the data. Otherwise the
+    /// earlier binary is kept for --rollback.
     Upgrade(install::upgrade::UpgradeArgs),
     /// Replace the installed agent's Kubernetes credential with a ServiceAccount that does not expire.
     ServiceAccount(install::kubeconfig::ServiceAccountArgs),
@@ -56,6 +58,10 @@ pub enum Subcommand {
     /// Show the revisions, health, holds and waiting deletions of this site's Applications.
     #[command(after_help = status::EXAMPLES)]
     Status,
+    /// Write one archive with this site's versions, settings, status, recent log and metrics, without secrets.
+    ///
+    /// The command needs no hub. If the agent is not running, the archive has only the versions and settings.
+    SupportBundle(support_bundle::SupportBundleArgs),
     /// Sync an Application at an air-gapped site to the revision that the hub has released.
     Sync(sync::SyncArgs),
     /// Confirm the prunes that a sync at an air-gapped site waits for because of `Prune=confirm`.
@@ -90,6 +96,7 @@ pub async fn run(command: Subcommand, config: Config, via: Option<&str>) -> anyh
         Subcommand::Report(args) => report::run(args, config.root_pin.clone(), &mut control().await?).await,
         Subcommand::Rollback(args) => rollback::run(args, &mut control().await?).await,
         Subcommand::Status => status::run(&mut control().await?).await,
+        Subcommand::SupportBundle(args) => Box::pin(support_bundle::run(args, &config, via)).await,
         Subcommand::Sync(args) => sync::sync(args, &mut control().await?).await,
         Subcommand::ConfirmPrune(args) => sync::confirm(args, &mut control().await?).await,
         Subcommand::Relay => control::relay(config.clone()).await.map(|()| String::new()),

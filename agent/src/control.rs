@@ -27,7 +27,7 @@ pub(crate) use self::{
     server::{is_served, relay, serve},
 };
 use crate::site::{
-    Site, actions,
+    Site, actions, diagnostics,
     import::{self, OfferedIndex},
     registry::{self, RegistryRequest},
     rollback, status,
@@ -70,6 +70,8 @@ pub(crate) enum Request {
     Rollback { applications: BTreeSet<NamespacedName>, cancels: bool },
     /// Returns the state of the site and of its Applications.
     Status,
+    /// Returns the running agent's version, settings, recent log records and metrics.
+    Diagnostics,
     /// Starts a sync or confirms its prunes, and returns the revision.
     Act { application: NamespacedName, request: SiteRequest },
     /// Returns the record of the image layers in the site's registry.
@@ -93,6 +95,7 @@ async fn dispatch(site: &Site, request: Request) -> Response {
             reply(Box::pin(rollback::handle(site, applications, cancels)).await)
         }
         Request::Status => reply(Box::pin(status::read(site)).await),
+        Request::Diagnostics => reply(diagnostics::read(site)),
         Request::Act { application, request } => reply(Box::pin(actions::handle(site, application, request)).await),
         Request::ImageInventory => reply(Inventory::load(&site.config.data).map_err(Into::into)),
         Request::SaveImageInventory(inventory) => reply(inventory.save(&site.config.data).map_err(Into::into)),

@@ -8,6 +8,7 @@ use windlass_metrics::{Exporter, Exposition, LimitUse, MetricsListener};
 use crate::{cluster::ClusterPort, executor::ExecutorShared, limits::Limits, term::Term, uplink::UplinkMetrics};
 
 /// The components that the metrics are read from.
+#[derive(Clone, Debug)]
 pub(crate) struct AgentExporter {
     pub(crate) limits: Limits,
     /// The client for the executor's requests.

@@ -1,6 +1,7 @@
 //! The data of one agent, as the handlers of the [control channel](crate::control) use it.
 
 pub(crate) mod actions;
+pub(crate) mod diagnostics;
 mod hold;
 pub(crate) mod import;
 pub(crate) mod registry;
@@ -28,6 +29,7 @@ use crate::{
     executor::Command,
     hold::HoldKeeper,
     identity::{IdentityRecord, IdentityStorage},
+    metrics::AgentExporter,
     term::Term,
     uplink::UplinkPause,
     writer::SharedWriter,
@@ -58,6 +60,7 @@ pub(crate) struct RunningAgent {
     pub(crate) writer: SharedWriter,
     pub(crate) terms: watch::Sender<Option<Term>>,
     pub(crate) uplink: UplinkPause,
+    pub(crate) metrics: Arc<AgentExporter>,
     /// The time at which the credential that this process has loaded expires.
     pub(crate) credential_expiry: Option<Millis>,
 }

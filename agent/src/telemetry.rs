@@ -1,5 +1,7 @@
 //! Sets up logging: `tracing` output on standard error, as text or JSON, filtered by `RUST_LOG`.
 
+mod recent;
+
 use std::{
     io::IsTerminal as _,
     sync::{Mutex, PoisonError},
@@ -13,10 +15,14 @@ use tracing_subscriber::{
         self, FmtContext, FormatEvent, FormatFields,
         format::{DefaultFields, Writer},
     },
+    layer::SubscriberExt as _,
     registry::LookupSpan,
+    util::SubscriberInitExt as _,
 };
 use windlass_formats::printable;
 
+use self::recent::RecentRecords;
+pub(crate) use self::recent::recent_records;
 use crate::config::LogFormat;
 
 /// The log filter that applies if `RUST_LOG` is not set: info for the agent, and warnings for libraries. The
@@ -79,8 +85,10 @@ pub fn install(format: LogFormat) {
     let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let builder = fmt::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colour);
     let installed = match format {
-        LogFormat::Text => builder.fmt_fields(PrintableFields).try_init(),
-        LogFormat::Json => builder.json().flatten_event(true).map_event_format(WithCluster).try_init(),
+        LogFormat::Text => builder.fmt_fields(PrintableFields).finish().with(RecentRecords).try_init(),
+        LogFormat::Json => {
+            builder.json().flatten_event(true).map_event_format(WithCluster).finish().with(RecentRecords).try_init()
+        }
     };
     if installed.is_err() {
         tracing::debug!("logging is already set up in this process; keeping the existing setup");

@@ -483,7 +483,8 @@ impl Session<'_> {
     async fn send_facts(&mut self) -> anyhow::Result<()> {
         let Some(mut facts) = self.uplink.facts.clone() else { return Ok(()) };
         json::set(&mut facts, &[TRANSPORT_FACT], self.connection.transport().to_string().into());
-        json::set(&mut facts, &["agentVersion"], env!("CARGO_PKG_VERSION").into());
+        json::set(&mut facts, &[windlass_model::status::AGENT_VERSION_FACT], env!("CARGO_PKG_VERSION").into());
+        json::set(&mut facts, &[windlass_model::status::HUB_ADDRESSES_FACT], self.uplink.hubs(self.record).into());
         json::set(&mut facts, &[windlass_protocol::rules::FREEZE_FACT], true.into());
         json::set(&mut facts, &[windlass_protocol::agent_feature::VERIFIED_RELEASES_FACT], true.into());
         // Send the list even if it is empty, because its presence shows that this agent supports checks.

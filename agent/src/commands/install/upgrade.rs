@@ -2,8 +2,11 @@
 //!
 //! The command verifies the export itself, with the roots in the agent's identity, so it also replaces an agent that cannot run.
 //!
-//! Invariant: from before the binary is replaced until the new agent has started, the earlier binary and a complete copy of
-//! its data are on disk. A repeated command continues an interrupted one with that copy.
+//! Invariant: from before the binary is replaced until the new agent has passed its trial, the earlier binary and a complete
+//! copy of its data are on disk. A repeated command continues an interrupted one with that copy.
+//!
+//! After the trial, only the earlier binary is kept. `--rollback` installs it like any other, on the current data: the copy
+//! would bring back an older desired state, used report numbers and retired keys.
 
 use std::{
     fs::{self, File},
@@ -19,7 +22,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use tokio::{
     process::Command,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use windlass_airgap::{
     export::{Anchor, Export, Site, SiteIndex},
@@ -39,21 +42,34 @@ use crate::{
 const BACKUP: &str = "before-upgrade";
 /// The entries of the data directory that are not copied. The images are large, and only an import or a report changes them.
 const NOT_COPIED: [&str; 4] = [BACKUP, "registry", "control.sock", "lost+found"];
-/// The time for which the new agent must keep running. It loads its manifests in that time.
-const TRIAL_TIME: Duration = Duration::from_secs(5);
+/// The default and the longest time for which the new agent must keep running. A minute covers its first syncs.
+const TRIAL_SECONDS: u64 = 60;
+const TRIAL_SECONDS_MAX: u64 = 3600;
+/// The interval at which the trial requests the site's status, so that a crash ends the trial early.
+const TRIAL_POLL: Duration = Duration::from_secs(2);
 
 const EXAMPLES: &str = "\
 Examples:
   # Install the agent that `windlass airgap export --agent-binary` has added to an export
-  windlass-agent upgrade /media/usb/out";
+  windlass-agent upgrade /media/usb/out
+
+  # Return to the agent from before the last upgrade
+  windlass-agent upgrade --rollback";
 
 /// The arguments of `windlass-agent upgrade`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct UpgradeArgs {
     /// Directory of an export that was created with --agent-binary.
-    #[arg(value_name = "DIR")]
-    directory: PathBuf,
+    #[arg(value_name = "DIR", required_unless_present = "rollback")]
+    directory: Option<PathBuf>,
+    /// Install the agent from before the last upgrade again. The site keeps its current data.
+    #[arg(long, conflicts_with = "directory")]
+    rollback: bool,
+    /// Time for which the agent must keep running before it is accepted.
+    #[arg(long, value_name = "SECONDS", default_value_t = TRIAL_SECONDS)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=TRIAL_SECONDS_MAX))]
+    trial_seconds: u64,
     /// Accept an older version, and keep a new agent that runs but reports a problem.
     #[arg(long)]
     force: bool,
@@ -72,9 +88,11 @@ struct TrialStatus {
 struct HostUpgrade {
     service: AgentService,
     config: Config,
-    /// The path of the earlier binary, which exists only while its copy of the data is complete.
+    /// The path of the replaced binary during the trial. It exists only while its copy of the data is complete.
     previous: PathBuf,
-    is_forced: bool,
+    /// The path of the binary that the last successful upgrade replaced.
+    earlier: PathBuf,
+    args: UpgradeArgs,
 }
 
 pub(in crate::commands) async fn run(args: UpgradeArgs, config: Config) -> Result<String> {
@@ -84,18 +102,22 @@ pub(in crate::commands) async fn run(args: UpgradeArgs, config: Config) -> Resul
         || format!("`windlass-agent install` has put no agent at {path}; check --prefix, or upgrade it manually");
     let lock = File::open(&service.settings).with_context(absent)?;
     lock.try_lock().context("another upgrade is running")?;
-    let binary = read_verified(&args.directory, &service.data).await.context("nothing was changed")?;
+    let [previous, earlier] = ["previous", "earlier"].map(|extension| service.binary.with_added_extension(extension));
+    let (binary, origin) = match &args.directory {
+        Some(directory) => (read_verified(directory, &service.data).await, "the export's agent"),
+        None => (read_earlier(&earlier, &previous), "the earlier agent"),
+    };
+    let binary = binary.context("nothing was changed")?;
     let is_installed = fs::read(&service.binary).with_context(absent)? == binary;
-    let previous = service.binary.with_added_extension("previous");
     if is_installed && !previous.exists() {
-        return Ok(format!("{path} is already the export's agent."));
+        return Ok(format!("{path} is already {origin}."));
     }
     ensure!(
         is_installed || !previous.exists() || fs::read(&previous)? == fs::read(&service.binary)?,
-        "an earlier upgrade was interrupted; repeat it with its export, or delete {path}.previous to keep its agent"
+        "an earlier upgrade was interrupted; repeat its command, or delete {path}.previous to keep its agent"
     );
     let config = Config { data: service.data.clone(), ..config };
-    let upgrade = HostUpgrade { service, config, previous, is_forced: args.force };
+    let upgrade = HostUpgrade { service, config, previous, earlier, args };
     let version = Box::pin(upgrade.check_version(&binary)).await.context("nothing was changed")?;
     upgrade.stop().await?;
     if !is_installed && let Err(error) = upgrade.replace(&binary) {
@@ -103,19 +125,41 @@ pub(in crate::commands) async fn run(args: UpgradeArgs, config: Config) -> Resul
     }
     let _ = writeln!(
         io::stderr(),
-        "Trying version {version} for up to {START_DEADLINE:?}. If this is interrupted, repeat the command with {path}.previous"
+        "Trying version {version} for {} seconds. If this is interrupted, repeat the command with {path}.previous",
+        upgrade.args.trial_seconds
     );
     if let Err(error) = Box::pin(upgrade.try_agent()).await {
         let restored = upgrade.restore().await;
-        restored
-            .with_context(|| format!("the new agent failed ({error:#}); repeat the command with {path}.previous"))?;
+        restored.with_context(|| format!("{origin} failed ({error:#}); repeat the command with {path}.previous"))?;
         let next = upgrade.finish().await?;
-        bail!("the new agent does not work: {error:#}. The earlier agent and its data were restored. {next}");
+        bail!("{origin} does not work: {error:#}. The replaced agent and its data were restored. {next}");
     }
+    if upgrade.args.rollback {
+        let next = upgrade.finish().await?;
+        // A repeated rollback must not return to the agent that the user has rejected.
+        remove(&upgrade.earlier)?;
+        return Ok(format!("Rolled back {path} to version {version}. {next}"));
+    }
+    fs::rename(&upgrade.previous, &upgrade.earlier)?;
     Ok(format!(
-        "Upgraded {path} to version {version}. This command does not import the export. {}",
+        "Upgraded {path} to version {version}. This command does not import the export. {}\n\
+         To return to the earlier agent, run: {path}.earlier upgrade --rollback",
         upgrade.finish().await?
     ))
+}
+
+/// Returns the binary that the last upgrade replaced. Only root can write its directory, so it needs no signature.
+fn read_earlier(earlier: &Path, previous: &Path) -> Result<Vec<u8>> {
+    match fs::read(earlier) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound && previous.exists() => {
+            bail!("the last upgrade was interrupted; repeat it with its export, and then roll it back")
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => bail!(
+            "there is no earlier agent at {}; export that version with --agent-binary, and install it with --force",
+            earlier.display()
+        ),
+        read => read.with_context(|| format!("cannot read {}", earlier.display())),
+    }
 }
 
 /// Returns the export's binary, if the site's own hubs have signed it for this Cluster.
@@ -164,7 +208,7 @@ impl HostUpgrade {
         let new =
             new.context("the export's agent does not run on this host; export the binary for its architecture")?;
         if let Ok(old) = self.version(&self.service.binary).await {
-            let is_allowed = self.is_forced || new.precedence(&old).is_ge();
+            let is_allowed = self.args.force || self.args.rollback || new.precedence(&old).is_ge();
             ensure!(
                 is_allowed,
                 "the export's agent {new} is older than the installed {old}; to downgrade, pass --force"
@@ -234,22 +278,35 @@ impl HostUpgrade {
         result
     }
 
-    /// Checks that one process returns the site's status before and after [`TRIAL_TIME`].
+    /// Checks that one process returns the site's status throughout the trial. A restart closes the connection.
     async fn watch(&self) -> Result<()> {
-        let watch = async {
+        let connect = async {
             while !control::is_served(&self.config.data).await? {
                 sleep(START_POLL).await;
             }
-            let mut control = Box::pin(Client::open(self.config.clone(), None)).await?;
-            control.call::<TrialStatus>(Request::Status).await?;
-            sleep(TRIAL_TIME).await;
-            control.call(Request::Status).await
+            Box::pin(Client::open(self.config.clone(), None)).await
         };
-        let status = timeout(START_DEADLINE, Box::pin(watch)).await;
-        let TrialStatus { problems } = status.map_err(|_| anyhow!("no response within {START_DEADLINE:?}"))??;
-        ensure!(self.is_forced || problems.is_empty(), "{} (--force accepts this)", problems.join("; "));
+        let mut control = before_deadline(Box::pin(connect)).await?;
+        let status = async move || control.call(Request::Status).await;
+        let TrialStatus { problems } = Box::pin(observe(self.args.trial_seconds, status)).await?;
+        ensure!(self.args.force || problems.is_empty(), "{} (--force accepts this)", problems.join("; "));
         Ok(())
     }
+}
+
+/// Requests the status until `seconds` have passed since the first response, and returns the last one.
+async fn observe(seconds: u64, mut status: impl AsyncFnMut() -> Result<TrialStatus>) -> Result<TrialStatus> {
+    let mut last = before_deadline(status()).await?;
+    let end = Instant::now() + Duration::from_secs(seconds);
+    while Instant::now() < end {
+        sleep(TRIAL_POLL).await;
+        last = before_deadline(status()).await?;
+    }
+    Ok(last)
+}
+
+async fn before_deadline<T>(request: impl Future<Output = Result<T>>) -> Result<T> {
+    timeout(START_DEADLINE, request).await.map_err(|_| anyhow!("no response within {START_DEADLINE:?}"))?
 }
 
 /// Durably replaces the entries of `to` with those of `from`, including their owners and modes.
@@ -269,5 +326,42 @@ fn remove(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Ok(found) if found.is_dir() => fs::remove_dir_all(path),
         _ => fs::remove_file(path),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[derive(clap::Parser)]
+    struct CommandLine {
+        #[command(flatten)]
+        args: UpgradeArgs,
+    }
+
+    /// Returns whether an agent that crashes after this time passes the default trial.
+    async fn passes_default_trial(lifetime: Duration) -> bool {
+        let (args, start) = (CommandLine::parse_from(["upgrade", "out"]).args, Instant::now());
+        let status = async || {
+            ensure!(start.elapsed() < lifetime, "the connection was closed");
+            Ok(TrialStatus { problems: Vec::new() })
+        };
+        observe(args.trial_seconds, status).await.is_ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_default_trial_notices_a_crash_within_a_minute() {
+        assert!(!passes_default_trial(Duration::from_secs(20)).await);
+        assert!(!passes_default_trial(Duration::from_secs(59)).await);
+        assert!(passes_default_trial(Duration::from_secs(70)).await);
+    }
+
+    #[test]
+    fn the_command_needs_either_an_export_or_a_rollback() {
+        let parses = |line: &str| CommandLine::try_parse_from(line.split(' ')).is_ok();
+        assert!(parses("upgrade out") && parses("upgrade --rollback"));
+        assert!(!parses("upgrade") && !parses("upgrade out --rollback") && !parses("upgrade out --trial-seconds 0"));
     }
 }
