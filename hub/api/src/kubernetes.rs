@@ -1,5 +1,6 @@
 //! The Kubernetes API: discovery, OpenAPI, and the verbs on the hub's own objects.
 
+pub(crate) mod actions;
 pub(crate) mod admission;
 pub(crate) mod app_of_apps;
 pub(crate) mod apply;

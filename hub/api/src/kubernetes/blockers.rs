@@ -17,6 +17,8 @@ use windlass_model::{
     },
 };
 
+use super::actions::SuggestedAction;
+
 /// The kinds whose names are hidden. An Application's own spec names its Cluster.
 const HIDDEN_KINDS: [Kind; 3] = [Kind::Application, Kind::ApplicationSet, Kind::Rollout];
 
@@ -75,6 +77,20 @@ fn named_objects(blocker: &Blocker) -> Vec<BlockingObject> {
     objects
 }
 
+/// Returns a blocker as JSON, with the action of its remedy's and its override's command.
+fn with_actions(blocker: &Blocker) -> Value {
+    let mut value = json!(blocker);
+    let remedy = blocker.remedy.as_ref().and_then(|it| it.command.as_deref());
+    for (field, command) in
+        [("remedy", remedy), ("override", blocker.r#override.as_ref().map(|it| it.command.as_str()))]
+    {
+        if let Some(action) = command.and_then(SuggestedAction::of) {
+            json::set(&mut value, &[field, "action"], json!(action));
+        }
+    }
+    value
+}
+
 /// Writes the blockers. Returns whether they name another object, so that the result depends on `may_read`.
 pub(super) fn write(
     value: &mut Value,
@@ -102,7 +118,7 @@ pub(super) fn write(
     if all.is_empty() {
         json::remove(value, &["status", "blockers"]);
     } else {
-        json::set(value, &["status", "blockers"], json!(all));
+        json::set(value, &["status", "blockers"], all.iter().map(with_actions).collect());
     }
     !named.is_empty()
 }

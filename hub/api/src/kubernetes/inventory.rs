@@ -103,6 +103,12 @@ pub(crate) fn row(view: &View, key: &ObjectKey, record: &ObjectRecord) -> Value 
     json!({"cells": [key.name.name, key.name.namespace, repositories, paths, images, revisions, step, index]})
 }
 
+/// Returns the cell `Deployed Revisions` alone.
+pub(super) fn deployed_revisions_of(inputs: &StatusInputs<'_>, record: &ObjectRecord) -> Value {
+    let StoredApplication { status, .. } = record.body.parse().unwrap_or_default();
+    json!(deployed_revisions(inputs, &status))
+}
+
 /// Returns the revision of each source whose manifests the cluster runs. It differs from `status.sync.revision` while a
 /// change waits for a sync or a rollout step, and after a rollback.
 fn deployed_revisions<'a>(inputs: &StatusInputs<'a>, status: &'a StoredStatus) -> Vec<&'a str> {

@@ -144,6 +144,10 @@ impl View {
         value
     }
 
+    pub(super) fn owners(&self) -> Owners<'_> {
+        Owners::new(&self.state, self.backend.stored_content(), &self.sets)
+    }
+
     fn held(&self, rollout: &NamespacedName) -> Option<&BlockedCommit> {
         self.held.get_or_init(|| self.state.blocked_commits()).get(rollout)
     }
@@ -205,8 +209,7 @@ impl View {
                 }
             }
             Kind::Application => {
-                let owners = Owners::new(&self.state, self.backend.stored_content(), &self.sets);
-                let found = complete_status(&mut value, &owners, (key, record), detail, corrections);
+                let found = complete_status(&mut value, &self.owners(), (key, record), detail, corrections);
                 let may_read = |key: &ObjectKey| {
                     self.rights.are_unlimited() || self.state.object(key).is_some_and(|it| self.may_read(key, it))
                 };

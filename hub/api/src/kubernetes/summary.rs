@@ -2,21 +2,32 @@
 
 use std::borrow::Cow;
 
-use serde_json::{Map, Value, json};
-use windlass_decide::wording;
+use serde_json::{Map, Value, json, value::RawValue};
+use windlass_decide::{
+    status::{ComputedConditions as _, blockers},
+    wording,
+};
 use windlass_hub_core::{
     ObjectKey, ObjectRecord,
     summary::{self, application},
 };
-use windlass_model::{application_status::ApplicationStatusMut, resource::Kind};
+use windlass_hub_state::clock::time_of_day;
+use windlass_model::{
+    application_status::ApplicationStatusMut,
+    resource::Kind,
+    status::{
+        SyncStatus,
+        blocker::{Blocker, advise},
+    },
+};
 
-use super::object::View;
+use super::{actions::SuggestedAction, detail::Detail, inventory, object::View};
 use crate::server::error::ApiError;
 
 /// Returns the name and type of each column of a kind's summary table.
 pub(crate) fn columns(kind: Kind) -> Vec<(&'static str, &'static str)> {
     if kind == Kind::Application {
-        application::COLUMNS.into_iter().chain([("Cluster", "string")]).collect()
+        application::COLUMNS.into_iter().chain([("Cluster", "string"), ("Wait", "object")]).collect()
     } else {
         vec![("Name", "string")]
     }
@@ -44,11 +55,59 @@ pub(crate) fn row(view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mu
         let assignment = view.state.assignment(&key.name).filter(|assignment| assignment.uid == record.uid);
         let cluster = assignment.and_then(|assignment| view.state.cluster(&assignment.cluster));
         let cluster = json!(cluster.map(|cluster| &cluster.name)).to_string();
-        text.extend(["{\"cells\":", found.strip_suffix(']').unwrap_or_default(), ",", &cluster, "]}"]);
+        let wait = if is_settled(&found) && view.state.frozen(&key.name).is_none() {
+            Cow::Borrowed("null")
+        } else {
+            Cow::Owned(wait_cell(view, key, record).to_string())
+        };
+        text.extend(["{\"cells\":", found.strip_suffix(']').unwrap_or_default(), ",", &cluster, ",", &wait, "]}"]);
     } else {
         text.extend(["{\"cells\":[", &json!(key.name.name).to_string(), "],\"object\":", &found, "}"]);
     }
     Ok(())
+}
+
+/// Returns whether an Application's stored cells show it as Synced and without an error. That is so for most of a fleet, and
+/// computing blockers for all would slow down the list.
+fn is_settled(cells: &str) -> bool {
+    let Ok(cells) = serde_json::from_str::<[&RawValue; application::COLUMNS.len()]>(cells) else { return false };
+    application::COLUMNS.iter().zip(cells).all(|((name, _), cell)| match *name {
+        "Sync Status" => cell.get().trim_matches('"') == SyncStatus::Synced.as_str(),
+        "Error" => cell.get() == "null",
+        _ => true,
+    })
+}
+
+/// Returns the revisions that an Application runs, and the reasons why it lacks a change. The cell names no other object, so
+/// all callers can share it.
+fn wait_cell(view: &View, key: &ObjectKey, record: &ObjectRecord) -> Value {
+    let inputs = view.state.status_inputs(&key.name, &record.uid);
+    let mut of_hub = inputs.brief_findings(time_of_day(&view.state)).blockers;
+    // A rollout can make the whole fleet wait, and each report is a file.
+    let report = if of_hub.is_empty() { view.detail(key, record) } else { None };
+    let of_agent = Detail::read(report.as_ref().map(|(text, _)| text.as_str())).blockers();
+    if of_hub.is_empty() || record.status_flags().has_error {
+        of_hub.extend(blockers::stored(&record.value()));
+    }
+    let mut all = blockers::collect(&view.owners(), (key, record), of_hub, of_agent);
+    advise(&mut all);
+    let mut briefs: Vec<Value> = all.iter().map(brief).collect();
+    briefs.dedup();
+    json!({"deployedRevisions": inventory::deployed_revisions_of(&inputs, record), "blockers": briefs})
+}
+
+/// Returns a blocker's reason, whether it is an error, and the rollout decision that is its remedy.
+fn brief(blocker: &Blocker) -> Value {
+    let mut fields = Map::new();
+    fields.insert("reason".to_owned(), json!(blocker.reason));
+    if blocker.error {
+        fields.insert("error".to_owned(), json!(true));
+    }
+    let command = blocker.remedy.as_ref().and_then(|it| it.command.as_deref());
+    if let Some(SuggestedAction::Decide { decision, .. }) = command.and_then(SuggestedAction::of) {
+        fields.insert("decision".to_owned(), json!(decision));
+    }
+    fields.into()
 }
 
 /// Returns the summary of an Application whose health is not the stored one.

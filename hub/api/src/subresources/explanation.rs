@@ -22,7 +22,7 @@ use windlass_model::{
 };
 
 use crate::{
-    kubernetes::read::off_thread,
+    kubernetes::{actions::SuggestedAction, read::off_thread},
     server::{
         entry::{ApiRequest, ApiServer},
         error::ApiError,
@@ -42,6 +42,8 @@ struct ExplanationStatus {
     /// Set for a gated rollout.
     #[serde(skip_serializing_if = "Option::is_none")]
     rollback: Option<RollbackStatus>,
+    #[serde(rename = "nextAction", skip_serializing_if = "Option::is_none")]
+    next_action: Option<SuggestedAction>,
 }
 
 impl ApiServer {
@@ -117,6 +119,17 @@ impl ApiServer {
     }
 }
 
+/// Returns the action of the first suggested command, if that command is the recommendation.
+fn next_action(explanation: &Explanation, outlook: Option<&Outlook>) -> Option<SuggestedAction> {
+    let action = SuggestedAction::of(&explanation.rollout.ways.first()?.command)?;
+    let is_recommended = match outlook {
+        Some(outlook) => !outlook.automatic && outlook.advice.is_none(),
+        // Without an outlook, the first command can also be one that cuts a wait short.
+        None => matches!(action, SuggestedAction::Decide { decision: Decision::Approve | Decision::Resume, .. }),
+    };
+    is_recommended.then_some(action)
+}
+
 fn body(
     state: &State,
     key: &ObjectKey,
@@ -127,7 +140,8 @@ fn body(
     let view = RolloutView::find(state, &key.name);
     let outlook = view.map(|view| view.outlook());
     let rollback = view.map(|view| view.rollback_status(calendar::moment(state), planned, is_visible));
-    let status = ExplanationStatus { explanation: explanation.translated(), outlook, rollback };
+    let next_action = next_action(&explanation, outlook.as_ref());
+    let status = ExplanationStatus { explanation: explanation.translated(), outlook, rollback, next_action };
     let metadata = json!({"namespace": key.name.namespace, "name": key.name.name});
     Ok(
         json!({"apiVersion": "windlass.io/v1alpha1", "kind": "RolloutExplanation", "metadata": metadata, "status": status}),

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use windlass_decide::{
     access::{Authorizer, Permission, Rights, Verb},
     freezes::{self, FreezeView},
 };
-use windlass_formats::{hex, time::Millis};
+use windlass_formats::{hex, json, time::Millis};
 use windlass_hub_core::{
     ObjectKey, Rejection, State,
     feature::Feature,
@@ -66,12 +66,21 @@ impl ApiServer {
         let result = match id {
             Some(id) => self.end_freeze(request, id).await,
             None if request.method == Method::POST => self.begin_freeze(request, body).await,
-            None => {
-                let list = |state| async move { Ok(json!({"items": self.visible_freezes(request, state).await?})) };
-                self.read_subresource(request, list).await
-            }
+            None => self.read_subresource(request, |state| self.list_freezes(request, state)).await,
         };
         result.inspect_err(|error| self.audit_failure(request, error))
+    }
+
+    async fn list_freezes(&self, request: &ApiRequest, state: Arc<State>) -> Result<Value, ApiError> {
+        let freezes = self.visible_freezes(request, Arc::clone(&state)).await?;
+        let view = self.view_of(request, state);
+        let item = |freeze: &FreezeView| {
+            let (mut item, may_end) =
+                (json!(freeze), view.guarded(|it| it.may_end_freeze(caller(request), &freeze.id)));
+            json::set(&mut item, &["mayEnd"], json!(may_end));
+            item
+        };
+        Ok(json!({"items": freezes.iter().map(item).collect::<Vec<_>>()}))
     }
 
     async fn begin_freeze(&self, request: &ApiRequest, body: Body) -> Result<Response<Body>, ApiError> {

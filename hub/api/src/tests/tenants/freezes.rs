@@ -44,6 +44,8 @@ async fn a_tenant_sees_its_part_of_a_freeze_and_cannot_end_it() {
     let listed = hub.allows("GET", FREEZES, &Value::Null).await;
     assert_eq!(listed["items"].as_array().unwrap().len(), 1);
     assert_eq!(listed["items"][0]["applications"], json!(["argocd/shop", "shop/web"]));
+    assert_eq!(listed["items"][0]["mayEnd"], false);
+    assert_eq!(hub.get(FREEZES).await.body["items"][0]["mayEnd"], true);
     assert_eq!(hub.guest("DELETE", &path_of(&other), &Value::Null).await.code, 404);
     hub.refuses("DELETE", &path_of(&all), &Value::Null, "override").await;
 }
