@@ -163,8 +163,8 @@ declare namespace Api {
     since?: string;
     ends: string;
     until?: string;
-    remedy?: { message?: string; command?: string };
-    override?: { command: string; risk: string };
+    remedy?: { message?: string; command?: string; action?: Action };
+    override?: { command: string; risk: string; action?: Action };
   }
 
   interface ApplicationCondition {
@@ -719,6 +719,7 @@ declare namespace Api {
     creationTimestamp: string,
     error: string | null,
     cluster: string | null,
+    wait?: { deployedRevisions: string[]; blockers: BriefBlocker[] } | null,
   ];
 
   /** The value of `includeObject`. Only Applications have an inventory. */

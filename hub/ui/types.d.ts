@@ -45,7 +45,11 @@ interface ApplicationRow extends ListRow {
   set?: string;
   health: string;
   sync: string;
+  /** The target revision of each source. */
   revisions: string[];
+  /** The revision of each source whose manifests the cluster runs. */
+  deployed: string[];
+  blockers: (Api.BriefBlocker & { label: string })[];
   /** `Syncing`, `SyncFailed`, `Deleting` or the type of an error condition. Empty if none applies. */
   activity: string;
   createdAt: string;

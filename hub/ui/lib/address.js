@@ -80,6 +80,7 @@ function rewriteArgoLink() {
     );
     setParams({ resource: "", kind, search: name, state: health ?? sync });
   }
+  if (param("view") === "list" && viewPath().startsWith("/applications/")) setParams({ layout: "list" });
   if (!["", "tiles"].includes(param("view"))) setParams({ view: "" });
   // Bookmarks may use `silent` for the tone `unknown`.
   if (param("tone") === "silent") setParams({ tone: "unknown", page: param("page") });

@@ -221,7 +221,7 @@ async function withWarnings(response) {
  * @template {Kind} K
  * @param {K} kind
  * @param {ObjectName} objectName
- * @param {Record<string, string>} annotations
+ * @param {Record<string, string | null>} annotations null removes an annotation
  * @returns {Promise<Api.Objects[K]>}
  */
 export function annotate(kind, objectName, annotations) {
@@ -295,6 +295,9 @@ export const images = (query) => call("GET", `${WINDLASS_API}/images`, { query }
 
 /** @returns {Promise<{items: Api.Freeze[]}>} */
 export const freezes = () => call("GET", `${WINDLASS_API}/freezes`);
+
+/** @param {string} id */
+export const endFreeze = (id) => call("DELETE", `${WINDLASS_API}/freezes/${encodeURIComponent(id)}`);
 
 /** @returns {Promise<{status: Api.HubStatus}>} */
 export const hubStatus = () => call("GET", `${WINDLASS_API}/hubstatus`);

@@ -20,6 +20,7 @@ export const FILTERS = {
     known: ["Healthy", "Progressing", "Degraded", "Suspended", "Missing", "Unknown"],
   },
   sync: { label: "Sync", values: (app) => [app.sync], known: ["Synced", "OutOfSync", "Unknown"] },
+  blocker: { label: "Blocker", values: (app) => app.blockers.map(({ label }) => label) },
   proj: { label: "Project", values: (app) => [app.project] },
   cluster: { label: "Cluster", values: (app) => [app.cluster], aliases: (app) => [app.target ?? ""] },
   namespace: { label: "Namespace", values: (app) => [app.destination] },

@@ -33,11 +33,11 @@ addEventListener("beforeunload", (event) => {
  * @param {Promise<unknown>} work @param {string} done
  */
 export function reportOutcome(work, done) {
-  work.then(
-    () => toast(done),
-    (error) => dialog({ title: "The action failed", body: h("p.lines", {}, messageOf(error)) }),
-  );
+  work.then(() => toast(done), showFailure);
 }
+
+/** @param {unknown} error */
+export const showFailure = (error) => dialog({ title: "The action failed", body: h("p.lines", {}, messageOf(error)) });
 
 /** @param {HTMLFormElement} form @returns {Values} */
 export const valuesOf = (form) => Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value)]));
@@ -75,7 +75,7 @@ export function dialog({ title, body, verb, run, check, isDangerous }) {
       if (message) toast(message);
     } catch (error) {
       if (element.open) draw(notice("bad", "The action failed", messageOf(error)));
-      else dialog({ title: "The action failed", body: h("p.lines", {}, messageOf(error)) });
+      else showFailure(error);
     }
     refetchAll();
   }

@@ -4,8 +4,8 @@ import { count, number } from "./words.js";
 
 /** The statuses of each tone, worst tone first. @type {Record<Tone, string[]>} */
 const STATUSES = {
-  bad: ["Degraded", "Failed", "Error", "SyncFailed", "SyncError", "InvalidSpecError", "Stopped", "Outside", "denied"],
-  unknown: ["Unknown", "Disconnected", "Unreachable", "Revoked", "ComparisonError"],
+  bad: ["Degraded", "Failed", "Error", "SyncFailed", "SyncError", "InvalidSpecError", "ComparisonError", "Stopped", "Outside", "denied"],
+  unknown: ["Unknown", "Disconnected", "Unreachable", "Revoked"],
   warn: ["OutOfSync", "Missing", "Paused", "Rolling back", "RolledBack", "Returned", "Aborted", "Warning", "Held", "PruneSkipped"],
   busy: ["Progressing", "Running", "Syncing", "Terminating", "Deleting", "Current"],
   good: ["Healthy", "Synced", "Succeeded", "Connected", "Scheduled", "AirGapped", "Proven", "Done", "Within", "Pruned", "allowed"],
@@ -30,6 +30,48 @@ const ACTIVITIES = new Map([
   ["Failed", "SyncFailed"],
   ["Error", "SyncFailed"],
 ]);
+
+/** The reasons of blockers that each label in a list stands for. Any other reason is shown by its name. */
+const WAIT_REASONS = {
+  "Invalid spec": ["InvalidSpec", "InvalidDependency"],
+  "Cannot compare": ["ComparisonFailed"],
+  "Unverified signature": ["UnverifiedSignature"],
+  "Sync failed": ["SyncFailed", "SyncRetrying"],
+  "Rolled back": ["Quarantined", "RolledBackAtSite"],
+  "Observe mode": ["ObserveMode"],
+  "Awaiting agent": ["AgentPending", "AgentDisconnected", "AgentTooOld"],
+  "Awaiting export": ["ExportNeeded"],
+  "Spec behind Git": ["OwnerPending", "OwnerFailing", "OwnerPaused", "RemovedFromGit"],
+  "Awaiting review": ["Held", "RenderingChanged", "UnappliedEdits"],
+  "Awaiting rollout": ["RolloutStep"],
+  "Awaiting decision": ["RolloutDecision"],
+  "Unverified image": ["UnverifiedImage"],
+  "Sync pending": ["SyncPending", "Throttled"],
+  "Awaiting window": ["SyncWindow"],
+  "Awaiting dependency": ["Dependency"],
+  "Paused at the site": ["LocalHold"],
+  "Awaiting sync": ["ManualSync"],
+  "Sync running": ["SyncRunning"],
+  "Deletion waiting": ["DeletionBlocked", "DeletionNotSent", "DeletionPending", "Terminating"],
+  "Awaiting confirmation": ["Confirmation"],
+  "Awaiting prune": ["PruneDisabled"],
+  "Prune blocked": [
+    ...["DataSwap", "EmptyManifests", "Protected", "KeptAfterRestore", "MayBeTakenOver", "KeptForRollback", "KeptSinceUpgrade"],
+    ...["IncompleteBundle", "LargePrune", "ReplacedClaim", "UnknownReceiver", "BrokenReceiver", "EarlierStep", "ReceiverLoading"],
+    ...["KeptContents", "ForeignContents"],
+  ],
+};
+const WAIT_LABELS = new Map(Object.entries(WAIT_REASONS).flatMap(([label, reasons]) => reasons.map((reason) => [reason, label])));
+/** The label of a blocker whose remedy is a decision about its rollout. @type {Record<string, string | undefined>} */
+const DECISION_LABELS = { approve: "Awaiting approval", resume: "Rollout paused" };
+/** @type {ApplicationRow["blockers"]} */
+const NO_BLOCKERS = [];
+
+/** @param {Api.BriefBlocker} blocker */
+const labelled = (blocker) => ({
+  ...blocker,
+  label: DECISION_LABELS[blocker.decision ?? ""] ?? WAIT_LABELS.get(blocker.reason) ?? blocker.reason,
+});
 
 /** @param {string} status */
 export const toneOf = (status) => TONE_OF.get(status) ?? (status?.endsWith(", paused") ? "warn" : "idle");
@@ -61,6 +103,12 @@ export const sourcesOf = (fields) => (fields?.sources?.length ? fields.sources :
 /** @param {ObjectName} objectName */
 export const keyOf = ({ namespace, name }) => `${name} ${namespace ?? ""}`;
 
+/** @param {string} qualified a name in the form `NAMESPACE/NAME` @returns {ObjectName} */
+export function nameOf(qualified) {
+  const [namespace, name] = qualified.split("/");
+  return { namespace, name };
+}
+
 /**
  * Converts a row of a summary table.
  * @template {{metadata: Api.SummaryMeta}} Fields @param {{object: Fields}} row @returns {Summary<Fields>}
@@ -91,6 +139,7 @@ export const APPLICATION_COLUMN = /** @type {const} */ ({
   creationTimestamp: 16,
   error: 17,
   cluster: 18,
+  wait: 19,
 });
 
 /**
@@ -105,7 +154,9 @@ export function appOf({ cells }) {
   const health = cells[column.healthStatus] || "Unknown";
   const sync = cells[column.syncStatus] || "Unknown";
   const revision = cells[column.revision];
-  const revisions = cells[column.revisions];
+  const several = cells[column.revisions];
+  const revisions = several?.length ? several : revision ? [revision] : [];
+  const wait = cells[column.wait];
   const operation = ACTIVITIES.get(cells[column.operationPhase] ?? "");
   const activity = cells[column.deletionTimestamp] ? "Deleting" : (operation ?? cells[column.error] ?? "");
   return {
@@ -121,12 +172,15 @@ export function appOf({ cells }) {
     destination: cells[column.destinationNamespace] ?? "",
     health,
     sync,
-    revisions: revisions?.length ? revisions : revision ? [revision] : [],
+    revisions,
+    // An older hub sends no wait, so the deployed revision is unknown unless the Application is synced.
+    deployed: wait?.deployedRevisions ?? (sync === "Synced" ? revisions : []),
+    blockers: wait ? wait.blockers.map(labelled) : NO_BLOCKERS,
     activity,
     createdAt: cells[column.creationTimestamp],
     finishedAt: cells[column.operationFinished] ?? undefined,
     isDryRun: cells[column.dryRun] ?? undefined,
-    tone: worst([toneOf(health), toneOf(sync), toneOf(activity)]),
+    tone: wait?.blockers.some(({ error }) => error) ? "bad" : worst([toneOf(health), toneOf(sync), toneOf(activity)]),
   };
 }
 

@@ -12,15 +12,34 @@ export const clusterLink = ({ cluster: name }) => (live.clusters.find({ name }) 
 /** @param {ApplicationRow} app */
 export const lastSync = (app) => [app.isDryRun && "dry run: ", time(app.finishedAt)];
 
+/** The maximum number of blockers in a row. */
+const BLOCKERS_MAX = 2;
+/** The reasons of the blockers that each activity already shows. @type {Record<string, string[] | undefined>} */
+const SHOWN_BY_ACTIVITY = {
+  Syncing: ["SyncRunning"],
+  SyncFailed: ["SyncFailed"],
+  SyncError: ["SyncFailed"],
+  ComparisonError: ["ComparisonFailed"],
+  InvalidSpecError: ["InvalidSpec"],
+  Deleting: ["DeletionBlocked"],
+};
+
+/** Renders the sync status, the activity and the first blockers. @param {ApplicationRow} app */
+export function syncStatuses({ sync, activity, blockers }) {
+  const others = blockers.filter(({ reason }) => !SHOWN_BY_ACTIVITY[activity]?.includes(reason));
+  const shown = [...Map.groupBy(others, ({ label }) => label)].slice(0, BLOCKERS_MAX);
+  return [status(sync), status(activity), shown.map(([label, [{ error }]]) => h(error ? "span.wait.bad" : "span.wait.warn", {}, label))];
+}
+
 /** @type {Column<ApplicationRow>[]} */
 export const COLUMNS = [
   ["Application", appLink, "name"],
   ["Health", (app) => status(app.health)],
-  ["Sync", (app) => row(status(app.sync), status(app.activity))],
+  ["Sync", (app) => row(syncStatuses(app))],
   ["Cluster", clusterLink, "minor long"],
   ["Namespace", (app) => app.destination, "minor"],
   ["Project", (app) => app.project, "minor"],
-  ["Revision", (app) => revisions(app.revisions), "minor"],
+  ["Deployed", (app) => revisions(app.deployed), "minor"],
   ["Last sync", lastSync, "minor"],
 ];
 

@@ -37,6 +37,7 @@ import { applicationLinks, externalLink, revisionLinks, sourceLinks } from "./li
 import { logs } from "./logs.js";
 import { operationButtons } from "./operations.js";
 import { parameters } from "./parameters.js";
+import { remedyButtons } from "./remedies.js";
 import { events } from "./resource.js";
 import { rolloutsOf } from "./rollouts.js";
 import { syncPolicy } from "./spec-edit.js";
@@ -146,7 +147,7 @@ function syncNotice(app, fullApp) {
   const details = h("a.button", { href: urlWith({ tab: "operation" }) }, "Details");
   const failure = asArray(fullApp.status?.blockers).find(({ reason }) => reason === "SyncFailed" || reason === "SyncRetrying");
   const advised = [message, advice(failure)];
-  if (app.activity === "SyncFailed") return notice("bad", "The last sync failed", advised, details);
+  if (app.activity === "SyncFailed") return notice("bad", "The last sync failed", advised, remedyButtons(app, failure), details);
   const stop = () => api.argo("DELETE", ["applications", app.name, "operation"], { query: { appNamespace: app.namespace } });
   const openDialog = () =>
     confirm(

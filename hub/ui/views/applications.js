@@ -27,7 +27,7 @@ import { may } from "../lib/rights.js";
 import { worstFirst } from "../lib/status.js";
 import { define, memo, View } from "../lib/view.js";
 import { number } from "../lib/words.js";
-import { appLink, COLUMNS, lastSync, SOURCE_COLUMN } from "./application-table.js";
+import { appLink, COLUMNS, lastSync, SOURCE_COLUMN, syncStatuses } from "./application-table.js";
 import { createApplication, operationButtons } from "./operations.js";
 
 /** The query parameter that shows only favourites, as in Argo CD. */
@@ -178,8 +178,8 @@ class Applications extends View {
       `div.card.tile.stack.${app.tone}`,
       { key: app.key },
       row(h("strong", {}, appLink(app)), actions(favouriteButton(app), this.#box([app], `Select ${app.name}`))),
-      row(status(app.health), status(app.sync), status(app.activity)),
-      h("div.row.dim", {}, app.cluster, revisions(app.revisions), actions(lastSync(app))),
+      row(status(app.health), syncStatuses(app)),
+      h("div.row.dim", {}, app.cluster, revisions(app.deployed), actions(lastSync(app))),
     );
   }
 

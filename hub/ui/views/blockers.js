@@ -4,6 +4,7 @@ import { h } from "../lib/dom.js";
 import { notice, time } from "../lib/parts.js";
 import { asArray } from "../lib/status.js";
 import { formatMessage } from "../lib/words.js";
+import { offerOf, remedyButtons } from "./remedies.js";
 
 /** The title for a blocker's reason or a condition's type. Others show their name. @type {Record<string, string | undefined>} */
 const TITLES = {
@@ -68,35 +69,47 @@ function messages(all) {
   return [first, rest.length > 0 && h("details", {}, h("summary", {}, `${rest.length} more`), rest)];
 }
 
-/** Renders the remedy of a blocker, and its override with the risk. @param {Api.Blocker | undefined} blocker */
+/**
+ * Renders the remedy of a blocker, and its override with the risk. A command is shown only if the user has no button for it.
+ * @param {Api.Blocker | undefined} blocker
+ */
 export function advice(blocker) {
   const { remedy, override } = blocker ?? {};
   const { message = "", command } = remedy ?? {};
+  const offer = offerOf(remedy?.action);
+  const byButton = offer?.isAllowed && message && `select ${offer.label}`;
+  const byCommand = command && [offer ? "ask a user with the permission to run " : "run ", h("code", {}, command)];
+  const next = offer?.isAllowed ? byButton : byCommand;
   return [
-    remedy && h("p", {}, "Next step: ", withCode(message), message && command && ", then run ", command && h("code", {}, command)),
-    override && h("p.dim", {}, "To override: ", h("code", {}, override.command), `. This command ${override.risk}.`),
+    (message || next) && h("p", {}, "Next step: ", withCode(message), message && next && ", then ", next),
+    override && !override.action && h("p.dim", {}, "To override: ", h("code", {}, override.command), `. This command ${override.risk}.`),
   ];
 }
 
-/** @param {string} reason @param {Api.Blocker[]} all */
-function blockerNotice(reason, all) {
-  const { error, ends, since, until, resources = [] } = /** @type {Api.Blocker} */ (all[0]);
+/** @param {ObjectName} app @param {string} reason @param {Api.Blocker[]} all */
+function blockerNotice(app, reason, all) {
+  const { error, ends, since, until, resources = [] } = all[0];
   const names = resources.map(({ kind, name }) => `${kind} ${name}`).join(", ");
   const isManual = ends === "Manually";
-  return notice(error ? "bad" : isManual ? "warn" : "busy", TITLES[reason] ?? (names ? "Resources are not pruned" : reason), [
-    messages(all),
-    names && h("p", {}, names),
-    since && h("p.dim", {}, "Began ", time(since), until && `, and ends on ${new Date(until).toLocaleString()} at the latest`),
-    advice(all[0]),
-    h("p.dim", {}, ADVICE[reason]),
-  ]);
+  return notice(
+    error ? "bad" : isManual ? "warn" : "busy",
+    TITLES[reason] ?? (names ? "Resources are not pruned" : reason),
+    [
+      messages(all),
+      names && h("p", {}, names),
+      since && h("p.dim", {}, "Began ", time(since), until && `, and ends on ${new Date(until).toLocaleString()} at the latest`),
+      advice(all[0]),
+      h("p.dim", {}, ADVICE[reason]),
+    ],
+    remedyButtons(app, all[0]),
+  );
 }
 
 /**
  * Renders the blockers, and then the conditions that none of them explains.
  * @param {Api.Application} fullApp @param {string[]} shown the reasons for which the page has a notice of its own
  */
-export function blockers({ status }, shown) {
+export function blockers({ metadata, status }, shown) {
   const all = asArray(status?.blockers);
   /** @param {Api.ApplicationCondition} condition */
   const isExplained = ({ type, message = "" }) =>
@@ -107,7 +120,7 @@ export function blockers({ status }, shown) {
     ({ type = "" }) => type,
   );
   return [
-    [...reasons].map(([reason, same]) => !shown.includes(reason) && blockerNotice(reason, same)),
+    [...reasons].map(([reason, same]) => !shown.includes(reason) && blockerNotice(metadata, reason, same)),
     [...others].map(([type, same]) =>
       notice(type === "StatusOutdated" ? "idle" : "warn", TITLES[type] ?? type, [messages(same), h("p.dim", {}, ADVICE[type])]),
     ),

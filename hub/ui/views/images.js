@@ -1,17 +1,19 @@
 // The versions of each image and chart by rollout step, for an ApplicationSet or a project.
 
+import { param } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { empty, renderResult, row, status, table } from "../lib/parts.js";
+import { empty, renderResult, row, search, status } from "../lib/parts.js";
 import { define, every, View } from "../lib/view.js";
-import { count, number } from "../lib/words.js";
+import { count, filterBySearch, number } from "../lib/words.js";
+import { pipeline } from "./pipeline.js";
 
-/** The maximum number of versions in one cell. */
-const VERSIONS_MAX = 3;
+/** The maximum number of running versions in one step, and of waiting ones. */
+const VERSIONS_MAX = 12;
 /** The length to which a digest is shortened: `sha256:` and twelve digits. */
 const DIGEST_LENGTH = 19;
 /** The states, most important first. @type {Record<Api.StepImage["state"], Tone>} */
-const TONES = { RolledBack: "bad", Failed: "bad", Soaking: "busy", Verified: "good", Pending: "idle", Unverified: "warn" };
+const TONES = { RolledBack: "bad", Failed: "bad", Soaking: "busy", Unverified: "warn", Pending: "idle", Verified: "good" };
 
 /** @param {Api.StepImage} one */
 const titleOf = (one) => `${one.repository}${one.chart ? " (chart)" : ""}`;
@@ -20,37 +22,40 @@ const isCurrent = (one) => one.clusters > 0 || one.desiredBy.length > 0;
 /** @param {Api.StepImage} one */
 const rank = (one) => Object.keys(TONES).indexOf(one.state);
 
-/** @param {Api.StepImage[]} all */
-function versions(all) {
-  const shown = all.toSorted((a, b) => rank(a) - rank(b) || b.clusters - a.clusters).slice(0, VERSIONS_MAX);
+/** @param {Api.StepImage} one */
+function line(one) {
+  const { tag, digest, state, clusters } = one;
   return [
-    shown.map(({ tag, digest, state, clusters }) =>
-      row(
-        h("code", { title: digest }, [tag, digest?.slice(0, DIGEST_LENGTH)].filter(Boolean).join("@")),
-        status(state, TONES[state]),
-        h("span.dim", {}, count(clusters, "cluster")),
-      ),
-    ),
-    all.length > shown.length && `and ${number(all.length - shown.length)} more`,
+    h("span.repository", {}, titleOf(one)),
+    h("code", { title: digest }, [tag, digest?.slice(0, DIGEST_LENGTH)].filter(Boolean).join("@")),
+    status(state, TONES[state]),
+    clusters > 0 && h("span.dim", {}, count(clusters, "cluster")),
   ];
 }
 
+/** @param {Api.StepImage[]} all */
+function lines(all) {
+  const important = new Set(all.toSorted((a, b) => rank(a) - rank(b) || b.clusters - a.clusters).slice(0, VERSIONS_MAX));
+  // The order by name keeps an image in about the same place in every step.
+  const shown = [...important].sort((a, b) => titleOf(a).localeCompare(titleOf(b)));
+  const more = all.length - shown.length;
+  return [...shown.map(line), ...(more > 0 ? [`and ${number(more)} more; search to find them`] : [])];
+}
+
 /** @param {{status: Api.ImageReport}} report */
-function imageTable({ status: { steps, requireVerifiedImages } }) {
-  const titles = [...new Set(steps.flatMap((step) => step.images.filter(isCurrent).map(titleOf)))].sort();
-  /** @type {Column<{title: string}>[]} */
-  const columns = steps.map((step) => [
-    step.name,
-    ({ title }) => versions(step.images.filter((one) => isCurrent(one) && titleOf(one) === title)),
-  ]);
-  return [
-    table(
-      titles.map((title) => ({ title })),
-      [["Image", ({ title }) => title, "name"], ...columns],
-      "The manifests contain no images.",
-    ),
+function imagePipeline({ status: { steps, requireVerifiedImages } }) {
+  if (!steps.some((step) => step.images.some(isCurrent))) return h("p.quiet", {}, "The manifests contain no images.");
+  const stages = steps.map(({ name, images: all }) => {
+    const found = filterBySearch(all.filter(isCurrent), param("image"), (one) => [one.repository, one.tag]);
+    return { name, running: lines(found.filter((one) => one.clusters > 0)), waiting: lines(found.filter((one) => one.clusters === 0)) };
+  });
+  return h(
+    "div.stack",
+    {},
+    row(search("Search images", "image")),
+    pipeline(stages),
     requireVerifiedImages && h("p.dim", {}, "A step needs an approval for a version that the earlier step has not verified."),
-  ];
+  );
 }
 
 /** @extends {View<Record<string, string>>} */
@@ -58,7 +63,7 @@ class Images extends View {
   render() {
     const result = this.request(JSON.stringify(this.props), () => api.images(this.props), every(5));
     if (result.error?.code === 404) return empty("No rollout steps", "Images are listed for Applications that follow a rollout policy.");
-    return renderResult(result, imageTable);
+    return renderResult(result, imagePipeline);
   }
 }
 

@@ -80,7 +80,7 @@ export async function getUnlessRecreated(app) {
  * @param {ApplicationRow} app @param {Api.Application | undefined} fullApp absent in a bulk action, whose dialog shows only names
  * @param {string[]} shownRevisions
  */
-function expectations(app, fullApp, shownRevisions) {
+export function expectations(app, fullApp, shownRevisions) {
   if (!fullApp) return { expectedCreationTimestamp: app.createdAt };
   const { uid, generation = "" } = fullApp.metadata;
   return { expectedUID: uid, expectedGeneration: String(generation), expectedRevision: shownRevisions.join(",") };

@@ -1,10 +1,10 @@
-// Two sections of the rollout view: the revisions in each step, and the changes that an approval would deploy.
+// The section of the rollout view that shows the changes that an approval would deploy.
 
 import * as api from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { manifestDiffs } from "../lib/manifest.js";
-import { link, notice, renderContent, revisions, row, section, table } from "../lib/parts.js";
-import { asArray } from "../lib/status.js";
+import { link, notice, renderContent, row, section } from "../lib/parts.js";
+import { asArray, nameOf } from "../lib/status.js";
 import { count, number } from "../lib/words.js";
 
 /** @import { View } from "../lib/view.js" */
@@ -13,56 +13,6 @@ import { count, number } from "../lib/words.js";
 const NAMES_MAX = 12;
 /** The maximum number of different diffs that are shown. */
 const GROUPS_MAX = 10;
-/** The description of each value of `waitingFor`. @type {Record<string, string | undefined>} */
-const WAITS = {
-  Approval: "an approval",
-  Window: "its window",
-  Rollout: "another rollout",
-  Health: "healthy Applications",
-  ManualSync: "a manual sync",
-  Dependency: "a dependency",
-  Reports: "reports of air-gapped sites",
-  Soak: "its soak",
-  Checks: "its checks",
-  Verification: "verification",
-  Decision: "a decision",
-};
-
-/** @param {string} qualified a name in the form `NAMESPACE/NAME` @returns {ObjectName} */
-function nameOf(qualified) {
-  const [namespace, name] = qualified.split("/");
-  return { namespace, name };
-}
-
-/**
- * Renders the revisions that run in each step, that are being rolled out to it, and that wait for it.
- * @param {ObjectName} shown @param {Api.PipelineStep[]} steps
- */
-export function pipeline(shown, steps) {
-  /** @param {Api.PipelineStep} step */
-  const running = (step) => step.running.map((one) => row(revisions([one.revision]), count(one.applications, "Application")));
-  /** @param {Api.PipelineStep} step @param {boolean} started */
-  const rollouts = (step, started) =>
-    step.rollouts
-      .filter((one) => one.started === started)
-      .map(({ rollout, revision, waitingFor }) => {
-        const name = nameOf(rollout);
-        const which = name.name === shown.name ? "This rollout" : link("rollouts", name);
-        return row(revisions([revision]), h("span", {}, which, ` waits for ${WAITS[waitingFor] ?? waitingFor}`));
-      });
-  return (
-    steps.length > 0 &&
-    section(
-      "Revisions in each step",
-      table(steps, [
-        ["Step", (step) => step.name],
-        ["Running", running, "prose"],
-        ["In progress", (step) => rollouts(step, true), "prose"],
-        ["Waiting", (step) => rollouts(step, false), "prose"],
-      ]),
-    )
-  );
-}
 
 /**
  * Renders the changes that an approval of the rollout would deploy. They are requested only when the rollout changes, because the hub

@@ -1,9 +1,7 @@
-// The rollout view: its steps, the reasons why it is waiting, and buttons for the decisions that the hub currently accepts.
+// The rollout view: its steps and members, and the reasons why it is waiting.
 
-import { navigate, pageOf, param, setParams } from "../lib/address.js";
-import * as api from "../lib/api.js";
+import { pageOf, param, setParams } from "../lib/address.js";
 import { cellsOf } from "../lib/cells.js";
-import { confirm } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import * as live from "../lib/live.js";
 import {
@@ -24,19 +22,18 @@ import {
   tags,
   time,
 } from "../lib/parts.js";
-import { may, mayApp } from "../lib/rights.js";
-import { rooted } from "../lib/root.js";
-import { asArray, displayPhaseOf, isFinished, revisionsOf, toneOf } from "../lib/status.js";
+import { mayApp } from "../lib/rights.js";
+import { asArray, displayPhaseOf, isFinished, nameOf, revisionsOf, toneOf } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
-import { count, countdown, formatMessage, messageOf, number, shortenShas } from "../lib/words.js";
+import { count, countdown, formatMessage, number, shortenShas } from "../lib/words.js";
 import { commits } from "./commit.js";
 import { logs } from "./logs.js";
-import { pendingChanges, pipeline } from "./rollout-changes.js";
+import { pipeline } from "./pipeline.js";
+import { pendingChanges } from "./rollout-changes.js";
+import { currentStep, decisions, explain, stepRollback } from "./rollout-decisions.js";
 
 /** The maximum number of members that are listed by name for one waiting reason. */
 const NAMES_PER_REASON_MAX = 3;
-/** The maximum number of members that are listed by name in the Skip dialog. */
-const SKIPPED_MAX = 12;
 /** @type {Record<string, Kind | undefined>} */
 const OWNERS = { Application: "applications", ApplicationSet: "applicationsets" };
 /** Display names for the member and check states whose API names are unclear. @type {Record<string, string | undefined>} */
@@ -48,58 +45,26 @@ const STATE_LABELS = {
   Within: "Within limits",
   Outside: "Outside limits",
 };
-/**
- * The button and confirmation text for each rollout decision, and the permission that it requires.
- * @type {Record<string, [label: string, permission: string, effect: string, look?: "primary" | "danger"]>}
- */
-const DECISIONS = {
-  approve: [
-    "Approve",
-    "approve",
-    "The step that is waiting for approval will be allowed to start. The approval does not apply to newer commits.",
-    "primary",
-  ],
-  resume: ["Resume", "override", "The rollout will continue from where it was paused.", "primary"],
-  retry: ["Retry", "override", "A new rollout will deploy the same revision again, starting from the first step."],
-  verify: [
-    "Verify again",
-    "override",
-    "The Job checks will run again. An unfinished rollout restarts the soak of their step, and a finished one only shows the new results.",
-  ],
-  promote: [
-    "Promote",
-    "override",
-    "This step will no longer wait for its approval, window, soak or checks. Its Applications must still become healthy.",
-  ],
-  skip: [
-    "Skip",
-    "override",
-    "This step will continue without the Applications that have failed, are stuck or have no check results. Any other Applications in the step must still become healthy. If there are none, the step passes unverified.",
-  ],
-  pause: [
-    "Pause",
-    "rollback",
-    "No Applications will be updated or rolled back, and no newer rollout will start, until you resume this rollout.",
-  ],
-  emergency: [
-    "Emergency promote",
-    "override",
-    "All remaining steps will be updated at once, as soon as one Application is healthy at the new revision.",
-    "danger",
-  ],
-  abort: [
-    "Abort",
-    "rollback",
-    "No further Applications will be updated. Applications that already have the new revision will keep it.",
-    "danger",
-  ],
-  rollback: [
-    "Roll back",
-    "rollback",
-    "Each Application that runs this change will return immediately to the revision that it last ran healthy. The change will not be rolled out again until you fix it or retry it.",
-    "danger",
-  ],
+/** The description of each value of `waitingFor`. @type {Record<string, string | undefined>} */
+const WAITS = {
+  Approval: "an approval",
+  Window: "its window",
+  Rollout: "another rollout",
+  Health: "healthy Applications",
+  ManualSync: "a manual sync",
+  Dependency: "a dependency",
+  Reports: "reports of air-gapped sites",
+  Soak: "its soak",
+  Checks: "its checks",
+  Verification: "verification",
+  Decision: "a decision",
 };
+
+/**
+ * Requests the explanation of a rollout. It polls, because the explanation also depends on the time and on other objects.
+ * @param {Pick<View<unknown>, "request">} view @param {RolloutRow} found
+ */
+const requestExplanation = (view, found) => view.request("why", () => explain(found), [found.version, every(isFinished(found) ? 10 : 1)]);
 
 /** @extends {View<ObjectName>} */
 class Rollout extends View {
@@ -107,21 +72,17 @@ class Rollout extends View {
     const found = live.rollouts.find(this.props);
     if (!found) return notFound(live.rollouts, this.props.name);
     const { metadata, spec = {}, status: stored = {} } = found.object;
-    // Poll as well, because the explanation also depends on the time and on other objects.
-    const result = this.request("why", () => api.subresource("GET", "rollouts", found, "explanation"), [
-      found.version,
-      every(isFinished(found) ? 10 : 1),
-    ]);
+    const result = requestExplanation(this, found);
     const owner = OWNERS[spec.ownerKind ?? ""];
     return [
       heading(
         `Rollout of ${spec.owner?.name || found.name}`,
         status(displayPhaseOf(found)),
-        result.value && decisions(found, result.value.status),
+        result.value && decisions(found, result.value),
       ),
       facts([
         ["Commit", revisions(revisionsOf(spec))],
-        ["Message", result.value && commitMessages(result.value.status, spec)],
+        ["Message", result.value && commitMessages(result.value, spec)],
         [spec.ownerKind ?? "", owner && spec.owner ? link(owner, spec.owner) : spec.owner?.name],
         ["Verified", `${number(stored.proven ?? 0)} of ${number(stored.members ?? 0)}`],
         ["Not verified", tags(asArray(stored.exceptions))],
@@ -130,10 +91,10 @@ class Rollout extends View {
         ["Finished", time(stored.finishedAt)],
         ["Name", found.name],
       ]),
-      renderResult(result, ({ status: explanation }) => [
+      renderResult(result, (explanation) => [
         waitNotice(explanation),
-        pipeline(found, asArray(explanation.pipeline)),
-        steps(found, explanation),
+        commitPipeline(found, explanation),
+        memberCells(explanation),
         checks(asArray(explanation.checks)),
         waitingMembers(explanation),
         asArray(explanation.decisions).includes("approve") && pendingChanges(this, found),
@@ -153,14 +114,32 @@ class Rollout extends View {
 
 export const rollout = define("wl-rollout", Rollout);
 
+/**
+ * The wait, the decisions and the pipeline of a rollout, for the view of its owner.
+ * @extends {View<{found: RolloutRow}>}
+ */
+class RolloutSummary extends View {
+  render() {
+    const { found } = this.props;
+    const result = requestExplanation(this, found);
+    const title = h("h2", {}, link("rollouts", found, ["Rollout ", shortenShas(found.object.spec?.revision || found.name)]));
+    const started = time(found.object.metadata.creationTimestamp);
+    return h(
+      "section.stack",
+      {},
+      row(title, status(displayPhaseOf(found)), started, actions(result.value && decisions(found, result.value))),
+      renderResult(result, (explanation) => [waitNotice(explanation), commitPipeline(found, explanation)]),
+    );
+  }
+}
+
+export const rolloutSummary = define("wl-rollout-summary", RolloutSummary);
+
 /** Renders the state of a member or a check. @param {string} state */
 const stateBadge = (state) => status(STATE_LABELS[state] ?? state, toneOf(state));
 
-/** @param {{application: string}} member @returns {ObjectName} */
-function applicationOf(member) {
-  const [namespace, name] = member.application.split("/");
-  return { namespace, name };
-}
+/** @param {{application: string}} member */
+const applicationOf = (member) => nameOf(member.application);
 
 /**
  * Renders the rollout's commit messages. They are requested through a member that targets the revision, or else through a member of the
@@ -173,41 +152,6 @@ function commitMessages(explanation, spec) {
     members.find((one) => live.applications.find(applicationOf(one))?.revisions.includes(all[0])) ??
     members.find(({ step }) => step === explanation.steps?.[0]?.name);
   return member && commits(applicationOf(member), all);
-}
-
-/** @param {Api.Explanation} explanation */
-const currentStep = (explanation) => asArray(explanation.steps).find(({ state }) => state === "Current");
-
-/** Returns a sentence that lists the members that Skip would leave out, or an empty string. @param {Api.Explanation} explanation */
-function leftOut(explanation) {
-  const names = asArray(explanation.members).flatMap((member) => (member.stuck ? [applicationOf(member).name] : []));
-  const more =
-    names.length > SKIPPED_MAX ? ` and ${number(names.length - SKIPPED_MAX)}${explanation.more > 0 ? " or more" : ""} others` : "";
-  return names.length > 0 ? ` Will be skipped: ${names.slice(0, SKIPPED_MAX).join(", ")}${more}.` : "";
-}
-
-/** @param {RolloutRow} found @param {Api.Explanation} explanation */
-function decisions(found, explanation) {
-  const step = currentStep(explanation);
-  const commit = shortenShas(found.object.spec?.revision ?? "");
-  const stepText = step ? `The rollout is at step ${step.name}, which has ${count(step.members, "Application")}. ` : "";
-  return Object.entries(DECISIONS).map(([decision, [label, permission, effect, look]]) => {
-    const decide = async () => {
-      // The next step may have started while the dialog was open. The user's decision must not apply to that step.
-      const now = permission !== "rollback" && (await api.subresource("GET", "rollouts", found, "explanation")).status;
-      if (now && currentStep(now)?.name !== step?.name)
-        throw new Error("The rollout moved to another step after this dialog was opened. Review it again.");
-      if (now && decision === "skip" && leftOut(now) !== leftOut(explanation))
-        throw new Error("The Applications to skip changed after this dialog was opened. Review them again.");
-      await api.annotate("rollouts", found, { "windlass.io/decision": decision });
-      if (decision === "retry") navigate(rooted("/rollouts"));
-    };
-    const text = (commit && `This applies to revision ${commit}. `) + stepText + effect + (decision === "skip" ? leftOut(explanation) : "");
-    const openDialog = () => confirm(label, `the rollout of ${found.object.spec?.owner?.name}`, text, decide, look === "danger");
-    const isAccepted = decision === "verify" ? explanation.verifiable : asArray(explanation.decisions).includes(decision);
-    const isOffered = isAccepted && !(decision === "pause" && isFinished(found));
-    return isOffered && may(permission, "rollouts", found) && button(label, openDialog, look);
-  });
 }
 
 /** @param {Api.Explanation} explanation */
@@ -229,87 +173,62 @@ function waitNotice(explanation) {
   );
 }
 
-/** Returns the sentences that describe the effect of a rollback. @param {Api.RollbackPreview} preview */
-function rollbackEffects({ steps, queued, dependants, deleted }) {
-  const groups = steps.flatMap(({ name, groups }) =>
-    groups.map(({ from, to, applications }) => {
-      const path = to === from ? "to earlier cluster values or settings of" : `from ${from} to`;
-      const effect = to ? `will return ${path} ${to}` : `will stay on ${from}`;
-      return shortenShas(`Step ${name}: ${count(applications, "Application")} ${effect}.`);
-    }),
-  );
-  return [
-    ...groups,
-    queued.count > 0 && `A sync window will delay the rollback of ${count(queued.count, "Application")}.`,
-    dependants.count > 0 && `${count(dependants.count, "dependant")} will not be rolled back, and may need the newer version.`,
-    deleted.count > 0 && `${count(deleted.count, "deleted Application")} will not be restored.`,
-  ].flatMap((sentence) => sentence || []);
-}
-
-/**
- * Renders the button that undoes the rollout in one step and in later steps, if that step runs it.
- * @param {RolloutRow} found @param {Api.Explanation} explanation @param {string} step
- */
-function stepRollback(found, explanation, step) {
-  if (!explanation.rollback?.runningIn.includes(step) || !may("rollback", "rollouts", found)) return false;
-  const decision = `rollback-step=${step}`;
-  const openDialog = async () => {
-    // A preview that cannot be read must not prevent a rollback.
-    const effects = await api.subresource("GET", "rollouts", found, "explanation", { query: { preview: decision } }).then(
-      ({ status: { rollback } }) => (rollback?.preview ? rollbackEffects(rollback.preview) : []),
-      (error) => [`The effect cannot be previewed: ${messageOf(error)}`],
-    );
-    const text = ["This rollout will be undone in this step and in later steps.", ...effects].join(" ");
-    const decide = () => api.annotate("rollouts", found, { "windlass.io/decision": decision });
-    confirm("Roll back", `step ${step} of ${found.object.spec?.owner?.name}`, text, decide);
-  };
-  return h("div", {}, button("Roll back this step", openDialog, "danger"));
-}
-
 /** @param {RolloutRow} found @param {Api.Explanation} explanation */
-function steps(found, explanation) {
-  const members = asArray(explanation.members).toSorted((a, b) => (a.application < b.application ? -1 : 1));
-  const cards = asArray(explanation.steps).map(({ name, state, members: size, proven, onWay, failed, leftOut, gates, maxFailures }) => {
-    const cells = members
-      .filter(({ step }) => step === name)
-      .map((member) => {
-        const app = applicationOf(member);
-        const isDegraded = member.state === "Progressing" && live.applications.find(app)?.health === "Degraded";
-        const shown = isDegraded ? "Degraded" : member.state;
-        return { name: app.name, href: pageOf("applications", app), tone: toneOf(shown), note: STATE_LABELS[shown] ?? shown };
-      });
-    const counts = [
-      `${number(proven)} of ${number(size)} verified`,
-      onWay && `${number(onWay)} in progress`,
-      failed && `${number(failed)} failed`,
-      leftOut && `${number(leftOut)} skipped, blocked or unreachable`,
-    ];
-    const budget = typeof maxFailures === "number" && `${count(maxFailures, "failure")} allowed`;
-    const about = h(
-      "div.stack",
-      {},
-      row(h("h2", {}, name), actions(status(state))),
-      bar({ good: proven, busy: onWay, bad: failed, unknown: leftOut, idle: size - proven - onWay - failed - leftOut }),
-      h("span.dim", {}, counts.filter(Boolean).join(" · ")),
-      tags([...gates.split(", "), budget].flatMap((tag) => tag || [])),
-      stepRollback(found, explanation, name),
-    );
-    return h(
-      "li.card",
-      { "aria-current": state === "Current" && "step" },
-      about,
-      cellsOf({ cells, total: members.length, label: `Step ${name}` }),
-    );
+function commitPipeline(found, explanation) {
+  /** @param {Api.PipelineStep["rollouts"][number]} one */
+  const waitingLine = ({ rollout, revision, waitingFor }) => {
+    const which = nameOf(rollout).name === found.name ? "This rollout" : link("rollouts", nameOf(rollout));
+    return [revisions([revision]), h("span", {}, which, ` waits for ${WAITS[waitingFor] ?? waitingFor}`)];
+  };
+  /** @param {Api.PipelineStep["running"][number]} one */
+  const runningLine = ({ revision, applications }) => [revisions([revision]), h("span.dim", {}, count(applications, "Application"))];
+  const stages = asArray(explanation.steps).map((step) => {
+    const { running = [], rollouts = [] } = asArray(explanation.pipeline).find(({ name }) => name === step.name) ?? {};
+    return {
+      name: step.name,
+      state: status(step.state),
+      isCurrent: step.state === "Current",
+      summary: stepProgress(step),
+      running: running.map(runningLine),
+      waiting: rollouts.map(waitingLine),
+      footer: stepRollback(found, explanation, step.name),
+    };
   });
-  return [
-    h("ol.steps", {}, cards),
-    explanation.more > 0 &&
-      h(
-        "p.dim",
-        {},
-        `Counted but not shown: ${count(explanation.more, "more Application")}. Applications that need attention are shown first.`,
-      ),
+  return pipeline(stages);
+}
+
+/** @param {Api.StepReport} step */
+function stepProgress({ members: size, proven, onWay, failed, leftOut, gates, maxFailures }) {
+  const counts = [
+    `${number(proven)} of ${number(size)} verified`,
+    onWay && `${number(onWay)} in progress`,
+    failed && `${number(failed)} failed`,
+    leftOut && `${number(leftOut)} skipped, blocked or unreachable`,
   ];
+  const budget = typeof maxFailures === "number" && `${count(maxFailures, "failure")} allowed`;
+  return [
+    bar({ good: proven, busy: onWay, bad: failed, unknown: leftOut, idle: size - proven - onWay - failed - leftOut }),
+    h("span.dim", {}, counts.filter(Boolean).join(" · ")),
+    tags([...gates.split(", "), budget].flatMap((tag) => tag || [])),
+  ];
+}
+
+/** Renders one cell for each member, grouped by step. @param {Api.Explanation} explanation */
+function memberCells(explanation) {
+  const members = asArray(explanation.members).toSorted((a, b) => (a.application < b.application ? -1 : 1));
+  const byStep = Map.groupBy(members, ({ step }) => step);
+  const groups = asArray(explanation.steps).map(({ name }) => {
+    const cells = asArray(byStep.get(name)).map((member) => {
+      const app = applicationOf(member);
+      const isDegraded = member.state === "Progressing" && live.applications.find(app)?.health === "Degraded";
+      const shown = isDegraded ? "Degraded" : member.state;
+      return { name: app.name, href: pageOf("applications", app), tone: toneOf(shown), note: STATE_LABELS[shown] ?? shown };
+    });
+    const grid = cellsOf({ cells, total: members.length, label: `Step ${name}` });
+    return cells.length > 0 && h("div", { key: name }, h("span.dim", {}, name), grid);
+  });
+  const more = `Counted but not shown: ${count(explanation.more, "more Application")}. Applications that need attention are shown first.`;
+  return members.length > 0 && section("Applications", h("div.card.members", {}, groups), explanation.more > 0 && h("p.dim", {}, more));
 }
 
 /** @param {Api.CheckReport[]} all */

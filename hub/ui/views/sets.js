@@ -28,17 +28,21 @@ import {
   unavailable,
 } from "../lib/parts.js";
 import { may } from "../lib/rights.js";
-import { asArray, pendingApprovalId } from "../lib/status.js";
+import { asArray, isOpen, pendingApprovalId } from "../lib/status.js";
 import { define, every, memo, View } from "../lib/view.js";
 import { count, countdown, filterBySearch, formatMessage, number } from "../lib/words.js";
 import { yaml } from "../lib/yaml.js";
 import { appTable } from "./application-table.js";
 import { images } from "./images.js";
-import { rolloutsOf, rolloutTable } from "./rollouts.js";
+import { approveChanges } from "./remedies.js";
+import { rolloutSummary } from "./rollout.js";
+import { recentRollbacks, rolloutsOf, rolloutTable } from "./rollouts.js";
 
 const KIND = "applicationsets";
 /** The maximum number of Applications in one undelete request. */
 const BATCH = 100;
+/** The maximum number of rollouts on the first tab. */
+const ROLLOUTS_MAX = 3;
 const EXAMPLE = {
   apiVersion: "argoproj.io/v1alpha1",
   kind: "ApplicationSet",
@@ -141,7 +145,10 @@ class ApplicationSet extends View {
             asArray(deleted.value?.items).filter((one) => UNDELETE_EFFECTS[one.state]),
           ),
           tabs("tab", {
-            Applications: () => appTable(apps, "This ApplicationSet has not generated any Applications."),
+            Applications: () => [
+              notableRollouts(found).map((one) => rolloutSummary({ found: one }, one.key)),
+              appTable(apps, "This ApplicationSet has not generated any Applications."),
+            ],
             Generators: () => generators(fullSet),
             Rollouts: () => rolloutTable(rolloutsOf("ApplicationSet", found), "No rollouts yet."),
             Images: () => images({ applicationSet: `${found.namespace}/${found.name}` }),
@@ -155,18 +162,21 @@ class ApplicationSet extends View {
 
 export const set = define("wl-set", ApplicationSet);
 
+/** Returns the open rollouts of an ApplicationSet. Without one, returns the last that has failed, unless a newer one has succeeded. @param {ObjectName} objectName */
+function notableRollouts(objectName) {
+  const own = rolloutsOf("ApplicationSet", objectName);
+  if (own.some(isOpen)) return own.filter(isOpen).slice(0, ROLLOUTS_MAX);
+  if (own[0]?.object.status?.phase === "Aborted") return own.slice(0, 1);
+  const rollbacks = new Set(recentRollbacks(live.rollouts.all));
+  return own.filter((one) => rollbacks.has(one)).slice(0, 1);
+}
+
 /** @param {Api.ApplicationSet} fullSet @param {Api.ApplicationSetCondition} condition */
 function problem(fullSet, { type, message }) {
   const [held, objectName] = [pendingApprovalId(fullSet), fullSet.metadata];
   if (!held || type !== "ErrorOccurred") return notice("bad", "The ApplicationSet has an error", message);
   const text = formatMessage(message);
-  // Approve only the changes that were shown. If the generators produce different changes, those have a different ID.
-  const approve = () =>
-    confirm("Approve", `the changes of ${objectName.name}`, text, async () => {
-      const after = await api.annotate(KIND, objectName, { "windlass.io/approved": held });
-      if (![held, ""].includes(pendingApprovalId(after) || ""))
-        throw new Error("The pending changes are no longer the ones shown. Nothing was approved. Review them again.");
-    });
+  const approve = () => confirm("Approve", `the changes of ${objectName.name}`, text, () => approveChanges(objectName, held));
   return notice(
     "warn",
     "These changes wait until you approve them or the generators produce a different result",

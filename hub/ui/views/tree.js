@@ -1,17 +1,18 @@
-// The resource tree of an Application, down to Pods. It is requested from the agent, whose data is more recent than the status stored on
-// the hub.
+// The resources of an Application down to Pods, as a tree or a list. They are requested from the agent, whose data is more recent than the
+// status stored on the hub.
 
 import { pageOf, param, urlWith } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { kindIcon } from "../lib/kind-icons.js";
 import * as live from "../lib/live.js";
-import { actions, choice, notice, paged, renderResult, row, search, status } from "../lib/parts.js";
-import { asArray, toneOf, worst } from "../lib/status.js";
+import { actions, choice, notice, paged, renderResult, row, search, status, table, time } from "../lib/parts.js";
+import { asArray, TONES, toneOf, worst } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 import { filterBySearch, number } from "../lib/words.js";
 import { nodeFacts } from "./node-facts.js";
 import { resource } from "./resource.js";
+import { resourceMenu } from "./resource-menu.js";
 
 /** The maximum number of children shown per resource. The others can be found by searching. */
 const CHILDREN_MAX = 50;
@@ -53,6 +54,7 @@ class Tree extends View {
       this.#seconds = 1 + Math.floor(nodes.length / NODES_PER_SECOND);
       if (nodes.length === 0) return h("p.quiet", {}, "No resources have been reported yet.");
       const chosen = nodes.find(({ id }) => id === param("resource"));
+      const isList = param("layout") === "list";
       const kinds = [...new Set(nodes.map(({ kind }) => kind))].sort();
       return [
         degradedNotice(nodes),
@@ -61,9 +63,14 @@ class Tree extends View {
           search("Search resources"),
           choice("Kind", "kind", kinds),
           choice("State", "state", ["Degraded", "Progressing", "Missing", "OutOfSync"]),
-          actions(choice("Zoom", "zoom", ZOOMS, "100%")),
+          actions(!isList && choice("Zoom", "zoom", ZOOMS, "100%"), choice("Layout", "layout", ["list"], "tree")),
         ),
-        h("div.split", {}, h("div.stack", {}, forest(nodes)), chosen && resource({ app, fullApp, node: chosen }, chosen.id)),
+        h(
+          "div.split",
+          {},
+          h("div.stack", {}, (isList ? list : forest)(app, nodes)),
+          chosen && resource({ app, fullApp, node: chosen }, chosen.id),
+        ),
       ];
     });
   }
@@ -81,58 +88,94 @@ function degradedNotice(nodes) {
   return degraded && notice("bad", `${degraded.kind} ${degraded.name} is Degraded`, degraded.health?.message, changes);
 }
 
-/** Renders the resources that match the filters, together with their owners. @param {TreeNode[]} nodes */
-function forest(nodes) {
+/** @param {TreeNode[]} nodes */
+function matching(nodes) {
   const [kind, state] = [param("kind"), param("state")];
+  return filterBySearch(nodes, param("search"), (node) => [node.kind, node.name]).filter(
+    (node) => ["", node.kind].includes(kind) && ["", node.health?.status, node.sync].includes(state),
+  );
+}
+
+/** Returns a function that finds the owner of a resource. @param {TreeNode[]} nodes */
+function ownersIn(nodes) {
   const byUid = new Map(nodes.filter(({ uid }) => uid).map((node) => [node.uid, node]));
+  return (/** @type {TreeNode} */ node) => byUid.get(node.parentRefs?.[0]?.uid);
+}
+
+/** @param {TreeNode | undefined} node */
+const asApplication = (node) => (node?.kind === "Application" ? live.applications.find(node) : undefined);
+
+/**
+ * Returns the link and the menu of a resource. A resource below a child Application belongs to that child.
+ * @param {ApplicationRow} app @param {TreeNode} node @param {(node: TreeNode) => TreeNode | undefined} ownerOf
+ */
+function controlsOf(app, node, ownerOf) {
+  // The set ends the search if the owners form a cycle.
+  const lineage = new Set([node]);
+  for (const one of lineage) lineage.add(ownerOf(one) ?? one);
+  const child = [...lineage].slice(1).map(asApplication).find(Boolean);
+  /** @param {Record<string, string>} [more] */
+  const hrefWith = (more) =>
+    child
+      ? `${pageOf("applications", child)}?${new URLSearchParams({ resource: node.id, ...more })}`
+      : urlWith({ resource: node.id, page: param("page"), ...more });
+  const [own, isManaged] = [asApplication(node), !node.parentRefs || Boolean(asApplication(ownerOf(node)))];
+  return {
+    href: own ? pageOf("applications", own) : hrefWith(),
+    menu: resourceMenu(child ?? app, node, isManaged, () => hrefWith({ part: "logs" })),
+  };
+}
+
+/** Renders the resources that match the filters as a table, worst first. @param {ApplicationRow} app @param {TreeNode[]} nodes */
+function list(app, nodes) {
+  const ownerOf = ownersIn(nodes);
+  const rank = (/** @type {TreeNode} */ { health, sync }) =>
+    TONES.indexOf(worst([toneOf(health?.status ?? ""), toneOf(sync ?? ""), "good"]));
   /** @param {TreeNode} node */
-  const ownerOf = (node) => byUid.get(node.parentRefs?.[0]?.uid);
-  /** @type {Set<TreeNode>} */
-  const shown = new Set();
-  for (const found of filterBySearch(nodes, param("search"), (node) => [node.kind, node.name])) {
-    if (!["", found.kind].includes(kind) || !["", found.health?.status, found.sync].includes(state)) continue;
-    for (let /** @type {TreeNode | undefined} */ node = found; node && !shown.has(node); node = ownerOf(node)) shown.add(node);
-  }
+  const nameLink = (node) =>
+    h("a", { href: controlsOf(app, node, ownerOf).href, "aria-current": node.id === param("resource") }, node.name);
+  /** @type {Column<TreeNode>[]} */
+  const columns = [
+    ["Name", nameLink, "name"],
+    ["Kind", (node) => node.kind],
+    ["Namespace", (node) => node.namespace, "minor"],
+    ["Status", (node) => row(status(node.health?.status), status(node.sync), node.requiresPruning && status("Requires pruning", "warn"))],
+    ["Created", (node) => time(node.createdAt), "minor"],
+    ["Actions", (node) => controlsOf(app, node, ownerOf).menu, "bare"],
+  ];
+  return table(
+    matching(nodes).toSorted((a, b) => rank(a) - rank(b)),
+    // The panel of a resource leaves little room.
+    param("resource") ? columns.filter(([title]) => ["Name", "Kind", "Actions"].includes(title)) : columns,
+    "No matching resources.",
+  );
+}
+
+/** Renders the resources that match the filters, together with their owners. @param {ApplicationRow} app @param {TreeNode[]} nodes */
+function forest(app, nodes) {
+  const ownerOf = ownersIn(nodes);
+  const shown = new Set(matching(nodes));
+  for (const node of shown) shown.add(ownerOf(node) ?? node);
   const owned = Map.groupBy(
     nodes.filter((node) => shown.has(node)),
     ownerOf,
   );
-  /** @param {TreeNode} node @param {ApplicationRow} [child] the child Application that manages the node @returns {VNode} */
-  const branch = (node, child) => {
+  /** @param {TreeNode} node @returns {VNode} */
+  const branch = (node) => {
     const children = owned.get(node) ?? [];
-    const childApp = node.kind === "Application" && live.applications.find(node);
-    const owningApp = childApp || child;
-    const href = owningApp
-      ? pageOf("applications", owningApp) + (childApp ? "" : `?resource=${encodeURIComponent(node.id)}`)
-      : urlWith({ resource: node.id, page: param("page") });
+    const { href, menu } = controlsOf(app, node, ownerOf);
     const more = children.length > CHILDREN_MAX && h("li.dim", {}, `and ${number(children.length - CHILDREN_MAX)} more`);
     return h(
       "li",
       { key: node.id },
-      card(node, href),
-      children.length > 0 &&
-        h(
-          "ul",
-          {},
-          children.slice(0, CHILDREN_MAX).map((one) => branch(one, owningApp)),
-          more,
-        ),
+      h("div.node-box", {}, card(node, href), menu),
+      children.length > 0 && h("ul", {}, children.slice(0, CHILDREN_MAX).map(branch), more),
     );
   };
   const roots = owned.get(undefined);
   const style = ZOOMS.includes(param("zoom")) ? `zoom: ${param("zoom")}` : undefined;
   return roots
-    ? paged(roots, (some) =>
-        h(
-          "div.tree",
-          {},
-          h(
-            "ul",
-            { style },
-            some.map((root) => branch(root)),
-          ),
-        ),
-      )
+    ? paged(roots, (some) => h("div.tree", {}, h("ul", { style }, some.map(branch))))
     : h("p.quiet", {}, "No matching resources.");
 }
 

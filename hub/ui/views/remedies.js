@@ -1,0 +1,176 @@
+// The button for a blocker's remedy, and the menu for its override. The hub decides which action is which.
+
+import * as api from "../lib/api.js";
+import { dialog, showFailure } from "../lib/dialog.js";
+import { h } from "../lib/dom.js";
+import * as live from "../lib/live.js";
+import { menu } from "../lib/menu.js";
+import { button, notice } from "../lib/parts.js";
+import { may, mayApp, maySync } from "../lib/rights.js";
+import { asArray, pendingApprovalId } from "../lib/status.js";
+import { formatMessage } from "../lib/words.js";
+import { describeFreeze, findFreeze } from "./freezes.js";
+import { expectations, getUnlessRecreated } from "./operations.js";
+import { deleteResource, mayDeleteResource } from "./resource-menu.js";
+import { confirmDecision, DECISIONS, explain } from "./rollout-decisions.js";
+import { SyncReview, syncReview } from "./sync-review.js";
+
+const SKIP_RECONCILE = "argocd.argoproj.io/skip-reconcile";
+
+/** @typedef {(subject: string, body: Content, work: () => Promise<unknown>) => void} Confirm opens the confirmation of an action */
+/** @typedef {{label: string, isAllowed: boolean, open: (confirm: Confirm, risk?: string) => unknown}} Offer */
+
+/** @param {ApplicationRow} app @param {Api.SyncAction} action @returns {Offer} */
+function syncOffer(app, { prune, force, syncOptions, resources }) {
+  const isOverride = syncOptions.includes("Override=true");
+  /** @param {Confirm} confirm */
+  const open = async (confirm) => {
+    const review = new SyncReview(app, await getUnlessRecreated(app));
+    const idOf = (/** @type {Required<Api.ResourceKey>} */ { group, kind, namespace, name }) => [group, kind, namespace, name].join("/");
+    if (resources.length > 0) review.selected = new Map(resources.map((key) => [idOf(key), key]));
+    // The review reads from the form whether the sync prunes.
+    confirm(`(${app.name})`, [syncReview({ review }), prune && h("input", { type: "hidden", name: "prune", value: "on" })], () => {
+      const body = {
+        appNamespace: app.namespace,
+        prune,
+        strategy: { hook: { force } },
+        syncOptions: { items: [...asArray(review.fullApp.spec.syncPolicy?.syncOptions), ...syncOptions] },
+        resources: review.resources(),
+        ...expectations(app, review.fullApp, review.revisions),
+      };
+      return api.argo("POST", ["applications", app.name, "sync"], { body });
+    });
+  };
+  const label = force ? "Force sync" : prune ? "Sync and prune" : isOverride ? "Sync anyway" : "Sync now";
+  return { label, isAllowed: maySync(app) && (!isOverride || may("override", "applications", app)), open };
+}
+
+/** @param {ApplicationRow} app @param {boolean} isNotMoved @returns {Offer} */
+function deletionOffer(app, isNotMoved) {
+  /** @param {Confirm} confirm */
+  const open = async (confirm) => {
+    const { deletionTimestamp = "" } = (await getUnlessRecreated(app)).metadata;
+    // The approval must not be older than the deletion, and the browser's clock may be behind.
+    const now = () => new Date(Math.max(Date.now(), Date.parse(deletionTimestamp) || 0)).toISOString().replace(/\.\d+/, "");
+    const [name, value] = isNotMoved ? ["windlass.io/not-moved", () => deletionTimestamp] : ["argocd.argoproj.io/deletion-approved", now];
+    confirm(`of ${app.name}`, "", () => api.annotate("applications", app, { [name]: value() }));
+  };
+  return { label: "Confirm the deletion", isAllowed: mayApp("update", app), open };
+}
+
+/** @param {ApplicationSetRow} set @returns {Offer} */
+function approvalOffer(set) {
+  /** @param {Confirm} confirm */
+  const open = async (confirm) => {
+    const fullSet = await api.get("applicationsets", set);
+    const id = pendingApprovalId(fullSet);
+    if (!id) throw new Error(`ApplicationSet ${set.name} no longer has changes that wait for an approval.`);
+    const changes = asArray(fullSet.status?.conditions).find(({ type }) => type === "ErrorOccurred")?.message ?? "";
+    confirm(`of ${set.name}`, h("p", {}, formatMessage(changes)), () => approveChanges(set, id));
+  };
+  return { label: "Approve the changes", isAllowed: may("update", "applicationsets", set), open };
+}
+
+/** Approves the pending changes of an ApplicationSet. Different changes have a different ID. @param {ObjectName} set @param {string} id */
+export async function approveChanges(set, id) {
+  const after = await api.annotate("applicationsets", set, { "windlass.io/approved": id });
+  if (![id, ""].includes(pendingApprovalId(after) || ""))
+    throw new Error("The pending changes are no longer the ones shown. Nothing was approved. Review them again.");
+}
+
+/** @param {Api.Freeze[]} freezes @returns {Offer} */
+function unfreezeOffer(freezes) {
+  const body = freezes.map((one) => h("p", {}, describeFreeze(one)));
+  const end = () => Promise.all(freezes.map(({ id }) => api.endFreeze(id)));
+  return { label: "End the freeze", isAllowed: freezes.every((one) => one.mayEnd), open: (confirm) => confirm("", body, end) };
+}
+
+/** @param {"applications" | "clusters"} kind @param {ObjectName} paused @returns {Offer} */
+function unpauseOffer(kind, paused) {
+  const effect = h("p", {}, `The annotation ${SKIP_RECONCILE} will be removed. Automated sync and self-heal then apply again.`);
+  const unpause = () => api.annotate(kind, paused, { [SKIP_RECONCILE]: null });
+  const isAllowed = may("patch", kind, paused);
+  return { label: "Resume reconciliation", isAllowed, open: (confirm) => confirm(`of ${paused.name}`, effect, unpause) };
+}
+
+/**
+ * Returns the label, permission and dialog of an action. Returns undefined if the user cannot see the action's object, or the action is
+ * from a newer hub.
+ * @param {Api.Action | undefined} action @returns {Offer | undefined}
+ */
+export function offerOf(action) {
+  const app = action && "application" in action ? live.applications.find(action.application) : undefined;
+  switch (action?.type) {
+    case "Sync":
+      return app && syncOffer(app, action);
+    case "Decide": {
+      const [found, known] = [live.rollouts.find(action.rollout), DECISIONS[action.decision]];
+      if (!found || !known) return undefined;
+      /** @type {Offer["open"]} */
+      const open = async (_, risk) => confirmDecision(found, await explain(found), action.decision, risk);
+      return { label: known.label, isAllowed: may(known.permission, "rollouts", found), open };
+    }
+    case "Unfreeze": {
+      const freezes = action.freezes.flatMap((id) => findFreeze(id) ?? []);
+      return freezes.length === action.freezes.length ? unfreezeOffer(freezes) : undefined;
+    }
+    case "ApproveChanges": {
+      const set = live.sets.find(action.applicationSet);
+      return set && approvalOffer(set);
+    }
+    case "ConfirmDeletion":
+      return app && deletionOffer(app, action.notMoved);
+    case "DeleteResource": {
+      if (!app) return undefined;
+      const { resource } = action;
+      /** @type {Offer["open"]} */
+      const open = (confirm) => confirm(`${resource.kind} ${resource.name}`, "", () => deleteResource(app, resource));
+      return { label: "Delete", isAllowed: mayDeleteResource(app, resource), open };
+    }
+    case "UnpauseApplication":
+      return app && unpauseOffer("applications", app);
+    case "UnpauseCluster":
+      return unpauseOffer("clusters", { name: action.cluster });
+    default:
+      return undefined;
+  }
+}
+
+/**
+ * Returns a function that opens the dialog of a blocker's remedy or override, if the user may perform it.
+ * @param {ObjectName} app @param {Api.Blocker} blocker @param {"remedy" | "override"} role
+ */
+function commandOf(app, blocker, role) {
+  const [{ action, command } = {}, isDangerous] = [blocker[role], role === "override"];
+  const offer = offerOf(action);
+  if (!offer?.isAllowed) return undefined;
+  const { label } = offer;
+  const risk = isDangerous ? `This ${blocker.override?.risk}.` : undefined;
+  /** @type {Confirm} */
+  const confirm = (subject, body, work) => {
+    const run = async () => {
+      // A new blocker can turn a remedy into an override, or add to the risk of an override.
+      const now = asArray((await api.get("applications", app)).status?.blockers);
+      const isSame = (/** @type {Api.Blocker} */ other) =>
+        other.reason === blocker.reason &&
+        other[role]?.command === command &&
+        (!isDangerous || other.override?.risk === blocker.override?.risk);
+      if (!now.some(isSame)) throw new Error("The blocker changed after this dialog was opened. Nothing was done. Review it again.");
+      await work();
+      return `${label}: request accepted.`;
+    };
+    const warning = risk && notice("bad", "This overrides a safeguard", risk);
+    dialog({ title: `${`${label} ${subject}`.trim()}?`, body: [warning, body], verb: label, run, isDangerous });
+  };
+  return { label, hint: risk, isDangerous, run: () => Promise.resolve(offer.open(confirm, risk)).catch(showFailure) };
+}
+
+/** @param {ObjectName} app @param {Api.Blocker | undefined} blocker */
+export function remedyButtons(app, blocker) {
+  if (!blocker || api.session?.anonymous) return [];
+  const [remedy, override] = [commandOf(app, blocker, "remedy"), commandOf(app, blocker, "override")];
+  return [
+    remedy && button(remedy.label, remedy.run, "primary"),
+    override && menu({ label: "Override", items: () => [override] }, "override"),
+  ];
+}
