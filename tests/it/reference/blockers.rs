@@ -41,6 +41,7 @@ windlass app list --waiting
 | `ends` | `Automatically` when the cause ends, `AtTime` at `until` at the latest, or `Manually`. |
 | `remedy` | The next step: a `message` to follow, a `command` to run, or both in that order. Every blocker has one. |
 | `override` | A `command` that defeats the safeguard, and its `risk`. |
+| `remedy.action`, `override.action` | The command as data, for clients other than the CLI, such as `{type: Decide, rollout: {namespace: argocd, name: shop-7}, decision: approve}`. Only some commands have one. |
 | `command` | For scripts: a command that ends the wait, if there is one. It may override a safeguard. |
 
 A remedy never defeats a safeguard, including that of another blocker. For example, `app sync --prune` is the remedy for `PruneDisabled`. While
