@@ -25,6 +25,7 @@
 //! | what a manual sync or refresh does | `planner/operations.rs` |
 //! | whether only an upgrade changed the manifests | `planner/rerendering.rs` and `planner/rerendering/upgrade.rs`; `hub/render/src/corrections.rs` lists the changes |
 //! | which inputs may render missing manifests again | `planner/lost_bundles.rs` |
+//! | whether a fleet token may ask for an existing Cluster | `replacements.rs` |
 //! | which status reports may share a log entry | `report_batches.rs` |
 //! | whether a stored time may schedule work | `stored_time.rs` |
 //! | which settings an agent receives in addition to its assignments | `rules.rs` |
@@ -60,6 +61,7 @@ pub mod projects;
 pub mod quotas;
 pub mod recovery;
 pub mod removal_gate;
+pub mod replacements;
 pub mod report_batches;
 pub mod report_facts;
 pub mod rollouts;

@@ -135,5 +135,5 @@ pub(crate) fn write(out: &mut Exposition<'_>, state: &State) -> fmt::Result {
         held,
     )?;
     let help = "The number of agents that wait for an approval to join.";
-    out.gauge("windlass_clusters_pending_approval", help, state.pending_clusters().count())
+    out.gauge("windlass_clusters_pending_approval", help, windlass_decide::replacements::count_waiting_agents(state))
 }

@@ -5,13 +5,18 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use windlass_decide::{access, wording};
+use windlass_decide::{
+    access,
+    replacements::{self, GuardedCommand, RequestOutcome},
+    wording,
+};
 use windlass_hub_core::{
-    Command, Rejection,
+    Command, ObjectKey, Rejection,
+    audit::{AuditEvent, AuditOutcome},
     fleet_tokens::{FleetCommand, FleetEnrolment, awaiting_approval},
 };
 use windlass_hub_state::replica::CommandError;
-use windlass_model::ids::Digest;
+use windlass_model::{ids::Digest, resource::Kind};
 use windlass_protocol::message::{AgentEnrolment, EnrolReply, EnrolRequest, Retry, StreamOpen};
 use windlass_transport::{endpoint::Connection, identity::SubjectKey};
 
@@ -115,18 +120,23 @@ async fn certify(
     if let Err(exceeded) = growth.check(&state, &gateway.bundles) {
         return refused(exceeded.to_string(), Retry::Later);
     }
-    let enrolment = fleet_enrolment(&command);
-    if let Some(Err(denied)) = enrolment.map(|enrolment| access::check_enrolment(&state, enrolment)) {
+    let enrolment = fleet_enrolment(&command).cloned();
+    if let Some(Err(denied)) = enrolment.as_ref().map(|enrolment| access::check_enrolment(&state, enrolment)) {
         return refused(denied.to_string(), Retry::Never);
     }
     // Only a fleet token can be accepted without a Cluster.
-    let approval = enrolment.map(|enrolment| awaiting_approval(&enrolment.cluster, &enrolment.key));
+    let approval = enrolment.as_ref().map(|enrolment| awaiting_approval(&enrolment.cluster, &enrolment.key));
     let reply = match gateway.replica.propose_unauthenticated(subject, source, command).await {
         Ok(reply) => reply,
         Err(CommandError::Rejected(Rejection::Precondition(reason))) if approval.is_some() => {
             return refused(reason, Retry::Later);
         }
         Err(CommandError::Rejected(rejection)) => {
+            if let (Rejection::Forbidden(_) | Rejection::Identity(_), Some(enrolment)) = (&rejection, &enrolment)
+                && let Some(reply) = Box::pin(request_existing_cluster(gateway, (subject, source), enrolment)).await
+            {
+                return reply;
+            }
             return refused(rejection_message(&rejection), Retry::Never);
         }
         Err(error) => return refused(error.to_string(), Retry::Later),
@@ -142,6 +152,47 @@ async fn certify(
         }
         Err(error) => refused(error.to_string(), Retry::Later),
     }
+}
+
+/// Handles a fleet token's request for a Cluster that exists. Returns `None` if the enrolment is no such request.
+async fn request_existing_cluster(
+    gateway: &Gateway,
+    (subject, source): (&str, &str),
+    enrolment: &FleetEnrolment,
+) -> Option<EnrolReply> {
+    let (replica, FleetEnrolment { cluster, key, .. }) = (&gateway.replica, enrolment);
+    let later = |reason: String| Some(EnrolReply::Refused { reason, retry: Retry::Later });
+    let state = replica.state();
+    let record =
+        state.object(&ObjectKey::new(Kind::Cluster, "", cluster.as_str())).and_then(|it| state.cluster(&it.uid));
+    if record.is_some_and(|record| record.key == Some(*key)) {
+        return later(format!("the request for Cluster {cluster} has just been approved"));
+    }
+    match replacements::decide_request(&state, enrolment, source, replica.time_of_day())? {
+        RequestOutcome::Refuse(refusal) => {
+            return Some(EnrolReply::Refused { reason: refusal.to_string(), retry: Retry::Never });
+        }
+        RequestOutcome::AwaitApproval => {}
+        RequestOutcome::Store { write, fleet_token } => {
+            let GuardedCommand { preconditions, command } = *write;
+            if let Err(error) = replica.propose(subject, source, preconditions, command).await {
+                return later(format!("cannot store the request for Cluster {cluster}: {error}"));
+            }
+            let event = AuditEvent {
+                subject: subject.to_owned(),
+                address: source.to_owned(),
+                verb: "request".to_owned(),
+                object: format!("Cluster {cluster}"),
+                verdict: AuditOutcome::Allowed,
+                detail: format!("fleet token: {fleet_token}; key: {}; existing Cluster", key.short()),
+            };
+            if let Err(error) = replica.propose("hub", "audit", Vec::new(), Command::Audit { deeds: vec![event] }).await
+            {
+                tracing::warn!(cluster, %error, "cannot write the audit record of a request for an existing Cluster");
+            }
+        }
+    }
+    later(awaiting_approval(cluster, key))
 }
 
 fn fleet_enrolment(command: &Command) -> Option<&FleetEnrolment> {

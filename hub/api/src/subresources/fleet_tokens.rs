@@ -1,12 +1,17 @@
 //! The endpoints for fleet tokens, and for the Cluster requests that await approval.
 
+mod replacements;
+
 use std::sync::Arc;
 
 use axum::body::Body;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
-use windlass_decide::access::{Authorizer, Permission, Resource, Verb};
+use windlass_decide::{
+    access::{Authorizer, Permission, Resource, Verb},
+    replacements::{Replacement, all_pending, pending as pending_replacement},
+};
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{
     ObjectRecord, Rejection, State,
@@ -16,6 +21,7 @@ use windlass_hub_state::replica::CommandError;
 use windlass_model::{ids::Digest, resource::Kind};
 use windlass_protocol::message::FLEET_TOKEN_PREFIX;
 
+use self::replacements::BundleSecrets;
 use crate::server::{
     body,
     entry::{ApiRequest, ApiServer, require_method},
@@ -35,10 +41,41 @@ pub(crate) fn permission(route: &FleetRoute, method: &Method, objects: &Authoriz
         // A policy cannot be evaluated for a pattern of names, so a user needs the permission for every name.
         FleetRoute::Tokens | FleetRoute::Token(_) => Permission::Everywhere(Resource::Clusters, "create"),
         FleetRoute::Requests => objects.on_some(Verb::Get, Kind::Cluster, None),
-        FleetRoute::Approve(name) | FleetRoute::Reject(name) => match pending(objects.state, name) {
-            Some((_, request)) => objects.on_cluster_request(Verb::Create, request),
+        FleetRoute::Approve(name) | FleetRoute::Reject(name) => match PendingRequest::find(objects.state, name) {
+            Some(request) => request.permission_to_decide(objects),
             None => objects.on_some(Verb::Create, Kind::Cluster, None),
         },
+    }
+}
+
+/// A request that awaits approval.
+enum PendingRequest<'a> {
+    New(&'a Digest, &'a ClusterRequest),
+    Existing(Replacement<'a>),
+}
+
+impl<'a> PendingRequest<'a> {
+    fn find(state: &'a State, name: &str) -> Option<Self> {
+        if let Some(replacement) = pending_replacement(state, name) {
+            return Some(Self::Existing(replacement));
+        }
+        let (key, request) = state.pending_clusters().find(|(_, request)| request.cluster == name)?;
+        Some(Self::New(key, request))
+    }
+
+    const fn key(&self) -> Digest {
+        match self {
+            Self::New(key, _) => **key,
+            Self::Existing(replacement) => replacement.key,
+        }
+    }
+
+    fn permission_to_decide(&self, objects: &Authorizer<'_>) -> Permission {
+        match self {
+            Self::New(_, request) => objects.on_cluster_request(Verb::Create, request),
+            // The approval has the effect of a join token.
+            Self::Existing(replacement) => objects.on_join_token(&replacement.cluster.name.name),
+        }
     }
 }
 
@@ -50,7 +87,7 @@ impl ApiServer {
         route: &FleetRoute,
         body: Body,
     ) -> Result<Response<Body>, ApiError> {
-        let command = match route {
+        match route {
             FleetRoute::Tokens if request.method == Method::POST => {
                 return self.create_fleet_token(request, body).await;
             }
@@ -64,24 +101,25 @@ impl ApiServer {
                 return self.read_subresource(request, |state| async move { Ok(list(&state)) }).await;
             }
             FleetRoute::Requests => {
-                return self.read_subresource(request, |state| async move { Ok(request_list(&state, request)) }).await;
+                let list = |state: Arc<State>| async move { Ok(self.request_list(&state, request).await) };
+                return self.read_subresource(request, list).await;
             }
             FleetRoute::Token(name) => {
                 require_method(request, &Method::DELETE)?;
-                FleetCommand::Revoke { name: name.clone() }
+                self.propose_fleet_command(request, FleetCommand::Revoke { name: name.clone() }).await?;
             }
-            FleetRoute::Approve(name) => {
-                FleetCommand::Approve { cluster: name.clone(), key: self.reviewed_key(request, name, body).await? }
-            }
-            FleetRoute::Reject(name) => {
-                FleetCommand::Reject { cluster: name.clone(), key: self.reviewed_key(request, name, body).await? }
-            }
-        };
+            FleetRoute::Approve(name) => Box::pin(self.decide_request(request, name, true, body)).await?,
+            FleetRoute::Reject(name) => Box::pin(self.decide_request(request, name, false, body)).await?,
+        }
+        let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 200});
+        Ok(response::json(StatusCode::OK, &status))
+    }
+
+    async fn propose_fleet_command(&self, request: &ApiRequest, command: FleetCommand) -> Result<(), ApiError> {
         let command = command.into();
         let _turn = self.check_quotas(&command).await?;
         self.context.replica.propose(&request.subject, &request.source, Vec::new(), command).await?;
-        let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 200});
-        Ok(response::json(StatusCode::OK, &status))
+        Ok(())
     }
 
     async fn create_fleet_token(&self, request: &ApiRequest, body: Body) -> Result<Response<Body>, ApiError> {
@@ -107,31 +145,63 @@ impl ApiServer {
         Ok(response::json(StatusCode::CREATED, &answer))
     }
 
-    /// Returns the agent key in the body of a decision, if that agent's request is pending and the caller may decide it.
-    async fn reviewed_key(&self, request: &ApiRequest, name: &str, body: Body) -> Result<Digest, ApiError> {
+    /// Approves or rejects a request, if it has the agent key in the body and the caller may decide it.
+    async fn decide_request(
+        &self,
+        request: &ApiRequest,
+        name: &str,
+        is_approved: bool,
+        body: Body,
+    ) -> Result<(), ApiError> {
         require_method(request, &Method::POST)?;
         let bytes = self.read_body(body).await?;
-        let key: Digest = json::text(&body::optional_object(&request.headers, &bytes)?, &["spec", "key"])
-            .parse()
-            .map_err(|error| invalid(format!("spec.key: {error}")))?;
+        let input = body::optional_object(&request.headers, &bytes)?;
+        let key: Digest =
+            json::text(&input, &["spec", "key"]).parse().map_err(|error| invalid(format!("spec.key: {error}")))?;
         let (state, _) = self.read_state(None).await?;
         // The request may have been replaced since the route was authorized.
-        let view = self.view_of(request, Arc::clone(&state));
-        let is_permitted = |found: &ClusterRequest| {
-            view.guarded(|it| {
-                request.rights.authorize(&found.object().0, &it.on_cluster_request(Verb::Create, found)).is_ok()
-            })
-        };
-        if pending(&state, name).is_some_and(|(known, found)| *known == key && is_permitted(found)) {
-            return Ok(key);
+        let found = PendingRequest::find(&state, name).filter(|found| {
+            let view = self.view_of(request, Arc::clone(&state));
+            found.key() == key && view.guarded(|objects| request.has_permission(&found.permission_to_decide(objects)))
+        });
+        let cluster = name.to_owned();
+        match (found, is_approved) {
+            (Some(PendingRequest::New(..)), true) => {
+                self.propose_fleet_command(request, FleetCommand::Approve { cluster, key }).await
+            }
+            (Some(PendingRequest::New(..)), false) => {
+                self.propose_fleet_command(request, FleetCommand::Reject { cluster, key }).await
+            }
+            (Some(PendingRequest::Existing(found)), true) => self.approve_replacement(request, &found, &input).await,
+            (Some(PendingRequest::Existing(found)), false) => self.reject_replacement(request, &found).await,
+            (None, _) => {
+                let kind = "clusterrequests.windlass.io".to_owned();
+                Err(CommandError::from(Rejection::NotFound { kind, name: cluster }).into())
+            }
         }
-        let kind = "clusterrequests.windlass.io".to_owned();
-        Err(CommandError::from(Rejection::NotFound { kind, name: name.to_owned() }).into())
     }
-}
 
-fn pending<'a>(state: &'a State, name: &str) -> Option<(&'a Digest, &'a ClusterRequest)> {
-    state.pending_clusters().find(|(_, request)| request.cluster == name)
+    /// Returns the pending requests for the Clusters that the caller can or could read, sorted by name.
+    async fn request_list(&self, state: &State, caller: &ApiRequest) -> Value {
+        let mut existing = all_pending(state);
+        let mut items = Vec::new();
+        {
+            let objects = Authorizer { state, policy: caller.rights.policy(), unseal: &ObjectRecord::value };
+            for (key, request) in state.pending_clusters() {
+                let is_for_existing = existing.iter().any(|it| it.precedes_cluster && it.key == *key);
+                if !is_for_existing && caller.has_permission(&objects.on_cluster_request(Verb::Get, request)) {
+                    items.push(request_object(key, request));
+                }
+            }
+            existing.retain(|it| caller.has_permission(&objects.on_record(Verb::Get, &it.cluster, it.object)));
+        }
+        let mut secrets = BundleSecrets::new();
+        for replacement in &existing {
+            items.push(self.describe_replacement((state, caller), replacement, &mut secrets).await);
+        }
+        items.sort_by_cached_key(|item| json::text(item, &["metadata", "name"]).to_owned());
+        json!({"apiVersion": API_VERSION, "kind": "ClusterRequestList", "metadata": {}, "items": items})
+    }
 }
 
 fn invalid(message: String) -> ApiError {
@@ -155,22 +225,13 @@ fn token_object(name: &str, token: &FleetToken, now: Millis) -> Value {
     })
 }
 
-/// Returns the pending requests for the Clusters that the caller could read, sorted by name.
-fn request_list(state: &State, caller: &ApiRequest) -> Value {
-    let objects = Authorizer { state, policy: caller.rights.policy(), unseal: &ObjectRecord::value };
-    let is_shown = |request| caller.has_permission(&objects.on_cluster_request(Verb::Get, request));
-    let mut shown: Vec<_> = state.pending_clusters().filter(|(_, request)| is_shown(*request)).collect();
-    shown.sort_by_key(|(_, request)| request.cluster.clone());
-    let object = |(key, request): (&Digest, &ClusterRequest)| {
-        json!({
-            "apiVersion": API_VERSION, "kind": "ClusterRequest",
-            "metadata": {"name": request.cluster, "creationTimestamp": request.requested_at.rfc3339()},
-            "spec": {
-                "key": key, "fleetToken": request.token, "labels": request.labels, "project": request.project,
-                "address": request.address, "reusesName": request.reuses_name,
-            },
-        })
-    };
-    let items: Vec<Value> = shown.into_iter().map(object).collect();
-    json!({"apiVersion": API_VERSION, "kind": "ClusterRequestList", "metadata": {}, "items": items})
+fn request_object(key: &Digest, request: &ClusterRequest) -> Value {
+    json!({
+        "apiVersion": API_VERSION, "kind": "ClusterRequest",
+        "metadata": {"name": request.cluster, "creationTimestamp": request.requested_at.rfc3339()},
+        "spec": {
+            "key": key, "fleetToken": request.token, "labels": request.labels, "project": request.project,
+            "address": request.address, "reusesName": request.reuses_name,
+        },
+    })
 }

@@ -63,8 +63,9 @@ pub(crate) enum Cluster {
     Requests(approve::Requests),
     /// Approve clusters that agents have requested with a fleet token
     ///
-    /// The hub creates each cluster, and its agent connects at its next attempt.
-    Approve(approve::Decision),
+    /// The hub creates each new cluster, and its agent connects at its next attempt. An existing cluster keeps its labels
+    /// and Applications, and its previous agent is revoked.
+    Approve(approve::Approval),
     /// Reject clusters that agents have requested with a fleet token
     ///
     /// The agent exits with an error, and another agent can request the name.
@@ -119,8 +120,8 @@ pub(crate) async fn run(client: &Client, command: Cluster, output: &mut Output) 
         Cluster::Recipients(selection) => recipients::run(client, &selection, output).await,
         Cluster::FleetToken(command) => fleet_token::run(client, command, output).await,
         Cluster::Requests(options) => approve::list(client, &options, output).await,
-        Cluster::Approve(options) => approve::decide(client, &options, ("approve", "approved"), output).await,
-        Cluster::Reject(options) => approve::decide(client, &options, ("reject", "rejected"), output).await,
+        Cluster::Approve(options) => approve::approve(client, &options, output).await,
+        Cluster::Reject(options) => approve::reject(client, &options, output).await,
         Cluster::Set(options) => set::run(client, &options, output).await,
         Cluster::Token(options) => add::token(client, options, output).await,
         Cluster::Rm(options) => remove(client, options, output).await,

@@ -13,6 +13,7 @@ mod operation_times;
 mod owners;
 pub(crate) mod plans;
 mod quarantine;
+mod replacements;
 mod report_batches;
 mod revision_sweep;
 mod rules;

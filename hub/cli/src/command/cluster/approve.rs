@@ -16,6 +16,8 @@ use crate::{
 const REQUESTS_PATH: &str = "/apis/windlass.io/v1alpha1/clusterrequests";
 /// The number of digits of a key's fingerprint that tables and the agent's log show.
 const KEY_DIGITS: usize = 12;
+/// The maximum number of Secrets that a table or a prompt names. `-o json` lists all.
+const SECRETS_NAMED_MAX: usize = 5;
 
 #[derive(Args, Debug)]
 pub(crate) struct Requests {
@@ -34,6 +36,15 @@ pub(crate) struct Decision {
     key: Option<String>,
 }
 
+#[derive(Args, Debug)]
+pub(crate) struct Approval {
+    #[command(flatten)]
+    decision: Decision,
+    /// Revoke an existing cluster's agent without a prompt, although it is still connected
+    #[arg(long)]
+    replace_connected: bool,
+}
+
 pub(super) async fn list(client: &Client, options: &Requests, output: &mut Output) -> Result<()> {
     let requests = view::items(&client.get(REQUESTS_PATH).await?, &["items"]).cloned().collect();
     let columns = Columns {
@@ -43,40 +54,84 @@ pub(super) async fn list(client: &Client, options: &Requests, output: &mut Outpu
     list::print(output, options.output, &columns, requests, list::plain_name, row)
 }
 
-/// Approves or rejects requests. `verb` is the last part of the API path, and `done` is the word to print.
-pub(super) async fn decide(
-    client: &Client,
-    options: &Decision,
-    (verb, done): (&str, &str),
-    output: &mut Output,
-) -> Result<()> {
+pub(super) async fn approve(client: &Client, options: &Approval, output: &mut Output) -> Result<()> {
+    let requests = reviewed_requests(client, &options.decision, "approve").await?;
+    // Every confirmation comes first, so that a refusal approves nothing.
+    for request in requests.iter().filter(|request| is_set(request, "connected") && !options.replace_connected) {
+        let name = list::plain_name(request);
+        let question = format!("The request for cluster '{name}' {}. Revoke the connected agent?", message(request));
+        if !output.is_interactive() || !output.confirm(&question)? {
+            return Err(Failure::new(format!(
+                "cannot approve cluster '{name}': its agent is still connected, and would be revoked; stop that agent, \
+                 or pass --replace-connected"
+            ))
+            .into());
+        }
+    }
+    for request in &requests {
+        let mut spec = json!({});
+        if let Some(uid) = existing(request, "uid") {
+            spec = json!({"clusterUid": uid, "replaceConnected": options.replace_connected || is_set(request, "connected")});
+        }
+        send(client, request, ("approve", "approved"), spec, output).await?;
+        let name = list::plain_name(request);
+        if existing(request, "uid").is_some() {
+            output.print_message(format!("The new agent {}.", message(request)));
+        }
+        for group in names(request, "keyGroups") {
+            output.print_message(format!(
+                "The new agent lacks the keys of a key group. Once it has connected, run `windlass key-group add {group} \
+                 {name} --key-file FILE`."
+            ));
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn reject(client: &Client, options: &Decision, output: &mut Output) -> Result<()> {
+    for request in reviewed_requests(client, options, "reject").await? {
+        send(client, &request, ("reject", "rejected"), json!({}), output).await?;
+    }
+    Ok(())
+}
+
+/// Returns the request for each name. Every name is checked first, so that a typo decides nothing.
+async fn reviewed_requests(client: &Client, options: &Decision, verb: &str) -> Result<Vec<Value>> {
     let requests = client.get(REQUESTS_PATH).await?;
-    let key_of = |name: &String| {
+    let request_of = |name: &String| {
         let request = view::items(&requests, &["items"]).find(|request| list::plain_name(request) == *name);
         let missing =
             || format!("cannot {verb} cluster '{name}': no request awaits approval; see `windlass cluster requests`");
-        let key = json::text(request.ok_or_else(|| Failure::new(missing()))?, &["spec", "key"]);
+        let request = request.ok_or_else(|| Failure::new(missing()))?;
+        let key = json::text(request, &["spec", "key"]);
         if options.key.as_ref().is_some_and(|expected| !key.starts_with(expected.as_str())) {
             return Err(Failure::new(format!(
                 "cannot {verb} cluster '{name}': the request is from another agent, whose key is {}",
                 short(key)
             )));
         }
-        Ok(key)
+        Ok(request.clone())
     };
-    // Check every name first, so that a typo decides nothing.
-    let keys = options.names.iter().map(key_of).collect::<Result<Vec<_>, _>>()?;
-    for (name, key) in options.names.iter().zip(keys) {
-        let address = format!("{REQUESTS_PATH}/{}/{verb}", percent::encode(name));
-        client.create(&address, &json!({"spec": {"key": key}})).await?;
-        output.line(format!("cluster '{name}' {done} (key {})", short(key)))?;
-    }
+    Ok(options.names.iter().map(request_of).collect::<Result<Vec<_>, _>>()?)
+}
+
+/// Sends one decision. `verb` is the last part of the API path, and `done` is the word to print.
+async fn send(
+    client: &Client,
+    request: &Value,
+    (verb, done): (&str, &str),
+    mut spec: Value,
+    output: &mut Output,
+) -> Result<()> {
+    let (name, key) = (list::plain_name(request), json::text(request, &["spec", "key"]));
+    json::set(&mut spec, &["key"], json!(key));
+    client.create(&format!("{REQUESTS_PATH}/{}/{verb}", percent::encode(&name)), &json!({"spec": spec})).await?;
+    output.line(format!("cluster '{name}' {done} (key {})", short(key)))?;
     Ok(())
 }
 
 fn row(request: &Value) -> Vec<String> {
     let text = |field| json::text(request, &["spec", field]);
-    let reuses_name = json::at(request, &["spec", "reusesName"]) == Some(&Value::Bool(true));
     vec![
         list::plain_name(request),
         short(text("key")).to_owned(),
@@ -84,9 +139,57 @@ fn row(request: &Value) -> Vec<String> {
         text("address").to_owned(),
         json::text(request, &["metadata", "creationTimestamp"]).to_owned(),
         view::labels(json::at(request, &["spec", "labels"])),
-        if reuses_name { "a removed cluster had this name" } else { "" }.to_owned(),
+        message(request),
         text("project").to_owned(),
     ]
+}
+
+/// Returns the effect of an approval, if it does more than create a Cluster with an unused name.
+fn message(request: &Value) -> String {
+    if existing(request, "uid").is_none() {
+        let reuses_name = json::at(request, &["spec", "reusesName"]) == Some(&Value::Bool(true));
+        return if reuses_name { "a removed cluster had this name" } else { "" }.to_owned();
+    }
+    let since = json::text(request, &["spec", "existing", "since"]);
+    let agent = if is_set(request, "connected") {
+        "replaces an agent that is still connected".to_owned()
+    } else if is_set(request, "hasAgent") {
+        format!("replaces an agent that is disconnected since {since}")
+    } else {
+        "joins an existing cluster that has no agent".to_owned()
+    };
+    let count = |field| existing(request, field).and_then(Value::as_u64).unwrap_or_default();
+    let secrets = names(request, "secrets");
+    let mut named = secrets.iter().take(SECRETS_NAMED_MAX).copied().collect::<Vec<_>>().join(", ");
+    if let Some(more) = secrets.len().checked_sub(SECRETS_NAMED_MAX).filter(|more| *more > 0) {
+        named = format!("{named} and {more} more");
+    }
+    let secrets = match (named.is_empty(), count("unlistedApplications")) {
+        (true, 0) => "no Secrets".to_owned(),
+        (false, 0) => format!("the Secrets {named}"),
+        (true, unlisted) => format!("any Secrets of {} that cannot be listed", applications(unlisted)),
+        (false, unlisted) => {
+            format!("the Secrets {named}, and any of {} that cannot be listed", applications(unlisted))
+        }
+    };
+    format!("{agent}, and gets {} with {secrets}", applications(count("applications")))
+}
+
+fn applications(count: u64) -> String {
+    format!("{count} Application{}", if count == 1 { "" } else { "s" })
+}
+
+/// Returns a field of the existing Cluster that a request asks for.
+fn existing<'a>(request: &'a Value, field: &str) -> Option<&'a Value> {
+    json::at(request, &["spec", "existing", field])
+}
+
+fn is_set(request: &Value, field: &str) -> bool {
+    existing(request, field) == Some(&Value::Bool(true))
+}
+
+fn names<'a>(request: &'a Value, field: &str) -> Vec<&'a str> {
+    existing(request, field).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str).collect()
 }
 
 fn short(key: &str) -> &str {
