@@ -156,6 +156,23 @@ pub struct ResumePoint {
     /// deleted, so they are never created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uncertain_run: Option<String>,
+    /// Set from the recall of the hub's last status report until the cluster shows whether it was rebuilt since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rebuild_check: Option<RebuildCheck>,
+}
+
+/// The facts from the last status report with which an agent without a checkpoint recognizes a rebuilt cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RebuildCheck {
+    /// Whether a sync had succeeded, or a resource existed.
+    pub was_installed: bool,
+    /// The resources that were already missing.
+    pub missing: BTreeSet<ResourceKey>,
+    /// The time of day of the last operation.
+    pub synced_at: Option<Millis>,
+    /// Whether the resources prove nothing, so that the cluster's creation time must be read.
+    pub needs_cluster_age: bool,
 }
 
 /// The state of the approval of [`ResumePoint::replaced_claims`].

@@ -50,6 +50,7 @@
 //! | `prune_blockers` | the explanation of the prunes that wait |
 //! | `hub_restore` | resources with data after the hub is restored from a backup |
 //! | `lost_takeovers` | resources that a rollout may have taken over before the checkpoint was lost |
+//! | `rebuild` | whether a recalled sync ran in a cluster that has since been rebuilt |
 //! | `baseline_health` | resources that were already unhealthy before a rollout |
 //! | `deletion_cause` | the commit or user, and the approvals, behind each deletion |
 //! | `argo_cd` | the refusal of every request that would change a skipped Argo CD |
@@ -110,6 +111,7 @@ mod pods;
 mod postponed;
 mod prune_blockers;
 mod pruning;
+mod rebuild;
 mod rechecks;
 mod reconciler;
 mod record;

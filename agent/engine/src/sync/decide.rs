@@ -121,6 +121,11 @@ impl Decider<'_> {
 
     fn start_due(&mut self, now: Millis) {
         self.operations.clear_successor();
+        if let Some(unread) = super::rebuild::update(view_of!(self), self.record) {
+            self.cache.invalidate(&unread);
+            // This poll has already scanned for unread objects.
+            self.schedule.wake(now);
+        }
         hub_restore::update(view_of!(self), self.record);
         super::lost_takeovers::update(view_of!(self), self.record);
         super::job_checks::note_first_deployment(view_of!(self), self.record);

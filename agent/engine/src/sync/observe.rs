@@ -270,6 +270,7 @@ pub(super) fn is_ready(view: View<'_>, record: &Record, digest: Digest) -> bool 
         && are_read(view.cache, view.cache.inventory_keys())
         && DueHooks::of(record).select(comparison).all(|hook| is_read(view.cache, &hook.key))
         && namespace_to_create(view.inputs).is_none_or(|key| is_read(view.cache, &key))
+        && (record.is_deleting() || super::rebuild::needed_object(record).is_none_or(|key| is_read(view.cache, &key)))
 }
 
 fn namespace_to_create(inputs: &Inputs) -> Option<ResourceKey> {

@@ -367,7 +367,9 @@ impl Reconciler {
 
     fn needed_objects(&self) -> NeededObjects {
         let jobs = self.record.job_runs.iter().map(|run| (&run.job, "v1"));
-        NeededObjects::collect(view_of!(self), DueHooks::of(&self.record), self.operations.task_objects().chain(jobs))
+        let system = super::rebuild::needed_object(&self.record).map(Arc::new);
+        let others = self.operations.task_objects().chain(jobs).chain(system.iter().map(|key| (key, "v1")));
+        NeededObjects::collect(view_of!(self), DueHooks::of(&self.record), others)
     }
 
     /// Returns the next request for Pods or for the Job of a check. These requests start only when nothing else can be done.

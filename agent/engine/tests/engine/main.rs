@@ -36,6 +36,7 @@ mod pod_failures;
 mod postponed_prunes;
 mod projects;
 mod random;
+mod rebuild;
 mod recreation;
 mod results;
 mod resume;

@@ -84,6 +84,7 @@ impl Reconciler {
             // No UID is recalled, so only its tracking annotation makes a resource this Application's own.
             self.cache.intend(last.resources.keys().cloned());
             hub_restore::recall_kept(&mut self.record, &last);
+            crate::sync::rebuild::recall(&mut self.record, &last);
             self.history.recall(&last);
             let mut sent = self.inputs.assignment.target.iter().chain(&self.inputs.assignment.released);
             let has_applied_bundle = sent.any(|bundle| Some(bundle.digest) == last.applied);
