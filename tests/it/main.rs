@@ -9,6 +9,7 @@
 
 mod access;
 mod agent;
+mod agent_upgrades;
 mod airgap;
 mod airgap_export;
 mod airgap_images;
@@ -80,6 +81,7 @@ mod slow_webhooks;
 mod sops;
 mod sources;
 mod story;
+mod support_bundle;
 mod tcp_fallback;
 mod tidy;
 mod traffic;
