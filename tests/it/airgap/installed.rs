@@ -73,7 +73,24 @@ impl InstalledSite {
     }
 
     async fn upgrade(&self) -> Result<String> {
-        self.on_host(&["upgrade", text(&self.centre.files.join("update"))?]).await
+        self.on_host(&["upgrade", text(&self.centre.files.join("update"))?, "--trial-seconds", "3"]).await
+    }
+
+    /// Checks that a rollback installs the earlier binary once, and keeps an export that the new agent has imported.
+    async fn rolls_back_to(&mut self, earlier: &str) -> Result<()> {
+        let commit = self.centre.commit("2")?;
+        let (export, _) = self.centre.export(&self.plant, "second", &commit).await?;
+        self.plant.import(&export, &[]).await?;
+        self.centre.await_synced(&self.plant, &commit).await?;
+        self.plant.stop().await?;
+        let rollback = ["upgrade", "--rollback", "--trial-seconds", "1"];
+        self.on_host(&rollback).await?;
+        ensure!(fs::read(self.plant.folder.join("usr/local/bin/windlass-agent"))? == earlier.as_bytes());
+        let again = self.on_host(&rollback).await.map_err(|error| format!("{error:#}"));
+        ensure!(again.as_ref().is_err_and(|error| error.contains("no earlier agent")), "{again:?}");
+        fs::remove_file(self.plant.folder.join("data/control.sock"))?;
+        self.start().await?;
+        self.centre.await_synced(&self.plant, &commit).await
     }
 
     async fn refuses_upgrade(&self, reason: &str) -> Result<()> {
@@ -119,7 +136,7 @@ fn a_running_agent_shows_no_earlier_health_at_the_start_of_an_outage() -> Result
 }
 
 #[test]
-fn only_a_signed_agent_that_starts_replaces_the_installed_one() -> Result<()> {
+fn only_a_signed_agent_that_starts_replaces_the_installed_one_until_a_rollback() -> Result<()> {
     scenario(async {
         let mut site = Box::pin(InstalledSite::install()).await?;
         let flags = ["--agent-binary", "binary"];
@@ -142,7 +159,9 @@ fn only_a_signed_agent_that_starts_replaces_the_installed_one() -> Result<()> {
         fs::write(&installed, "#!/bin/sh\necho windlass-agent 99.0.0\n")?;
         fs::set_permissions(&installed, fs::Permissions::from_mode(0o755))?;
         site.refuses_upgrade("older than the installed").await?;
-        fs::write(&installed, "#!/bin/sh\necho windlass-agent 0.1.0\n")?;
+        let earlier =
+            format!("#!/bin/sh\n[ $1 = --version ] && exec echo windlass-agent 0.1.0\nexec {agent:?} \"$@\"\n");
+        fs::write(&installed, &earlier)?;
 
         // The new agent opens the checkpoint and rewrites this file, and then fails to load a certificate.
         let (settings, record) =
@@ -156,10 +175,11 @@ fn only_a_signed_agent_that_starts_replaces_the_installed_one() -> Result<()> {
         site.plant.folder.write(settings, valid)?;
 
         site.upgrade().await?;
-        ensure!(fs::read(installed)? == fs::read(update.join("windlass-agent"))?);
+        ensure!(fs::read(&installed)? == fs::read(update.join("windlass-agent"))?);
         ensure!(!site.plant.folder.join("data/before-upgrade").exists(), "the copy of the keys was kept");
         fs::remove_file(site.plant.folder.join("data/control.sock"))?;
         site.start().await?;
-        site.centre.await_synced(&site.plant, &site.commit).await
+        site.centre.await_synced(&site.plant, &site.commit).await?;
+        Box::pin(site.rolls_back_to(&earlier)).await
     })
 }

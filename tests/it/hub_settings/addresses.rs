@@ -71,3 +71,42 @@ fn hubs_agents_and_users_connect_over_ipv6() -> Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn an_agent_that_reports_a_new_address_finds_the_hub_there() -> Result<()> {
+    scenario(async {
+        let mut shell = Shell::new()?;
+        let [old, new] = ["AGENTS", "EXTRA"].map(|port| format!("127.0.0.1:{}", shell.get(port)));
+        shell.set("WINDLASS_HUB_ADVERTISE", &old);
+        shell.set("WINDLASS_HUB_ADVERTISE_API", format!("127.0.0.1:{}", shell.get("API")));
+        shell.run("windlass-hub init").await?;
+        let mut hub = shell.serve().await?;
+        let added = shell.run(&format!("windlass {ADMIN} cluster add edge")).await?;
+        let value = |flag: &str| added.split_whitespace().skip_while(|word| *word != flag).nth(1).unwrap_or_default();
+        let command = format!("windlass-agent --cluster embedded --data agent --hub {old}");
+        let join = format!("{command} --root-pin {} --token {}", value("--root-pin"), value("--token"));
+        let mut agent = shell.start("agent", &join)?;
+        let missing = |address: &str| {
+            format!("names=$(windlass {ADMIN} cluster list -o name --missing-hub-address {address}); echo \"<$names>\"")
+        };
+        shell.eventually(&format!("windlass {ADMIN} cluster list"), env!("CARGO_PKG_VERSION")).await?;
+        shell.expect(&missing(&old), "<>").await?;
+
+        // The agent is away while the hub announces the address.
+        agent.terminate().await?;
+        hub.terminate().await?;
+        shell.set("WINDLASS_HUB_ADVERTISE", format!("{old},{new}"));
+        let mut hub = shell.serve().await?;
+        shell.expect(&missing(&new), "<edge>").await?;
+        let mut agent = shell.start("returned", &command)?;
+        shell.eventually(&missing(&new), "<>").await?;
+
+        agent.terminate().await?;
+        hub.terminate().await?;
+        shell.set("WINDLASS_HUB_ADVERTISE", &new);
+        shell.set("WINDLASS_HUB_LISTEN_AGENTS", &new);
+        let _hub = shell.serve().await?;
+        let _agent = shell.start("moved", &command)?;
+        shell.eventually(&format!("kubectl {ADMIN} get --raw /hub/status"), "\"sessions\":1").await
+    })
+}
