@@ -687,7 +687,7 @@ declare namespace Api {
 
   interface ClusterSummary {
     metadata: SummaryMeta;
-    status?: Omit<ClusterStatus, "facts"> & { facts?: Omit<AgentFacts, "agentVersion" | "platform" | "transport"> };
+    status?: Omit<ClusterStatus, "facts"> & { facts?: Omit<AgentFacts, "platform" | "transport"> };
   }
 
   interface RolloutSummary extends Pick<Rollout, "spec" | "status"> {

@@ -79,6 +79,19 @@ test("the matrix shows the version of each application in each region, and only 
   await expectTexts(".matrix th", ["Application", "berlin", "dublin", "ohio", "services", "shop"]);
 });
 
+test("the fleet shows the version of each agent, and filters and groups by it", async () => {
+  const path = `${WINDLASS_API}/clusters/ohio`;
+  const { agentVersion } = (await fleet.api("GET", path)).status.facts;
+  await fleet.api("PATCH", `${path}/status`, { status: { facts: { agentVersion: "0.0.9" } } });
+  await admin.open("/clusters");
+  await expectTexts("a.cell", [/^berlin .* agent \d/, /^dublin .* agent \d/, /^ohio .* agent 0\.0\.9$/]);
+  await admin.choose("Group by", "(agent version)");
+  await expectTexts(".groups h2", ["0.0.9", agentVersion]);
+  await admin.choose("Agent version", "0.0.9");
+  await expectTexts("a.cell", [/^ohio/]);
+  await fleet.api("PATCH", `${path}/status`, { status: { facts: { agentVersion } } });
+});
+
 test("during a rollout, the matrix shows the versions that run, not the target", async () => {
   await admin.open(`${MATRIX}&columns=(rollout+step)`);
   await expectTexts(".matrix thead th", ["Application", "without rollout step"]);

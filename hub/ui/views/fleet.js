@@ -39,6 +39,7 @@ const TABLE_ROWS_MAX = 8;
 /** Candidates for the default grouping label. The first label that any cluster has is used. */
 const DEFAULT_GROUP_LABELS = ["region", "ring", "environment", "env", "tenant"];
 const UNGROUPED = "(nothing)";
+const BY_AGENT = "(agent version)";
 /** The maximum number of services that the notice about widespread failures names. */
 const FAILURES_MAX = 3;
 
@@ -64,6 +65,7 @@ class ClusterCell {
   constructor(cluster, apps, isStale) {
     this.name = cluster.name;
     this.labels = cluster.labels;
+    this.agentVersion = cluster.object.status?.facts?.agentVersion ?? "";
     this.apps = apps;
     this.phase = phaseOf(cluster);
     this.isStale = isStale;
@@ -81,6 +83,10 @@ class ClusterCell {
   }
 
   get note() {
+    return this.agentVersion ? `${this.state} · agent ${this.agentVersion}` : this.state;
+  }
+
+  get state() {
     const { phase, tone, apps } = this;
     if (this.isStale) return `${phase} (stale)`;
     if (toneOf(phase) !== "good") return phase;
@@ -110,6 +116,9 @@ const summarizeFleet = memo(
       ...countCells(cells),
       failures: widespreadFailures(apps),
       keys: [...new Set(clusters.flatMap(({ labels }) => Object.keys(labels)))].sort(),
+      agentVersions: [...new Set(cells.map((cell) => cell.agentVersion))]
+        .filter(Boolean)
+        .sort((a, b) => b.localeCompare(a, "en", { numeric: true })),
       needAttention: apps
         .filter(({ tone }) => tone !== "good" && tone !== "busy")
         .sort((a, b) => worstFirst(a, b) || (a.key < b.key ? -1 : 1)),
@@ -117,13 +126,15 @@ const summarizeFleet = memo(
   },
 );
 
-/** @param {ClusterCell[]} cells @param {string} label @param {string} searchText @param {string} tone */
-function grouped(cells, label, searchText, tone) {
+/** @param {ClusterCell[]} cells @param {string} label @param {string} searchText @param {string} tone @param {string} agent */
+function grouped(cells, label, searchText, tone, agent) {
   const shown = filterBySearch(cells, searchText, (cell) => [cell.name, ...labelPairs(cell.labels)]).filter(
-    (cell) => !tone || cell.tone === tone || cell.baseTone === tone,
+    (cell) => (!tone || cell.tone === tone || cell.baseTone === tone) && (!agent || cell.agentVersion === agent),
   );
   const without = label === UNGROUPED ? "All clusters" : `without ${label}`;
-  const groups = [...Map.groupBy(shown, (cell) => cell.labels[label] || without)].sort(([a], [b]) => (a < b ? -1 : 1));
+  /** @param {ClusterCell} cell */
+  const titleOf = (cell) => (label === BY_AGENT ? cell.agentVersion : cell.labels[label]) || without;
+  const groups = [...Map.groupBy(shown, titleOf)].sort(([a], [b]) => (a < b ? -1 : 1));
   const rest = groups.splice(GROUPS_MAX);
   if (rest.length > 0) groups.push([count(rest.length, "other value"), rest.flatMap(([, members]) => members)]);
   const cards = groups.map(([title, members]) => {
@@ -180,7 +191,7 @@ function overview() {
 }
 
 /** @param {ReturnType<typeof summarizeFleet>} summary */
-function byCluster({ cells, counts, partialCounts, failures, keys, needAttention }, defaultLabel = UNGROUPED) {
+function byCluster({ cells, counts, partialCounts, failures, keys, agentVersions, needAttention }, defaultLabel = UNGROUPED) {
   const activeRollouts = live.rollouts.all.filter(isOpen);
   const rollbacks = recentRollbacks(live.rollouts.all);
   const totals = TONES.map((tone) => {
@@ -198,14 +209,15 @@ function byCluster({ cells, counts, partialCounts, failures, keys, needAttention
     failuresNotice(failures),
     row(
       search("Search clusters and labels"),
+      choice("Agent version", "agent", agentVersions),
       choice(
         "Group by",
         "group",
-        [...keys, UNGROUPED].filter((key) => key !== defaultLabel),
+        [...keys, BY_AGENT, UNGROUPED].filter((key) => key !== defaultLabel),
         defaultLabel,
       ),
     ),
-    groups(cells, param("group") || defaultLabel, param("search"), param("tone")),
+    groups(cells, param("group") || defaultLabel, param("search"), param("tone"), param("agent")),
     activeRollouts.length > 0 &&
       section("Rollouts", rolloutTable(activeRollouts.slice(0, TABLE_ROWS_MAX)), more(activeRollouts, "/rollouts")),
     rollbacks.length > 0 && section("Rollbacks", rolloutTable(rollbacks.slice(0, TABLE_ROWS_MAX)), more(rollbacks, "/rollouts")),
