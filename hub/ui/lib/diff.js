@@ -53,3 +53,17 @@ export function folded(lines) {
   const isNear = lines.map((_, at) => lines.slice(Math.max(0, at - CONTEXT), at + CONTEXT + 1).some(({ sign }) => sign !== " "));
   return lines.flatMap((line, at) => (isNear[at] ? [line] : at === 0 || isNear[at - 1] ? signed("…", [""]) : []));
 }
+
+/**
+ * Arranges a diff in two columns. In each run of changes, the removed lines are paired with the added ones in order.
+ * @param {Line[]} lines @returns {[before: Line | undefined, after: Line | undefined][]}
+ */
+export function sideBySide(lines) {
+  /** @type {[Line[], Line[]][]} */
+  const runs = [[[], []]];
+  for (const line of lines) {
+    if (line.sign === "-" || line.sign === "+") runs.at(-1)?.[line.sign === "-" ? 0 : 1].push(line);
+    else runs.push([[line], [line]], [[], []]);
+  }
+  return runs.flatMap(([left, right]) => Array.from({ length: Math.max(left.length, right.length) }, (_, at) => [left[at], right[at]]));
+}

@@ -1,8 +1,10 @@
 // Renders manifests and the diffs between them.
 
-import { diff, folded } from "./diff.js";
+import { diff, folded, sideBySide } from "./diff.js";
 import { h } from "./dom.js";
 import { parseExact } from "./exact-json.js";
+import { actions, row } from "./parts.js";
+import { define, View } from "./view.js";
 import { count } from "./words.js";
 import { yamlLines } from "./yaml.js";
 
@@ -10,6 +12,8 @@ import { yamlLines } from "./yaml.js";
 const COLOURED_MAX = 2000;
 /** The maximum number of resources shown in a diff. */
 const CHANGES_MAX = 100;
+/** The key under which the browser stores whether diffs are shown side by side. */
+const SIDES_KEY = "diffs side by side";
 const TAGS = { " ": "span", "-": "del", "+": "ins", "…": "span.dim" };
 
 /**
@@ -45,19 +49,39 @@ export function manifestDiffs(versions, legend, unchangedMessage) {
     .map(({ title, before, after }) => ({ title, lines: diff(linesOf(before), linesOf(after)) }))
     .filter(({ lines }) => lines.some(({ sign }) => sign !== " "));
   if (changed.length === 0) return h("p.quiet", {}, unchangedMessage);
-  return [
-    h(
-      "p.dim",
-      {},
-      `${count(changed.length, "resource")}: ${legend}`,
-      changed.length > CHANGES_MAX && ` The first ${CHANGES_MAX} are shown.`,
-    ),
-    changed.slice(0, CHANGES_MAX).map(({ title, lines }) => {
-      const shown = folded(lines).map(({ sign, text }) => h(TAGS[sign], {}, `${sign} ${text}`));
-      return h("details.diff", { open: true, key: title }, h("summary", {}, title), h("pre", { tabindex: 0 }, shown));
-    }),
-  ];
+  return diffs({ changed, legend });
 }
+
+/** @param {import("./diff.js").Line | undefined} line */
+const diffLine = (line) => (line ? h(TAGS[line.sign], {}, `${line.sign} ${line.text}`) : h("span"));
+
+/** @typedef {{changed: {title: string, lines: import("./diff.js").Line[]}[], legend: string}} Props */
+
+/** @extends {View<Props>} */
+class Diffs extends View {
+  render() {
+    const { changed, legend } = this.props;
+    const hasSides = localStorage.getItem(SIDES_KEY) === "true";
+    const onclick = () => {
+      localStorage.setItem(SIDES_KEY, String(!hasSides));
+      for (const view of document.querySelectorAll("wl-diffs")) if (view instanceof Diffs) view.draw();
+    };
+    const more = changed.length > CHANGES_MAX && ` The first ${CHANGES_MAX} are shown.`;
+    return [
+      row(
+        h("p.dim", {}, `${count(changed.length, "resource")}: ${legend}`, more),
+        actions(h("button.toggle", { type: "button", "aria-pressed": hasSides, onclick }, "Side by side")),
+      ),
+      changed.slice(0, CHANGES_MAX).map(({ title, lines }) => {
+        const shown = hasSides ? sideBySide(folded(lines)).flat() : folded(lines);
+        const text = h(hasSides ? "pre.sides" : "pre", { tabindex: 0 }, shown.map(diffLine));
+        return h("details.diff", { open: true, key: title }, h("summary", {}, title), text);
+      }),
+    ];
+  }
+}
+
+const diffs = define("wl-diffs", Diffs);
 
 /** Parses one of the states in an `Api.ResourceDiff`. @param {string} state @returns {Api.Manifest | null} */
 export const parseState = (state) => parseExact(state);

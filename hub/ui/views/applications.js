@@ -28,7 +28,8 @@ import { worstFirst } from "../lib/status.js";
 import { define, memo, View } from "../lib/view.js";
 import { number } from "../lib/words.js";
 import { appLink, COLUMNS, lastSync, SOURCE_COLUMN, syncStatuses } from "./application-table.js";
-import { createApplication, operationButtons } from "./operations.js";
+import { createApplication } from "./new-application.js";
+import { operationButtons } from "./operations.js";
 
 /** The query parameter that shows only favourites, as in Argo CD. */
 const FAVOURITES = "showFavorites";

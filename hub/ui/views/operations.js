@@ -1,10 +1,9 @@
-// Actions on one or more Applications: create, sync, refresh and delete.
+// Actions on one or more Applications: sync, refresh and delete.
 
-import { navigate, pageOf, setParams } from "../lib/address.js";
+import { navigate, setParams } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { checkbox, columns, dialog, field, reportOutcome, select } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
-import * as live from "../lib/live.js";
 import { button, revisions, tags } from "../lib/parts.js";
 import { mayApp, maySync } from "../lib/rights.js";
 import { rooted, viewPath } from "../lib/root.js";
@@ -16,8 +15,6 @@ import { SyncReview, syncReview } from "./sync-review.js";
 const CONCURRENCY = 6;
 /** The maximum number of Applications that are listed by name in a dialog or error, and whose permissions are checked in advance. */
 const NAMED_MAX = 12;
-/** The maximum number of cluster names that the Cluster field suggests. */
-const SUGGESTED_MAX = 500;
 const PROPAGATION = "PrunePropagationPolicy";
 const SYNC_OPTIONS = {
   "CreateNamespace=true": "Create the namespace",
@@ -226,61 +223,4 @@ export function operationButtons(apps, fullApp, more) {
     more,
     sample.filter(mayDelete).length > 0 && button("Delete", () => remove(permitted(mayDelete), fullApp), "danger"),
   ];
-}
-
-/**
- * Returns the project or namespace that all visible Applications share, if any. This gives tenants a useful default.
- * @param {"project" | "namespace"} field
- */
-function sharedValue(field) {
-  const [first, ...others] = live.applications.all;
-  return others.every((app) => app[field] === first[field]) ? first?.[field] : undefined;
-}
-
-export function createApplication() {
-  const required = true;
-  dialog({
-    title: "New application",
-    body: [
-      columns(field("Name", "name", { required }), field("Project", "project", { required, value: sharedValue("project") ?? "default" })),
-      field("Repository", "repoURL", { required, placeholder: "https://git.example.com/gitops.git" }),
-      columns(
-        field("Path or chart", "path", { required }),
-        field("Revision", "targetRevision", { value: "HEAD" }),
-        field("Cluster", "cluster", { required, list: "clusters" }),
-        field("Namespace", "namespace", { required }),
-        field("Namespace on the hub", "home", { required, value: sharedValue("namespace") ?? api.controlNamespace() }),
-        checkbox("The source is a Helm repository", "isChart"),
-        checkbox("Create the namespace", "creates", true),
-        checkbox("Automated sync and self-heal", "isAutomated"),
-        checkbox("Prune during automated sync", "prune"),
-        checkbox("Skip source validation", "unchecked"),
-      ),
-      h(
-        "datalist",
-        { id: "clusters" },
-        live.clusters.all.slice(0, SUGGESTED_MAX).map(({ name }) => h("option", {}, name)),
-      ),
-    ],
-    verb: "Create",
-    async run({ name, home, project, repoURL, path, targetRevision, cluster, namespace, isChart, creates, isAutomated, prune, unchecked }) {
-      const isUnknown = cluster !== "in-cluster" && !live.clusters.find({ name: cluster }) && (await api.canI(["clusters", "get", "*"]));
-      if (isUnknown) throw new Error(`Cluster “${cluster}” does not exist. Select a cluster from the list, or add it under Fleet.`);
-      const metadata = { name, namespace: home };
-      const spec = {
-        project,
-        source: { repoURL, targetRevision, [isChart ? "chart" : "path"]: path },
-        destination: { name: cluster, namespace },
-        syncPolicy: {
-          automated: isAutomated && { selfHeal: true, prune: Boolean(prune) },
-          syncOptions: creates && ["CreateNamespace=true"],
-        },
-      };
-      const body = { apiVersion: "argoproj.io/v1alpha1", kind: "Application", metadata, spec };
-      if (!unchecked) await api.subresource("POST", "applications", metadata, "manifests", { body });
-      await api.create("applications", body);
-      navigate(pageOf("applications", metadata));
-      return `Created Application ${name}.`;
-    },
-  });
 }

@@ -1,4 +1,4 @@
-// The Parameters tab of an Application: the target revision and the Helm or Kustomize settings of each source, with a form to edit them.
+// The Parameters tab of an Application: the Helm or Kustomize settings of each source, with the forms that edit the source and them.
 
 import { checkbox, columns, field } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
@@ -8,7 +8,9 @@ import { asArray, sourcesOf } from "../lib/status.js";
 import { define, View } from "../lib/view.js";
 import { labelPairs } from "../lib/words.js";
 import { yaml } from "../lib/yaml.js";
+import { helmValues } from "./helm-values.js";
 import { sourceLinks } from "./links.js";
+import { sourceFields, withLocation } from "./source-fields.js";
 import { editSpec } from "./spec-edit.js";
 
 /**
@@ -22,7 +24,7 @@ import { editSpec } from "./spec-edit.js";
  */
 
 /** @param {string} text */
-const linesOf = (text) => text.split("\n").flatMap((line) => line.trim() || []);
+export const linesOf = (text) => text.split("\n").flatMap((line) => line.trim() || []);
 
 /** Parses lines of the form `NAME=VALUE`. @param {string} text @param {RegExp} pattern @param {string} form the form, for errors */
 const pairsOf = (text, pattern, form) =>
@@ -145,6 +147,10 @@ function editedSource({ source, tool, settings }, values) {
   return isUnchanged ? edited : { ...edited, [tool]: JSON.stringify(fields) === "{}" ? undefined : fields };
 }
 
+/** @param {Api.ApplicationSpec} spec @param {number} index @param {Api.Source} source */
+const withSource = (spec, index, source) =>
+  spec.sources?.length ? { ...spec, sources: spec.sources.with(index, source) } : { ...spec, source };
+
 /** @param {ApplicationRow} app @param {Api.Application} fullApp @param {number} index */
 function editParameters(app, fullApp, index) {
   const { spec } = fullApp;
@@ -153,23 +159,37 @@ function editParameters(app, fullApp, index) {
   /** @param {Setting} setting */
   const input = ({ name, label, text = "", example }) =>
     field(label, name, { value: text, placeholder: example, rows: example && Math.min(12, text.split("\n").length + 1) });
+  /** @param {import("./source-fields.js").SourceFields} fields */
+  const show = (fields) => [
+    columns(fields.revision("Target revision"), settings.filter(({ example }) => !example).map(input)),
+    settings.filter(({ example }) => example).map((setting) => [input(setting), setting.name === "valueFiles" && fields.chartFiles()]),
+  ];
   editSpec(app, fullApp, {
     title: `Edit the parameters of ${app.name}`,
     body: [
-      columns(
-        field("Target revision", "targetRevision", { value: source.targetRevision, placeholder: "HEAD" }),
-        settings.filter(({ example }) => !example).map(input),
-      ),
-      settings.filter(({ example }) => example).map(input),
+      sourceFields({ project: app.project, source, show }),
       tool === "helm" && parameterRows({ parameters: asArray(source.helm?.parameters) }),
       Boolean(source.helm?.valuesObject) && h("p.dim", {}, "Parameters override valuesObject. To change that field, edit the YAML."),
     ],
     verb: "Save",
     renders: true,
-    edit(values) {
-      const edited = editedSource(before, values);
-      return spec.sources?.length ? { ...spec, sources: spec.sources.with(index, edited) } : { ...spec, source: edited };
-    },
+    edit: (values) => withSource(spec, index, editedSource(before, values)),
+  });
+}
+
+/** @param {ApplicationRow} app @param {Api.Application} fullApp @param {number} index */
+function editSource(app, fullApp, index) {
+  const { spec } = fullApp;
+  const source = sourcesOf(spec)[index];
+  editSpec(app, fullApp, {
+    title: `Edit the source of ${app.name}`,
+    body: sourceFields({ project: app.project, source, show: (fields) => fields.location() }),
+    verb: "Save",
+    renders: true,
+    edit: (values) => ({
+      ...withSource(spec, index, withLocation(source, values)),
+      project: values.project.trim() === app.project ? spec.project : values.project.trim(),
+    }),
   });
 }
 
@@ -178,13 +198,17 @@ export function parameters(app, fullApp) {
   return sourcesOf(fullApp.spec).map((_, index) => {
     const { source, tool } = toolOf(fullApp, index);
     const stored = tool && source[tool];
-    const edit = may("update", "applications", app) && button("Edit parameters", () => editParameters(app, fullApp, index));
+    const edit = may("update", "applications", app) && [
+      button("Edit source", () => editSource(app, fullApp, index)),
+      button("Edit parameters", () => editParameters(app, fullApp, index)),
+    ];
     const none = tool ? "No parameters are overridden." : "Only Helm and Kustomize sources have parameters here.";
     return h(
       "section.card.stack",
       { "aria-label": `Source ${index + 1}` },
       row(h("h2", {}, tool ? { helm: "Helm", kustomize: "Kustomize" }[tool] : "Source"), sourceLinks(source), actions(edit)),
       stored && Object.keys(stored).length > 0 ? h("pre", { tabindex: 0 }, yaml(stored)) : h("p.dim", {}, none),
+      tool === "helm" && !source.plugin && helmValues({ app, fullApp, index }, `${app.key} ${index}`),
     );
   });
 }

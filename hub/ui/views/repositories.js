@@ -3,10 +3,10 @@
 import * as api from "../lib/api.js";
 import { checkbox, columns, confirm, dialog, field, reportOutcome, select } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
-import { actions, button, renderResult, row, table } from "../lib/parts.js";
+import { actions, button, renderResult, row, status, table } from "../lib/parts.js";
 import { canI } from "../lib/rights.js";
 import { asArray } from "../lib/status.js";
-import { define, every, View } from "../lib/view.js";
+import { define, every, refetchAll, View } from "../lib/view.js";
 
 /** The maximum number of projects that are checked for a project-scoped permission to add repositories. */
 const PROJECTS_MAX = 20;
@@ -26,8 +26,9 @@ class Repositories extends View {
         table(
           asArray(items),
           [
-            ["URL", (one) => one.repo, "name"],
-            ["Type", (one) => one.type || "git"],
+            ["URL", (one) => h("span", {}, one.repo), "name"],
+            ["Connection", connection, "prose"],
+            ["Type", (one) => one.type || "git", "minor"],
             ["Username", (one) => one.username, "minor"],
             ["Project", (one) => one.project, "minor"],
             ["Actions", buttons, "bare"],
@@ -41,6 +42,13 @@ class Repositories extends View {
 
 export const repositories = define("wl-repositories", Repositories);
 
+/** Renders the result of the hub's last connection test. @param {Api.Repository} repository */
+function connection({ connectionState: state }) {
+  if (state?.status === "Successful") return status("Successful", "good");
+  if (state?.status === "Failed") return [status("Failed", "bad"), h("small", {}, state.message)];
+  return [status("Unknown", "unknown"), h("small", {}, "The connection test did not finish in time.")];
+}
+
 /** @param {Api.Repository} existing */
 function buttons(existing) {
   const { repo, project } = existing;
@@ -48,7 +56,8 @@ function buttons(existing) {
   const isPermitted = (action) => canI("repositories", action, project ? `${project}/${repo}` : repo);
   const remove = () => api.argo("DELETE", ["repositories", repo], { query: { appProject: project } });
   return row(
-    isPermitted("create") && button("Test", () => reportOutcome(api.checkStoredRepository(existing), "Connection successful.")),
+    isPermitted("create") &&
+      button("Test", () => reportOutcome(api.checkStoredRepository(existing).finally(refetchAll), "Connection successful.")),
     isPermitted("update") && button("Edit", () => edit(existing)),
     isPermitted("delete") &&
       button(

@@ -1,4 +1,4 @@
-// The commands for one resource of an Application: sync, logs, resource actions and delete.
+// The commands for one resource of an Application: sync, logs, edit, resource actions and delete.
 
 import { navigate } from "../lib/address.js";
 import * as api from "../lib/api.js";
@@ -7,6 +7,7 @@ import { h } from "../lib/dom.js";
 import { menu } from "../lib/menu.js";
 import { mayApp, maySync } from "../lib/rights.js";
 import { asArray } from "../lib/status.js";
+import { editLive, mayEditLive } from "./live-edit.js";
 import { getUnlessRecreated, sync } from "./operations.js";
 
 /** @import { MenuItem } from "../lib/menu.js" */
@@ -60,6 +61,7 @@ export function resourceCommands(view, app, node, isManaged) {
   const remove = () => confirm("Delete", `${kind} ${name}`, effect, () => deleteResource(app, node));
   return [
     ...(isManaged && maySync(app) ? [{ label: "Sync", run: openSync }] : []),
+    ...(mayEditLive(app, node) ? [{ label: "Edit", run: () => editLive(app, node) }] : []),
     ...allowed.map((action) => ({
       label: action.name.charAt(0).toUpperCase() + action.name.slice(1),
       run: () => runAction(app, node, action),

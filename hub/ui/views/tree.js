@@ -65,12 +65,7 @@ class Tree extends View {
           choice("State", "state", ["Degraded", "Progressing", "Missing", "OutOfSync"]),
           actions(!isList && choice("Zoom", "zoom", ZOOMS, "100%"), choice("Layout", "layout", ["list"], "tree")),
         ),
-        h(
-          "div.split",
-          {},
-          h("div.stack", {}, (isList ? list : forest)(app, nodes)),
-          chosen && resource({ app, fullApp, node: chosen }, chosen.id),
-        ),
+        h("div.split", {}, h("div.stack", {}, (isList ? list : forest)(app, nodes)), chosen && resource({ app, node: chosen }, chosen.id)),
       ];
     });
   }

@@ -5,6 +5,7 @@
 //! gateway uses the same functions.
 
 mod access;
+mod edit;
 mod hub_objects;
 pub(crate) mod prediction;
 mod records;
@@ -387,6 +388,9 @@ fn refuse_secret_reads(object: &ResourceKey, change: &ObjectChange) -> Result<()
 /// Parses the patch in a request body according to its `Content-Type`.
 fn patch(headers: &HeaderMap, body: &[u8]) -> Result<ObjectChange, ApiError> {
     let kind = headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+    if kind == edit::MEDIA_TYPE {
+        return edit::to_patch(body);
+    }
     let is_list = kind == "application/json-patch+json";
     let fits = |text: &&str| {
         serde_json::from_str::<Value>(text).is_ok_and(|it| if is_list { it.is_array() } else { it.is_object() })
