@@ -326,6 +326,18 @@ mod tests {
     }
 
     #[test]
+    fn an_encrypted_file_gives_names_without_values() {
+        let ciphertext = "ENC[AES256_GCM,data:AAAA,iv:AAAA,tag:AAAA,type:str]";
+        let file = format!(
+            "password: {ciphertext}\nsops:\n  age:\n    - recipient: age1a\n      enc: a\n  \
+             lastmodified: \"2026-01-01T00:00:00Z\"\n  mac: {ciphertext}\n  version: 3.9.0\n"
+        );
+        let values = listed(&[("c/secrets.yaml", &file)], &json!({"valueFiles": ["secrets://secrets.yaml"]}));
+        assert!(values.contains(&"password=null EncryptedFile secrets.yaml".to_owned()), "{values:?}");
+        assert!(values.iter().all(|line| !line.starts_with("sops")), "{values:?}");
+    }
+
+    #[test]
     fn a_parameter_of_an_override_file_is_told_from_the_applications_own() {
         let files = [("c/.argocd-source.yaml", "helm: {parameters: [{name: port, value: '90'}]}")];
         let values = listed(&files, &json!({"parameters": [{"name": "port", "value": "85"}]}));
