@@ -45,7 +45,9 @@ fn commit_fleet(centre: &Centre) -> Result<String> {
     centre.repository.write("agents/version.yaml", &block("digest:")?)?;
     for name in SITES {
         let image = json!({"repository": format!("{name}.example.com/agent"), "tag": "installed"});
-        let values = json!({"hubs": [format!("{name}-gateway:7443")], "image": image});
+        // No controller of a simulated cluster makes a PodDisruptionBudget healthy.
+        let budget = json!({"enabled": false});
+        let values = json!({"hubs": [format!("{name}-gateway:7443")], "image": image, "podDisruptionBudget": budget});
         centre.repository.write(&format!("agents/sites/{name}.yaml"), &values.to_string())?;
     }
     centre.repository.commit_and_push("agents")
