@@ -794,6 +794,10 @@ declare namespace Api {
     state: "Unverified" | "Pending" | "Verified" | "Soaking" | "Failed" | "RolledBack";
     clusters: number;
     desiredBy: string[];
+    starting?: boolean;
+    notRun?: boolean;
+    notChecked?: boolean;
+    hotfix?: boolean;
   }
 
   /** A hub problem that requires action from an operator. */

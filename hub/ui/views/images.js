@@ -25,11 +25,13 @@ const rank = (one) => Object.keys(TONES).indexOf(one.state);
 /** @param {Api.StepImage} one */
 function line(one) {
   const { tag, digest, state, clusters } = one;
+  const notes = [one.notRun && "not run", one.notChecked && "not checked", one.hotfix && "hotfix"].filter(Boolean);
   return [
     h("span.repository", {}, titleOf(one)),
     h("code", { title: digest }, [tag, digest?.slice(0, DIGEST_LENGTH)].filter(Boolean).join("@")),
-    status(state, TONES[state]),
+    one.starting ? status("Starting", "busy") : status(state, TONES[state]),
     clusters > 0 && h("span.dim", {}, count(clusters, "cluster")),
+    notes.length > 0 && h("span.dim", {}, notes.join(", ")),
   ];
 }
 
