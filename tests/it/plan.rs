@@ -2,9 +2,11 @@
 
 mod caveats;
 mod confinement;
+mod edits;
 mod equivalence;
 mod gates;
 mod images;
+mod pipeline;
 mod reports;
 
 use std::process::Stdio;

@@ -8,7 +8,7 @@ use windlass_tests::{WAIT_DEADLINE, scenario, wait_until};
 
 use super::{ARGO, Fixture, has_problem};
 
-fn deployment(name: &str, image: &str) -> Value {
+pub(super) fn deployment(name: &str, image: &str) -> Value {
     let labels = json!({"app": name});
     let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": name, "image": image}]}});
     let spec = json!({"selector": {"matchLabels": labels}, "template": template});
@@ -85,7 +85,7 @@ impl Fixture {
     }
 
     /// Waits until the output of a command contains `text`, apart from its alignment.
-    async fn shows(&self, arguments: &[&str], text: &str) -> Result<()> {
+    pub(super) async fn shows(&self, arguments: &[&str], text: &str) -> Result<()> {
         wait_until(WAIT_DEADLINE, text.to_owned(), async || {
             let (_, output, errors) = self.windlass(arguments).await?;
             ensure!(Vec::from_iter(output.split_whitespace()).join(" ").contains(text), "{output}{errors}");

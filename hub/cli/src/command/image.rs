@@ -2,11 +2,15 @@
 
 mod applications;
 mod checkout;
+mod layout;
+mod overrides;
 mod promote;
 mod selection;
+mod tags;
 #[cfg(test)]
 mod tests;
 mod trials;
+mod yaml_edit;
 
 use std::{cmp::Reverse, collections::BTreeSet};
 

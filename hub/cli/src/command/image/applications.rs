@@ -8,7 +8,11 @@ use windlass_decide::images::StepImages;
 use windlass_formats::json;
 use windlass_model::{repository_url::RepositoryUrl, resource::Kind};
 
-use super::selection::desired_images;
+use super::{
+    checkout::Checkout,
+    layout::{Layout, SourceFiles},
+    selection::desired_images,
+};
 use crate::{
     client::{Client, Query},
     command::{app::diff::require_rendered, rollout::watch},
@@ -19,9 +23,11 @@ use crate::{
 /// The maximum number of branches that are refreshed before a promotion.
 const REFRESHES_MAX: usize = 4;
 
-/// The Applications by `NAMESPACE/NAME`, with the identity of the checkout's repository.
+/// The Applications by `NAMESPACE/NAME`, with the URL of the checkout's repository.
 pub(super) struct StepApplications {
     all: BTreeMap<String, Value>,
+    /// The Applications outside these steps, which may share files with them.
+    others: BTreeMap<String, Value>,
     repository: String,
 }
 
@@ -29,8 +35,18 @@ impl StepApplications {
     pub(super) async fn read(client: &Client, steps: &[&StepImages], repo_url: &str) -> Result<Self> {
         let names = desired_images(steps);
         let listed = client.list(Kind::Application, None, &Query::default()).await?;
-        let all = listed.into_iter().map(|it| (view::qualified(&it), it)).filter(|(name, _)| names.contains_key(name));
-        Ok(Self { all: all.collect(), repository: RepositoryUrl::new(repo_url).identity() })
+        let named = listed.into_iter().map(|it| (view::qualified(&it), it));
+        let (all, others) = named.partition(|(name, _)| names.contains_key(name));
+        Ok(Self { all, others, repository: repo_url.to_owned() })
+    }
+
+    /// Returns the files that the Applications read. `is_target` tests for those of the target step.
+    pub(super) fn layout(&self, checkout: &Checkout, is_target: impl Fn(&String) -> bool) -> Layout {
+        let files = |(name, application): (&String, &Value)| {
+            SourceFiles::of(checkout, name, &Vec::from_iter(sources(application)), |source| self.is_own(source))
+        };
+        let (targets, earlier) = self.all.iter().flat_map(files).partition(|it| is_target(&it.application));
+        Layout::new(targets, earlier, &Vec::from_iter(self.others.iter().flat_map(files)))
     }
 
     /// Lets the hub read the commits that were just pushed, for each branch of the checkout's repository.
@@ -63,7 +79,7 @@ impl StepApplications {
     }
 
     fn is_own(&self, source: &Value) -> bool {
-        RepositoryUrl::new(json::text(source, &["repoURL"])).identity() == self.repository
+        RepositoryUrl::new(json::text(source, &["repoURL"])).is_same_repository(RepositoryUrl::new(&self.repository))
     }
 }
 

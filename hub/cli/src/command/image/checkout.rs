@@ -4,7 +4,7 @@
 //! places, and a render decides among them.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     io::Write as _,
     path::{Path, PathBuf},
@@ -15,14 +15,16 @@ use windlass_formats::yaml;
 
 use crate::command::plan::local::git;
 
-/// The endings of the names of the files that are searched.
-const ENDINGS: [&str; 8] = [".yaml", ".yml", ".json", ".jsonnet", ".libsonnet", ".env", ".tpl", "Kustomization"];
+/// The endings of the names of the files that are searched, in addition to the files without an extension.
+const ENDINGS: [&str; 7] = [".yaml", ".yml", ".json", ".jsonnet", ".libsonnet", ".env", ".tpl"];
 /// The maximum size of a searched file. The hub accepts no larger upload.
 pub(super) const FILE_BYTES_MAX: usize = 1 << 20;
 /// The parts of the keys under which a version such as `2` or `main` is looked for.
 const VERSION_KEYS: [&str; 8] = ["tag", "version", "image", "revision", "release", "value", "build", "chart"];
 /// The length from which a version is unlikely to mean anything else: that of a short commit SHA.
-const DISTINCT_BYTES_MIN: usize = 7;
+pub(super) const DISTINCT_BYTES_MIN: usize = 7;
+/// The maximum number of commits in which earlier versions of a file are looked for.
+const HISTORY_MAX: usize = 20;
 
 /// The text of files, by their path in the repository.
 pub(super) type Files = BTreeMap<String, String>;
@@ -31,13 +33,15 @@ pub(super) type Files = BTreeMap<String, String>;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct VersionPlace {
     pub(super) path: String,
-    offset: usize,
+    pub(super) offset: usize,
 }
 
 /// A Git checkout with edits that are not written yet.
 pub(super) struct Checkout {
     root: PathBuf,
-    /// The files in which a version was found, as they are on disk.
+    /// The files that Git does not ignore. No other file is read or written.
+    paths: BTreeSet<String>,
+    /// The files that may be edited, as they are on disk.
     pub(super) original: Files,
     pub(super) edited: Files,
 }
@@ -45,32 +49,67 @@ pub(super) struct Checkout {
 impl Checkout {
     pub(super) fn open(directory: &Path) -> Result<Self> {
         let root = git(directory, &["rev-parse", "--show-toplevel"])?;
-        Ok(Self { root: root.trim_end_matches('\n').into(), original: Files::new(), edited: Files::new() })
+        let root = PathBuf::from(root.trim_end_matches('\n'));
+        let paths = git(&root, &["ls-files", "--cached", "--others", "--exclude-standard", "-z"])?;
+        let paths = paths.split_terminator('\0').map(str::to_owned).collect();
+        Ok(Self { root, paths, original: Files::new(), edited: Files::new() })
     }
 
-    /// Returns the places that may set a version.
-    pub(super) fn find(&mut self, version: &str) -> Result<Vec<VersionPlace>> {
-        let paths = git(&self.root, &["ls-files", "--cached", "--others", "--exclude-standard", "-z"])?;
-        let mut places = Vec::new();
-        for path in paths.split('\0').filter(|path| ENDINGS.iter().any(|ending| path.ends_with(ending))) {
-            let file = self.root.join(path);
-            if !fs::symlink_metadata(&file)
-                .is_ok_and(|it| it.is_file() && usize::try_from(it.len()).is_ok_and(|bytes| bytes <= FILE_BYTES_MAX))
-            {
-                continue;
-            }
-            let bytes = fs::read(&file).with_context(|| format!("cannot read {}", file.display()))?;
-            let Ok(text) = String::from_utf8(bytes) else { continue };
-            let offsets =
-                find_version(self.edited.get(path).or_else(|| self.original.get(path)).unwrap_or(&text), version);
-            if !offsets.is_empty() {
-                self.original.entry(path.to_owned()).or_insert(text);
-            }
-            places.extend(offsets.into_iter().map(|offset| VersionPlace { path: path.to_owned(), offset }));
+    pub(super) fn has(&self, path: &str) -> bool {
+        self.paths.contains(path)
+    }
+
+    /// Returns whether the checked-out commit is `commit` or one of its descendants.
+    pub(super) fn contains_commit(&self, commit: &str) -> bool {
+        git(&self.root, &["merge-base", "--is-ancestor", "--end-of-options", commit, "HEAD"]).is_ok()
+    }
+
+    /// Returns a file with the edits so far, or `None` if it cannot be read as text.
+    pub(super) fn text(&self, path: &str) -> Option<String> {
+        self.read(path).ok()?
+    }
+
+    /// Returns the [`text`](Self::text) of a file that may be edited next.
+    pub(super) fn load(&mut self, path: &str) -> Option<String> {
+        let text = self.text(path)?;
+        self.original.entry(path.to_owned()).or_insert_with(|| text.clone());
+        Some(text)
+    }
+
+    /// Returns the committed versions of a file, newest first.
+    pub(super) fn history(&self, path: &str) -> Vec<String> {
+        let arguments = ["log", "--first-parent", "--format=%H", &format!("--max-count={HISTORY_MAX}"), "--", path];
+        let commits = git(&self.root, &arguments).unwrap_or_default();
+        commits.lines().filter_map(|commit| git(&self.root, &["show", &format!("{commit}:{path}")]).ok()).collect()
+    }
+
+    fn read(&self, path: &str) -> Result<Option<String>> {
+        if let Some(known) = self.edited.get(path).or_else(|| self.original.get(path)) {
+            return Ok(Some(known.clone()));
         }
-        // Git lists a file with a merge conflict several times.
-        places.sort();
-        places.dedup();
+        let file = self.root.join(path);
+        let is_small =
+            |it: fs::Metadata| it.is_file() && usize::try_from(it.len()).is_ok_and(|it| it <= FILE_BYTES_MAX);
+        if !self.has(path) || !fs::symlink_metadata(&file).is_ok_and(is_small) {
+            return Ok(None);
+        }
+        Ok(String::from_utf8(fs::read(&file).with_context(|| format!("cannot read {}", file.display()))?).ok())
+    }
+
+    /// Returns the places that may set a version, in order.
+    pub(super) fn find(&mut self, version: &str) -> Result<Vec<VersionPlace>> {
+        let is_searched = |path: &&String| {
+            ENDINGS.iter().any(|ending| path.ends_with(ending)) || Path::new(path).extension().is_none()
+        };
+        let mut places = Vec::new();
+        for path in self.paths.iter().filter(is_searched) {
+            let Some(text) = self.read(path)? else { continue };
+            let offsets = find_version(&text, version);
+            if !offsets.is_empty() {
+                self.original.entry(path.clone()).or_insert(text);
+            }
+            places.extend(offsets.into_iter().map(|offset| VersionPlace { path: path.clone(), offset }));
+        }
         Ok(places)
     }
 
@@ -126,7 +165,10 @@ pub(super) fn find_version(text: &str, version: &str) -> Vec<usize> {
         // An odd number of quotes shows that the sign is part of a string.
         let is_comment =
             line.starts_with('#') || line.split_once(" #").is_some_and(|(code, _)| code.matches('"').count() % 2 == 0);
-        is_whole && !is_comment && (is_distinct || is_in_name || VERSION_KEYS.iter().any(|it| key.contains(it)))
+        let is_whole_file = text.trim() == version;
+        is_whole
+            && !is_comment
+            && (is_distinct || is_whole_file || is_in_name || VERSION_KEYS.iter().any(|it| key.contains(it)))
     };
     text.match_indices(version).map(|(offset, _)| offset).filter(is_place).collect()
 }

@@ -1,6 +1,6 @@
 //! `windlass image promote`: waits for the verification, edits the checkout and prints the diff.
 
-use std::{path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
@@ -16,8 +16,10 @@ use super::{
     Subject,
     applications::StepApplications,
     checkout::{Checkout, FILE_BYTES_MAX},
+    layout::join,
     listed,
     selection::{ApplicationImages, Promotion, Selection, desired_images},
+    tags::is_moving,
     trials::{Trials, VersionNotFound},
 };
 use crate::{
@@ -79,6 +81,11 @@ pub(super) async fn run(client: &Client, options: &Promote, output: &mut Output)
         trials.left_out.insert(name.clone());
     }
     let candidates = verified_promotions(client, options, &mut trials, output).await?;
+    if let Some(warning) = trials.lag_warning().await? {
+        output.print_message(warning);
+    }
+    let is_target = |name: &String| trials.stored.contains_key(name) || trials.left_out.contains(name);
+    trials.layout = applications.layout(&trials.checkout, is_target);
     let (before, mut promotions) = (trials.images(), Vec::new());
     for it in candidates {
         match trials.promote(&it).await {
@@ -94,19 +101,34 @@ pub(super) async fn run(client: &Client, options: &Promote, output: &mut Output)
             }
         }
     }
-    if let Some(effect) = side_effect(&promotions, &before, &trials.images()) {
+    let (before, after) = trials.compared_with(before);
+    if let Some(effect) = side_effect(&promotions, &before, &after) {
         let files = listed(trials.checkout.edited.keys());
         bail!(
             "no file was written, because a version in {files} is shared or ambiguous: {effect}. Promote the images together, or give each a value of its own"
         );
     }
-    if trials.plan.partial && !promotions.is_empty() {
-        output.print_message("Warning: Applications that you may not read were not checked for changes.");
-    }
+    warn_before_writing(&promotions, &trials, output);
     if !options.dry_run {
         trials.checkout.write()?;
     }
     print(options, &promotions, &trials.checkout, output)
+}
+
+fn warn_before_writing(promotions: &[Promotion], trials: &Trials<'_>, output: &mut Output) {
+    if trials.plan.partial && !promotions.is_empty() {
+        output.print_message("Warning: Applications that you may not read were not checked for changes.");
+    }
+    for image in BTreeSet::from_iter(promotions.iter().map(|it| &it.to).filter(|it| is_moving(it))) {
+        output.print_message(format!(
+            "Warning: {image} has a moving tag, so the target step may get an image that was never verified. Pin a \
+             version or a digest in the earlier step."
+        ));
+    }
+    let charts = trials.checkout.edited.keys().filter(|path| path.rsplit('/').next() == Some("Chart.yaml"));
+    for lock in charts.filter_map(|path| join(path, "../Chart.lock")).filter(|it| trials.checkout.has(it)) {
+        output.print_message(format!("Warning: {lock} may be outdated now. Run `helm dependency update` there."));
+    }
 }
 
 /// Returns the Applications of both steps, after the hub has read the commits that were just pushed.

@@ -3,7 +3,9 @@
 //! Each place gets a version of its own, so one plan shows which of them reach an image. A trial that breaks a render is
 //! split. Invariant: an edit is kept only if it changes the promoted image of an intended Application.
 
-use std::collections::BTreeSet;
+mod inherited;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, bail, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -15,8 +17,12 @@ use windlass_model::resource::Kind;
 
 use super::{
     checkout::{Checkout, Files, VersionPlace},
+    layout::Layout,
     listed,
+    overrides::HelmValues,
     selection::{ApplicationImages, Promotion},
+    tags::written_forms,
+    yaml_edit::keyed_scalars,
 };
 use crate::{client::Client, command::plan};
 
@@ -35,6 +41,25 @@ pub(super) struct Trials<'a> {
     pub(super) stored: ApplicationImages,
     /// The Applications that are not promoted, because they cannot be rendered.
     pub(super) left_out: BTreeSet<String>,
+    pub(super) layout: Layout,
+    /// The Applications that get a new version of a chart's dependency.
+    upgraded: BTreeSet<String>,
+}
+
+/// The replacement of one version in some Applications. Both images have the same repository.
+struct VersionChange<'a> {
+    from: &'a Image,
+    to: &'a Image,
+    applications: BTreeSet<String>,
+}
+
+/// The places of a version that were not edited.
+#[derive(Default)]
+struct SkippedPlaces {
+    /// The files from which the version is inherited, with the Helm values that would replace it.
+    inherited: BTreeMap<String, HelmValues>,
+    /// The error of an edit that cannot be rendered.
+    obstacle: Option<String>,
 }
 
 /// The error for a version that no edit of the checkout changes.
@@ -53,7 +78,31 @@ impl<'a> Trials<'a> {
         if let Some(problem) = problem(&plan) {
             bail!("cannot render the checkout's own changes: {problem}. See `windlass plan --local .`");
         }
-        Ok(Self { client, request, checkout, plan, stored: ApplicationImages::new(), left_out: BTreeSet::new() })
+        let (stored, left_out, layout, upgraded) = Default::default();
+        Ok(Self { client, request, checkout, plan, stored, left_out, layout, upgraded })
+    }
+
+    /// Returns a warning if the checkout lacks the commit that the hub now has for the base branch.
+    pub(super) async fn lag_warning(&self) -> Result<Option<String>> {
+        let ChangePlan { base, base_commit, .. } = self.render(&Files::new()).await?;
+        Ok((!self.checkout.contains_commit(&base_commit)).then(|| {
+            format!(
+                "Warning: the checkout is behind the hub, which has commit {base_commit:.7} of {base}, so its files may \
+                 have other versions. Run `git pull origin {base}`."
+            )
+        }))
+    }
+
+    /// Returns the images before and after the edits, without the repositories that a new dependency adds or drops.
+    pub(super) fn compared_with(&self, mut before: ApplicationImages) -> (ApplicationImages, ApplicationImages) {
+        let mut after = self.images();
+        for name in &self.upgraded {
+            if let Some((old, new)) = before.get_mut(name).zip(after.get_mut(name)) {
+                old.retain(|image| new.iter().any(|it| it.has_repository_of(image)));
+                new.retain(|image| old.iter().any(|it| it.has_repository_of(image)));
+            }
+        }
+        (before, after)
     }
 
     /// Returns the images of the target steps after the edits so far.
@@ -80,43 +129,116 @@ impl<'a> Trials<'a> {
     }
 
     /// Makes the edits for one promotion, unless an earlier edit has had that effect.
-    pub(super) async fn promote(&mut self, Promotion { from, to, .. }: &Promotion) -> Result<()> {
-        let users = |images: ApplicationImages| -> BTreeSet<String> {
-            images.into_iter().filter(|(_, images)| images.contains(from)).map(|(name, _)| name).collect()
-        };
-        let intended = users(self.images());
-        for (old, new) in replacements(from, to)?.into_iter().filter(|(old, new)| old != new && !intended.is_empty()) {
-            let candidates = self.checkout.find(&old)?;
-            let places = self.locate(&candidates, (from, &intended), (&old, &new)).await?;
-            let edited = self.checkout.with(&places, &old, |_| new.clone());
-            // Both plans must upload the same files at the same time, or another commit would look like an effect of the edit.
-            let baseline = self.render(&self.checkout.before(&edited)).await?;
-            let plan = self.render(&edited).await?;
-            let files = listed(BTreeSet::from_iter(places.iter().map(|place| &place.path)));
-            if let Some(problem) = problem(&plan) {
-                bail!("the edit of {files} cannot be rendered: {problem}");
-            }
-            let others = unintended(&baseline, &plan, &intended);
-            ensure!(
-                others.is_empty(),
-                "{files} is shared: the edit would also change {}. Set the version in a file of the target step, or name \
-                 all steps that share it with --to",
-                listed(others)
-            );
-            (self.checkout.edited, self.plan) = (edited, plan);
+    pub(super) async fn promote(&mut self, Promotion { from, to, applications, .. }: &Promotion) -> Result<()> {
+        let users =
+            self.images().into_iter().filter(|(name, images)| applications.contains(name) && images.contains(from));
+        let mut change = VersionChange { from, to, applications: users.map(|(name, _)| name).collect() };
+        if change.applications.is_empty() {
+            return Ok(());
         }
-        let left = users(self.images());
-        ensure!(left.is_empty(), "no file in the checkout sets {from} for {}. {NOT_FOUND}", listed(left));
+        let before = self.checkout.edited.clone();
+        let mut skipped = self.replace(&change).await?;
+        if !from.chart && !self.unfinished(&change).is_empty() {
+            self.add_overrides(&change, &skipped.inherited).await?;
+        }
+        let unfinished = self.unfinished(&change);
+        if !unfinished.is_empty() && unfinished != change.applications && !skipped.inherited.is_empty() {
+            // The other Applications may have no file of their own.
+            change.applications = unfinished;
+            skipped = self.replace(&change).await?;
+        }
+        let unfinished = self.unfinished(&change);
+        if unfinished.is_empty() {
+            return Ok(());
+        }
+        let names = listed(unfinished);
+        ensure!(
+            skipped.inherited.is_empty(),
+            "{from} is inherited from {}, and no key or `images` entry in a file of {names} overrides only that image. \
+             Set the version in the step's own file manually this time",
+            listed(skipped.inherited.keys())
+        );
+        if let Some(obstacle) = skipped.obstacle {
+            bail!(obstacle);
+        }
+        ensure!(self.checkout.edited != before, VersionNotFound(from.clone(), names));
+        bail!("no file in the checkout sets {from} for {names}. {NOT_FOUND}")
+    }
+
+    /// Returns the Applications that still have the old version, or lack the new one.
+    fn unfinished(&self, VersionChange { from, to, applications }: &VersionChange<'_>) -> BTreeSet<String> {
+        let all = self.images().into_iter().filter(|(name, _)| applications.contains(name));
+        all.filter(|(_, images)| images.contains(from) || !images.contains(to)).map(|(name, _)| name).collect()
+    }
+
+    /// Replaces the version in the places that set it, unless the Applications inherit it from there.
+    async fn replace(&mut self, change: &VersionChange<'_>) -> Result<SkippedPlaces> {
+        let (from, mut skipped) = (change.from, SkippedPlaces::default());
+        for (whole, new) in replacements(from, change.to)?.into_iter().filter(|(old, new)| old != new) {
+            let is_old = |it: &Image| it.has_repository_of(from) && (it.tag == whole || it.digest == whole);
+            for (old, new) in written_forms(&whole, &new) {
+                if !self.images().iter().any(|(name, all)| change.applications.contains(name) && all.iter().any(is_old))
+                {
+                    break;
+                }
+                let candidates = self.checkout.find(&old)?;
+                let (places, obstacle) = self.locate(&candidates, (from, &change.applications), (&old, &new)).await?;
+                skipped.obstacle = skipped.obstacle.or(obstacle);
+                let (inherited, own): (Vec<_>, Vec<_>) = places
+                    .into_iter()
+                    .partition(|it| !from.chart && self.layout.is_inherited(&it.path, &change.applications));
+                for VersionPlace { path, offset } in inherited {
+                    let scalars = keyed_scalars(&self.checkout.text(&path).unwrap_or_default());
+                    let scalar = scalars.into_iter().rfind(|it| it.offset <= offset);
+                    let scalar = scalar.filter(|it| offset <= it.offset + it.text.len());
+                    let value = scalar.and_then(|it| {
+                        let (start, end) = it.text.rsplit_once(&old)?;
+                        Some((it.keys, format!("{start}{new}{end}")))
+                    });
+                    skipped.inherited.entry(path).or_default().extend(value);
+                }
+                if !own.is_empty() {
+                    self.keep(&own, (&old, &new), &change.applications).await?;
+                }
+            }
+        }
+        Ok(skipped)
+    }
+
+    /// Edits these places. Fails if that changes an Application other than the intended ones.
+    async fn keep(
+        &mut self,
+        places: &[VersionPlace],
+        (old, new): (&str, &str),
+        intended: &BTreeSet<String>,
+    ) -> Result<()> {
+        let edited = self.checkout.with(places, old, |_| new.to_owned());
+        // Both plans must upload the same files at the same time, or another commit would look like an effect of the edit.
+        let baseline = self.render(&self.checkout.before(&edited)).await?;
+        let plan = self.render(&edited).await?;
+        let files = listed(BTreeSet::from_iter(places.iter().map(|place| &place.path)));
+        if let Some(problem) = problem(&plan) {
+            bail!("the edit of {files} cannot be rendered: {problem}");
+        }
+        let others = unintended(&baseline, &plan, intended);
+        ensure!(
+            others.is_empty(),
+            "{files} is shared: the edit would also change {}. Set the version in a file of the target step, or name \
+             all steps that share it with --to",
+            listed(others)
+        );
+        (self.checkout.edited, self.plan) = (edited, plan);
         Ok(())
     }
 
-    /// Returns those of `candidates` that set the version of `image` in an intended Application.
+    /// Returns those of `candidates` that set the version of `image` in an intended Application, and the error of a
+    /// candidate whose edit cannot be rendered.
     async fn locate(
         &self,
         candidates: &[VersionPlace],
         (image, intended): (&Image, &BTreeSet<String>),
         (old, new): (&str, &str),
-    ) -> Result<Vec<VersionPlace>> {
+    ) -> Result<(Vec<VersionPlace>, Option<String>)> {
         let versions = |plan: &ChangePlan| -> BTreeSet<(String, String)> {
             let all = self.images_in(plan).into_iter().filter(|(name, _)| intended.contains(name));
             let all = all.flat_map(|(name, images)| images.into_iter().map(move |it| (name.clone(), it)));
@@ -153,12 +275,11 @@ impl<'a> Trials<'a> {
             "{old} is ambiguous: after {TRIALS_MAX} trials, it may still be set in {}. Edit the files manually",
             listed(left)
         );
-        if let Some((place, problem)) = obstacle.filter(|_| found.is_empty()) {
-            bail!("the edit of {} cannot be rendered: {problem}", place.path);
-        }
-        ensure!(!found.is_empty(), VersionNotFound(image.clone(), listed(intended)));
         found.sort();
-        Ok(found)
+        Ok((
+            found,
+            obstacle.map(|(place, problem)| format!("the edit of {} cannot be rendered: {problem}", place.path)),
+        ))
     }
 }
 
@@ -182,8 +303,8 @@ fn unintended<'p>(old: &'p ChangePlan, new: &'p ChangePlan, intended: &BTreeSet<
     all.filter(|it| !is_in(new, it) || !is_in(old, it)).map(|it| &it.name).collect()
 }
 
-const NOT_FOUND: &str = "Pull the branch that the step deploys, and name it with --base. If a template or a chart's dependency \
-                         sets the version, edit that manually, and promote the other images with --image";
+const NOT_FOUND: &str = "Name the branch that the step deploys with --base. If a template computes the version, edit that \
+                         manually, and promote the other images with --image";
 
 /// Returns the strings to replace. A tag and its digest can be in separate fields.
 fn replacements(from: &Image, to: &Image) -> Result<Vec<(String, String)>> {
