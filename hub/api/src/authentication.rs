@@ -239,7 +239,9 @@ impl From<OidcError> for ApiError {
     fn from(error: OidcError) -> Self {
         match error {
             OidcError::NotSetUp => Self::bad_request(error.to_string()),
-            OidcError::Settings(_) | OidcError::Unavailable(_) => Self::unavailable(error.to_string()),
+            OidcError::Settings(_) | OidcError::Unavailable(_) | OidcError::UnknownRefreshToken => {
+                Self::unavailable(error.to_string())
+            }
             OidcError::Refused(_) => refusal(error.to_string()),
         }
     }

@@ -4,6 +4,7 @@ use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use reqwest::header;
 use serde_json::{Value, json};
 use windlass_formats::{json, yaml};
 use windlass_tests::{Process, START_DEADLINE, built, free_port, scenario, skip, wait_until, workspace_root};
@@ -70,6 +71,61 @@ fn users_sign_in_through_the_dex_of_the_chart() -> Result<()> {
             Some(argocd) => sign_in_with_argocd(&site, &argocd).await,
             None => Ok(()),
         }
+    })
+}
+
+/// Dex keeps one refresh token for each user and client. The sign-ins request different scopes, so the groups of a session
+/// show which token has last confirmed it.
+#[test]
+fn a_session_continues_after_another_sign_in_has_replaced_its_refresh_token() -> Result<()> {
+    scenario(async {
+        let (site, address) = (SignInFixture::start("", &[]).await?, format!("127.0.0.1:{}", free_port()?));
+        let (issuer, file) = (format!("http://{address}"), site.group.folder().join("dex.json"));
+        // The hub refreshes a minute before the ID token expires, and so at every request.
+        let config = json!({
+            "issuer": issuer, "storage": {"type": "memory"}, "web": {"http": address}, "expiry": {"idTokens": "55s"},
+            "oauth2": {"skipApprovalScreen": true}, "connectors": [{"type": "mockCallback", "id": "mock", "name": "Mock"}],
+            "staticClients": [{"id": "hub", "name": "Hub", "secret": "s", "redirectURIs": [format!("{}/auth/callback", site.url)]}],
+        });
+        fs::write(&file, config.to_string())?;
+        let mut command = Command::new(built("dex", "dex")?);
+        command.arg("serve").arg(file);
+        let mut dex = Process::start("dex", site.group.folder(), command)?.into_peer();
+        wait_until(START_DEADLINE, "Dex", async || {
+            dex.ensure_running()?;
+            Ok(Some(site.browser.get(format!("{issuer}/healthz")).send().await?.error_for_status()?))
+        })
+        .await?;
+        let sign_in = async |scope: &str| {
+            let scopes = ["openid", "offline_access", scope];
+            let oidc = json!({"issuer": issuer, "clientID": "hub", "clientSecret": "s", "requestedScopes": scopes});
+            site.configure("argocd-cm", &json!({"url": site.url, "oidc.config": oidc.to_string()}))?;
+            site.sign_in_with_browser().await
+        };
+        let has_groups = async |cookie: &str, groups: Value| {
+            let session = site.get("/auth/session", cookie).await?;
+            ensure!(session["loggedIn"] == true && session["groups"] == groups, "expected {groups}: {session}");
+            anyhow::Ok(session)
+        };
+
+        let laptop = sign_in("email").await?;
+        has_groups(&laptop, json!([])).await?;
+        let desktop = sign_in("groups").await?;
+        for cookie in [&laptop, &desktop, &laptop] {
+            has_groups(cookie, json!(["authors"])).await?;
+        }
+
+        // The only valid token outlasts the sign-out of its session.
+        let phone = sign_in("email").await?;
+        let session = has_groups(&phone, json!([])).await?;
+        let sign_out = site.browser.delete(format!("{}/auth/session", site.url)).header(header::COOKIE, &phone);
+        sign_out.header("X-CSRF-Token", json::text(&session, &["csrfToken"])).send().await?.error_for_status()?;
+        for cookie in [&laptop, &desktop] {
+            has_groups(cookie, json!([])).await?;
+        }
+        ensure!(site.get("/auth/session", &phone).await?["loggedIn"] != true);
+        ensure!(!site.group.log(0)?.contains("failed to refresh"), "{}", site.group.log(0)?);
+        Ok(())
     })
 }
 

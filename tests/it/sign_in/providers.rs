@@ -37,6 +37,8 @@ enum Quirk {
     /// A refresh token needs `prompt=consent`, as the standard says.
     NeedsConsent,
     NoRefreshToken,
+    /// As at Google, a refresh token needs `access_type=offline`, and the scope `offline_access` is unknown.
+    NeedsAccessType,
 }
 
 struct Mock {
@@ -57,11 +59,12 @@ async fn respond(State(mock): State<Arc<Mock>>, uri: Uri, headers: HeaderMap, bo
     let (url, quirk) = (&mock.url, *mock.quirk.lock().expect("not poisoned"));
     let mut authorization = mock.authorization.lock().expect("not poisoned");
     let has_access = headers.get(header::AUTHORIZATION).is_some_and(|value| value == "Bearer access");
+    let scopes = if quirk == Quirk::NeedsAccessType { json!(["openid"]) } else { json!(["openid", "offline_access"]) };
     let content = match uri.path() {
         "/.well-known/openid-configuration" => json!({
             "issuer": url, "authorization_endpoint": format!("{url}/authorize"), "token_endpoint": format!("{url}/token"),
             "jwks_uri": format!("{url}/keys"), "response_types_supported": ["code"], "subject_types_supported": ["public"],
-            "id_token_signing_alg_values_supported": ["EdDSA"], "scopes_supported": ["openid", "offline_access"],
+            "id_token_signing_alg_values_supported": ["EdDSA"], "scopes_supported": scopes,
             "token_endpoint_auth_methods_supported": ["client_secret_basic", "client_secret_post"],
         }),
         "/keys" => {
@@ -119,8 +122,12 @@ fn tokens(mock: &Mock, quirk: Quirk, authorization: &BTreeMap<String, String>) -
     let signed = [json!({"alg": "EdDSA"}), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
     let id_token = format!("{signed}.{}", URL_SAFE_NO_PAD.encode(mock.key.sign(signed.as_bytes())));
     let expires_in = if quirk == Quirk::OddTypes { json!("3599") } else { json!(3599) };
-    let is_offline =
-        quirk != Quirk::NoRefreshToken && (quirk != Quirk::NeedsConsent || authorization.contains_key("prompt"));
+    let is_offline = match quirk {
+        Quirk::NoRefreshToken => false,
+        Quirk::NeedsConsent => authorization.contains_key("prompt"),
+        Quirk::NeedsAccessType => authorization.get("access_type").is_some_and(|it| it == "offline"),
+        _ => true,
+    };
     json!({"access_token": "access", "token_type": "Bearer", "id_token": id_token, "expires_in": expires_in,
         "refresh_token": is_offline.then_some("refresh")})
 }
@@ -145,6 +152,7 @@ fn a_consent_page_appears_only_where_it_yields_a_refresh_token() -> Result<()> {
         for (quirk, expected) in [
             (Quirk::OddTypes, vec![false, false]),
             (Quirk::NeedsConsent, vec![false, true, true]),
+            (Quirk::NeedsAccessType, vec![false, false]),
             (Quirk::NoRefreshToken, vec![false, true, false]),
         ] {
             for is_cli in [false, true] {

@@ -147,7 +147,7 @@ impl ApiServer {
         }
         let state = self.newest_state().await?;
         let Some(session) = Session::find(vault, &state, &ticket.session) else { return Ok(None) };
-        Session::end(vault, &session.id).await?;
+        session.sign_out(vault).await?;
         let settings = self.sign_in_settings(&state)?;
         let Some(identity) = session.identity(vault, &state, &settings) else { return Ok(None) };
         self.audit_sign_in(&identity.label(), address, SignInOutcome::SignedOut);

@@ -90,6 +90,12 @@ pub(crate) enum OidcError {
     Unavailable(String),
     #[error("single sign-on failed: {0}")]
     Refused(String),
+    /// Dex's response for a token that another sign-in has replaced.
+    #[error(
+        "the identity provider returned invalid_request for the refresh token: it has lost or replaced the token, or \
+         clientID and clientSecret in oidc.config are wrong"
+    )]
+    UnknownRefreshToken,
 }
 
 /// The client with which a user signs in: the web UI or the CLI.
@@ -119,6 +125,9 @@ pub(crate) struct Grant {
     /// The ID token from the initial sign-in. At sign-out, it identifies the session to the provider.
     id_token: Option<String>,
     refresh_token: Option<RefreshToken>,
+    /// The refresh token of a newer session that has signed out. It is used only if it has replaced `refresh_token`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    inherited_token: Option<RefreshToken>,
     pub(super) confirmed_at: u64,
     pub(super) refresh_at: u64,
     /// Whether another sign-in, with the user's consent, may yield the refresh token that this grant lacks.
@@ -134,6 +143,7 @@ impl Grant {
             frontend,
             id_token: None,
             refresh_token: None,
+            inherited_token: None,
             confirmed_at: now,
             refresh_at,
             needs_consent: false,
@@ -143,6 +153,22 @@ impl Grant {
     /// Returns the time at which the grant expires, or `None` if it has a refresh token.
     pub(super) fn ends_at(&self) -> Option<u64> {
         self.refresh_token.is_none().then(|| time(&self.claims, "exp"))
+    }
+
+    pub(super) fn has_user_and_client_of(&self, other: &Self) -> bool {
+        ["iss", "sub", "aud"].iter().all(|claim| self.claims.get(claim) == other.claims.get(claim))
+    }
+
+    /// Takes the claims of a newer grant for the same user and client, unless the provider has confirmed them earlier.
+    pub(super) fn follow(&mut self, newer: &Self) {
+        if newer.confirmed_at >= self.confirmed_at {
+            self.claims.clone_from(&newer.claims);
+            (self.confirmed_at, self.refresh_at) = (newer.confirmed_at, newer.refresh_at);
+        }
+    }
+
+    pub(super) fn inherit_token(&mut self, newer: &Self) {
+        self.inherited_token = newer.inherited_token.as_ref().or(newer.refresh_token.as_ref()).cloned();
     }
 }
 
@@ -198,11 +224,13 @@ impl Provider {
         let client = CoreClient::from_provider_metadata(discovered.metadata.clone(), client_id, None)
             .set_redirect_uri(redirect.clone());
         let mut scopes: Vec<&str> = self.config.scopes.iter().map(String::as_str).collect();
-        let mut offered = discovered.metadata.scopes_supported().into_iter().flatten();
-        if self.config.adds_offline_access && offered.any(|scope| scope.as_str() == OFFLINE) {
+        let offers_offline =
+            discovered.metadata.scopes_supported().into_iter().flatten().any(|it| it.as_str() == OFFLINE);
+        if self.config.adds_offline_access && offers_offline {
             scopes.push(OFFLINE);
         }
-        let offline = match scopes.contains(&OFFLINE) {
+        // Google issues a refresh token only together with a consent page.
+        let offline = match scopes.contains(&OFFLINE) || self.config.is_google() {
             true => self.consent.lock().unwrap_or_else(PoisonError::into_inner).request(is_repeated),
             false => OfflineRequest::None,
         };
@@ -214,6 +242,10 @@ impl Provider {
             .set_pkce_challenge(challenge);
         if let Some(claims) = &self.config.claims {
             request = request.add_extra_param("claims", json!({"id_token": claims}).to_string());
+        }
+        // This is Google's replacement for the scope. Other providers must ignore an unknown parameter.
+        if !offers_offline {
+            request = request.add_extra_param("access_type", "offline");
         }
         if offline == OfflineRequest::WithConsent {
             request = request.add_extra_param("prompt", "consent");
@@ -253,6 +285,13 @@ impl Provider {
 
     pub(super) async fn refresh(&self, old: &Grant, now: u64) -> Result<Grant, OidcError> {
         let token = old.refresh_token.as_ref().ok_or_else(|| refused("there is no refresh token for this session"))?;
+        match (self.refresh_with(token, old, now).await, &old.inherited_token) {
+            (Err(OidcError::UnknownRefreshToken), Some(inherited)) => self.refresh_with(inherited, old, now).await,
+            (result, _) => result,
+        }
+    }
+
+    async fn refresh_with(&self, token: &RefreshToken, old: &Grant, now: u64) -> Result<Grant, OidcError> {
         let discovered = self.cached_discovery(DISCOVERY_AGE_MAX).await?;
         let parameters = [("grant_type", "refresh_token"), ("refresh_token", token.secret().as_str())];
         let tokens = exchange::request_tokens(&self.config, &discovered, old.frontend, &parameters).await?;
@@ -276,7 +315,7 @@ impl Provider {
             }
         }
         let refresh_token = Some(tokens.refresh.map_or_else(|| token.clone(), RefreshToken::new));
-        Ok(Grant { id_token: old.id_token.clone(), refresh_token, ..new })
+        Ok(Grant { id_token: old.id_token.clone(), refresh_token, inherited_token: None, ..new })
     }
 
     /// Sends a client's request to the Dex server.

@@ -4,6 +4,8 @@
 //! Issuing a ticket needs no write. A ticket never outlives its session, and a session never outlives the credential
 //! that created it. Times are Unix seconds.
 
+mod refresh;
+
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use windlass_decide::access::{Identity, Origin};
@@ -13,7 +15,7 @@ use windlass_model::resource::Kind;
 
 use super::{
     jwt::{Claims, Jwt},
-    oidc::{Grant, OidcError, Provider},
+    oidc::{Grant, Provider},
     settings::Settings,
     tokens::TokenHash,
     vault::{Author, Vault, VaultError, secret_key, short_digest},
@@ -35,9 +37,6 @@ const SESSIONS_PER_OWNER: usize = 100;
 const TICKET_SECONDS: u64 = 15 * 60;
 /// How long a session's tickets stay valid after the identity provider last confirmed the user.
 const UNCONFIRMED_SECONDS_MAX: u64 = 20 * 60;
-/// How long other requests leave a token refresh to the request that started it. It is longer than the refresh can
-/// take.
-const REFRESH_SECONDS_MAX: u64 = 45;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Session {
@@ -45,6 +44,9 @@ pub(crate) struct Session {
     pub(crate) basis: SessionCredential,
     pub(crate) ends_at: u64,
     owner: String,
+    /// The time of the sign-in. Zero for a session that an earlier Windlass version has stored.
+    #[serde(default)]
+    began_at_millis: u64,
 }
 
 /// The credential with which a session was created.
@@ -77,7 +79,8 @@ impl VerifiedCredential {
         let end = self.expires_at.filter(|_| matches!(self.basis, SessionCredential::Provider(_)))?;
         Some(format!(
             "the identity provider issued no refresh token, so a user who is removed there keeps access for up to {} \
-             minutes, and the session then ends: allow the scope offline_access for this client",
+             minutes, and the session then ends: allow refresh tokens for this client, and request the scope \
+             offline_access if the provider lists it",
             end.saturating_sub(now).div_ceil(60)
         ))
     }
@@ -100,7 +103,8 @@ impl Session {
             vault.remove(key.clone(), Vec::new()).await?;
         }
         let ends_at = (vault.now() + settings.session_seconds).min(proven.expires_at.unwrap_or(u64::MAX));
-        let session = Self { id: vault.new_id()?, basis: proven.basis, ends_at, owner };
+        let began_at_millis = vault.replica.time_of_day().0;
+        let session = Self { id: vault.new_id()?, basis: proven.basis, ends_at, owner, began_at_millis };
         session.save(vault, &state).await?;
         Ok(Some(session))
     }
@@ -123,7 +127,7 @@ impl Session {
         }
     }
 
-    pub(crate) async fn end(vault: &Vault, id: &str) -> Result<(), VaultError> {
+    async fn end(vault: &Vault, id: &str) -> Result<(), VaultError> {
         let key = secret_key(&vault.replica.state(), &secret_name(id));
         vault.remove(key, Vec::new()).await
     }
@@ -141,33 +145,6 @@ impl Session {
     /// Returns a ticket that is valid until the session ends.
     pub(crate) fn long_ticket(&self, purpose: Purpose) -> Ticket {
         Ticket { session: self.id.clone(), purpose, until: self.ends_at }
-    }
-
-    /// Refreshes a single sign-on session if that is due. Stores the new claims, or ends the session if the provider
-    /// rejects the refresh.
-    pub(crate) async fn refresh(vault: &Vault, provider: &Provider, id: &str) -> Result<(), VaultError> {
-        let (state, now) = (vault.replica.state(), vault.now());
-        let Some(mut session) = Self::find(vault, &state, id) else { return Ok(()) };
-        let SessionCredential::Provider(grant) = &mut session.basis else { return Ok(()) };
-        if grant.ends_at().is_some() || now < grant.refresh_at {
-            return Ok(());
-        }
-        // Providers treat a reused refresh token as stolen. Only one of the concurrent requests, across all hubs, wins
-        // this write and refreshes.
-        grant.refresh_at = now + REFRESH_SECONDS_MAX;
-        let old = grant.clone();
-        session.save(vault, &state).await?;
-        match provider.refresh(&old, now).await {
-            Ok(grant) => session.basis = SessionCredential::Provider(Box::new(grant)),
-            Err(OidcError::Refused(_)) => return Self::end(vault, id).await,
-            Err(error) => {
-                tracing::warn!(%error, "failed to refresh a session with the identity provider");
-                return Ok(());
-            }
-        }
-        let state = vault.replica.state();
-        // Do not recreate a session whose user has signed out in the meantime.
-        if Self::find(vault, &state, id).is_some() { session.save(vault, &state).await } else { Ok(()) }
     }
 
     async fn save(&self, vault: &Vault, state: &State) -> Result<(), VaultError> {

@@ -4,12 +4,15 @@ use serde_json::Value;
 use windlass_formats::{json, yaml};
 use windlass_outgoing::Url;
 
-use super::{Frontend, OidcError};
+use super::{Frontend, OFFLINE, OidcError};
 
 /// The scopes that are requested by default, as in Argo CD.
 const SCOPES: [&str; 4] = ["openid", "profile", "email", "groups"];
 /// The path at which the hub serves Dex, as in Argo CD.
 pub(crate) const DEX_PATH: &str = "/api/dex";
+const GOOGLE_ISSUER: &str = "https://accounts.google.com";
+/// The scopes for which Google refuses the whole sign-in.
+const NOT_AT_GOOGLE: [&str; 2] = ["groups", OFFLINE];
 const GRAPH_URL: &str = "https://graph.microsoft.com/v1.0";
 
 pub(crate) struct OidcConfig {
@@ -54,9 +57,12 @@ impl OidcConfig {
         let scopes = fields.list("requestedScopes")?;
         let graph_url = fields.text("azure.graphApiEndpoint")?.unwrap_or_else(|| GRAPH_URL.to_owned());
         let user_info_path = fields.text("userInfoPath")?;
+        // Keycloak refuses the scope to users without a special role, and issues refresh tokens without it.
+        let adds_offline_access = scopes.is_none() && !issuer.contains("/realms/");
+        let mut scopes = scopes.unwrap_or_else(|| SCOPES.map(str::to_owned).into());
+        scopes.retain(|scope| issuer != GOOGLE_ISSUER || !NOT_AT_GOOGLE.contains(&scope.as_str()));
         Ok(Self {
-            // Keycloak refuses the scope to users without a special role, and issues refresh tokens without it.
-            adds_offline_access: scopes.is_none() && !issuer.contains("/realms/"),
+            adds_offline_access,
             domain_hint: fields.text("domainHint")?,
             uses_workload_identity: fields.flag("azure.useWorkloadIdentity")?,
             uses_user_info: fields.flag("enableUserInfoGroups")?,
@@ -68,7 +74,7 @@ impl OidcConfig {
             dex_server: None,
             name: fields.text("name")?.unwrap_or_else(|| "SSO".to_owned()),
             client_secret: fields.text("clientSecret")?,
-            scopes: scopes.unwrap_or_else(|| SCOPES.map(str::to_owned).into()),
+            scopes,
             claims: map.get("requestedIDTokenClaims").filter(|claims| claims.is_object()).cloned(),
             audiences: fields.list("allowedAudiences")?.unwrap_or_else(clients),
             root_ca: fields.text("rootCA")?,
@@ -102,6 +108,10 @@ impl OidcConfig {
     /// Returns the client ID with which `frontend` signs in.
     pub(super) fn client_of(&self, frontend: Frontend) -> &str {
         self.cli_client_id.as_ref().filter(|_| frontend == Frontend::CommandLine).unwrap_or(&self.client_id)
+    }
+
+    pub(super) fn is_google(&self) -> bool {
+        self.issuer == GOOGLE_ISSUER
     }
 
     pub(super) fn is_entra_id(&self) -> bool {
@@ -148,4 +158,22 @@ fn given<'a>(map: &'a Value, field: &str) -> Option<&'a Value> {
 
 pub(super) fn wrong(field: &str, why: &str) -> OidcError {
     OidcError::Settings(format!("argocd-cm: oidc.config: {field} {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn google_is_not_sent_the_scopes_that_it_refuses() {
+        for (issuer, fields, expected) in [
+            (GOOGLE_ISSUER, "", "openid profile email"),
+            (GOOGLE_ISSUER, "requestedScopes: [openid, email, offline_access]", "openid email"),
+            ("https://id.example", "requestedScopes: [openid, groups, offline_access]", "openid groups offline_access"),
+        ] {
+            let config =
+                OidcConfig::parse(&format!("{{issuer: '{issuer}', clientID: a, {fields}}}"), |_| None).unwrap();
+            assert_eq!(config.scopes.join(" "), expected);
+        }
+    }
 }

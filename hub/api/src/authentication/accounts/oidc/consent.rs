@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 pub(super) enum OfflineRequest {
     #[default]
     None,
+    /// With the scope `offline_access`, or with the parameter that replaces it at Google.
     ScopeOnly,
     WithConsent,
 }

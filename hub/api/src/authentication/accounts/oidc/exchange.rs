@@ -65,7 +65,7 @@ pub(super) async fn request_tokens(
     let url = discovered.metadata.token_endpoint().ok_or_else(|| unusable("is missing"))?.as_str();
     let offered = discovered.metadata.token_endpoint_auth_methods_supported();
     let offers_basic = offered.is_none_or(|methods| methods.contains(&CoreClientAuthMethod::ClientSecretBasic));
-    let mut rejections = Vec::new();
+    let (mut rejections, mut is_token_unknown) = (Vec::new(), false);
     for method in client_methods(config, frontend, offers_basic) {
         let request = token_request(config, config.client_of(frontend), method, url, grant).await?;
         let response = discovered.http.send(request).await.map_err(|error| unavailable(&error))?;
@@ -77,6 +77,9 @@ pub(super) async fn request_tokens(
             let (id, access, refresh) = (token("id_token"), token("access_token"), token("refresh_token"));
             return Ok(IssuedTokens { id, access, refresh });
         }
+        is_token_unknown |= status == StatusCode::BAD_REQUEST
+            && code == "invalid_request"
+            && grant.contains(&("grant_type", "refresh_token"));
         match code.as_str() {
             "invalid_grant" | "access_denied" => {
                 return Err(OidcError::Refused(format!("the identity provider returned {code}")));
@@ -86,6 +89,9 @@ pub(super) async fn request_tokens(
             "" => return Err(unusable(&format!("returned HTTP {} without a JSON object of tokens", status.as_u16()))),
             _ => return Err(unusable(&format!("returned {code}; check requestedScopes in oidc.config"))),
         }
+    }
+    if is_token_unknown {
+        return Err(OidcError::UnknownRefreshToken);
     }
     rejections.dedup();
     Err(unusable(&format!("returned {}; check clientID and clientSecret in oidc.config", rejections.join(" and "))))
