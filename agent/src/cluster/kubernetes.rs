@@ -158,8 +158,8 @@ impl KubernetesCluster {
     async fn get_untrimmed<T: DeserializeOwned>(&self, target: &Target) -> Result<Option<T>, ClusterError> {
         let path = collection(&target.resource, &target.namespace);
         // An object with an invalid name cannot exist.
-        let Ok(name) = segment(target) else { return Ok(None) };
-        match self.send(Request::new(path).get(&name, &GetParams::default())).await {
+        let Ok(name) = valid_name(target) else { return Ok(None) };
+        match self.send(Request::new(path).get(name, &GetParams::default())).await {
             Ok(object) => Ok(Some(object)),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error),
@@ -185,7 +185,7 @@ impl KubernetesCluster {
         options: WriteOptions,
     ) -> Result<Packed, ClusterError> {
         let request = Request::new(collection(&target.resource, &target.namespace));
-        let name = segment(target)?;
+        let name = valid_name(target)?;
         let patch_params = PatchParams {
             dry_run: options.dry_run,
             force: matches!(write, Write::Apply(_) | Write::ApplyPacked(_)),
@@ -199,18 +199,16 @@ impl KubernetesCluster {
         let post_params =
             PostParams { dry_run: options.dry_run, field_manager: Some(options.field_manager().to_owned()) };
         let request = match write {
-            Write::Apply(manifest) => request.patch(&name, &patch_params, &Patch::Apply(manifest)),
+            Write::Apply(manifest) => request.patch(name, &patch_params, &Patch::Apply(manifest)),
             Write::ApplyPacked(manifest) => RawValue::from_string(manifest.text().into_owned())
                 .map_err(kube::core::request::Error::SerializeBody)
-                .and_then(|manifest| request.patch(&name, &patch_params, &Patch::Apply(manifest))),
-            Write::Merge(patch) => request.patch(&name, &patch_params, &Patch::Merge(patch)),
-            Write::MergeStatus(patch) => {
-                request.patch_subresource("status", &name, &patch_params, &Patch::Merge(patch))
-            }
-            Write::Strategic(patch) => request.patch(&name, &patch_params, &Patch::Strategic(patch)),
+                .and_then(|manifest| request.patch(name, &patch_params, &Patch::Apply(manifest))),
+            Write::Merge(patch) => request.patch(name, &patch_params, &Patch::Merge(patch)),
+            Write::MergeStatus(patch) => request.patch_subresource("status", name, &patch_params, &Patch::Merge(patch)),
+            Write::Strategic(patch) => request.patch(name, &patch_params, &Patch::Strategic(patch)),
             // kube accepts JSON patches only as types from another crate. The body is the same, so only change the
             // content type.
-            Write::Operations(patch) => request.patch(&name, &patch_params, &Patch::Merge(patch)).map(|mut request| {
+            Write::Operations(patch) => request.patch(name, &patch_params, &Patch::Merge(patch)).map(|mut request| {
                 request.headers_mut().insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static(JSON_PATCH));
                 request
             }),
@@ -218,7 +216,7 @@ impl KubernetesCluster {
                 .create(&post_params, manifest.to_string().into_bytes())
                 .map(|request| validated(request, options)),
             Write::Replace(manifest) => request
-                .replace(&name, &post_params, manifest.to_string().into_bytes())
+                .replace(name, &post_params, manifest.to_string().into_bytes())
                 .map(|request| validated(request, options)),
         };
         Ok(pack_live(&target.resource, self.send_write(target, request).await?))
@@ -239,8 +237,8 @@ impl KubernetesCluster {
             ..DeleteParams::default()
         };
         let path = collection(&target.resource, &target.namespace);
-        let Ok(name) = segment(target) else { return Ok(Deletion::NotThere) };
-        match self.send_write::<IgnoredAny>(target, Request::new(path).delete(&name, &params)).await {
+        let Ok(name) = valid_name(target) else { return Ok(Deletion::NotThere) };
+        match self.send_write::<IgnoredAny>(target, Request::new(path).delete(name, &params)).await {
             Ok(_) => Ok(Deletion::Accepted),
             Err(error) if error.is_not_found() => Ok(Deletion::NotThere),
             // Both a failed uid precondition and a concurrent change return 409. Read the object to distinguish them.
@@ -411,9 +409,9 @@ fn collection(resource: &ResourceType, namespace: &str) -> String {
     }
 }
 
-/// Returns the object's name, percent-encoded for use in a URL path. Rejects the names that Kubernetes forbids in
+/// Returns the object's name, which kube encodes for the request's path. Rejects the names that Kubernetes forbids in
 /// paths; the API server validates the rest.
-fn segment(target: &Target) -> Result<String, ClusterError> {
+fn valid_name(target: &Target) -> Result<&str, ClusterError> {
     let (kind, name) = (&target.resource.kind, &target.name);
     if matches!(name.as_str(), "." | "..") || name.contains(['/', '%']) {
         return Err(ClusterError::Refused {
@@ -424,7 +422,7 @@ fn segment(target: &Target) -> Result<String, ClusterError> {
             ),
         });
     }
-    Ok(percent::encode(name))
+    Ok(name)
 }
 
 async fn parse_body<T: DeserializeOwned>(body: Body) -> Result<T, ClusterError> {
@@ -529,10 +527,12 @@ mod tests {
     #[test]
     fn a_name_cannot_change_the_request_path() {
         let named = |name: &str| {
-            segment(&Target { resource: ResourceType::default(), namespace: String::new(), name: name.to_owned() })
+            let target = Target { resource: ResourceType::default(), namespace: String::new(), name: name.to_owned() };
+            let request = Request::new("").get(valid_name(&target)?, &GetParams::default()).unwrap();
+            Ok::<_, ClusterError>(request.uri().to_string())
         };
-        assert_eq!(named("my settings").unwrap(), "my%20settings");
-        assert_eq!(named("system:node?dryRun").unwrap(), "system%3Anode%3FdryRun");
+        assert_eq!(named("my settings").unwrap(), "/my%20settings");
+        assert_eq!(named("system:node?dryRun").unwrap(), "/system:node%3FdryRun");
         for name in [".", "..", "web/status", "50%"] {
             assert_eq!(named(name).unwrap_err().code(), 422, "{name}");
         }
