@@ -44,6 +44,12 @@ export class BrowserUser {
     for (const [label, value] of Object.entries(fields)) await this.page.getByLabel(label, { exact: true }).fill(value);
   }
 
+  /** Opens a menu, and clicks one of its items. */
+  async pick(menu, item) {
+    await this.press(menu);
+    await this.find("menuitem", item).click();
+  }
+
   /** Clicks a button in the open dialog, and waits until the dialog closes. */
   async clickInDialog(verb) {
     const button = this.find("button", verb, this.page.getByRole("dialog"));

@@ -1,4 +1,4 @@
-// Tests the table of images for an ApplicationSet and for a project.
+// Tests the pipeline of images for an ApplicationSet and for a project.
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
@@ -50,12 +50,14 @@ test("each step shows its version, state and clusters", async () => {
   await admin.openTab(browser, fleet);
   await admin.open("/applicationsets/argocd/shop");
   await admin.signIn(fleet.token);
-  const row = admin.row(/registry.example.com\/web.*2.*Verified.*1 cluster.*1.*Pending.*0 clusters/);
+  const pipeline = admin.page.locator(".pipeline", {
+    hasText: /staging.*Running.*web2Verified1 cluster.*production.*Waiting.*web1Pending/,
+  });
   await admin.follow("Images");
-  await row.waitFor();
+  await pipeline.waitFor();
   await admin.checkAccessibility("images");
   await admin.open("/settings");
   await admin.follow("By step");
-  await row.waitFor();
+  await pipeline.waitFor();
   assert.deepEqual(admin.errors, []);
 });

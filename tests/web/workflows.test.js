@@ -192,7 +192,7 @@ sequentialTest("a rollout soaks, and each decision button takes effect", async (
   const commit = fleet.commit("shop", workload("shop", "2.0"), "A faster basket");
   const openRollout = () => admin.follow("shop", admin.row(commit).filter({ hasText: "Progressing" }));
   const decide = async (verb, phase) => {
-    await admin.press(verb);
+    await (["Approve", "Resume"].includes(verb) ? admin.press(verb) : admin.pick("More", verb));
     await admin.clickInDialog(verb);
     if (phase) await admin.waitForStatus(phase);
   };
@@ -206,8 +206,7 @@ sequentialTest("a rollout soaks, and each decision button takes effect", async (
   await decide("Pause", "Paused");
   await decide("Resume", "Progressing");
   await decide("Promote", "Paused");
-  for (const text of ["Revisions in each step", "waits for an approval", "Changes that an approval deploys", "2 Applications:"])
-    await admin.waitForText(text);
+  for (const text of ["waits for an approval", "Changes that an approval deploys", "2 Applications:"]) await admin.waitForText(text);
   await admin.waitForText("+ is this rollout");
   await admin.checkAccessibility("approval");
   await decide("Approve", "Progressing");
@@ -219,7 +218,9 @@ sequentialTest("a rollout soaks, and each decision button takes effect", async (
   await decide("Retry");
   await openRollout();
   await decide("Abort", "Aborted");
-  assert.equal(await admin.find("button", "Pause").count(), 0);
+  await admin.press("More");
+  await admin.find("menuitem", "Retry").waitFor();
+  assert.equal(await admin.find("menuitem", "Pause").count(), 0);
   await fleet.shell("windlass rollout pause shop");
   await admin.waitForStatus("Aborted, paused");
   await admin.follow("Fleet");
@@ -240,7 +241,7 @@ sequentialTest("the Skip dialog names the Applications to skip", async () => {
   await fleet.create(`${ARGO}/applications`, "Application", metadata, { spec: fleet.spec("cart", "ohio") });
   await admin.follow(/^Rollouts/);
   await admin.follow("cart");
-  await admin.press("Skip");
+  await admin.pick("More", "Skip");
   await admin.waitForText("Will be skipped: cart.", "dialog");
   await admin.clickInDialog("Skip");
   await admin.waitForStatus("Succeeded");

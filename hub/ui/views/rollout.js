@@ -114,9 +114,11 @@ class Rollout extends View {
 
 export const rollout = define("wl-rollout", Rollout);
 
+/** @typedef {{found: RolloutRow}} SummaryProps */
+
 /**
  * The wait, the decisions and the pipeline of a rollout, for the view of its owner.
- * @extends {View<{found: RolloutRow}>}
+ * @extends {View<SummaryProps>}
  */
 class RolloutSummary extends View {
   render() {
