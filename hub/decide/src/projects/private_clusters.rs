@@ -26,7 +26,7 @@ pub fn has_private_clusters(project: &Value) -> bool {
 
 /// Like [`has_private_clusters`], for the stored project with this name.
 pub(crate) fn is_private_project(state: &State, name: &str) -> bool {
-    state.object(&state.control_key(Kind::AppProject, name)).is_some_and(is_private_record)
+    state.object(&state.control_key(Kind::AppProject, name)).is_some_and(|it| is_private_record(it))
 }
 
 fn is_private_record(project: &ObjectRecord) -> bool {
