@@ -248,8 +248,7 @@ impl Components {
         };
         let bundles = Bundles::new(blobs, Arc::clone(sealer), bundle_limits);
         let sources = Sources::start(source_config(config));
-        let timeout = Duration::from_secs(limits.render_seconds);
-        let remotes = Remotes::new(sources.clone());
+        let (timeout, remotes) = (Duration::from_secs(limits.render_seconds), Remotes::new(sources.clone()));
         let now = || {
             let replica = replica.clone();
             CurrentState(Box::new(move || replica.state()))
