@@ -1,11 +1,17 @@
 //! The versions of images and charts that each step of a policy runs, and whether the step has verified them.
 //!
 //! Nothing is stored for this. The answers are derived from the ledger and from the images of its bundles, so they
-//! survive a restart, and the ledger's limits bound what is remembered.
+//! survive a restart. `images/retention.rs` keeps the rollouts that the answers depend on.
 
+mod choice;
 mod evidence;
+mod histories;
+mod notes;
 mod pipeline;
 mod report;
+mod repositories;
+mod retention;
+mod tags;
 mod version;
 
 use std::{
@@ -18,12 +24,21 @@ use windlass_model::ids::Digest;
 use windlass_rollout::{ImageVersion, Version};
 
 pub use self::{
+    choice::{
+        ApplicationImages, AwaitedVersion, Choice, ChoiceError, ChoiceRequest, Omission, OmissionReason, Promotion,
+        VersionWait,
+    },
     evidence::ImageState,
+    histories::ImageHistory,
+    notes::ImageNotes,
     report::{ImageReport, ReportError, StepImage, StepImages},
+    repositories::{EquivalentRepositories, RepositoriesError},
     version::Image,
 };
 pub(crate) use self::{
-    pipeline::{ImageChange, ImageFinding, Pipelines},
+    notes::ImageFinding,
+    pipeline::{ImageChange, Pipelines},
+    retention::rollouts_to_keep,
     version::may_declare,
 };
 
@@ -36,11 +51,13 @@ pub struct ImageQuery {
     pub bundle: Digest,
     /// A detailed status report. If it is set, the answer is [`Image::of_degraded_workloads`].
     pub degraded_in: Option<Digest>,
+    /// Whether the answer is [`Image::without_pods`].
+    pub without_pods: bool,
 }
 
 impl From<Digest> for ImageQuery {
     fn from(bundle: Digest) -> Self {
-        Self { bundle, degraded_in: None }
+        Self { bundle, degraded_in: None, without_pods: false }
     }
 }
 

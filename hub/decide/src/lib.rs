@@ -36,6 +36,7 @@
 //! | why a Rollout is waiting, and how to continue it | `rollouts/messages.rs`; `rollouts/explain.rs` for each member |
 //! | which steps of a policy select no Application, and which sets nothing orders | `step_coverage.rs` |
 //! | whether a step has verified an image, and which step must | `images/evidence.rs`, `images/pipeline.rs` |
+//! | which version of an image a promotion chooses | `images/choice.rs` |
 //! | which problems the hubs have, and when a hub hands over | `fitness.rs`, `fitness/handover.rs` |
 //! | what resuming a held object would change, and whether it must wait | `recovery.rs`; `planner/sets/held.rs` for ApplicationSets |
 //! | which evidence a member of a key group needs to get keys after a restart | `key_groups.rs` |

@@ -156,6 +156,11 @@ pub trait Fleet {
         BTreeSet::new()
     }
 
+    /// Returns those of the rollouts `expired` that must stay, because only they show how an image has fared.
+    fn image_records(&self, _scope: &crate::Scope, _expired: &[RolloutId]) -> BTreeSet<RolloutId> {
+        BTreeSet::new()
+    }
+
     /// Returns the track that an Application still has in another scope, with that scope.
     fn previous_track(&self, _application: &NamespacedName) -> Option<(&crate::Scope, &crate::Track)> {
         None

@@ -57,7 +57,10 @@ use std::{
 use bytes::Bytes;
 use serde_json::Value;
 use tokio::sync::{Notify, Semaphore, watch};
-use windlass_decide::{images::Image, report_facts::ReportFacts};
+use windlass_decide::{
+    images::{Image, ImageQuery},
+    report_facts::ReportFacts,
+};
 use windlass_hub_core::State;
 use windlass_model::{
     ids::Digest,
@@ -150,7 +153,7 @@ struct SharedBundleState {
     repair_needed: Notify,
     /// The total size of the manifests of the bundles that a quota has counted.
     sizes: Mutex<BTreeMap<Digest, usize>>,
-    images: Mutex<BTreeMap<Digest, Arc<[Image]>>>,
+    images: Mutex<BTreeMap<ImageQuery, Arc<[Image]>>>,
     /// The summary of each detailed status report of the last scrape.
     report_facts: Mutex<BTreeMap<Digest, Arc<ReportFacts>>>,
     /// The summaries of the recently read reports of parents.

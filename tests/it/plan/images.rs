@@ -142,7 +142,8 @@ fn a_verified_image_is_promoted_and_a_rolled_back_one_is_blocked() -> Result<()>
         fixture.push("main")?;
         fixture.shows(&list, "worker 3.0.0 Verified").await?;
         fixture.windlass(&["rollout", "rollback", "staging"]).await?;
-        fixture.promote(&["--wait"], 1, "was rolled back in step staging").await?;
+        fixture.promote(&["--wait"], 0, "was rolled back in step staging").await?;
+        fixture.promote(&["--wait", "--image", "web"], 1, "was rolled back in step staging").await?;
         fixture.promote(&["--force", "--image", "web"], 0, "newTag: '3.0.0'").await?;
         let (_, plan) = fixture.plan(&["--local", fixture.repository.path().to_str().unwrap()]).await?;
         has_problem(&plan, "Warning", "production", "web:3.0.0, which was rolled back in step staging")?;
@@ -156,6 +157,41 @@ fn a_verified_image_is_promoted_and_a_rolled_back_one_is_blocked() -> Result<()>
         fixture.create(&format!("{ARGO}/applications"), &other).await?;
         fixture.promote(&["--force"], 1, "production/plain/all.yaml is shared").await?;
         ensure!(fixture.repository.git(&["status", "--porcelain"])?.is_empty());
+        Ok(())
+    })
+}
+
+#[test]
+fn a_revert_and_a_hotfix_are_undone_only_by_name() -> Result<()> {
+    scenario(async {
+        let (fixture, list) = (Fixture::start(1).await?, ["image", "list", "production"]);
+        let local = ["--local", fixture.repository.path().to_str().unwrap()];
+        fixture.create_shop().await?;
+        for (environment, tag, row) in [
+            ("staging", "2.0.0", "web 2.0.0 Verified (1) 1.0.0"),
+            ("production", "2.0.0", "web 2.0.0 Verified (1) 2.0.0 Verified (1)"),
+            ("production", "1.0.0", "web 2.0.0 Verified (1) 1.0.0 Verified (1) worker"),
+        ] {
+            fixture.write_environment(environment, tag)?;
+            fixture.push("main")?;
+            fixture.shows(&list, row).await?;
+        }
+        fixture.promote(&["--wait"], 0, "has rolled it back or reverted it").await?;
+        ensure!(fixture.has_production("1.0.0"));
+        fixture.promote(&["--image", "web:2.0.0"], 0, "newTag: '2.0.0'").await?;
+        let (_, plan) = fixture.plan(&local).await?;
+        has_problem(&plan, "Warning", "production", "web:2.0.0, which was rolled back in that step before")?;
+
+        fixture.write_environment("production", "1.0.1")?;
+        fixture.push("main")?;
+        fixture.shows(&["app", "explain", "production"], "UnverifiedImage").await?;
+        fixture.shows(&["rollout", "approve", "production"], "rollout argocd/").await?;
+        fixture.shows(&list, "web 2.0.0 Verified (1) 1.0.1 Verified (1, hotfix)").await?;
+        fixture.promote(&[], 0, "is a hotfix that step staging never had").await?;
+        ensure!(fixture.has_production("1.0.1"));
+        fixture.write_environment("production", "2.0.0")?;
+        let (_, plan) = fixture.plan(&local).await?;
+        has_problem(&plan, "Warning", "production", "replaces the hotfix web:1.0.1")?;
         Ok(())
     })
 }

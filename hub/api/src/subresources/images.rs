@@ -51,7 +51,9 @@ impl ApiServer {
             let message = format!("cannot list the images of {}: {error}", subject.name.name);
             match error {
                 ReportError::NotFound => ApiError::new(StatusCode::NOT_FOUND, "NotFound", message),
-                ReportError::InvalidPolicy => ApiError::new(StatusCode::CONFLICT, "Conflict", message),
+                ReportError::InvalidPolicy | ReportError::InvalidRepositories(_) => {
+                    ApiError::new(StatusCode::CONFLICT, "Conflict", message)
+                }
                 ReportError::Unreadable => ApiError::unavailable(message),
             }
         })?;

@@ -41,6 +41,9 @@ pub(crate) enum ImageCommand {
     List(Subject),
     /// Edit a checkout so that the next step gets the versions that a step has verified
     ///
+    /// Each service gets its newest verified version. A version that the next step has rolled back or reverted is left
+    /// out, and a hotfix stays, unless you name the new version with --image.
+    ///
     /// The hub renders the edited files, which needs the permission `applications, plan`. Nothing is written if another
     /// Application or image would change. The command prints the diff, and does not commit.
     Promote(promote::Promote),
@@ -110,7 +113,10 @@ fn cell(mut versions: Vec<&StepImage>) -> String {
     listed(versions.into_iter().map(|it| {
         let mut image = it.image.clone();
         image.digest = image.digest.chars().take(DIGEST_CHARS).collect();
-        format!("{} {:?} ({})", image.version(), it.state, it.clusters)
+        let state = if it.starting { "Starting".to_owned() } else { format!("{:?}", it.state) };
+        let notes = [(it.not_run, ", not run"), (it.not_checked, ", not checked"), (it.hotfix, ", hotfix")];
+        let notes = String::from_iter(notes.into_iter().filter_map(|(applies, note)| applies.then_some(note)));
+        format!("{} {state} ({}{notes})", image.version(), it.clusters)
     }))
 }
 

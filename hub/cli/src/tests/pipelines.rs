@@ -79,6 +79,27 @@ async fn each_decision_goes_to_the_rollout_that_it_makes_sense_for() {
 }
 
 #[tokio::test]
+async fn a_rollout_with_an_unverified_image_is_not_chosen_among_several_or_if_it_has_failed() {
+    for (states, state, line, is_sent) in [
+        (&[APPROVAL, APPROVAL][..], "Unverified", "approve shop", false),
+        (&[SUCCEEDED, APPROVAL], "Unverified", "approve shop", true),
+        (&[SUCCEEDED, APPROVAL], "Failed", "approve shop", false),
+        (&[SUCCEEDED, APPROVAL], "Failed", "promote shop", false),
+        (&[APPROVAL, APPROVAL], "Failed", "approve r2", true),
+    ] {
+        let (hub, path) = (hub(states).await, format!("{ROLLOUTS}/r2"));
+        let mut rollout = hub.object(&path).unwrap();
+        let image = json!({"repository": "web", "tag": "2"});
+        let findings = [json!({"step": "fleet", "image": image, "source": "staging", "state": state})];
+        rollout["status"]["unverifiedImages"] = json!({"findings": findings, "needsOverride": state == "Failed"});
+        hub.put(&path, rollout);
+        let ended = run(&hub, &format!("rollout {line}")).await;
+        assert_eq!((ended.code == 0, decisions(&hub).len()), (is_sent, usize::from(is_sent)), "{line}: {ended:?}");
+        assert!(format!("{ended:?}").contains("gets the image web:2"), "{line}: {ended:?}");
+    }
+}
+
+#[tokio::test]
 async fn an_unknown_or_ambiguous_revision_sends_no_decision() {
     let hub = hub(&[APPROVAL, APPROVAL]).await;
     for (revision, why) in [("abcd", "matches several rollouts"), ("abcd9", "has no rollout with"), ("a", "has no")] {

@@ -1,4 +1,4 @@
-//! Warns of the images in a plan that the earlier step has not verified.
+//! Warns of the images in a plan that the earlier step has not verified, or that undo a user's decision.
 
 use std::collections::BTreeMap;
 
@@ -30,13 +30,22 @@ impl PlannedChange<'_> {
         for changes in groups.values() {
             let Some(first) = changes.first().map(|change| change.application) else { continue };
             let Some(pipeline) = pipelines.of(first) else { continue };
-            let Ok(found) = pipeline.new_images(changes).and_then(|new| pipeline.check(&new, None)) else {
-                warnings
-                    .push((first, "the images cannot be checked, because some manifests cannot be read".to_owned()));
+            let is_strict = pipelines.is_required(changes.iter().map(|change| change.application));
+            let checked = pipeline.new_images(changes).and_then(|new| {
+                let (found, cautions) = (pipeline.check(&new, None, true), pipeline.cautions(&new, is_strict));
+                Ok((found?, cautions?))
+            });
+            let Ok((found, cautions)) = checked else {
+                let why = "the images cannot be checked, because the RolloutPolicy or some manifests cannot be read";
+                warnings.push((first, format!("{why}: see `windlass image list`")));
                 continue;
             };
+            warnings.extend(cautions);
             for (name, finding) in found {
                 let effect = match pipelines.is_required([name].into_iter()) {
+                    true if finding.state.is_withdrawn() => {
+                        "; the step will wait for an approval by a user with the permission override (requireVerifiedImages)"
+                    }
                     true => "; the step will wait for the verification or an approval (requireVerifiedImages)",
                     false => "",
                 };

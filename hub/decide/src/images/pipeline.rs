@@ -3,11 +3,9 @@
 use std::{
     cell::{OnceCell, RefCell},
     collections::{BTreeMap, BTreeSet},
-    fmt,
     rc::Rc,
 };
 
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_hub_core::{
     ObjectKey, State,
@@ -16,11 +14,15 @@ use windlass_hub_core::{
 };
 use windlass_model::{
     ids::NamespacedName,
+    manifest,
     resource::{Kind, REQUIRE_VERIFIED_IMAGES},
 };
 use windlass_rollout::{RolloutId, ScopeId, Step, Version};
 
-use super::{Image, ImageGap, ImageReader, ImageState, evidence::StepEvidence};
+use super::{
+    EquivalentRepositories, Image, ImageFinding, ImageGap, ImageReader, ImageState, RepositoriesError,
+    evidence::StepEvidence, repositories::EQUIVALENT_REPOSITORIES_ANNOTATION,
+};
 
 /// The pipelines of one state. Each is built when it is first needed.
 pub(crate) struct Pipelines<'a> {
@@ -36,8 +38,9 @@ pub(crate) struct Pipelines<'a> {
 
 /// The steps of one policy with their Applications. A canary belongs to the step that it is drawn from.
 pub(crate) struct Pipeline<'a> {
-    state: &'a State,
-    reader: &'a ImageReader<'a>,
+    pub(super) state: &'a State,
+    pub(super) reader: &'a ImageReader<'a>,
+    pub(super) repositories: Result<EquivalentRepositories, RepositoriesError>,
     pub(super) steps: Vec<(Step, OnceCell<StepEvidence<'a>>)>,
     /// The index of each Application's step.
     pub(super) places: BTreeMap<&'a NamespacedName, usize>,
@@ -52,22 +55,8 @@ pub(crate) struct ImageChange<'a> {
     pub(crate) is_canary: bool,
 }
 
-/// A version that `step` would get although the earlier step `source` has not verified it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct ImageFinding {
-    pub(crate) step: String,
-    image: Image,
-    source: String,
-    pub(crate) state: ImageState,
-}
-
-impl fmt::Display for ImageFinding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { step, image, source, state } = self;
-        let kind = if image.chart { "chart" } else { "image" };
-        write!(f, "step {step} gets the {kind} {image}, which {} in step {source}", state.predicate())
-    }
-}
+/// A new image of a change, with the index of its step.
+type NewImage<'c, 'a> = (&'c ImageChange<'a>, usize, Image);
 
 impl<'a> Pipelines<'a> {
     pub(crate) fn new(state: &'a State, policies: &'a PolicyIndex, reader: &'a ImageReader<'a>) -> Self {
@@ -139,27 +128,55 @@ impl<'a> Pipelines<'a> {
         let plan = policy.plan(&selected.collect::<Vec<_>>(), &|_| true);
         let places = members.into_keys().zip(&plan.selections).filter_map(|(name, it)| Some((name, *it.last()?)));
         let steps = plan.steps.into_iter().map(|step| (step, OnceCell::new())).collect();
-        Some(Pipeline { state, reader: self.reader, steps, places: places.collect() })
+        let repositories = self.repositories(owner, example);
+        Some(Pipeline { state, reader: self.reader, repositories, steps, places: places.collect() })
+    }
+
+    /// Reads the annotation of the owner's policy, or else that of the project's, which adds gates to it.
+    fn repositories(
+        &self,
+        owner: &ObjectKey,
+        example: &NamespacedName,
+    ) -> Result<EquivalentRepositories, RepositoriesError> {
+        let state = self.state;
+        let application = state.object(&ObjectKey::application(example));
+        let project = application.map(|it| state.control_key(Kind::AppProject, it.project()));
+        let text = std::iter::once(owner).chain(&project).find_map(|key| {
+            let name = named_by(key, state.object(key)?)?;
+            let policy = state.object(&ObjectKey { kind: Kind::RolloutPolicy, name })?.value();
+            manifest::annotation(&policy, EQUIVALENT_REPOSITORIES_ANNOTATION).map(str::to_owned)
+        });
+        EquivalentRepositories::parse(&text.unwrap_or_default())
     }
 }
 
 impl<'a> Pipeline<'a> {
+    pub(super) fn applications(&self, step: usize) -> impl Iterator<Item = &'a NamespacedName> {
+        self.places.iter().filter(move |(_, place)| **place == step).map(|(name, _)| *name)
+    }
+
+    /// Returns the name and the whole evidence of a step.
+    fn evidence(&self, index: usize, gap: &mut Option<ImageGap>) -> Option<(&String, &StepEvidence<'a>)> {
+        let (step, known) = self.steps.get(index)?;
+        let known = known.get_or_init(|| self.collect(index, &|_| true));
+        *gap = (*gap).max(known.gap);
+        Some((&step.name, known))
+    }
+
     /// Returns the evidence of the wanted Applications of a step.
     pub(super) fn collect(&self, step: usize, is_wanted: &dyn Fn(&NamespacedName) -> bool) -> StepEvidence<'a> {
         // Plain RollingSync waits for failed Applications instead of tolerating them.
         let tolerated = self.steps.get(step).map(|(it, _)| it.rules.max_failures).filter(|most| *most < usize::MAX);
-        let mut evidence = StepEvidence { max_failures: tolerated.unwrap_or_default(), ..StepEvidence::default() };
-        for (name, _) in self.places.iter().filter(|(name, place)| **place == step && is_wanted(name)) {
+        let repositories = self.repositories.clone().unwrap_or_default();
+        let mut evidence = StepEvidence::new(tolerated.unwrap_or_default(), repositories);
+        for name in self.applications(step).filter(|name| is_wanted(name)) {
             evidence.add(self.state, self.reader, name);
         }
         evidence
     }
 
     /// Returns the new images of each change, with the index of its step.
-    pub(crate) fn new_images<'c>(
-        &self,
-        changes: &'c [ImageChange<'a>],
-    ) -> Result<Vec<(&'c ImageChange<'a>, usize, Image)>, ImageGap> {
+    pub(crate) fn new_images<'c>(&self, changes: &'c [ImageChange<'a>]) -> Result<Vec<NewImage<'c, 'a>>, ImageGap> {
         let (mut new, mut gap, first) = (Vec::new(), None, self.places.values().min());
         // The first step has nothing to be compared with, so no manifests are read for it alone.
         if changes.iter().all(|change| self.places.get(change.application) <= first) {
@@ -175,33 +192,33 @@ impl<'a> Pipeline<'a> {
 
     /// Returns the results of [`Self::new_images`] that the nearest earlier step with their repository has not verified,
     /// and does not get first with the same change. The releases of the rollout `ignored` are treated as not made yet.
+    /// Without `reads_history`, only a recent verification is accepted.
     pub(crate) fn check(
         &self,
-        new: &[(&ImageChange<'a>, usize, Image)],
+        new: &[NewImage<'_, 'a>],
         ignored: Option<(&ScopeId, RolloutId)>,
+        reads_history: bool,
     ) -> Result<Vec<(&'a NamespacedName, ImageFinding)>, ImageGap> {
+        let Ok(repositories) = &self.repositories else {
+            return if new.is_empty() { Ok(Vec::new()) } else { Err(ImageGap::Unreadable) };
+        };
         let coming: BTreeSet<(usize, &Image)> = new.iter().map(|(_, step, image)| (*step, image)).collect();
         let mut gap = None;
-        let mut evidence = |index: usize| {
-            let (step, known) = self.steps.get(index)?;
-            let known = known.get_or_init(|| self.collect(index, &|_| true));
-            gap = gap.max(known.gap);
-            Some((&step.name, known))
-        };
         let mut find = |step: usize, image: &Image, is_canary: bool| {
             for earlier in (0..step).rev() {
-                match coming.iter().any(|(at, other)| *at == earlier && image.refers_to(other)) {
+                match coming.iter().any(|(at, other)| *at == earlier && repositories.is_same(image, other)) {
                     true if is_canary => continue,
                     true => return None,
                     false => {}
                 }
-                let Some((source, there)) = evidence(earlier).filter(|(_, it)| it.uses_repository(image)) else {
-                    continue;
+                let Some((source, there)) = self.source((earlier, step), image, &mut gap) else { continue };
+                let state = match there.state(image) {
+                    ImageState::Verified if reads_history || there.is_recently_verified(image) => return None,
+                    ImageState::Verified => ImageState::Unverified,
+                    state => state,
                 };
-                let state = Some(there.state(image)).filter(|state| *state != ImageState::Verified)?;
-                let (step, here) = evidence(step)?;
-                let same = here.versions(image).filter(|(known, _)| image.refers_to(known));
-                let has_run = same.flat_map(|(_, it)| &it.releases).any(|release| Some(*release) != ignored);
+                let (step, here) = self.evidence(step, &mut gap)?;
+                let has_run = here.uses_of(image).iter().flat_map(|it| &it.releases).any(|it| Some(*it) != ignored);
                 let (step, source) = (step.clone(), source.clone());
                 return (!has_run).then(|| ImageFinding { step, image: image.clone(), source, state });
             }
@@ -214,5 +231,52 @@ impl<'a> Pipeline<'a> {
             findings.extend(finding.clone().map(|finding| (change.application, finding)));
         }
         gap.map_or(Ok(findings), Err)
+    }
+
+    /// Returns the step `earlier` if it is a source of an image that `step` gets.
+    fn source(
+        &self,
+        (earlier, step): (usize, usize),
+        image: &Image,
+        gap: &mut Option<ImageGap>,
+    ) -> Option<(&String, &StepEvidence<'a>)> {
+        let (name, there) = self.evidence(earlier, gap)?;
+        let is_source = there.uses_repository(image)
+            || (!image.digest.is_empty() && there.supplies(self.evidence(step, gap)?.1, image));
+        is_source.then_some((name, there))
+    }
+
+    /// Returns a warning for each result of [`Self::new_images`] that undoes a user's decision in its own step. With
+    /// `is_strict`, it also warns of those that no earlier step can verify.
+    pub(crate) fn cautions(
+        &self,
+        new: &[NewImage<'_, 'a>],
+        is_strict: bool,
+    ) -> Result<Vec<(&'a NamespacedName, String)>, ImageGap> {
+        let (mut warnings, mut gap, mut hotfixes) = (Vec::new(), None, BTreeMap::new());
+        let first = self.places.values().min();
+        for (change, step, image) in new.iter().filter(|(_, step, _)| Some(step) > first) {
+            let Some((name, here)) = self.evidence(*step, &mut gap) else { continue };
+            let earlier = Vec::from_iter((0..*step).filter_map(|index| Some(self.evidence(index, &mut gap)?.1)));
+            let hotfixes = hotfixes.entry(*step).or_insert_with(|| self.hotfixes(*step, &earlier));
+            let [old, all] = [change.from, Some(change.to)]
+                .map(|version| version.map(|it| self.reader.images(it, &mut gap)).unwrap_or_default());
+            let replaced = old.iter().filter(|it| it.has_repository_of(image) && !all.contains(it));
+            let mut clauses = Vec::from_iter(
+                replaced
+                    .filter(|it| hotfixes.contains(*it))
+                    .map(|hotfix| format!("which replaces the hotfix {hotfix} that no earlier step has had")),
+            );
+            let state = here.state(image);
+            clauses.extend(state.is_withdrawn().then(|| format!("which {} in that step before", state.predicate())));
+            let is_coming = |(_, at, other): &NewImage<'_, 'a>| at < step && other.has_repository_of(image);
+            let is_checked = earlier.iter().any(|it| it.uses_repository(image) || it.supplies(here, image));
+            if is_strict && !is_checked && !new.iter().any(is_coming) {
+                clauses.push("which is not checked, because no earlier step uses its repository".to_owned());
+            }
+            let subject = format!("step {name} gets the {} {image}", image.kind());
+            warnings.extend(clauses.into_iter().map(|clause| (change.application, format!("{subject}, {clause}"))));
+        }
+        gap.map_or(Ok(warnings), Err)
     }
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use windlass_formats::json;
 use windlass_model::{
     images,
-    manifest::ResourceKey,
+    manifest::{self, ResourceKey},
     sources,
     status::{HealthStatus, ResourceStatus},
 };
@@ -66,6 +66,21 @@ impl Image {
         }))
     }
 
+    /// Returns the images that no Pod runs after a sync: those that only a CronJob or a workload without replicas has.
+    #[must_use]
+    pub fn without_pods(manifests: &[Value]) -> Arc<[Self]> {
+        let (idle, active): (Vec<&Value>, Vec<&Value>) = manifests.iter().partition(|manifest| {
+            let spec = |field: &str| json::at(manifest, &["spec", field]);
+            match manifest::kind(manifest) {
+                "CronJob" | "CronWorkflow" | "ScaledJob" => true,
+                "Job" => spec("suspend") == Some(&Value::Bool(true)),
+                _ => spec("replicas").and_then(Value::as_u64) == Some(0),
+            }
+        });
+        let active = Self::in_manifests(active);
+        Self::in_manifests(idle).iter().filter(|image| !active.contains(image)).cloned().collect()
+    }
+
     /// Returns the charts that are sources of a version, each with the version that its range was resolved to.
     #[must_use]
     pub fn charts_of(version: &Version) -> Vec<Self> {
@@ -85,6 +100,10 @@ impl Image {
     pub fn version(&self) -> String {
         let separator = if self.tag.is_empty() || self.digest.is_empty() { "" } else { "@" };
         format!("{}{separator}{}", self.tag, self.digest)
+    }
+
+    pub(super) const fn kind(&self) -> &'static str {
+        if self.chart { "chart" } else { "image" }
     }
 
     #[must_use]
@@ -149,6 +168,17 @@ mod tests {
             }
         });
         assert_eq!(*Image::of_degraded_workloads(&manifests, &resources), [Image::parse("legacy:1")]);
+    }
+
+    #[test]
+    fn an_image_has_no_pod_unless_some_workload_starts_one() {
+        let all =
+            [("CronJob", "nightly", 1), ("CronJob", "web", 1), ("Deployment", "web", 2), ("Deployment", "off", 0)];
+        let manifests = all.map(|(kind, name, replicas)| {
+            let containers = [serde_json::json!({"image": format!("{name}:1")})];
+            serde_json::json!({"kind": kind, "spec": {"replicas": replicas, "containers": containers}})
+        });
+        assert_eq!(*Image::without_pods(&manifests), ["nightly:1", "off:1"].map(Image::parse));
     }
 
     #[test]

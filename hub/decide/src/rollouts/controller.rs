@@ -39,7 +39,7 @@ use super::{
     wanted_removals::WantedRemovals,
 };
 use crate::{
-    images::{ImageReader, Pipelines},
+    images::{ImageReader, Pipelines, rollouts_to_keep},
     planner::Renders,
     windows,
 };
@@ -159,9 +159,11 @@ impl Controller {
             let image_gate = |rollout, step| checks.gate(&images, &members, (rollout, step));
             let lacks_images = std::cell::Cell::new(false);
             let image_versions = |version: &windlass_rollout::Version| reader.versions(version, &lacks_images);
+            let image_records = |scope: &_, expired: &[_]| rollouts_to_keep(state, &reader, scope, expired);
             let mut fleet = HubFleet::new(hub, id, &members);
             fleet.images = &image_versions;
             fleet.image_gate = &image_gate;
+            fleet.image_records = &image_records;
             let selection = fleet.selection_hash(self.applications.selection_hash, &members);
             // Earlier state versions cannot store the gates.
             fleet.are_gates_recorded =

@@ -76,7 +76,11 @@ pub(super) struct HubFleet<'a> {
     pub(super) questions: RefCell<BTreeSet<HealthQuestion>>,
     pub(super) image_gate: &'a dyn Fn(RolloutId, usize) -> ImageGate,
     pub(super) images: &'a dyn Fn(&Version) -> BTreeSet<ImageVersion>,
+    pub(super) image_records: &'a ImageRecords<'a>,
 }
+
+/// The implementation of [`Fleet::image_records`].
+type ImageRecords<'a> = dyn Fn(&Scope, &[RolloutId]) -> BTreeSet<RolloutId> + 'a;
 
 impl<'a> HubFleet<'a> {
     pub(super) fn new(
@@ -102,6 +106,7 @@ impl<'a> HubFleet<'a> {
             questions,
             image_gate: &|_, _| ImageGate::Open,
             images: &|_| BTreeSet::new(),
+            image_records: &|_, _| BTreeSet::new(),
         }
     }
 
@@ -552,6 +557,10 @@ impl Fleet for HubFleet<'_> {
 
     fn images(&self, version: &Version) -> BTreeSet<ImageVersion> {
         (self.images)(version)
+    }
+
+    fn image_records(&self, scope: &Scope, expired: &[RolloutId]) -> BTreeSet<RolloutId> {
+        (self.image_records)(scope, expired)
     }
 
     fn image_gate(&self, rollout: RolloutId, step: usize) -> ImageGate {

@@ -9,17 +9,14 @@ use std::{
     sync::Arc,
 };
 
-use serde::{Deserialize, Serialize};
-use windlass_formats::{json, time::Millis};
-use windlass_hub_core::state::{ObjectKey, State, Wait};
-use windlass_model::{ids::NamespacedName, resource::Kind};
+use windlass_formats::time::Millis;
+use windlass_hub_core::state::{State, Wait};
+use windlass_model::ids::NamespacedName;
 use windlass_rollout::{ImageGate, Member, MemberState, Rollout, RolloutId, Scope, ScopeId, Stage};
 
 use super::{RolloutView, controller::ApplicationEntry};
-use crate::images::{Image, ImageChange, ImageFinding, ImageGap, ImageIndex, ImageQuery, Pipelines};
+use crate::images::{Image, ImageChange, ImageFinding, ImageGap, ImageIndex, ImageNotes, ImageQuery, Pipelines};
 
-/// The field of a Rollout's status with its [`ImageNotes`].
-pub(super) const FIELD: &str = "unverifiedImages";
 /// The maximum number of findings that a Rollout shows.
 const FINDINGS_MAX: usize = 5;
 /// The interval at which unused bundles are forgotten, and unreadable ones are tried again.
@@ -56,25 +53,6 @@ impl ImageMemory {
             self.index.retain(|query, images| images.is_some() && used.contains(query));
             self.swept_at = state.meta().now;
         }
-    }
-}
-
-/// The unverified images of a rollout.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct ImageNotes {
-    findings: Vec<ImageFinding>,
-    /// Whether the policy or some manifests cannot be read.
-    unchecked: bool,
-    /// The index of the step that needs an approval because of `requireVerifiedImages`.
-    blocked_step: Option<usize>,
-}
-
-impl ImageNotes {
-    /// Returns `None` if the Rollout object does not exist.
-    fn stored(state: &State, rollout: &NamespacedName) -> Option<Self> {
-        let object = state.object(&ObjectKey { kind: Kind::Rollout, name: rollout.clone() })?.brief_status();
-        Some(json::at(&object, &["status", FIELD]).and_then(|it| Self::deserialize(it).ok()).unwrap_or_default())
     }
 }
 
@@ -153,10 +131,19 @@ impl<'a> ImageChecks<'a> {
     ) -> Option<(ImageNotes, bool)> {
         let has_started = rollout.stage != Stage::Waiting;
         let changes: Vec<_> = scope.members(id).filter_map(|it| change_of(scope, (id, rollout), it)).collect();
-        let Some(first) = changes.first() else { return Some((ImageNotes { blocked_step: None, ..stored }, false)) };
+        let Some(first) = changes.first() else {
+            return Some((
+                ImageNotes { findings: stored.findings, unchecked: stored.unchecked, ..ImageNotes::default() },
+                false,
+            ));
+        };
+        let reads_history = stored.reads_history || has_started || stored.blocked_step != Some(rollout.step);
         let checked = self.pipelines.of(first.application).ok_or(ImageGap::Unreadable).and_then(|pipeline| {
             let new = pipeline.new_images(&changes)?;
-            Ok((pipeline.check(&new, has_started.then_some((scope_id, id)))?, has_started || new.is_empty()))
+            Ok((
+                pipeline.check(&new, has_started.then_some((scope_id, id)), reads_history)?,
+                has_started || new.is_empty(),
+            ))
         });
         let is_gated = || !has_started && self.pipelines.is_required(scope.tracks().map(|(name, _)| name));
         let (mut found, is_final) = match checked {
@@ -165,15 +152,17 @@ impl<'a> ImageChecks<'a> {
             Err(ImageGap::Unreadable) => {
                 // Deleting the policy must not open its gate.
                 let unchecked = is_gated() || (!has_started && stored.blocked_step == Some(rollout.step));
-                return Some((
-                    ImageNotes { unchecked, blocked_step: unchecked.then_some(rollout.step), ..stored },
-                    false,
-                ));
+                let (blocked_step, findings) = (unchecked.then_some(rollout.step), stored.findings);
+                let (needs_override, reads_history) = (unchecked && stored.needs_override, unchecked && reads_history);
+                return Some((ImageNotes { findings, unchecked, blocked_step, needs_override, reads_history }, false));
             }
         };
         let is_due =
             |name: &NamespacedName| scope.member(id, name).is_some_and(|it| it.selection.contains(&rollout.step));
         let blocked_step = (found.iter().any(|(name, _)| is_due(name)) && is_gated()).then_some(rollout.step);
+        let needs_override =
+            blocked_step.is_some() && found.iter().any(|(name, it)| is_due(name) && it.state.is_withdrawn());
+        let reads_history = blocked_step.is_some() && reads_history;
         found.sort_by_cached_key(|(name, it)| (!is_due(name), Reverse(it.state), it.clone()));
         let is_past = |it: &ImageFinding| rollout.steps.iter().take(rollout.step).any(|step| step.name == it.step);
         let mut findings = Vec::new();
@@ -182,7 +171,7 @@ impl<'a> ImageChecks<'a> {
                 findings.push(finding);
             }
         }
-        Some((ImageNotes { findings, unchecked: false, blocked_step }, is_final))
+        Some((ImageNotes { findings, unchecked: false, blocked_step, needs_override, reads_history }, is_final))
     }
 }
 
@@ -217,14 +206,18 @@ impl RolloutView<'_> {
             && self.image_notes().is_some_and(|notes| notes.blocked_step == Some(self.rollout.step))
     }
 
+    /// Returns whether the pending approval would deploy an image that has failed or was rolled back.
+    pub(super) fn awaits_failed_images(&self) -> bool {
+        self.awaits_images() && self.image_notes().is_some_and(|notes| notes.needs_override)
+    }
+
     /// Returns the warning about unverified images, unless the rollout was stopped.
     pub(super) fn image_warning(&self) -> Wait {
         let is_shown = self.rollout.is_open() || self.rollout.has_succeeded();
         let Some(notes) = is_shown.then(|| self.image_notes()).flatten() else { return Wait::default() };
-        let mut parts: Vec<String> = notes.findings.iter().map(ToString::to_string).collect();
-        let unchecked = "the images cannot be checked, because the RolloutPolicy or some manifests cannot be read";
-        parts.extend(notes.unchecked.then(|| unchecked.to_owned()));
         let title = if self.awaits_images() { "the policy requires verified images, but" } else { "warning:" };
-        Wait::new(format!("{title} {}", parts.join(", and ")))
+        let permission =
+            if self.awaits_failed_images() { ", so the approval needs the permission override" } else { "" };
+        Wait::new(format!("{title} {}{permission}", notes.warnings().join(", and ")))
     }
 }

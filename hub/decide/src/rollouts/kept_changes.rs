@@ -52,10 +52,12 @@ impl ApprovalRequest {
 }
 
 impl RolloutView<'_> {
-    /// Returns whether the pending approval would deploy a part of a change that a user has rolled back.
+    /// Returns whether the pending approval would deploy a part of a change that a user has rolled back, or a failed
+    /// image.
     #[must_use]
     pub fn approval_needs_override(&self) -> bool {
         ApprovalRequest::stored(self.state, self.name).is_some_and(|request| request.needs_override)
+            || self.awaits_failed_images()
     }
 
     /// Returns whether the pending approval would deploy a change that has failed.

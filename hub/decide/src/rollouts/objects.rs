@@ -28,10 +28,10 @@ use windlass_rollout::{
 use super::{
     RolloutView,
     fleet::Surroundings,
-    image_checks::{self, ImageNotes},
     kept_changes::{self, ApprovalRequest},
     removals::COUNTED,
 };
+use crate::images::ImageNotes;
 use crate::{explain::MemberProgress, projects::without_password};
 
 /// The maximum number of records in one log entry. Storing an entry blocks other requests.
@@ -223,7 +223,7 @@ impl RolloutView<'_> {
         let repository = shown_repositories(&self.scope_id.repository);
         set("repository", Some(repository).filter(|it| !it.is_empty()).map(Value::from));
         set(kept_changes::FIELD, self.approval_request().map(|request| json!(request)));
-        set(image_checks::FIELD, self.image_notes().map(|notes| json!(notes)));
+        set(ImageNotes::FIELD, self.image_notes().map(|notes| json!(notes)));
         set("pausedBy", self.pause().map(|pause| json!(pause.by)));
         set("waitingFor", rollout.is_open().then(|| json!(waiting_for(&rollout.stage, &rollout.wait))));
         set(

@@ -10,6 +10,7 @@ mod confirmation;
 mod dependencies;
 mod evidence;
 mod fixes;
+mod fortnights;
 mod freezes;
 mod guards;
 mod holds;

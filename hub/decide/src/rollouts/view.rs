@@ -11,7 +11,8 @@ use windlass_rollout::{
     Action, Halt, Member, MemberClass, MemberState, Pause, Rollout, RolloutId, Scope, ScopeId, Stage, Version, refusal,
 };
 
-use super::{image_checks::ImageNotes, kept_changes::ApprovalRequest};
+use super::kept_changes::ApprovalRequest;
+use crate::images::ImageNotes;
 use crate::removal_gate::deletes_resources;
 
 /// The maximum number of members that are searched for one with an earlier revision.

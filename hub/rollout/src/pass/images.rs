@@ -23,19 +23,6 @@ impl Pass<'_> {
         };
         self.scope.members(id).any(|(_, member)| is_due(member)).then_some(wait)
     }
-
-    /// Returns whether only a rollout shows if an Application's last healthy version has passed the gates. The history
-    /// alone does not show that if they were waived, or if a user has chosen the version.
-    pub(super) fn records_verification(&self, id: RolloutId) -> bool {
-        let Some(rollout) = self.scope.rollout(id) else { return false };
-        self.scope.members(id).any(|(name, member)| {
-            let Some(track) = self.scope.track(name) else { return false };
-            let has_later_step = member.selection.last().is_some_and(|own| own + 1 < rollout.steps.len());
-            matches!(member.state, MemberState::Verified | MemberState::Superseded)
-                && track.history.iter().rfind(|it| it.is_healthy).is_some_and(|it| member.deploys(&it.version))
-                && (has_waived_gates(rollout, member) || (has_later_step && is_chosen_by_user(track)))
-        })
-    }
 }
 
 /// Returns whether a user has synced or restored the version that an Application runs.

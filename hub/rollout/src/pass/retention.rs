@@ -51,8 +51,10 @@ impl Pass<'_> {
             needed.extend(track.is_deferred.then(|| self.offer(name, track)).flatten());
         }
         needed.extend(old.iter().filter(|id| self.has_latent_rejection(**id)));
-        needed.extend(old.iter().filter(|id| self.holds_unrendered(**id) || self.records_verification(**id)));
-        for id in old.into_iter().filter(|id| !needed.contains(id)) {
+        needed.extend(old.iter().filter(|id| self.holds_unrendered(**id)));
+        let expired: Vec<RolloutId> = old.into_iter().filter(|id| !needed.contains(id)).collect();
+        let image_records = self.fleet.image_records(&self.scope, &expired);
+        for id in expired.into_iter().filter(|id| !image_records.contains(id)) {
             self.scope.store(&Write::RemoveRollout(id));
         }
     }

@@ -126,8 +126,9 @@ impl Pass<'_> {
             .with(Guard::UnverifiedImage, image_wait.is_some())
             .with(Guard::RolloutStep, is_closed);
         match may_release(guards, ReleaseAction::AutomaticSync) {
-            Err(stopped) if stopped.by(Guard::RolloutDecision) => Some(Wait::Approval),
+            // The permission that an approval needs is known only after the images have been checked.
             Err(stopped) if stopped.by(Guard::UnverifiedImage) => image_wait,
+            Err(stopped) if stopped.by(Guard::RolloutDecision) => Some(Wait::Approval),
             Err(stopped) if stopped.by(Guard::RolloutStep) => Some(Wait::Window),
             Ok(_) | Err(_) => None,
         }

@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::time::Instant;
 use windlass_decide::{
     change_plan::PlanRequest,
-    images::{Image, ImageState},
+    images::{Image, ImageState, VersionWait},
 };
 use windlass_formats::unified;
 
@@ -41,10 +41,10 @@ pub(crate) struct Promote {
     /// Promote versions even if they are not verified
     #[arg(long, conflicts_with = "wait")]
     force: bool,
-    /// Wait until the versions are verified, and fail if one of them fails
+    /// Wait until the earlier step has verified or rejected each service's newest version, or a later one
     #[arg(long)]
     wait: bool,
-    /// Fail if the versions are not verified after this many seconds; 0 waits indefinitely
+    /// Stop waiting after this many seconds, and fail if nothing can be promoted; 0 waits indefinitely
     #[arg(long, value_name = "SECONDS", default_value_t = 0, requires = "wait")]
     timeout: u64,
     /// Print the diff without writing any file
@@ -145,7 +145,7 @@ async fn refreshed_applications(
     StepApplications::read(client, &steps, repo_url).await
 }
 
-/// Returns the promotions once their versions are verified.
+/// Returns the promotions to the newest verified versions, and warns of the newer ones.
 async fn verified_promotions(
     client: &Client,
     options: &Promote,
@@ -153,7 +153,8 @@ async fn verified_promotions(
     output: &mut Output,
 ) -> Result<Vec<Promotion>> {
     let (began, mut shown, mut retries) = (Instant::now(), String::new(), RetryBudget::new(RETRY_TIME_MIN));
-    loop {
+    let mut wait = None;
+    let (choice, unchecked) = loop {
         let report = match options.subject.report(client).await {
             Ok(report) => report,
             Err(error) => match error.downcast_ref::<ApiError>() {
@@ -165,34 +166,40 @@ async fn verified_promotions(
         let (source, targets) = options.selection.steps(&report)?;
         trials.stored = desired_images(&targets);
         trials.stored.retain(|name, _| !trials.left_out.contains(name));
-        let images = trials.images();
-        let mut promotions = options.selection.promotions(source, &images)?;
-        promotions.retain(|it| {
-            let Some(doubt) = options.selection.doubt(it, &images) else { return true };
-            if shown.is_empty() {
-                output.print_message(doubt);
-            }
-            false
-        });
-        let may_pass = |it: &&Promotion| matches!(it.state, ImageState::Pending | ImageState::Soaking);
-        let Some(worst) = promotions.iter().filter(|it| it.state != ImageState::Verified).min_by_key(may_pass) else {
-            return Ok(promotions);
-        };
-        let why = format!("{} {} in step {}", worst.to, worst.state.predicate(), source.name);
-        if options.force {
-            output.print_message(format!("Warning: {why}."));
-            return Ok(promotions);
-        }
-        ensure!(may_pass(&worst), "{why}: choose other images or versions with --image, or pass --force");
-        ensure!(options.wait, "{why}: pass --wait to wait for its verification, or --force");
+        let choice = options.selection.choose(&report, &trials.images(), options.force)?;
+        let unchecked =
+            targets.iter().flat_map(|step| &step.images).filter(|it| it.not_checked && !it.desired_by.is_empty());
+        let unchecked = BTreeSet::from_iter(unchecked.map(|it| it.image.repository.clone()));
+        let wait = wait.get_or_insert_with(|| VersionWait::begin(&choice));
+        let Some(awaited) = wait.remaining(&choice).filter(|_| options.wait) else { break (choice, unchecked) };
+        let why = format!("{} {} in step {}", awaited.image, awaited.state.predicate(), source.name);
         let timeout = options.timeout;
-        ensure!(timeout == 0 || began.elapsed().as_secs() < timeout, "timed out after {timeout} s: {why}");
+        if timeout > 0 && began.elapsed().as_secs() >= timeout {
+            ensure!(!choice.promotions.is_empty(), "timed out after {timeout} s: {why}");
+            output.print_message(format!("Warning: timed out after {timeout} s: {why}."));
+            break (choice, unchecked);
+        }
         if why != shown {
             output.print_message(format!("Waiting: {why}."));
             shown = why;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    options.selection.require_named(&choice)?;
+    choice.omissions.iter().for_each(|omission| output.print_message(format!("Warning: {omission}")));
+    for it in choice.promotions.iter().filter(|it| it.state != ImageState::Verified) {
+        output.print_message(format!(
+            "Warning: {} {} in step {}.",
+            it.to,
+            it.state.predicate(),
+            options.selection.from
+        ));
     }
+    if choice.promotions.is_empty() && !unchecked.is_empty() {
+        output
+            .print_message(format!("Not checked, because no earlier step uses the repository: {}", listed(unchecked)));
+    }
+    Ok(choice.promotions)
 }
 
 /// Describes the first change of an image that is not one of the promotions. A new chart brings its own images.

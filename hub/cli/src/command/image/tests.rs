@@ -39,13 +39,16 @@ fn an_edit_yields_a_string_and_keeps_all_other_bytes() {
 /// Returns a step with one Application, `shop`.
 fn step(name: &str, images: &str) -> StepImages {
     let image = |text| StepImage {
-        image: Image::parse(text),
-        state: ImageState::Verified,
-        clusters: 1,
         desired_by: vec!["shop".to_owned()],
+        ..StepImage::new(Image::parse(text), ImageState::Verified)
     };
     let policy_step = name.split('-').next().unwrap().to_owned();
-    StepImages { name: name.to_owned(), policy_step, images: images.split(' ').map(image).collect() }
+    StepImages {
+        name: name.to_owned(),
+        policy_step,
+        images: images.split(' ').map(image).collect(),
+        histories: Vec::new(),
+    }
 }
 
 #[test]
@@ -64,51 +67,24 @@ fn the_next_step_includes_all_of_its_groups() {
 }
 
 #[test]
-fn several_versions_of_one_repository_are_never_guessed() {
-    let chosen = |source: &str, target: &str, image: Option<&str>| {
-        let selection = Selection { image: Vec::from_iter(image.map(str::to_owned)), ..Selection::default() };
-        let all = selection.promotions(&step("a", source), &desired_images(&[&step("b", target)])).ok()?;
-        Some(Vec::from_iter(all.iter().map(|it| format!("{}>{}", it.from, it.to.tag))).join(" "))
-    };
-    assert_eq!(chosen("db:15 db:17 test:1", "db:15 db:16 own:1", None).unwrap(), "db:16>17");
-    assert_eq!(chosen("db:17 db:18", "db:16", None), None);
-    assert_eq!(chosen("db:17", "db:15 db:16", None), None);
-    assert_eq!(chosen("db:17 db:18 web:2", "db:16 web:1", Some("db:18")).unwrap(), "db:16>18");
-    assert_eq!(chosen("web:2", "web:1", Some("wbe")), None);
-}
-
-#[test]
 fn a_value_that_sets_two_images_is_a_side_effect() {
     let images = |text| desired_images(&[&step("b", text)]);
     let before = images("web:1 worker:1");
-    let promotions = Selection::default().promotions(&step("a", "web:2 worker:1"), &before).unwrap();
+    let report = ImageReport { steps: vec![step("a", "web:2 worker:1"), step("b", "web:1")], ..ImageReport::default() };
+    let selection = Selection { from: "a".to_owned(), ..Selection::default() };
+    let promotions = selection.choose(&report, &before, false).unwrap().promotions;
     assert_eq!(side_effect(&promotions, &before, &images("web:2 worker:1")), None);
     assert!(side_effect(&promotions, &before, &images("web:2 worker:2")).is_some());
 }
 
 #[test]
-fn a_hotfix_and_another_major_version_are_replaced_only_by_name() {
-    for (source, target, image, expected) in [
-        ("web:1.0.0", "web:1.0.1", None, ""),
-        ("web:1.0.0", "web:1.0.1", Some("web:1.0.0"), "1.0.1>1.0.0"),
-        ("web:1.0.0-a1", "web:1.0.0-f2", None, "1.0.0-f2>1.0.0-a1"),
-        ("web:2.0.0", "web:1.9.0", None, "1.9.0>2.0.0"),
-        ("db:16.2", "db:12.9 db:16.2", None, ""),
-        ("db:16-alpine", "db:12-alpine db:16-alpine", None, ""),
-        ("web:1.27-alpine", "web:1.25-perl web:1.27-alpine", None, ""),
-        ("web:120", "web:121", None, ""),
-        ("web:121", "web:120 web:121", None, "120>121"),
-        ("web:0123456", "web:9876543", None, "9876543>0123456"),
-        ("web:1.4.0-rc.1", "web:1.4.0", None, ""),
-        ("web:1.4.0", "web:1.4.0-hotfix.1", None, ""),
-        ("web:1.4.0", "web:1.4.0-rc.1", None, "1.4.0-rc.1>1.4.0"),
-        ("web:1.5.0", "web:1.4.0-hotfix.1", None, "1.4.0-hotfix.1>1.5.0"),
-        ("db:13.5 db:16.3", "db:13.4 db:16.2", None, "13.4>13.5 16.2>16.3"),
-    ] {
-        let selection = Selection { image: Vec::from_iter(image.map(str::to_owned)), ..Selection::default() };
-        let images = desired_images(&[&step("b", target)]);
-        let mut all = selection.promotions(&step("a", source), &images).unwrap();
-        all.retain(|it| selection.doubt(it, &images).is_none());
-        assert_eq!(Vec::from_iter(all.iter().map(|it| format!("{}>{}", it.from.tag, it.to.tag))).join(" "), expected);
+fn only_a_named_image_fails_the_command() {
+    let mut report = ImageReport { steps: vec![step("a", "web:2"), step("b", "web:1")], ..ImageReport::default() };
+    report.steps[0].images[0].state = ImageState::Failed;
+    for (image, force, is_ok) in [(None, false, true), (Some("web"), false, false), (Some("web"), true, true)] {
+        let selection =
+            Selection { from: "a".to_owned(), to: Vec::new(), image: Vec::from_iter(image.map(str::to_owned)) };
+        let choice = selection.choose(&report, &desired_images(&[&report.steps[1]]), force).unwrap();
+        assert_eq!((selection.require_named(&choice).is_ok(), choice.promotions.len()), (is_ok, usize::from(force)));
     }
 }

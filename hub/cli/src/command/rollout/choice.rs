@@ -3,6 +3,7 @@
 //! Rollouts without `status.number` come from an older hub or have no steps. At most one of those has steps remaining.
 
 use serde_json::Value;
+use windlass_decide::images::ImageNotes;
 use windlass_model::{
     resource::{Decision, RolloutCause, RolloutPhase, WaitingFor},
     sources,
@@ -10,7 +11,7 @@ use windlass_model::{
 };
 
 use super::owner_text;
-use crate::{failure::Failure, view};
+use crate::{failure::Failure, output::clean, view};
 
 /// The minimum length of an abbreviated commit ID, as in Git.
 const PREFIX_MIN: usize = 4;
@@ -120,6 +121,28 @@ impl Candidates {
             "cannot choose between the rollouts {} and {}: pass the name of one of them",
             label(chosen),
             label(other)
+        )))
+    }
+
+    /// Fails if a decision for an owner would deploy an image that the user may not have meant: one that has failed, or an
+    /// unverified one while another rollout waits for an approval too.
+    pub(super) fn require_name_for_images(&self, chosen: RolloutRef<'_>, decision: Decision) -> Result<(), Failure> {
+        let notes = ImageNotes::of(chosen.as_json());
+        let waiting = Vec::from_iter(self.iter().filter(|it| awaits_approval(*it)));
+        let is_doubtful = decision == Decision::Approve && waiting.len() > 1 && !notes.warnings().is_empty();
+        let passes_gate = matches!(decision, Decision::Approve | Decision::Promote | Decision::Emergency);
+        if !passes_gate || !awaits_approval(chosen) || !(notes.needs_override || is_doubtful) {
+            return Ok(());
+        }
+        let lines = waiting.into_iter().map(|rollout| {
+            let warnings = ImageNotes::of(rollout.as_json()).warnings().join(", and ");
+            clean(&format!("  {}{}{warnings}", label(rollout), if warnings.is_empty() { "" } else { ": " }))
+        });
+        Err(Failure::new(format!(
+            "no rollout of {} was chosen, because the newest that waits has an image that is not verified. Pass the name \
+             of one of these:\n{}",
+            owner_text(chosen),
+            Vec::from_iter(lines).join("\n")
         )))
     }
 

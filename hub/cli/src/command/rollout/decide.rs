@@ -3,6 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
+use windlass_decide::images::ImageNotes;
 use windlass_model::{
     resource::{DECISION_ANNOTATION, Decision},
     views::{ExplanationRef, RolloutRef},
@@ -38,6 +39,9 @@ pub(super) async fn approve(client: &Client, Approve { of, revision }: Approve, 
 pub(super) async fn run(client: &Client, of: &RolloutName, decision: Decision, output: &mut Output) -> Result<()> {
     let candidates = candidates_or_fail(client, &of.name).await?;
     let rollout = choose(client, (&of.name, &candidates), decision).await?;
+    if !is_named(client, &of.name, rollout) {
+        candidates.require_name_for_images(rollout, decision)?;
+    }
     decide(client, (&of.name, rollout), decision, output).await
 }
 
@@ -59,10 +63,14 @@ pub(super) async fn choose<'a>(
     Ok(candidates.current().ok_or_else(|| no_rollout(client, named))?)
 }
 
+fn is_named(client: &Client, named: &str, rollout: RolloutRef<'_>) -> bool {
+    let (namespace, name) = client.qualified(named);
+    rollout.qualified_name() == format!("{namespace}/{name}")
+}
+
 /// Names the chosen rollout, unless the user has named it.
 pub(super) fn announce(client: &Client, named: &str, rollout: RolloutRef<'_>, output: &mut Output) {
-    let (namespace, name) = client.qualified(named);
-    if is_numbered(rollout) && rollout.qualified_name() != format!("{namespace}/{name}") {
+    if is_numbered(rollout) && !is_named(client, named, rollout) {
         output.print_message(clean(&format!("Selected rollout {} of {}", label(rollout), owner_text(rollout))));
     }
 }
@@ -74,18 +82,30 @@ async fn decide(
     output: &mut Output,
 ) -> Result<()> {
     announce(client, named, rollout, output);
+    if matches!(decision, Decision::Approve | Decision::Promote | Decision::Emergency) {
+        for warning in ImageNotes::of(rollout.as_json()).warnings() {
+            output.print_message(clean(&format!("Warning: {warning}")));
+        }
+    }
+    if decision == Decision::Approve {
+        warn_of_skipped_steps(client, rollout, output).await;
+    }
     let decided = send(client, rollout, decision.as_str()).await?;
     if decision == Decision::Retry {
         // A retry creates a new Rollout, so the phase of this one is of no interest.
         return output.line(format!("rollout {} is being retried", rollout.qualified_name()));
     }
     output.line(clean(&format!("rollout {}", super::summary(RolloutRef::new(&decided)))))?;
-    if matches!(decision, Decision::Skip | Decision::Approve) {
-        // The decision has been accepted, so a failure to fetch the explanation must not fail the command.
-        let explanation = explain::fetch(client, rollout).await.unwrap_or_default();
-        explain::warn_unverified_steps(ExplanationRef::of(&explanation), output);
+    if decision == Decision::Skip {
+        warn_of_skipped_steps(client, rollout, output).await;
     }
     Ok(())
+}
+
+/// The decision does not depend on the explanation, so a failure to fetch it does not fail the command.
+async fn warn_of_skipped_steps(client: &Client, rollout: RolloutRef<'_>, output: &mut Output) {
+    let explanation = explain::fetch(client, rollout).await.unwrap_or_default();
+    explain::warn_unverified_steps(ExplanationRef::of(&explanation), output);
 }
 
 pub(super) async fn send(client: &Client, rollout: RolloutRef<'_>, decision: &str) -> Result<Value, ApiError> {

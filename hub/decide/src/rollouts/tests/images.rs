@@ -5,7 +5,7 @@ use windlass_protocol::message::{AssignmentReceipt, Receipt, ReleaseHealth};
 use windlass_rollout::FINISHED_MAX;
 
 use super::*;
-use crate::images::{Image, ImageIndex, ImageReader, ImageReport, ImageState, ImageState::*};
+use crate::images::{Image, ImageIndex, ImageReader, ImageReport, ImageState, ImageState::*, ReportError, StepImage};
 
 const STRICT: &str = r#"{"requireVerifiedImages": true, "minReady": "0s", "steps": [
     {"name": "staging", "applications": {"matchLabels": {"ring": "canary"}}, "soak": "20s"}, {"name": "production"}]}"#;
@@ -39,13 +39,36 @@ impl Site {
         AssignmentReceipt { detail, ..self.receipt("a", Degraded) }
     }
 
-    fn in_staging(&self, image: &str) -> ImageState {
+    pub(super) fn image_report(&self) -> Result<ImageReport, ReportError> {
         let (set, empty) = (ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet"), ImageIndex::new());
         let first = ImageReader::new(&empty);
         drop(ImageReport::of(self.state(), &first, &set, &|_| true));
         let index: ImageIndex = first.take_unread().into_iter().map(|it| (it, self.images(it))).collect();
-        let report = ImageReport::of(self.state(), &ImageReader::new(&index), &set, &|_| true).unwrap();
-        report.steps[0].images.iter().find(|it| it.image == Image::parse(image)).map_or(Unverified, |it| it.state)
+        ImageReport::of(self.state(), &ImageReader::new(&index), &set, &|_| true)
+    }
+
+    fn shown(&self, step: usize, image: &str) -> StepImage {
+        let (image, all) = (Image::parse(image), self.image_report().unwrap().steps.remove(step).images);
+        all.into_iter().find(|it| it.image == image).unwrap_or_else(|| StepImage::new(image, Unverified))
+    }
+
+    fn in_staging(&self, image: &str) -> ImageState {
+        self.shown(0, image).state
+    }
+
+    /// Replaces all finished rollouts with changes of `d` that leave its images as they are.
+    fn expire_rollouts(&mut self) {
+        let content = self.content("d").to_owned();
+        (0..=FINISHED_MAX).for_each(|round| self.give(&["d"], &format!("{content}+{round}")));
+    }
+
+    fn declare_repositories(&mut self, text: &str) {
+        let annotations = json!({"windlass.io/equivalent-repositories": text});
+        self.edit(Kind::RolloutPolicy, "careful", |policy| policy["metadata"]["annotations"] = annotations);
+    }
+
+    fn newest_needs_override(&self) -> bool {
+        crate::rollouts::RolloutView::find(self.state(), &self.newest()).unwrap().approval_needs_override()
     }
 }
 
@@ -155,7 +178,7 @@ fn a_version_that_a_user_has_restored_stays_verified_while_other_rollouts_expire
             false => assert_eq!(site.operate("a", Site::operation(Some("web:2+staging"), true)), None),
         }
         site.work(40);
-        (0..=FINISHED_MAX).for_each(|round| site.give(&["d"], &format!("web:1+{round}")));
+        site.expire_rollouts();
         assert_eq!((site.content("a"), site.in_staging("web:2")), ("web:2+staging", Verified), "{is_by_rollout}");
     }
 }
@@ -170,7 +193,7 @@ fn a_failed_image_stays_blocked_after_staging_has_dropped_its_repository() {
 }
 
 #[test]
-fn waived_gates_and_forgotten_versions_verify_nothing() {
+fn only_passed_gates_verify_a_version_for_as_long_as_the_history_has_it() {
     for (decision, expected) in [(None, Verified), (Some("promote"), Unverified), (Some("emergency"), Unverified)] {
         let mut site = shop(STRICT);
         site.give(STAGING, "web:2+staging");
@@ -179,8 +202,99 @@ fn waived_gates_and_forgotten_versions_verify_nothing() {
         decision.into_iter().for_each(|decision| site.decide(decision));
         site.work(40);
         assert_eq!(site.in_staging("web:3"), expected, "{decision:?}");
-        (0..=FINISHED_MAX).for_each(|round| site.give(&["d"], &format!("web:1+{round}")));
-        assert_eq!((site.in_staging("web:2"), site.in_staging("web:3")), (Unverified, expected), "{decision:?}");
+        site.give(STAGING, "web:4+staging");
+        site.expire_rollouts();
+        assert_eq!((site.in_staging("web:2"), site.in_staging("web:3")), (Verified, expected), "{decision:?}");
+        assert!(site.admits("web:2"), "{decision:?}");
+    }
+}
+
+#[test]
+fn a_version_that_production_has_left_is_remembered_until_it_moves_on() {
+    for rolls_back in [false, true] {
+        let mut site = shop(STRICT);
+        site.give(STAGING, "web:2+staging");
+        site.give(&["b"], "b+web:1");
+        site.give(&["b"], "b+web:2");
+        let promotion = site.newest();
+        if rolls_back {
+            site.decide("rollback");
+        }
+        site.give(&["b"], "b+web:1");
+        site.expire_rollouts();
+        assert_eq!(site.shown(1, "web:2").state, RolledBack, "{rolls_back}");
+        site.give(STAGING, "web:3+staging");
+        site.give(&["b"], "b+web:3");
+        assert!(crate::rollouts::RolloutView::find(site.state(), &promotion).is_none(), "{rolls_back}");
+    }
+}
+
+#[test]
+fn a_hotfix_is_a_version_that_staging_lacked_when_it_arrived() {
+    let mut site = shop(STRICT);
+    site.give(&["b"], "b+web:fix");
+    site.decide("approve");
+    (2..windlass_rollout::HISTORY_MAX + 4).for_each(|build| site.give(STAGING, &format!("web:{build}+staging")));
+    // Staging has forgotten both versions.
+    assert_eq!((site.shown(1, "web:fix").hotfix, site.shown(1, "web:1").hotfix), (true, false));
+    site.give(STAGING, "web:fix+staging");
+    assert!(!site.shown(1, "web:fix").hotfix);
+}
+
+#[test]
+fn an_image_soaks_only_once_it_is_healthy() {
+    let mut site = shop(STRICT);
+    site.push(STAGING, "web:2+nightly:2");
+    site.run();
+    site.report("a", windlass_model::status::HealthStatus::Progressing);
+    assert_eq!((site.in_staging("web:2"), site.shown(0, "web:2").starting), (Pending, true));
+    site.report("a", Healthy);
+    assert_eq!((site.in_staging("web:2"), site.shown(0, "web:2").starting), (Soaking, false));
+    site.work(60);
+    let [web, nightly] = ["web:2", "nightly:2"].map(|image| site.shown(0, image));
+    assert_eq!((web.not_run, nightly.not_run, nightly.state), (false, true, Verified));
+}
+
+#[test]
+fn a_digest_is_checked_in_any_repository() {
+    let mut site = shop(STRICT);
+    site.give(STAGING, "staging+test/api@sha256:a");
+    site.give(STAGING, "bad+test/api@sha256:b");
+    assert!(!site.admits("web:1+live/api@sha256:b"));
+    site.give(PRODUCTION, "web:1+live/api@sha256:a");
+    assert!(site.content("b").ends_with(":a") && !site.admits("web:1+live/api@sha256:c"));
+}
+
+#[test]
+fn a_tag_is_checked_in_the_repositories_that_the_policy_declares() {
+    let mut site = shop(STRICT);
+    site.give(STAGING, "staging+test/api:1");
+    site.give(PRODUCTION, "web:1+live/api:0");
+    assert!(site.shown(1, "live/api:0").not_checked && site.admits("web:1+live/api:2"));
+    site.declare_repositories("test=live");
+    assert!(!site.shown(1, "live/api:0").not_checked);
+    assert!(site.admits("web:1+live/api:1") && !site.admits("web:1+live/api:2"));
+    site.declare_repositories("test live");
+    assert!(matches!(site.image_report(), Err(ReportError::InvalidRepositories(_))));
+    assert!(!site.admits("web:1+live/api:2"));
+}
+
+#[test]
+fn only_the_approval_of_a_failed_image_needs_override() {
+    let mut site = shop(STRICT);
+    site.give(STAGING, "staging+web:1");
+    site.give(STAGING, "bad+web:2");
+    site.edit(Kind::RolloutPolicy, "careful", |policy| policy["spec"]["steps"][1]["approval"] = json!(true));
+    for (content, expected) in [("web:9", false), ("web:2", true)] {
+        let mut site = site.copy();
+        site.push(PRODUCTION, content);
+        // No approval is accepted before the images have been read.
+        for _ in 0..3 {
+            site.pass().commands.into_iter().flatten().for_each(|command| drop(site.hub.apply(command)));
+        }
+        assert_ne!(site.phase(), "Paused");
+        site.run();
+        assert_eq!((site.phase().as_str(), site.newest_needs_override()), ("Paused", expected), "{content}");
     }
 }
 
@@ -221,4 +335,24 @@ fn legacy_rollouts_reject_the_field_like_any_unknown_one() {
         windlass_hub_core::gating::PolicyIndex::of(site.state()).policy_for(site.state(), &app("a")).err().unwrap().why
     };
     assert_eq!(error("requireVerifiedImages"), error("unheard").replace("unheard", "requireVerifiedImages"));
+}
+
+#[test]
+fn an_old_verification_does_not_open_a_gate_that_an_older_hub_has_closed() {
+    use windlass_hub_core::command::{Part, Write};
+    let mut site = shop(STRICT);
+    ["web:2+staging", "web:3+staging"].into_iter().for_each(|content| site.give(STAGING, content));
+    site.expire_rollouts();
+    site.declare_repositories("invalid");
+    site.give(PRODUCTION, "web:2");
+    for (reads_history, expected) in [(true, "web:2"), (false, "web:1")] {
+        let (mut site, mut rollout) = (site.copy(), site.object(&site.newest()));
+        rollout["status"]["unverifiedImages"]["readsHistory"] = json!(reads_history);
+        let key = ObjectKey { kind: Kind::Rollout, name: site.newest() };
+        let write = Write::Replace { key, part: Part::Status, body: rollout.to_string(), sealed: None };
+        site.hub.apply(Command::Write { writes: vec![write] }).unwrap();
+        site.declare_repositories("");
+        site.work(20);
+        assert_eq!(site.content("b"), expected);
+    }
 }

@@ -3,7 +3,7 @@
 //! A bundle's content such as `bad+2` lists the versions of its objects. It is unhealthy if the first one is `bad`.
 //! Commas separate the fields of one object. A last object such as `@x` comes from the cluster value `x` instead of a file.
 //! An object `job` is a Job template, and `reference` is a Secret with references.
-//! An object such as `web:1` is a container image.
+//! An object such as `web:1` is a container image. The image `nightly` has no Pod.
 
 use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 
@@ -299,6 +299,7 @@ impl Site {
             |index: usize| query.degraded_in.is_none_or(|it| it == Digest::of(index.to_string().as_bytes()));
         let objects =
             content.split('+').enumerate().filter(|(index, object)| is_wanted(*index) && object.contains(':'));
+        let objects = objects.filter(|(_, object)| !query.without_pods || object.starts_with("nightly"));
         Some(objects.map(|(_, object)| Image::parse(object)).collect())
     }
 
