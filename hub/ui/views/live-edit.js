@@ -66,7 +66,7 @@ async function openEditor(app, node) {
   }
   dialog({
     title: `Edit ${kind} ${name}`,
-    body: [undoNotice(app, fullApp, node), field("YAML", "text", { rows: 20, value: original, wrap: "off", class: "editor" })],
+    body: [undoNotice(app, fullApp, node), field("YAML", "text", { rows: 17, value: original, wrap: "off", class: "editor" })],
     verb: "Save",
     async run({ text }) {
       if (text === original) return "Nothing was changed.";

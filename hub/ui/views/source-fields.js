@@ -33,7 +33,10 @@ const options = (values) => values.map((value) => h("option", { key: value, valu
 export class SourceFields extends View {
   /** The form's values at the last completed change, so that typing sends no requests. @type {Record<string, string | undefined>} */
   #values = {};
-  /** The last details that the hub returned. They are kept while others load, so that no field with input disappears. @type {Api.SourceDetails | undefined} */
+  /**
+   * The last details that the hub returned. They are kept while others load, so that no field with input disappears.
+   * @type {Api.SourceDetails | undefined}
+   */
   #details;
   /** @type {Api.Repository[]} */
   #registered = [];
@@ -62,7 +65,10 @@ export class SourceFields extends View {
   /** @param {string} name */
   #text = (name) => this.#values[name]?.trim() ?? "";
 
-  /** Requests data once for each `key`. Dialogs are outside the page, so its redraws do not reach them. @template Value @param {unknown} key @param {() => Promise<Value>} load */
+  /**
+   * Requests data once for each `key`, and then draws the fields. Dialogs are outside the page, so its redraws do not reach them.
+   * @template Value @param {unknown} key @param {() => Promise<Value>} load
+   */
   #load(key, load) {
     return this.request(JSON.stringify(key), () => load().finally(() => setTimeout(() => this.isConnected && this.draw())));
   }
@@ -161,7 +167,7 @@ export class SourceFields extends View {
     const { project, source } = this.props;
     this.#registered = asArray(this.#load("repositories", api.repositories).value?.items);
     const usable = this.#registered.filter((one) => !one.project || one.project === this.#text("project"));
-    // The hub masks the query of a URL, which then leads nowhere.
+    // This also omits a URL whose query the hub has masked with asterisks.
     const urls = [...usable.map(({ repo }) => repo), ...asArray(this.project?.spec?.sourceRepos)].filter(isLiteral);
     const projects = [...this.#projects.map(({ metadata }) => metadata.name), ...live.applications.all.map((app) => app.project)];
     const placeholder = "https://git.example.com/gitops.git";
