@@ -79,7 +79,7 @@ fn users_sign_in_through_the_dex_of_the_chart() -> Result<()> {
 #[test]
 fn a_session_continues_after_another_sign_in_has_replaced_its_refresh_token() -> Result<()> {
     scenario(async {
-        let (site, address) = (SignInFixture::start("", &[]).await?, format!("127.0.0.1:{}", free_port()?));
+        let (mut site, address) = (SignInFixture::start("", &[]).await?, format!("127.0.0.1:{}", free_port()?));
         let (issuer, file) = (format!("http://{address}"), site.group.folder().join("dex.json"));
         // The hub refreshes a minute before the ID token expires, and so at every request.
         let config = json!({

@@ -187,6 +187,7 @@ impl<'a> Trials<'a> {
                 let (inherited, own): (Vec<_>, Vec<_>) = places
                     .into_iter()
                     .partition(|it| !from.chart && self.layout.is_inherited(&it.path, &change.applications));
+                let is_inherited = !inherited.is_empty();
                 for VersionPlace { path, offset } in inherited {
                     let scalars = keyed_scalars(&self.checkout.text(&path).unwrap_or_default());
                     let scalar = scalars.into_iter().rfind(|it| it.offset <= offset);
@@ -199,6 +200,9 @@ impl<'a> Trials<'a> {
                 }
                 if !own.is_empty() {
                     self.keep(&own, (&old, &new), &change.applications).await?;
+                }
+                if is_inherited {
+                    break;
                 }
             }
         }
