@@ -10,6 +10,7 @@ mod blobs;
 mod compression;
 mod facts;
 mod history;
+mod report_queue;
 mod signatures;
 mod site_actions;
 
@@ -19,11 +20,9 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use bytes::Bytes;
 use futures::future::BoxFuture;
-use tokio::{
-    task::JoinSet,
-    time::{Instant, sleep_until},
-};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use windlass_decide::{
     agent_upgrade, desired, planner, report_batches,
@@ -49,7 +48,7 @@ use windlass_transport::{
 };
 
 pub(super) use self::admission::is_probe;
-use self::{admission::refused, blobs::BlobStream, compression::Histories};
+use self::{admission::refused, blobs::BlobStream, compression::Histories, report_queue::ReportQueue};
 use super::{
     CLOSE_TIMEOUT, Gateway, SessionCommand,
     ask::AgentClient,
@@ -61,8 +60,6 @@ use super::{
 
 /// The maximum number of status reports from one session in one log entry.
 const RECEIPTS_MAX: usize = 500;
-/// The maximum number of status reports that a session buffers while a commit is in progress.
-const GATHERED_MAX: usize = 500;
 /// The maximum number of status detail blobs that a session protects from garbage collection. Far fewer arrive between
 /// two status reports.
 const DETAILS_LEASED_MAX: usize = 2_000;
@@ -71,8 +68,6 @@ const DETAILS_LEASED_PER_APPLICATION: usize = 64;
 /// The number of leases that a session takes between two checks of these limits. A check reads the cluster's
 /// Applications from the state.
 const DETAILS_LEASED_PER_CHECK: usize = 16;
-/// The maximum number of status detail blobs that a session writes concurrently. Concurrent writes share an fsync.
-const DETAILS_STORED_AT_ONCE: usize = 32;
 /// The time limit for an agent to open its control, blob and status report streams.
 const OPEN_DEADLINE: Duration = Duration::from_secs(10);
 /// How long an agent has to disconnect after it was asked to move to another hub.
@@ -129,15 +124,11 @@ struct Session {
     awaited_actions: usize,
     /// The admission or commit that the outbox is processing for this session. There is at most one at a time.
     waiting: Option<BoxFuture<'static, OutboxResult>>,
-    /// Status reports that arrived during the current commit. They are committed together afterwards.
-    gathered: Vec<(ReceiptSeq, Receipt)>,
+    reports: ReportQueue<(ReceiptSeq, Receipt), Result<BlobLease, BundleError>>,
     blobs: BlobStream,
     /// Leases that protect status detail blobs from garbage collection until the reports that reference them are
     /// committed.
     details: VecDeque<BlobLease>,
-    storing: JoinSet<Result<BlobLease, BundleError>>,
-    /// The digests of the blobs that were added to `storing` since it was last empty.
-    unstored: Vec<Digest>,
     /// The state of message compression, if the agent supports it.
     histories: Option<Histories>,
     /// The time at which the agent's certificate expires and the session must end. A renewal in this session extends
@@ -192,11 +183,9 @@ pub(super) async fn serve(
         awaited_reports: 0,
         awaited_actions: 0,
         waiting: None,
-        gathered: Vec::new(),
+        reports: ReportQueue::new(),
         blobs: BlobStream::new(blobs),
         details: VecDeque::new(),
-        storing: JoinSet::new(),
-        unstored: Vec::new(),
         histories: None,
         expiry: Instant::now() + left,
         acknowledged: None,
@@ -279,8 +268,13 @@ impl Session {
                 answer = answer(&mut self.waiting), if self.waiting.is_some() => {
                     self.waiting = None;
                     self.handle_outbox_result(answer).await?;
-                    let gathered = std::mem::take(&mut self.gathered);
-                    self.commit(gathered);
+                    self.commit_ready();
+                }
+                stored = self.reports.stored(), if self.reports.is_storing() => {
+                    for lease in stored {
+                        self.keep_detail(lease.context("the agent's per-resource status could not be stored")?);
+                    }
+                    self.commit_ready();
                 }
                 sent = self.blobs.sent(), if self.blobs.is_sending() => sent.context("failed to send manifests to the agent")?,
                 frame = streams.from_control.recv::<AgentControl>() => {
@@ -291,7 +285,7 @@ impl Session {
                 frame = streams.from_blobs.recv::<BlobRequest>(), if self.blobs.has_room() => {
                     self.machine.handle_blob_request(frame?.context("the agent closed the stream on which it receives manifests")?)?;
                 }
-                frame = streams.from_receipts.recv::<ReceiptUpload>(), if self.waiting.is_none() || self.gathers() => {
+                frame = streams.from_receipts.recv::<ReceiptUpload>(), if self.reads_reports() => {
                     self.receive_upload(frame?.context("the agent closed the stream on which it sends status reports")?).await?;
                 }
             }
@@ -452,17 +446,13 @@ impl Session {
                     self.blobs.serve(&self.gateway, &self.cluster, BlobRequest::Fetch(request))
                 }
                 HubAction::Commit(receipts) => {
-                    // Finish storing the detail blobs first, because the reports reference them.
-                    while self.stored().await? {}
-                    self.commit(receipts);
+                    self.reports.push_reports(receipts);
+                    self.commit_ready();
                 }
                 HubAction::StoreDetail { digest, content } => {
-                    if self.unstored.len() >= DETAILS_STORED_AT_ONCE {
-                        while self.stored().await? {}
-                    }
-                    self.unstored.push(digest);
-                    let bundles = self.gateway.bundles.clone();
-                    self.storing.spawn(async move { bundles.put_detail(digest, content).await });
+                    let (bundles, copy) = (self.gateway.bundles.clone(), Bytes::copy_from_slice(&content));
+                    let store = Box::pin(async move { bundles.put_detail(digest, content).await });
+                    self.reports.push_detail(digest, copy, store);
                 }
                 HubAction::Facts(facts) => Box::pin(self.record_facts(facts.0)).await?,
                 HubAction::Renew(signing_request) => {
@@ -511,21 +501,8 @@ impl Session {
         self.machine.handle_delta(parts);
     }
 
-    /// Waits until one status detail blob has been stored. Returns `false` if no write was in progress.
-    async fn stored(&mut self) -> anyhow::Result<bool> {
-        let Some(stored) = self.storing.join_next().await else {
-            self.unstored = Vec::new();
-            return Ok(false);
-        };
-        let lease = stored
-            .context("the agent's per-resource status could not be stored")?
-            .context("the agent's per-resource status could not be stored")?;
-        self.keep_detail(lease);
-        Ok(true)
-    }
-
     fn keep_detail(&mut self, lease: BlobLease) {
-        let has_uncommitted_reports = self.waiting.is_some() || !self.gathered.is_empty();
+        let has_uncommitted_reports = self.waiting.is_some() || self.reports.report_count() > 0;
         push_lease(&mut self.details, lease, || {
             let state = self.gateway.replica.state();
             let applications = state.assignments_of(&self.cluster).chain(state.endings_of(&self.cluster));
@@ -533,21 +510,17 @@ impl Session {
         });
     }
 
-    /// Returns whether the session can buffer more status reports during a commit. If not, it stops reading, which
-    /// applies backpressure.
-    fn gathers(&self) -> bool {
-        self.admitted && self.gathered.len() < GATHERED_MAX
+    /// Returns whether the session reads further status reports. Not reading them applies backpressure.
+    fn reads_reports(&self) -> bool {
+        (self.admitted || self.waiting.is_none()) && self.reports.has_room()
     }
 
-    fn commit(&mut self, mut receipts: Vec<(ReceiptSeq, Receipt)>) {
+    /// Starts to commit the reports whose details are stored, unless a commit is in progress.
+    fn commit_ready(&mut self) {
         if self.waiting.is_some() {
-            self.gathered.append(&mut receipts);
             return;
         }
-        let fitting = fitting(&receipts).min(report_batches::lossless_prefix(&receipts));
-        if receipts.len() > fitting {
-            self.gathered = receipts.split_off(fitting);
-        }
+        let mut receipts = self.reports.take_ready(|ready| fitting(ready).min(report_batches::lossless_prefix(ready)));
         let Some(up_to) = receipts.iter().map(|(seq, _)| *seq).max() else { return };
         if !self.gateway.replica.state().has(Feature::CheckAnswers) {
             // The check was requested before a restore lowered the state version. Older hubs could not decode its
@@ -639,6 +612,6 @@ mod tests {
     fn a_small_cluster_protects_few_details_unless_reports_are_uncommitted() {
         assert_eq!(leased_details_max(0..1, false), 2 * DETAILS_LEASED_PER_APPLICATION);
         assert_eq!(leased_details_max(0..1_000, false), DETAILS_LEASED_MAX);
-        assert!(leased_details_max(0..1, true) > RECEIPTS_MAX + GATHERED_MAX);
+        assert!(leased_details_max(0..1, true) > RECEIPTS_MAX + report_queue::QUEUED_REPORTS_MAX);
     }
 }

@@ -13,7 +13,7 @@ const SHORT_INTERVAL: Duration = Duration::from_millis(50);
 const LONG_INTERVAL: Duration = Duration::from_millis(150);
 /// The number of consecutive batches from which a series is long.
 const LONG_SERIES: u32 = 10;
-/// The number of items from which a batch is large. One session stores at most this many details at a time.
+/// The number of items from which a batch is large.
 const LARGE_BATCH: usize = 32;
 
 /// The position in a series of consecutive batches.

@@ -59,18 +59,21 @@ impl Session {
     }
 
     async fn expand_detail(&mut self, base: Option<DetailBase>, frame: Vec<u8>) -> anyhow::Result<ReceiptUpload> {
-        if base.is_some_and(|base| self.unstored.contains(&base.digest)) {
-            while self.stored().await? {}
-        }
+        let unstored = base.and_then(|base| self.reports.unstored_detail(&base.digest));
         let bundles = self.gateway.bundles.clone();
         if let Some(base) = base {
             // The agent may use the base again after a newer status has replaced it in the state.
             self.keep_detail(bundles.lease_detail(&base.digest));
         }
-        if let Some(upload) = expand_small(base, &frame, |digest| bundles.cached_detail(digest)) {
+        if let Some(upload) =
+            expand_small(base, &frame, |digest| unstored.clone().or_else(|| bundles.cached_detail(digest)))
+        {
             return Ok(upload);
         }
-        let task = tokio::task::spawn_blocking(move || expand(base, &frame, |digest| bundles.detail_text(digest)));
+        let task = tokio::task::spawn_blocking(move || match unstored {
+            Some(earlier) => expand_from(base, &earlier, &frame, BLOB_BYTES_MAX),
+            None => expand(base, &frame, |digest| bundles.detail_text(digest)),
+        });
         task.await.context("cannot decompress the agent's per-resource status")?
     }
 }
