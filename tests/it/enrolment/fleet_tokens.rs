@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use windlass_formats::json::text;
-use windlass_tests::{Process, WAIT_DEADLINE, Workdir, scenario, wait_until};
+use windlass_tests::{GitServer, Process, WAIT_DEADLINE, Workdir, scenario, wait_until};
 
 use super::cluster;
 use crate::fleet::{Hub, Join, agent_program, same};
@@ -49,7 +49,7 @@ fn agents_register_only_the_clusters_that_their_token_grants() -> Result<()> {
         for (flags, reason) in [
             ("", "--cluster-name NAME"),
             ("--cluster-name office", "does not grant the name"),
-            ("--cluster-name store-manual", "only new Clusters"),
+            ("--cluster-name store-manual", "does not have the project"),
             ("--cluster-name store-1 --label tier=core", "does not grant the label"),
         ] {
             EnrollingAgent::start(&token, flags)?.until_refused(reason).await?;
@@ -59,11 +59,12 @@ fn agents_register_only_the_clusters_that_their_token_grants() -> Result<()> {
         let flags = "--cluster-name store-1 --label region=eu";
         let mut rivals = [EnrollingAgent::start(&token, flags)?, EnrollingAgent::start(&token, flags)?];
         hub.connected("store-1").await?;
-        let loser = wait_until(WAIT_DEADLINE, "a refused agent", async || {
-            Ok(rivals.iter_mut().position(|agent| agent.process.is_running().is_ok_and(|is_running| !is_running)))
+        let loser = wait_until(WAIT_DEADLINE, "a waiting agent", async || {
+            Ok(rivals.iter().position(|agent| agent.process.log().is_ok_and(|log| log.contains("awaits approval"))))
         })
         .await?;
-        rivals[loser].until_refused("only new Clusters").await?;
+        cluster(&hub, "reject store-1", 0).await?;
+        rivals[loser].until_refused("was rejected").await?;
         let store = hub.look.get("clusters", "", "store-1").await?;
         same(&store, "/metadata/labels", json!({"region": "eu", "tier": "edge"}))?;
         same(&store, "/spec", json!({"project": "shops"}))?;
@@ -122,6 +123,58 @@ fn a_requested_cluster_exists_only_after_its_approval() -> Result<()> {
         let mut successor = EnrollingAgent::start(&open, "--cluster-name lab-1")?;
         successor.process.wait_for_line("awaits approval", WAIT_DEADLINE).await?;
         ensure!(cluster(&hub, "requests", 0).await?.contains("a removed cluster had this name"));
+        Ok(())
+    })
+}
+
+#[test]
+fn a_spare_gets_the_cluster_and_its_applications_after_an_approval() -> Result<()> {
+    scenario(async {
+        let hub = Hub::start().await?;
+        let token = create_token(&hub, "stores --name-pattern store-*").await?;
+        cluster(&hub, "add store-7 --label till=v2", 0).await?;
+        let git = GitServer::temporary().await?;
+        let repository = git.create("shops")?;
+        let secret = "apiVersion: v1\nkind: Secret\nmetadata: {name: card-reader}\nstringData: {pin: planted-pin}\n";
+        repository.write("till/secret.yaml", secret)?;
+        let revision = repository.commit_and_push("add the card reader")?;
+        hub.apply(&json!({
+            "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
+            "metadata": {"name": "till", "namespace": "argocd"},
+            "spec": {
+                "project": "default", "source": {"repoURL": repository.url(), "targetRevision": "main", "path": "till"},
+                "destination": {"name": "store-7", "namespace": "default"}, "syncPolicy": {"automated": {}},
+            },
+        }))
+        .await?;
+
+        // The token needs no approval for a new Cluster, but this one was declared in advance.
+        let mut first = EnrollingAgent::start(&token, "--cluster-name store-7")?;
+        first.process.wait_for_line("awaits approval", WAIT_DEADLINE).await?;
+        let listed = wait_until(WAIT_DEADLINE, "a request that names the Secret", async || {
+            Ok(Some(cluster(&hub, "requests -o json", 0).await?).filter(|it| it.contains("default/card-reader")))
+        })
+        .await?;
+        ensure!(!listed.contains("planted-pin"), "the request discloses a value");
+        cluster(&hub, "approve store-7", 0).await?;
+        let installed = hub.settled("till", &revision).await?;
+
+        let mut spare = EnrollingAgent::start(&token, "--cluster-name store-7")?;
+        spare.process.wait_for_line("awaits approval", WAIT_DEADLINE).await?;
+        ensure!(cluster(&hub, "requests", 0).await?.contains("still connected"));
+        cluster(&hub, "approve store-7", 1).await?;
+        cluster(&hub, "approve store-7 --replace-connected", 0).await?;
+        spare.process.wait_for_line("enrolled with the hub", WAIT_DEADLINE).await?;
+        first.process.wait_for_line("revoked", WAIT_DEADLINE).await?;
+        wait_until(WAIT_DEADLINE, "the Secret in the spare's cluster", async || {
+            let read =
+                ["app", "get-resource", "till", "--kind", "Secret", "--resource-name", "card-reader", "-o", "json"];
+            Ok(hub.windlass(&read).await?.1.contains("\"uid\"").then_some(()))
+        })
+        .await?;
+        same(&hub.settled("till", &revision).await?, "/metadata/uid", text(&installed, &["metadata", "uid"]))?;
+        same(&hub.look.get("clusters", "", "store-7").await?, "/metadata/labels", json!({"till": "v2"}))?;
+        ensure!(cluster(&hub, "requests -o name", 0).await?.is_empty(), "the request is still listed");
         Ok(())
     })
 }
