@@ -17,12 +17,12 @@ async fn serve_charts(folder: &Workdir) -> Result<String> {
     for number in [1, 2] {
         let (version, archive) = (format!("1.{number}.0"), format!("queue-{number}.tgz"));
         folder
-            .write("queue/Chart.yaml", &json!({"apiVersion": "v2", "name": "queue", "version": version}).to_string())?;
-        folder.write("queue/templates/queue.yaml", &deployment("queue", &format!("queue:{number}")).to_string())?;
+            .write("queue/Chart.yaml", json!({"apiVersion": "v2", "name": "queue", "version": version}).to_string())?;
+        folder.write("queue/templates/queue.yaml", deployment("queue", &format!("queue:{number}")).to_string())?;
         ensure!(Command::new("tar").current_dir(folder.path()).args(["czf", &archive, "queue"]).status()?.success());
         entries.push(json!({"name": "queue", "version": version, "urls": [archive]}));
     }
-    folder.write("index.yaml", &json!({"apiVersion": "v1", "entries": {"queue": entries}}).to_string())?;
+    folder.write("index.yaml", json!({"apiVersion": "v1", "entries": {"queue": entries}}).to_string())?;
     let (root, listener) = (folder.path().to_owned(), tokio::net::TcpListener::bind("127.0.0.1:0").await?);
     let url = format!("http://{}", listener.local_addr()?);
     let file = move |uri: Uri| std::future::ready(fs::read(root.join(&uri.path()[1..])).unwrap_or_default());
