@@ -140,3 +140,62 @@ fn terminal(application: &NamespacedName, input: &PermissionInput<'_>, objects: 
     let reads = live_permission(application, LiveSubresource::ResourceTree, input, objects);
     exec.and(reads).and(objects.on_live_change(application))
 }
+
+pub(crate) fn whole_audit() -> Permission {
+    Permission::to(Resource::Audit, "get", "*")
+}
+
+fn resource(target: &ResourceTarget, method: &Method, objects: &Authorizer<'_>) -> Permission {
+    let verb = match *method {
+        Method::GET => Verb::Get,
+        _ if target.part == TargetPart::Status => return Permission::administrators(),
+        Method::POST => Verb::Create,
+        Method::DELETE => Verb::Delete,
+        _ => Verb::Update,
+    };
+    let namespace = target.namespace.as_deref();
+    let Some(name) = &target.name else { return objects.on_some(verb, target.kind, namespace) };
+    let key = ObjectKey::new(target.kind, namespace.unwrap_or_default(), name);
+    if objects.state.object(&key).is_none() && matches!(*method, Method::GET | Method::PATCH) {
+        // `kubectl apply` starts to create an object with a GET or a PATCH, so `create` permission is enough.
+        return objects.on_name(verb, &key).or(objects.on_name(Verb::Create, &key));
+    }
+    if target.kind == Kind::AppProject && verb == Verb::Update {
+        // The write itself is authorized by the fields that it changes.
+        return objects.on_name(verb, &key).or(Permission::to_update_part(name, "windows"));
+    }
+    objects.on_name(verb, &key)
+}
+
+fn generate_permission(namespace: &str, input: &PermissionInput<'_>, objects: &Authorizer<'_>) -> Permission {
+    // Check the ApplicationSet with the project restrictions that the handler will apply, as for a write.
+    let mut set = input.body.clone();
+    sets::MARKS.iter().for_each(|mark| json::set(&mut set, mark, "true".into()));
+    objects.on_preview(&ObjectKey::new(Kind::ApplicationSet, namespace, manifest::name(&set)), &set)
+}
+
+fn live_permission(
+    application: &NamespacedName,
+    part: LiveSubresource,
+    input: &PermissionInput<'_>,
+    objects: &Authorizer<'_>,
+) -> Permission {
+    let to = |resource, action: &str| objects.on_application(resource, action, application);
+    let more = match part {
+        LiveSubresource::Logs => to(Resource::Logs, "get"),
+        LiveSubresource::Events | LiveSubresource::ResourceTree => Permission::NONE,
+        LiveSubresource::Actions | LiveSubresource::ManagedResources if input.method == Method::GET => Permission::NONE,
+        LiveSubresource::Actions => {
+            let (object, action) = live::action_of(input.body);
+            to(Resource::Applications, &format!("action/{}/{}/{action}", object.group, object.kind))
+                .and(objects.on_live_change(application))
+        }
+        LiveSubresource::ManagedResources => {
+            let verb = if input.method == Method::DELETE { Verb::Delete } else { Verb::Update };
+            objects
+                .on_deployed(verb, application, &live::object_of(input.query, "namespace"))
+                .and(objects.on_live_change(application))
+        }
+    };
+    to(Resource::Applications, "get").and(more).and(objects.on_agent_request(application))
+}
