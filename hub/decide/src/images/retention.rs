@@ -13,9 +13,9 @@ use super::{
     evidence::{has_passed_gates, is_completed},
 };
 
-/// The number of abandoned versions that are remembered for each repository. Promotion considers only the newest
-/// verified version, so an older one matters only after the earlier step has returned to it.
-const ABANDONED_MAX: usize = 3;
+/// The number of rollouts with abandoned versions that stay for each step and repository. It equals the length of a
+/// history, because the earlier step can return to any version in its own.
+const ABANDONED_MAX: usize = 12;
 
 /// Returns those of the rollouts `expired`, which are sorted oldest first, that must stay. A rollout also stays until
 /// its manifests have been read.
@@ -25,7 +25,7 @@ pub(crate) fn rollouts_to_keep(
     scope: &Scope,
     expired: &[RolloutId],
 ) -> BTreeSet<RolloutId> {
-    let (mut kept, mut abandoned) = (BTreeSet::new(), BTreeMap::<String, usize>::new());
+    let (mut kept, mut abandoned) = (BTreeSet::new(), BTreeMap::<(usize, String), usize>::new());
     for (id, rollout) in expired.iter().rev().filter_map(|id| Some((*id, scope.rollout(*id)?))) {
         let Some(name) = &rollout.name else { continue };
         let notes = ImageNotes::stored(state, name).unwrap_or_default();
@@ -43,7 +43,7 @@ pub(crate) fn rollouts_to_keep(
             }
             let mut is_recent = false;
             for repository in abandoned_repositories(reader, (id, member), track, &mut gap) {
-                let count = abandoned.entry(repository).or_default();
+                let count = abandoned.entry((member.step, repository)).or_default();
                 is_recent |= *count < ABANDONED_MAX;
                 *count += 1;
             }

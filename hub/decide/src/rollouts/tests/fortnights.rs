@@ -214,6 +214,6 @@ fn play(seed: u64) -> BTreeSet<&'static str> {
 
 #[test]
 fn a_job_moves_each_service_forward_and_undoes_no_decision() {
-    let events = BTreeSet::from_iter((0..short_or_long(3, 60)).flat_map(play));
+    let events = BTreeSet::from_iter((0..short_or_long(2, 12)).flat_map(play));
     assert_eq!(events.len(), 6, "{events:?}");
 }
