@@ -53,7 +53,7 @@ function addCluster() {
     body: [
       field("Name", "name", { required: true }),
       field("Labels", "labels", { placeholder: "region=eu ring=canary" }),
-      field("Restrict to project", "project"),
+      field("Restrict to project", "project", { value: api.session?.tenant ?? "" }),
     ],
     verb: "Add",
     async run(values) {

@@ -86,7 +86,7 @@ function edit(existing) {
       field("URL", "repo", { required: true, value: existing?.repo, readonly }),
       columns(
         select("Type", "type", ["git", "helm", "oci"], existing?.type),
-        field("Restrict to project", "project", { value: existing?.project, readonly }),
+        field("Restrict to project", "project", { value: existing ? existing.project : (api.session?.tenant ?? ""), readonly }),
         field("Username", "username", { value: existing?.username, placeholder }),
         field("Password or token", "password", { type: "password", autocomplete: "new-password", placeholder }),
       ),
