@@ -425,7 +425,9 @@ async fn the_cluster_list_shows_and_filters_agent_versions_and_hub_addresses() {
     let noted = run(&hub, "cluster list --missing-hub-address new:7443").await;
     assert!(noted.stderr.contains("1 of these clusters"), "{noted:?}");
     for flags in ["--agent-version newest", "--missing-hub-address new", "--missing-hub-address https://new:7443"] {
-        assert_eq!(bad(&hub, &format!("cluster list {flags}")).await.0, 2, "{flags}");
+        let line = format!("windlass cluster list {flags}");
+        let parsed = <crate::args::Arguments as clap::Parser>::try_parse_from(line.split(' '));
+        assert_eq!(parsed.err().map(|error| error.kind()), Some(clap::error::ErrorKind::ValueValidation), "{flags}");
     }
 }
 
