@@ -80,7 +80,6 @@ mod argo;
 mod authentication;
 mod authorization;
 mod deep_links;
-mod download;
 mod kubernetes;
 mod server;
 mod subresources;

@@ -43,7 +43,7 @@ pub use self::{
     gate::{WriteDenied, check_enrolment, check_hub_object, check_manifest, check_sync, first_denied_write},
     generated::{ADOPTION_ANNOTATION, authorize_run},
     grants::{GRANT_ANNOTATIONS, ProjectGrant, assumed_project},
-    identity::{ADMIN_ACCOUNT, ANONYMOUS_SETTING, Identity, Origin},
+    identity::{ADMIN_ACCOUNT, Identity, Origin},
     need::{Need, Permission, Resource, UnknownNeed},
     objects::{Authorizer, Verb, qualified},
     older_authors::resolve_older_authors,

@@ -42,6 +42,8 @@ pub use self::{
 };
 use crate::status::misconfiguration;
 
+/// The key of `argocd-cm` that lets callers without credentials read, if the hub's configuration file allows it too.
+pub const ANONYMOUS_SETTING: &str = "users.anonymous.enabled";
 /// The maximum number of warnings that become conditions of one object. They are included in every read of the object.
 const CONDITIONS_MAX: usize = 10;
 /// The maximum nesting depth of generators that is searched for templates. Argo CD allows two levels.

@@ -4,7 +4,7 @@
 
 use http::{Method, StatusCode};
 use serde_json::Value;
-use windlass_decide::access::{ANONYMOUS_SETTING, Identity};
+use windlass_decide::{access::Identity, settings::ANONYMOUS_SETTING};
 use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, State};
 use windlass_model::resource::{Kind, SETTINGS_CONFIG_MAP};

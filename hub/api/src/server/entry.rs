@@ -19,6 +19,7 @@ use super::{
     body,
     concurrency::{ApiLoad, ConcurrencyLimit, Permit},
     context::ApiContext,
+    download,
     error::ApiError,
     recorder::AuditRecorder,
     response,
@@ -31,7 +32,6 @@ use crate::{
     argo,
     authentication::{Authenticator, refuse_anonymous_write},
     authorization::{self, ForArgo, PolicyCache},
-    download,
     kubernetes::{
         definitions, discovery, encoded_events::EncodedEvents, key_groups, openapi, pins::PinnedSnapshots, query::Query,
     },

@@ -49,7 +49,7 @@ async fn unauthenticated_clients_get_only_the_web_ui_files() {
 #[tokio::test]
 async fn the_cli_is_served_once_it_is_installed() {
     let hub = Hub::start().await;
-    let path = |binary: &str| format!("/download/{binary}-{}", crate::download::platform());
+    let path = |binary: &str| format!("/download/{binary}-{}", crate::server::download::platform());
     assert!(get_unauthenticated(&hub, &path("windlass")).await.failure().contains("install windlass"));
     let content = "several chunks ".repeat(20_000);
     fs::write(hub.context.cli_file.as_ref().unwrap(), &content).unwrap();

@@ -2,8 +2,6 @@
 
 /// The built-in account that has every permission, regardless of the RBAC policy.
 pub const ADMIN_ACCOUNT: &str = "admin";
-/// The key of `argocd-cm` that lets callers without credentials read, if the hub's configuration file allows it too.
-pub const ANONYMOUS_SETTING: &str = "users.anonymous.enabled";
 /// The name of callers without credentials, as in Kubernetes. No account name can contain a colon.
 const ANONYMOUS_USER: &str = "system:anonymous";
 

@@ -80,7 +80,7 @@ pub(super) const KEYS: &[(&str, &[&str])] = &[
     ("ui.bannerposition", &["top", "bottom", "both"]),
     ("ui.bannerurl", &[]),
     ("url", &[]),
-    (crate::access::ANONYMOUS_SETTING, BOOLEANS),
+    (super::ANONYMOUS_SETTING, BOOLEANS),
     ("users.session.duration", &[]),
     (super::CASCADE_SETTING, BOOLEANS),
     (DELETION_BUDGET_SETTING, &[]),

@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::Value;
-use windlass_decide::access::ANONYMOUS_SETTING;
+use windlass_decide::settings::ANONYMOUS_SETTING;
 use windlass_formats::{time::Millis, yaml};
 use windlass_hub_core::{ObjectKey, ObjectRecord, State};
 use windlass_hub_state::sealing::{SealError, Sealer};

@@ -9,10 +9,10 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::Serialize;
 use serde_json::{Value, json};
 use windlass_decide::{
-    access::{ANONYMOUS_SETTING, POLICY_CONFIG_MAP, Policy},
+    access::{POLICY_CONFIG_MAP, Policy},
     planner::{Admission, resource_denial},
     projects::ProjectRule,
-    settings::{self, WarningKind, is_unset, kind_of},
+    settings::{self, ANONYMOUS_SETTING, WarningKind, is_unset, kind_of},
     validate::{Scope, validate},
 };
 use windlass_formats::json;

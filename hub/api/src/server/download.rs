@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, header, request::Parts};
 use tokio::{fs::File, io::AsyncReadExt as _};
 
-use crate::server::{entry::ApiServer, error::ApiError, response, slots::client_network};
+use super::{entry::ApiServer, error::ApiError, response, slots::client_network};
 
 /// The maximum number of concurrent downloads. They have slots of their own, so slow clients cannot block sign-ins.
 pub(crate) const DOWNLOADS_MAX: usize = 128;
