@@ -31,6 +31,8 @@ export class BrowserUser {
   }
 
   find = (role, name, within = this.page) => within.getByRole(role, { name, exact: true });
+  /** Finds a menu item by its label. Its accessible name also contains the sentence below the label. */
+  menuItem = (label) => this.page.getByRole("menuitem").filter({ has: this.page.getByText(label, { exact: true }) });
   row = (hasText) => this.page.getByRole("row").filter({ hasText });
   open = (path) => this.page.goto(path);
   press = (name, within) => this.find("button", name, within).click();
@@ -47,7 +49,7 @@ export class BrowserUser {
   /** Opens a menu, and clicks one of its items. */
   async pick(menu, item) {
     await this.press(menu);
-    await this.find("menuitem", item).click();
+    await this.menuItem(item).click();
   }
 
   /** Clicks a button in the open dialog, and waits until the dialog closes. */

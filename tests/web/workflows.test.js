@@ -219,8 +219,8 @@ sequentialTest("a rollout soaks, and each decision button takes effect", async (
   await openRollout();
   await decide("Abort", "Aborted");
   await admin.press("More");
-  await admin.find("menuitem", "Retry").waitFor();
-  assert.equal(await admin.find("menuitem", "Pause").count(), 0);
+  await admin.menuItem("Retry").waitFor();
+  assert.equal(await admin.menuItem("Pause").count(), 0);
   await fleet.shell("windlass rollout pause shop");
   await admin.waitForStatus("Aborted, paused");
   await admin.follow("Fleet");

@@ -11,6 +11,8 @@ const fleet = new Fleet();
 const [admin, tenant, reader] = [new BrowserUser(), new BrowserUser(), new BrowserUser()];
 const configMap = (name, value = "1") => ({ apiVersion: "v1", kind: "ConfigMap", metadata: { name }, data: { value } });
 const statusOf = async (name) => (await fleet.api("GET", `${ARGO}/applications/${name}`).catch(() => ({}))).status;
+const tokens = new Map();
+const apiAs = (user, ...request) => fleet.api.call({ ...fleet, token: tokens.get(user) }, ...request);
 let browser;
 
 /** Waits until an Application is synced and healthy at a commit. */
@@ -46,6 +48,7 @@ before(async () => {
     [tenant, await tokenOf("kim")],
     [reader, await tokenOf("lee")],
   ]) {
+    tokens.set(user, token);
     await user.openTab(browser, fleet);
     await user.open("/settings");
     await user.signIn(token);
@@ -111,12 +114,12 @@ function workingDay(user, project) {
 
   test("find a frozen Application, and end the freeze", async () => {
     const before = (await statusOf(mail)).history.at(-1).revision.slice(0, 7);
-    await fleet.api("POST", `${WINDLASS_API}/freezes`, { reason: "stocktaking", project });
+    await apiAs(user, "POST", `${WINDLASS_API}/freezes`, { reason: "stocktaking", project });
     const commit = fleet.commit(mail, [configMap("kept", "3")]);
     await until(async () => (await statusOf(mail)).sync.revision.startsWith(commit));
     await findBy("Frozen", mail, before);
     await reader.open(`/applications/${mail}`);
-    await reader.waitForText("To end the freeze, ask admin");
+    await reader.waitForText("To end the freeze, ask");
     assert.equal(await reader.find("button", /^(Override|End freeze)$/).count(), 0);
     await user.pick("Override", "End the freeze");
     await user.waitForText("lets their waiting changes deploy", "dialog");
@@ -154,7 +157,7 @@ function workingDay(user, project) {
     assert.ok(left.y === right.y && left.x < right.x);
     await user.press("More");
     await user.waitForText("All remaining steps will be updated at once", "[role=menu]");
-    assert.equal(await user.find("menuitem", "Approve").count(), 0);
+    assert.equal(await user.menuItem("Approve").count(), 0);
     assert.equal(await user.find("button", /Promote/i).count(), 0);
     await check("set-rollout");
     await user.page.keyboard.press("Escape");
@@ -174,8 +177,9 @@ function workingDay(user, project) {
     await user.waitForText("Next step: fix or revert the commit");
     await user.press("Override");
     await check("blocker-override");
-    await user.find("menuitem", "Sync anyway").click();
+    await user.menuItem("Sync anyway").click();
     await user.waitForText("This deploys a revision that has failed", "dialog");
+    assert.equal(await user.page.getByRole("dialog").getByRole("checkbox").count(), 0);
     await check("override-dialog");
     // An override applies only to the blocker that its dialog shows.
     await untilDeployed(`${shop}-staging`, fleet.commit(shop, workload("shop", "3.0")));
@@ -207,9 +211,9 @@ function workingDay(user, project) {
     await user.waitForText("request served");
     await user.press("Close");
     await user.press("Actions for Deployment cart");
-    await user.find("menuitem", "Scale").waitFor();
+    await user.menuItem("Scale").waitFor();
     await check("resource-menu");
-    await user.find("menuitem", "Scale").click();
+    await user.menuItem("Scale").click();
     await user.fill({ replicas: "1" });
     await user.clickInDialog("Run");
     await user.waitForStatus("OutOfSync");

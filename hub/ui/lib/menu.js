@@ -74,8 +74,8 @@ class Menu extends View {
         this.#close();
         run();
       };
-      const attributes = { type: "button", role: "menuitem", key: label, "aria-label": label, "aria-description": hint, onclick };
-      return h(isDangerous ? "button.danger" : "button", attributes, label, hint && h("small", {}, hint));
+      const attributes = { type: "button", role: "menuitem", key: label, onclick };
+      return h(isDangerous ? "button.danger" : "button", attributes, h("span", {}, label), hint && h("small", {}, hint));
     });
     const none = h("small", { role: "menuitem", "aria-disabled": true }, "No actions are available to you.");
     // A popover is not clipped by a scrolling ancestor, such as the resource tree.

@@ -28,14 +28,16 @@ function syncOffer(app, { prune, force, syncOptions, resources }) {
     const review = new SyncReview(app, await getUnlessRecreated(app));
     const idOf = (/** @type {Required<Api.ResourceKey>} */ { group, kind, namespace, name }) => [group, kind, namespace, name].join("/");
     if (resources.length > 0) review.selected = new Map(resources.map((key) => [idOf(key), key]));
+    // The selection is fixed, because naming a resource in a forced sync or an approval permits the deletion of its data.
+    const changes = h("div.fixed-selection", {}, syncReview({ review }));
     // The review reads from the form whether the sync prunes.
-    confirm(`(${app.name})`, [syncReview({ review }), prune && h("input", { type: "hidden", name: "prune", value: "on" })], () => {
+    confirm(`(${app.name})`, [changes, prune && h("input", { type: "hidden", name: "prune", value: "on" })], () => {
       const body = {
         appNamespace: app.namespace,
         prune,
         strategy: { hook: { force } },
         syncOptions: { items: [...asArray(review.fullApp.spec.syncPolicy?.syncOptions), ...syncOptions] },
-        resources: review.resources(),
+        resources: resources.length > 0 ? resources : undefined,
         ...expectations(app, review.fullApp, review.revisions),
       };
       return api.argo("POST", ["applications", app.name, "sync"], { body });
