@@ -36,7 +36,7 @@ struct Collector<'a> {
 }
 
 pub(crate) async fn run(client: &Client, options: SupportBundleOptions, output: &mut Output) -> Result<()> {
-    // Every user may list Applications, so a failure means that the bundle would be empty.
+    // Without the Applications, the parameters whose values must be masked in messages are unknown.
     let applications = client.list(APPLICATIONS.kind, None, &Query::default()).await;
     let applications = applications.context("no support bundle was written")?;
     let mut collector = Collector { client, bundle: SupportBundle::default(), secrets: InlineSecrets::default() };
