@@ -28,11 +28,12 @@ fn a_failure_quarantines_another_change_of_the_same_poll_only_if_it_has_an_image
 #[test]
 fn the_failed_tag_of_one_tenant_does_not_quarantine_another_tag_in_the_same_step() {
     let mut site = site(r#"{"steps": [{"maxUpdate": 1}]}"#);
-    site.commit("v1+api:1");
+    // Equal objects would be one file that the tenants share.
+    commit_each(&mut site, ["v1+api:1a", "v1+api:1b", "v1+api:1c", "v1+api:1d"]);
     site.work(150);
-    commit_each(&mut site, ["bad+api:2", "v1+live/api:2", "v1+api:3", "v1+api:1"]);
+    commit_each(&mut site, ["bad+api:2", "v1+live/api:2", "v1+api:3", "v1+api:1d"]);
     site.work(150);
-    assert_eq!(site.runs(), "v1+api:1 v1+api:1 v1+api:3 v1+api:1");
+    assert_eq!(site.runs(), "v1+api:1a v1+api:1b v1+api:3 v1+api:1d");
 }
 
 #[test]
