@@ -39,6 +39,8 @@ enum Quirk {
     NoRefreshToken,
     /// As at Google, a refresh token needs `access_type=offline`, and the scope `offline_access` is unknown.
     NeedsAccessType,
+    /// As at Dex, only the refresh token of the last sign-in is valid. The groups are the scopes of that sign-in.
+    OneRefreshToken,
 }
 
 struct Mock {
@@ -99,6 +101,9 @@ fn token_error(
     let has_secret = is_in_body || headers.contains_key(header::AUTHORIZATION);
     let is_accepted = match quirk {
         Quirk::NoOfflineAccess if authorization["scope"].contains("offline_access") => return Some("not_allowed"),
+        Quirk::OneRefreshToken if form.get("refresh_token").is_some_and(|it| *it != authorization["nonce"]) => {
+            return Some("invalid_request");
+        }
         Quirk::PublicRedirect => has_secret != authorization["redirect_uri"].starts_with("http://localhost:"),
         Quirk::SecretInBodyOnly => is_in_body,
         Quirk::WorkloadIdentity => !has_secret && form.get("client_assertion").is_some_and(|text| text == ASSERTION),
@@ -114,6 +119,8 @@ fn tokens(mock: &Mock, quirk: Quirk, authorization: &BTreeMap<String, String>) -
         json!({"iss": mock.url, "aud": "hub", "sub": "ann", "iat": now, "exp": now + 3600, "nonce": nonce});
     let more = match quirk {
         Quirk::OddTypes => json!({"groups": "ops", "amr": "pwd", "address": "here", "locale": 5, "auth_time": "now"}),
+        // The hub refreshes a minute before the ID token expires, and so at every request.
+        Quirk::OneRefreshToken => json!({"groups": [authorization["scope"]], "exp": now + 55}),
         Quirk::GroupOverage => json!({"_claim_names": {"groups": "src1"}}),
         Quirk::UserInfoGroups | Quirk::UserInfoOfAnotherUser => json!({"groups": ["outdated"]}),
         _ => json!({"groups": ["ops"]}),
@@ -129,7 +136,7 @@ fn tokens(mock: &Mock, quirk: Quirk, authorization: &BTreeMap<String, String>) -
         _ => true,
     };
     json!({"access_token": "access", "token_type": "Bearer", "id_token": id_token, "expires_in": expires_in,
-        "refresh_token": is_offline.then_some("refresh")})
+        "refresh_token": is_offline.then_some(nonce)})
 }
 
 async fn start_mock() -> Result<Arc<Mock>> {
@@ -174,6 +181,41 @@ fn a_consent_page_appears_only_where_it_yields_a_refresh_token() -> Result<()> {
             let has_warned = site.group.log(0)?.contains("keeps access for up to 60 minutes");
             ensure!(has_warned == (quirk == Quirk::NoRefreshToken), "{quirk:?}");
         }
+        Ok(())
+    })
+}
+
+#[test]
+fn all_sessions_of_a_user_are_renewed_with_the_only_valid_refresh_token() -> Result<()> {
+    scenario(async {
+        let (mock, site) = (start_mock().await?, SignInFixture::start("", &[]).await?);
+        *mock.quirk.lock().expect("not poisoned") = Quirk::OneRefreshToken;
+        let sign_in = async |scope: &str| {
+            let config =
+                json!({"issuer": mock.url, "clientID": "hub", "clientSecret": "s", "requestedScopes": [scope]});
+            site.configure("argocd-cm", &json!({"oidc.config": config.to_string()}))?;
+            site.sign_in_with_browser().await
+        };
+        let is_renewed_by = async |cookie: &str, scope: &str| {
+            let session = site.get("/auth/session", cookie).await?;
+            ensure!(session["groups"] == json!([format!("openid {scope}")]), "expected {scope}: {session}");
+            anyhow::Ok(session)
+        };
+        let (laptop, desktop) = (sign_in("laptop").await?, sign_in("desktop").await?);
+        for cookie in [&laptop, &desktop, &laptop] {
+            is_renewed_by(cookie, "desktop").await?;
+        }
+
+        // The token outlasts the sign-out of its session.
+        let phone = sign_in("phone").await?;
+        let session = is_renewed_by(&phone, "phone").await?;
+        let sign_out = site.browser.delete(format!("{}/auth/session", site.url)).header(header::COOKIE, &phone);
+        let csrf_token = session["csrfToken"].as_str().context("no CSRF token")?;
+        sign_out.header("X-CSRF-Token", csrf_token).send().await?.error_for_status()?;
+        for cookie in [&laptop, &desktop] {
+            is_renewed_by(cookie, "phone").await?;
+        }
+        ensure!(site.get("/auth/session", &phone).await?["loggedIn"] != true);
         Ok(())
     })
 }
