@@ -39,7 +39,7 @@ fn commits_that_keep_the_change_restart_its_deadline_only_once() {
     site.wait(40);
     assert_eq!(site.content("a"), "typo+2");
     site.report("a", Progressing);
-    site.commit("typo+3");
+    site.commit("typo+2+3");
     site.wait(100);
     assert_eq!(site.content("a"), "typo+2");
 }
