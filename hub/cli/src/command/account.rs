@@ -13,6 +13,7 @@ use base64::{
 use clap::{Args, Subcommand};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde_json::{Value, json};
+use windlass_decide::access::Identity;
 use windlass_formats::{json, percent};
 use windlass_hub_core::audit::TOKEN_IDS_ANNOTATION;
 use windlass_model::{ids::Digest, resource::Kind};
@@ -160,6 +161,12 @@ async fn get(client: &Client, options: Get, output: &mut Output) -> Result<()> {
 
 async fn info(client: &Client, options: &Info, output: &mut Output) -> Result<()> {
     let (name, groups) = whoami(client).await?;
+    if is_anonymous(&name) {
+        return match options.output {
+            Some(format) => output.document(format, &json!({"loggedIn": false})),
+            None => output.line("Logged In: false"),
+        };
+    }
     let session = client.find("/api/v1/session/userinfo").await?.unwrap_or_default();
     let issuer = Some(json::text(&session, &["iss"])).filter(|issuer| issuer.contains("://")).unwrap_or("windlass");
     if let Some(format) = options.output {
@@ -170,6 +177,11 @@ async fn info(client: &Client, options: &Info, output: &mut Output) -> Result<()
     output.line(format!("Username: {name}"))?;
     output.line(format!("Issuer: {issuer}"))?;
     output.line(format!("Groups: {}", groups.join(",")))
+}
+
+/// Returns whether a name from [`whoami`] is that of callers without credentials.
+pub(super) fn is_anonymous(name: &str) -> bool {
+    name == Identity::anonymous().name
 }
 
 pub(super) async fn whoami(client: &Client) -> Result<(String, Vec<String>), ApiError> {

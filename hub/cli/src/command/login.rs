@@ -20,6 +20,7 @@ use windlass_formats::json;
 use windlass_transport::identity::RootPin;
 
 use crate::{
+    argocd,
     args::Global,
     client::{ApiError, Client, SessionFile, TOKEN_PATH, read_pem, selected_hub},
     failure::Failure,
@@ -129,7 +130,7 @@ pub(crate) async fn relogin(global: &Global, Relogin { mut way }: Relogin, outpu
 
 /// Runs `windlass login`. The credentials are verified first, so a failed login does not change the kubeconfig.
 pub(crate) async fn run(global: &Global, options: Login, output: &mut Output) -> Result<()> {
-    let server = server::locate(&options.address).await?;
+    let server = server::locate(&argocd::with_root_path(global, &options.address)).await?;
     let target = Files::find(global.kubeconfig.as_deref()).target()?;
     let mut config = kubeconfig::read(&target)?.unwrap_or_default();
     let name = global.tls_server_name.as_deref();
@@ -248,6 +249,14 @@ async fn authenticate(
     let client = connect(&user).await?;
     let version = client.get("/version").await.map_err(login_error)?;
     let (known, _) = super::account::whoami(&client).await.map_err(login_error)?;
+    if super::account::is_anonymous(&known) {
+        let message = format!(
+            "the hub at {} ignored the credentials, and treats you as an anonymous user: check that it trusts your client \
+             certificate, and that no proxy removes the credentials",
+            client.server()
+        );
+        return Err(Failure::new(message).into());
+    }
     if let Some(account) = way.username.as_ref().filter(|account| **account != known) {
         let message = format!("Invalid username or password: the token belongs to {known:?}, not to {account:?}");
         return Err(Failure::new(message).into());

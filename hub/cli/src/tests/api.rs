@@ -216,7 +216,8 @@ fn respond(store: Arc<Store>, method: Method, uri: Uri, headers: HeaderMap, body
             reply(&json!({"kind": "RepositoryCheck", "status": {"connection": connection, "message": message}}))
         }
         Method::POST if path.ends_with("/selfsubjectreviews") => {
-            reply(&json!({"status": {"userInfo": {"username": "admin", "groups": ["system:authenticated"]}}}))
+            let admin = json!({"status": {"userInfo": {"username": "admin", "groups": ["system:authenticated"]}}});
+            reply(&store.objects.lock().unwrap().get(&path).cloned().unwrap_or(admin))
         }
         Method::POST if path.ends_with("/generate") => {
             reply(&json!({"kind": "List", "items": [{"metadata": {"namespace": "argocd", "name": "generated"}}]}))

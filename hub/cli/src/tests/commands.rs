@@ -389,6 +389,20 @@ async fn login_writes_a_context_that_works() {
 }
 
 #[tokio::test]
+async fn an_anonymous_reader_is_not_logged_in() {
+    let hub = hub(idle, &[]).await;
+    let review = json!({"status": {"userInfo": {"username": "system:anonymous"}}});
+    hub.put("/apis/authentication.k8s.io/v1/selfsubjectreviews", review);
+    assert_eq!(run(&hub, "account get-user-info").await.stdout, "Logged In: false\n");
+
+    let folder = tempfile::tempdir().unwrap();
+    let config = folder.path().join("config");
+    let words = ["windlass", "login", &hub.url, "--token", TOKEN, "--kubeconfig", config.to_str().unwrap()];
+    let ended = run_words(words.map(str::to_owned).to_vec()).await;
+    assert!(ended.code == 1 && ended.error.contains("anonymous") && !config.exists(), "{ended:?}");
+}
+
+#[tokio::test]
 async fn hub_status_without_a_leader_is_a_failure() {
     let hub = hub(idle, &[]).await;
     let place = "/apis/windlass.io/v1alpha1/hubstatus";
