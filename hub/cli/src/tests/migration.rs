@@ -285,6 +285,40 @@ async fn every_resource_that_git_no_longer_has_is_listed() {
 }
 
 #[tokio::test]
+async fn no_command_is_advised_that_would_prune_data() {
+    for (kind, is_advised) in [("ConfigMap", true), ("PersistentVolumeClaim", false), ("Namespace", false)] {
+        let resources = json!(["Service", kind].map(|it| json!({"kind": it, "name": "old", "requiresPruning": true})));
+        let ended = check(&application(&["status", "resources"], resources).to_string()).await;
+        assert_eq!(ended.stdout.contains("--prune"), is_advised, "{ended:?}");
+        assert_eq!(ended.stdout.contains(&format!("{kind} old may contain data")), !is_advised, "{ended:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_strategy_that_argo_cd_ignores_fails_the_check() {
+    let template = json!({"metadata": {"name": "web"}, "spec": application(&["spec", "project"], json!("a"))["spec"]});
+    let steps = json!([{"matchExpressions": [{"key": "env", "operator": "In", "values": ["test"]}]}]);
+    for (setting, status, code) in [
+        ("false", json!({}), 1),
+        ("", json!({"resources": [{"name": "web"}]}), 1),
+        ("", json!({}), 0),
+        ("true", json!({"resources": [{"name": "web"}]}), 0),
+        ("false", json!({"applicationStatus": [{"application": "web"}]}), 0),
+    ] {
+        let set = json!({
+            "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet", "metadata": {"name": "all"}, "status": status,
+            "spec": {
+                "generators": [{"list": {"elements": [{"env": "test"}]}}], "template": template,
+                "strategy": {"type": "RollingSync", "rollingSync": {"steps": steps}},
+            },
+        });
+        let parameters = json!({"applicationsetcontroller.enable.progressive.syncs": setting});
+        let ended = check(&format!("{}\n---\n{set}", config_map("argocd-cmd-params-cm", &parameters))).await;
+        assert_eq!((ended.code, ended.stdout.contains("remove spec.strategy")), (code, code == 1), "{set}: {ended:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_refusal_fails_the_check_only_if_argo_cd_deploys_the_application() {
     let project =
         json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": {"name": "ops"}, "spec": {}});

@@ -40,6 +40,8 @@ use crate::view;
 
 const INSTALL_AGENT: &str =
     "the cluster needs an agent: after the import, run `windlass cluster add --waiting --image IMAGE`";
+const DORMANT_STRATEGY: &str = "Argo CD ignores its RollingSync strategy, because progressive syncs are disabled. Windlass \
+    would sync its Applications in steps, also without automated sync: remove spec.strategy, or enable progressive syncs in Argo CD";
 const LIVE_IMPORT: &str = "`windlass admin import --argocd-kube-context CONTEXT`";
 
 /// How well an object or a setting works, from best to worst.
@@ -189,6 +191,9 @@ fn of_object(installation: &Installation, parents: &Parents<'_>, object: &Value)
             findings.extend(json::at(object, &["spec", "template"]).into_iter().flat_map(of_sources));
             if generator_fields(object).iter().any(|(field, value)| *field == "awsCodeCommit" && !is_unset(value)) {
                 findings.push(finding(Support::Unsupported, "the SCM provider awsCodeCommit is not supported"));
+            }
+            if impact::has_dormant_strategy(installation, object) {
+                findings.push(finding(Support::Unsupported, DORMANT_STRATEGY));
             }
         }
         Kind::ConfigMap if manifest::name(object) == SETTINGS_CONFIG_MAP => {

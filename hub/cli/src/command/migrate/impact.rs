@@ -80,6 +80,20 @@ fn of_parameter(installation: &Installation, key: &str, is_on: bool) -> Option<&
     }
 }
 
+/// Returns whether Argo CD ignores the `RollingSync` strategy of an ApplicationSet, as it does by default.
+pub(super) fn has_dormant_strategy(installation: &Installation, set: &Value) -> bool {
+    let has_status = |field| view::items(set, &["status", field]).next().is_some();
+    if json::text(set, &["spec", "strategy", "type"]) != "RollingSync" || has_status("applicationStatus") {
+        return false;
+    }
+    let parameters = installation.find(Kind::ConfigMap, PARAMETERS_CONFIG_MAP);
+    match parameters.and_then(|it| flag(it, "applicationsetcontroller.enable.progressive.syncs")) {
+        Some(is_on) => !is_on,
+        // An export omits the parameters. A controller that follows the strategy lists its Applications in both fields.
+        None => has_status("resources"),
+    }
+}
+
 /// Returns the value of a key if it is a boolean, in any spelling that Go accepts.
 fn flag(config_map: &Value, key: &str) -> Option<bool> {
     match json::text(config_map, &["data", key]).trim() {

@@ -5,7 +5,10 @@ use std::fmt;
 use serde::Serialize;
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_model::manifest;
+use windlass_model::{
+    data_kinds::DataKinds,
+    manifest::{self, ResourceKey},
+};
 
 use super::installation::resources;
 use crate::view;
@@ -17,6 +20,13 @@ pub(crate) struct TrackedResource {
     kind: String,
     namespace: String,
     name: String,
+}
+
+impl TrackedResource {
+    fn may_contain_data(&self) -> bool {
+        let Self { group, kind, namespace, name } = self.clone();
+        DataKinds::default().may_own(&ResourceKey { group, kind, namespace, name })
+    }
 }
 
 impl fmt::Display for TrackedResource {
@@ -52,8 +62,14 @@ pub(super) fn advice(application: &Value) -> Option<String> {
         "" => manifest::name(application).to_owned(),
         _ => view::qualified(application),
     };
+    // Argo CD has no safeguard for data, so the command must not be pasted unread.
+    let step = match found.iter().find(|resource| resource.may_contain_data()) {
+        Some(data) => format!(
+            "{data} may contain data, so review the list, and delete only the resources that you no longer need"
+        ),
+        None => format!("run `argocd app sync {name} --prune` before the cutover"),
+    };
     Some(format!(
-        "has resources that are no longer in Git ({first}{others}), which Windlass would neither show nor prune: run \
-         `argocd app sync {name} --prune` before the cutover"
+        "has resources that are no longer in Git ({first}{others}), which Windlass would neither show nor prune: {step}"
     ))
 }
