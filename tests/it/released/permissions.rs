@@ -46,7 +46,13 @@ fn images_keep_their_states_and_an_unverified_one_needs_an_approval() -> Result<
         let archived: Value = serde_json::from_slice(&fs::read(archive.join("images.json"))?)?;
         wait_until(WAIT_DEADLINE, "the states of the images", async || {
             let listed = succeed(hub, &["image", "list", "promoted", "-o", "json"]).await?;
-            same(&serde_json::from_str(&listed)?, "", archived.clone()).map(Some)
+            let mut listed: Value = serde_json::from_str(&listed)?;
+            // An archive from before the field existed has no histories to compare.
+            if archived.pointer("/steps/0/histories").is_none() {
+                let steps = listed.get_mut("steps").and_then(Value::as_array_mut).into_iter().flatten();
+                steps.filter_map(Value::as_object_mut).for_each(|step| drop(step.remove("histories")));
+            }
+            same(&listed, "", archived.clone()).map(Some)
         })
         .await?;
         succeed(hub, &["rollout", "approve", "promoted"]).await?;
