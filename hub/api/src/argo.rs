@@ -206,8 +206,8 @@ async fn dispatch(gate: &ArgoRequest<'_>, account: &str, path: &[&str], body: Bo
 async fn can_i(gate: &ArgoRequest<'_>, resource: &str, action: &str, object: &str) -> ArgoResult {
     let (state, _) = gate.api.read_state(None).await?;
     let rights = gate.api.policies.rights(&state, gate.identity().await?);
-    let need = || Need::parse(resource, action, object).map_err(|error| ArgoError::invalid(error.to_string()));
-    let is_allowed = rights.are_unlimited() || rights.can_perform(&need()?);
+    let need = Need::parse(resource, action, object).map_err(|error| ArgoError::invalid(error.to_string()))?;
+    let is_allowed = rights.are_unlimited() || rights.can_perform(&need);
     Ok(request::json(&serde_json::json!({"value": if is_allowed { "yes" } else { "no" }})))
 }
 

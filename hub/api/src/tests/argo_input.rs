@@ -88,3 +88,11 @@ async fn several_sources_have_no_joined_revision() {
     assert_eq!((shown[0].get("revision"), shown[1].get("revision")), (Some(&json!("a")), None));
     assert_eq!(shown[1]["revisions"], json!(["a", "b"]));
 }
+
+#[tokio::test]
+async fn a_misspelt_permission_query_is_refused_for_administrators_too() {
+    let hub = Hub::start().await;
+    assert_eq!(hub.get("/api/v1/account/can-i/applications/sync/*").await.body["value"], "yes");
+    assert_refused(&hub.get("/api/v1/account/can-i/applications/fly/*").await, "has no action");
+    assert_refused(&hub.get("/api/v1/account/can-i/aplications/get/*").await, "unknown resource");
+}
