@@ -391,6 +391,17 @@ fn denied_objects_end_a_sync_before_it_begins() {
 }
 
 #[test]
+fn a_dry_run_does_not_promise_to_run_a_sync_fail_hook() {
+    let mut driver = Driver::new(None);
+    driver.release(&[config("a", "1"), hook("alarm", "SyncFail", "ok")]);
+    driver.sync(|operation| operation.dry_run = true);
+    driver.run(SECOND);
+    let results = driver.status().sync_result;
+    let alarm = results.iter().find(|result| result.kind == "Job").unwrap();
+    assert_eq!(alarm.message, "would run if the sync fails (dry run)");
+}
+
+#[test]
 fn dry_runs_change_nothing_and_partial_syncs_only_the_selection() {
     let mut driver = Driver::new(None);
     driver.release(&[config("a", "1"), config("b", "1"), hook("h", "PreSync", "ok")]);

@@ -14,6 +14,7 @@ use super::{
     task::{Task, TaskState, TaskWork},
 };
 use crate::{
+    order::Phase,
     resume::{Cause, RunningPoint},
     sync::{
         baseline_health,
@@ -70,7 +71,8 @@ impl Runner<'_> {
         if self.record.is_dry_run() {
             tasks.iter_mut().filter(|task| task.is_hook() && task.state == TaskState::Pending).for_each(|task| {
                 task.state = TaskState::Skipped;
-                "would run (dry run)".clone_into(&mut task.message);
+                let condition = if task.phase == Phase::SyncFail { " if the sync fails" } else { "" };
+                task.message = format!("would run{condition} (dry run)");
             });
         } else {
             LargePrune::note(view_of!(self), self.record, &running.bundle);
