@@ -11,7 +11,7 @@ use crate::{args::Global, failure::Failure, kubeconfig, switches};
 
 pub(crate) use self::advice::explain;
 
-/// Global `argocd` flags that are accepted so that existing scripts keep working. Only the root path has an effect.
+/// Global `argocd` flags that are accepted and ignored, so that existing scripts keep working.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct IgnoredArgocdFlags {
     #[arg(long, global = true, hide = true)]
@@ -66,8 +66,6 @@ pub(crate) fn apply_default_flags(global: &mut Global, text: &str) -> Result<()>
     if !is_other_hub {
         global.server = global.server.take().or(defaults.server);
         global.token = global.token.take().or(defaults.token);
-        global.habits.grpc_web_root_path =
-            global.habits.grpc_web_root_path.take().or(defaults.habits.grpc_web_root_path);
     }
     global.context = global.context.take().or(defaults.context);
     global.kubeconfig = global.kubeconfig.take().or(defaults.kubeconfig);
@@ -92,49 +90,15 @@ pub(crate) fn apply_argocd_variables(global: &mut Global, variable: impl Fn(&str
         global.server = given("ARGOCD_SERVER");
         let options = given("ARGOCD_OPTS").unwrap_or_default();
         global.insecure_skip_tls_verify |= options.split_whitespace().any(|option| option == "--insecure");
-        if global.server.is_some() && global.habits.grpc_web_root_path.is_none() {
-            let words = shlex::split(&options).unwrap_or_default();
-            let mut words = words.iter().flat_map(|word| word.splitn(2, '='));
-            if words.any(|word| word == "--grpc-web-root-path") {
-                global.habits.grpc_web_root_path = words.next().map(str::to_owned);
-            }
-        }
     }
     if global.server.is_some() && global.token.is_none() {
         global.token = given("ARGOCD_AUTH_TOKEN");
     }
 }
 
-/// Returns `address` with the path of `--grpc-web-root-path`, unless the address has a path of its own.
-///
-/// Without the path, a proxy would send the request and its token to another service on the same host.
-pub(crate) fn with_root_path(global: &Global, address: &str) -> String {
-    let address = address.trim().trim_end_matches('/');
-    let has_path = address.split_once("://").map_or(address, |(_, rest)| rest).contains('/');
-    match global.habits.grpc_web_root_path.as_deref().map(|path| path.trim_matches('/')) {
-        Some(path) if !path.is_empty() && !has_path => format!("{address}/{path}"),
-        _ => address.to_owned(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_root_path_completes_an_address_without_a_path() {
-        for (options, address, expected) in [
-            ("--grpc-web-root-path argocd", "hub:443", "hub:443/argocd"),
-            ("--grpc-web-root-path=/a/b/", "https://hub/", "https://hub/a/b"),
-            ("--grpc-web-root-path argocd", "hub:443/other", "hub:443/other"),
-            ("--grpc-web-root-path /", "hub:443", "hub:443"),
-            ("--grpc-web", "hub:443", "hub:443"),
-        ] {
-            let mut global = Global::default();
-            apply_default_flags(&mut global, options).unwrap();
-            assert_eq!(with_root_path(&global, address), expected, "{options}");
-        }
-    }
 
     #[test]
     fn argocd_opts_supplies_defaults_and_never_appears_in_errors() {

@@ -75,9 +75,6 @@ fn main() -> ExitCode {
         return failure::report(&error);
     }
     argocd::apply_argocd_variables(&mut arguments.global, |name| std::env::var(name).ok());
-    if let Some(server) = &arguments.global.server {
-        arguments.global.server = Some(argocd::with_root_path(&arguments.global, server));
-    }
     // A hub creates its own async runtime.
     #[cfg(feature = "demo")]
     if let args::Command::DemoHub(options) = &arguments.command {

@@ -20,7 +20,6 @@ use windlass_formats::json;
 use windlass_transport::identity::RootPin;
 
 use crate::{
-    argocd,
     args::Global,
     client::{ApiError, Client, SessionFile, TOKEN_PATH, read_pem, selected_hub},
     failure::Failure,
@@ -130,7 +129,7 @@ pub(crate) async fn relogin(global: &Global, Relogin { mut way }: Relogin, outpu
 
 /// Runs `windlass login`. The credentials are verified first, so a failed login does not change the kubeconfig.
 pub(crate) async fn run(global: &Global, options: Login, output: &mut Output) -> Result<()> {
-    let server = server::locate(&argocd::with_root_path(global, &options.address)).await?;
+    let server = server::locate(&options.address).await?;
     let target = Files::find(global.kubeconfig.as_deref()).target()?;
     let mut config = kubeconfig::read(&target)?.unwrap_or_default();
     let name = global.tls_server_name.as_deref();
