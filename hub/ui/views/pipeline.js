@@ -21,7 +21,7 @@ const group = (title, lines) =>
     "div",
     {},
     h("small", {}, title),
-    lines.map((line) => h("div.version", {}, line)),
+    lines.map((line) => h("div.step-version", {}, line)),
   );
 
 /** @param {PipelineStage[]} stages */
