@@ -69,7 +69,7 @@ class Filter extends View {
     this.draw();
     const list = this.querySelector("fieldset");
     if (!list) return;
-    list.style.left = `${Math.min(0, document.documentElement.clientWidth - list.getBoundingClientRect().right - 12)}px`;
+    list.style.setProperty("--shift", `${Math.min(0, document.documentElement.clientWidth - list.getBoundingClientRect().right - 12)}px`);
     list.querySelector("input")?.focus();
   }
 
