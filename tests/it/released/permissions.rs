@@ -38,6 +38,19 @@ fn a_prune_waits_until_the_broken_application_is_fixed() -> Result<()> {
     })
 }
 
+/// Removes the fields that a release did not print. A new field breaks no script.
+fn drop_new_fields(current: &mut Value, released: &Value) {
+    match (current, released) {
+        (Value::Object(fields), Value::Object(known)) => {
+            fields.retain(|name, value| known.get(name).map(|known| drop_new_fields(value, known)).is_some());
+        }
+        (Value::Array(items), Value::Array(known)) => {
+            items.iter_mut().zip(known).for_each(|(item, known)| drop_new_fields(item, known));
+        }
+        _ => {}
+    }
+}
+
 #[test]
 fn images_keep_their_states_and_an_unverified_one_needs_an_approval() -> Result<()> {
     with_hubs("hub", has_tenant, async |hub, archive| {
@@ -47,11 +60,7 @@ fn images_keep_their_states_and_an_unverified_one_needs_an_approval() -> Result<
         wait_until(WAIT_DEADLINE, "the states of the images", async || {
             let listed = succeed(hub, &["image", "list", "promoted", "-o", "json"]).await?;
             let mut listed: Value = serde_json::from_str(&listed)?;
-            // An archive from before the field existed has no histories to compare.
-            if archived.pointer("/steps/0/histories").is_none() {
-                let steps = listed.get_mut("steps").and_then(Value::as_array_mut).into_iter().flatten();
-                steps.filter_map(Value::as_object_mut).for_each(|step| drop(step.remove("histories")));
-            }
+            drop_new_fields(&mut listed, &archived);
             same(&listed, "", archived.clone()).map(Some)
         })
         .await?;

@@ -301,7 +301,7 @@ fn passed_in_expired_rollout(scope: &Scope, name: &NamespacedName, entry: &Entry
 }
 
 /// Returns the state of a member's new images if it has failed or was rolled back.
-fn withdrawal(member: &Member) -> Option<ImageState> {
+pub(super) fn withdrawal(member: &Member) -> Option<ImageState> {
     use MemberState::{RollbackFailed, RolledBack, RollingBack, Verified};
     let has_failed = (member.failure.is_some() && member.state != Verified && !member.has_earlier_failure())
         || member.extension.jobs.values().any(|job| job.outcome.passes() == Some(false));

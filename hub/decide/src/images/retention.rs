@@ -6,11 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_hub_core::State;
-use windlass_rollout::{IdleReason, Member, Rollout, RolloutId, Scope, Track, has_waived_gates, is_chosen_by_user};
+use windlass_rollout::{
+    Cause, IdleReason, Member, Rollout, RolloutId, Scope, Track, has_waived_gates, is_chosen_by_user,
+};
 
 use super::{
     Image, ImageGap, ImageNotes, ImageReader,
-    evidence::{has_passed_gates, is_completed},
+    evidence::{has_passed_gates, is_completed, withdrawal},
 };
 
 /// The number of rollouts with abandoned versions that stay for each step and repository. It equals the length of a
@@ -42,7 +44,7 @@ pub(crate) fn rollouts_to_keep(
                 return true;
             }
             let mut is_recent = false;
-            for repository in abandoned_repositories(reader, (id, member), track, &mut gap) {
+            for repository in abandoned_repositories(reader, (id, rollout, member), track, &mut gap) {
                 let count = abandoned.entry((member.step, repository)).or_default();
                 is_recent |= *count < ABANDONED_MAX;
                 *count += 1;
@@ -71,15 +73,19 @@ fn contradicts_history(rollout: &Rollout, member: &Member, track: &Track) -> boo
 }
 
 /// Returns the repositories whose version a member has changed, and in which its Application still runs the earlier one.
+///
+/// A promotion that was undone stays abandoned after a newer one, because a revert can undo that one too.
 fn abandoned_repositories(
     reader: &ImageReader<'_>,
-    (id, member): (RolloutId, &Member),
+    (id, rollout, member): (RolloutId, &Rollout, &Member),
     track: &Track,
     gap: &mut Option<ImageGap>,
 ) -> BTreeSet<String> {
     let others = || track.history.iter().filter(|it| !member.deploys(&it.version));
     let before = others().rfind(|it| it.rollout < id).or_else(|| others().next());
+    let is_undone = withdrawal(member).is_some() || matches!(rollout.rollback_cause(), Some(Cause::Revert(_)));
     let running = track.running().filter(|it| !member.deploys(&it.version));
+    let running = if is_undone && member.step > 0 { running.and(before) } else { running };
     let (Some(version), Some(before), Some(running)) = (&member.version, before, running) else {
         return BTreeSet::new();
     };
