@@ -255,3 +255,18 @@ describe("a tenant", () => {
     await tenant.waitForText("does not permit the repository");
   });
 });
+
+test("a connection test that outlasts the request for the list is reported later", async (context) => {
+  const slow = createServer();
+  context.after(() => slow.close().closeAllConnections());
+  await once(slow.listen(0, "127.0.0.1"), "listening");
+  const repo = `http://127.0.0.1:${slow.address().port}`;
+  const status = async () => (await fleet.api("GET", `/api/v1/repositories/${encodeURIComponent(repo)}`)).connectionState.status;
+  // Only the first request ever gets a response.
+  const firstRequest = once(slow, "request");
+  await fleet.api("POST", "/api/v1/repositories?validate=false", { repo, type: "helm" });
+  assert.equal(await status(), "Unknown");
+  const [, response] = await firstRequest;
+  response.writeHead(404).end();
+  assert.equal(await status(), "Failed");
+});

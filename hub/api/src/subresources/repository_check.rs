@@ -9,7 +9,7 @@
 //! With `secretName` next to `spec`, the hub tests the repository in that Secret as it is stored. `url` and `project`
 //! must be those that the caller sees in the Secret, and the rest of `spec` is ignored.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
@@ -49,7 +49,7 @@ impl ApiServer {
                 let given = RepositoryFields { is_host_trusted: request.rights.may_choose_routes(), ..read(spec)? };
                 self.context.backend.check_repository(url, given).await?
             }
-            name => self.check_stored_repository(name, json::text(spec, &["project"]).trim(), url).await?,
+            name => self.check_stored_repository(name, json::text(spec, &["project"]).trim(), url)?.await?,
         };
         let connection = if problem.is_none() { "Successful" } else { "Failed" };
         let check = json!({
@@ -61,12 +61,12 @@ impl ApiServer {
 
     /// Tests the repository in the Secret `name`, and returns the problem without credentials. The caller is authorized
     /// for `project` and `shown_url`, which can lack the credentials of the stored URL.
-    pub(crate) async fn check_stored_repository(
+    pub(crate) fn check_stored_repository(
         &self,
         name: &str,
         project: &str,
         shown_url: &str,
-    ) -> Result<Option<String>, ApiError> {
+    ) -> Result<impl Future<Output = Result<Option<String>, ApiError>> + Send + use<>, ApiError> {
         let is_meant = |entry: &RepositoryEntry| {
             entry.project() == project && (entry.url() == shown_url || without_password(entry.url()) == shown_url)
         };
@@ -76,8 +76,11 @@ impl ApiServer {
         };
         let fields = BTreeMap::from([("project".to_owned(), project.to_owned())]);
         let given = RepositoryFields { fields, ..RepositoryFields::default() };
-        let problem = self.context.backend.check_repository(entry.url(), given).await?;
-        Ok(problem.map(|problem| without_login(&problem, entry.url())))
+        let backend = Arc::clone(&self.context.backend);
+        Ok(async move {
+            let problem = backend.check_repository(entry.url(), given).await?;
+            Ok(problem.map(|problem| without_login(&problem, entry.url())))
+        })
     }
 
     fn stored_repository(&self, name: &str) -> Option<RepositoryEntry> {
