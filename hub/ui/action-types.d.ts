@@ -27,6 +27,7 @@ declare namespace Api {
   interface BriefBlocker {
     reason: string;
     error?: boolean;
+    aborted?: boolean;
     decision?: string;
   }
 

@@ -159,6 +159,7 @@ declare namespace Api {
     reason: string;
     message: string;
     error?: boolean;
+    object?: ObjectName & { kind: string };
     resources?: ResourceKey[];
     since?: string;
     ends: string;
@@ -719,7 +720,7 @@ declare namespace Api {
     creationTimestamp: string,
     error: string | null,
     cluster: string | null,
-    wait?: { deployedRevisions: string[]; blockers: BriefBlocker[] } | null,
+    wait?: { deployedRevisions?: string[]; blockers: BriefBlocker[] } | null,
   ];
 
   /** The value of `includeObject`. Only Applications have an inventory. */

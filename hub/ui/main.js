@@ -116,7 +116,7 @@ class Page extends View {
         { id: "main", tabindex: -1 },
         announcement(this, "top"),
         h("div", { role: "alert" }, banners()),
-        h("div", {}, live.applications.isLoaded && !live.applications.isForbidden && freezeBanners(this)),
+        h("div.stack.freezes", {}, live.applications.isLoaded && !live.applications.isForbidden && freezeBanners(this)),
         h("div.view", { key: location.pathname }, view),
         announcement(this, "bottom"),
       ),

@@ -118,6 +118,11 @@ function workingDay(user, project) {
     const commit = fleet.commit(mail, [configMap("kept", "3")]);
     await until(async () => (await statusOf(mail)).sync.revision.startsWith(commit));
     await findBy("Frozen", mail, before);
+    for (const verb of ["Sync", "Delete"]) {
+      await user.press(verb);
+      await user.waitForText("This overrides a freeze", "dialog");
+      await user.clickInDialog("Cancel");
+    }
     await reader.open(`/applications/${mail}`);
     await reader.waitForText("To end the freeze, ask");
     assert.equal(await reader.find("button", /^(Override|End freeze)$/).count(), 0);
@@ -150,6 +155,7 @@ function workingDay(user, project) {
     await check("blockers-in-list");
     await user.follow(`${shop}-production`);
     await user.find("button", "Approve").waitFor();
+    assert.match(await user.find("link", "Open the rollout").getAttribute("href"), new RegExp(`^/rollouts/argocd/${shop}-`));
     await user.follow(shop);
     await hasText(step("staging"), new RegExp(`1 of 1 verified.*Running${second}`));
     await hasText(step("production"), new RegExp(`Running${first}.*Waiting${second}This rollout waits for an approval`));
@@ -173,6 +179,9 @@ function workingDay(user, project) {
     await hasText(user.page.locator("wl-rollout-summary"), new RegExp(`Rollout ${bad}RolledBack`));
     await hasText(user.row(`${shop}-staging`), new RegExp(`Healthy.*Rolled back.*${good}`));
     await check("set-rolled-back");
+    await user.follow("Images");
+    for (const name of ["staging", "production"]) await hasText(step(name), /Running.*shop2\.0.*Stopped.*shopbad/);
+    await user.open(`/applicationsets/${shop}`);
     await user.follow(`${shop}-staging`, user.page.getByRole("table"));
     await user.waitForText("Next step: fix or revert the commit");
     await user.press("Override");
@@ -198,6 +207,19 @@ function workingDay(user, project) {
     await user.pick("Override", "Sync anyway");
     await user.clickInDialog("Sync anyway");
     await user.waitForStatus("Synced");
+  });
+
+  test("tell an aborted rollout from one that was rolled back", async () => {
+    const commit = fleet.commit(shop, workload("shop", "4.0"));
+    await user.open(`/applicationsets/${shop}`);
+    await hasText(step("production"), `${commit}This rollout waits for an approval`);
+    await user.pick("More", "Abort");
+    await user.clickInDialog("Abort");
+    await hasText(user.row(`${shop}-production`), "Rollout aborted");
+    await hasText(step("staging"), /^stagingDone/);
+    await user.pick("More", "Roll back");
+    await user.clickInDialog("Roll back");
+    await hasText(step("staging"), /^stagingRolledBack/);
   });
 
   test("read logs, scale, sync and delete from the menu of a resource", async () => {

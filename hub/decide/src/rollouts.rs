@@ -49,7 +49,7 @@ pub(crate) use self::{
     rule_limits::oversized_rules_message,
 };
 pub use self::{
-    applications::{ChangeGroup, is_tracked_at, step_of},
+    applications::{ChangeGroup, is_aborted, is_tracked_at, step_of},
     causes::HealthQuestion,
     controller::{Controller, JoinWork, Work},
     diff::{DiffBuilder, DiffGroup, DiffMember, ResourceDiff, RolloutDiff, States, changed_resources, rule_states},

@@ -88,6 +88,9 @@ export function notice(tone, title, text, ...buttons) {
  */
 export const empty = (title, next, action) => h("div.empty", {}, h("h2", {}, title), h("p", {}, next), action);
 
+/** Renders the parts of a message that are in backticks as code. @param {string} text */
+export const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
+
 export const loading = () => h("p.quiet", { "aria-busy": true }, "Loading…");
 
 /**

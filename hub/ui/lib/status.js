@@ -70,7 +70,9 @@ const NO_BLOCKERS = [];
 /** @param {Api.BriefBlocker} blocker */
 const labelled = (blocker) => ({
   ...blocker,
-  label: DECISION_LABELS[blocker.decision ?? ""] ?? WAIT_LABELS.get(blocker.reason) ?? blocker.reason,
+  label: blocker.aborted
+    ? "Rollout aborted"
+    : (DECISION_LABELS[blocker.decision ?? ""] ?? WAIT_LABELS.get(blocker.reason) ?? blocker.reason),
 });
 
 /** @param {string} status */

@@ -1,7 +1,8 @@
 // The notices for an Application's blockers and conditions, with one notice for each cause.
 
+import { pageOf } from "../lib/address.js";
 import { h } from "../lib/dom.js";
-import { notice, time } from "../lib/parts.js";
+import { notice, time, withCode } from "../lib/parts.js";
 import { asArray } from "../lib/status.js";
 import { formatMessage } from "../lib/words.js";
 import { offerOf, remedyButtons } from "./remedies.js";
@@ -17,7 +18,7 @@ const TITLES = {
   SyncFailed: "A sync failed",
   DeletionBlocked: "The deletion is waiting",
   InvalidDependency: "The dependencies cannot be met",
-  Quarantined: "The latest revision was rolled back",
+  Quarantined: "The latest revision was rolled back or stopped",
   RenderingChanged: "An upgrade of Windlass changed the manifests",
   RolloutStep: "A change is waiting to be rolled out",
   RolloutDecision: "A change is waiting to be rolled out",
@@ -60,9 +61,6 @@ const ADVICE = {
   UnverifiedSignature: "Deployed resources are not affected.",
 };
 
-/** Renders the parts of a message that are in backticks as code. @param {string} text */
-const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
-
 /** Renders the first message, and collapses the others. @param {{message?: string}[]} all */
 function messages(all) {
   const [first, ...rest] = all.map(({ message = "" }) => h("p", {}, withCode(formatMessage(message))));
@@ -88,7 +86,7 @@ export function advice(blocker) {
 
 /** @param {ObjectName} app @param {string} reason @param {Api.Blocker[]} all */
 function blockerNotice(app, reason, all) {
-  const { error, ends, since, until, resources = [] } = all[0];
+  const { error, ends, since, until, object, resources = [] } = all[0];
   const names = resources.map(({ kind, name }) => `${kind} ${name}`).join(", ");
   const isManual = ends === "Manually";
   return notice(
@@ -101,6 +99,7 @@ function blockerNotice(app, reason, all) {
       advice(all[0]),
       h("p.dim", {}, ADVICE[reason]),
     ],
+    object?.kind === "Rollout" && object.name && h("a.button", { href: pageOf("rollouts", object) }, "Open the rollout"),
     remedyButtons(app, all[0]),
   );
 }

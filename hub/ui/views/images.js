@@ -20,6 +20,10 @@ const titleOf = (one) => `${one.repository}${one.chart ? " (chart)" : ""}`;
 /** @param {Api.StepImage} one */
 const isCurrent = (one) => one.clusters > 0 || one.desiredBy.length > 0;
 /** @param {Api.StepImage} one */
+const idOf = (one) => [titleOf(one), one.tag, one.digest].join(" ");
+/** Returns whether a version has failed or was rolled back in a step, and no longer runs there. @param {Api.StepImage} one */
+const hasFailed = (one) => one.clusters === 0 && TONES[one.state] === "bad";
+/** @param {Api.StepImage} one */
 const rank = (one) => Object.keys(TONES).indexOf(one.state);
 
 /** @param {Api.StepImage} one */
@@ -47,9 +51,13 @@ function lines(all) {
 /** @param {{status: Api.ImageReport}} report */
 function imagePipeline({ status: { steps, requireVerifiedImages } }) {
   if (!steps.some((step) => step.images.some(isCurrent))) return h("p.quiet", {}, "The manifests contain no images.");
-  const stages = steps.map(({ name, images: all }) => {
+  const stages = steps.map(({ name, images: all }, index) => {
     const found = filterBySearch(all.filter(isCurrent), param("image"), (one) => [one.repository, one.tag]);
-    return { name, running: lines(found.filter((one) => one.clusters > 0)), waiting: lines(found.filter((one) => one.clusters === 0)) };
+    const failed = new Set(steps.slice(0, index + 1).flatMap((step) => step.images.filter(hasFailed).map(idOf)));
+    const groups = Object.groupBy(found, (one) =>
+      one.clusters > 0 ? "running" : failed.has(idOf(one)) && !one.starting ? "stopped" : "waiting",
+    );
+    return { name, running: lines(groups.running ?? []), waiting: lines(groups.waiting ?? []), stopped: lines(groups.stopped ?? []) };
   });
   return h(
     "div.stack",

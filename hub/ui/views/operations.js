@@ -4,7 +4,7 @@ import { navigate, setParams } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { checkbox, columns, dialog, field, reportOutcome, select } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
-import { button, revisions, tags } from "../lib/parts.js";
+import { button, notice, revisions, tags } from "../lib/parts.js";
 import { mayApp, maySync } from "../lib/rights.js";
 import { rooted, viewPath } from "../lib/root.js";
 import { asArray, sourcesOf } from "../lib/status.js";
@@ -38,6 +38,16 @@ const truncate = (items) =>
 const namesOf = (apps) =>
   apps.length > 1 &&
   tags(truncate(apps.map(({ namespace, name }) => (namespace === api.controlNamespace() ? name : `${namespace}/${name}`))));
+
+/**
+ * Renders a warning if some of the Applications are frozen. The hub lets a user with the permission `override` pass a freeze.
+ * @param {ApplicationRow[]} apps @param {string} operation
+ */
+function freezeWarning(apps, operation) {
+  const names = apps.filter(({ blockers }) => blockers.some(({ reason }) => reason === "Frozen")).map(({ name }) => name);
+  const text = `Frozen: ${truncate(names).join(", ")}. The ${operation} is carried out if you have the permission override, and refused otherwise.`;
+  return names.length > 0 && notice("bad", "This overrides a freeze", text);
+}
 
 /**
  * Calls `work` for each Application, and throws one error that lists all failures. Successful Applications are removed from `remaining`, so
@@ -103,6 +113,7 @@ export function sync(apps, fullApp, resource) {
   dialog({
     title: `Sync ${titleOf(apps)}`,
     body: [
+      freezeWarning(apps, "sync"),
       namesOf(apps),
       review && syncReview({ review }),
       columns(
@@ -183,6 +194,7 @@ function remove(apps, fullApp) {
   dialog({
     title: `Delete ${subject}?`,
     body: [
+      freezeWarning(apps, "deletion"),
       namesOf(apps) || h("p", {}, `This Application deploys to ${[apps[0].cluster, apps[0].destination].filter(Boolean).join(" / ")}.`),
       fullApp && apps[0].revisions.length > 0 && h("p", {}, "Its target revision is ", revisions(apps[0].revisions), "."),
       checkbox("Also delete the resources in the cluster", "cascade", true, "Otherwise they keep running and are no longer managed."),

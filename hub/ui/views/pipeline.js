@@ -11,6 +11,7 @@ import { actions, row } from "../lib/parts.js";
  * @property {Content} [summary]
  * @property {Content[]} running the versions that the step's clusters run
  * @property {Content[]} waiting the versions that are yet to reach or pass the step
+ * @property {Content[]} [stopped] the versions that Git specifies, but that have failed or were rolled back
  * @property {Content} [footer]
  */
 
@@ -26,7 +27,7 @@ const group = (title, lines) =>
 
 /** @param {PipelineStage[]} stages */
 export function pipeline(stages) {
-  const cards = stages.map(({ name, state, isCurrent, summary, running, waiting, footer }) =>
+  const cards = stages.map(({ name, state, isCurrent, summary, running, waiting, stopped = [], footer }) =>
     h(
       "li.card.stack",
       { key: name, "aria-current": Boolean(isCurrent) && "step" },
@@ -34,6 +35,7 @@ export function pipeline(stages) {
       summary,
       group("Running", running),
       group("Waiting", waiting),
+      group("Stopped", stopped),
       footer,
     ),
   );

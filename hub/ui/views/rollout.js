@@ -21,6 +21,7 @@ import {
   table,
   tags,
   time,
+  withCode,
 } from "../lib/parts.js";
 import { mayApp } from "../lib/rights.js";
 import { asArray, displayPhaseOf, isFinished, nameOf, revisionsOf, toneOf } from "../lib/status.js";
@@ -168,8 +169,8 @@ function waitNotice(explanation) {
     why &&
     notice(
       toneOf(explanation.phase),
-      text,
-      explanation.advice ? `Next step: ${explanation.advice}.` : nextStep,
+      withCode(text),
+      explanation.advice ? withCode(`Next step: ${explanation.advice}.`) : nextStep,
       until && h("span.clock", { role: "timer" }, countdown(until)),
     )
   );
@@ -186,9 +187,14 @@ function commitPipeline(found, explanation) {
   const runningLine = ({ revision, applications }) => [revisions([revision]), h("span.dim", {}, count(applications, "Application"))];
   const stages = asArray(explanation.steps).map((step) => {
     const { running = [], rollouts = [] } = asArray(explanation.pipeline).find(({ name }) => name === step.name) ?? {};
+    // A step that has passed stays `Done` after a rollback.
+    const isUndone =
+      step.state === "Done" &&
+      step.proven === 0 &&
+      asArray(explanation.members).some((one) => one.step === step.name && one.state === "Returned");
     return {
       name: step.name,
-      state: status(step.state),
+      state: status(isUndone ? "RolledBack" : step.state),
       isCurrent: step.state === "Current",
       summary: stepProgress(step),
       running: running.map(runningLine),

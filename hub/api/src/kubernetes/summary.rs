@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use serde_json::{Map, Value, json, value::RawValue};
 use windlass_decide::{
+    rollouts,
     status::{ComputedConditions as _, blockers},
     wording,
 };
@@ -17,12 +18,15 @@ use windlass_model::{
     resource::Kind,
     status::{
         SyncStatus,
-        blocker::{Blocker, advise},
+        blocker::{Blocker, Reason, advise},
     },
 };
 
 use super::{actions::SuggestedAction, detail::Detail, inventory, object::View};
 use crate::server::error::ApiError;
+
+/// The cell `Wait` of a paused Application that is Synced. Its status is not updated, so Git may have a newer revision.
+const PAUSED_CELL: &str = r#"{"blockers":[{"reason":"Paused"}]}"#;
 
 /// Returns the name and type of each column of a kind's summary table.
 pub(crate) fn columns(kind: Kind) -> Vec<(&'static str, &'static str)> {
@@ -55,10 +59,12 @@ pub(crate) fn row(view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mu
         let assignment = view.state.assignment(&key.name).filter(|assignment| assignment.uid == record.uid);
         let cluster = assignment.and_then(|assignment| view.state.cluster(&assignment.cluster));
         let cluster = json!(cluster.map(|cluster| &cluster.name)).to_string();
-        let wait = if is_settled(&found) && view.state.frozen(&key.name).is_none() {
-            Cow::Borrowed("null")
-        } else {
+        let wait = if !is_settled(&found) || view.state.frozen(&key.name).is_some() {
             Cow::Owned(wait_cell(view, key, record).to_string())
+        } else if blockers::has_pause(&view.state, &key.name, record) {
+            Cow::Borrowed(PAUSED_CELL)
+        } else {
+            Cow::Borrowed("null")
         };
         text.extend(["{\"cells\":", found.strip_suffix(']').unwrap_or_default(), ",", &cluster, ",", &wait, "]}"]);
     } else {
@@ -91,17 +97,21 @@ fn wait_cell(view: &View, key: &ObjectKey, record: &ObjectRecord) -> Value {
     }
     let mut all = blockers::collect(&view.owners(), (key, record), of_hub, of_agent);
     advise(&mut all);
-    let mut briefs: Vec<Value> = all.iter().map(brief).collect();
+    let is_aborted = inputs.quarantine.is_none() && rollouts::is_aborted(&view.state, &key.name);
+    let mut briefs: Vec<Value> = all.iter().map(|blocker| brief(blocker, is_aborted)).collect();
     briefs.dedup();
     json!({"deployedRevisions": inventory::deployed_revisions_of(&inputs, record), "blockers": briefs})
 }
 
-/// Returns a blocker's reason, whether it is an error, and the rollout decision that is its remedy.
-fn brief(blocker: &Blocker) -> Value {
+/// Returns a blocker's reason, whether it is an error or due to an abort, and the rollout decision that is its remedy.
+fn brief(blocker: &Blocker, is_aborted: bool) -> Value {
     let mut fields = Map::new();
     fields.insert("reason".to_owned(), json!(blocker.reason));
     if blocker.error {
         fields.insert("error".to_owned(), json!(true));
+    }
+    if is_aborted && blocker.reason == Reason::Quarantined {
+        fields.insert("aborted".to_owned(), json!(true));
     }
     let command = blocker.remedy.as_ref().and_then(|it| it.command.as_deref());
     if let Some(SuggestedAction::Decide { decision, .. }) = command.and_then(SuggestedAction::of) {

@@ -103,6 +103,20 @@ async fn a_summary_has_the_deployed_revision_and_the_blockers_unless_it_is_synce
 }
 
 #[tokio::test]
+async fn a_summary_shows_that_a_synced_application_is_paused() {
+    let (hub, table) = (Hub::start().await, "application/json;as=Table;g=meta.k8s.io;v=v1");
+    hub.create(APPLICATIONS, &application("a")).await;
+    let status = json!({"status": {"sync": {"status": "Synced", "revision": "new"}}});
+    assert_eq!(hub.merge(&format!("{APPLICATIONS}/a/status"), &status).await.code, 200);
+    for (value, expected) in [("true", json!({"blockers": [{"reason": "Paused"}]})), ("false", json!(null))] {
+        let patch = json!({"metadata": {"annotations": {"argocd.argoproj.io/skip-reconcile": value}}});
+        assert_eq!(hub.merge(&format!("{APPLICATIONS}/a"), &patch).await.code, 200);
+        let list = hub.get_as(&format!("{APPLICATIONS}?includeObject=Summary"), table).await.body;
+        assert_eq!(list["rows"][0]["cells"].as_array().unwrap().last(), Some(&expected), "{value}");
+    }
+}
+
+#[tokio::test]
 async fn a_remedy_has_the_action_of_its_command() {
     let (hub, mut paused) = (Hub::start().await, application("a"));
     paused["metadata"]["annotations"] = json!({"argocd.argoproj.io/skip-reconcile": "true"});

@@ -107,6 +107,13 @@ fn dry_run_rejection(application: &NamespacedName, track: &Track, target: &Versi
     ))
 }
 
+/// Returns whether an Application lacks its target because a user has aborted the rollout.
+#[must_use]
+pub fn is_aborted(state: &State, application: &NamespacedName) -> bool {
+    let Some((_, scope, track)) = state.ledger().track(application) else { return false };
+    windlass_rollout::final_block(scope, application, track).is_some_and(|block| block.cause == BlockCause::Aborted)
+}
+
 /// Returns the blocker of an Application that does not run its target, or whose deletion waits for a rollout.
 pub(crate) fn blocker(state: &State, application: &NamespacedName) -> Option<Blocker> {
     let (id, scope, track) = state.ledger().track(application)?;

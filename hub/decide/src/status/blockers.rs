@@ -6,7 +6,7 @@
 mod deletions;
 mod owners;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use windlass_hub_core::{
     ObjectKey, ObjectRecord, State,
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
@@ -47,7 +47,18 @@ pub fn is_stalled(state: &State, name: &NamespacedName, record: &ObjectRecord) -
 }
 
 fn is_paused(record: &ObjectRecord) -> bool {
-    record.has_annotation(SKIP_RECONCILE_ANNOTATION) && windlass_model::application::is_skipped(&record.value())
+    // Lists call this for each row, so it must not parse the whole Application.
+    record.has_annotation_where(SKIP_RECONCILE_ANNOTATION, |value| {
+        windlass_model::application::is_skipped(
+            &json!({"metadata": {"annotations": {SKIP_RECONCILE_ANNOTATION: value}}}),
+        )
+    })
+}
+
+/// Returns whether an Application has the blocker `Paused`.
+#[must_use]
+pub fn has_pause(state: &State, name: &NamespacedName, record: &ObjectRecord) -> bool {
+    is_paused(record) || PausedCluster::of_application(state, name).is_some()
 }
 
 /// Returns the type under which a stored condition is shown. The undelete period is stored as an error, but is none.
