@@ -89,10 +89,22 @@ impl RequestHandler {
                         ));
                     }
                 }
+                // The web UI's editor sends a JSON patch. The API server would drop a misspelt field, and report success.
+                let options = WriteOptions { strict: true, ..options };
                 self.port.write(&target, Write::Operations(&Value::Array(operations)), options).await.map(drop)
             }
         };
-        done.map_err(|error| redacted(failure(&error), key, &[&live, &patch]))
+        done.map_err(|error| redacted(without_quoted_object(failure(&error), key), key, &[&live, &patch]))
+    }
+}
+
+/// Returns the error for a patch without the patched object, which the API server quotes in full before the cause.
+fn without_quoted_object(error: AskError, key: &ResourceKey) -> AskError {
+    // Quotes inside the object are escaped, so the first one that follows a brace ends it.
+    let quoted = error.message.split_once("patch: Invalid value: \"{").map(|(_, rest)| rest);
+    match quoted.and_then(|quoted| quoted.split_once("}\": ")) {
+        Some((_, cause)) => AskError::new(error.reason, format!("cannot patch {key}: {cause}")),
+        None => error,
     }
 }
 
@@ -145,6 +157,16 @@ fn contains_mask(value: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rejected_patch_gives_the_cause_without_the_object() {
+        let key = ResourceKey::of(&json!({"kind": "ConfigMap", "metadata": {"namespace": "shop", "name": "web"}}));
+        let shown = |message: &str| without_quoted_object(AskError::new(AskFailure::Invalid, message), &key).message;
+        let quoting = r#" "" is invalid: patch: Invalid value: "{\"data\":{\"a\":\"}\\\": \"}}": unknown field "dta""#;
+        assert_eq!(shown(quoting), r#"cannot patch ConfigMap shop/web: unknown field "dta""#);
+        let short = r#"ConfigMap "web" is invalid: data[a b]: Invalid value: "a b": not a valid key"#;
+        assert_eq!(shown(short), short);
+    }
 
     #[test]
     fn a_patch_can_neither_store_masks_nor_reveal_decrypted_values() {
