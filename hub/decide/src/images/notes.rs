@@ -10,6 +10,9 @@ use windlass_model::{ids::NamespacedName, resource::Kind};
 
 use super::{Image, ImageState};
 
+/// The maximum number of findings that the warnings name.
+const WARNINGS_MAX: usize = 5;
+
 /// A version that `step` would get although the earlier step `source` has not verified it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct ImageFinding {
@@ -59,11 +62,18 @@ impl ImageNotes {
         Some(Self::of(&state.object(&ObjectKey { kind: Kind::Rollout, name: rollout.clone() })?.brief_status()))
     }
 
-    /// Returns one clause for each finding.
+    /// Returns one clause for each of the first findings, and one that counts the others.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let unchecked = "the images cannot be checked, because the RolloutPolicy or some manifests cannot be read";
-        self.findings.iter().map(ToString::to_string).chain(self.unchecked.then(|| unchecked.to_owned())).collect()
+        let mut clauses = Vec::from_iter(self.findings.iter().take(WARNINGS_MAX).map(ToString::to_string));
+        match self.findings.len().saturating_sub(WARNINGS_MAX) {
+            0 => {}
+            1 => clauses.push("1 more image is not verified".to_owned()),
+            more => clauses.push(format!("{more} more images are not verified")),
+        }
+        clauses.extend(self.unchecked.then(|| unchecked.to_owned()));
+        clauses
     }
 
     /// Returns the findings that may be hotfixes: the earlier step had no outcome for them when they arrived.

@@ -17,8 +17,8 @@ use windlass_rollout::{ImageGate, Member, MemberState, Rollout, RolloutId, Scope
 use super::{RolloutView, controller::ApplicationEntry};
 use crate::images::{Image, ImageChange, ImageFinding, ImageGap, ImageIndex, ImageNotes, ImageQuery, Pipelines};
 
-/// The maximum number of findings that a Rollout shows.
-const FINDINGS_MAX: usize = 5;
+/// The maximum number of findings that a Rollout stores. They are the only record of its hotfixes.
+const FINDINGS_MAX: usize = 100;
 /// The interval at which unused bundles are forgotten, and unreadable ones are tried again.
 const SWEEP_INTERVAL: Millis = Millis::from_secs(300);
 

@@ -28,6 +28,8 @@ use crate::{client::Client, command::plan};
 
 /// The maximum number of trial plans for one version.
 const TRIALS_MAX: usize = 200;
+/// The maximum number of times that the plans before and after an edit are compared.
+const COMPARISONS_MAX: usize = 4;
 
 /// A promotion in progress.
 pub(super) struct Trials<'a> {
@@ -128,6 +130,13 @@ impl<'a> Trials<'a> {
         plan::parse(&plan::request(self.client, &request).await?)
     }
 
+    /// Returns the plans before and after an edit. Both upload the same files, or a commit to one of those would look like
+    /// an effect of the edit.
+    async fn render_both(&self, edited: &Files) -> Result<(ChangePlan, ChangePlan)> {
+        let baseline = self.render(&self.checkout.before(edited)).await?;
+        Ok((baseline, self.render(edited).await?))
+    }
+
     /// Makes the edits for one promotion, unless an earlier edit has had that effect.
     pub(super) async fn promote(&mut self, Promotion { from, to, applications, .. }: &Promotion) -> Result<()> {
         let users =
@@ -217,14 +226,11 @@ impl<'a> Trials<'a> {
         intended: &BTreeSet<String>,
     ) -> Result<()> {
         let edited = self.checkout.with(places, old, |_| new.to_owned());
-        // Both plans must upload the same files at the same time, or another commit would look like an effect of the edit.
-        let baseline = self.render(&self.checkout.before(&edited)).await?;
-        let plan = self.render(&edited).await?;
+        let (plan, others) = compare_plans(|| self.render_both(&edited), intended).await?;
         let files = listed(BTreeSet::from_iter(places.iter().map(|place| &place.path)));
         if let Some(problem) = problem(&plan) {
             bail!("the edit of {files} cannot be rendered: {problem}");
         }
-        let others = unintended(&baseline, &plan, intended);
         ensure!(
             others.is_empty(),
             "{files} is shared: the edit would also change {}. Set the version in a file of the target step, or name \
@@ -287,6 +293,25 @@ impl<'a> Trials<'a> {
     }
 }
 
+/// Returns the plan of an edit, and the Applications that the edit changes although they are not intended.
+///
+/// A plan also lists the Applications of a commit that the hub has yet to render, so only a difference that repeats is an
+/// effect of the edit.
+async fn compare_plans<F: Future<Output = Result<(ChangePlan, ChangePlan)>>>(
+    render_both: impl Fn() -> F,
+    intended: &BTreeSet<String>,
+) -> Result<(ChangePlan, BTreeSet<String>)> {
+    let mut comparisons = 0;
+    loop {
+        let (baseline, plan) = render_both().await?;
+        let others = BTreeSet::from_iter(unintended(&baseline, &plan, intended).into_iter().cloned());
+        comparisons += 1;
+        if others.is_empty() || comparisons == COMPARISONS_MAX {
+            return Ok((plan, others));
+        }
+    }
+}
+
 /// Returns the Applications that differ between two plans, other than by an intended update.
 fn unintended<'p>(old: &'p ChangePlan, new: &'p ChangePlan, intended: &BTreeSet<String>) -> BTreeSet<&'p String> {
     let is_allowed = |it: &ChangedApplication| {
@@ -331,4 +356,38 @@ fn problem(plan: &ChangePlan) -> Option<String> {
     let is_cut = plan.omitted.applications > 0;
     let problem = problem.map(|it| format!("{}: {}", listed(&it.objects), it.message));
     problem.or_else(|| is_cut.then(|| "more Applications change than a plan can list".to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use serde_json::json;
+
+    use super::*;
+
+    fn plan_of(names: &[&str]) -> ChangePlan {
+        let applications = Vec::from_iter(names.iter().map(|name| {
+            json!({
+                "name": name, "action": "Update", "project": "", "cluster": "", "namespace": "", "manualSync": false,
+                "resources": [],
+            })
+        }));
+        serde_json::from_value(json!({"applications": applications})).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_commit_between_two_plans_is_no_effect_of_the_edit() {
+        let intended = BTreeSet::from(["production".to_owned()]);
+        for (plans_with_staging, is_shared) in [(0, false), (1, false), (usize::MAX, true)] {
+            let requests = Cell::new(0_usize);
+            let render_both = || {
+                let has_staging = requests.replace(requests.get() + 1) < plans_with_staging;
+                let names: &[&str] = if has_staging { &["production", "staging"] } else { &["production"] };
+                std::future::ready(Ok((plan_of(&[]), plan_of(names))))
+            };
+            let (_, others) = compare_plans(render_both, &intended).await.unwrap();
+            assert_eq!(others.contains("staging"), is_shared, "{plans_with_staging}");
+        }
+    }
 }

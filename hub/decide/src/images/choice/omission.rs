@@ -43,7 +43,11 @@ impl fmt::Display for Omission {
         let together = if others.is_empty() { others } else { format!(", together with {others}") };
         match reason {
             OmissionReason::Unverified(state) => {
-                return write!(f, "{to} {} in step {source}, so it is left out{together}", state.predicate());
+                let remedy = match state {
+                    ImageState::Unverified => " (any change to its manifests in that step starts a verification)",
+                    _ => "",
+                };
+                return write!(f, "{to} {} in step {source}, so it is left out{together}{remedy}", state.predicate());
             }
             OmissionReason::Ambiguous(versions) => {
                 let (versions, repository) = (versions.join(", "), &from.repository);

@@ -1,5 +1,5 @@
 //! Tests of the choice of versions. A history is written as changes with `>` between them, such as `web:1 > web:2?`.
-//! A version is verified unless it ends with `?` (soaking), `!` (failed) or `*` (a hotfix).
+//! A version is verified unless it ends with `?` (soaking), `!` (failed), `~` (unverified) or `*` (a hotfix).
 
 use super::*;
 use crate::images::{EquivalentRepositories, StepImage};
@@ -12,12 +12,13 @@ fn step(name: &str, text: &str) -> StepImages {
         let (application, mut changes) = (format!("{service}-{name}"), Vec::new());
         for change in history.split(" > ") {
             let parse = |word: &str| {
-                let image = Image::parse(word.trim_end_matches(['?', '!', '*']));
+                let image = Image::parse(word.trim_end_matches(['?', '!', '~', '*']));
                 let it =
                     images.entry(image.clone()).or_insert_with(|| StepImage::new(image.clone(), ImageState::Verified));
                 match word.chars().last() {
                     Some('?') => it.state = ImageState::Soaking,
                     Some('!') => it.state = ImageState::Failed,
+                    Some('~') => it.state = ImageState::Unverified,
                     Some('*') => (it.hotfix, it.clusters) = (true, 1),
                     _ => {}
                 }
@@ -71,6 +72,7 @@ fn the_newest_verified_version_is_promoted() {
         ["web:a > web:c > web:b", "web:a", "", "web:b", ""],
         ["web:a > web:b > web:c?", "web:a", "", "web:b", "web:c is still soaking in step staging"],
         ["web: web:1 > web:2!; api: api:1 > api:2", "web: web:1; api: api:1", "", "api:2", "web:2 has failed"],
+        ["web:a > web:b > web:c~", "web:a", "", "web:b", "any change to its manifests"],
         ["web:a > web:b > web:c!", "web:a > web:c", "", "", ""],
         ["web:a > web:b > web:a", "web:a > web:b", "", "", ""],
         ["web:a > web:b > web:a", "web:z", "", "web:a", ""],

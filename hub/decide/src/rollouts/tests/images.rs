@@ -242,6 +242,18 @@ fn a_hotfix_is_a_version_that_staging_lacked_when_it_arrived() {
 }
 
 #[test]
+fn every_image_of_a_large_hotfix_is_remembered() {
+    let images = |tag: &str| Vec::from_iter((1..=7).map(|part| format!("part{part}:{tag}"))).join("+");
+    let mut site = shop(STRICT);
+    site.give(STAGING, &format!("staging+web:1+{}", images("1")));
+    site.give(&["b"], &format!("b+web:1+{}", images("fix")));
+    assert!(site.message().contains("2 more images are not verified"), "{}", site.message());
+    site.decide("approve");
+    site.work(40);
+    assert!(images("fix").split('+').all(|image| site.shown(1, image).hotfix));
+}
+
+#[test]
 fn an_image_soaks_only_once_it_is_healthy() {
     let mut site = shop(STRICT);
     site.push(STAGING, "web:2+nightly:2");

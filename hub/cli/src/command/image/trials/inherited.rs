@@ -10,7 +10,7 @@ use super::{
         checkout::Files,
         overrides::{HelmValues, Override, OverrideSearch, Setting},
     },
-    Trials, VersionChange, problem, unintended,
+    Trials, VersionChange, compare_plans, problem,
 };
 
 /// The maximum number of overrides that are tried for one Application. Each trial has one for every Application.
@@ -38,9 +38,12 @@ impl Trials<'_> {
                 let Some(reduced) = self.try_overrides(change, &useful).await? else { continue };
                 (edited, plan) = reduced;
             }
-            let (advanced, baseline) =
-                (self.advanced(change, &plan), self.render(&self.checkout.before(&edited)).await?);
-            if advanced.is_empty() || !unintended(&baseline, &plan, &change.applications).is_empty() {
+            let advanced = self.advanced(change, &plan);
+            if advanced.is_empty() {
+                continue;
+            }
+            let (_, others) = compare_plans(|| self.render_both(&edited), &change.applications).await?;
+            if !others.is_empty() {
                 continue;
             }
             let is_upgraded =
