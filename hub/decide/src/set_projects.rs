@@ -1,17 +1,21 @@
 //! The projects that an ApplicationSet deploys to, and the clusters that they let its generators see.
 
-use std::collections::BTreeMap;
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_generate::ClusterView;
-use windlass_hub_core::state::State;
+use windlass_hub_core::state::{ObjectKey, State};
 use windlass_model::{
+    ids::NamespacedName,
     resource::{AppProjectSpec, CLUSTER_ALIAS_ANNOTATION, Kind},
     secrets,
 };
 
-use crate::projects::{self, ClusterEntry, ResolvedDestination};
+use crate::projects::{self, ClusterEntry, PrivateClusters, ResolvedDestination};
 
 /// The annotation that requests a new run of an ApplicationSet's generators, as Argo CD's webhook server sets it. The
 /// hub removes it afterwards.
@@ -52,7 +56,7 @@ pub fn own_clusters(state: &State, set: &Value, all: &[ClusterView]) -> Option<V
     let is_own = |cluster: &&ClusterView| {
         let (server, alias, project) = (cluster.server.clone(), cluster.name.clone(), cluster.project.clone());
         let name = own_names.get(&alias).unwrap_or(&alias).clone();
-        // Hiding a private cluster would delete its Applications. `PrivateClusters` leaves out the new ones.
+        // `without_private_clusters` decides whether a private cluster can be hidden.
         let destination = ResolvedDestination { server, name, project, alias, is_private: false };
         own.iter().any(|(name, spec)| projects::is_cluster_permitted(name, spec, &destination))
     };
@@ -67,6 +71,58 @@ pub fn own_clusters(state: &State, set: &Value, all: &[ClusterView]) -> Option<V
         cluster
     };
     Some(all.iter().filter(is_own).map(shown).collect())
+}
+
+/// Returns `clusters` without the private ones that the ApplicationSet `name` may not deploy to, or `None` if it sees all.
+/// A tenant's labels could otherwise fail its generators, or produce the name of another cluster's Application.
+///
+/// A cluster stays if the ApplicationSet has an Application there, or if its Applications might have another destination.
+/// Hiding it could then delete them.
+#[must_use]
+pub fn without_private_clusters(
+    state: &State,
+    name: &NamespacedName,
+    set: &Value,
+    clusters: &[ClusterView],
+) -> Option<Vec<ClusterView>> {
+    let (field, names) = (destination_parameter(set)?, projects(set));
+    // A templated project is not known before the run.
+    if names.iter().any(|project| state.object(&state.control_key(Kind::AppProject, project)).is_none()) {
+        return None;
+    }
+    let private = PrivateClusters::of(state);
+    let used = LazyCell::new(|| {
+        let stored = state.object(&ObjectKey::new(Kind::ApplicationSet, name.namespace.as_str(), name.name.as_str()));
+        let owned = stored.into_iter().flat_map(|it| state.applications_owned_by(&it.uid, &name.namespace));
+        owned.filter_map(|(_, it)| Some(private.destination(&it.spec()?)?.name)).collect::<BTreeSet<_>>()
+    });
+    let is_hidden = |cluster: &ClusterView| {
+        let target = if field == "name" { &cluster.name } else { &cluster.server };
+        let is_excluded = |project: &String| {
+            let spec = json!({"project": project, "destination": {field: target}});
+            private.exclude(&spec) && private.destination(&spec).is_some_and(|it| !used.contains(&it.name))
+        };
+        !cluster.project.is_empty() && names.iter().all(is_excluded)
+    };
+    clusters.iter().any(is_hidden).then(|| clusters.iter().filter(|it| !is_hidden(it)).cloned().collect())
+}
+
+/// Returns the parameter of the cluster generator, `name` or `server`, that is the destination of every Application.
+fn destination_parameter(set: &Value) -> Option<&'static str> {
+    const FIELDS: [&str; 2] = ["name", "server"];
+    fn written<'a>(owner: &'a Value, field: &str) -> &'a str {
+        json::text(owner, &["template", "spec", "destination", field])
+    }
+    let (spec, all) = (set.get("spec")?, generators(set));
+    let is_overridden = json::text(spec, &["templatePatch"]).contains("destination")
+        || all.iter().any(|(_, generator)| FIELDS.iter().any(|field| !written(generator, field).is_empty()));
+    if is_overridden || all.iter().all(|(kind, _)| *kind != "clusters") {
+        return None;
+    }
+    FIELDS.into_iter().find(|field| {
+        let action = written(spec, field).strip_prefix("{{").and_then(|it| it.strip_suffix("}}"));
+        action.is_some_and(|it| it.trim_matches([' ', '.', '-']) == *field)
+    })
 }
 
 /// Returns the names of the annotations that only those who may update a Cluster can read.

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::Value;
 use windlass_decide::{
+    access::sets::{own_clusters, without_private_clusters},
     planner::Applications,
     projects::PrivateClusters,
     recovery::{self, ObjectChange},
@@ -46,8 +47,9 @@ impl NodeBackend {
         let trees = trees.map_err(|error| BackendError::Unavailable(error.to_string()))?;
         let mut trees = trees.for_preview(Arc::clone(&reservation));
         let clusters = Applications::cluster_views(&state);
-        let clusters =
-            Arc::new(windlass_decide::access::sets::own_clusters(&state, set, &clusters).unwrap_or(clusters));
+        let clusters = own_clusters(&state, set, &clusters).unwrap_or(clusters);
+        let visible = without_private_clusters(&state, &name, set, &clusters);
+        let (has_hidden, clusters) = (visible.is_some(), Arc::new(visible.unwrap_or(clusters)));
         let reader = repositories.reader_for_set(&self.sources, &state, set);
         let project = json::text(set, &["spec", "template", "spec", "project"]);
         let mut run = loop {
@@ -75,7 +77,7 @@ impl NodeBackend {
                 trees.insert(reference, tree.map_err(|error| error.to_string()));
             }
         };
-        if PrivateClusters::of(&state).leave_out(&mut run) > 0 {
+        if PrivateClusters::of(&state).leave_out(&mut run) > 0 || has_hidden {
             let warning =
                 "the Applications for tenants' private clusters are left out: `windlass cluster get` shows why";
             run.warnings.push(warning.to_owned());

@@ -16,7 +16,7 @@ use super::{
     need::{Permission, Resource},
     objects::{Authorizer, Verb},
 };
-pub use crate::set_projects::{OWN_CLUSTERS, REFRESH_ANNOTATION, own_clusters, projects};
+pub use crate::set_projects::{OWN_CLUSTERS, REFRESH_ANNOTATION, own_clusters, projects, without_private_clusters};
 use crate::set_projects::{generators, masked_names};
 
 /// The path of the annotation that limits an ApplicationSet's generators to its project's repository credentials.

@@ -75,7 +75,8 @@ impl EarlierSet {
     #[must_use]
     pub fn clusters(&self, state: &State) -> Vec<ClusterView> {
         let all = Applications::cluster_views(state);
-        set_projects::own_clusters(state, &self.value, &all).unwrap_or(all)
+        let own = set_projects::own_clusters(state, &self.value, &all).unwrap_or(all);
+        set_projects::without_private_clusters(state, &self.key.name, &self.value, &own).unwrap_or(own)
     }
 
     /// Checks the Applications `names` as `run` generated them. The results have the order of `names`.

@@ -3,7 +3,8 @@
 //! A tenant chooses the names, URLs and labels of its clusters, so it could match any pattern and receive another project's
 //! manifests. Another project therefore reaches a private cluster only by its exact name or URL, or if it opts in.
 //!
-//! The generators' result is filtered, and not their input. Hiding a cluster from them would delete its Applications.
+//! The generators' result is always filtered. Their input is filtered only where that cannot delete an Application: see
+//! `set_projects::without_private_clusters`.
 
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -100,10 +101,14 @@ impl<'a> PrivateClusters<'a> {
         self.clusters.iter().filter(|it| it.project == project).map(|it| it.name.as_str()).collect()
     }
 
+    /// Returns the destination in an Application's spec, if it is a private cluster.
+    pub(crate) fn destination(&self, spec: &Value) -> Option<ResolvedDestination> {
+        self.index.resolve(&Destination::deserialize(spec.get("destination")?).ok()?).ok()
+    }
+
     /// Returns whether the destination in an Application's spec [is excluded](is_excluded) for its project.
-    fn exclude(&self, spec: &Value) -> bool {
-        let destination = spec.get("destination").and_then(|it| Destination::deserialize(it).ok());
-        let Some(cluster) = destination.and_then(|it| self.index.resolve(&it).ok()) else { return false };
+    pub(crate) fn exclude(&self, spec: &Value) -> bool {
+        let Some(cluster) = self.destination(spec) else { return false };
         let name = project_or_default(spec.get("project").and_then(Value::as_str).unwrap_or_default());
         let project = effective_spec(self.state, name).and_then(|it| AppProjectSpec::from_json(&it));
         is_excluded(name, &project.unwrap_or_default(), &cluster)

@@ -25,6 +25,7 @@ use crate::{
     agent_upgrade::{self, Delivery},
     planner::{Renders, keeps_rejected_change, requests::sync_window_message},
     projects::verification,
+    rules::deletions::is_at_forbidden_destination,
     windows,
 };
 
@@ -156,6 +157,12 @@ impl GuardedRelease<'_> {
         if let Release::Rollout(inputs) = self.release {
             // After a pause, the assignment is outdated until the planner has stored a result again.
             if inputs.renders.is_unstored(self.name) {
+                return true;
+            }
+            // A rollout keeps the versions that it began with, although the project may have lost the destination since.
+            if self.object.status_flags().has_invalid_spec
+                && is_at_forbidden_destination(self.state, &ObjectKey::application(self.name))
+            {
                 return true;
             }
             // An Application must be able to move away from a paused cluster.

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use windlass_decide::{
-    access::authorize_run,
+    access::{authorize_run, sets::without_private_clusters},
     planner::{Admission, Applications, sets},
     recovery::set_changes,
 };
@@ -48,6 +48,7 @@ fn run(hub: &mut Hub, key: &ObjectKey) -> Vec<String> {
     let record = hub.state.object(key).unwrap().clone();
     let spec = parse::<ApplicationSetSpec>("spec", &record.value()["spec"]).unwrap().value;
     let clusters = Applications::cluster_views(&hub.state);
+    let clusters = without_private_clusters(&hub.state, &key.name, &record.value(), &clusters).unwrap_or(clusters);
     let mut run = generate_again(&key.name, &spec, &clusters, &NoSources, &GenerateLimits::default(), &BTreeMap::new());
     assert_eq!(authorize_run(&hub.state, (key, &record), &spec, &mut run), None);
     let changed = set_changes(&hub.state, key, &spec, &run).into_iter().map(|it| it.key.name.name).collect();
@@ -103,4 +104,34 @@ fn a_set_leaves_a_private_cluster_out_and_never_deletes_an_application_there() {
     assert!(run(&mut hub, &set).is_empty(), "the Application stays although no generator returns it");
     hub.change(&shop, &PRIVATE, json!("false"));
     assert_eq!(run(&mut hub, &set), ["kiosk"], "on a shared cluster, the same Application is dropped");
+}
+
+#[test]
+fn the_labels_of_a_private_cluster_do_not_take_the_application_of_another() {
+    let (mut hub, shop, _) = hub();
+    hub.change(&shop, &PRIVATE, json!("true"));
+    let label = ["metadata", "labels", "region"];
+    hub.change(&ObjectKey::new(Kind::Cluster, "", "eu"), &label, json!("west"));
+    let template = json!({"metadata": {"name": "{{metadata.labels.region}}"}, "spec": spec("ops", "{{ name }}")});
+    let generators = json!([{"clusters": {"selector": {"matchLabels": {"region": "west"}}}}]);
+    let set = json!({"metadata": {"name": "base"}, "spec": {"generators": generators, "template": template}});
+    let set = hub.create(Kind::ApplicationSet, "argocd", &set);
+    assert_eq!(run(&mut hub, &set), ["west"]);
+    let first = json!({"metadata": {"name": "a", "labels": {"region": "west"}}, "spec": {"project": "shop"}});
+    hub.create(Kind::Cluster, "", &first);
+    assert!(run(&mut hub, &set).is_empty());
+}
+
+#[test]
+fn a_private_cluster_is_hidden_only_if_that_deletes_no_application() {
+    let (mut hub, shop, _) = hub();
+    hub.change(&shop, &PRIVATE, json!("true"));
+    let (name, all) = (NamespacedName::new("argocd", "base"), Applications::cluster_views(&hub.state));
+    for (project, destination, is_hidden) in
+        [("ops", "{{.name}}", true), ("ops", "eu", false), ("shop", "{{.name}}", false), ("{{.x}}", "{{.name}}", false)]
+    {
+        let set = json!({"spec": {"generators": [{"clusters": {}}], "template": {"spec": spec(project, destination)}}});
+        let visible = without_private_clusters(&hub.state, &name, &set, &all);
+        assert_eq!(visible.map(|it| it.len()), is_hidden.then_some(all.len() - 1), "{project} {destination}");
+    }
 }

@@ -15,7 +15,7 @@ use windlass_decide::{
 };
 use windlass_formats::json;
 use windlass_generate::{GenerateCause, GeneratorRun};
-use windlass_hub_core::{ObjectKey, ObjectRecord, app_of_apps::limiting_project};
+use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps::limiting_project};
 use windlass_model::resource::{ApplicationSetSpec, parse};
 
 use super::{Followed, PlanError, PlanRun, Side, edit, living, off_thread};
@@ -137,9 +137,9 @@ impl PlanRun {
             let kind = if is_reviewed(&["spec"]) { ProblemType::Existing } else { ProblemType::Denied };
             return Err(Finding::new(kind, denial.to_string()));
         }
-        let mut result = self.generate(key, set, Some(&RequestedInputs::default())).await;
+        let mut result = self.generate(draft, key, set, Some(&RequestedInputs::default())).await;
         if let Some(stored) = stored.as_ref().filter(|_| matches!(result, Err(NotGenerated::Refused(_))))
-            && let Ok(Generated { mut requested, .. }) = self.generate(key, stored, None).await
+            && let Ok(Generated { mut requested, .. }) = self.generate(draft, key, stored, None).await
         {
             if !is_reviewed(&["spec"]) {
                 // Other paths in a generator could read any file of those repositories.
@@ -148,7 +148,7 @@ impl PlanRun {
                 let may_repeat = sets::projects(stored).iter().all(|it| self.access.may_plan_in(live, it, &key.name));
                 requested.searches.retain(|_| may_repeat);
             }
-            result = self.generate(key, set, Some(&requested)).await;
+            result = self.generate(draft, key, set, Some(&requested)).await;
         }
         result.map_err(|error| match error {
             NotGenerated::Failed(finding) => finding,
@@ -162,6 +162,7 @@ impl PlanRun {
     /// `None`, runs them on the base branch without restrictions.
     async fn generate(
         self: &Arc<Self>,
+        draft: &State,
         key: &ObjectKey,
         set: &Value,
         permitted: Option<&RequestedInputs>,
@@ -172,10 +173,11 @@ impl PlanRun {
         let spec = Arc::new(
             spec.map_err(|error| NotGenerated::Failed(Finding::new(ProblemType::Error, error.to_string())))?.value,
         );
-        let (state, value) = (Arc::clone(live), set.clone());
+        let (state, draft, name, value) = (Arc::clone(live), draft.clone(), key.name.clone(), set.clone());
         let clusters = off_thread(move || {
             let all = Applications::cluster_views(&state);
-            Arc::new(sets::own_clusters(&state, &value, &all).unwrap_or(all))
+            let own = sets::own_clusters(&state, &value, &all).unwrap_or(all);
+            Arc::new(sets::without_private_clusters(&draft, &name, &value, &own).unwrap_or(own))
         })
         .await?;
         let (reservation, _cancel) = services.previews.begin();

@@ -1,10 +1,14 @@
 //! Tests the entries of the release table that the hub decides, by what an agent gets. The agent's tests cover the others.
 
-use windlass_hub_core::holds::HoldCommand;
-use windlass_model::resource::SKIP_RECONCILE_ANNOTATION;
+use windlass_hub_core::{command::TargetChange, holds::HoldCommand};
+use windlass_model::{
+    resource::SKIP_RECONCILE_ANNOTATION,
+    status::{Condition, conditions},
+};
 use windlass_protocol::{agent_feature::AgentFeature, message::Operation};
 
 use super::{freezes::freeze_of, *};
+use crate::planner::ApplicationRender;
 
 const NEEDED: [AgentFeature; 1] = [AgentFeature::SecretReferences];
 
@@ -86,6 +90,22 @@ fn a_step_updates_only_the_applications_whose_turn_it_is() {
     assert_eq!(site.runs(), "v2 v1 v1 v1");
     site.decide("approve");
     assert_eq!(site.runs(), "v2 v2 v1 v1");
+}
+
+#[test]
+fn a_waiting_version_does_not_reach_a_destination_that_the_project_has_lost() {
+    let mut site = site(APPROVAL);
+    site.commit("v2");
+    site.work(50);
+    site.edit(Kind::Application, "b", |it| it["spec"]["project"] = json!("without-destinations"));
+    let (key, denial) = (ObjectKey::application(&app("b")), Condition::new(conditions::INVALID_SPEC_ERROR, "denied"));
+    let change = TargetChange { target: None, conditions: vec![denial], ..site.git["b"].clone() };
+    site.hub.activate(app("denial"), key.clone(), change).unwrap();
+    let record = site.hub.state.object(&key).unwrap();
+    site.renders.record(&app("b"), record, ApplicationRender::failed(record));
+    site.decide("approve");
+    site.work(200);
+    assert_eq!((site.runs().as_str(), site.phase().as_str()), ("v2 v1 v2 v2", "Succeeded"));
 }
 
 #[test]

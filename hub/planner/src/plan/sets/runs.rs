@@ -262,13 +262,15 @@ impl Planner {
     ) -> StepWork {
         let (name, spec, clusters) = (key.name.clone(), Arc::clone(&context.spec), Arc::clone(&context.clusters));
         let (limits, of_parent, renderer) = (self.set_limits, context.limits.clone(), self.renderer.clone());
-        let wait = context.wait.clone();
+        let (wait, state, set) = (context.wait.clone(), Arc::clone(&context.state), Arc::clone(&context.set));
         trees.cancellation = tokio_util::sync::CancellationToken::new();
         let cancel_on_drop = trees.cancellation.clone().drop_guard();
         Work::spawn(self.watches.signal(), async move {
             let _cancel_on_drop = cancel_on_drop;
             let generating = spawn_blocking(move || {
                 let started = Instant::now();
+                let visible = access::sets::without_private_clusters(&state, &name, &set.value(), &clusters);
+                let clusters = visible.map_or(clusters, Arc::new);
                 let run = of_parent.run(|| match wait {
                     Some(error) => Err(error).into(),
                     None => windlass_generate::generate_again(&name, &spec, &clusters, &trees, &limits, &settled),
