@@ -39,26 +39,34 @@ fn umbrella(charts: &str, version: &str) -> String {
 impl Fixture {
     /// Creates an ApplicationSet with the steps `staging` and `production`. `{{env}}` in a source is the step.
     pub(super) async fn create_environments(&self, sources: Value) -> Result<()> {
+        self.create_services(sources, &[""]).await
+    }
+
+    /// Creates the same steps with one Application for each prefix. `{{name}}` in a source is the prefix and the step.
+    async fn create_services(&self, sources: Value, prefixes: &[&str]) -> Result<()> {
+        let elements = Vec::from_iter(prefixes.iter().flat_map(|prefix| {
+            ["staging", "production"].map(|step| json!({"env": step, "name": format!("{prefix}{step}")}))
+        }));
         let steps = json!([{"name": "staging", "applications": {"matchLabels": {"env": "staging"}}, "soak": "1s"}, {"name": "production"}]);
         let policy = json!({
             "apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy", "metadata": {"name": "careful"},
             "spec": {"minReady": "0s", "steps": steps},
         });
         self.create("/apis/windlass.io/v1alpha1/namespaces/argocd/rolloutpolicies", &policy).await?;
-        let mut spec = self.application("{{env}}")["spec"].take();
+        let mut spec = self.application("{{name}}")["spec"].take();
         spec.as_object_mut().unwrap().remove("source");
         spec["sources"] = sources;
         let set = json!({
             "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet",
             "metadata": {"name": "shop", "annotations": {"windlass.io/rollout-policy": "careful"}},
             "spec": {
-                "generators": [{"list": {"elements": [{"env": "staging"}, {"env": "production"}]}}],
-                "template": {"metadata": {"name": "{{env}}", "labels": {"env": "{{env}}"}}, "spec": spec},
+                "generators": [{"list": {"elements": elements}}],
+                "template": {"metadata": {"name": "{{name}}", "labels": {"env": "{{env}}"}}, "spec": spec},
             },
         });
         let commit = self.push("main")?;
         self.create(&format!("{ARGO}/applicationsets"), &set).await?;
-        self.settle(&commit, 2).await
+        self.settle(&commit, elements.len()).await
     }
 
     fn write_texts(&self, files: &[(&str, &str)]) -> Result<()> {
@@ -118,6 +126,36 @@ fn an_inherited_version_is_set_in_the_files_of_production() -> Result<()> {
         fixture.repository.git(&["reset", "--quiet", "--hard", "HEAD~"])?;
         let (_, output, errors) = fixture.windlass(&promote).await?;
         ensure!(errors.contains("the checkout is behind the hub"), "{output}{errors}");
+        Ok(())
+    })
+}
+
+#[test]
+fn an_application_that_cannot_be_edited_delays_no_other() -> Result<()> {
+    scenario(async {
+        let fixture = Fixture::start(1).await?;
+        let write = |step: &str, tag: &str, migration: &str| {
+            fixture.write(&format!("web-{step}/web.yaml"), &deployment("web", &format!("web:{tag}")))?;
+            fixture.write(&format!("api-{step}/api.yaml"), &deployment("api", &format!("api:{tag}")))?;
+            fixture.write(&format!("api-{step}/migration.yaml"), &deployment("migration", migration))
+        };
+        ["staging", "production"].iter().try_for_each(|step| write(step, "1.0.0", "migration:1.0.0"))?;
+        fixture.create_services(json!([fixture.source("{{name}}")]), &["web-", "api-"]).await?;
+        // No edit replaces a tag with only a digest.
+        write("staging", "2.0.0", &format!("migration@sha256:{}", "a".repeat(64)))?;
+        fixture.push("main")?;
+        for row in ["api 2.0.0 Verified", "web 2.0.0 Verified"] {
+            fixture.shows(&["image", "list", "shop"], row).await?;
+        }
+        let (root, url) = (fixture.repository.path().to_str().unwrap(), fixture.repository.url());
+        let promote = ["image", "promote", "shop", "--from", "staging", "--local", root, "--repo", url];
+        // The second run has nothing else to promote.
+        for (expected, message) in [(0, "no image is promoted for argocd/api-production"), (1, "no file was written")] {
+            let (code, output, errors) = fixture.windlass(&promote).await?;
+            ensure!(code == expected && errors.contains(message), "{code} {output}{errors}");
+            let changed = fixture.repository.git(&["diff", "--name-only"])?;
+            ensure!(changed.trim() == "web-production/web.yaml", "{changed}");
+        }
         Ok(())
     })
 }

@@ -39,18 +39,16 @@ impl<'a> Runner<'a> {
         Ok(Self { fixture, home })
     }
 
-    /// Runs the job in a new clone. Returns whether it succeeded, and its messages.
+    /// Runs the job in the clone of the previous run, as Jenkins does. Returns whether it succeeded, and its messages.
     async fn run_with(&self, kubeconfig: &Path) -> Result<(bool, String)> {
-        let clone = Workdir::new("clone")?;
-        self.fixture.repository.git(&[
-            "clone",
-            "--quiet",
-            self.fixture.repository.url(),
-            clone.path().to_str().unwrap(),
-        ])?;
+        let clone = self.home.join("clone");
+        if !clone.exists() {
+            let repository = &self.fixture.repository;
+            repository.git(&["clone", "--quiet", repository.url(), clone.to_str().unwrap()])?;
+        }
         let path = format!("{}:{}", self.home.join("bin").display(), std::env::var("PATH")?);
         let mut command = Command::new("sh");
-        command.arg(self.home.join("job")).current_dir(clone.path()).stdin(Stdio::null()).kill_on_drop(true);
+        command.arg(self.home.join("job")).current_dir(clone).stdin(Stdio::null()).kill_on_drop(true);
         command.env_clear().env("PATH", path).env("HOME", self.home.path()).env("WINDLASS_KUBECONFIG", kubeconfig);
         let output = timeout(WAIT_DEADLINE, command.output()).await??;
         Ok((output.status.success(), String::from_utf8(output.stderr)?))
@@ -89,6 +87,8 @@ fn the_job_in_the_manual_keeps_one_pull_request_current() -> Result<()> {
         fixture.push("main")?;
         ensure!(runner.run("create").await? == first, "a push without a change dismisses the reviews");
 
+        // That run has left its edit in the clone, and `main` now changes the same file.
+        fixture.repository.write("production/web.yaml", &format!("# Reviewed\n{}", deployment("web", "web:1.0.0")))?;
         verify("1.2.0").await?;
         runner.run("create").await?;
         ensure!(proposed()?.contains("web:1.2.0"));

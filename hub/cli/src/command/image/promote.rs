@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 use serde_json::json;
 use tokio::time::Instant;
@@ -86,21 +86,8 @@ pub(super) async fn run(client: &Client, options: &Promote, output: &mut Output)
     }
     let is_target = |name: &String| trials.stored.contains_key(name) || trials.left_out.contains(name);
     trials.layout = applications.layout(&trials.checkout, is_target);
-    let (before, mut promotions) = (trials.images(), Vec::new());
-    for it in candidates {
-        match trials.promote(&it).await {
-            Err(error) if error.is::<VersionNotFound>() && applications.are_elsewhere(&it.applications) => {
-                let (to, names) = (&it.to, listed(&it.applications));
-                output.print_message(format!(
-                    "Warning: {to} is left out. Promote it in a checkout of the repository of {names}."
-                ));
-            }
-            result => {
-                result.with_context(|| format!("cannot promote {}, so no file was written", it.to))?;
-                promotions.push(it);
-            }
-        }
-    }
+    let before = trials.images();
+    let promotions = edit_files(options, candidates, &applications, &mut trials, output).await?;
     let (before, after) = trials.compared_with(before);
     if let Some(effect) = side_effect(&promotions, &before, &after) {
         let files = listed(trials.checkout.edited.keys());
@@ -113,6 +100,63 @@ pub(super) async fn run(client: &Client, options: &Promote, output: &mut Output)
         trials.checkout.write()?;
     }
     print(options, &promotions, &trials.checkout, output)
+}
+
+/// Makes the edits, and returns the promotions that they achieve.
+///
+/// An Application with a version that cannot be edited gets none of its images, and delays no other Application. That is
+/// an error only if `--image` names the images, or if no promotion remains.
+async fn edit_files(
+    options: &Promote,
+    mut candidates: Vec<Promotion>,
+    applications: &StepApplications,
+    trials: &mut Trials<'_>,
+    output: &mut Output,
+) -> Result<Vec<Promotion>> {
+    let failure = |image: &Image| format!("cannot promote {image}, so no file was written");
+    let (unedited, mut refusals) = (trials.plan.clone(), Vec::new());
+    // Each further pass has fewer candidates.
+    let promotions = loop {
+        let (mut promotions, mut refused) = (Vec::new(), BTreeSet::new());
+        for it in candidates {
+            match trials.promote(&it).await {
+                Ok(()) => promotions.push(it),
+                Err(error) if error.is::<VersionNotFound>() && applications.are_elsewhere(&it.applications) => {
+                    let (to, names) = (&it.to, listed(&it.applications));
+                    output.print_message(format!(
+                        "Warning: {to} is left out. Promote it in a checkout of the repository of {names}."
+                    ));
+                }
+                Err(error) if error.is::<ApiError>() || !options.selection.image.is_empty() => {
+                    return Err(error.context(failure(&it.to)));
+                }
+                Err(error) => {
+                    refused.extend(it.applications.iter().cloned());
+                    refusals.push((it, error));
+                }
+            }
+        }
+        if refused.is_empty() {
+            break promotions;
+        }
+        trials.checkout.edited.clear();
+        trials.plan.clone_from(&unedited);
+        for it in &mut promotions {
+            it.applications.retain(|name| !refused.contains(name));
+        }
+        promotions.retain(|it| !it.applications.is_empty());
+        candidates = promotions;
+    };
+    let mut refusals = refusals.into_iter();
+    let fatal = if promotions.is_empty() { refusals.next() } else { None };
+    for (it, error) in refusals {
+        let (to, names) = (&it.to, listed(&it.applications));
+        output.print_message(format!("Warning: no image is promoted for {names}: cannot promote {to}: {error:#}."));
+    }
+    match fatal {
+        Some((it, error)) => Err(error.context(failure(&it.to))),
+        None => Ok(promotions),
+    }
 }
 
 fn warn_before_writing(promotions: &[Promotion], trials: &Trials<'_>, output: &mut Output) {
