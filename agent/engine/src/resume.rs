@@ -159,6 +159,9 @@ pub struct ResumePoint {
     /// Set from the recall of the hub's last status report until the cluster shows whether it was rebuilt since.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rebuild_check: Option<RebuildCheck>,
+    /// The bundle that a rebuilt cluster has yet to install. Its sync runs all hooks, even if it is the last good bundle.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_sync: Option<Digest>,
 }
 
 /// The facts from the last status report with which an agent without a checkpoint recognizes a rebuilt cluster.

@@ -48,7 +48,7 @@ pub(super) fn update(view: View<'_>, record: &mut Record) -> Option<ResourceKey>
     let is_rebuilt = (check.was_installed && absent.iter().any(is_lost)) || is_newer_than_sync(view, check);
     if !absent.is_empty() && is_rebuilt {
         let point = record.edit();
-        (point.attempt, point.rebuild_check) = (None, None);
+        (point.attempt, point.rebuild_check, point.first_sync) = (None, None, Some(released));
     } else if !absent.is_empty() && check.synced_at.is_some() && !check.needs_cluster_age {
         record.edit().rebuild_check.as_mut()?.needs_cluster_age = true;
         return Some(system_namespace());

@@ -70,6 +70,29 @@ fn a_rebuilt_cluster_gets_the_released_bundle_and_not_the_target() {
 }
 
 #[test]
+fn a_rebuilt_cluster_runs_the_hooks_of_the_last_good_bundle_once() {
+    let version = |value: &str| [hook("migrate", "PreSync", "ok"), config("a", value)];
+    let migration = "apply batch/Job default/migrate";
+    let mut driver = deployed(NO_SELF_HEAL, &version("1"));
+    // The second version waits for a later step.
+    let (released, ordinal) = (driver.assignment.released.clone(), driver.assignment.ordinal);
+    driver.release(&version("2"));
+    driver.assignment.last_good.clone_from(&released);
+    (driver.assignment.released, driver.assignment.ordinal) = (released, ordinal);
+    driver.assign();
+    driver.run(LONG);
+    lose_checkpoint(&mut driver, 1, rebuild);
+    assert_eq!(driver.live("ConfigMap", "a").unwrap()["data"]["value"], "1");
+    assert_eq!(driver.count(migration), 1);
+
+    driver.roll_out(&version("2"));
+    driver.writes();
+    driver.roll_back();
+    assert_eq!(driver.live("ConfigMap", "a").unwrap()["data"]["value"], "1");
+    assert_eq!(driver.count(migration), 0);
+}
+
+#[test]
 fn a_sync_that_left_no_object_runs_again_only_in_a_newer_cluster() {
     for manifests in [vec![expiring_job()], vec![vanishing_hook("bad"), config("a", "1")]] {
         let mut driver = deployed(NO_SELF_HEAL, &manifests);

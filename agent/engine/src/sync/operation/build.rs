@@ -185,8 +185,10 @@ impl Runner<'_> {
         let is = |known: &Option<BundleRef>| known.as_ref().is_some_and(|it| it.digest == running.bundle.digest);
         let applies_only = matches!(&running.cause, Cause::Requested(requested) if requested.sync_options.iter().any(|it| it == APPLY_ONLY_OPTION));
         let is_release = is_of_release(&running.cause);
-        let is_rollback =
-            is_release && (is(&self.inputs.assignment.last_good) || rollback::is_running(self.inputs, self.record));
+        // The hooks of the last good bundle have not run in a rebuilt cluster.
+        let is_rollback = is_release
+            && self.record.first_sync != Some(running.bundle.digest)
+            && (is(&self.inputs.assignment.last_good) || rollback::is_running(self.inputs, self.record));
         if !is(&self.inputs.assignment.target) && (is_rollback || applies_only) {
             Hooks::Passive
         } else if applies_only
