@@ -196,6 +196,13 @@ pub fn pending<'a>(state: &'a State, name: &str) -> Option<Replacement<'a>> {
     })
 }
 
+/// Returns whether a request in the status of the Cluster `name` awaits approval. Most Clusters are not parsed for that.
+#[must_use]
+pub fn has_stored_request(state: &State, name: &str) -> bool {
+    state.object(&cluster_key(name)).is_some_and(|object| object.has_string_with_prefix(STATUS_FIELD))
+        && pending(state, name).is_some()
+}
+
 /// Returns all requests for existing Clusters that await approval, sorted by name.
 #[must_use]
 pub fn all_pending(state: &State) -> Vec<Replacement<'_>> {

@@ -156,7 +156,11 @@ fn a_spare_gets_the_cluster_and_its_applications_after_an_approval() -> Result<(
         })
         .await?;
         ensure!(!listed.contains("planted-pin"), "the request discloses a value");
+        ensure!(cluster(&hub, "get store-7", 0).await?.contains("awaits approval"));
+        let explanation = hub.windlass(&["app", "explain", "till"]).await?.1;
+        ensure!(explanation.contains("windlass cluster requests"), "{explanation}");
         cluster(&hub, "approve store-7", 0).await?;
+        ensure!(!cluster(&hub, "get store-7", 0).await?.contains("awaits approval"));
         let installed = hub.settled("till", &revision).await?;
 
         let mut spare = EnrollingAgent::start(&token, "--cluster-name store-7")?;

@@ -176,6 +176,7 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
     if let Some(hold) = LocalHold::of_cluster(&object) {
         output.field("Hold", &hold.message())?;
     }
+    Box::pin(approve::show_request(client, &object, output)).await?;
     output.field("Project", cluster.spec().project())?;
     Box::pin(super::proj::private_clusters::show(client, &object, output)).await?;
     output.field("Server", &servers(cluster))?;

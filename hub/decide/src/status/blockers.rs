@@ -21,7 +21,7 @@ use windlass_model::{
     resource::{HELD_FINALIZER, Kind, SKIP_RECONCILE_ANNOTATION},
     status::{
         OperationPhase, SyncStatus,
-        blocker::{Blocker, Reason},
+        blocker::{Blocker, Ending, Reason},
         conditions::{DELETION_ERROR, DELETION_PENDING},
     },
 };
@@ -109,6 +109,9 @@ pub fn collect(
         blockers.extend(operation);
         add_sync_wait(&mut blockers, (owners, name), &inputs, assignment);
     }
+    if let Some(cluster) = inputs.cluster {
+        name_agent_request(&mut blockers, state, &cluster.name);
+    }
     if record.deleting {
         deletions::add_receiver_wait(&mut blockers, owners, (name, record));
     }
@@ -122,6 +125,21 @@ pub fn collect(
     }
     blockers.sort_by_key(|blocker| blocker.reason);
     blockers
+}
+
+/// Replaces the advice to start or repair an agent, if a new agent is running and only lacks an approval.
+fn name_agent_request(blockers: &mut [Blocker], state: &State, cluster: &str) {
+    for blocker in
+        blockers.iter_mut().filter(|it| matches!(it.reason, Reason::AgentPending | Reason::AgentDisconnected))
+    {
+        if crate::replacements::has_stored_request(state, cluster) {
+            let message = format!("cluster {cluster} has no connected agent, and a new agent awaits approval");
+            let request = of_cluster(blocker.reason, message, cluster)
+                .with_remedy("review the new agent's request, and approve or reject it")
+                .with_remedy_command("windlass cluster requests");
+            *blocker = Blocker { ends: Ending::Manually, since: blocker.since.take(), ..request };
+        }
+    }
 }
 
 /// Adds the agent's blockers, except those whose cause the hub has already described.

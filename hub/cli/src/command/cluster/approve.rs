@@ -54,6 +54,21 @@ pub(super) async fn list(client: &Client, options: &Requests, output: &mut Outpu
     list::print(output, options.output, &columns, requests, list::plain_name, row)
 }
 
+/// Prints the request of a new agent for a Cluster, if one awaits approval and the user may see it.
+pub(super) async fn show_request(client: &Client, cluster: &Value, output: &mut Output) -> Result<()> {
+    // The status keeps a request that has ended, so only the hub's list is reliable.
+    if json::at(cluster, &["status", "agentRequests", "latest"]).is_none() {
+        return Ok(());
+    }
+    let (name, requests) = (list::plain_name(cluster), client.get(REQUESTS_PATH).await.unwrap_or_default());
+    if let Some(request) = view::items(&requests, &["items"]).find(|request| list::plain_name(request) == name) {
+        let key = short(json::text(request, &["spec", "key"]));
+        output
+            .field("Request", &format!("a new agent (key {key}) awaits approval; see `windlass cluster requests`"))?;
+    }
+    Ok(())
+}
+
 pub(super) async fn approve(client: &Client, options: &Approval, output: &mut Output) -> Result<()> {
     let requests = reviewed_requests(client, &options.decision, "approve").await?;
     // Every confirmation comes first, so that a refusal approves nothing.

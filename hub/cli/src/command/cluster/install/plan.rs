@@ -121,9 +121,11 @@ fn decide(name: &str, facts: &TargetFacts, clusters: &BTreeMap<String, Value>, o
             (true, true) => {
                 Action::Fail("the agent is connected, and --reinstall never replaces a connected agent".to_owned())
             }
-            (false, _) => {
-                Action::Fail("a connected agent of another cluster has this name: choose another name".to_owned())
-            }
+            (false, _) => Action::Fail(
+                "a connected agent of another cluster has this name: choose another name, or stop that agent and use \
+                 --reinstall once it is Disconnected"
+                    .to_owned(),
+            ),
         };
     }
     let has_enrolled = state != ClusterPhase::Pending;
