@@ -3,7 +3,6 @@
 import { diff, folded, sideBySide } from "./diff.js";
 import { h } from "./dom.js";
 import { parseExact } from "./exact-json.js";
-import { actions, row } from "./parts.js";
 import { define, View } from "./view.js";
 import { count } from "./words.js";
 import { yamlLines } from "./yaml.js";
@@ -68,9 +67,11 @@ class Diffs extends View {
     };
     const more = changed.length > CHANGES_MAX && ` The first ${CHANGES_MAX} are shown.`;
     return [
-      row(
+      h(
+        "div.row",
+        {},
         h("p.dim", {}, `${count(changed.length, "resource")}: ${legend}`, more),
-        actions(h("button.toggle", { type: "button", "aria-pressed": hasSides, onclick }, "Side by side")),
+        h("div.row.end", {}, h("button.toggle", { type: "button", "aria-pressed": hasSides, onclick }, "Side by side")),
       ),
       changed.slice(0, CHANGES_MAX).map(({ title, lines }) => {
         const shown = hasSides ? sideBySide(folded(lines)).flat() : folded(lines);

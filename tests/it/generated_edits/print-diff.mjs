@@ -4,12 +4,20 @@
 import { readFileSync } from "node:fs";
 import { setFlagsFromString } from "node:v8";
 import { parseExact } from "../../../hub/ui/lib/exact-json.js";
-import { manifestDiffs, syncDiff } from "../../../hub/ui/lib/manifest.js";
+
+// The diff is a custom element, which needs only these parts of a browser to render.
+const elements = new Map();
+globalThis.HTMLElement = class {};
+globalThis.customElements = { define: (tag, view) => elements.set(tag, view) };
+Object.defineProperty(globalThis, "localStorage", { value: { getItem: () => null } });
+const { manifestDiffs, syncDiff } = await import("../../../hub/ui/lib/manifest.js");
 
 /** Returns the lines of the removed and added text in virtual DOM content. */
 function changedLines(content) {
   if (Array.isArray(content)) return content.flatMap(changedLines);
   if (!content?.tag) return [];
+  const View = elements.get(content.tag);
+  if (View) return changedLines(Object.assign(new View(), { props: content.attributes.props }).render());
   return ["del", "ins"].includes(content.tag) ? content.children : changedLines(content.children);
 }
 
