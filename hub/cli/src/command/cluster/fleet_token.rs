@@ -30,8 +30,8 @@ const DAY_SECONDS: u64 = 86_400;
 pub(crate) enum FleetTokenCommand {
     /// Create a fleet token and print the command that starts an agent with it
     ///
-    /// Many agents can use one fleet token, and each registers a new cluster. The token cannot enrol an agent for an
-    /// existing cluster. It is shown only once.
+    /// Many agents can use one fleet token, and each registers a new cluster. An agent that asks for an existing
+    /// cluster always needs an approval. The token is shown only once.
     Create(Box<Create>),
     /// List fleet tokens and how often they were used
     #[command(visible_alias = "ls")]
