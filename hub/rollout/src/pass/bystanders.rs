@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use windlass_model::ids::NamespacedName;
 
 use super::{Members, Pass};
-use crate::{ImageVersion, Input, Member, MemberState, RolloutId};
+use crate::{Cause, ImageVersion, Input, Member, MemberState, RolloutId, Stage};
 
 /// The maximum number of different changes whose images are read, which delays the rollback. Further ones count as related.
 const READ_CHANGES_MAX: usize = 64;
@@ -43,6 +43,31 @@ impl Pass<'_> {
             }
         }
         self.with_connected(id, concerned.into_iter().collect())
+    }
+
+    /// Returns the members that already run an unrelated change when their rollout is rolled back. Without a new rollout, that
+    /// change would pass no gate until the failure is fixed.
+    pub(super) fn updated_bystanders(&self) -> BTreeSet<NamespacedName> {
+        let mut found = BTreeSet::new();
+        for id in self.rollouts(|rollout| rollout.stage == Stage::Undoing(Cause::PrivateFailure)) {
+            let mut updated = self.members(id, |member| {
+                matches!(member.state, MemberState::Updating | MemberState::Verified)
+                    && member.failure.is_none()
+                    && member.hold.is_none()
+            });
+            updated.retain(|(name, _)| self.scope.track(name).is_some_and(|it| it.last == id && it.is_unsettled()));
+            let failed = self.members(id, |member| member.failure.is_some());
+            if updated.is_empty() || failed.is_empty() {
+                continue;
+            }
+            let (concerned, mut images) = (self.concerned_members(id, &failed), KnownImages::new());
+            for (name, member) in updated.iter().filter(|(name, _)| !concerned.contains(name)) {
+                if failed.iter().all(|(it, other)| self.run_other_images([(it, other), (name, member)], &mut images)) {
+                    found.insert(name.clone());
+                }
+            }
+        }
+        found
     }
 
     /// Returns these members with all that share a changed input with them or depend on them, directly or not.

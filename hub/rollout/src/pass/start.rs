@@ -73,7 +73,8 @@ impl<'a> Pass<'a> {
     /// Returns the Applications that need a new rollout, with those first whose target is new.
     fn seeds(&self) -> Vec<NamespacedName> {
         let mut seeds = Vec::new();
-        let (newest, fixed) = (self.scope.header().newest, self.fixed_rollouts());
+        let (newest, fixed, bystanders) =
+            (self.scope.header().newest, self.fixed_rollouts(), self.updated_bystanders());
         let (mut applications, mut members) =
             (Cursor::new(self.fleet.applications()), Cursor::new(self.scope.members(newest)));
         for (name, track) in
@@ -86,7 +87,7 @@ impl<'a> Pass<'a> {
             if !is_eligible || track.extension.is_held {
                 continue;
             }
-            if (track.runs(target) && self.is_abandoned(name, track, &fixed))
+            if (track.runs(target) && (bystanders.contains(name) || self.is_abandoned(name, track, &fixed)))
                 || (last.is_some_and(|it| self.is_awaited(track, it))
                     && self.scope.rollout_before_values(name, track).is_none())
             {

@@ -368,3 +368,27 @@ fn an_old_verification_does_not_open_a_gate_that_an_older_hub_has_closed() {
         assert_eq!(site.content("b"), expected);
     }
 }
+
+#[test]
+fn a_service_is_verified_although_another_one_of_the_same_commit_fails() {
+    for (other, expected) in [("api:2", Verified), ("web:2+copy", Failed)] {
+        let mut site = site(STRICT);
+        site.edit(Kind::Application, "b", |it| it["metadata"]["labels"]["ring"] = json!("canary"));
+        site.give(&["a"], "v1+web:1");
+        site.give(&["b"], "api:1");
+        site.set_target("a", "bad+web:2", "both");
+        site.set_target("b", other, "both");
+        site.plan();
+        site.run();
+        let shared = site.newest();
+        site.work(200);
+        assert_eq!(site.newest() != shared, expected == Verified);
+        assert_eq!((site.content("a"), site.content("b")), ("v1+web:1", other));
+        assert_eq!(site.in_staging(other.trim_end_matches("+copy")), expected);
+        assert_eq!(site.in_staging("web:2"), Failed);
+
+        let newest = site.newest();
+        site.work(200);
+        assert_eq!(site.newest(), newest);
+    }
+}
