@@ -210,7 +210,7 @@ fn only_passed_gates_verify_a_version_for_as_long_as_the_history_has_it() {
 }
 
 #[test]
-fn a_version_that_production_has_left_is_remembered_until_it_moves_on() {
+fn a_version_that_production_has_left_is_remembered_for_a_later_revert() {
     for rolls_back in [false, true] {
         let mut site = shop(STRICT);
         site.give(STAGING, "web:2+staging");
@@ -225,7 +225,10 @@ fn a_version_that_production_has_left_is_remembered_until_it_moves_on() {
         assert_eq!(site.shown(1, "web:2").state, RolledBack, "{rolls_back}");
         site.give(STAGING, "web:3+staging");
         site.give(&["b"], "b+web:3");
-        assert!(crate::rollouts::RolloutView::find(site.state(), &promotion).is_none(), "{rolls_back}");
+        // The history has a reverted version, so only a rollback needs its rollout.
+        assert_eq!(crate::rollouts::RolloutView::find(site.state(), &promotion).is_some(), rolls_back);
+        site.give(&["b"], "b+web:1");
+        assert_eq!(site.shown(1, "web:2").state, RolledBack, "{rolls_back}");
     }
 }
 
