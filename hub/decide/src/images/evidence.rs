@@ -106,7 +106,7 @@ impl<'a> StepEvidence<'a> {
         self.gap = self.gap.max(earlier_gap.filter(|gap| *gap == ImageGap::Unread));
         if let Some(running) = track.running() {
             // After its step, no rollout watches an Application any more, and the next one ignores what is already unhealthy.
-            let degraded = degraded_images(state, reader, name, &mut self.gap);
+            let degraded = degraded_images(state, reader, (name, track), &mut self.gap);
             for image in reader.images(&running.version, &mut self.gap) {
                 let known = states.entry(image.clone()).or_insert(ImageState::Unverified);
                 let is_blamed = degraded.is_none_or(|it| it.contains(&image) || (image.chart && !it.is_empty()));
@@ -317,10 +317,13 @@ pub(super) fn withdrawal(member: &Member) -> Option<ImageState> {
 fn degraded_images<'r>(
     state: &State,
     reader: &ImageReader<'r>,
-    name: &NamespacedName,
+    (name, track): (&NamespacedName, &Track),
     gap: &mut Option<ImageGap>,
 ) -> Option<&'r [Image]> {
     let receipt = state.assignment(name).and_then(|record| record.receipt.as_ref());
+    // During a rollback, the report still describes the failed version.
+    let restored = track.running().filter(|_| track.is_rolled_back).map(|entry| entry.version.bundle.digest);
+    let receipt = receipt.filter(|it| it.applied.zip(restored).is_none_or(|(applied, restored)| applied == restored));
     let Some(receipt) = receipt.filter(|it| it.health == HealthStatus::Degraded) else { return Some(&[]) };
     let images = reader.read(ImageQuery { degraded_in: Some(receipt.detail?), ..receipt.applied?.into() });
     *gap = (*gap).max(images.err().filter(|cause| *cause == ImageGap::Unread));
