@@ -36,6 +36,7 @@ static EXCEPTIONS: &[Exception] = &[
     Exception::ending("replace-bound-claim", matchers::replace_bound_claim),
     Exception::ending("replace-binding", matchers::replace_binding),
     Exception::ending("repeated-job", matchers::failed_repetition),
+    Exception::ending("stale-hook-failure", matchers::stale_hook_failure),
     Exception::ending("replace-unchanged", matchers::replace_unchanged),
     Exception::ending("heal-after-failure", matchers::heal_after_failure),
     Exception::ending("application-force", matchers::application_force),

@@ -200,6 +200,17 @@ pub(super) fn failed_repetition(evidence: &Evidence<'_>, _: &Difference) -> bool
     failed_with(evidence.argo_cd, "jobs.batch \"migrate\" already exists") && evidence.windlass.has_created("migrate")
 }
 
+/// Matches a sync that Argo CD fails for a hook that has completed, because its cache still has the hook's failed predecessor.
+pub(super) fn stale_hook_failure(evidence: &Evidence<'_>, _: &Difference) -> bool {
+    let Evidence { argo_cd, previous, .. } = evidence;
+    let mut results = argo_cd.operation()["syncResult"]["resources"].as_array().into_iter().flatten();
+    results.any(|result| result["name"] == HOOK && result["hookPhase"] == "Failed")
+        && previous[0].has_job_condition(HOOK, "Failed")
+        && argo_cd.has_recreated(HOOK)
+        && argo_cd.has_job_condition(HOOK, "Complete")
+        && evidence.has_windlass_synced()
+}
+
 pub(super) fn replace_unchanged(evidence: &Evidence<'_>, difference: &Difference) -> bool {
     let Evidence { inputs, windlass, previous, .. } = evidence;
     let Aspect::Field(name, path) = &difference.aspect else { return false };

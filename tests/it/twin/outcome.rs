@@ -107,6 +107,12 @@ impl Outcome {
         self.creations[resource] > 0
     }
 
+    /// Returns whether the Job `resource` exists and has a condition such as `Complete`.
+    pub(super) fn has_job_condition(&self, resource: &str, kind: &str) -> bool {
+        let conditions = self.recording.get(resource).and_then(|job| job.object["status"]["conditions"].as_array());
+        conditions.into_iter().flatten().any(|condition| condition["type"] == kind && condition["status"] == "True")
+    }
+
     /// Returns whether a resource was created, changed or deleted after the previous round.
     pub(super) fn has_written_since(&self, previous: &Self) -> bool {
         self.objects != previous.objects || self.creations.values().any(|count| *count > 0)
