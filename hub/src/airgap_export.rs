@@ -21,12 +21,15 @@ use windlass_airgap::export::{
     BlobEntry, ExportOrder, ExportRequest, FORMAT_VERSION, Frame, INDEX_BYTES_MAX, PackError, SiteIndex, reads_format,
 };
 use windlass_decide::{
-    agent_upgrade, desired, planner,
-    rules::{
-        CommonRules,
-        older_agents::{AssignmentDelivery, SignatureRestrictions},
+    agents::{
+        agent_upgrade, desired,
+        rules::{
+            CommonRules,
+            older_agents::{AssignmentDelivery, SignatureRestrictions},
+        },
+        site_description,
     },
-    site_description,
+    planner,
 };
 use windlass_encryption::Recipient;
 use windlass_formats::json;

@@ -15,9 +15,9 @@ use serde_json::Value;
 use windlass_decide::{
     access::PlanAccess,
     change_plan::{ChangePlan, PlanRequest},
+    hubs::recovery::ObjectChange,
     projects::SourceRules,
-    recovery::ObjectChange,
-    validate::OBJECT_BYTES_MAX,
+    settings::validate::OBJECT_BYTES_MAX,
 };
 use windlass_engine::sync::ManagedObject;
 use windlass_generate::{GenerateCause, GenerateError, GeneratedApplication};
@@ -175,7 +175,7 @@ fn application_list(applications: Vec<GeneratedApplication>) -> String {
 }
 
 impl Backend for NodeBackend {
-    fn stored_content(&self) -> &dyn windlass_decide::quotas::StoredContent {
+    fn stored_content(&self) -> &dyn windlass_decide::settings::quotas::StoredContent {
         &self.bundles
     }
 
@@ -242,8 +242,8 @@ impl Backend for NodeBackend {
 
     fn images(
         &self,
-        query: windlass_decide::images::ImageQuery,
-    ) -> BoxFuture<'_, Option<Arc<[windlass_decide::images::Image]>>> {
+        query: windlass_decide::rollouts::images::ImageQuery,
+    ) -> BoxFuture<'_, Option<Arc<[windlass_decide::rollouts::images::Image]>>> {
         Box::pin(self.bundles.images(query))
     }
 

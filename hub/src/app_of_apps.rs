@@ -42,7 +42,7 @@ use std::{
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio_util::sync::CancellationToken;
-use windlass_decide::rules::{self, AffectedClusters};
+use windlass_decide::agents::rules::{self, AffectedClusters};
 use windlass_formats::time::Millis;
 use windlass_hub_core::{Change, Command, Effect, State, app_of_apps, command::ENVELOPE_OBJECTS_MAX};
 use windlass_hub_state::{

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio_util::sync::CancellationToken;
-use windlass_decide::fitness::{AgentHandover, Handover, LocalFacts, ProblemReason};
+use windlass_decide::hubs::fitness::{AgentHandover, Handover, LocalFacts, ProblemReason};
 use windlass_formats::time::Millis;
 use windlass_hub_state::{fitness::Fitness, membership::yield_leadership, replica::Replica, sealing::Sealer, wake};
 use windlass_protocol::message::GoAway;

@@ -25,7 +25,7 @@ use std::{
 };
 
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use windlass_decide::rules::{AffectedClusters, affected_clusters};
+use windlass_decide::agents::rules::{AffectedClusters, affected_clusters};
 use windlass_hub_core::{Effect, State};
 use windlass_hub_state::{blobs::Bundles, fitness::Fitness, replica::Replica, trust::Trust};
 use windlass_protocol::message::GoAway;

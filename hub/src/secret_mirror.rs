@@ -1,4 +1,4 @@
-//! Copies repository and cluster Secrets from an agent's cluster to the hub, as [`windlass_decide::secret_mirror`] decides.
+//! Copies repository and cluster Secrets from an agent's cluster to the hub, as [`windlass_decide::settings::secret_mirror`] decides.
 //!
 //! The leader requests the whole list periodically. It changes nothing unless the list has arrived completely, so the
 //! copies stay usable while the agent is disconnected.
@@ -15,8 +15,10 @@ use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 use windlass_decide::{
     access::Rights,
-    secret_mirror::{MIRRORED_SECRETS_MAX, MirrorChange, MirrorSource, is_reserved, listed_names},
-    validate::{Scope, validate},
+    settings::{
+        secret_mirror::{MIRRORED_SECRETS_MAX, MirrorChange, MirrorSource, is_reserved, listed_names},
+        validate::{Scope, validate},
+    },
 };
 use windlass_hub_api::ScopedRequest;
 use windlass_hub_core::{

@@ -164,7 +164,7 @@ fn a_frozen_application_gets_a_commit_when_the_freeze_ends() -> Result<()> {
         let freeze = Freeze { reason: "sale".to_owned(), selector: "sale".to_owned(), reach, ..Freeze::default() };
         replica.propose("user:admin", "", Vec::new(), FreezeCommand::begin(id.clone(), freeze).into()).await?;
         let is_confirmed = async || {
-            let views = windlass_decide::freezes::views(&replica.state(), |_| true);
+            let views = windlass_decide::rollouts::freezes::views(&replica.state(), |_| true);
             Ok(views.first().filter(|view| view.unconfirmed.is_empty()).map(drop))
         };
         wait_until(WAIT_DEADLINE, "the agent's confirmation", is_confirmed).await?;

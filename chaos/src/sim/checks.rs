@@ -1,7 +1,7 @@
 //! Simulated rollout checks. Hubs send the queries to agents, which report results based on the deployed resources.
 //! Some results are missing or late.
 
-use windlass_decide::rules::CommonRules;
+use windlass_decide::agents::rules::CommonRules;
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{Command, Envelope, State};
 use windlass_model::{

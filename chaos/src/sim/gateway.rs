@@ -7,7 +7,7 @@ use std::{
 };
 
 use serde::{Serialize, de::DeserializeOwned};
-use windlass_decide::desired;
+use windlass_decide::agents::desired;
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     Effect,

@@ -4,12 +4,11 @@
 use std::{cell::Cell, collections::BTreeMap};
 
 use windlass_decide::{
-    images::Image,
     planner::{
         Applications,
         joins::{EarlierSet, PreparedJoin, pinned_revision},
     },
-    rollouts::{Controller, JoinWork, Work},
+    rollouts::{Controller, JoinWork, Work, images::Image},
 };
 use windlass_formats::time::Millis;
 use windlass_generate::{GenerateLimits, generate_again};

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::LazyLock};
 use axum::body::Body;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, header, request::Parts};
-use windlass_decide::sub_path::VIEWS;
+use windlass_decide::settings::sub_path::VIEWS;
 use windlass_model::ids::Digest;
 
 use crate::server::{entry::ApiServer, response};

@@ -18,7 +18,7 @@
 //! `migrate check` and `admin import` read an export or a running Argo CD into one `Installation`.
 //! `command/migrate/findings.rs` assesses it without I/O, so the import warns about the same things as the check. The
 //! import uses only the public API. It writes no owner references: ApplicationSets adopt their Applications afterwards
-//! (`hub/decide/src/adoption.rs`).
+//! (`hub/decide/src/planner/adoption.rs`).
 
 mod argocd;
 mod args;

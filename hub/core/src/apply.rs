@@ -7,7 +7,7 @@
 //! of an Application or the progress of a Rollout, is computed once, at the end of the envelope.
 //!
 //! Hubs of different Windlass versions must store identical bytes, so never reword text that this module can store.
-//! `windlass_decide::wording` translates it when it is read.
+//! `windlass_decide::status::wording` translates it when it is read.
 
 mod announcements;
 mod applications;

@@ -12,17 +12,22 @@
 //! - [`joins`] prepares the Applications of newly added clusters as of an earlier rollout.
 //! - [`cluster_secrets`] creates Clusters from Argo CD's cluster Secrets.
 //! - [`owners`] collects objects whose owners are gone, and finishes deletions.
+//! - [`adoption`] decides which existing Applications an ApplicationSet may adopt.
+//! - [`removal_gate`] and [`deletions`] decide and record the deletions of Applications that wait.
+//! - [`timers`] and [`stored_time`] decide which times in the state schedule work.
 //!
 //! The results depend only on the arguments. Two planners can disagree only if one has an older state, and `apply`
 //! rejects its commands.
 
 mod admission;
+pub mod adoption;
 mod application_index;
 mod applications;
 pub mod breakages;
 mod cluster_cache;
 pub mod cluster_secrets;
 mod cluster_values;
+pub mod deletions;
 mod denials;
 pub mod deployments;
 mod generated;
@@ -39,6 +44,7 @@ pub mod receivers;
 pub mod references;
 pub mod regeneration;
 mod rejected_change;
+pub mod removal_gate;
 mod renders;
 pub mod requests;
 mod rerendering;
@@ -48,6 +54,8 @@ pub mod reviewed;
 mod revision_sweep;
 mod routes;
 pub mod sets;
+pub mod stored_time;
+pub mod timers;
 pub mod tracker;
 mod tried;
 pub mod turns;
@@ -79,4 +87,4 @@ pub use self::{
     routes::{ApplicationRoutes, Rerouted},
     tried::{SourceResolution, refreshed_revision, tried},
 };
-pub use crate::legacy::{Comparison, begin, comparisons};
+pub use crate::rollouts::legacy::{Comparison, begin, comparisons};

@@ -4,6 +4,8 @@
 //! project denies everything and never falls back to `default`.
 //!
 //! Globs follow [`windlass_formats::glob`]. `sourceNamespaces` may also contain `/regular expressions/`.
+//!
+//! [`windows`] selects the sync windows of an Application.
 
 mod cluster_limit;
 mod destination;
@@ -14,7 +16,9 @@ mod plugins;
 mod private_clusters;
 mod remedies;
 mod repository;
+pub(crate) mod set_projects;
 pub(crate) mod verification;
+pub mod windows;
 
 use std::fmt;
 

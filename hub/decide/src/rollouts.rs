@@ -2,6 +2,9 @@
 //!
 //! On the leader, the [`Controller`] collects the facts about each scope, runs the rules and returns commands.
 //! `State::apply` only stores them. The other modules turn the ledger into statuses and messages when it is read.
+//!
+//! [`freezes`] describes freezes, [`images`] finds the versions that each step has verified, and [`step_coverage`] finds
+//! steps that select no Application.
 
 mod advice;
 mod agents;
@@ -14,13 +17,16 @@ mod diff;
 mod evidence;
 mod explain;
 mod fleet;
+pub mod freezes;
 pub(crate) mod guards;
 pub(crate) mod holds;
 mod hotfixes;
 mod image_checks;
+pub mod images;
 mod jobs;
 mod kept_changes;
 mod kept_fields;
+pub(crate) mod legacy;
 mod losses;
 mod messages;
 mod objects;
@@ -32,6 +38,7 @@ mod removals;
 mod rollbacks;
 mod rule_limits;
 mod sites;
+pub mod step_coverage;
 mod view;
 mod wanted_removals;
 

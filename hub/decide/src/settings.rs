@@ -1,19 +1,30 @@
-//! Warnings about settings that are accepted but have no effect.
+//! Reads and checks the configuration that users store in the hub.
 //!
-//! No setting is ignored silently. The submodules list what Windlass implements, and everything else gets a warning, so a setting that
+//! - [`validate`] rejects malformed objects.
+//! - [`parameters`], [`sub_path`], [`quotas`] and [`cluster_settings`] each read one group of settings.
+//! - [`secret_mirror`] selects the Secrets that the hub copies from a cluster.
+//! - This module warns about settings that are accepted but have no effect.
+//!
+//! No setting is ignored silently. The private submodules list what Windlass implements, and everything else gets a warning, so a setting that
 //! Argo CD adds later is reported without a change here. Add a setting to its list together with the code that reads it.
 //!
 //! Warnings are computed when an object is written, read, rendered or linted. `State::apply` never computes one, so the lists and the
 //! messages may change without a new state version. A warning never contains a value of a Secret or a ConfigMap.
 
 mod cascade;
+pub mod cluster_settings;
 mod config_maps;
 mod ignored;
 mod metadata;
+pub mod parameters;
+pub mod quotas;
+pub mod secret_mirror;
 mod secrets;
+pub mod sub_path;
 pub mod sync_options;
 #[cfg(test)]
 mod tests;
+pub mod validate;
 
 use std::{collections::BTreeMap, fmt};
 
@@ -247,7 +258,11 @@ fn check_hub_object(key: &ObjectKey, object: &Value) -> Vec<String> {
             let advice = Policy::advice(spec).into_iter().map(|advice| advice.at.to_string());
             let steps = json::at(object, &["spec", "steps"]).and_then(Value::as_array);
             let no_steps = steps.filter(|steps| steps.is_empty()).map(|_| NO_STEPS.to_owned());
-            problems.chain(no_steps).chain(advice).chain(crate::rules::query_variables::warnings(spec)).collect()
+            problems
+                .chain(no_steps)
+                .chain(advice)
+                .chain(crate::agents::rules::query_variables::warnings(spec))
+                .collect()
         }
         Kind::ConfigMap if key.name.name == SETTINGS_CONFIG_MAP => {
             audit::retention_in(object).err().into_iter().collect()

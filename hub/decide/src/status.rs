@@ -1,11 +1,18 @@
 //! The parts of a status that are computed when it is read, and never stored.
+//!
+//! [`explain`] describes the progress of a Rollout, [`event_messages`] and [`event_objects`] derive Events, and
+//! [`wording`] translates stored messages.
 
 pub mod blockers;
 mod computed;
 pub mod derived;
+pub mod event_messages;
+pub mod event_objects;
+pub mod explain;
 pub mod failed_sync;
 pub(crate) mod misconfiguration;
 mod rolling;
+pub mod wording;
 
 use serde_json::{Value, json};
 use windlass_formats::{json, time::Millis};
@@ -124,7 +131,7 @@ pub fn application_set(value: &mut Value, state: &State, key: &ObjectKey, set: &
     {
         rolling::add_obstacle(value, &Wait::new(slip), rolling::written_at(state, set, None));
     }
-    if let Some(warning) = crate::step_coverage::unordered_set_warning(state, key, set) {
+    if let Some(warning) = crate::rollouts::step_coverage::unordered_set_warning(state, key, set) {
         rolling::add_order_warning(value, &warning, rolling::written_at(state, set, None));
     }
 }

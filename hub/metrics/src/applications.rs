@@ -6,7 +6,7 @@ use std::{
     fmt,
 };
 
-use windlass_decide::quotas::StoredContent;
+use windlass_decide::settings::quotas::StoredContent;
 use windlass_formats::time::Millis;
 use windlass_hub_core::{ObjectRecord, State, status_inputs::StatusSummary};
 use windlass_metrics::Exposition;

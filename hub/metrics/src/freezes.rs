@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use windlass_decide::freezes::{self, FreezeView};
+use windlass_decide::rollouts::freezes::{self, FreezeView};
 use windlass_hub_core::State;
 use windlass_metrics::Exposition;
 

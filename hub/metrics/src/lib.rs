@@ -59,7 +59,7 @@ pub struct StateUsage {
 pub fn write_fleet(
     out: &mut Exposition<'_>,
     state: &State,
-    content: &dyn windlass_decide::quotas::StoredContent,
+    content: &dyn windlass_decide::settings::quotas::StoredContent,
     settings: &FleetSettings,
     history: &mut SyncHistory,
     now: Millis,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use windlass_decide::quotas::{self, QUOTA_NAMES, Quotas, StoredContent};
+use windlass_decide::settings::quotas::{self, QUOTA_NAMES, Quotas, StoredContent};
 use windlass_hub_core::State;
 use windlass_metrics::Exposition;
 use windlass_model::resource::Kind;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use serde_json::json;
-use windlass_decide::{report_facts::ReportFacts, status::ComputedConditions as _};
+use windlass_decide::{agents::report_facts::ReportFacts, status::ComputedConditions as _};
 use windlass_hub_core::{
     Command,
     command::{ReachabilityChange, SessionChange},
@@ -159,7 +159,7 @@ fn conditions_are_counted_by_type() {
 fn check_conditions(state: &State) -> (usize, usize) {
     let compute = |name: &NamespacedName, uid: &str| state.status_inputs(name, uid).brief_findings(fleet::SCRAPE_TIME);
     let mut evaluated = 0;
-    let counts = waiting::count(state, &windlass_decide::quotas::Unmeasured, |name, uid| {
+    let counts = waiting::count(state, &windlass_decide::settings::quotas::Unmeasured, |name, uid| {
         evaluated += 1;
         compute(name, uid)
     });
@@ -202,7 +202,7 @@ fn a_scrape_computes_only_the_conditions_that_may_have_changed() {
 /// An exporter of conditions, whose agents report a shared resource for the ApplicationSet `shop`.
 struct SharedResources(State);
 
-impl windlass_decide::quotas::StoredContent for SharedResources {
+impl windlass_decide::settings::quotas::StoredContent for SharedResources {
     fn bundle_bytes(&self, _: &Digest) -> usize {
         0
     }

@@ -7,14 +7,13 @@ use std::{
 };
 
 use windlass_decide::{
-    quotas::StoredContent,
-    report_facts::ReportFacts,
-    rollouts::RolloutView,
+    agents::report_facts::ReportFacts,
+    rollouts::{RolloutView, step_coverage::unordered_sets},
+    settings::quotas::StoredContent,
     status::{
         ComputedConditions as _, Findings,
         blockers::{self, Owners, SetBlockers},
     },
-    step_coverage::unordered_sets,
 };
 use windlass_formats::time::Millis;
 use windlass_hub_core::State;
@@ -135,5 +134,9 @@ pub(crate) fn write(out: &mut Exposition<'_>, state: &State) -> fmt::Result {
         held,
     )?;
     let help = "The number of agents that wait for an approval to join.";
-    out.gauge("windlass_clusters_pending_approval", help, windlass_decide::replacements::count_waiting_agents(state))
+    out.gauge(
+        "windlass_clusters_pending_approval",
+        help,
+        windlass_decide::agents::replacements::count_waiting_agents(state),
+    )
 }

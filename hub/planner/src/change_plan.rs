@@ -26,12 +26,14 @@ use futures::{StreamExt as _, stream};
 use serde_json::Value;
 use windlass_decide::{
     access::PlanAccess,
+    agents::rules::access::masked_annotations,
     change_plan::{ChangePlan, Draft, PlanBuilder, PlanRequest, PlannedChange, dependency_findings},
-    images::{ImageIndex, ImageReader},
     planner::{Applications, Renders},
     projects::{PermittedPlugins, SourceRules},
-    rollouts::Controller,
-    rules::access::masked_annotations,
+    rollouts::{
+        Controller,
+        images::{ImageIndex, ImageReader},
+    },
 };
 use windlass_formats::fair::FairPool;
 use windlass_generate::GenerateLimits;

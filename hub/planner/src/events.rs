@@ -14,9 +14,11 @@ use serde_json::{Value, json};
 use tokio::{sync::broadcast::error::RecvError, time::Instant};
 use tokio_util::sync::CancellationToken;
 use windlass_decide::{
-    event_messages::{self, EventContent},
-    event_objects::{EVENT_TTL, EventDraft, Importance},
-    stored_time::if_past,
+    planner::stored_time::if_past,
+    status::{
+        event_messages::{self, EventContent},
+        event_objects::{EVENT_TTL, EventDraft, Importance},
+    },
 };
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{

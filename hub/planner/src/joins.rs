@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
 use windlass_decide::{
-    event_messages::EventContent,
     planner::joins::{EarlierSet, PreparedJoin, RenderableJoin, pinned_revision},
+    status::event_messages::EventContent,
 };
 use windlass_generate::{GenerateLimits, GeneratorRun};
 use windlass_hub_core::{ObjectKey, State};

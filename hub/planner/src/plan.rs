@@ -46,8 +46,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use windlass_decide::{
     planner::{ApplicationIndex, ClusterCache, Renders, RevisionSweep, tracker::Tracker},
-    quotas::{Admission, Room},
     rollouts::WantedRemovals,
+    settings::quotas::{Admission, Room},
 };
 use windlass_generate::GenerateLimits;
 use windlass_hub_core::{Command, Effect, ObjectKey};

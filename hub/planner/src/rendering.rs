@@ -431,8 +431,8 @@ impl Renderer {
     /// Returns the container images that a query asks for, or `None` if they cannot be read.
     pub(crate) async fn images(
         &self,
-        query: windlass_decide::images::ImageQuery,
-    ) -> Option<Arc<[windlass_decide::images::Image]>> {
+        query: windlass_decide::rollouts::images::ImageQuery,
+    ) -> Option<Arc<[windlass_decide::rollouts::images::Image]>> {
         self.bundles.images(query).await
     }
 

@@ -12,9 +12,8 @@ use futures::{StreamExt as _, stream};
 use tokio::{sync::watch::Receiver, task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 use windlass_decide::{
-    planner::Renders,
+    planner::{Renders, timers::awaits_time},
     rollouts::{Controller, HealthQuestion, JoinWork, Work},
-    timers::awaits_time,
 };
 use windlass_hub_core::{
     Command, ObjectKey,

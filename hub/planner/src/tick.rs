@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use windlass_decide::timers::awaits_time;
+use windlass_decide::planner::timers::awaits_time;
 use windlass_hub_core::Command;
 use windlass_hub_state::{
     replica::{Replica, millis},

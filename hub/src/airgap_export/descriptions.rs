@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-use windlass_decide::site_description;
+use windlass_decide::agents::site_description;
 use windlass_hub_state::{replica::Replica, trust::Trust};
 use windlass_model::resource::Kind;
 

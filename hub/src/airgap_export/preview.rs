@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use windlass_airgap::export::ExportPreview;
-use windlass_decide::rules::{CommonRules, reported_resources::last_reports};
+use windlass_decide::agents::rules::{CommonRules, reported_resources::last_reports};
 use windlass_engine::site::plan::{ImportEffects, SiteSnapshot, SiteTrust, bundles_to_apply, prune_preview};
 use windlass_hub_api::BackendError;
 use windlass_hub_core::{

@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde_json::Value;
 use windlass_decide::{
     access::sets::{own_clusters, without_private_clusters},
+    hubs::recovery::{self, ObjectChange},
     planner::Applications,
     projects::PrivateClusters,
-    recovery::{self, ObjectChange},
 };
 use windlass_formats::json;
 use windlass_generate::GeneratorRun;

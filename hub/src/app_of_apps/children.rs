@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use windlass_decide::{
-    quotas::StoredContent,
+    settings::quotas::StoredContent,
     status::blockers::{AwaitedReceiver, receiver_of_deletion},
 };
 use windlass_engine::{

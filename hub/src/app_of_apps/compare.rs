@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use windlass_decide::rules;
+use windlass_decide::agents::rules;
 use windlass_engine::{
     Environment, Failure, FailureReason, Outcome, Reconciler, ResumePoint, Work, prepare::owner_label,
     sync::ManagedObject,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use windlass_decide::deletions::record_wanted;
+use windlass_decide::planner::deletions::record_wanted;
 use windlass_engine::hook::{self, Role};
 use windlass_hub_core::{
     ObjectKey, State, app_of_apps,

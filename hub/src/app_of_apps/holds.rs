@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
-use windlass_decide::recovery::{awaits_owner, would_prune};
+use windlass_decide::hubs::recovery::{awaits_owner, would_prune};
 use windlass_engine::{ResumePoint, sync::ManagedObject};
 use windlass_formats::time::Millis;
 use windlass_hub_core::{

@@ -15,7 +15,7 @@ mod status;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use windlass_decide::{planner::Applications, rules::older_agents::may_have_older_agent};
+use windlass_decide::{agents::rules::older_agents::may_have_older_agent, planner::Applications};
 use windlass_engine::{
     Apply, DryRun, Failure, FailureReason, GroupKind, Kinds, Outcome, Reconciler, Scope, StatusView,
     health::WAIT_READY_ANNOTATION,

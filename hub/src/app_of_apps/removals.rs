@@ -3,7 +3,7 @@
 //! The engine records a prune that the gate blocks, and finishes the sync without it. The rollout controller reads that
 //! record, and the prune is carried out here once the rollouts have released it.
 
-use windlass_decide::removal_gate::{Dependents, RemovalGate, waiting_message};
+use windlass_decide::planner::removal_gate::{Dependents, RemovalGate, waiting_message};
 use windlass_engine::{
     Failure, FailureReason, Outcome, Propagation, Reconciler,
     hook::{self, Role},

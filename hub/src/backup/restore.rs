@@ -16,7 +16,7 @@ use std::{
 
 use bytes::Bytes;
 use serde_json::json;
-use windlass_decide::recovery::RestoredCredentials;
+use windlass_decide::hubs::recovery::RestoredCredentials;
 use windlass_formats::{json, time::Millis};
 use windlass_hub_api::accounts::{
     ADMIN_ACCOUNT, AdminToken, new_accounts, open_accounts, token_hash, valid_credentials,

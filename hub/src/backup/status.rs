@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use windlass_decide::stored_time::if_past;
+use windlass_decide::planner::stored_time::if_past;
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{
     Command, ObjectKey, State,

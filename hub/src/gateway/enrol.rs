@@ -7,8 +7,8 @@ use anyhow::{Context as _, bail};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use windlass_decide::{
     access,
-    replacements::{self, GuardedCommand, RequestOutcome},
-    wording,
+    agents::replacements::{self, GuardedCommand, RequestOutcome},
+    status::wording,
 };
 use windlass_hub_core::{
     Command, ObjectKey, Rejection,
@@ -116,7 +116,7 @@ async fn certify(
     };
     let command = command(Digest(key.digest()), serial);
     let state = gateway.replica.state();
-    let growth = windlass_decide::quotas::Growth::of_command(&state, &gateway.bundles, &command);
+    let growth = windlass_decide::settings::quotas::Growth::of_command(&state, &gateway.bundles, &command);
     if let Err(exceeded) = growth.check(&state, &gateway.bundles) {
         return refused(exceeded.to_string(), Retry::Later);
     }

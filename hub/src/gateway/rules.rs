@@ -7,7 +7,7 @@ use std::{
 };
 
 use tokio::time::timeout;
-use windlass_decide::rules::{
+use windlass_decide::agents::rules::{
     CommonRules,
     reported_resources::{RecallDocument, last_reports},
 };

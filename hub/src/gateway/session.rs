@@ -25,8 +25,11 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use windlass_decide::{
-    agent_upgrade, desired, planner, report_batches,
-    rules::{deletion_waits::UnknownReceivers, older_agents::SignatureRestrictions},
+    agents::{
+        agent_upgrade, desired, report_batches,
+        rules::{deletion_waits::UnknownReceivers, older_agents::SignatureRestrictions},
+    },
+    planner,
 };
 use windlass_hub_core::{Command, State, command::ReceiptBatch, feature::Feature};
 use windlass_hub_state::blobs::BundleError;

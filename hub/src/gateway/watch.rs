@@ -8,7 +8,7 @@ use std::{
 
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use windlass_decide::fitness::Suitability;
+use windlass_decide::hubs::fitness::Suitability;
 use windlass_hub_state::wake::Wakeup;
 use windlass_protocol::message::GoAway;
 

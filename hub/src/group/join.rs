@@ -6,7 +6,7 @@ use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 use anyhow::{Context as _, bail};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::time::Instant;
-use windlass_decide::wording;
+use windlass_decide::status::wording;
 use windlass_formats::hex;
 use windlass_hub_core::{Command, command::HubAnnouncement};
 use windlass_hub_state::{

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use windlass_decide::fitness::{HubFacts, ProblemReason};
+use windlass_decide::hubs::fitness::{HubFacts, ProblemReason};
 use windlass_hub_core::State;
 use windlass_metrics::Exposition;
 

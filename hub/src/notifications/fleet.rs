@@ -9,9 +9,11 @@ use std::{
 
 use serde_json::Value;
 use windlass_decide::{
-    freezes::{self, FreezeView},
-    rollouts::{ResourceDiff, RolloutView},
-    wording,
+    rollouts::{
+        ResourceDiff, RolloutView,
+        freezes::{self, FreezeView},
+    },
+    status::wording,
 };
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, notifications::Subject};

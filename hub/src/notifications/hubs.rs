@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use windlass_decide::fitness::{HubFacts, MemberFacts, ProblemReason};
+use windlass_decide::hubs::fitness::{HubFacts, MemberFacts, ProblemReason};
 use windlass_formats::time::Millis;
 use windlass_hub_core::{State, feature::Feature, notifications::Subject};
 

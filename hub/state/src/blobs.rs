@@ -58,8 +58,8 @@ use bytes::Bytes;
 use serde_json::Value;
 use tokio::sync::{Notify, Semaphore, watch};
 use windlass_decide::{
-    images::{Image, ImageQuery},
-    report_facts::ReportFacts,
+    agents::report_facts::ReportFacts,
+    rollouts::images::{Image, ImageQuery},
 };
 use windlass_hub_core::State;
 use windlass_model::{

@@ -1,4 +1,4 @@
-//! Gathers the facts about this hub and the other hubs, from which `windlass_decide::fitness` computes their problems.
+//! Gathers the facts about this hub and the other hubs, from which `windlass_decide::hubs::fitness` computes their problems.
 
 use std::{
     collections::BTreeMap,
@@ -8,7 +8,7 @@ use std::{
 
 use futures::future::join_all;
 use tokio::time::Instant;
-use windlass_decide::fitness::{
+use windlass_decide::hubs::fitness::{
     FitnessReport, HandoverView, HubFacts, HubProblem, LocalFacts, LogHistory, MemberFacts, RedirectedAgents,
     Suitability,
 };

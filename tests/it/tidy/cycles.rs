@@ -19,7 +19,7 @@ pub(super) const EXCEPTIONS: &[(&str, &str)] = &[
          dependencies effect fleet_tokens gating legacy names notifications operations ownership rollouts \
          state status status_inputs",
     ),
-    ("hub/decide/src", "agent_upgrade explain legacy planner rollouts rules secret_mirror settings status"),
+    ("hub/decide/src", "agents planner rollouts settings status"),
     ("hub/lint/src", "fleet policies"),
     ("hub/lint/src", "patches repository"),
     ("hub/notify/src", "catalogue event services settings"),

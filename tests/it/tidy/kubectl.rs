@@ -21,7 +21,7 @@ const EXEMPT_FILES: [&str; 5] = [
     // These are stored, so `wording` adds the context when they are read.
     "hub/core/src/gating/endpoints.rs",
     "hub/core/src/gating/governed.rs",
-    "hub/decide/src/wording/rollouts.rs",
+    "hub/decide/src/status/wording/rollouts.rs",
 ];
 
 /// Returns one violation for each such command in the product's code, outside comments.

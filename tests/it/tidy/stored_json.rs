@@ -12,7 +12,7 @@ const ALLOWED: [&str; 5] = [
     "hub/core/src/state",
     "hub/core/src/apply/applications/sets",
     "hub/core/src/apply/idempotency",
-    "hub/decide/src/wording/objects",
+    "hub/decide/src/status/wording/objects",
 ];
 
 /// Returns one violation for each line that reads the text in another module.

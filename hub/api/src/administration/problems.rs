@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::{self, Stream};
 use serde_json::{Value, json};
-use windlass_decide::fitness::{HubProblem, ProblemReason};
+use windlass_decide::hubs::fitness::{HubProblem, ProblemReason};
 
 use crate::server::{context::ApiContext, response};
 

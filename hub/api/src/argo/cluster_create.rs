@@ -3,8 +3,8 @@
 
 use serde_json::{Value, json};
 use windlass_decide::{
-    cluster_settings::{SETTINGS_ANNOTATION, public_settings},
     planner::cluster_secrets,
+    settings::cluster_settings::{SETTINGS_ANNOTATION, public_settings},
 };
 use windlass_formats::json;
 use windlass_model::resource::{CLUSTER_ALIAS_ANNOTATION, ClusterSecret, Kind};

@@ -2,9 +2,12 @@
 
 use serde_json::{Map, Value, json};
 use windlass_decide::{
-    cluster_settings::{SETTINGS_ANNOTATION, public_settings},
     planner::cluster_secrets,
-    settings::{closest, is_unset, shorten},
+    settings::{
+        closest,
+        cluster_settings::{SETTINGS_ANNOTATION, public_settings},
+        is_unset, shorten,
+    },
 };
 use windlass_formats::json;
 use windlass_hub_core::ObjectKey;

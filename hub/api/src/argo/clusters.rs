@@ -3,9 +3,11 @@
 use axum::body::Body;
 use serde_json::{Value, json};
 use windlass_decide::{
-    cluster_settings::{PUBLIC_SETTINGS, SETTINGS_ANNOTATION},
     planner::cluster_secrets::secret_of,
-    secret_mirror::MIRRORED_FROM_ANNOTATION,
+    settings::{
+        cluster_settings::{PUBLIC_SETTINGS, SETTINGS_ANNOTATION},
+        secret_mirror::MIRRORED_FROM_ANNOTATION,
+    },
 };
 use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, fleet_tokens::FLEET_TOKEN_ANNOTATION};

@@ -6,7 +6,7 @@ use axum::body::Body;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::Method;
 use serde_json::{Value, json};
-use windlass_decide::{access::Need, rules::access::masked_annotations};
+use windlass_decide::{access::Need, agents::rules::access::masked_annotations};
 use windlass_engine::prepare::into_prepared;
 use windlass_formats::json;
 use windlass_model::{

@@ -8,7 +8,7 @@ use windlass_decide::{
         ADOPTION_ANNOTATION,
         sets::{OWN_CLUSTERS, OWN_REPOSITORIES},
     },
-    adoption::ADMINISTRATOR_SPEC,
+    planner::adoption::ADMINISTRATOR_SPEC,
 };
 use windlass_formats::json;
 use windlass_hub_core::app_of_apps::{AUTHOR_ANNOTATION, KEPT_SETTINGS, PARENT_ANNOTATION, PARENT_PROJECT_ANNOTATION};

@@ -99,7 +99,7 @@ fn cluster(state: &State, application: &Value) -> Value {
         return json!({"name": destination("name"), "server": destination("server"), "labels": {}, "annotations": {}});
     };
     let mut stored = stored(state, &ObjectKey::new(Kind::Cluster, "", assigned.name.as_str()));
-    mask_annotations(&mut stored, &windlass_decide::rules::access::masked_annotations(state));
+    mask_annotations(&mut stored, &windlass_decide::agents::rules::access::masked_annotations(state));
     let mut cluster = clusters::to_argo_cluster(&stored);
     if let Some(fields) = cluster.as_object_mut() {
         fields.retain(|field, _| CLUSTER_FIELDS.contains(&field.as_str()));

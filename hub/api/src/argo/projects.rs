@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use windlass_decide::{
     access::Need,
     projects::{self, ClusterEntry},
-    quotas::{self, QUOTA_NAMES, Quotas},
+    settings::quotas::{self, QUOTA_NAMES, Quotas},
 };
 use windlass_formats::json;
 use windlass_hub_state::calendar;

@@ -3,7 +3,7 @@
 use axum::body::Body;
 use http::{HeaderValue, Response, header};
 use serde_json::{Value, json};
-use windlass_decide::{access::Origin, rules::access::is_impersonation_enabled};
+use windlass_decide::{access::Origin, agents::rules::access::is_impersonation_enabled};
 use windlass_formats::{json, percent};
 use windlass_model::{resource::Kind, schema::ARGO_VERSION};
 
@@ -95,7 +95,7 @@ pub(super) fn version() -> Response<Body> {
 /// Handles `GET /api/v1/settings`. As in Argo CD, an unauthenticated caller gets only the settings that a login page
 /// needs.
 pub(super) async fn settings(gate: &ArgoRequest<'_>) -> ArgoResult {
-    let exec_enabled = windlass_decide::rules::terminal::is_enabled(&gate.api.context.replica.state());
+    let exec_enabled = windlass_decide::agents::rules::terminal::is_enabled(&gate.api.context.replica.state());
     let mut settings = json!({
         "url": "", "userLoginsDisabled": false, "execEnabled": exec_enabled, "passwordPattern": "",
         "googleAnalytics": {"anonymizeUsers": true}, "help": {}, "plugins": null, "uiCssURL": "",

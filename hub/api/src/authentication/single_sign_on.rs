@@ -8,7 +8,7 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use http::{HeaderValue, Response, StatusCode, header, request::Parts, uri::Authority};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use windlass_decide::sub_path::SubPath;
+use windlass_decide::settings::sub_path::SubPath;
 
 use super::{
     accounts::{

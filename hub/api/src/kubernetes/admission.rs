@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use windlass_decide::{
     planner::cluster_secrets,
-    settings,
-    validate::{Scope, prune, validate},
-    wording,
+    settings::{
+        self,
+        validate::{Scope, prune, validate},
+    },
+    status::wording,
 };
 use windlass_formats::{json, suggest};
 use windlass_hub_core::{ObjectKey, State, feature::Feature, gating::Policy, state::schedule_error};
@@ -257,7 +259,7 @@ fn unsupported_chart_signatures(
 
 /// Returns an error for a write after which a hub or an agent would ignore `windlass.skipArgoCDComponents`.
 fn unsupported_skip(state: &State, key: &ObjectKey, new: &Value) -> Option<FieldError> {
-    use windlass_decide::rules::argo_cd::write_obstacle;
+    use windlass_decide::agents::rules::argo_cd::write_obstacle;
     use windlass_hub_core::app_of_apps::SKIP_ARGO_CD_SETTING;
 
     let obstacle = write_obstacle(state, key, new)?;

@@ -1,8 +1,8 @@
 //! Adds `status.blockers` to an Application, without the names of the objects that the caller may not read.
 
 use serde_json::{Value, json};
-use windlass_decide::{
-    status::blockers::{self, Owners},
+use windlass_decide::status::{
+    blockers::{self, Owners},
     wording,
 };
 use windlass_formats::json;

@@ -3,7 +3,7 @@
 use axum::body::Body;
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
-use windlass_decide::{quotas::Growth, rules::argo_cd::SkipGuard};
+use windlass_decide::{agents::rules::argo_cd::SkipGuard, settings::quotas::Growth};
 use windlass_formats::{fair::FairPermit, json};
 use windlass_hub_core::{
     Command, Envelope, ObjectKey, ObjectRecord, Precondition, Rejection, Reply,

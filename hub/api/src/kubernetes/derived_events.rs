@@ -1,7 +1,7 @@
 //! Adds the Events that are derived from an Application's status to a list of that Application's Events, which is what
 //! `kubectl describe` requests.
 
-use windlass_decide::event_objects::derive_events;
+use windlass_decide::status::event_objects::derive_events;
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{ObjectKey, ObjectRecord, State};
 use windlass_model::resource::Kind;

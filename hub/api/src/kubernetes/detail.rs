@@ -5,8 +5,10 @@ use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 use windlass_decide::{
     access::check_hub_object,
-    report_facts::{health_of_existing, reported_blockers},
-    rules::redaction::{self, Corrections},
+    agents::{
+        report_facts::{health_of_existing, reported_blockers},
+        rules::redaction::{self, Corrections},
+    },
 };
 use windlass_formats::json::{self, RawFragment};
 use windlass_hub_core::{

@@ -15,13 +15,13 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Map, Value, json};
 use windlass_decide::{
     access::{Authorizer, Permission, Rights, Verb, without_password},
-    rules::{access::masked_annotations, redaction::Corrections},
+    agents::rules::{access::masked_annotations, redaction::Corrections},
     settings,
     status::{
         self,
         blockers::{Owners, SetBlockers},
+        wording,
     },
-    wording,
 };
 use windlass_formats::json;
 use windlass_hub_core::{

@@ -5,8 +5,7 @@ use std::borrow::Cow;
 use serde_json::{Map, Value, json, value::RawValue};
 use windlass_decide::{
     rollouts,
-    status::{ComputedConditions as _, blockers},
-    wording,
+    status::{ComputedConditions as _, blockers, wording},
 };
 use windlass_hub_core::{
     ObjectKey, ObjectRecord,

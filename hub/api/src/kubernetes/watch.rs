@@ -21,7 +21,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use windlass_decide::{
     access::{Identity, Rights},
-    wording,
+    status::wording,
 };
 use windlass_formats::time::Millis;
 use windlass_hub_core::{Change, ChangeType, ObjectKey, ObjectRecord};

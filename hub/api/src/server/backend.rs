@@ -10,8 +10,8 @@ use serde_json::Value;
 use windlass_decide::{
     access::PlanAccess,
     change_plan::{ChangePlan, PlanRequest},
-    quotas::StoredContent,
-    recovery::ObjectChange,
+    hubs::recovery::ObjectChange,
+    settings::quotas::StoredContent,
 };
 use windlass_engine::sync::ManagedObject;
 use windlass_formats::time::Millis;
@@ -66,8 +66,8 @@ pub trait Backend: Send + Sync {
     /// Returns the container images that a query asks for, or `None` if they cannot be read.
     fn images(
         &self,
-        query: windlass_decide::images::ImageQuery,
-    ) -> BoxFuture<'_, Option<Arc<[windlass_decide::images::Image]>>>;
+        query: windlass_decide::rollouts::images::ImageQuery,
+    ) -> BoxFuture<'_, Option<Arc<[windlass_decide::rollouts::images::Image]>>>;
 
     /// Renders an Application's manifests at `revision`, or at its own target revision if `revision` is empty. Nothing
     /// is stored, and Secret values are not masked.

@@ -2,7 +2,7 @@
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
-use windlass_decide::validate::OBJECT_BYTES_MAX;
+use windlass_decide::settings::validate::OBJECT_BYTES_MAX;
 use windlass_hub_state::{fitness::Fitness, replica::Replica, sealing::Sealer};
 use windlass_source::Addresses;
 

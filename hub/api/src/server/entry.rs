@@ -9,8 +9,8 @@ use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use windlass_decide::{
     access::{Identity, Rights},
-    fitness::Problem,
-    sub_path::SubPath,
+    hubs::fitness::Problem,
+    settings::sub_path::SubPath,
 };
 use windlass_hub_core::ObjectKey;
 use windlass_raft::Majority;

@@ -2,7 +2,7 @@
 
 use http::{HeaderValue, Response, StatusCode, header};
 use serde_json::{Value, json};
-use windlass_decide::wording;
+use windlass_decide::status::wording;
 use windlass_hub_core::{ObjectKey, Rejection};
 use windlass_hub_state::{replica::CommandError, sealing::SealError};
 use windlass_model::resource::{FieldError, KindInfo};

@@ -8,8 +8,8 @@ use http::Response;
 use serde::Serialize;
 use serde_json::{Value, json};
 use windlass_decide::{
-    explain::{Explanation, explain},
     rollouts::{Controller, Outlook, RollbackStatus, RolloutView},
+    status::explain::{Explanation, explain},
 };
 use windlass_hub_core::{
     ObjectKey, Rejection, State,

@@ -10,7 +10,7 @@ use http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 use windlass_decide::{
     access::{Authorizer, Permission, Resource, Verb},
-    replacements::{Replacement, all_pending, pending as pending_replacement},
+    agents::replacements::{Replacement, all_pending, pending as pending_replacement},
 };
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use windlass_decide::{
     access::{Authorizer, Permission, Rights, Verb},
-    freezes::{self, FreezeView},
+    rollouts::freezes::{self, FreezeView},
 };
 use windlass_formats::{hex, json, time::Millis};
 use windlass_hub_core::{

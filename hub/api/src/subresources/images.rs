@@ -7,7 +7,7 @@ use http::{Response, StatusCode};
 use serde_json::{Value, json};
 use windlass_decide::{
     access::PlanAccess,
-    images::{ImageIndex, ImageReader, ImageReport, ReportError},
+    rollouts::images::{ImageIndex, ImageReader, ImageReport, ReportError},
 };
 use windlass_hub_core::{ObjectKey, State};
 use windlass_model::resource::Kind;

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt as _};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use serde_json::{Value, json};
-use windlass_decide::event_objects::derive_events;
+use windlass_decide::status::event_objects::derive_events;
 use windlass_formats::{
     json,
     log_text::{LogFilter, Matching},

@@ -4,7 +4,7 @@
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
 use serde_json::json;
-use windlass_decide::rules::access::masked_annotations;
+use windlass_decide::agents::rules::access::masked_annotations;
 use windlass_hub_core::ObjectKey;
 use windlass_model::{
     application_status::ApplicationStatus, ids::NamespacedName, resource::Kind, secrets, status::conditions,

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 use windlass_decide::{
     access::{Authorizer, Permission, Resource, Verb},
-    recovery::{
+    hubs::recovery::{
         HeldItem, HeldSelection, Manifests, ObjectChange, Obstacle, RecoveryReview, ResumeConsent, Reviewer,
         SelectionError, would_prune,
     },

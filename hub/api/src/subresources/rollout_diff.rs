@@ -7,8 +7,8 @@ use http::{Response, StatusCode};
 use serde_json::{Value, json};
 use windlass_decide::{
     access::Verb,
+    agents::rules::access::masked_annotations,
     rollouts::{DiffBuilder, PendingChange, RolloutDiff, RolloutView, changed_resources},
-    rules::access::masked_annotations,
 };
 use windlass_hub_core::{ObjectKey, State};
 use windlass_model::resource::Kind;

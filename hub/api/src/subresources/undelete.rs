@@ -4,7 +4,7 @@
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
-use windlass_decide::deletions::refusal_message;
+use windlass_decide::planner::deletions::refusal_message;
 use windlass_formats::json;
 use windlass_hub_core::{
     Command, ObjectKey, Precondition, Rejection, State,

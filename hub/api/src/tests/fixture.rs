@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use windlass_decide::{
     access::PlanAccess,
     change_plan::{ChangePlan, PlanRequest},
-    recovery::ObjectChange,
+    hubs::recovery::ObjectChange,
 };
 use windlass_engine::sync::ManagedObject;
 use windlass_formats::time::Millis;
@@ -191,8 +191,8 @@ async fn initialize(replica: &Replica, sealer: &Sealer) {
 struct Stub(tokio::sync::watch::Sender<()>);
 
 impl Backend for Stub {
-    fn stored_content(&self) -> &dyn windlass_decide::quotas::StoredContent {
-        &windlass_decide::quotas::Unmeasured
+    fn stored_content(&self) -> &dyn windlass_decide::settings::quotas::StoredContent {
+        &windlass_decide::settings::quotas::Unmeasured
     }
 
     fn plan(
@@ -250,9 +250,11 @@ impl Backend for Stub {
 
     fn images(
         &self,
-        query: windlass_decide::images::ImageQuery,
-    ) -> BoxFuture<'_, Option<Arc<[windlass_decide::images::Image]>>> {
-        Box::pin(async move { Some([windlass_decide::images::Image::parse(&format!("web@{}", query.bundle))].into()) })
+        query: windlass_decide::rollouts::images::ImageQuery,
+    ) -> BoxFuture<'_, Option<Arc<[windlass_decide::rollouts::images::Image]>>> {
+        Box::pin(async move {
+            Some([windlass_decide::rollouts::images::Image::parse(&format!("web@{}", query.bundle))].into())
+        })
     }
 
     fn bundle<'a>(&'a self, digest: &'a Digest) -> BoxFuture<'a, Result<Vec<Value>, BackendError>> {

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use windlass_decide::wording;
+use windlass_decide::status::wording;
 use windlass_formats::{json, percent, time::Millis};
 use windlass_hub_core::audit::{input, object};
 use windlass_model::{

@@ -18,7 +18,7 @@ use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
-use windlass_decide::images::{ImageReport, StepImage, StepImages};
+use windlass_decide::rollouts::images::{ImageReport, StepImage, StepImages};
 use windlass_formats::percent;
 
 use crate::{

@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::{ArgGroup, Args, Subcommand};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
-use windlass_decide::recovery::RestoredCredentials;
+use windlass_decide::hubs::recovery::RestoredCredentials;
 use windlass_formats::json;
 use windlass_model::views::{DiffGroupRef, HeldItemRef, RecoveryReviewRef};
 

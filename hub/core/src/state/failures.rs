@@ -1,6 +1,6 @@
 //! Reads from an agent's status report why an Application is not healthy on its bundle.
 //!
-//! `apply` stores these messages, so their text must not change. `windlass_decide::wording` translates them when they are read.
+//! `apply` stores these messages, so their text must not change. `windlass_decide::status::wording` translates them when they are read.
 
 use windlass_model::{
     ids::Digest,

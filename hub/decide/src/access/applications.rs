@@ -78,7 +78,10 @@ impl Authorizer<'_> {
     /// project no longer permits the destination.
     #[must_use]
     pub fn on_agent_request(&self, application: &NamespacedName) -> Permission {
-        if crate::rules::deletions::is_at_forbidden_destination(self.state, &ObjectKey::application(application)) {
+        if crate::agents::rules::deletions::is_at_forbidden_destination(
+            self.state,
+            &ObjectKey::application(application),
+        ) {
             return Permission::administrators()
                 .because("the Application is deployed to a destination that its project does not permit");
         }

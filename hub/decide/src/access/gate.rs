@@ -31,8 +31,8 @@ use super::{
     rights::Rights,
 };
 use crate::{
-    adoption::{self, ADMINISTRATOR_SPEC},
     change_plan::{ParentGate, merge},
+    planner::adoption::{self, ADMINISTRATOR_SPEC},
     settings,
 };
 

@@ -25,7 +25,10 @@ use super::{
     set_limits::not_permitted,
     sets,
 };
-use crate::{adoption, planner::sets::ApplicationBuilder, projects::PrivateClusters};
+use crate::{
+    planner::{adoption, sets::ApplicationBuilder},
+    projects::PrivateClusters,
+};
 
 /// The annotation of an ApplicationSet whose author may not update and delete every Application of its projects. Only users who
 /// may do that can remove it.

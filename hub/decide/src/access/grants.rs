@@ -28,7 +28,7 @@ use super::{
     sets,
 };
 use crate::{
-    adoption,
+    planner::adoption,
     projects::{self, ClusterEntry, ResolvedDestination},
 };
 

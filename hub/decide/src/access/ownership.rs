@@ -25,7 +25,7 @@ use super::{
     rights::Rights,
     sets,
 };
-use crate::{adoption, settings};
+use crate::{planner::adoption, settings};
 
 /// The annotation and the finalizers that the sync engine puts on hooks.
 const HOOK_RUN_ANNOTATION: &str = "windlass.io/hook-run";
@@ -162,7 +162,7 @@ impl Rights {
     /// has wider access.
     pub fn restrict_set(&self, set: &mut Value) {
         let reads_repository =
-            crate::set_projects::generators(set).iter().any(|(kind, _)| sets::reads_repository(kind));
+            crate::projects::set_projects::generators(set).iter().any(|(kind, _)| sets::reads_repository(kind));
         if !self.have(&Permission::administrators()) && reads_repository {
             json::set(set, &sets::OWN_REPOSITORIES, json!("true"));
         }

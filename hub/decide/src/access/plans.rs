@@ -8,7 +8,7 @@ use windlass_hub_core::{ObjectKey, State};
 use windlass_model::{ids::NamespacedName, secrets::MASK};
 
 use super::{Need, Permission, Resource, Rights, qualified, sets};
-use crate::set_projects::masked_names;
+use crate::projects::set_projects::masked_names;
 
 /// The RBAC action on `applications` that permits a plan.
 const PLAN_ACTION: &str = "plan";

@@ -105,7 +105,7 @@ impl Rights {
     /// Returns the rights of the Secret mirror.
     #[must_use]
     pub fn of_mirror(state: &State) -> Self {
-        Self::of_delegate(state, Delegate::Mirror(crate::secret_mirror::listed_names(state)), false)
+        Self::of_delegate(state, Delegate::Mirror(crate::settings::secret_mirror::listed_names(state)), false)
     }
 
     pub(super) fn of_delegate(state: &State, delegate: Delegate, is_admin: bool) -> Self {

@@ -20,8 +20,8 @@ use super::{
     rights::Rights,
     sets::{self, OWN_CLUSTERS, OWN_REPOSITORIES},
 };
-use crate::{
-    projects::SourceRules,
+use crate::projects::{
+    SourceRules,
     set_projects::{generators, masked_names},
 };
 

@@ -16,8 +16,10 @@ use super::{
     need::{Permission, Resource},
     objects::{Authorizer, Verb},
 };
-pub use crate::set_projects::{OWN_CLUSTERS, REFRESH_ANNOTATION, own_clusters, projects, without_private_clusters};
-use crate::set_projects::{generators, masked_names};
+pub use crate::projects::set_projects::{
+    OWN_CLUSTERS, REFRESH_ANNOTATION, own_clusters, projects, without_private_clusters,
+};
+use crate::projects::set_projects::{generators, masked_names};
 
 /// The path of the annotation that limits an ApplicationSet's generators to its project's repository credentials.
 pub const OWN_REPOSITORIES: [&str; 3] = ["metadata", "annotations", "windlass.io/project-repositories-only"];

@@ -19,11 +19,16 @@ use windlass_model::{
 
 use super::{Finding, ProblemType};
 use crate::{
-    planner::{cluster_secrets, owners, regeneration, sets},
-    removal_gate::{Dependents, RemovalGate, SYNC_OPTIONS},
-    settings::kind_of,
-    validate::{Scope, prune, validate},
-    wording,
+    planner::{
+        cluster_secrets, owners, regeneration,
+        removal_gate::{Dependents, RemovalGate, SYNC_OPTIONS},
+        sets,
+    },
+    settings::{
+        kind_of,
+        validate::{Scope, prune, validate},
+    },
+    status::wording,
 };
 
 /// The maximum number of comparisons per generator run: a move, an approval and an adoption each need another one.

@@ -6,7 +6,7 @@ use windlass_hub_core::{ObjectKey, gating::PolicyIndex};
 use windlass_rollout::Render;
 
 use super::{Finding, PlannedChange, ProblemType};
-use crate::images::{ImageChange, ImageReader, Pipelines};
+use crate::rollouts::images::{ImageChange, ImageReader, Pipelines};
 
 impl PlannedChange<'_> {
     /// Returns the warnings for each Application. They are valid only if `reader` has no unread bundles afterwards.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_model::manifest::ResourceKey;
 
-use crate::images::Image;
+use crate::rollouts::images::Image;
 
 /// The change to plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,11 +12,9 @@ use windlass_rollout::{
 
 use super::{ApplicationAction, Finding, PlanBuilder, PlanRollout, PlanStep, ProblemType};
 use crate::{
-    planner::Renders,
-    removal_gate::RemovalGate,
-    rollouts::{Controller, Preview, scope_title, some},
-    step_coverage::unordered_set_warning,
-    wording,
+    planner::{Renders, removal_gate::RemovalGate},
+    rollouts::{Controller, Preview, scope_title, some, step_coverage::unordered_set_warning},
+    status::wording,
 };
 
 /// The maximum number of canaries that are named for one step.

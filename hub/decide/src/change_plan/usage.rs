@@ -5,7 +5,7 @@ use serde_json::Value;
 use windlass_hub_core::ObjectRecord;
 use windlass_model::resource::{Destination, GitGenerator};
 
-use crate::{projects::ResolvedDestination, set_projects};
+use crate::projects::{ResolvedDestination, set_projects};
 
 /// The sources and the destination of an Application. Parsing only these is several times faster than parsing the object.
 #[derive(Debug, Default, Deserialize)]

@@ -20,12 +20,14 @@ use windlass_model::{
 
 use super::cluster_secrets;
 use crate::{
-    parameters::{PARAMETERS_CONFIG_MAP, Parameters},
     projects::{
         self, ClusterEntry, ClusterLimit, Denial, DestinationError, Destinations, GLOBAL_PROJECTS, GlobalProjects,
         ProjectRule, ResolvedDestination,
     },
-    settings::{decode, kind_of},
+    settings::{
+        decode, kind_of,
+        parameters::{PARAMETERS_CONFIG_MAP, Parameters},
+    },
 };
 
 /// The maximum size of the selectors in `ignoreDifferences`, counted once for each field, as a version copies them.

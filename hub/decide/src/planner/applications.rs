@@ -48,8 +48,8 @@ use super::{
     routes::ApplicationRoutes,
 };
 use crate::{
+    agents::rules::older_agents::has_agent_before_04,
     projects::{self, SourceRules, verification::Requirement},
-    rules::older_agents::has_agent_before_04,
 };
 
 /// The maximum length of a condition message. It is enough for files and line numbers, and keeps log entries small.
@@ -555,7 +555,7 @@ pub fn change_to_propose(state: &State, record: &ObjectRecord, mut change: Targe
     if let Some(stored) = stored.filter(|it| it.uid == change.uid && Some(&it.cluster) == change.cluster.as_ref()) {
         change.policy.permitted.keep_tracked_namespaces(&stored.policy.permitted);
     }
-    if change.policy.permitted.has_names() && crate::rules::older_agents::defers_names(state, record, &change) {
+    if change.policy.permitted.has_names() && crate::agents::rules::older_agents::defers_names(state, record, &change) {
         change.policy.permitted.defer_names();
     }
     if let Some(message) = crate::rollouts::oversized_rules_message(state, &change) {

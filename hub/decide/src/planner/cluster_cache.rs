@@ -24,9 +24,9 @@ use windlass_model::{
 
 use super::{Applications, build_options};
 use crate::{
-    parameters::Parameters,
+    agents::rules::older_agents::has_agent_before_04,
     projects::{ClusterLimit, GlobalProjects, verification::Requirement},
-    rules::older_agents::has_agent_before_04,
+    settings::parameters::Parameters,
 };
 
 /// The planner's cache of clusters and projects. It is kept between passes, so that only changed objects are parsed
@@ -188,7 +188,7 @@ impl ClusterCache {
         for (key, record) in state.objects(Kind::AppProject, None) {
             // Labels select global projects, and do not change the generation.
             text.push_str(&format!("{key} {} {} {:?}\n", record.uid, record.generation, record.labels));
-            if crate::rules::sops::has_any(record) {
+            if crate::agents::rules::sops::has_any(record) {
                 text.push_str(&format!("{:?}\n", windlass_model::sops::SopsPolicy::of_project(&record.value())));
             }
             if let Some(requirement) = Requirement::named(state, &key.name.name).digest() {

@@ -26,7 +26,7 @@ use windlass_model::{
     },
 };
 
-use crate::secret_mirror::MIRRORED_FROM_ANNOTATION;
+use crate::settings::secret_mirror::MIRRORED_FROM_ANNOTATION;
 
 /// The key of `argocd-cm` that makes each Cluster that is created from a Secret start in observe mode. During a migration,
 /// Argo CD reads the same Secrets.

@@ -19,7 +19,7 @@ use super::{
     ApplicationRender, Applications, PreparedApplication, RenderableApplication, RenderedSources, inputs,
     requests::reasons, sets,
 };
-use crate::set_projects;
+use crate::projects::set_projects;
 
 /// An ApplicationSet with its current metadata and the spec of a recipe.
 #[derive(Debug)]

@@ -16,7 +16,7 @@ use windlass_model::{
 };
 
 use super::sets::may_update;
-use crate::parameters::Parameters;
+use crate::settings::parameters::Parameters;
 
 /// The moment at which an edit would be overwritten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

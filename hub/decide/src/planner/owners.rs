@@ -22,7 +22,7 @@ use windlass_model::{
     resource::{ApplicationsSync, KINDS, Kind, RESOURCES_FINALIZER},
 };
 
-use crate::parameters::{Parameters, parse_policy};
+use crate::settings::parameters::{Parameters, parse_policy};
 
 /// Kubernetes' finalizer that keeps an object until its dependents have been deleted.
 pub const FOREGROUND_FINALIZER: &str = "foregroundDeletion";

@@ -185,7 +185,7 @@ pub fn groups(
 pub fn proceed(state: &State, calendar: &dyn Calendar) -> Option<Command> {
     let mut begun = state.plans().filter_map(|(uid, record)| Some((uid, record.next?)));
     let part = begun.next().map(|(uid, part)| Command::Proceed { plan: uid.clone(), part });
-    part.or_else(|| crate::legacy::proceed(state, calendar))
+    part.or_else(|| crate::rollouts::legacy::proceed(state, calendar))
 }
 
 /// Estimates the encoded size of a change in bytes.

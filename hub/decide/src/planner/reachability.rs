@@ -12,7 +12,7 @@ use windlass_hub_core::{
 };
 use windlass_model::{resource::Kind, site::ConnectionSchedule, windows::Calendar};
 
-use crate::stored_time::if_past;
+use crate::planner::stored_time::if_past;
 
 /// How long it takes the hub to notice that a dead agent's session has ended.
 const DISCONNECT_DETECTION_TIME: Millis = Millis::from_secs(16);

@@ -111,7 +111,7 @@ pub enum Delay {
     /// It cannot be read or rendered, or is paused. Only a user or an outside service can end that.
     Stopped,
     /// Its newest commit cannot be rendered. A deleted Application with its project and repository then
-    /// [keeps its data](crate::rules::deletion_waits).
+    /// [keeps its data](crate::agents::rules::deletion_waits).
     Unrendered,
     /// This parent has yet to create or change it.
     UnsyncedBy(NamespacedName),

@@ -18,7 +18,11 @@ use windlass_model::{
     status::conditions,
 };
 
-use crate::{parameters::Parameters, projects::GlobalProjects, removal_gate::RemovalGate, set_projects};
+use crate::{
+    planner::removal_gate::RemovalGate,
+    projects::{GlobalProjects, set_projects},
+    settings::parameters::Parameters,
+};
 
 /// The maximum number of object writes in one Raft command.
 const WRITES_PER_COMMAND_MAX: usize = 100;

@@ -31,11 +31,11 @@ use super::{
     rerendering::restored_entry, restored_release::parse_sources, rollback_version, with_sources,
 };
 use crate::{
+    projects::windows,
     rollouts::{
         guards::{GuardedRelease, Release},
         placement_rejection,
     },
-    windows,
 };
 
 /// How long a manual rollback waits for a poll of the newest commit. It is short because a Git outage must not block a

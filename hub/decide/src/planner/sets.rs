@@ -37,10 +37,12 @@ pub(crate) use self::{content::ApplicationBuilder, moves::new_parent};
 pub use self::{moves::Moves, oci_upgrade::OciUpgrade};
 use self::{report::SetReport, withdrawals::Withdrawals};
 use crate::{
-    adoption, deletions,
-    parameters::Parameters,
+    planner::{
+        adoption, deletions,
+        removal_gate::{Dependents, RemovalGate, waiting_message},
+    },
     projects::PrivateClusters,
-    removal_gate::{Dependents, RemovalGate, waiting_message},
+    settings::parameters::Parameters,
 };
 
 /// The maximum number of problems in a condition. One per Application could make the status too large to store.

@@ -60,5 +60,5 @@ impl HealthQuestion {
 
 /// Returns the digests of the manifests that can be a live resource.
 fn digests(bundle: &[ResourceRef], live: &ResourceKey) -> Vec<Digest> {
-    bundle.iter().filter(|it| crate::images::may_declare(&it.key, live)).map(|it| it.digest).collect()
+    bundle.iter().filter(|it| crate::rollouts::images::may_declare(&it.key, live)).map(|it| it.digest).collect()
 }

@@ -39,9 +39,9 @@ use super::{
     wanted_removals::WantedRemovals,
 };
 use crate::{
-    images::{ImageReader, Pipelines, rollouts_to_keep},
     planner::Renders,
-    windows,
+    projects::windows,
+    rollouts::images::{ImageReader, Pipelines, rollouts_to_keep},
 };
 
 /// The maximum number of remembered comparisons of bundles. Beyond that, those that are still needed are made again.

@@ -18,7 +18,7 @@ use super::{
     fleet::observation,
     messages::{reported, some},
 };
-use crate::{agent_upgrade, projects::verification};
+use crate::{agents::agent_upgrade, projects::verification};
 
 /// The reason why the agent of an Application does not deploy the version that a rollout has for it.
 #[derive(Clone, Copy, Debug)]

@@ -17,7 +17,7 @@ use super::{
     jobs,
     messages::{failing_check, reported},
 };
-use crate::explain::{
+use crate::status::explain::{
     CheckReport, Explanation, JobReport, MEMBERS_MAX, MemberExplainer, MemberProgress, MemberReport, PipelineStep,
     RunningRevision, StepReport, StepState, WaitingRevision,
 };
@@ -143,7 +143,9 @@ fn member_wait(
         MemberState::Updating if view.rollout.is_finished() && !member.is_late => {
             look(format!("keeps the change: {}", reported(view.state, name)))
         }
-        MemberState::Updating if let Some(why) = crate::agent_upgrade::release_block(view.state, name) => look(why),
+        MemberState::Updating if let Some(why) = crate::agents::agent_upgrade::release_block(view.state, name) => {
+            look(why)
+        }
         MemberState::Updating => view
             .site_wait(name, member)
             .unwrap_or_else(|| in_progress(&deadline(view, member), if member.is_late { own_exits() } else { exits })),

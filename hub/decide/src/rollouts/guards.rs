@@ -22,11 +22,12 @@ use windlass_rollout::{Track, Version};
 
 use super::applications::quarantine_rejection;
 use crate::{
-    agent_upgrade::{self, Delivery},
+    agents::{
+        agent_upgrade::{self, Delivery},
+        rules::deletions::is_at_forbidden_destination,
+    },
     planner::{Renders, keeps_rejected_change, requests::sync_window_message},
-    projects::verification,
-    rules::deletions::is_at_forbidden_destination,
-    windows,
+    projects::{verification, windows},
 };
 
 /// The release that the hub is about to make.

@@ -23,7 +23,7 @@ use windlass_model::{
 use windlass_protocol::{history::RunningApplication, rules::ClusterRules};
 use windlass_rollout::{Placement, Render, SyncRules, Version};
 
-use crate::{planner::Renders, rules::CommonRules};
+use crate::{agents::rules::CommonRules, planner::Renders};
 
 /// The message for an Application that was resumed without a release that the hub could send.
 const UNRELEASED: &str = "the Application was resumed, but its agent gets no changes until the next rollout or sync \

@@ -15,7 +15,9 @@ use windlass_model::ids::NamespacedName;
 use windlass_rollout::{ImageGate, Member, MemberState, Rollout, RolloutId, Scope, ScopeId, Stage};
 
 use super::{RolloutView, controller::ApplicationEntry};
-use crate::images::{Image, ImageChange, ImageFinding, ImageGap, ImageIndex, ImageNotes, ImageQuery, Pipelines};
+use crate::rollouts::images::{
+    Image, ImageChange, ImageFinding, ImageGap, ImageIndex, ImageNotes, ImageQuery, Pipelines,
+};
 
 /// The maximum number of findings that a Rollout stores. They are the only record of its hotfixes.
 const FINDINGS_MAX: usize = 100;

@@ -16,7 +16,7 @@ use windlass_protocol::{
 use windlass_rollout::{Action, CheckRules, CheckState, Member, MemberState, refusal};
 
 use super::{RolloutView, fleet::check_progress, messages::some};
-use crate::explain::{CheckReport, JobReport};
+use crate::status::explain::{CheckReport, JobReport};
 
 /// Returns the results of a check, or none if they are those of an earlier step or precede a `rollout verify`. The
 /// first failure of a run is its last result.

@@ -17,7 +17,7 @@ use super::{
     applications::quarantine_reason,
     fleet::{check_progress, observation},
 };
-use crate::{explain::reported_message, wording};
+use crate::status::{explain::reported_message, wording};
 
 /// The maximum number of characters of an agent's message that is stored for a failure.
 const DETAIL_CHARS_MAX: usize = 300;
@@ -123,7 +123,7 @@ impl RolloutView<'_> {
     fn frozen_children(&self) -> Wait {
         let is_back = |class: MemberClass| matches!(class.state, MemberState::RollingBack | MemberState::RolledBack);
         let parents = self.members_where(is_back).map(|(name, _)| name);
-        Wait::new(crate::freezes::incomplete_rollback(self.state, parents, |_| true).unwrap_or_default())
+        Wait::new(crate::rollouts::freezes::incomplete_rollback(self.state, parents, |_| true).unwrap_or_default())
     }
 
     /// Names the Applications whose clusters have not received the hub's rollback, or returns an empty string.

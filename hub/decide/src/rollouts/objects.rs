@@ -31,8 +31,7 @@ use super::{
     kept_changes::{self, ApprovalRequest},
     removals::COUNTED,
 };
-use crate::images::ImageNotes;
-use crate::{explain::MemberProgress, projects::without_password};
+use crate::{projects::without_password, rollouts::images::ImageNotes, status::explain::MemberProgress};
 
 /// The maximum number of records in one log entry. Storing an entry blocks other requests.
 const PART_RECORDS_MAX: usize = 400;

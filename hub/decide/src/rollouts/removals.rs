@@ -12,7 +12,7 @@ use windlass_model::{
 use windlass_rollout::{Member, MemberState, Removal, Scope, ScopeId};
 
 use super::{RolloutView, messages::some};
-use crate::explain::{MemberProgress, MemberReport};
+use crate::status::explain::{MemberProgress, MemberReport};
 
 /// The states in which a deletion counts as a member of its step.
 pub(super) const COUNTED: [MemberProgress; 4] =

@@ -11,7 +11,7 @@ use windlass_model::{ids::NamespacedName, resource::Decision, windows::Moment};
 use windlass_rollout::{Action, Member, MemberState, Scope, Track};
 
 use super::{RolloutView, messages::some};
-use crate::windows;
+use crate::projects::windows;
 
 /// The maximum number of Applications that are named in one list.
 const NAMED_MAX: usize = 200;

@@ -12,8 +12,7 @@ use windlass_rollout::{
 };
 
 use super::kept_changes::ApprovalRequest;
-use crate::images::ImageNotes;
-use crate::removal_gate::deletes_resources;
+use crate::{planner::removal_gate::deletes_resources, rollouts::images::ImageNotes};
 
 /// The maximum number of members that are searched for one with an earlier revision.
 const COMPARED_MEMBERS_MAX: usize = 16;

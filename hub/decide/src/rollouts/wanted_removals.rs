@@ -18,9 +18,10 @@ use windlass_model::{
     resource::Kind,
 };
 
-use crate::{
-    planner::{Renders, sets::Moves},
+use crate::planner::{
+    Renders,
     removal_gate::{Dependents, RemovalGate},
+    sets::Moves,
 };
 
 /// The deletions that must pass a rollout's gates, and the moves that replace such deletions.

@@ -17,12 +17,14 @@ use windlass_model::{
 
 use super::{BOOLEANS, GO_BOOLEANS, SettingWarning, WarningKind, alternatives, closest, entries, ignored, shorten};
 use crate::{
-    parameters::{self, PARAMETERS_CONFIG_MAP},
+    agents::rules::terminal,
     projects::{GLOBAL_PROJECTS, GlobalProjects},
-    quotas::{QUOTAS_SETTING, Quotas},
-    rules::terminal,
-    secret_mirror::{MIRROR_SETTING, MirrorSource},
-    sub_path::{self, SubPath},
+    settings::{
+        parameters::{self, PARAMETERS_CONFIG_MAP},
+        quotas::{QUOTAS_SETTING, Quotas},
+        secret_mirror::{MIRROR_SETTING, MirrorSource},
+        sub_path::{self, SubPath},
+    },
 };
 
 const SELF_SERVICE_KEY: &str = "notificationscontroller.selfservice.enabled";

@@ -132,7 +132,7 @@ fn name_agent_request(blockers: &mut [Blocker], state: &State, cluster: &str) {
     for blocker in
         blockers.iter_mut().filter(|it| matches!(it.reason, Reason::AgentPending | Reason::AgentDisconnected))
     {
-        if crate::replacements::has_stored_request(state, cluster) {
+        if crate::agents::replacements::has_stored_request(state, cluster) {
             let message = format!("cluster {cluster} has no connected agent, and a new agent awaits approval");
             let request = of_cluster(blocker.reason, message, cluster)
                 .with_remedy("review the new agent's request, and approve or reject it")

@@ -19,7 +19,7 @@ use windlass_model::{
 use windlass_rollout::Sources;
 
 use super::blockers::of_cluster;
-use crate::{agent_upgrade, planner::keeps_rejected_change};
+use crate::{agents::agent_upgrade, planner::keeps_rejected_change};
 
 /// The blockers and conditions that the hub computes on read, without those of the planner and the agent.
 #[derive(Debug, Default)]
@@ -114,9 +114,9 @@ fn compute(inputs: &StatusInputs<'_>, now: Millis, why_waiting: fn(&State, &Name
     }
     found.block_all(crate::rollouts::holds::blocker(state, application));
     found.note(crate::projects::verification::condition(state, application));
-    found.block_all(crate::freezes::blocker(state, application));
-    found.note(crate::freezes::rollback_condition(state, application));
-    found.note(crate::deletions::condition(state, application));
+    found.block_all(crate::rollouts::freezes::blocker(state, application));
+    found.note(crate::rollouts::freezes::rollback_condition(state, application));
+    found.note(crate::planner::deletions::condition(state, application));
     found.note(agent_upgrade::conditions(state, application, inputs.cluster));
     found.note(windlass_hub_core::dependencies::condition(state, application));
     found.note(state.notification_conditions(application));

@@ -30,7 +30,7 @@ pub fn correct_advice(
     if failures.is_empty() {
         return;
     }
-    let data_kinds = crate::rules::data_kinds(state);
+    let data_kinds = crate::agents::rules::data_kinds(state);
     for blocker in blockers.iter_mut().filter(|it| suggests_sync(it)) {
         *blocker = after_failures(std::mem::take(blocker), application, &failures, &data_kinds);
     }

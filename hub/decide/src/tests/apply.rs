@@ -42,7 +42,7 @@ use windlass_protocol::message::{
     Assignment, AssignmentPolicy, AssignmentReceipt, Automated, BundleRef, Cascade, Operation, OperationReport, Receipt,
 };
 
-use crate::{desired, windows::tests::Hours};
+use crate::{agents::desired, projects::windows::tests::Hours};
 
 pub(crate) const CLUSTER: &str = "cluster-uid";
 

@@ -32,8 +32,8 @@ use windlass_protocol::message::{AssignmentReceipt, BundleRef, Receipt};
 
 use crate::{
     planner::{self, PlanLimits, Plans},
+    projects::windows::tests::Hours,
     tests::apply::{CLUSTER, Hub, at, bundle, change, plans},
-    windows::tests::Hours,
 };
 
 /// The newest state version with these Rollouts.

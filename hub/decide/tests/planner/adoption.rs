@@ -1,7 +1,7 @@
 //! Tests which existing Applications an ApplicationSet adopts, for every combination of the deciding facts.
 
 use serde_json::{Value, json};
-use windlass_decide::adoption::{ADMINISTRATOR_SPEC, record_author};
+use windlass_decide::planner::adoption::{ADMINISTRATOR_SPEC, record_author};
 use windlass_formats::json;
 use windlass_model::{manifest, resource::Kind};
 

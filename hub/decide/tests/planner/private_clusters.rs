@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 use windlass_decide::{
     access::{authorize_run, sets::without_private_clusters},
+    hubs::recovery::set_changes,
     planner::{Admission, Applications, sets},
-    recovery::set_changes,
 };
 use windlass_formats::time::Millis;
 use windlass_generate::{GenerateLimits, generate_again};

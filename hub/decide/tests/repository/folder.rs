@@ -9,7 +9,7 @@ use std::{
 use serde_json::Value;
 use windlass_decide::{
     projects::{ResolvedDestination, check_application},
-    validate::{Scope, prune, validate},
+    settings::validate::{Scope, prune, validate},
 };
 use windlass_formats::{json, yaml};
 use windlass_generate::{

@@ -1,9 +1,11 @@
 //! Rules that validate Argo CD and Windlass resources against their schemas, using the same code as the hub's API.
 
 use windlass_decide::{
-    settings::kind_of,
-    validate::{Scope, prune, validate},
-    wording,
+    settings::{
+        kind_of,
+        validate::{Scope, prune, validate},
+    },
+    status::wording,
 };
 use windlass_hub_core::{ObjectKey, gating::Policy};
 use windlass_model::{manifest, resource::Kind, schema::prune::suggest_field};

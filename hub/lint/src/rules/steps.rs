@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use windlass_decide::step_coverage::StepCoverage;
+use windlass_decide::rollouts::step_coverage::StepCoverage;
 use windlass_hub_core::gating::Policy;
 use windlass_model::{ids::NamespacedName, resource::ROLLOUT_POLICY_ANNOTATION};
 

@@ -35,7 +35,8 @@ impl Exporter for Leader {
     type Memory = SyncHistory;
 
     fn write(&self, out: &mut Exposition<'_>, history: &mut SyncHistory) -> fmt::Result {
-        let usage = write_fleet(out, &self.0, &windlass_decide::quotas::Unmeasured, &self.1, history, SCRAPE_TIME)?;
+        let usage =
+            write_fleet(out, &self.0, &windlass_decide::settings::quotas::Unmeasured, &self.1, history, SCRAPE_TIME)?;
         out.limits(&usage.limits)
     }
 }

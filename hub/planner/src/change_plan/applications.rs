@@ -4,12 +4,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use serde_json::{Value, json};
 use windlass_decide::{
+    agents::rules::argo_cd,
     change_plan::{ApplicationAction, ApplicationChange, ChangedApplication, Finding, ProblemType, SourceUse},
-    images::Image,
     planner::{ApplicationRender, PreparedApplication, RenderableApplication},
     projects::{PLAN_PLUGINS_ANNOTATION, SourceRules},
-    rollouts::{PendingChange, changed_resources},
-    rules::argo_cd,
+    rollouts::{PendingChange, changed_resources, images::Image},
 };
 use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, applications::is_skipped, command::TargetChange};
@@ -230,7 +229,7 @@ impl PlanRun {
             unpruned: unpruned.unwrap_or_default(),
             before: self.stored_manifests(from.as_deref()).await?,
             after: Vec::new(),
-            data_kinds: windlass_decide::rules::data_kinds(draft),
+            data_kinds: windlass_decide::agents::rules::data_kinds(draft),
             argo_cd_namespace: from.as_ref().and_then(|it| argo_cd::spared_namespace(draft, &it.placement.cluster)),
             from,
             to: None,
@@ -285,7 +284,7 @@ impl PlanRun {
         };
         let is_denied = change.conditions.iter().any(|condition| condition.kind == conditions::SYNC_ERROR);
         let comparison = Comparison {
-            data_kinds: windlass_decide::rules::data_kinds(live),
+            data_kinds: windlass_decide::agents::rules::data_kinds(live),
             argo_cd_namespace: argo_cd::spared_namespace(live, &to.placement.cluster),
             from,
             to: Some(to),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use windlass_decide::{
-    agent_upgrade,
+    agents::agent_upgrade,
     change_plan::{Finding, ProblemType},
 };
 use windlass_hub_core::{ObjectKey, State};

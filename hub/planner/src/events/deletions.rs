@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use serde::Deserialize;
-use windlass_decide::{event_messages, event_objects::EventDraft};
+use windlass_decide::status::{event_messages, event_objects::EventDraft};
 use windlass_formats::time::Millis;
 use windlass_hub_core::{Change, ObjectKey, State, status::reported_start};
 use windlass_hub_state::blobs::Bundles;

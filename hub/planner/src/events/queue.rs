@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::{Duration, Instant};
-use windlass_decide::event_objects::{EventDraft, Importance};
+use windlass_decide::status::event_objects::{EventDraft, Importance};
 use windlass_model::{ids::NamespacedName, resource::Kind};
 
 use super::PENDING_MAX;

@@ -10,8 +10,8 @@ use windlass_decide::{
         references::{RefSnapshot, ResolvedSources},
         tracker::{PlanOutcome, PlannedSource, RenderAttempt},
     },
-    quotas::{Admission, Room},
     rollouts::Controller,
+    settings::quotas::{Admission, Room},
 };
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, state::Rerendered};
 use windlass_hub_state::repositories::Repositories;

@@ -1,7 +1,7 @@
 //! Converts Argo CD's cluster Secrets to Cluster objects. This happens here because only a hub can decrypt Secrets. A
 //! Secret is processed again only when it changes.
 
-use windlass_decide::{planner::cluster_secrets, quotas::Growth};
+use windlass_decide::{planner::cluster_secrets, settings::quotas::Growth};
 use windlass_hub_core::{Command, ObjectKey, ObjectRecord, Precondition, command::Write};
 use windlass_hub_state::replica::CommandError;
 use windlass_model::resource::{ClusterSecret, Kind, SECRET_TYPE_LABEL};

@@ -12,9 +12,9 @@ use std::{
 
 use tokio::time::Instant;
 use windlass_decide::{
+    agents::rules::data_kinds,
     planner::{Renders, receivers::Awaited},
-    quotas::StoredContent,
-    rules::data_kinds,
+    settings::quotas::StoredContent,
 };
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, command::TargetChange};
 use windlass_hub_state::repositories::Repositories;

@@ -17,7 +17,7 @@ use windlass_decide::{
         receivers::Awaited,
         turns::Removal,
     },
-    quotas::StoredContent,
+    settings::quotas::StoredContent,
     status::blockers,
 };
 use windlass_formats::time::Millis;

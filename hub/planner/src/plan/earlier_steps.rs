@@ -7,9 +7,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use windlass_decide::{
-    quotas::StoredContent,
-    report_facts::ReportFacts,
+    agents::report_facts::ReportFacts,
     rollouts::{ChangeGroup, step_of},
+    settings::quotas::StoredContent,
 };
 use windlass_hub_core::{State, state::AssignmentRecord};
 use windlass_model::{ids::NamespacedName, status::SyncStatus};

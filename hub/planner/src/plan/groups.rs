@@ -13,7 +13,7 @@ use windlass_decide::{
         tracker::{PlanOutcome, Planning},
         turns::{Removal, Throttling},
     },
-    quotas::Room,
+    settings::quotas::Room,
 };
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, command::TargetChange};
 use windlass_hub_state::{clock::time_of_day, repositories::Repositories};
@@ -57,7 +57,7 @@ impl GroupCommit {
     pub(super) fn new(planner: &Planner, state: &Arc<State>, pass: u64) -> Self {
         let proposals = || Proposals::new(&planner.replica, &planner.renderer, Arc::clone(state));
         let (state, outcomes, started_at) = (Arc::clone(state), Vec::new(), Instant::now());
-        let data_kinds = windlass_decide::rules::data_kinds(&state);
+        let data_kinds = windlass_decide::agents::rules::data_kinds(&state);
         Self {
             state,
             proposals: proposals(),

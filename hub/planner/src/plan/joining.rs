@@ -3,8 +3,8 @@
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use windlass_decide::{
-    event_messages::EventContent,
     planner::{Applications, PreparedApplication},
+    status::event_messages::EventContent,
 };
 use windlass_hub_core::{
     Command, ObjectKey, State,

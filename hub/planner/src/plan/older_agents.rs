@@ -6,8 +6,8 @@ use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 use windlass_decide::{
+    agents::rules::older_agents::has_own_move_guard,
     planner::{Applications, PreparedApplication},
-    rules::older_agents::has_own_move_guard,
 };
 use windlass_hub_core::{ObjectKey, State};
 use windlass_hub_state::repositories::Repositories;

@@ -79,7 +79,7 @@ impl<'a> ReceiverSearch<'a> {
         Self {
             state,
             applications,
-            kinds: windlass_decide::rules::data_kinds(state),
+            kinds: windlass_decide::agents::rules::data_kinds(state),
             repositories,
             sources,
             renderer,

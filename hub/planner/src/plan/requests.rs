@@ -11,7 +11,7 @@ use std::{
 
 use tokio::time::Instant;
 use windlass_decide::{
-    agent_upgrade,
+    agents::agent_upgrade,
     planner::{
         self, PendingRequest, PreparedApplication, RenderableApplication,
         requests::{self, GitWait, RequestedSync, SyncSource},

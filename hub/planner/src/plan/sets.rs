@@ -19,7 +19,7 @@ use windlass_decide::{
         sets::{Moves, OciUpgrade, capacity},
         turns::{Throttling, project_of_set},
     },
-    quotas,
+    settings::quotas,
 };
 use windlass_formats::json;
 use windlass_generate::{ClusterView, GeneratorRun};

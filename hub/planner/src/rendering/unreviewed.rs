@@ -125,8 +125,8 @@ impl PlanRenderer {
     /// Returns the container images that a query asks for, or `None` if they cannot be read.
     pub(crate) async fn images(
         &self,
-        query: windlass_decide::images::ImageQuery,
-    ) -> Option<Arc<[windlass_decide::images::Image]>> {
+        query: windlass_decide::rollouts::images::ImageQuery,
+    ) -> Option<Arc<[windlass_decide::rollouts::images::Image]>> {
         self.real.images(query).await
     }
 

@@ -1,6 +1,6 @@
 //! Joins the status of a parent's objects on the hub with the agent's report on its part.
 
-use windlass_decide::rules::older_agents::may_have_older_agent;
+use windlass_decide::agents::rules::older_agents::may_have_older_agent;
 use windlass_engine::{Reconciler, StatusView, health, may_delete::Override};
 use windlass_hub_core::{State, app_of_apps::WaveState, feature::Feature, state::AssignmentRecord};
 use windlass_model::status::{

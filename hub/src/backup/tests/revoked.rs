@@ -1,6 +1,6 @@
 //! Tests of the credentials that a restore lists and revokes.
 
-use windlass_decide::recovery::RestoredCredentials;
+use windlass_decide::hubs::recovery::RestoredCredentials;
 use windlass_hub_api::accounts::{new_accounts, open_accounts};
 use windlass_hub_core::{
     audit::{TOKEN_HOLDER_ANNOTATION, TOKEN_IDS_ANNOTATION},

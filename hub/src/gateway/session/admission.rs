@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::bail;
-use windlass_decide::wording;
+use windlass_decide::status::wording;
 use windlass_model::ids::Incarnation;
 use windlass_protocol::message::{Dismissal, HubControl, Occupancy, Retry};
 

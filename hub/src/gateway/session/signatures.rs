@@ -1,6 +1,6 @@
 //! Adds the signature restrictions to an agent's rules. They depend on the agent's version and on its progress.
 
-use windlass_decide::rules::{
+use windlass_decide::agents::rules::{
     deletion_waits::UnknownReceivers,
     older_agents::{AssignmentDelivery, SignatureRestrictions},
 };

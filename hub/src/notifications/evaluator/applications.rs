@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use windlass_decide::wording;
+use windlass_decide::status::wording;
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{
     Change, ChangeType, ObjectKey, ObjectRecord,

@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use windlass_decide::fitness::{HubFacts, LocalFacts};
-use windlass_decide::rollouts::PendingChange;
-use windlass_decide::status::ComputedConditions as _;
+use windlass_decide::{
+    hubs::fitness::{HubFacts, LocalFacts},
+    rollouts::PendingChange,
+    status::ComputedConditions as _,
+};
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     Command, Effect, Envelope, ObjectKey, ObjectRecord, State,

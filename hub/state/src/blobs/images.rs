@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, PoisonError};
 
-use windlass_decide::images::{Image, ImageQuery};
+use windlass_decide::rollouts::images::{Image, ImageQuery};
 
 use super::{Bundles, blocking};
 

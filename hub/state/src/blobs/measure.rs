@@ -5,7 +5,10 @@ use std::{
     sync::{Arc, PoisonError},
 };
 
-use windlass_decide::{quotas::StoredContent, report_facts::ReportFacts, settings};
+use windlass_decide::{
+    agents::report_facts::ReportFacts,
+    settings::{self, quotas::StoredContent},
+};
 use windlass_hub_core::ObjectRecord;
 use windlass_model::{ids::Digest, status::conditions};
 use windlass_protocol::message::Detail;

@@ -119,7 +119,7 @@ async fn only_known_types_of_conditions_are_read_from_status_reports() {
     let _plain = hub.put_detail_alone(digests[1], plain).await.unwrap();
     // The second call uses the remembered types.
     for _ in 0..2 {
-        let found = windlass_decide::quotas::StoredContent::reports(&hub, &digests.into());
+        let found = windlass_decide::settings::quotas::StoredContent::reports(&hub, &digests.into());
         let found = BTreeMap::from_iter(found.into_iter().map(|(digest, facts)| (digest, facts.conditions.clone())));
         assert_eq!(found, BTreeMap::from([(digests[0], vec!["SharedResourceWarning"])]));
     }

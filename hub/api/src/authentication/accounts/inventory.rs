@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use windlass_decide::{access::trusted_projects, recovery::RestoredCredentials};
+use windlass_decide::{access::trusted_projects, hubs::recovery::RestoredCredentials};
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{
     ObjectKey, State,

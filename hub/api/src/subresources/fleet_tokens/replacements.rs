@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use http::StatusCode;
 use serde_json::{Value, json};
-use windlass_decide::replacements::{GuardedCommand, Replacement};
+use windlass_decide::agents::replacements::{GuardedCommand, Replacement};
 use windlass_formats::json;
 use windlass_hub_core::{
     ObjectKey, State,

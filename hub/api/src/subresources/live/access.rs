@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use windlass_decide::{
     access::Resource,
-    rules::access::{ProjectAccess, masked_annotations},
+    agents::rules::access::{ProjectAccess, masked_annotations},
 };
 use windlass_engine::tracking;
 use windlass_hub_core::{ObjectKey, State};

@@ -10,7 +10,7 @@ use tokio::{
 };
 use windlass_decide::{
     access::check_hub_object,
-    rules::access::{ProjectAccess, masked_annotations},
+    agents::rules::access::{ProjectAccess, masked_annotations},
 };
 use windlass_engine::{Apply, ApplyMode, DryRun, action::Validation, sync::ManagedObject};
 use windlass_formats::json;

@@ -12,7 +12,7 @@ use axum::body::Body;
 use http::{HeaderMap, Method, Response, StatusCode, request::Parts};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio_util::task::TaskTracker;
-use windlass_decide::rules::terminal::{self, TerminalDenied};
+use windlass_decide::agents::rules::terminal::{self, TerminalDenied};
 use windlass_hub_core::ObjectKey;
 use windlass_model::{ids::NamespacedName, manifest::ResourceKey};
 use windlass_protocol::terminal::{TerminalId, TerminalRequest};

@@ -1,6 +1,6 @@
 //! Tests of who may create fleet tokens and decide the Cluster requests of their agents.
 
-use windlass_decide::replacements::{RequestOutcome, decide_request};
+use windlass_decide::agents::replacements::{RequestOutcome, decide_request};
 use windlass_hub_core::fleet_tokens::{FleetCommand, FleetEnrolment};
 use windlass_model::ids::Digest;
 

@@ -21,7 +21,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use clap::Args;
 use serde_json::{Value, json};
-use windlass_decide::rules::argo_cd::SkipObstacle;
+use windlass_decide::agents::rules::argo_cd::SkipObstacle;
 use windlass_hub_core::{app_of_apps::SKIP_ARGO_CD_SETTING, feature::Feature};
 use windlass_model::{manifest, resource::Kind};
 

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use serde_json::Value;
-use windlass_decide::fitness::{LAG_ENTRIES_MAX, Problem};
+use windlass_decide::hubs::fitness::{LAG_ENTRIES_MAX, Problem};
 use windlass_formats::json;
 
 use crate::{failure::Failure, output::Output, view};

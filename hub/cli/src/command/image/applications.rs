@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use serde_json::Value;
-use windlass_decide::images::StepImages;
+use windlass_decide::rollouts::images::StepImages;
 use windlass_formats::json;
 use windlass_model::{repository_url::RepositoryUrl, resource::Kind};
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use serde_json::Value;
-use windlass_decide::images::Image;
+use windlass_decide::rollouts::images::Image;
 use windlass_formats::{json, semver::Version};
 
 use super::{

@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::time::Instant;
 use windlass_decide::{
     change_plan::PlanRequest,
-    images::{Image, ImageState, VersionWait},
+    rollouts::images::{Image, ImageState, VersionWait},
 };
 use windlass_formats::unified;
 

@@ -2,8 +2,8 @@
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-pub(super) use windlass_decide::images::{ApplicationImages, Promotion};
-use windlass_decide::images::{Choice, ChoiceRequest, ImageReport, OmissionReason, StepImages};
+pub(super) use windlass_decide::rollouts::images::{ApplicationImages, Promotion};
+use windlass_decide::rollouts::images::{Choice, ChoiceRequest, ImageReport, OmissionReason, StepImages};
 
 #[derive(Args, Debug, Default)]
 pub(super) struct Selection {

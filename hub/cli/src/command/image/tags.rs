@@ -1,6 +1,6 @@
 //! The ways in which a file can contain a tag, and the tags that move in a registry.
 
-use windlass_decide::images::Image;
+use windlass_decide::rollouts::images::Image;
 
 use super::checkout::DISTINCT_BYTES_MIN;
 

@@ -1,6 +1,6 @@
 //! Tests of the edits of files, and of the choice of steps and versions.
 
-use windlass_decide::images::{Image, ImageReport, ImageState, StepImage, StepImages};
+use windlass_decide::rollouts::images::{Image, ImageReport, ImageState, StepImage, StepImages};
 use windlass_formats::yaml;
 use windlass_test_support::Random;
 

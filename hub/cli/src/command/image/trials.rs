@@ -11,7 +11,7 @@ use anyhow::{Result, bail, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use windlass_decide::{
     change_plan::{ApplicationAction, ChangePlan, ChangedApplication, PlanRequest, ProblemType, ResourceAction},
-    images::Image,
+    rollouts::images::Image,
 };
 use windlass_model::resource::Kind;
 

@@ -12,8 +12,10 @@ use windlass_decide::{
     access::{POLICY_CONFIG_MAP, Policy},
     planner::{Admission, resource_denial},
     projects::ProjectRule,
-    settings::{self, ANONYMOUS_SETTING, WarningKind, is_unset, kind_of},
-    validate::{Scope, validate},
+    settings::{
+        self, ANONYMOUS_SETTING, WarningKind, is_unset, kind_of,
+        validate::{Scope, validate},
+    },
 };
 use windlass_formats::json;
 use windlass_hub_core::ObjectKey;

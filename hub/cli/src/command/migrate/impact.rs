@@ -3,10 +3,7 @@
 //! Only these fail `migrate check`. Argo CD ignores an unknown key too, so any other setting gets a warning.
 
 use serde_json::Value;
-use windlass_decide::{
-    parameters::PARAMETERS_CONFIG_MAP,
-    settings::{is_unset, kind_of},
-};
+use windlass_decide::settings::{is_unset, kind_of, parameters::PARAMETERS_CONFIG_MAP};
 use windlass_formats::json;
 use windlass_model::{
     manifest,

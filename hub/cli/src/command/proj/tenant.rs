@@ -5,8 +5,8 @@ use clap::Args;
 use serde_json::{Value, json};
 use windlass_decide::{
     access::{OWNER_ROLE, POLICY_CONFIG_MAP},
-    parameters::{APPLICATION_NAMESPACES, PARAMETERS_CONFIG_MAP, SET_NAMESPACES},
     projects::{self, GlobalProjects, ResolvedDestination},
+    settings::parameters::{APPLICATION_NAMESPACES, PARAMETERS_CONFIG_MAP, SET_NAMESPACES},
 };
 use windlass_formats::json;
 use windlass_model::{

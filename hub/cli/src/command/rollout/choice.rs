@@ -3,7 +3,7 @@
 //! Rollouts without `status.number` come from an older hub or have no steps. At most one of those has steps remaining.
 
 use serde_json::Value;
-use windlass_decide::images::ImageNotes;
+use windlass_decide::rollouts::images::ImageNotes;
 use windlass_model::{
     resource::{Decision, RolloutCause, RolloutPhase, WaitingFor},
     sources,

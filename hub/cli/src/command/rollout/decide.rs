@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
-use windlass_decide::images::ImageNotes;
+use windlass_decide::rollouts::images::ImageNotes;
 use windlass_model::{
     resource::{DECISION_ANNOTATION, Decision},
     views::{ExplanationRef, RolloutRef},

@@ -119,7 +119,7 @@ fn reason(rollout: RolloutRef<'_>) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use windlass_decide::wording::translate;
+    use windlass_decide::status::wording::translate;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Builds the message that describes what a Rollout is doing or waiting for, with the commands that unblock it.
 //!
-//! `apply` stores these messages, so their text must not change. `windlass_decide::wording` translates them when they are read.
+//! `apply` stores these messages, so their text must not change. `windlass_decide::status::wording` translates them when they are read.
 
 use windlass_formats::time::Millis;
 use windlass_model::{

@@ -19,7 +19,7 @@ use windlass_model::{
 };
 
 use super::{Renders, SetRender};
-use crate::removal_gate::SYNC_OPTIONS;
+use crate::planner::removal_gate::SYNC_OPTIONS;
 
 impl Renders {
     /// Returns the Applications that ApplicationSets no longer generate, each with its UID and the commit that dropped it.

@@ -19,7 +19,7 @@ use windlass_model::{
 use windlass_rollout::PinnedRevision;
 
 use super::Renders;
-use crate::stored_time::if_past;
+use crate::planner::stored_time::if_past;
 
 /// How long a child Application waits for its parent's running sync, whose waves may wait for the child's health.
 const PARENT_SYNC_TIMEOUT: Millis = Millis::from_secs(10);

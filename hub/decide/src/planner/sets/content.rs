@@ -20,7 +20,7 @@ use windlass_model::{
     resource::{ApplicationSetSpec, REFRESH_ANNOTATION},
 };
 
-use crate::parameters::Parameters;
+use crate::settings::parameters::Parameters;
 
 /// The annotations that are always preserved on generated Applications.
 const KEPT_ANNOTATIONS: [&str; 3] =

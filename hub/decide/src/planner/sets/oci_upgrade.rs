@@ -14,7 +14,7 @@ use windlass_hub_core::{
 use windlass_model::manifest;
 
 use super::report::stored_condition;
-use crate::set_projects::{REFRESH_ANNOTATION, generators};
+use crate::projects::set_projects::{REFRESH_ANNOTATION, generators};
 
 const STATUS_FIELD: [&str; 2] = ["status", "ociGenerator"];
 

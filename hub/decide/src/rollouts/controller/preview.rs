@@ -15,11 +15,11 @@ use windlass_rollout::{
 use super::Controller;
 use crate::{
     planner::Renders,
+    projects::windows,
     rollouts::{
         fleet::{HubFleet, Surroundings},
         orders::{Orders, ScopeMembers},
     },
-    windows,
 };
 
 /// The maximum number of evaluations. One can request comparisons, and another the renders of new Applications.

@@ -22,9 +22,8 @@ use windlass_protocol::{
 
 use super::{CANARY, Site, app, site};
 use crate::{
-    agent_upgrade,
+    agents::{agent_upgrade, desired},
     change_plan::dependency_findings,
-    desired,
     tests::apply::{at, bundle, change},
 };
 

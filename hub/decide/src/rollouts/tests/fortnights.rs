@@ -8,7 +8,7 @@ use windlass_model::ids::NamespacedName;
 use windlass_test_support::{Random, short_or_long};
 
 use super::*;
-use crate::images::ChoiceRequest;
+use crate::rollouts::images::ChoiceRequest;
 
 const POLICY: &str = r#"{"requireVerifiedImages": true, "minReady": "0s", "steps": [
     {"name": "staging", "applications": {"matchLabels": {"ring": "canary"}}, "soak": "20s"}, {"name": "production"}]}"#;

@@ -17,10 +17,13 @@ use windlass_protocol::rules::FREEZE_FACT;
 
 use super::*;
 use crate::{
-    freezes::{self, UnconfirmedReason},
-    planner::{owners, requests},
-    removal_gate::{Dependents, RemovalGate},
-    windows::tests::Hours,
+    planner::{
+        owners,
+        removal_gate::{Dependents, RemovalGate},
+        requests,
+    },
+    projects::windows::tests::Hours,
+    rollouts::freezes::{self, UnconfirmedReason},
 };
 
 pub(super) fn freeze_of(selector: &str) -> Freeze {

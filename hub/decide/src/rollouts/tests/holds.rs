@@ -17,7 +17,11 @@ use windlass_protocol::{
 };
 
 use super::*;
-use crate::{desired, rollouts::RolloutView, rules::CommonRules, windows::tests::Hours};
+use crate::{
+    agents::{desired, rules::CommonRules},
+    projects::windows::tests::Hours,
+    rollouts::RolloutView,
+};
 
 const ALL: [&str; 4] = ["a", "b", "c", "d"];
 

@@ -1,7 +1,7 @@
 //! Tests of how rollouts describe a hotfix.
 
 use super::{scopes::both_scopes, *};
-use crate::{explain::StepState, rollouts::RolloutView};
+use crate::{rollouts::RolloutView, status::explain::StepState};
 
 fn sync_revision(site: &mut Site, names: &[&str], content: &str) {
     for name in names {

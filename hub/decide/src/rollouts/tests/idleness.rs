@@ -1,7 +1,7 @@
 //! Tests of the conditions under which the clock and the controller run less often.
 
 use super::*;
-use crate::timers::awaits_time;
+use crate::planner::timers::awaits_time;
 
 #[test]
 fn the_clock_and_statuses_matter_only_while_a_policy_needs_them() {

@@ -5,7 +5,11 @@ use windlass_protocol::message::{AssignmentReceipt, Receipt, ReleaseHealth};
 use windlass_rollout::FINISHED_MAX;
 
 use super::*;
-use crate::images::{Image, ImageIndex, ImageReader, ImageReport, ImageState, ImageState::*, ReportError, StepImage};
+use crate::rollouts::images::{
+    Image, ImageIndex, ImageReader, ImageReport,
+    ImageState::{self, *},
+    ReportError, StepImage,
+};
 
 const STRICT: &str = r#"{"requireVerifiedImages": true, "minReady": "0s", "steps": [
     {"name": "staging", "applications": {"matchLabels": {"ring": "canary"}}, "soak": "20s"}, {"name": "production"}]}"#;

@@ -19,9 +19,9 @@ use super::{APPROVAL, CANARY, Site, app, site};
 use crate::{
     change_plan::{ChangePlan, PlanBuilder, PlannedChange},
     planner::ApplicationRender,
+    projects::windows::tests::Hours,
     rollouts::{RolloutView, needs_job_checks},
     tests::apply::bundle,
-    windows::tests::Hours,
 };
 
 const CHECKS: &str = r#""checks": [{"name": "test", "job": "smoke"}]"#;

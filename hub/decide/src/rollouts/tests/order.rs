@@ -12,8 +12,8 @@ use super::*;
 use crate::{
     change_plan::{ChangePlan, PlanBuilder, PlannedChange},
     planner::{ApplicationRender, inputs},
+    projects::windows::tests::Hours,
     rollouts::RolloutView,
-    windows::tests::Hours,
 };
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
@@ -420,8 +420,10 @@ fn a_set_that_skips_the_step_of_another_has_a_warning_unless_their_project_order
     assert_eq!(warnings(&project.site), [None, None]);
     project.site.follow(Kind::AppProject, "shop", None);
     let [test, live] = warnings(&project.site);
-    let names: Vec<_> =
-        crate::step_coverage::unordered_sets(project.site.state()).into_iter().map(|set| set.name.clone()).collect();
+    let names: Vec<_> = crate::rollouts::step_coverage::unordered_sets(project.site.state())
+        .into_iter()
+        .map(|set| set.name.clone())
+        .collect();
     assert_eq!(names, ["live"]);
     assert!(test.is_none() && live.unwrap().contains("step staging of ApplicationSet argocd/test"));
 }

@@ -24,14 +24,17 @@ use windlass_model::{
 
 use super::{APPROVAL, Site, app, site};
 use crate::{
-    explain::MemberProgress,
-    planner::{SetOutcome, SetRender, sets},
-    quotas::Unmeasured,
-    removal_gate::{Dependents, RemovalGate},
+    planner::{
+        SetOutcome, SetRender,
+        removal_gate::{Dependents, RemovalGate},
+        sets,
+    },
     rollouts::{RolloutView, WantedRemovals},
+    settings::quotas::Unmeasured,
     status::{
         ComputedConditions as _,
         blockers::{self, Owners, SetBlockers},
+        explain::MemberProgress,
     },
     tests::apply::{at, change},
 };

@@ -6,9 +6,9 @@ use windlass_model::{ids::NamespacedName, resource::Kind, windows::Moment};
 
 use super::{APPROVAL, CANARY, Site, scopes::project_site, site};
 use crate::{
+    projects::windows::tests::Hours,
     rollouts::{Controller, RolloutView},
     tests::apply::bundle,
-    windows::tests::Hours,
 };
 
 impl Site {

@@ -29,11 +29,10 @@ use windlass_protocol::{
 use windlass_rollout::Input;
 
 use crate::{
-    images::Image,
     planner::{self, ApplicationRender, PlanLimits, Plans, Renders, SetOutcome, SetRender},
-    rollouts::{Controller, Work},
+    projects::windows::tests::Hours,
+    rollouts::{Controller, Work, images::Image},
     tests::apply::{Hub, change},
-    windows::tests::Hours,
 };
 
 /// A policy whose canary `a` soaks for a minute before all other Applications are updated.
@@ -293,7 +292,7 @@ impl Site {
 
     /// Returns the images of a bundle. Those of the content `lost` cannot be read. A test names the Degraded object by its
     /// index, in place of a detailed report.
-    pub(crate) fn images(&self, query: crate::images::ImageQuery) -> Option<Arc<[Image]>> {
+    pub(crate) fn images(&self, query: crate::rollouts::images::ImageQuery) -> Option<Arc<[Image]>> {
         let content = self.contents.get(&query.bundle).filter(|content| *content != "lost")?;
         let is_wanted =
             |index: usize| query.degraded_in.is_none_or(|it| it == Digest::of(index.to_string().as_bytes()));

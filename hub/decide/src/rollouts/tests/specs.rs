@@ -24,9 +24,9 @@ use crate::{
         ApplicationRender, change_to_propose,
         requests::{admit, restore_release},
     },
+    projects::windows::tests::Hours,
     rollouts::{RolloutView, rule_states},
     tests::apply::{bundle, change},
-    windows::tests::Hours,
 };
 
 impl Site {

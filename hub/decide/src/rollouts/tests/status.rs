@@ -5,8 +5,8 @@ use windlass_protocol::message::{AssignmentReceipt, Operation, Receipt};
 
 use super::*;
 use crate::{
-    explain::MemberProgress,
     rollouts::{RequestOutcome, RolloutView},
+    status::explain::MemberProgress,
 };
 
 #[test]

@@ -24,12 +24,12 @@ use windlass_protocol::{
 
 use super::{Site, app};
 use crate::{
-    explain::{Explanation, explain},
+    agents::rules::CommonRules,
     planner::requests,
+    projects::windows::tests::Hours,
     rollouts::{RequestOutcome, RolloutView},
-    rules::CommonRules,
+    status::explain::{Explanation, explain},
     tests::apply::{at, bundle},
-    windows::tests::Hours,
 };
 
 impl Site {

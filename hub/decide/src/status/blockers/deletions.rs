@@ -14,13 +14,13 @@ use windlass_model::{
 
 use super::{Owners, deletion_command, is_stalled, stored};
 use crate::{
-    quotas::StoredContent,
-    rules::{
+    agents::rules::{
         data_kinds,
         deletion_waits::{awaited_receiver, is_exempt},
         older_agents::has_own_move_guard,
         successors::successor,
     },
+    settings::quotas::StoredContent,
 };
 
 /// The kind of receiver for which a deletion waits.

@@ -14,7 +14,7 @@ use windlass_model::{
     },
 };
 
-use crate::quotas::StoredContent;
+use crate::settings::quotas::StoredContent;
 
 /// The field of an ApplicationSet's status with the sorted names of the Applications that it may not update. An empty list
 /// means that it cannot tell which they are.

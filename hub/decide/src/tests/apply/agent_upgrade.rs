@@ -8,7 +8,7 @@ use windlass_model::resource::SKIP_RECONCILE_ANNOTATION;
 use windlass_protocol::agent_feature::AgentFeature;
 
 use super::*;
-use crate::agent_upgrade::withhold;
+use crate::agents::agent_upgrade::withhold;
 
 const OLD: &[AgentFeature] = &[AgentFeature::ApplicationRules];
 
@@ -152,7 +152,7 @@ fn observe_mode_stops_an_older_agent_and_lets_a_current_one_compare() {
     assert_eq!(agent.pull(&hub, &[]), ["shop"]);
 
     let mut applications = BTreeMap::new();
-    crate::rules::older_agents::skip_observed(&hub.state, CLUSTER, &mut applications);
+    crate::agents::rules::older_agents::skip_observed(&hub.state, CLUSTER, &mut applications);
     assert!(applications["argocd/shop"].skip_reconcile, "an older agent reads only this field");
     let rules = windlass_protocol::rules::ClusterRules { applications, observes: true, ..Default::default() };
     let current = rules.of(&NamespacedName::new("argocd", "shop"), "shop");
@@ -209,7 +209,13 @@ fn encrypted_manifests_are_withheld_even_if_the_project_has_no_keys() {
     hub.target("shop", "shop", "v1", true).unwrap();
     let mut parts = desired::delta(&hub.state, CLUSTER, hub.state.meta().epoch, Generation::ZERO);
     let encrypted = [NamespacedName::new("argocd", "shop")].into();
-    assert!(crate::agent_upgrade::withhold_with(&hub.state, CLUSTER, &[AgentFeature::Sops], &encrypted, &mut parts));
+    assert!(crate::agents::agent_upgrade::withhold_with(
+        &hub.state,
+        CLUSTER,
+        &[AgentFeature::Sops],
+        &encrypted,
+        &mut parts
+    ));
     assert!(parts.iter().all(|part| part.assignments.is_empty()));
 }
 
@@ -229,7 +235,7 @@ fn report_current_agent(hub: &mut Hub) {
 
 #[test]
 fn argo_cd_can_be_skipped_only_when_the_hubs_and_its_agent_are_known_to_obey() {
-    use crate::rules::argo_cd::{SkipObstacle, skip_obstacle};
+    use crate::agents::rules::argo_cd::{SkipObstacle, skip_obstacle};
 
     assert_eq!(skip_obstacle(&Hub::at_version(7).state), Some(SkipObstacle::OlderHub));
     let (mut hub, older) = (Hub::new(), Some(SkipObstacle::OlderAgent("east".to_owned())));
@@ -245,7 +251,7 @@ fn argo_cd_can_be_skipped_only_when_the_hubs_and_its_agent_are_known_to_obey() {
 
 #[test]
 fn no_write_makes_the_cluster_of_an_older_agent_that_of_a_skipped_argo_cd() {
-    use crate::{planner::cluster_secrets::object_name, rules::argo_cd::write_obstacle};
+    use crate::{agents::rules::argo_cd::write_obstacle, planner::cluster_secrets::object_name};
     use windlass_model::resource::{ClusterSecret, IN_CLUSTER_NAME, IN_CLUSTER_SERVER};
 
     let server = format!("{IN_CLUSTER_SERVER}/");
@@ -271,7 +277,7 @@ fn no_write_makes_the_cluster_of_an_older_agent_that_of_a_skipped_argo_cd() {
 
 #[test]
 fn the_setting_and_a_concurrent_move_of_an_older_agent_never_both_commit() {
-    use crate::rules::argo_cd::SkipGuard;
+    use crate::agents::rules::argo_cd::SkipGuard;
 
     let settings = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"},
         "data": {"windlass.skipArgoCDComponents": "true"}});
@@ -319,8 +325,8 @@ fn an_export_for_an_older_agent_next_to_a_skipped_argo_cd_has_no_work() {
             "data": {"windlass.skipArgoCDComponents": is_skipped.to_string()}});
         hub.create(Kind::ConfigMap, "argocd", "argocd-cm", "cm", settings).unwrap();
         let mut parts = desired::delta(&hub.state, CLUSTER, hub.state.meta().epoch, Generation::ZERO);
-        let missing = crate::agent_upgrade::missing_for_manifests(&hub.state, "east");
-        crate::agent_upgrade::withhold_from_export(&hub.state, CLUSTER, &missing, &BTreeSet::new(), &mut parts);
+        let missing = crate::agents::agent_upgrade::missing_for_manifests(&hub.state, "east");
+        crate::agents::agent_upgrade::withhold_from_export(&hub.state, CLUSTER, &missing, &BTreeSet::new(), &mut parts);
         let is_withheld = is_skipped && !is_current;
         assert_eq!(parts.iter().all(|part| part.assignments.is_empty()), is_withheld, "{is_skipped} {is_current}");
         assert_eq!(upgrade_messages(&hub, "shop").len(), usize::from(is_withheld), "{is_skipped} {is_current}");
@@ -332,7 +338,8 @@ fn only_an_agent_that_spares_argo_cd_gets_work_next_to_a_skipped_argo_cd() {
     let (mut hub, mut agent, old) = (Hub::new(), AgentModel::default(), &[AgentFeature::ArgoCdComponents]);
     let spared = |hub: &Hub| {
         let moment = windlass_model::windows::Moment { calendar: &rules::Hourly, now: Millis(0) };
-        let document = crate::rules::CommonRules::new(&hub.state).document(&hub.state, CLUSTER, moment).unwrap();
+        let document =
+            crate::agents::rules::CommonRules::new(&hub.state).document(&hub.state, CLUSTER, moment).unwrap();
         document.rules().unwrap().of(&NamespacedName::new("argocd", "shop"), "shop").argo_cd_namespace
     };
     let settings = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"},
@@ -421,6 +428,7 @@ fn a_sync_of_an_unreadable_bundle_is_rejected_unless_the_bundle_is_assigned() {
     hub.application("shop", "shop", &[]);
     hub.target("shop", "shop", "v2", true).unwrap();
     let name = NamespacedName::new("argocd", "shop");
-    let check = |content: &str| crate::agent_upgrade::check_unreadable_sync(&hub.state, &name, bundle(content).digest);
+    let check =
+        |content: &str| crate::agents::agent_upgrade::check_unreadable_sync(&hub.state, &name, bundle(content).digest);
     assert!(check("v2").is_ok() && check("v1").is_err());
 }

@@ -322,7 +322,7 @@ fn a_deleted_application_keeps_running_for_the_undelete_period() {
     let value = fleet.hub.object("app-09").unwrap();
     assert!(at(&value, "/status/conditions/0/message").starts_with("HeldForUndelete"), "{value}");
     fleet.pass(Millis::from_secs(290));
-    assert!(crate::timers::awaits_time(&fleet.hub.state), "the clock must not slow down");
+    assert!(crate::planner::timers::awaits_time(&fleet.hub.state), "the clock must not slow down");
     assert_eq!(fleet.tombstones(), 0);
     let application = NamespacedName::new("argocd", "app-09");
     assert!(fleet.hub.state.assignment(&application).is_some());

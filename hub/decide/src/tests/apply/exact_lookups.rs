@@ -15,7 +15,7 @@ use windlass_model::{
 };
 
 use super::{CLUSTER, Hub, rules::Hourly};
-use crate::rules::{AffectedClusters, CommonRules, affected_clusters};
+use crate::agents::rules::{AffectedClusters, CommonRules, affected_clusters};
 
 /// The last state version that searches the text.
 const INEXACT_VERSION: u32 = 7;

@@ -232,7 +232,9 @@ fn check_only_granted_clusters_are_added(before: &State, after: &State) -> Vec<S
         assert!(NAMES[..4].contains(&name.as_str()) && old.keys().all(|(taken, _)| *taken != name), "{name}");
         assert!([map(&[("tier", "edge")]), map(&[("tier", "edge"), ("region", "eu-1")])].contains(&record.labels));
         assert_eq!(record.value()["spec"], json!({"project": "shops"}));
-        assert!(crate::validate::validate(key, crate::validate::Scope::Main, &record.value()).is_ok());
+        assert!(
+            crate::settings::validate::validate(key, crate::settings::validate::Scope::Main, &record.value()).is_ok()
+        );
         name
     };
     added.map(check).collect()

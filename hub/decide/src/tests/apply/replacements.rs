@@ -3,7 +3,7 @@
 use windlass_hub_core::fleet_tokens::{FleetCommand, FleetEnrolment, FleetGrant};
 
 use super::*;
-use crate::replacements::{self, GuardedCommand, RequestOutcome, RequestRefusal};
+use crate::agents::replacements::{self, GuardedCommand, RequestOutcome, RequestRefusal};
 
 const OLD_KEY: Digest = Digest([9; 32]);
 

@@ -1,7 +1,7 @@
 //! The history has every sync, even if an agent's reports arrive together.
 
 use super::{status::report, *};
-use crate::report_batches::lossless_prefix;
+use crate::agents::report_batches::lossless_prefix;
 
 /// Reports a manual sync of v1 and an automated sync of v2, in entries of the chosen lengths. Returns the status.
 fn status_after(entry_length: fn(&[(ReceiptSeq, Receipt)]) -> usize) -> Value {

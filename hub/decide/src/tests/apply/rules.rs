@@ -12,7 +12,7 @@ use windlass_model::{
 use windlass_protocol::rules::{ApplicationRules, ClusterRules, RulesDocument};
 
 use super::*;
-use crate::rules::{AffectedClusters, CommonRules, affected_clusters};
+use crate::agents::rules::{AffectedClusters, CommonRules, affected_clusters};
 
 /// A calendar in which every schedule opens on the hour.
 pub(super) struct Hourly;
@@ -81,7 +81,7 @@ fn settings_of_clusters_reach_their_agents() {
 #[test]
 fn the_sync_timeout_reaches_every_agent() {
     let mut hub = Hub::new();
-    let (common, name) = (CommonRules::new(&hub.state), crate::parameters::PARAMETERS_CONFIG_MAP);
+    let (common, name) = (CommonRules::new(&hub.state), crate::settings::parameters::PARAMETERS_CONFIG_MAP);
     let data = json!({"controller.sync.timeout.seconds": "90"});
     let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": data});
     hub.create(Kind::ConfigMap, "argocd", name, "cm", map).unwrap();

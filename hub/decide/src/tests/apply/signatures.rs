@@ -21,14 +21,14 @@ use windlass_protocol::{agent_feature::AgentFeature, rules::RulesDocument};
 
 use super::{CLUSTER, Hub, bundle};
 use crate::{
-    planner::{self, Applications, PreparedApplication, RenderableApplication},
-    rollouts::tests::app,
-    rules::{
+    agents::rules::{
         AffectedClusters, CommonRules, affected_clusters,
         older_agents::{AssignmentDelivery, SignatureRestrictions},
     },
+    planner::{self, Applications, PreparedApplication, RenderableApplication},
+    projects::windows::tests::Hours,
+    rollouts::tests::app,
     status,
-    windows::tests::Hours,
 };
 
 /// The first state version that stores the reason of a `ComparisonError`.
@@ -249,7 +249,8 @@ fn a_refused_commit_blocks_every_release() {
 fn a_waiting_sync_of_another_revision_loses_its_verification_with_the_keys() {
     let mut hub = hub_with_keys(WITH_REASONS, &[json!({"keyID": "4AEE18F83AFDEB23"})]);
     let may_start = |hub: &Hub| {
-        let rules = crate::rules::of_application(&hub.state, &app("shop"), Moment { calendar: &Hours, now: hub.clock });
+        let rules =
+            crate::agents::rules::of_application(&hub.state, &app("shop"), Moment { calendar: &Hours, now: hub.clock });
         rules.first_verified_operation.unwrap() <= hub.state.assignment(&app("shop")).unwrap().last_operation
     };
     let asked = windlass_model::resource::ApplicationOperation::default();

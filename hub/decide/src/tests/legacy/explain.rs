@@ -5,7 +5,7 @@ use windlass_model::windows::Moment;
 use windlass_protocol::checks::CheckResult;
 
 use super::*;
-use crate::explain::{CheckState, Explanation, MemberProgress, explain};
+use crate::status::explain::{CheckState, Explanation, MemberProgress, explain};
 
 impl Hub {
     pub(super) fn explained(&self) -> Explanation {

@@ -6,7 +6,7 @@ use windlass_hub_core::state::Wait;
 use windlass_model::windows::Moment;
 
 use super::*;
-use crate::explain::explain;
+use crate::status::explain::explain;
 
 impl Hub {
     /// Runs every currently suggested command, each on its own copy of the state.

@@ -3,7 +3,10 @@
 use windlass_model::windows::Moment;
 
 use super::*;
-use crate::{explain::explain, rules::CommonRules, status};
+use crate::{
+    agents::rules::CommonRules,
+    status::{self, explain::explain},
+};
 
 /// Returns the lines of the view that `query` names.
 pub(super) fn view(state: &State, now: Millis, query: &str) -> Vec<String> {
@@ -42,7 +45,7 @@ fn application_set(state: &State, name: &str) -> Vec<String> {
     let record = state.object(&key).unwrap();
     let mut set = record.value();
     status::application_set(&mut set, state, &key, record);
-    assert_eq!(crate::validate::validate(&key, crate::validate::Scope::Status, &set), Ok(()));
+    assert_eq!(crate::settings::validate::validate(&key, crate::settings::validate::Scope::Status, &set), Ok(()));
     let rows = |list: &str, fields: &[&str]| -> Vec<String> {
         let row = |item: &Value| fields.iter().map(|field| at(item, field)).collect::<Vec<_>>().join(" ");
         set["status"][list].as_array().into_iter().flatten().map(row).collect()

@@ -3,7 +3,7 @@
 use windlass_model::windows::Moment;
 
 use super::*;
-use crate::{explain::explain, wording::translate};
+use crate::status::{explain::explain, wording::translate};
 
 /// Expressions of the stored text that users must not see.
 const STORED_JARGON: [&str; 14] = [

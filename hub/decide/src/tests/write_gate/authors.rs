@@ -13,7 +13,7 @@ use windlass_protocol::history::HistoryClaim;
 use super::{delegates::foreign_cluster, *};
 use crate::{
     access::resolve_older_authors,
-    rules::sops::{memberships, removed_groups},
+    agents::rules::sops::{memberships, removed_groups},
     tests::apply::CLUSTER,
 };
 
@@ -172,7 +172,7 @@ fn an_older_applicationset_has_a_right_only_on_evidence_whenever_its_author_is_r
 fn the_digest_of_an_administrators_spec_is_evidence_without_the_audit_log() {
     let manifest = set("shop", &json!({"clusters": {}}));
     let digest = windlass_model::ids::Digest::of(manifest["spec"].to_string().as_bytes()).to_string();
-    let manifest = annotated(manifest, crate::adoption::ADMINISTRATOR_SPEC, &digest);
+    let manifest = annotated(manifest, crate::planner::adoption::ADMINISTRATOR_SPEC, &digest);
     let mut hub = upgraded("hub", &manifest, &[shop(), application("prod", "shop")]);
     for _ in 0..2 {
         assert!(hub.set_denial(&manifest, &foreign_cluster()).is_none());

@@ -14,7 +14,7 @@ use windlass_decide::{
         sets::{self, SetPlan},
         turns::{self, Throttling},
     },
-    quotas,
+    settings::quotas,
 };
 use windlass_formats::time::Millis;
 use windlass_generate::{ClusterView, GenerateError, GeneratorRun};

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use windlass_decide::fitness::ProblemReason;
+use windlass_decide::hubs::fitness::ProblemReason;
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     State,

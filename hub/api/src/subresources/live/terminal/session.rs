@@ -6,7 +6,7 @@ use futures::stream::{BoxStream, StreamExt as _};
 use http::Method;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
-use windlass_decide::rules::terminal::{self, TerminalDenied};
+use windlass_decide::agents::rules::terminal::{self, TerminalDenied};
 use windlass_hub_core::{
     ObjectKey,
     audit::{AuditEvent, AuditOutcome},

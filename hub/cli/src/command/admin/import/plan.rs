@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use windlass_decide::{planner::cluster_secrets::object_name, rules::argo_cd::is_skipped_in, settings::kind_of};
+use windlass_decide::{
+    agents::rules::argo_cd::is_skipped_in, planner::cluster_secrets::object_name, settings::kind_of,
+};
 use windlass_formats::json;
 use windlass_hub_core::app_of_apps::PARENT_DEFAULTS_ANNOTATION;
 use windlass_model::{

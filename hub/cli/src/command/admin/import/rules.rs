@@ -9,10 +9,11 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 use windlass_decide::{
     access::{ADOPTION_ANNOTATION, GRANT_ANNOTATIONS},
-    adoption::ADMINISTRATOR_SPEC,
-    cluster_settings::{self, SETTINGS_ANNOTATION},
-    planner::cluster_secrets::OBSERVE_NEW_CLUSTERS_SETTING,
-    settings::CASCADE_SETTING,
+    planner::{adoption::ADMINISTRATOR_SPEC, cluster_secrets::OBSERVE_NEW_CLUSTERS_SETTING},
+    settings::{
+        CASCADE_SETTING,
+        cluster_settings::{self, SETTINGS_ANNOTATION},
+    },
 };
 use windlass_formats::{
     glob::{self, Dialect},

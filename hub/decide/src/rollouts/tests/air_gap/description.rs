@@ -4,7 +4,7 @@ use windlass_hub_core::air_gap::{DeliveryChange, ExportNumber, KeyRefusal};
 use windlass_model::resource::SKIP_RECONCILE_ANNOTATION;
 
 use super::*;
-use crate::{rules::CommonRules, site_description};
+use crate::agents::{rules::CommonRules, site_description};
 
 fn shown(site: &Site) -> Value {
     cluster(site)["status"]["airGap"].clone()

@@ -236,8 +236,8 @@ fn an_export_that_withholds_an_application_is_not_older_than_the_previous_one() 
     export(&mut site, "a");
     let exported = site.state().cluster("a").unwrap().generation;
     let generation = |site: &Site| {
-        let mut parts = crate::desired::delta(site.state(), "a", site.state().meta().epoch, Default::default());
-        crate::agent_upgrade::withhold_from_export(site.state(), "a", &[], &[app("a")].into(), &mut parts);
+        let mut parts = crate::agents::desired::delta(site.state(), "a", site.state().meta().epoch, Default::default());
+        crate::agents::agent_upgrade::withhold_from_export(site.state(), "a", &[], &[app("a")].into(), &mut parts);
         parts.last().unwrap().to
     };
     assert_eq!(generation(&site), exported);

@@ -8,13 +8,13 @@ use windlass_protocol::history::{RunningApplication, RunningReport};
 
 use super::*;
 use crate::{
-    planner::Applications,
-    recovery::{
+    hubs::recovery::{
         HeldSelection, Manifests, ObjectChange, Obstacle, RecoveryReview, ResumeConsent, ResumeEffect, Reviewer,
         set_changes,
     },
+    planner::Applications,
+    projects::windows::tests::Hours,
     tests::apply::bundle,
-    windows::tests::Hours,
 };
 
 const ALL: [&str; 4] = ["a", "b", "c", "d"];

@@ -3,7 +3,7 @@
 use windlass_model::{manifest::ResourceKey, resource::NOT_MOVED_ANNOTATION};
 
 use super::*;
-use crate::rules::deletion_waits::awaited_receiver;
+use crate::agents::rules::deletion_waits::awaited_receiver;
 
 const SHOP: &str = "https://git/shop";
 const OTHER: &str = "https://git/other";
