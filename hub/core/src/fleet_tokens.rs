@@ -1,6 +1,7 @@
 //! Fleet tokens: reusable tokens with which agents register new Clusters.
 //!
-//! These invariants are true after any sequence of commands. `apply/tests/fleet_tokens.rs` generates such sequences.
+//! These invariants are true after any sequence of commands. `hub/decide/src/tests/apply/fleet_tokens.rs`
+//! generates such sequences.
 //!
 //! 1. Redeeming a token or approving a request never changes the UID, key, labels or spec of an existing Cluster, nor
 //!    the Cluster that a destination resolves to.

@@ -42,7 +42,7 @@
 //! - A dependant's bundle gets its position only when every dependency shows the same commit for the references that
 //!   they share. For an unchanged dependency, that relies on the `RevisionSweep`. A bundle without a position waits.
 //! - The hub releases a dependant regardless of its dependencies, and only the agent
-//!   (`agent/engine/src/sync/dependencies.rs`) delays the sync. One export can therefore carry both, and no hub is
+//!   (`agent/engine/src/sync/decision/dependencies.rs`) delays the sync. One export can therefore carry both, and no hub is
 //!   needed in between.
 //! - Status reports are a released type, so the hub derives from them (`dependencies/progress.rs`) whether the agent
 //!   waits. If in doubt, it assumes so, and suspends the deadline.

@@ -53,7 +53,6 @@
 //! | which version of an image a promotion chooses | `rollouts/images/choice.rs` |
 //! | which problems the hubs have, and when a hub hands over | `hubs/fitness.rs`, `hubs/fitness/handover.rs` |
 //! | what resuming a held object would change, and whether it must wait | `hubs/recovery.rs`; `planner/sets/held.rs` for ApplicationSets |
-//! | which evidence a member of a key group needs to get keys after a restart | `key_groups.rs` |
 //! | which guards stop a rollout's release, a manual sync or a delivery | `rollouts/guards.rs` |
 
 pub mod access;
