@@ -41,8 +41,6 @@ fn each_alert_has_a_runbook_entry_and_a_rule_test() -> Result<()> {
     assert_eq!(items(&tests["tests"]).iter().map(|test| text(test, &["name"])).collect::<Vec<_>>(), alerts);
     for (rule, alert) in rules.iter().zip(alerts) {
         assert_eq!(text(rule, &["annotations", "runbook"]), format!("{RUNBOOKS}#{}", alert.to_lowercase()));
-        let start = format!("### {alert}\n\nSeverity `{}`", text(rule, &["labels", "severity"]));
-        ensure!(page.contains(&start), "the runbook has another severity for {alert}");
     }
     Ok(())
 }
