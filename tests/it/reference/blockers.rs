@@ -1,5 +1,7 @@
 //! Generates the blockers reference from the table of reasons and from the rules of `may_delete`.
 
+use std::collections::BTreeMap;
+
 use windlass_engine::may_delete::{DeleteAction, RULES, Rule};
 use windlass_model::status::blocker::{Ending, Guard, RELEASE_RULES, Reason, ReleaseAction};
 
@@ -51,17 +53,34 @@ An Application can be Synced while its own spec is behind Git, for example until
 or `RemovedFromGit`. If the parent or the ApplicationSet fails, the hub cannot tell whether the spec has changed, and the blocker is
 `OwnerFailing`. `app wait` keeps waiting for all three. To ignore them, run `app wait --health --operation`."#;
 
+const FOR_SCRIPTS: &str = r"Many blockers also appear in `status.conditions`, which Argo CD's clients, metrics and `app list --condition` use. A resource with the status
+`PruneSkipped` in `status.operationState.syncResult` has a `skipReason`.";
+
+const SCRIPT_NOTES: &str = r"- The message of `DeletionError` or `DeletionPending` can begin with `AgentUnreachable`, `AwaitingReport` (air-gapped) or `HeldForUndelete`.
+- The skip reason `Postponed` marks a parent's prune that waits for a rollout. It becomes `Cancelled` if the prune no longer applies.";
+
+/// The skip reasons of a prune, with the blockers for which the sync engine reports them.
+const SKIP_REASONS: &[(&str, &str)] = &[
+    ("`Frozen`, `IncompleteBundle`, `KeptAfterRestore`, `KeptForRollback`, `MayBeTakenOver`, `Protected`", SAME_NAME),
+    ("`NotRequested`", "`PruneDisabled`"),
+    ("`NeedsApproval`", "`LargePrune`"),
+    ("`MayHaveMoved`", "`UnknownReceiver`, `BrokenReceiver`"),
+    ("`Blocked`", "any other"),
+];
+
+const SAME_NAME: &str = "the same name";
+
 pub(super) fn blocks() -> Vec<String> {
     let (prunes, others): (Vec<Reason>, Vec<Reason>) = Reason::ALL.iter().partition(|it| it.stops_only_prunes());
-    let reasons = |all: Vec<Reason>| table(["reason", "meaning", "ends", "condition"], all.into_iter().map(reason_row));
+    let reasons = |all: Vec<Reason>| table(["reason", "meaning", "ends"], all.into_iter().map(reason_row));
     vec![
         INTRODUCTION.to_owned(),
         "## Syncs".to_owned(),
         reasons(others),
-        "A guard stops only some actions. `windlass app explain` lists them for the blocker with the same name:".to_owned(),
-        table(["guard", "stops"], RELEASE_RULES.iter().map(release_row)),
-        "`UndeletePeriod` applies while a deleted Application can be restored. `Undecryptable` applies if the agent cannot decrypt the \
-         released revision. A delayed prune happens after its sync has finished. A site request is `windlass-agent sync` or the \
+        "These blockers stop only some actions:".to_owned(),
+        table(["reason", "stops"], RELEASE_RULES.iter().map(release_row)),
+        "Two rows are states, not blockers: `UndeletePeriod` while a deleted Application can be restored, and `Undecryptable` if the agent cannot decrypt the \
+         revision. A delayed prune happens after its sync has finished. A site request is `windlass-agent sync` or the \
          confirmation of a prune at an air-gapped site. A newer revision supersedes a running sync by ending it early."
             .to_owned(),
         "A user with `override` can still sync a frozen Application, and `app sync --override` passes `Dependency` and `Quarantined`. A \
@@ -73,17 +92,69 @@ pub(super) fn blocks() -> Vec<String> {
         "Some of them also stop other deletions, and some have an override. An approval covers data only if you name it with `--resource`."
             .to_owned(),
         table(["reason", "also stops", "override"], RULES.iter().map(rule_row)),
+        "## Names for scripts".to_owned(),
+        FOR_SCRIPTS.to_owned(),
+        table(["name", "field", "blockers"], script_rows().into_iter()),
+        SCRIPT_NOTES.to_owned(),
     ]
 }
 
-fn reason_row(reason: Reason) -> [String; 4] {
+fn reason_row(reason: Reason) -> [String; 3] {
     let ends = match reason.ending() {
         _ if reason.is_error() => "after a fix",
         Ending::Manually => "manually",
         Ending::Automatically | Ending::AtTime => "automatically",
     };
-    let condition = reason.condition().map(|kind| format!("`{kind}`")).unwrap_or_default();
-    [format!("`{}`", reason.as_str()), reason.summary().to_owned(), ends.to_owned(), condition]
+    let name = match guide(reason) {
+        Some(page) => format!("[`{}`]({page})", reason.as_str()),
+        None => format!("`{}`", reason.as_str()),
+    };
+    [name, reason.summary().to_owned(), ends.to_owned()]
+}
+
+/// Returns the part of the manual that explains a blocker, relative to `deploy/docs/reference`.
+fn guide(reason: Reason) -> Option<&'static str> {
+    let page = match reason {
+        Reason::ComparisonFailed => "../how-to/troubleshoot.md#the-status-is-unknown",
+        Reason::UnverifiedSignature => "../how-to/verify-charts.md#resolve-a-refused-version",
+        Reason::InvalidDependency | Reason::Dependency => "../how-to/order-applications.md",
+        Reason::Quarantined => "rollouts.md#quarantine",
+        Reason::RolledBackAtSite => "../how-to/network-changes.md",
+        Reason::Held => "../how-to/backup-and-restore.md#review-and-resume",
+        Reason::Frozen => "../how-to/freeze.md",
+        Reason::ObserveMode => "../how-to/observe-a-cluster.md",
+        Reason::AgentPending => "../how-to/add-clusters.md",
+        Reason::AgentTooOld => "../how-to/upgrade.md#older-agents",
+        Reason::Throttled => "limits.md#shares-of-projects",
+        Reason::RenderingChanged => "../how-to/upgrade.md#applications-that-render-differently",
+        Reason::UnappliedEdits => "../how-to/upgrade.md#deploy-edits-that-never-arrived",
+        Reason::DeletionBlocked => "sync.md#deleting-an-application",
+        Reason::DeletionPending => "rollouts.md#deleted-applications",
+        Reason::DataSwap | Reason::LargePrune | Reason::DeletionNotSent => "../how-to/deletion-safeguard.md",
+        Reason::UnknownReceiver | Reason::BrokenReceiver => "pruning.md#moves-to-a-broken-application",
+        _ => return None,
+    };
+    Some(page)
+}
+
+/// Returns the rows for the condition types and skip reasons that mirror blockers.
+fn script_rows() -> Vec<[String; 3]> {
+    let mut conditions: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for reason in Reason::ALL {
+        if let Some(kind) = reason.condition() {
+            conditions.entry(format!("`{kind}`")).or_default().push(format!("`{}`", reason.as_str()));
+        }
+    }
+    let (same, others): (Vec<_>, Vec<_>) = conditions.into_iter().partition(|(kind, names)| names.concat() == *kind);
+    let same: Vec<String> = same.into_iter().map(|(kind, _)| kind).collect();
+    let mut rows = vec![[same.join(", "), "condition".to_owned(), SAME_NAME.to_owned()]];
+    for (kind, blockers) in others {
+        rows.push([kind, "condition".to_owned(), blockers.join(", ")]);
+    }
+    for (name, blockers) in SKIP_REASONS {
+        rows.push([*name, "`skipReason`", *blockers].map(str::to_owned));
+    }
+    rows
 }
 
 fn rule_row(rule: &Rule) -> [String; 3] {

@@ -7,19 +7,19 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use anyhow::{Result, ensure};
 use regex::Regex;
-use windlass_hub_core::{
-    notifications::NOTIFICATION_WARNING,
-    status::{RECONCILE_SKIPPED, STATUS_INCOMPLETE},
-};
+use windlass_hub_core::{notifications::NOTIFICATION_WARNING, status::STATUS_INCOMPLETE};
 use windlass_model::{
     resource::{ClusterPhase, KINDS, RolloutPhase},
-    status::catalogue::{APPLICATION_CONDITIONS, CLUSTER_WARNINGS, CatalogueEntry},
+    status::{
+        blocker::Reason,
+        catalogue::{APPLICATION_CONDITIONS, CLUSTER_WARNINGS, CatalogueEntry},
+    },
 };
 use windlass_tests::workspace_root;
 
 use super::table;
 
-const NO_ACTION: &str = "No action is needed.";
+const NO_ACTION: &str = "None.";
 
 const fn entry(name: &'static str, meaning: &'static str, next_step: &'static str) -> CatalogueEntry {
     CatalogueEntry { name, meaning, next_step }
@@ -33,35 +33,14 @@ const HUB_CONDITIONS: &[CatalogueEntry] = &[
         "Correct the setting that the message names. See [Failures](../concepts/notifications.md#failures).",
     ),
     entry(
-        RECONCILE_SKIPPED,
-        "The Application or its Cluster is paused, so the Application is not compared, synced or self-healed.",
-        "To resume, remove the annotation `argocd.argoproj.io/skip-reconcile`.",
-    ),
-    entry(
         STATUS_INCOMPLETE,
         "The hub cannot get the agent's last status report, so the Application lacks its resources, images and some conditions.",
         "Check that the hubs can reach each other. If no hub has the report, the next change of a resource replaces it.",
     ),
 ];
 
-/// The words with which the message of a `DeletionError` condition can begin.
-const DELETION_REASONS: &[CatalogueEntry] = &[
-    entry(
-        "AgentUnreachable",
-        "The deletion is waiting because the cluster's agent is disconnected.",
-        "Reconnect the agent, or leave the resources behind with `windlass app delete NAME --force-orphan`.",
-    ),
-    entry(
-        "AwaitingReport",
-        "The deletion is waiting because the cluster is air-gapped.",
-        "Run `windlass airgap export`, import the export at the site, and import the site's next report.",
-    ),
-    entry(
-        "HeldForUndelete",
-        "An ApplicationSet deleted the Application, and the deletion can still be undone.",
-        "Wait, or [undo the deletion](../how-to/deletion-safeguard.md#undo-a-deletion).",
-    ),
-];
+/// The words with which the message of a `DeletionError` condition can begin. The blockers reference lists them.
+const DELETION_REASONS: [&str; 3] = ["AgentUnreachable", "AwaitingReport", "HeldForUndelete"];
 
 /// The states in an Application's `status.dependencies`.
 const DEPENDENCY_STATES: &[CatalogueEntry] = &[
@@ -216,12 +195,14 @@ const ROLLOUT_PHASES: &[CatalogueEntry] = &[
 ];
 
 /// The entries that document condition types and reasons, as opposed to phases and facts.
-const CATALOGUE: [&[CatalogueEntry]; 6] =
-    [APPLICATION_CONDITIONS, HUB_CONDITIONS, DELETION_REASONS, SET_CONDITIONS, GENERATION_REASONS, PROGRESS_REASONS];
+const CATALOGUE: [&[CatalogueEntry]; 5] =
+    [APPLICATION_CONDITIONS, HUB_CONDITIONS, SET_CONDITIONS, GENERATION_REASONS, PROGRESS_REASONS];
 
 /// Returns the headings, paragraphs and tables of the page.
 pub(super) fn blocks() -> Vec<String> {
     let mut application = [APPLICATION_CONDITIONS, HUB_CONDITIONS].concat();
+    // The blockers reference lists the conditions that mirror a blocker.
+    application.retain(|entry| Reason::ALL.iter().all(|reason| reason.condition() != Some(entry.name)));
     application.sort_by_key(|entry| entry.name);
     let text = |text: &str| text.to_owned();
     vec![
@@ -233,12 +214,11 @@ pub(super) fn blocks() -> Vec<String> {
         ),
         text("## Application"),
         text(
-            "As in Argo CD, an Application's condition has a type and a message, and is present only while it applies. \
-             Run `windlass app get NAME` to see the conditions.",
+            "These conditions are warnings, which `windlass app get NAME` shows while they apply. Every other \
+             condition [mirrors a blocker](blockers.md#names-for-scripts), which `windlass app explain NAME` \
+             shows with its next step.",
         ),
         entry_table("type", &application),
-        text("The message of a `DeletionError` or `DeletionPending` condition can begin with one of these reasons:"),
-        entry_table("reason", DELETION_REASONS),
         text("While an Application waits for its [dependencies](../how-to/order-applications.md), each has a state:"),
         entry_table("state", DEPENDENCY_STATES),
         text("## ApplicationSet"),
@@ -316,7 +296,9 @@ fn the_catalogue_has_exactly_the_conditions_of_the_source_code() -> Result<()> {
             defined.extend(defined_names(&text, directory == "agent"));
         }
     }
-    let listed: BTreeSet<String> = CATALOGUE.concat().iter().map(|entry| entry.name.to_owned()).collect();
+    let mut listed: BTreeSet<String> = CATALOGUE.concat().iter().map(|entry| entry.name.to_owned()).collect();
+    listed.extend(Reason::ALL.iter().filter_map(|reason| reason.condition()).map(str::to_owned));
+    listed.extend(DELETION_REASONS.map(str::to_owned));
     let is_dependency_state = |name: &String| DEPENDENCY_STATES.iter().any(|state| state.name == name);
     let missing: Vec<&String> = defined.difference(&listed).filter(|name| !is_dependency_state(name)).collect();
     ensure!(missing.is_empty(), "add {missing:?} to protocol/model/src/status/catalogue.rs or to {}", file!());
