@@ -78,6 +78,7 @@
 mod argo_cd;
 mod baseline_health;
 mod baselines;
+mod bundle_objects;
 mod bundles;
 mod compare;
 mod confirmation;
@@ -87,9 +88,11 @@ mod delete_facts;
 mod deletion;
 mod deletion_cause;
 mod dependencies;
+mod dependency_status;
 mod diff_view;
 mod endpoints;
 mod facts;
+mod findings;
 mod freeze;
 mod health_history;
 mod hub_restore;
@@ -111,6 +114,7 @@ mod pods;
 mod postponed;
 mod prune_blockers;
 mod pruning;
+mod readiness;
 mod rebuild;
 mod rechecks;
 mod reconciler;
@@ -119,6 +123,7 @@ mod remarks;
 mod report;
 mod restarts;
 mod rollback;
+mod rollback_grace;
 mod schedule;
 mod site_checks;
 mod site_request;
@@ -129,9 +134,9 @@ mod view;
 mod walk;
 
 pub use self::{
-    dependencies::{DependencyStatus, DependencyStatuses},
+    dependency_status::{DependencyStatus, DependencyStatuses},
     managed::{DesiredManifest, ManagedObject},
-    reconciler::{Reconciler, dependency_statuses},
+    reconciler::{Reconciler, queries::dependency_statuses},
     site_request::{SiteRefusal, SiteRequest},
     site_rollback::{SiteRollbackProgress, SiteRollbackView},
     time_of_day::TimeOfDay,

@@ -11,7 +11,8 @@ use windlass_model::{
 use windlass_protocol::message::ReleaseHealth;
 
 use super::{
-    compare::{Comparison, ResourceComparison},
+    compare::Comparison,
+    findings::ResourceComparison,
     live_cache::CacheLookup,
     observe, placement,
     record::Record,

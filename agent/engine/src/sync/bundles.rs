@@ -16,7 +16,8 @@ use windlass_protocol::message::BundleRef;
 
 use super::{
     baselines::Baselines,
-    compare::{Acceptance, BundleStage, Comparer, Comparison, Remark},
+    compare::{Comparer, Comparison},
+    findings::{Acceptance, BundleStage, Remark},
     inputs::Inputs,
     live_cache::LiveCache,
     pair::Criteria,

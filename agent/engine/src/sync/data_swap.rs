@@ -14,12 +14,13 @@ use windlass_model::{
 use windlass_protocol::message::{BundleRef, Operation};
 
 use super::{
-    compare::{Comparison, ResourceComparison},
+    compare::Comparison,
     facts,
+    findings::ResourceComparison,
     large_prune::{approves_prune, names},
     observe, placement, prune_blockers,
-    record::Record,
-    rollback, site_request,
+    record::{Record, is_of_site},
+    rollback,
     view::View,
 };
 use crate::{
@@ -100,7 +101,7 @@ impl DataSwaps {
             return Ok(());
         }
         let Blocker { message, command, .. } = blocker(view, &old);
-        let command = if site_request::is_of_site(&running.cause) {
+        let command = if is_of_site(&running.cause) {
             prune_blockers::approval_at_site(view, &Vec::from_iter(old))
         } else {
             command.unwrap_or_default()

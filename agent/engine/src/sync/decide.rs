@@ -16,8 +16,10 @@ use windlass_protocol::message::BundleRef;
 
 use super::{
     bundles::Bundles,
-    compare::{Comparison, ResourceComparison},
-    dependencies, hub_restore,
+    compare::Comparison,
+    dependencies,
+    findings::ResourceComparison,
+    hub_restore,
     inputs::Inputs,
     live_cache::LiveCache,
     namespace,
@@ -25,7 +27,7 @@ use super::{
     permits::{self, Intent, PermitRequest},
     pods::PodChecks,
     pruning::PruneGuard,
-    record::Record,
+    record::{Record, is_of_site},
     rollback::{self, is_of_release},
     schedule::Schedule,
     view::{View, view_of},
@@ -132,7 +134,7 @@ impl Decider<'_> {
         rollback::update(view_of!(self), self.record);
         super::postponed::update(view_of!(self), self.record);
         self.pruning.update(view_of!(self), self.record);
-        self.pruning.record_spared(view_of!(self), self.record, self.schedule, now);
+        self.pruning.grace.record_spared(view_of!(self), self.record, self.schedule, now);
         self.decide_requested(now);
         self.drop_short_heal();
         if self.operations.is_running() {
@@ -202,8 +204,8 @@ impl Decider<'_> {
         let follows = match &running.cause {
             Cause::Requested(requested) => {
                 // A user at an air-gapped site cannot terminate a sync, and may deploy only the released bundle.
-                let is_of_site = super::site_request::is_of_site(&running.cause);
-                is_of_site || (requested.bundle.is_none() && self.inputs.assignment.policy.automated.is_some())
+                is_of_site(&running.cause)
+                    || (requested.bundle.is_none() && self.inputs.assignment.policy.automated.is_some())
             }
             Cause::Automatic | Cause::Heal(_) => true,
             Cause::End(_) => false,

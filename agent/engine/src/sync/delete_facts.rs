@@ -4,7 +4,7 @@
 
 use windlass_model::manifest::ResourceKey;
 
-use super::{freeze, hub_restore, lost_takeovers, pruning::PruneGuard, record::Record, view::View};
+use super::{freeze, hub_restore, lost_takeovers, record::Record, rollback_grace::RollbackGrace, view::View};
 use crate::{
     may_delete::{DeleteFacts, DeletionPermission},
     options::SyncOptions,
@@ -35,11 +35,11 @@ pub(super) struct PrunePlan {
     pub(super) is_in_large_prune: bool,
 }
 
-/// Returns the facts about a resource. `guard` has the prunes that are kept for a rollback.
+/// Returns the facts about a resource. `grace` has the prunes that are kept for a rollback.
 pub(super) fn collect(
     view: View<'_>,
     record: &Record,
-    guard: &PruneGuard,
+    grace: &RollbackGrace,
     key: &ResourceKey,
     occasion: Occasion,
 ) -> DeleteFacts {
@@ -62,7 +62,7 @@ pub(super) fn collect(
         is_prune_disabled: plan.is_some_and(|plan| plan.is_prune_disabled),
         is_kept_after_restore: has_history && hub_restore::is_kept(view, record, key),
         may_be_taken_over: has_history && lost_takeovers::is_kept(record, key),
-        is_kept_for_rollback: has_history && guard.is_kept_for_rollback(view, record, key),
+        is_kept_for_rollback: has_history && grace.is_kept_for_rollback(view, record, key),
         is_kept_since_upgrade: has_history && record.kept_since_upgrade.as_ref().is_some_and(|kept| kept.contains(key)),
         is_bundle_incomplete: plan.is_some_and(|plan| plan.is_bundle_incomplete)
             || (is_postponed && rules.has_render_failure),

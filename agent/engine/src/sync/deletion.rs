@@ -272,7 +272,7 @@ impl Deleter<'_> {
     }
 
     fn decide(&self, key: &ResourceKey) -> Result<DeletePermit, Vec<Blocker>> {
-        let facts = delete_facts::collect(view_of!(self), self.record, self.pruning, key, Occasion::Cascade);
+        let facts = delete_facts::collect(view_of!(self), self.record, &self.pruning.grace, key, Occasion::Cascade);
         may_delete(&facts, DeleteAction::Cascade, Consent::default())
     }
 

@@ -1,76 +1,24 @@
 //! Makes new bundles and deletions wait for other Applications on the same cluster.
 //!
-//! The caller copies the [`DependencyStatus`] of each Application in [`super::Reconciler::awaited_applications`] to the waiting
+//! The caller copies the [`crate::sync::DependencyStatus`] of each Application in [`super::Reconciler::awaited_applications`] to the waiting
 //! reconciler, before each poll and whenever another reconciler was polled or removed. No hub is involved.
 //!
 //! Only the start of a sync waits. Self-heal continues with the applied bundle, and rollbacks start at once.
 
-use std::{collections::BTreeMap, sync::Arc};
-
 use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::{BY_STEP_OPTION, OVERRIDE_OPTION},
-    status::{
-        HealthStatus,
-        blocker::{Blocker, Guard, Reason},
-    },
+    status::blocker::{Blocker, Reason},
 };
 use windlass_protocol::{
-    dependencies::{DependencyRules, LogPosition, TargetPeriod, satisfies},
+    dependencies::DependencyRules,
     message::{BundleRef, Cascade, Operation as RequestedOperation},
 };
 
-use super::{
-    inputs::Inputs,
-    permits::{Intent, PermitRequest},
-    placement,
-    record::{Record, is_full_sync},
-    view::View,
-};
+use super::{inputs::Inputs, record::Record, view::View};
 
 /// The maximum number of Applications that one message names.
 const NAMED_MAX: usize = 3;
-
-/// The state of an Application, as far as the Applications that wait for it need to know it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DependencyStatus {
-    /// The bundle with which the Application is synced and healthy.
-    ready: Result<Digest, NotReady>,
-    targets: Vec<TargetPeriod>,
-}
-
-/// The status of each awaited Application that the agent has.
-pub type DependencyStatuses = BTreeMap<NamespacedName, Arc<DependencyStatus>>;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum NotReady {
-    Deleting,
-    Skipped,
-    Syncing,
-    Unsynced,
-    Unhealthy(HealthStatus),
-}
-
-impl DependencyStatus {
-    /// Returns an Application's status for the Applications that wait for it.
-    pub(super) fn of(view: View<'_>, record: &Record) -> Self {
-        let targets = view.inputs.rules.dependencies.as_ref().map(|rules| rules.targets.clone()).unwrap_or_default();
-        Self { ready: ready_bundle(view, record), targets }
-    }
-
-    /// Returns why a dependant with a bundle from `position` must wait. The text follows the Application's name.
-    fn obstacle(&self, position: LogPosition) -> Option<String> {
-        Some(match self.ready {
-            Ok(bundle) if satisfies(&self.targets, bundle, position) => return None,
-            Ok(_) => "does not run the required revision".to_owned(),
-            Err(NotReady::Deleting) => "is being deleted".to_owned(),
-            Err(NotReady::Skipped) => "has the skip-reconcile annotation".to_owned(),
-            Err(NotReady::Syncing) => "is syncing".to_owned(),
-            Err(NotReady::Unsynced) => "is not synced".to_owned(),
-            Err(NotReady::Unhealthy(health)) => format!("is {health}"),
-        })
-    }
-}
 
 /// Returns the Applications whose status the next poll needs.
 pub(super) fn awaited<'a>(view: View<'a>, record: &Record) -> &'a [NamespacedName] {
@@ -83,37 +31,6 @@ pub(super) fn awaited<'a>(view: View<'a>, record: &Record) -> &'a [NamespacedNam
         None if requested || is_new => &rules.requires,
         None => &[],
     }
-}
-
-fn ready_bundle(view: View<'_>, record: &Record) -> Result<Digest, NotReady> {
-    if record.is_deleting() {
-        return Err(NotReady::Deleting);
-    }
-    if view.inputs.rules.skip_reconcile {
-        return Err(NotReady::Skipped);
-    }
-    if record.running.as_ref().is_some_and(|running| is_full_sync(&running.cause)) {
-        return Err(NotReady::Syncing);
-    }
-    let applied = placement::reported_applied(view.inputs, record).ok_or(NotReady::Unsynced)?;
-    // An Application that waits for its own dependencies keeps serving with the bundle that it has.
-    let is_current = view.inputs.assignment.released.as_ref().is_some_and(|released| released.digest == applied)
-        || (view.bundles.kept_while_waiting(view.inputs, record).is_some() && is_release_waiting(view, record));
-    let comparison = view.bundles.comparison(applied).filter(|it| is_current && it.placed.complete);
-    let comparison = comparison.ok_or(NotReady::Unsynced)?;
-    if !comparison.is_synced() {
-        return Err(NotReady::Unsynced);
-    }
-    match view.health_with(comparison).unwrap_or(HealthStatus::Unknown) {
-        HealthStatus::Healthy => Ok(applied),
-        health => Err(NotReady::Unhealthy(health)),
-    }
-}
-
-/// Returns whether the released bundle waits for a dependency or for the end of a freeze.
-fn is_release_waiting(view: View<'_>, record: &Record) -> bool {
-    let decision = PermitRequest::new(view, record, Intent::Release, view.inputs.polled_at).decide();
-    decision.is_err_and(|stopped| stopped.by(Guard::Dependency) || stopped.by(Guard::Frozen))
 }
 
 /// Returns the applied bundle, unless only the hub's memory of an earlier cluster says that it is applied.

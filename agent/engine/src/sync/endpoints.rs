@@ -99,17 +99,6 @@ impl ServiceChecks {
     }
 }
 
-/// Returns whether the object is a Service that has a selector and routes only to ready Pods.
-pub(super) fn needs_ready_pods(live: &Value) -> bool {
-    let is_service = live.kind() == "Service" && live.group_version().0.is_empty();
-    let has_selector =
-        || json::at(live, &["spec", "selector"]).and_then(Value::as_object).is_some_and(|it| !it.is_empty());
-    is_service
-        && has_selector()
-        && text(live, &["spec", "type"]) != "ExternalName"
-        && json::at(live, &["spec", "publishNotReadyAddresses"]) != Some(&Value::Bool(true))
-}
-
 fn is_ready(pod: &Value) -> bool {
     let conditions = json::at(pod, &["status", "conditions"]).and_then(Value::as_array);
     let ready = |condition: &Value| text(condition, &["type"]) == "Ready" && text(condition, &["status"]) == "True";

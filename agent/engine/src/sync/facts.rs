@@ -4,11 +4,10 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::json::{self, text};
 use windlass_model::{data_kinds::spec_has_data, manifest};
 
-use super::endpoints;
-use crate::{diff, takeover};
+use crate::{diff, metadata::Metadata as _, takeover};
 
 /// The maximum number of images in an Application's status, as in [`manifest::images`].
 const IMAGES_MAX: usize = 100;
@@ -33,7 +32,7 @@ impl LiveFacts {
     pub(super) fn of(live: &Value) -> Self {
         Self {
             images: manifest::images([live]).into(),
-            needs_ready_pods: endpoints::needs_ready_pods(live),
+            needs_ready_pods: needs_ready_pods(live),
             spec_has_data: spec_has_data(live),
             has_claim_templates: has_claim_templates(live),
             has_replicas: live.pointer(diff::REPLICAS).is_some(),
@@ -47,6 +46,17 @@ impl LiveFacts {
     pub(super) fn has_images(&self) -> bool {
         !self.images.is_empty()
     }
+}
+
+/// Returns whether the object is a Service that has a selector and routes only to ready Pods.
+fn needs_ready_pods(live: &Value) -> bool {
+    let is_service = live.kind() == "Service" && live.group_version().0.is_empty();
+    let has_selector =
+        || json::at(live, &["spec", "selector"]).and_then(Value::as_object).is_some_and(|it| !it.is_empty());
+    is_service
+        && has_selector()
+        && text(live, &["spec", "type"]) != "ExternalName"
+        && json::at(live, &["spec", "publishNotReadyAddresses"]) != Some(&Value::Bool(true))
 }
 
 /// Returns whether Kubernetes creates claims for a workload, and names them after it.

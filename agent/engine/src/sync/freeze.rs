@@ -9,7 +9,7 @@ use windlass_model::{
 };
 use windlass_protocol::message::{BundleRef, Cascade, Operation as RequestedOperation};
 
-use super::{compare::ResourceComparison, inputs::Inputs, record::Record, view::View};
+use super::{findings::ResourceComparison, inputs::Inputs, record::Record, view::View};
 use crate::resume::Cause;
 
 /// The reason that a sync, a prune or a deletion shows while it waits.

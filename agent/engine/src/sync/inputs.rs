@@ -16,7 +16,7 @@ use windlass_protocol::{
 };
 
 use super::{
-    dependencies::DependencyStatuses,
+    dependency_status::DependencyStatuses,
     live_cache::{AssessmentContext, PlannedWrites},
     record::Record,
     schedule::Schedule,

@@ -31,7 +31,7 @@ use super::{
     permits::{Intent, PermitRequest},
     placement, pod_list,
     record::Record,
-    schedule::{Purpose, Schedule},
+    schedule::{JobRequest, Purpose, Schedule},
     view::View,
 };
 use crate::{
@@ -65,17 +65,6 @@ struct Attempts {
     problem: String,
     /// Whether the Job's Pod has started without a sidecar, so that the Job ends with its test.
     ends_by_itself: bool,
-}
-
-/// A request about one Job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum JobRequest {
-    Create,
-    /// Lists the Pods of a Job that has not started, or that a sidecar may keep from ending.
-    Pods,
-    /// Lists the Pods of a failed Job, which show whether it ever ran.
-    LastPods,
-    Delete,
 }
 
 /// Returns whether the Application has anything to do with Job checks.

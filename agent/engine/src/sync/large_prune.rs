@@ -9,7 +9,8 @@ use windlass_model::{manifest::ResourceKey, resource::APPROVE_PRUNE_OPTION};
 use windlass_protocol::message::{BundleRef, Operation};
 
 use super::{
-    compare::{Comparison, ResourceComparison},
+    compare::Comparison,
+    findings::ResourceComparison,
     hub_restore,
     inputs::Inputs,
     lost_takeovers,

@@ -6,16 +6,11 @@ use std::{
 };
 
 use windlass_formats::time::Millis;
-use windlass_model::{
-    argo_cd::Component,
-    manifest::ResourceKey,
-    status::{Health, HealthStatus},
-};
+use windlass_model::{argo_cd::Component, manifest::ResourceKey, status::HealthStatus};
 
 use super::{
-    compare::Comparison,
     facts::LiveFacts,
-    live_objects::LiveObjects,
+    live_objects::{Live, LiveObjects},
     walk::{lookup_sorted, seeker},
 };
 use crate::{
@@ -23,8 +18,7 @@ use crate::{
     diff::SelectorHistory,
     discovery::GroupKind,
     extension::Extension,
-    health::{self, HealthSource},
-    hook::{self, Role},
+    health, hook,
     metadata::Metadata as _,
     packed::Packed,
     resume::{InventoryItem, InventoryMap, SavedInventory},
@@ -57,19 +51,6 @@ pub(super) struct LiveCache {
 
 /// The maximum number of deleted UIDs to remember. More deletions are not expected between a write and its response.
 const GONE_MAX: usize = 1_000;
-
-/// A cached live object with its health and owner.
-#[derive(Debug)]
-pub(super) struct Live {
-    pub(super) object: Packed,
-    pub(super) facts: LiveFacts,
-    pub(super) selectors: SelectorHistory,
-    pub(super) health: Option<(Health, HealthSource)>,
-    pub(super) owner: Owner,
-    /// Whether the object has been healthy before. If so, a sync wave waits for its generic `Ready` condition.
-    pub(super) was_ready: bool,
-    component: Option<Component>,
-}
 
 /// The result of looking up an object in the cache.
 #[derive(Debug)]
@@ -133,6 +114,10 @@ impl LiveCache {
         let has_controller =
             self.inventory_keys().any(|other| other.namespace == namespace && may_be_controller(other));
         component.is_installed(&key.kind, key.namespace == namespace, has_controller)
+    }
+
+    pub(super) const fn objects(&self) -> &LiveObjects {
+        &self.live
     }
 
     pub(super) fn get(&self, key: &ResourceKey) -> Option<&Live> {
@@ -223,26 +208,6 @@ impl LiveCache {
         &self.held
     }
 
-    /// Returns the owned objects that are not ordinary resources of the bundle: hooks and resources to prune. Objects
-    /// that the project does not permit, and Argo CD's, are excluded, so they are neither reported nor pruned.
-    pub(super) fn owned_outside_bundle<'a>(
-        &'a self,
-        comparison: &'a Comparison,
-    ) -> impl Iterator<Item = (&'a ResourceKey, &'a Live)> {
-        let mut seek = seeker(&comparison.placed.items);
-        let undesired = self.ours().filter(move |(key, _)| seek(key).is_none());
-        undesired.filter(|(key, _)| comparison.placed.permitted.check_key(key).is_ok() && !self.is_of_argo_cd(key))
-    }
-
-    /// Returns the candidates for pruning: owned objects that are not hooks and not in the bundle.
-    pub(super) fn orphans<'a>(
-        &'a self,
-        comparison: &'a Comparison,
-    ) -> impl Iterator<Item = (&'a ResourceKey, &'a Live)> {
-        let is_resource = |live: &Live| hook::role(&live.object) == Role::Resource;
-        self.owned_outside_bundle(comparison).filter(move |(key, live)| is_resource(live) && !comparison.desires(key))
-    }
-
     /// Returns whether an object exists, is absent, or has not been read yet.
     pub(super) fn find(&self, key: &ResourceKey) -> CacheLookup<'_> {
         self.known(key, self.live.get(key))
@@ -263,26 +228,6 @@ impl LiveCache {
     ) -> impl Iterator<Item = (&'a ResourceKey, CacheLookup<'a>)> {
         let mut seek = seeker(&self.live);
         keys.map(move |key| (key, self.known(key, seek(key))))
-    }
-
-    /// Returns whether every resource of a bundle exists and is permitted.
-    pub(super) fn has_all(&self, comparison: &Comparison) -> bool {
-        self.live.confirm(&comparison.presence, || {
-            let mut seek = seeker(&self.live);
-            comparison.placed.items.iter().all(|(key, item)| !item.is_forbidden && seek(key).is_some())
-        })
-    }
-
-    /// Returns the resources of a bundle, sorted by key. It can omit those that exist and have no health.
-    pub(super) fn health_inputs<'a>(
-        &'a self,
-        comparison: &'a Comparison,
-    ) -> impl Iterator<Item = (&'a ResolvedManifest, CacheLookup<'a>)> {
-        let has_all = self.has_all(comparison);
-        let some = has_all.then(|| self.live.keys_with_health()).into_iter().flatten();
-        let all = (!has_all).then(|| comparison.placed.keys()).into_iter().flatten();
-        let mut seek = seeker(&comparison.placed.items);
-        self.find_each(some.chain(all)).filter_map(move |(key, known)| Some((&**seek(key)?, known)))
     }
 
     /// Returns the health of each owned object that has one.

@@ -8,10 +8,23 @@ use std::{
     sync::{Arc, Mutex, PoisonError, Weak},
 };
 
-use windlass_model::{manifest::ResourceKey, status::Health};
+use windlass_model::{argo_cd::Component, manifest::ResourceKey, status::Health};
 
-use super::live_cache::Live;
-use crate::{health::HealthSource, packed::Packed, scope::SharedKey, tracking::Owner};
+use super::facts::LiveFacts;
+use crate::{diff::SelectorHistory, health::HealthSource, packed::Packed, scope::SharedKey, tracking::Owner};
+
+/// A cached live object with its health and owner.
+#[derive(Debug)]
+pub(super) struct Live {
+    pub(super) object: Packed,
+    pub(super) facts: LiveFacts,
+    pub(super) selectors: SelectorHistory,
+    pub(super) health: Option<(Health, HealthSource)>,
+    pub(super) owner: Owner,
+    /// Whether the object has been healthy before. If so, a sync wave waits for its generic `Ready` condition.
+    pub(super) was_ready: bool,
+    pub(super) component: Option<Component>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct LiveObjects {

@@ -8,7 +8,7 @@ use windlass_model::manifest::{ResourceKey, TRACKING_ANNOTATION};
 
 use super::{
     baselines::Baselines,
-    compare::{Remark, ResourceComparison},
+    findings::{Remark, ResourceComparison},
     namespace::{self, NewNamespace},
     view::View,
 };

@@ -270,7 +270,16 @@ pub(super) fn is_ready(view: View<'_>, record: &Record, digest: Digest) -> bool 
         && are_read(view.cache, view.cache.inventory_keys())
         && DueHooks::of(record).select(comparison).all(|hook| is_read(view.cache, &hook.key))
         && namespace_to_create(view.inputs).is_none_or(|key| is_read(view.cache, &key))
-        && (record.is_deleting() || super::rebuild::needed_object(record).is_none_or(|key| is_read(view.cache, &key)))
+        && (record.is_deleting() || rebuild_check_object(record).is_none_or(|key| is_read(view.cache, &key)))
+}
+
+/// Returns the key of the object that shows the cluster's age, while the check for a rebuilt cluster needs it.
+pub(super) fn rebuild_check_object(record: &Record) -> Option<ResourceKey> {
+    record.rebuild_check.as_ref().filter(|check| check.needs_cluster_age).map(|_| system_namespace())
+}
+
+pub(super) fn system_namespace() -> ResourceKey {
+    namespace::key("kube-system")
 }
 
 fn namespace_to_create(inputs: &Inputs) -> Option<ResourceKey> {

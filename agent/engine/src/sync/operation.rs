@@ -38,17 +38,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_formats::time::Millis;
 use windlass_model::{
-    ids::OperationId,
+    ids::{Digest, OperationId},
     manifest::ResourceKey,
     status::{HOOK_STUCK, OperationPhase},
 };
 use windlass_protocol::message::{BundleRef, OperationReport, SyncResultResource};
 
-use self::{
-    dry_run::DryRunProgress,
-    prediction::WriteResponse,
-    task::{Stage, Task, TaskState, TaskWork},
-};
+use self::task::{Stage, Task, TaskState, TaskWork};
 use super::{
     baselines::Baselines,
     bundles::Bundles,
@@ -58,18 +54,16 @@ use super::{
     pods::PodChecks,
     pruning::PruneGuard,
     rechecks::Rechecks,
-    record::Record,
+    record::{Record, is_of_site},
     schedule::Schedule,
-    site_request::is_of_site,
 };
 use crate::{
     action::Action,
+    packed::Packed,
     resume::{Cause, RESULTS_KEPT_MAX, ResumePoint, RunningPoint, StopReason},
     scope::SharedKey,
     status::{ListEntry, ResourceList},
 };
-
-pub(super) use self::succession::{Successor, SupersedePolicy};
 
 /// The maximum number of retries for one resource within a sync attempt.
 const RESOURCE_RETRIES_MAX: u32 = 5;
@@ -135,6 +129,42 @@ struct Operation {
     is_outdated: bool,
     /// The number of times that the tasks were rebuilt.
     rebuilds: u32,
+}
+
+/// The progress of the dry run that precedes an operation's first change.
+#[derive(Clone, Debug, Default)]
+struct DryRunProgress {
+    /// The indexes of the tasks that still need a dry run.
+    open: BTreeSet<usize>,
+    /// The indexes of the tasks whose dry run is in flight.
+    in_flight: BTreeSet<usize>,
+}
+
+/// The response to a write whose baseline has not been recorded yet.
+#[derive(Debug)]
+struct WriteResponse {
+    bundle: Digest,
+    object: Packed,
+    /// Whether the write left out the unapplied edits.
+    is_partial: bool,
+}
+
+/// An operation that is waiting to replace the running one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Successor {
+    pub(super) stop: StopReason,
+    pub(super) policy: SupersedePolicy,
+}
+
+/// How much of the running operation may finish before another one replaces it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum SupersedePolicy {
+    /// The running operation is stopped immediately, as for a rollback.
+    None,
+    /// Tasks that can run now, and hooks that have started, may finish.
+    Hooks,
+    /// The whole operation may finish, unless one of its hooks cannot start.
+    All,
 }
 
 /// The result of advancing an operation by one step.

@@ -6,7 +6,7 @@ use serde_json::Value;
 use windlass_formats::json;
 use windlass_model::{kinds, manifest, secrets};
 
-use super::live_cache::Live;
+use super::live_objects::Live;
 use crate::{
     applied::{Fingerprint, RecordKey},
     diff::{self, DifferenceKind, FieldDifference, IgnoreRules, IgnoredFields, Precision},

@@ -9,7 +9,13 @@ use windlass_model::{
 };
 use windlass_protocol::message::Operation as RequestedOperation;
 
-use super::{dependencies, freeze, inputs::Inputs, record::Record, rollback, site_request, site_rollback, view::View};
+use super::{
+    dependencies, freeze,
+    inputs::Inputs,
+    record::{Record, is_of_site},
+    rollback, site_rollback,
+    view::View,
+};
 use crate::{
     guards::{self, LocalFacts},
     resume::{Cause, SwapStage},
@@ -45,7 +51,7 @@ impl<'a> Intent<'a> {
     /// Returns the intent to start an operation with this cause.
     pub(super) fn of(cause: &'a Cause) -> Self {
         match cause {
-            Cause::Requested(requested) if site_request::is_of_site(cause) => Self::SiteSync(requested),
+            Cause::Requested(requested) if is_of_site(cause) => Self::SiteSync(requested),
             Cause::Requested(requested) => Self::Request(requested),
             Cause::Automatic => Self::Release,
             Cause::Heal(_) | Cause::End(_) => Self::SelfHeal,

@@ -25,7 +25,7 @@ use super::{
     observe, prune_blockers,
     record::Record,
     rollback,
-    schedule::Schedule,
+    rollback_grace::RollbackGrace,
     view::View,
 };
 use crate::{
@@ -36,17 +36,13 @@ use crate::{
     tracking,
 };
 
-/// The delay before resources that were kept for a rollback are pruned, once a rollback is no longer possible. A new
-/// bundle that needs them again may arrive slightly later.
-const GRACE: Millis = Millis(30_000);
 /// The delay after the hub's wait for a receiver. The rules that end it arrive before the receiver's manifests.
 const MANIFESTS_GRACE: Millis = Millis::from_secs(5);
 
 /// The safeguards against automatic pruning.
 #[derive(Debug, Default)]
 pub(super) struct PruneGuard {
-    /// The time after which resources that were kept for a possible rollback may be pruned.
-    spared_until: Option<Millis>,
+    pub(super) grace: RollbackGrace,
     /// Whether the hub made prunes wait at the last poll.
     had_hub_wait: bool,
     moves_known_at: Option<Millis>,
@@ -146,7 +142,7 @@ impl PruneGuard {
                 is_bundle_incomplete: !comparison.placed.complete,
                 is_in_large_prune: large.contains(key),
             };
-            let facts = delete_facts::collect(view, record, self, key, Occasion::Idle(plan));
+            let facts = delete_facts::collect(view, record, &self.grace, key, Occasion::Idle(plan));
             let mut blockers = may_delete(&facts, DeleteAction::Prune, Consent::default()).err().unwrap_or_default();
             blockers.extend(self.blocked.get(key).cloned());
             (key, blockers)
@@ -215,18 +211,6 @@ impl PruneGuard {
         (rules.has_pending_prune || rules.has_delayed_prune) && view.cache.inventory_keys().any(is_unread)
     }
 
-    /// Returns whether a resource with data is kept, because the rollout can still be rolled back or the latest commit
-    /// contains the resource.
-    pub(super) fn is_kept_for_rollback(&self, view: View<'_>, record: &Record, key: &ResourceKey) -> bool {
-        let target = rollback::digest(view.inputs.assignment.target.as_ref());
-        let newest = target.and_then(|target| view.bundles.comparison(target));
-        let is_of_newest = target != rollback::digest(view.inputs.assignment.released.as_ref())
-            && view.may_contain_data(key)
-            && newest.is_none_or(|newest| newest.desires(key));
-        let has_grace = record.spared.contains(key) && !self.is_grace_over(view.inputs);
-        is_of_newest || has_grace || (rollback::is_possible(view.inputs, record) && view.may_contain_data(key))
-    }
-
     /// Records that the caller has refused a prune.
     pub(super) fn block(&mut self, key: ResourceKey, blocker: Blocker) {
         self.blocked.insert(key, blocker);
@@ -248,39 +232,6 @@ impl PruneGuard {
 
     pub(super) fn blockers(&self) -> &[Blocker] {
         &self.blockers
-    }
-
-    /// Returns whether the resources that were kept for a rollback or a freeze may now be pruned.
-    pub(super) fn is_grace_over(&self, inputs: &Inputs) -> bool {
-        !inputs.rules.has_pending_prune && self.spared_until.is_some_and(|until| until <= inputs.polled_at)
-    }
-
-    /// Records the resources that are kept for a possible rollback, so that they are pruned later even without
-    /// `selfHeal`.
-    pub(super) fn record_spared(&mut self, view: View<'_>, record: &mut Record, schedule: &mut Schedule, now: Millis) {
-        if rollback::is_possible(view.inputs, record) {
-            self.spared_until = None;
-            let released = rollback::digest(view.inputs.assignment.released.as_ref())
-                .filter(|_| view.inputs.prunes_automatically() && record.running.is_none());
-            let Some(comparison) = released.and_then(|released| view.bundles.comparison(released)) else { return };
-            let orphans = view.cache.orphans(comparison).map(|(key, _)| key);
-            let new: Vec<ResourceKey> =
-                orphans.filter(|key| view.may_contain_data(key) && !record.spared.contains(*key)).cloned().collect();
-            if !new.is_empty() {
-                record.edit().spared.extend(new);
-            }
-        } else if !record.spared.is_empty() {
-            let until = *self.spared_until.get_or_insert_with(|| now.plus(GRACE));
-            if now < until {
-                schedule.wake(until);
-            }
-        }
-    }
-
-    /// Ends the protection of the resources that were kept for a rollback, and returns those that are `prunable`.
-    pub(super) fn take_spared(&mut self, record: &mut Record, prunable: &BTreeSet<ResourceKey>) -> Vec<ResourceKey> {
-        self.spared_until = None;
-        mem::take(&mut record.edit().spared).intersection(prunable).cloned().collect()
     }
 }
 

@@ -12,7 +12,12 @@ use windlass_formats::{json, time::Millis};
 use windlass_model::manifest::ResourceKey;
 use windlass_protocol::rules::LastReportedStatus;
 
-use super::{live_cache::CacheLookup, namespace, observe, record::Record, view::View};
+use super::{
+    live_cache::CacheLookup,
+    observe::{self, system_namespace},
+    record::Record,
+    view::View,
+};
 use crate::{resume::RebuildCheck, scope::ResolvedManifest};
 
 /// Starts the check for a reconciler that has recalled `last`.
@@ -56,15 +61,6 @@ pub(super) fn update(view: View<'_>, record: &mut Record) -> Option<ResourceKey>
         record.edit().rebuild_check = None;
     }
     None
-}
-
-/// Returns the key of the object that shows the cluster's age, while the check needs it.
-pub(super) fn needed_object(record: &Record) -> Option<ResourceKey> {
-    record.rebuild_check.as_ref().filter(|check| check.needs_cluster_age).map(|_| system_namespace())
-}
-
-fn system_namespace() -> ResourceKey {
-    namespace::key("kube-system")
 }
 
 /// Returns whether the cluster was created after the Application's last operation.

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_formats::{backoff::Backoff, time::Millis};
 
-use super::compare::Acceptance;
+use super::findings::Acceptance;
 use crate::scope::SharedKey;
 
 /// The intervals between checks. The same commit often changes the autoscaler or the CRD, so the first intervals are short.

@@ -2,7 +2,7 @@
 
 mod events;
 mod jobs;
-mod queries;
+pub(super) mod queries;
 mod site;
 
 use std::{fmt, mem, sync::Arc};
@@ -41,8 +41,6 @@ use crate::{
     resume::ResumePoint,
     settings::Environment,
 };
-
-pub use self::queries::dependency_statuses;
 
 /// The maximum number of state transitions in one call to `poll_action`.
 const TURNS_MAX: usize = 64;
@@ -367,7 +365,7 @@ impl Reconciler {
 
     fn needed_objects(&self) -> NeededObjects {
         let jobs = self.record.job_runs.iter().map(|run| (&run.job, "v1"));
-        let system = super::rebuild::needed_object(&self.record).map(Arc::new);
+        let system = observe::rebuild_check_object(&self.record).map(Arc::new);
         let others = self.operations.task_objects().chain(jobs).chain(system.iter().map(|key| (key, "v1")));
         NeededObjects::collect(view_of!(self), DueHooks::of(&self.record), others)
     }

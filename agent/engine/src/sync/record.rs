@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, mem, ops::Deref};
 
 use windlass_formats::time::Millis;
-use windlass_model::ids::Digest;
+use windlass_model::ids::{Digest, OperationId};
 use windlass_protocol::message::Operation as RequestedOperation;
 
 use super::schedule::Schedule;
@@ -18,6 +18,9 @@ use crate::{
 
 /// The retry interval after the resume point could not be saved.
 const PERSIST_RETRY: Millis = Millis(1_000);
+
+/// The ID of every sync that is requested at the site. Hubs count from 1.
+pub(super) const SITE_OPERATION: OperationId = OperationId(0);
 
 /// The resume point, without the inventory, baselines and results, which other parts keep.
 pub(super) struct Record {
@@ -232,4 +235,9 @@ pub(super) fn is_full_sync(cause: &Cause) -> bool {
         Cause::Automatic => true,
         Cause::Heal(_) | Cause::End(_) => false,
     }
+}
+
+/// Returns whether a user at the site has requested an operation.
+pub(super) fn is_of_site(cause: &Cause) -> bool {
+    matches!(cause, Cause::Requested(requested) if requested.id == SITE_OPERATION)
 }

@@ -6,7 +6,10 @@ use windlass_model::status::{
     conditions,
 };
 
-use super::compare::{Comparison, Difference, Doubt, Remark};
+use super::{
+    compare::Comparison,
+    findings::{Difference, Doubt, Remark},
+};
 
 /// The maximum number of resources that one condition names.
 const NAMED_MAX: usize = 3;

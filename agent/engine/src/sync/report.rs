@@ -18,10 +18,11 @@ use windlass_protocol::message::{ComparisonState, OperationReport, SyncResultRes
 use super::{
     baseline_health,
     baselines::Baselines,
-    compare::{Comparison, Remark, ResourceComparison, UnknownReason},
+    compare::Comparison,
     decide::Decisions,
     deletion::Deletion,
     facts,
+    findings::{Remark, ResourceComparison, UnknownReason},
     health_history::HealthHistory,
     live_cache::CacheLookup,
     lost_takeovers, namespace,

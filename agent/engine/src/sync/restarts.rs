@@ -16,7 +16,7 @@ use windlass_model::{
 };
 
 use super::{
-    compare::ResourceComparison,
+    findings::ResourceComparison,
     inputs::Inputs,
     pod_list::{WORKLOAD_KINDS, selected_by},
     record::Record,

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use windlass_formats::{backoff::Backoff, time::Millis};
 use windlass_model::{ids::Digest, manifest::ResourceKey};
 
-use super::job_checks::JobRequest;
 use crate::{
     action::{Action, ActionId, Failure, FailureReason, Outcome, Work},
     discovery::GroupKind,
@@ -43,6 +42,17 @@ pub(super) enum Purpose {
     Restarts(ResourceKey),
     /// A request about the Job of a rollout check.
     CheckJob(ResourceKey, JobRequest),
+}
+
+/// A request about one Job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum JobRequest {
+    Create,
+    /// Lists the Pods of a Job that has not started, or that a sidecar may keep from ending.
+    Pods,
+    /// Lists the Pods of a failed Job, which show whether it ever ran.
+    LastPods,
+    Delete,
 }
 
 /// The actions that a reconciler has started, and the time at which it must be polled again.

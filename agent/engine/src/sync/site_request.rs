@@ -5,7 +5,6 @@
 
 use windlass_formats::time::Millis;
 use windlass_model::{
-    ids::OperationId,
     manifest::ResourceKey,
     older_peers::OperationWait,
     resource::APPROVE_PRUNE_OPTION,
@@ -16,13 +15,10 @@ use windlass_protocol::message::{Operation as RequestedOperation, OperationRepor
 use super::{
     large_prune::approves_prune,
     permits::{Intent, ON_HOLD, PermitRequest},
-    record::Record,
+    record::{Record, SITE_OPERATION, is_of_site},
     view::View,
 };
 use crate::resume::Cause;
-
-/// The ID of every sync that is requested at the site. Hubs count from 1.
-const SITE_OPERATION: OperationId = OperationId(0);
 
 /// A request of a user at the site.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -92,11 +88,6 @@ pub(super) fn operation(request: &SiteRequest) -> Option<RequestedOperation> {
         terminate: false,
         initiated_by: "a user at the site".to_owned(),
     })
-}
-
-/// Returns whether a user at the site has requested an operation.
-pub(super) fn is_of_site(cause: &Cause) -> bool {
-    matches!(cause, Cause::Requested(requested) if requested.id == SITE_OPERATION)
 }
 
 /// Returns whether a user at the site has requested the running operation with `--approve-prune`.

@@ -12,8 +12,8 @@ use windlass_model::{manifest, secrets};
 
 use super::{
     baselines::{Baselines, DryRunFailure},
-    compare::{Acceptance, BundleStage, Difference, Doubt, Remark, ResourceComparison, UnknownReason},
-    live_cache::Live,
+    findings::{Acceptance, BundleStage, Difference, Doubt, Remark, ResourceComparison, UnknownReason},
+    live_objects::Live,
     pair::{Criteria, Pair},
 };
 use crate::{

@@ -20,7 +20,8 @@ use crate::{
     metadata::Metadata as _,
     resume::{Attempt, Cause},
     sync::{
-        compare::{Comparison, Difference, ResourceComparison},
+        compare::Comparison,
+        findings::{Difference, ResourceComparison},
         large_prune::LargePrune,
         live_cache::CacheLookup,
         namespace, observe,
@@ -95,7 +96,7 @@ impl Decider<'_> {
             return;
         }
         let has_due_prune =
-            self.pruning.is_grace_over(self.inputs) || !self.record.waiting_prunes.is_disjoint(&prunable);
+            self.pruning.grace.is_grace_over(self.inputs) || !self.record.waiting_prunes.is_disjoint(&prunable);
         match self.check_guards(Intent::DelayedPrune, now) {
             Ok(permit) if succeeded && has_due_prune => self.prune_later(&prunable, released, permit, now),
             Ok(_) => self.decide_heal(released, &prunable, succeeded, now),
@@ -201,8 +202,8 @@ impl Decider<'_> {
     ) {
         let waited = self.record.edit().waiting_prunes.extract_if(.., |key| prunable.contains(key));
         let mut keys: Vec<ResourceKey> = waited.collect();
-        if self.pruning.is_grace_over(self.inputs) {
-            keys.extend(self.pruning.take_spared(self.record, prunable));
+        if self.pruning.grace.is_grace_over(self.inputs) {
+            keys.extend(self.pruning.grace.take_spared(self.record, prunable));
         }
         if !keys.is_empty() {
             self.begin_permitted(Cause::Heal(keys), released, permit, now);

@@ -7,8 +7,7 @@ use windlass_model::{manifest::ResourceKey, resource::APPLY_ONLY_OPTION, status:
 use windlass_protocol::message::{BundleRef, Operation as RequestedOperation};
 
 use super::{
-    Operation, OperationStep, Runner,
-    dry_run::DryRunProgress,
+    DryRunProgress, Operation, OperationStep, Runner,
     plan::{self, Hooks, TaskPlanner},
     prunes,
     task::{Task, TaskState, TaskWork},

@@ -16,7 +16,8 @@ use windlass_formats::time::Millis;
 use windlass_model::manifest::ResourceKey;
 
 use super::{
-    Operation, OperationStep, RESOURCE_RETRIES_MAX, Runner, prunes,
+    DryRunProgress, Operation, OperationStep, RESOURCE_RETRIES_MAX, Runner,
+    prunes::{self, is_allocation_conflict},
     task::{RECREATE, Stage, Task, TaskState, TaskWork},
 };
 use crate::{
@@ -25,17 +26,8 @@ use crate::{
     packed::Packed,
     resume::Cause,
     retries,
-    sync::{compare::ResourceComparison, rollback, schedule::Purpose},
+    sync::{findings::ResourceComparison, rollback, schedule::Purpose},
 };
-
-/// The progress of the dry run that precedes an operation's first change.
-#[derive(Clone, Debug, Default)]
-pub(super) struct DryRunProgress {
-    /// The indexes of the tasks that still need a dry run.
-    pub(super) open: BTreeSet<usize>,
-    /// The indexes of the tasks whose dry run is in flight.
-    in_flight: BTreeSet<usize>,
-}
 
 impl DryRunProgress {
     pub(super) fn is_over(&self) -> bool {
@@ -223,12 +215,6 @@ impl Runner<'_> {
             | FailureReason::Internal => task.was_rejected_in_dry_run = !is_allocation_conflict(&failure.message),
         }
     }
-}
-
-/// Returns whether an error says that another object already uses a value, such as a port or an Ingress host. Pruning
-/// that object first may resolve it, which is not certain for a quota.
-pub(super) fn is_allocation_conflict(message: &str) -> bool {
-    message.contains("already")
 }
 
 fn is_namespace(key: &ResourceKey) -> bool {

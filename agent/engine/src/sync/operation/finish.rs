@@ -10,7 +10,7 @@ use crate::{
     sync::{
         inputs::Inputs,
         live_cache::LiveCache,
-        record::{Record, is_full_sync},
+        record::{Record, is_full_sync, is_of_site},
     },
 };
 
@@ -76,7 +76,7 @@ impl Operations {
         };
         // Queue the report, because another operation may start before the hub receives it.
         let is_site_rollback = succeeded && running.cause == Cause::Automatic && record.is_rolled_back_at_site();
-        let is_site_sync = super::is_of_site(&running.cause);
+        let is_site_sync = is_of_site(&running.cause);
         self.unreported.extend((id.is_some() || is_site_rollback || is_site_sync).then(|| report.clone()));
         if is_site_sync {
             self.site_sync = Some(report.clone());

@@ -21,7 +21,7 @@ use crate::{
     packed::Packed,
     resume::Cause,
     retries,
-    sync::{argo_cd, baseline_health, deletion_cause, live_cache::Live, schedule::Purpose, view::view_of},
+    sync::{argo_cd, baseline_health, deletion_cause, live_objects::Live, schedule::Purpose, view::view_of},
     tracking,
 };
 

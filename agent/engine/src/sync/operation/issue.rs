@@ -21,7 +21,7 @@ use crate::{
     prepare,
     resume::RevealedEdits,
     status::resource_name,
-    sync::live_cache::{CacheLookup, Live},
+    sync::{live_cache::CacheLookup, live_objects::Live},
     takeover, tracking,
 };
 

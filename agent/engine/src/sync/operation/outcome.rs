@@ -4,9 +4,8 @@ use windlass_formats::time::Millis;
 use windlass_model::data_kinds::is_container;
 
 use super::{
-    RESOURCE_RETRIES_MAX, Runner,
-    prediction::WriteResponse,
-    prunes::MOVED_MESSAGE,
+    RESOURCE_RETRIES_MAX, Runner, WriteResponse,
+    prunes::{MOVED_MESSAGE, wave_after_others},
     task::{RECREATE, Task, TaskState, TaskWork},
 };
 use crate::{
@@ -14,7 +13,6 @@ use crate::{
     discovery::GroupKind,
     metadata::Metadata as _,
     normalize,
-    order::Phase,
     packed::Packed,
     retries,
     status::resource_name,
@@ -231,12 +229,6 @@ impl Runner<'_> {
         operation.rebuilds += 1;
         operation.rebuilds <= RESOURCE_RETRIES_MAX
     }
-}
-
-/// Returns the wave in which a prune follows all other tasks of the Sync phase. Other tasks keep their wave.
-pub(super) fn wave_after_others(task: &Task, tasks: &[Task]) -> i64 {
-    let others = tasks.iter().filter(|other| task.is_prune() && other.phase == Phase::Sync && other.key != task.key);
-    others.map(|other| other.wave.saturating_add(1)).fold(task.wave, i64::max)
 }
 
 /// Returns the operation's message while the task at `index` waits. Waiting prunes take turns in the last wave, so the

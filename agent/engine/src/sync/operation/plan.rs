@@ -18,7 +18,8 @@ use crate::{
     order::{self, Phase},
     packed::Packed,
     sync::{
-        compare::{Comparison, Remark, ResourceComparison, UnknownReason},
+        compare::Comparison,
+        findings::{Remark, ResourceComparison, UnknownReason},
         large_prune::LargePrune,
         live_cache::{CacheLookup, LiveCache},
         namespace::{self, NewNamespace},

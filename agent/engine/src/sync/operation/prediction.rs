@@ -22,15 +22,6 @@ use crate::{
 /// The delay before a dry run that was refused is repeated. A sync of the resource makes it unnecessary.
 const REFUSED_RETRY: Millis = Millis::from_secs(300);
 
-/// The response to a write whose baseline has not been recorded yet.
-#[derive(Debug)]
-pub(super) struct WriteResponse {
-    pub(super) bundle: Digest,
-    pub(super) object: Packed,
-    /// Whether the write left out the unapplied edits.
-    pub(super) is_partial: bool,
-}
-
 impl Runner<'_> {
     /// Returns the next dry run that a comparison needs. Those that no sync waits for run one at a time.
     pub(in crate::sync) fn poll_prediction(&mut self, now: Millis) -> Option<Action> {

@@ -17,8 +17,6 @@ use windlass_model::{
 
 use super::{
     Operation, Runner,
-    dry_run::is_allocation_conflict,
-    outcome::wave_after_others,
     plan::TaskPlanner,
     task::{Task, TaskState, TaskWork, is_application},
 };
@@ -128,7 +126,7 @@ impl Runner<'_> {
     /// Decides the prune of a resource in the running operation.
     fn decide_prune(&self, key: &ResourceKey, occasion: Occasion) -> Result<DeletePermit, Vec<Blocker>> {
         let (view, running) = (view_of!(self), self.record.running.as_ref());
-        let facts = delete_facts::collect(view, self.record, self.pruning, key, occasion);
+        let facts = delete_facts::collect(view, self.record, &self.pruning.grace, key, occasion);
         let is_undone = running.is_some_and(|it| {
             rollback::is_of_release(&it.cause) && rollback::undoes(view, self.record, it.bundle.digest, key)
         });
@@ -336,6 +334,12 @@ fn has_waited(task: &Task, time: Millis, now: Millis) -> bool {
     task.waiting_since.is_some_and(|since| now.since(since) >= time)
 }
 
+/// Returns the wave in which a prune follows all other tasks of the Sync phase. Other tasks keep their wave.
+pub(super) fn wave_after_others(task: &Task, tasks: &[Task]) -> i64 {
+    let others = tasks.iter().filter(|other| task.is_prune() && other.phase == Phase::Sync && other.key != task.key);
+    others.map(|other| other.wave.saturating_add(1)).fold(task.wave, i64::max)
+}
+
 /// Moves all prune tasks after the last wave of the Sync phase.
 pub(super) fn prune_last(tasks: &mut [Task]) {
     let last = tasks.iter().filter(|task| task.phase == Phase::Sync).map(|task| task.wave).max().unwrap_or(0);
@@ -343,6 +347,12 @@ pub(super) fn prune_last(tasks: &mut [Task]) {
         task.wave = last.saturating_add(1);
     }
     tasks.sort_by_key(Task::stage);
+}
+
+/// Returns whether an error says that another object already uses a value, such as a port or an Ingress host. Pruning
+/// that object first may resolve it, which is not certain for a quota.
+pub(super) fn is_allocation_conflict(message: &str) -> bool {
+    message.contains("already")
 }
 
 /// Maps each wave to its counterpart in reverse order, because pruning runs from the highest wave to the lowest.

@@ -8,36 +8,17 @@ use windlass_formats::time::Millis;
 use windlass_model::manifest::ResourceKey;
 
 use super::{
-    Operation, OperationStep, Operations, Runner,
+    Operation, OperationStep, Operations, Runner, Successor, SupersedePolicy,
     hooks::is_from_run,
-    task::{Task, TaskState, TaskWork},
+    task::{HookStartCheck, Task, TaskState, TaskWork},
 };
 use crate::{
     action::Work,
     hook::{self, HookStart},
     metadata::Metadata as _,
-    resume::StopReason,
     sync::{record::Record, schedule::Purpose},
     tracking,
 };
-
-/// An operation that is waiting to replace the running one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::sync) struct Successor {
-    pub(in crate::sync) stop: StopReason,
-    pub(in crate::sync) policy: SupersedePolicy,
-}
-
-/// How much of the running operation may finish before another one replaces it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::sync) enum SupersedePolicy {
-    /// The running operation is stopped immediately, as for a rollback.
-    None,
-    /// Tasks that can run now, and hooks that have started, may finish.
-    Hooks,
-    /// The whole operation may finish, unless one of its hooks cannot start.
-    All,
-}
 
 impl Operations {
     /// Forgets the operation that was waiting. Each decision determines it again.
@@ -176,16 +157,6 @@ impl Runner<'_> {
         let since = task.start_check.map_or(now, |check| check.since);
         task.start_check = Some(HookStartCheck { since, at: now, start });
     }
-}
-
-/// The last check of whether a hook has started.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct HookStartCheck {
-    /// The time of the first check.
-    since: Millis,
-    /// The time at which the hook's Pods were last listed.
-    at: Millis,
-    start: HookStart,
 }
 
 impl HookStartCheck {

@@ -6,9 +6,9 @@ use windlass_formats::time::Millis;
 use windlass_model::{deletion_cause::DeletionCause, manifest::ResourceKey, status::PruneSkipReason};
 use windlass_protocol::message::SyncResultResource;
 
-use super::succession::HookStartCheck;
 use crate::{
     action::{ActionId, Work},
+    hook::HookStart,
     order::{self, Phase},
     packed::Packed,
     scope::SharedKey,
@@ -75,6 +75,16 @@ pub(super) struct Task {
     pub(super) requested_deletion: Option<Box<DeletionCause>>,
     /// The cause of the last deletion that the API server accepted.
     pub(super) deletion_cause: Option<Box<DeletionCause>>,
+}
+
+/// The last check of whether a hook has started.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HookStartCheck {
+    /// The time of the first check.
+    pub(super) since: Millis,
+    /// The time at which the hook's Pods were last listed.
+    pub(super) at: Millis,
+    pub(super) start: HookStart,
 }
 
 /// A sync wave within a phase. Its tasks are ordered only by kind, and do not wait for each other's health.

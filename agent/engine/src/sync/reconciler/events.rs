@@ -21,7 +21,7 @@ use crate::{
     packed::Packed,
     settings::Environment,
     sync::{
-        baselines::Baselines, deletion::Deletion, dependencies::DependencyStatuses, hub_restore, lost_takeovers,
+        baselines::Baselines, deletion::Deletion, dependency_status::DependencyStatuses, hub_restore, lost_takeovers,
         placement, site_rollback, time_of_day::TimeOfDay, view::view_of,
     },
     tracking,

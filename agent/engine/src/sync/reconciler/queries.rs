@@ -20,7 +20,8 @@ use crate::{
     sync::{
         confirmation,
         delete_facts::{self, Occasion},
-        dependencies::{self, DependencyStatus, DependencyStatuses},
+        dependencies,
+        dependency_status::{DependencyStatus, DependencyStatuses},
         managed::{self, ManagedObject},
         permits::{Intent, PermitRequest},
         postponed,
@@ -120,7 +121,8 @@ impl Reconciler {
         if postponed::is_wanted(view_of!(self), prune) != Some(true) {
             return None;
         }
-        let facts = delete_facts::collect(view_of!(self), &self.record, &self.pruning, &prune.key, Occasion::Postponed);
+        let facts =
+            delete_facts::collect(view_of!(self), &self.record, &self.pruning.grace, &prune.key, Occasion::Postponed);
         may_delete(&facts, DeleteAction::Prune, Consent::default()).ok()
     }
 
