@@ -1,7 +1,7 @@
 //! Collects all guards of an Application on the agent's side.
 //!
 //! Invariant: [`collect`] is the agent's only source of [`Guards`], and [`LocalFacts`] has no default. A reconciler derives
-//! the facts from its whole state, in `sync/permits.rs`. Only the forecast of an import lacks that state.
+//! the facts from its whole state, in `sync/decision/permits.rs`. Only the forecast of an import lacks that state.
 
 use windlass_model::status::blocker::{Guard, Guards};
 use windlass_protocol::rules::ApplicationRules;

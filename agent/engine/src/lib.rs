@@ -18,22 +18,22 @@
 //!
 //! | decision | file |
 //! |---|---|
-//! | which resources were already unhealthy | `sync/baseline_health.rs` |
-//! | whether a sync starts or stops | `sync/decide.rs` |
-//! | which guards apply to a sync, a delayed prune or a Job check | `guards.rs`, from the facts of `sync/permits.rs` |
-//! | what an observed cluster's agent does instead of syncing | `sync/decide/observe_mode.rs`; `hub/core/src/cluster_modes/observe.rs` stops older agents |
-//! | the order in which resources are applied | `order.rs`, `sync/operation/run.rs` |
-//! | whether a resource is in sync | `sync/verdict.rs`, from the record in `applied.rs` and the fields that `diff.rs` finds |
+//! | which resources were already unhealthy | `sync/decision/baseline_health.rs` |
+//! | whether a sync starts or stops | `sync/operation/start.rs` |
+//! | which guards apply to a sync, a delayed prune or a Job check | `guards.rs`, from the facts of `sync/decision/permits.rs` |
+//! | what an observed cluster's agent does instead of syncing | `sync/operation/start/observe_mode.rs`; `hub/core/src/cluster_modes/observe.rs` stops older agents |
+//! | the order in which resources are applied | `order.rs`, `sync/operation/runner/run.rs` |
+//! | whether a resource is in sync | `sync/comparison/verdict.rs`, from the record in `applied.rs` and the fields that `diff.rs` finds |
 //! | which Application tracks an object | `tracking.rs` |
 //! | which fields a write removes, although other writers own them | `takeover/earlier.rs` |
 //! | whether a resource is deleted and created again | `recreate.rs` |
 //! | which settings apply to a kind | `customizations.rs` |
-//! | whether an object is pruned or deleted | `may_delete.rs`, from the facts that the next three files supply |
+//! | whether an object is pruned or deleted | `may_delete.rs`, from the facts that the next files supply |
 //! | whether an object's own options allow pruning | `prune.rs` |
 //! | whether an object moved to another Application | `neighbours.rs` |
-//! | whether a rollback or a restore needs an object | `sync/pruning.rs` |
-//! | whether an air-gapped site rolls back, and to which version | `sync/site_rollback.rs` |
-//! | whether a release is undone because no hub can be reached | `sync/confirmation.rs` |
+//! | whether a rollback or a restore needs an object | `sync/decision/rollback_grace.rs`, `sync/decision/hub_restore.rs` |
+//! | whether an air-gapped site rolls back, and to which version | `sync/decision/site_rollback.rs` |
+//! | whether a release is undone because no hub can be reached | `sync/decision/confirmation.rs` |
 //! | what an import changes at such a site | `site/plan.rs` |
 //! | whether an object is healthy | `health.rs`; the checks for custom resources are tables in `health/rules` |
 //! | when drift is self-healed again | `drift.rs` |

@@ -1,7 +1,7 @@
 //! Decides whether a resource may be deleted. The agent, the hub's app-of-apps syncs, `windlass plan` and the dry run of
 //! an air-gap import all call [`may_delete`].
 //!
-//! The facts have no default. A reconciler collects its [`DeleteFacts`] in `sync/delete_facts.rs`, and the agent adds the
+//! The facts have no default. A reconciler collects its [`DeleteFacts`] in `sync/decision/delete_facts.rs`, and the agent adds the
 //! [`ClusterFacts`]. A forecast lists the facts that it lacks in [`crate::prune::PruneForecast::facts`].
 //!
 //! Invariant: nothing is deleted without a [`DeletePermit`]. Other modules only supply facts, so a new safeguard is one

@@ -1,4 +1,22 @@
-//! The values that the caller has supplied to a reconciler, and the facts that follow from them alone.
+//! The first stage: the values that the caller has supplied, in [`Inputs`], and the state that every later stage reads.
+//!
+//! | module | part | responsibility |
+//! |---|---|---|
+//! | `record` | `Record` | the resume point, and whether it must be saved |
+//! | `schedule` | `Schedule` | actions in flight, the next poll, and the API server's backoff |
+//! | `live_cache`, `live_objects`, `facts` | `LiveCache` | live objects with their facts, and the inventory |
+//! | `dependency_status` | | the state of the Applications that this one waits for |
+//! | `time_of_day` | | the time for sync windows and reports |
+//! | `walk` | | lookups of many sorted keys in one pass |
+
+pub(super) mod dependency_status;
+pub(super) mod facts;
+pub(super) mod live_cache;
+pub(super) mod live_objects;
+pub(super) mod record;
+pub(super) mod schedule;
+pub(super) mod time_of_day;
+pub(super) mod walk;
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -15,7 +33,7 @@ use windlass_protocol::{
     rules::ApplicationRules,
 };
 
-use super::{
+use self::{
     dependency_status::DependencyStatuses,
     live_cache::{AssessmentContext, PlannedWrites},
     record::Record,
@@ -30,30 +48,30 @@ use crate::{
 };
 
 /// The values that the caller has supplied. The reconciler lends them to its parts only for reading.
-pub(super) struct Inputs {
-    pub(super) environment: Arc<Environment>,
+pub(crate) struct Inputs {
+    pub(crate) environment: Arc<Environment>,
     /// The hub's assignment, as changed by a rollback at the site.
-    pub(super) assignment: Assignment,
-    pub(super) rules: ApplicationRules,
-    pub(super) dependencies: DependencyStatuses,
-    pub(super) time: TimeOfDay,
+    pub(crate) assignment: Assignment,
+    pub(crate) rules: ApplicationRules,
+    pub(crate) dependencies: DependencyStatuses,
+    pub(crate) time: TimeOfDay,
     /// Whether a user at the site has put updates on hold.
-    pub(super) is_on_hold: bool,
+    pub(crate) is_on_hold: bool,
     /// The messages about Secrets that keep a value whose source is gone.
-    pub(super) reference_warnings: Vec<String>,
+    pub(crate) reference_warnings: Vec<String>,
     /// The bundle, the Secret and the data key of each value whose source is gone.
-    pub(super) kept_values: BTreeSet<(Digest, ResourceKey, String)>,
+    pub(crate) kept_values: BTreeSet<(Digest, ResourceKey, String)>,
     /// The time of the last poll.
-    pub(super) polled_at: Millis,
+    pub(crate) polled_at: Millis,
 }
 
 impl Inputs {
     /// Returns whether the hub makes some prunes wait for an Application with unknown manifests.
-    pub(super) const fn awaits_unknown_receiver(&self) -> bool {
+    pub(crate) const fn awaits_unknown_receiver(&self) -> bool {
         self.rules.has_pending_prune || self.rules.is_evaluating_receiver
     }
 
-    pub(super) fn new(assignment: Assignment, environment: Arc<Environment>) -> Self {
+    pub(crate) fn new(assignment: Assignment, environment: Arc<Environment>) -> Self {
         Self {
             environment,
             assignment,
@@ -69,7 +87,7 @@ impl Inputs {
 
     /// Returns whether applying `manifest` would write a value whose source is gone, and that the `live` Secret lacks. The
     /// source may have revoked the access before it disappeared, so such a value is never written again.
-    pub(super) fn restores_kept_value(
+    pub(crate) fn restores_kept_value(
         &self,
         bundle: Digest,
         key: &ResourceKey,
@@ -84,21 +102,21 @@ impl Inputs {
 
     /// Returns whether the released bundle is new to the cluster, and has not passed the project's signature verification.
     /// The applied bundle can still be self-healed, and a rollback is still possible.
-    pub(super) fn is_release_unverified(&self, record: &Record) -> bool {
+    pub(crate) fn is_release_unverified(&self, record: &Record) -> bool {
         let Some(released) = self.assignment.released.as_ref().map(|bundle| bundle.digest) else { return false };
         let is_unverified = self.rules.unverified || self.rules.verified_release.is_some_and(|it| it != released);
         is_unverified && !record.is_rolled_back_at_site() && self.is_new_bundle(record, released)
     }
 
     /// Returns whether a requested sync would apply a new bundle of its own that has not passed the signature verification.
-    pub(super) fn is_request_unverified(&self, record: &Record, requested: &RequestedOperation) -> bool {
+    pub(crate) fn is_request_unverified(&self, record: &Record, requested: &RequestedOperation) -> bool {
         !requested.dry_run
             && self.rules.first_verified_operation.is_some_and(|first| requested.id < first)
             && requested.bundle.as_ref().is_some_and(|bundle| self.is_new_bundle(record, bundle.digest))
     }
 
     /// Returns whether the running operation applies a new bundle that has lost its signature verification.
-    pub(super) fn is_sync_unverified(&self, record: &Record) -> bool {
+    pub(crate) fn is_sync_unverified(&self, record: &Record) -> bool {
         let Some(running) = &record.running else { return false };
         let (bundle, verified) = (running.bundle.digest, self.rules.verified_release);
         let is_unverified = match &running.cause {
@@ -119,12 +137,12 @@ impl Inputs {
     }
 
     /// Returns the requested operation, unless it has already been started.
-    pub(super) fn pending_request(&self, record: &Record) -> Option<&RequestedOperation> {
+    pub(crate) fn pending_request(&self, record: &Record) -> Option<&RequestedOperation> {
         self.assignment.operation.as_ref().filter(|requested| requested.id > record.last_requested)
     }
 
     /// Returns the context in which the cache determines a live object's owner and health.
-    pub(super) fn assessment<'a>(&'a self, planned: &'a dyn PlannedWrites) -> AssessmentContext<'a> {
+    pub(crate) fn assessment<'a>(&'a self, planned: &'a dyn PlannedWrites) -> AssessmentContext<'a> {
         AssessmentContext {
             tracking_name: &self.assignment.tracking_name,
             extension: &*self.environment.extension,
@@ -133,14 +151,14 @@ impl Inputs {
     }
 
     /// Returns whether `CreateNamespace=true` applies.
-    pub(super) fn creates_namespace(&self) -> bool {
+    pub(crate) fn creates_namespace(&self) -> bool {
         let has = |options: &[String]| options.iter().any(|option| option.trim() == "CreateNamespace=true");
         let requested = self.assignment.operation.as_ref().is_some_and(|operation| has(&operation.sync_options));
         (has(&self.assignment.policy.sync_options) || requested) && !self.assignment.namespace.is_empty()
     }
 
     /// Returns the Application's sync options, overridden by those of the running operation.
-    pub(super) fn sync_options(&self, record: &Record) -> SyncOptions {
+    pub(crate) fn sync_options(&self, record: &Record) -> SyncOptions {
         let requested = match record.running.as_ref().map(|running| &running.cause) {
             Some(Cause::Requested(requested)) => &*requested.sync_options,
             Some(Cause::Automatic | Cause::Heal(_) | Cause::End(_)) | None => &[],
@@ -149,17 +167,17 @@ impl Inputs {
     }
 
     /// Returns whether the Application has automated pruning.
-    pub(super) fn prunes_automatically(&self) -> bool {
+    pub(crate) fn prunes_automatically(&self) -> bool {
         self.assignment.policy.automated.is_some_and(|automated| automated.prune)
     }
 
     /// Returns whether a user has approved pruning for this bundle with `--approve-prune`.
-    pub(super) fn is_prune_approved(&self, bundle: &BundleRef) -> bool {
+    pub(crate) fn is_prune_approved(&self, bundle: &BundleRef) -> bool {
         self.assignment.policy.prune_approval.as_deref() == Some(&*bundle.digest.to_string())
     }
 
     /// Returns the record of a sync attempt for this bundle under the current sync policy.
-    pub(super) fn attempt(&self, bundle: &BundleRef, succeeded: bool) -> Attempt {
+    pub(crate) fn attempt(&self, bundle: &BundleRef, succeeded: bool) -> Attempt {
         let policy = &self.assignment.policy;
         Attempt {
             digest: bundle.digest,
@@ -170,7 +188,7 @@ impl Inputs {
     }
 
     /// Returns whether `attempt` synced this bundle under the current sync policy.
-    pub(super) fn is_current_attempt(&self, attempt: &Attempt, released: &BundleRef) -> bool {
+    pub(crate) fn is_current_attempt(&self, attempt: &Attempt, released: &BundleRef) -> bool {
         let policy = &self.assignment.policy;
         attempt.digest == released.digest
             && attempt.parameters == policy.parameters
@@ -178,7 +196,7 @@ impl Inputs {
     }
 
     /// Returns whether the policy demands a sync whatever the comparison shows, and that sync has not succeeded yet.
-    pub(super) fn owes_resync(&self, record: &Record) -> bool {
+    pub(crate) fn owes_resync(&self, record: &Record) -> bool {
         let attempt = record.attempt.as_ref().zip(self.assignment.released.as_ref());
         self.assignment.policy.sync_options.iter().any(|option| option == windlass_model::resource::RESYNC_OPTION)
             && attempt
@@ -186,34 +204,34 @@ impl Inputs {
     }
 
     /// Returns the dependency rules, if this Application depends on others.
-    pub(super) fn dependant_rules(&self) -> Option<&DependencyRules> {
+    pub(crate) fn dependant_rules(&self) -> Option<&DependencyRules> {
         self.rules.dependencies.as_deref().filter(|rules| rules.is_dependant())
     }
 
     /// Returns whether sync windows apply and cannot be evaluated yet.
-    pub(super) const fn awaits_time_of_day(&self) -> bool {
+    pub(crate) const fn awaits_time_of_day(&self) -> bool {
         self.time.is_provisional && self.rules.windows.is_some()
     }
 
     /// Returns whether a jq result is not ready, so that the comparisons are incomplete.
-    pub(super) fn awaits_scripts(&self) -> bool {
+    pub(crate) fn awaits_scripts(&self) -> bool {
         self.environment.extension.has_postponed()
     }
 
     /// Returns the current period in which sync windows block syncs, if any, and requests a poll at its end.
-    pub(super) fn blocked_period(&self, schedule: &mut Schedule, now: Millis) -> Option<BlockedPeriod> {
+    pub(crate) fn blocked_period(&self, schedule: &mut Schedule, now: Millis) -> Option<BlockedPeriod> {
         let closed = self.rules.windows.as_ref()?.at(self.time.offset.apply(now))?;
         schedule.wake(self.time.offset.revert(closed.until));
         Some(closed)
     }
 
     /// Returns whether the released bundle is a user's rollback. Sync windows treat its sync as a manual one.
-    pub(super) fn is_user_rollback(&self) -> bool {
+    pub(crate) fn is_user_rollback(&self) -> bool {
         self.assignment.released.as_ref().is_some_and(|released| self.rules.user_rollback == Some(released.digest))
     }
 
     /// Returns the blocker of a sync that a window blocks.
-    pub(super) fn window_blocker(&self, now: Millis) -> Option<Blocker> {
+    pub(crate) fn window_blocker(&self, now: Millis) -> Option<Blocker> {
         let (windows, now) = (self.rules.windows.as_ref()?, self.time.offset.apply(now));
         Some(Blocker::new(Reason::SyncWindow, windows.blocked_message(now)).until(windows.opens_at(now)))
     }

@@ -11,28 +11,38 @@ use windlass_formats::time::Millis;
 use windlass_protocol::message::Assignment;
 
 use super::{
-    argo_cd,
-    baselines::Baselines,
-    bundles::Bundles,
-    confirmation::ConnectionTrial,
-    decide::{Decider, Decisions},
-    deletion::{Deleter, Deletion, DeletionStep},
-    health_history::HealthHistory,
-    inputs::Inputs,
-    job_checks::JobChecks,
-    live_cache::LiveCache,
-    observe::{self, DueHooks, NeededObjects, Observer, Scan},
-    operation::{OperationStep, Operations, Runner},
-    permits, placement, pod_list,
-    pods::PodChecks,
-    pruning::PruneGuard,
-    rechecks::Rechecks,
-    record::Record,
+    comparison::{
+        baselines::Baselines,
+        bundles::Bundles,
+        observe::{self, DueHooks, NeededObjects, Observer, Scan},
+        placement, pod_list,
+        pods::PodChecks,
+        rechecks::Rechecks,
+        view::view_of,
+    },
+    decision::{
+        argo_cd,
+        confirmation::ConnectionTrial,
+        freeze,
+        health_history::HealthHistory,
+        permits,
+        pruning::PruneGuard,
+        restarts::RestartChecks,
+        site_rollback::{self, SiteRollbacks},
+    },
+    inputs::{
+        Inputs,
+        live_cache::LiveCache,
+        record::Record,
+        schedule::{Purpose, Schedule},
+    },
+    operation::{
+        deletion::{Deleter, Deletion, DeletionStep},
+        job_checks::JobChecks,
+        runner::{OperationStep, Operations, Runner},
+        start::{Decider, Decisions},
+    },
     report::Reporter,
-    restarts::RestartChecks,
-    schedule::{Purpose, Schedule},
-    site_rollback::{self, SiteRollbacks},
-    view::view_of,
 };
 use crate::{
     action::{Action, ActionId, Failure, FailureReason, Outcome, Work},
@@ -178,7 +188,7 @@ impl Reconciler {
                 if self.record.disk_wait().is_some() {
                     return None;
                 }
-            } else if !super::freeze::blocks_deletion(&self.inputs, &self.record) && !self.inputs.is_on_hold {
+            } else if !freeze::blocks_deletion(&self.inputs, &self.record) && !self.inputs.is_on_hold {
                 match self.deleter()?.poll(now) {
                     DeletionStep::Act(action) => return Some(action),
                     DeletionStep::Wait => return None,

@@ -1,4 +1,13 @@
-//! Builds an Application's status: per-resource results, overall sync and health, conditions and messages.
+//! The last stage: builds an Application's status, with per-resource results, sync and health, conditions and messages.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `remarks` | the messages and conditions that explain a comparison |
+//! | `managed`, `diff_view` | desired and live objects for diffs |
+
+mod diff_view;
+pub(super) mod managed;
+mod remarks;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,25 +25,29 @@ use windlass_model::{
 use windlass_protocol::message::{ComparisonState, OperationReport, SyncResultResource};
 
 use super::{
-    baseline_health,
-    baselines::Baselines,
-    compare::Comparison,
-    decide::Decisions,
-    deletion::Deletion,
-    facts,
-    findings::{Remark, ResourceComparison, UnknownReason},
-    health_history::HealthHistory,
-    live_cache::CacheLookup,
-    lost_takeovers, namespace,
-    operation::{self, Operations},
-    permits::ON_HOLD,
-    placement,
-    pruning::PruneGuard,
-    record::Record,
-    remarks, rollback,
-    schedule::Schedule,
-    site_rollback::{self, SiteRollbacks, SyncProgress},
-    view::{View, unhealthy_message},
+    comparison::{
+        baselines::Baselines,
+        compare::Comparison,
+        findings::{Remark, ResourceComparison, UnknownReason},
+        namespace, placement,
+        view::{View, unhealthy_message},
+    },
+    decision::{
+        baseline_health, freeze,
+        health_history::HealthHistory,
+        lost_takeovers,
+        permits::ON_HOLD,
+        postponed,
+        pruning::PruneGuard,
+        rollback,
+        site_rollback::{self, SiteRollbacks, SyncProgress},
+    },
+    inputs::{facts, live_cache::CacheLookup, record::Record, schedule::Schedule},
+    operation::{
+        deletion::Deletion,
+        runner::{self, Operations},
+        start::Decisions,
+    },
 };
 use crate::{
     discovery::GroupKind,
@@ -78,7 +91,7 @@ impl Reporter<'_> {
         let target = self.view.inputs.assignment.target.as_ref();
         let comparison = target.and_then(|target| self.view.bundles.comparison(target.digest));
         let mut results = self.operations.current_results(self.record);
-        super::postponed::mark_cancelled(self.view, self.record, &mut results);
+        postponed::mark_cancelled(self.view, self.record, &mut results);
         let resources = comparison.map(|comparison| self.resources(comparison, &results)).unwrap_or_default();
         // The other resources are in sync, and have no health and no message.
         let notable: Vec<&ResourceStatus> = resources.iter().filter_map(ListEntry::as_full).collect();
@@ -131,9 +144,9 @@ impl Reporter<'_> {
                     DeletionProgress::Failing(format!("deletion is paused because {ON_HOLD}"))
                 }
                 DeletionProgress::Pending(_) | DeletionProgress::Failing(_)
-                    if super::freeze::blocks_deletion(self.view.inputs, self.record) =>
+                    if freeze::blocks_deletion(self.view.inputs, self.record) =>
                 {
-                    DeletionProgress::Failing(format!("deletion is paused because {}", super::freeze::FROZEN))
+                    DeletionProgress::Failing(format!("deletion is paused because {}", freeze::FROZEN))
                 }
                 state @ (DeletionProgress::Pending(_) | DeletionProgress::Failing(_)) => {
                     self.record.disk_wait().map_or_else(|| state.clone(), DeletionProgress::Failing)
@@ -387,7 +400,7 @@ impl Reporter<'_> {
                 conditions.push(Condition::new(conditions::COMPARISON_ERROR, error));
             }
         }
-        let report = self.record.report.as_ref().filter(|_| operation::reported_operation(self.record).is_none());
+        let report = self.record.report.as_ref().filter(|_| runner::reported_operation(self.record).is_none());
         let released = self.view.inputs.assignment.released.as_ref();
         if let (Some(report), Some(released)) =
             (report, released.filter(|_| self.view.inputs.assignment.policy.automated.is_some()))

@@ -21,8 +21,10 @@ use crate::{
     packed::Packed,
     settings::Environment,
     sync::{
-        baselines::Baselines, deletion::Deletion, dependency_status::DependencyStatuses, hub_restore, lost_takeovers,
-        placement, site_rollback, time_of_day::TimeOfDay, view::view_of,
+        comparison::{baselines::Baselines, placement, view::view_of},
+        decision::{hub_restore, lost_takeovers, rebuild, site_rollback},
+        inputs::{dependency_status::DependencyStatuses, time_of_day::TimeOfDay},
+        operation::{deletion::Deletion, job_checks},
     },
     tracking,
 };
@@ -78,13 +80,13 @@ impl Reconciler {
         self.inputs.rules = rules;
         if is_blank {
             lost_takeovers::recall(&self.inputs, &mut self.record, last.as_deref());
-            crate::sync::job_checks::recall(&self.inputs, &mut self.record);
+            job_checks::recall(&self.inputs, &mut self.record);
         }
         if let Some(last) = last {
             // No UID is recalled, so only its tracking annotation makes a resource this Application's own.
             self.cache.intend(last.resources.keys().cloned());
             hub_restore::recall_kept(&mut self.record, &last);
-            crate::sync::rebuild::recall(&mut self.record, &last);
+            rebuild::recall(&mut self.record, &last);
             self.history.recall(&last);
             let mut sent = self.inputs.assignment.target.iter().chain(&self.inputs.assignment.released);
             let has_applied_bundle = sent.any(|bundle| Some(bundle.digest) == last.applied);

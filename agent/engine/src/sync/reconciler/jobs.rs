@@ -6,7 +6,7 @@ use windlass_protocol::{checks::CheckResult, message::Receipt};
 use super::Reconciler;
 use crate::{
     action::Action,
-    sync::{job_checks, view::view_of},
+    sync::{comparison::view::view_of, operation::job_checks},
 };
 
 impl Reconciler {

@@ -15,9 +15,11 @@ use super::Reconciler;
 use crate::{
     resume::Cause,
     sync::{
-        permits::{Intent, PermitRequest},
-        site_request::{self, SiteRefusal, SiteRequest},
-        view::view_of,
+        comparison::view::view_of,
+        decision::{
+            permits::{Intent, PermitRequest},
+            site_request::{self, SiteRefusal, SiteRequest},
+        },
     },
 };
 

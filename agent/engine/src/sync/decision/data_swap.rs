@@ -1,0 +1,203 @@
+//! Stops a sync that would swap data for an empty copy, as after a new `namePrefix`.
+//!
+//! Invariant: such a sync writes nothing until an approval has named the old resources. Otherwise the workload would start
+//! on the empty copy, and a revert would lose what it wrote there. The wait is stored, so that it does not end when a user
+//! creates the new claim in order to copy the data.
+
+use std::collections::BTreeSet;
+
+use windlass_model::{
+    data_kinds::is_claim,
+    manifest::ResourceKey,
+    status::blocker::{Blocker, RESOURCES_MAX, Reason},
+};
+use windlass_protocol::message::{BundleRef, Operation};
+
+use super::{
+    large_prune::{approves_prune, names},
+    prune_blockers, rollback,
+};
+use crate::{
+    prune::PruneScope,
+    resume::{Cause, RunningPoint, SwapStage},
+    sync::{
+        comparison::{compare::Comparison, findings::ResourceComparison, observe, placement, view::View},
+        inputs::{
+            facts,
+            record::{Record, is_of_site},
+        },
+    },
+    tracking,
+};
+
+/// The part of the guard that is not stored.
+#[derive(Debug, Default)]
+pub(crate) struct DataSwaps {
+    /// The resources that the applied bundle lacks already, such as a claim with `Prune=false`. No new resource replaces
+    /// them. After a restart, the set is empty until the released bundle is applied.
+    left_behind: BTreeSet<ResourceKey>,
+    wait: Option<Blocker>,
+}
+
+impl DataSwaps {
+    /// Finds the data that the released bundle would swap, before any sync of it starts.
+    pub(crate) fn update(&mut self, view: View<'_>, record: &mut Record) {
+        if record.replaced_claims.is_empty() && record.data_swap != SwapStage::None {
+            record.edit().data_swap = SwapStage::None;
+        }
+        if let Some(released) = &view.inputs.assignment.released
+            && let Some(comparison) = view.bundles.comparison(released.digest)
+        {
+            let is_syncing = record.running.as_ref().is_some_and(|it| it.bundle.digest == released.digest);
+            if is_deployed(view, record, released) {
+                self.left_behind = view.cache.orphans(comparison).map(|(key, _)| key.clone()).collect();
+            } else if !is_syncing {
+                self.note(view, record, released);
+            }
+        }
+        let since = self.wait.take().and_then(|wait| wait.since);
+        if record.data_swap == SwapStage::Waiting {
+            let now = || view.inputs.time.offset.apply(view.inputs.polled_at).rfc3339();
+            self.wait =
+                Some(Blocker { since: Some(since.unwrap_or_else(now)), ..blocker(view, &record.replaced_claims) });
+        }
+    }
+
+    pub(crate) const fn wait(&self) -> Option<&Blocker> {
+        self.wait.as_ref()
+    }
+
+    /// Decides whether a requested sync may write, and records its approval.
+    ///
+    /// # Errors
+    /// Returns the message with which the sync fails.
+    pub(crate) fn admit(&self, view: View<'_>, record: &mut Record, running: &RunningPoint) -> Result<(), String> {
+        let Cause::Requested(requested) = &running.cause else { return Ok(()) };
+        // An earlier attempt was admitted, and may have changed the cluster.
+        if !running.changes.is_empty() {
+            return Ok(());
+        }
+        let is_released = rollback::digest(view.inputs.assignment.released.as_ref()) == Some(running.bundle.digest);
+        let old = if is_released {
+            if !is_deployed(view, record, &running.bundle) {
+                self.note(view, record, &running.bundle);
+            }
+            if record.data_swap == SwapStage::Waiting { record.replaced_claims.clone() } else { BTreeSet::new() }
+        } else {
+            self.find(view, record, &running.bundle)
+        };
+        if old.is_empty() {
+            return Ok(());
+        }
+        if approves_prune(requested) && old.iter().all(|key| names(requested, key)) {
+            if is_released && !requested.dry_run {
+                let point = record.edit();
+                point.data_swap = SwapStage::Approved;
+                // A sync that failed for the lack of this approval must not stop automated sync.
+                point.attempt = None;
+            }
+            return Ok(());
+        }
+        if only_prunes(view, requested, &running.bundle) {
+            return Ok(());
+        }
+        let Blocker { message, command, .. } = blocker(view, &old);
+        let command = if is_of_site(&running.cause) {
+            prune_blockers::approval_at_site(view, &Vec::from_iter(old))
+        } else {
+            command.unwrap_or_default()
+        };
+        Err(format!("nothing was synced: {message}. Restore the old names in Git, or run `{command}`"))
+    }
+
+    fn note(&self, view: View<'_>, record: &mut Record, released: &BundleRef) {
+        let found = self.find(view, record, released);
+        if !found.is_subset(&record.replaced_claims) {
+            let point = record.edit();
+            point.replaced_claims.extend(found);
+            point.data_swap = SwapStage::Waiting;
+        }
+    }
+
+    /// Returns the old resources for which a sync of `bundle` would create empty copies.
+    fn find(&self, view: View<'_>, record: &Record, bundle: &BundleRef) -> BTreeSet<ResourceKey> {
+        let Some(comparison) = view.bundles.comparison(bundle.digest) else { return BTreeSet::new() };
+        let mut removed = BTreeSet::new();
+        for (key, live) in view.cache.orphans(comparison) {
+            let stays = self.left_behind.contains(key) || tracking::is_controlled(&live.object);
+            if !stays && !tracking::is_terminating(&live.object) {
+                removed.insert(key.clone());
+            }
+        }
+        // A rollback must not wait, and prunes no data.
+        let is_rollback = record.is_rolled_back_at_site()
+            || (rollback::is_target(view.inputs, record, bundle.digest) && !view.inputs.rules.keeps_data);
+        if removed.is_empty() || is_rollback || !observe::is_ready(view, record, bundle.digest) {
+            return BTreeSet::new();
+        }
+        let missing = comparison.unsynced().filter(|(_, verdict)| **verdict == ResourceComparison::Missing);
+        let created: Vec<&ResourceKey> = missing.map(|(key, _)| key).collect();
+        let scope = PruneScope {
+            removed: &removed,
+            created: &created,
+            managed: view
+                .cache
+                .ours()
+                .filter(|(key, _)| !self.left_behind.contains(*key) || comparison.desires(key))
+                .count(),
+            is_data: &|key| view.may_contain_data(key),
+        };
+        let mut found = scope.replaced_data(&view.inputs.environment.settings);
+        let has_templates = |key: &ResourceKey| view.cache.get(key).is_some_and(|live| live.facts.has_claim_templates);
+        let has_volumes = |key: &&ResourceKey| is_claim(key) || has_templates(key);
+        if removed.iter().any(|key| has_volumes(&key)) && created.iter().any(|key| creates_volumes(comparison, key)) {
+            found.extend(removed.iter().filter(has_volumes).cloned());
+        }
+        found
+    }
+}
+
+/// Returns whether the cluster has a bundle in its destination. Without a rollout, a new namespace is no new release, and
+/// shows only in the resources that have yet to move.
+fn is_deployed(view: View<'_>, record: &Record, bundle: &BundleRef) -> bool {
+    let Some(comparison) = view.bundles.comparison(bundle.digest) else { return false };
+    let has_to_move = |key: &ResourceKey| {
+        let moved = ResourceKey { namespace: view.inputs.assignment.namespace.clone(), ..key.clone() };
+        comparison.desires(&moved) && view.cache.get(&moved).is_none()
+    };
+    placement::reported_applied(view.inputs, record) == Some(bundle.digest)
+        && !view.cache.orphans(comparison).any(|(key, _)| has_to_move(key))
+}
+
+/// Returns whether a resource is a claim, or a workload with claim templates.
+fn creates_volumes(comparison: &Comparison, key: &ResourceKey) -> bool {
+    let item = comparison.placed.items.get(key);
+    is_claim(key)
+        || (key.kind == "StatefulSet" && item.is_some_and(|it| facts::has_claim_templates(&it.manifest.parse())))
+}
+
+/// Returns whether a request selects only resources that the bundle lacks, so that it writes nothing.
+fn only_prunes(view: View<'_>, requested: &Operation, bundle: &BundleRef) -> bool {
+    let comparison = view.bundles.comparison(bundle.digest);
+    !requested.resources.is_empty() && comparison.is_some_and(|it| !it.placed.keys().any(|key| names(requested, key)))
+}
+
+/// Returns whether the running operation is the approval of a swap. It leaves the prunes to the sync that creates the
+/// copies, so that the data survives a manifest that is rejected.
+pub(crate) fn is_approving(view: View<'_>, record: &Record, running: &RunningPoint) -> bool {
+    let is_selective = matches!(&running.cause, Cause::Requested(it) if approves_prune(it) && !it.resources.is_empty());
+    is_selective && record.data_swap == SwapStage::Approved && !is_deployed(view, record, &running.bundle)
+}
+
+fn blocker(view: View<'_>, old: &BTreeSet<ResourceKey>) -> Blocker {
+    let mut resources: Vec<ResourceKey> = old.iter().cloned().collect();
+    let command = prune_blockers::approval_by_name(view, &resources);
+    let what = match resources.as_slice() {
+        [] => "data".to_owned(),
+        [only] => only.to_string(),
+        [first, others @ ..] => format!("{first} and {} more", others.len()),
+    };
+    resources.truncate(RESOURCES_MAX);
+    let message = format!("the sync would replace {what} with an empty copy, so it needs an approval");
+    Blocker { resources, command, ..Blocker::new(Reason::DataSwap, message) }
+}

@@ -1,0 +1,119 @@
+//! Collects all facts that a reconciler has about a resource that it gives up.
+//!
+//! Invariant: [`collect`] is the only source of the facts for a prune or for the deletion of an Application.
+
+use windlass_model::manifest::ResourceKey;
+
+use super::{freeze, hub_restore, lost_takeovers, rollback_grace::RollbackGrace};
+use crate::{
+    may_delete::{DeleteFacts, DeletionPermission},
+    options::SyncOptions,
+    prune,
+    resume::SwapStage,
+    sync::{comparison::view::View, inputs::record::Record},
+};
+
+/// The moment at which a deletion is decided.
+#[derive(Clone, Copy)]
+pub(crate) enum Occasion {
+    /// The prune that an automatic sync would plan now.
+    Idle(PrunePlan),
+    /// The running operation plans the prune.
+    Planned(PrunePlan),
+    /// The running operation carries out a prune that its plan has allowed.
+    Due,
+    /// A parent's prune that was due has waited for a rollout.
+    Postponed,
+    /// The Application is being deleted.
+    Cascade,
+}
+
+/// The facts about a prune that follow from a sync's whole bundle and its request.
+#[derive(Clone, Copy)]
+pub(crate) struct PrunePlan {
+    pub(crate) is_prune_disabled: bool,
+    pub(crate) is_bundle_incomplete: bool,
+    pub(crate) is_in_large_prune: bool,
+}
+
+/// Returns the facts about a resource. `grace` has the prunes that are kept for a rollback.
+pub(crate) fn collect(
+    view: View<'_>,
+    record: &Record,
+    grace: &RollbackGrace,
+    key: &ResourceKey,
+    occasion: Occasion,
+) -> DeleteFacts {
+    let rules = &view.inputs.rules;
+    let plan = match occasion {
+        Occasion::Idle(plan) | Occasion::Planned(plan) => Some(plan),
+        Occasion::Due | Occasion::Postponed | Occasion::Cascade => None,
+    };
+    let is_postponed = matches!(occasion, Occasion::Postponed);
+    let is_running = matches!(occasion, Occasion::Planned(_) | Occasion::Due);
+    // The hub's wait for a deleted Application is one of the cluster's facts.
+    let is_prune = !matches!(occasion, Occasion::Cascade);
+    // A postponed prune has passed the rules about earlier syncs, possibly with a consent that is no longer known.
+    let has_history = is_prune && !is_postponed;
+    let is_data = is_postponed || view.may_contain_data(key);
+    let is_replaced = record.replaced_claims.contains(key) && record.data_swap != SwapStage::Approved;
+    DeleteFacts {
+        is_data,
+        option: option(view, record, key, occasion),
+        is_prune_disabled: plan.is_some_and(|plan| plan.is_prune_disabled),
+        is_kept_after_restore: has_history && hub_restore::is_kept(view, record, key),
+        may_be_taken_over: has_history && lost_takeovers::is_kept(record, key),
+        is_kept_for_rollback: has_history && grace.is_kept_for_rollback(view, record, key),
+        is_kept_since_upgrade: has_history && record.kept_since_upgrade.as_ref().is_some_and(|kept| kept.contains(key)),
+        is_bundle_incomplete: plan.is_some_and(|plan| plan.is_bundle_incomplete)
+            || (is_postponed && rules.has_render_failure),
+        is_in_large_prune: plan.is_some_and(|plan| plan.is_in_large_prune),
+        is_replaced_data: has_history && is_replaced,
+        is_frozen: match occasion {
+            // A freeze may end before the prune is due.
+            Occasion::Idle(_) | Occasion::Planned(_) => false,
+            Occasion::Due => freeze::blocks_prunes(view.inputs, record),
+            Occasion::Postponed => rules.freeze.is_some(),
+            Occasion::Cascade => freeze::blocks_deletion(view.inputs, record),
+        },
+        has_unknown_receiver: is_prune && (rules.is_evaluating_receiver || (rules.has_pending_prune && is_data)),
+        has_broken_receiver: is_prune && rules.has_delayed_prune && !rules.is_evaluating_receiver,
+        is_needed: is_running && record.adopted.contains(key),
+    }
+}
+
+/// Returns the result of a resource's own options, after any confirmation.
+fn option(view: View<'_>, record: &Record, key: &ResourceKey, occasion: Occasion) -> DeletionPermission {
+    if view.cache.is_of_argo_cd(key) {
+        return DeletionPermission::Kept;
+    }
+    let Some(live) = view.cache.object(key) else { return DeletionPermission::Allowed };
+    let of_policy = || SyncOptions::new(&view.inputs.assignment.policy.sync_options);
+    let (option, is_confirmed) = match occasion {
+        Occasion::Postponed => return DeletionPermission::Allowed,
+        Occasion::Idle(_) => (prune::prune_permission(live, &of_policy()), false),
+        // The options of a resource that is only untracked protect nothing.
+        Occasion::Planned(_) | Occasion::Due if record.adopted.contains(key) => return DeletionPermission::Allowed,
+        Occasion::Planned(_) | Occasion::Due => {
+            (prune::prune_permission(live, &view.inputs.sync_options(record)), has_confirmation(view, record))
+        }
+        Occasion::Cascade if !is_managed(view, key) => return DeletionPermission::Kept,
+        Occasion::Cascade => {
+            (prune::delete_permission(live, &of_policy()), view.inputs.rules.deletion_approved.is_some())
+        }
+    };
+    if is_confirmed && option == DeletionPermission::NeedsConfirmation { DeletionPermission::Allowed } else { option }
+}
+
+/// Returns whether a user has confirmed the prunes since the operation started.
+fn has_confirmation(view: View<'_>, record: &Record) -> bool {
+    let Some(running) = &record.running else { return false };
+    let approved = view.inputs.rules.deletion_approved;
+    running.confirmed_at_site.is_some() || (approved.is_some() && approved != running.consent_before)
+}
+
+/// Returns whether the settings and the project currently let the Application manage a resource.
+fn is_managed(view: View<'_>, key: &ResourceKey) -> bool {
+    let permitted = view.inputs.rules.permitted.as_ref().unwrap_or(&view.inputs.assignment.policy.permitted);
+    permitted.check_key(key).is_ok() && !view.inputs.environment.customizations.excludes(&key.group, &key.kind)
+}
