@@ -20,7 +20,7 @@ windlass app list --waiting
 
 ```yaml
 - reason: BrokenReceiver
-  message: No resource is pruned for up to an hour, because ...
+  message: Pruning waits until Application argocd/blog renders again, ...
   object: {kind: Application, namespace: argocd, name: blog}
   resources: [{group: "", kind: Service, namespace: shop, name: search}]
   since: "2027-01-04T09:12:40Z"

@@ -54,7 +54,7 @@ fn is_step_default(definition: &Schema, name: &str) -> bool {
 /// Returns a sentence that lists a policy's defaults, which the table of its steps describes.
 fn step_defaults(defaults: &[SchemaField<'_>]) -> Option<String> {
     let names: Vec<String> = defaults.iter().map(|field| format!("`{}`", field.path)).collect();
-    (!names.is_empty()).then(|| format!("The defaults are these fields of a step: {}.", names.join(", ")))
+    (!names.is_empty()).then(|| format!("It can set a default for these fields of a step: {}.", names.join(", ")))
 }
 
 fn api_summary(info: &KindInfo) -> String {
@@ -91,36 +91,32 @@ fn own_type(field: &Schema) -> Option<(&str, &Schema)> {
 }
 
 fn field_table(fields: &[SchemaField<'_>]) -> String {
-    table(["field", "type", "required", "default", "description"], fields.iter().map(row))
+    table(["field", "type", "default", "description"], fields.iter().map(row))
 }
 
 /// Returns the cells of a field.
 ///
-/// The hub validates and defaults most of these fields in code, so their schemas state the rule only in the
-/// description. Sentences that begin with "Defaults to" or "Required" are therefore moved to their columns.
-fn row(field: &SchemaField<'_>) -> [String; 5] {
-    let is_status = field.path.starts_with("status");
-    let mut required = match (field.is_required, is_status) {
-        (true, _) => "yes".to_owned(),
-        (false, true) => String::new(),
-        (false, false) => "no".to_owned(),
-    };
+/// The hub sets most defaults in code, so the schemas state them only in the description. A sentence that begins with
+/// "Defaults to" is therefore moved to its column. For a field of a step, the column has the value that applies if the
+/// policy sets none.
+fn row(field: &SchemaField<'_>) -> [String; 4] {
     let mut default = field.schema.default().map(|value| format!("`{value}`")).unwrap_or_default();
     let mut description = Vec::new();
     for sentence in field.schema.description().split_inclusive(". ").map(str::trim) {
         let clause = sentence.trim_end_matches('.');
         if let Some(value) = clause.strip_prefix("Defaults to ") {
+            let policy_default = format!("spec.{}, or to ", field.path);
+            let value =
+                value.strip_prefix(&policy_default).map_or(value, |it| it.trim_end_matches(" if that is not set"));
             default = escape(value);
-        } else if let Some(condition) = clause.strip_prefix("Required ") {
-            required = escape(condition);
         } else {
-            if clause.starts_with("Required") {
-                "yes".clone_into(&mut required);
-            }
             description.push(escape(sentence));
         }
     }
-    [format!("`{}`", field.path), type_name(field.schema), required, default, description.join(" ")]
+    if field.is_required && !description.iter().any(|sentence| sentence.starts_with("Required")) {
+        description.push("Required.".to_owned());
+    }
+    [format!("`{}`", field.path), type_name(field.schema), default, description.join(" ")]
 }
 
 fn type_name(schema: &Schema) -> String {
@@ -152,10 +148,11 @@ fn rows_show_the_type_requirement_and_default() {
     for expected in [
         "\n## RolloutPolicy\n",
         "\n### StepWindow\n",
-        "| `steps` | list of [RolloutPolicyStep](#rolloutpolicystep) | no |",
-        "| `spec.mode` | `Manage`, `Observe` | no | Manage |",
-        "\nThe defaults are these fields of a step: `approval`, `checks`,",
-        "| `name` | string | yes |",
+        "| `steps` | list of [RolloutPolicyStep](#rolloutpolicystep) |  |",
+        "| `deadline` | string | 10m |",
+        "| `spec.mode` | `Manage`, `Observe` | Manage |",
+        "\nIt can set a default for these fields of a step: `approval`, `checks`,",
+        "| `name` | string |  | Name of the check. Required, and unique",
         "| `status.finishedAt` | timestamp |",
     ] {
         assert!(page.contains(expected), "{expected:?} is missing in:\n{page}");

@@ -17,7 +17,7 @@ use crate::{client::Client, output::Output};
 pub(crate) enum AirgapCommand {
     /// Write the desired state of air-gapped clusters to a directory
     ///
-    /// The export is signed, and contains the whole desired state that rollouts have admitted for each cluster. It omits
+    /// The export is signed, and contains each cluster's whole desired state, as far as it is rolled out. It omits
     /// only data that the site's last report confirmed, so a newer export always replaces a lost one. Secrets are
     /// encrypted to each site's agent.
     Export(Box<export::Export>),
@@ -26,10 +26,10 @@ pub(crate) enum AirgapCommand {
     /// A report updates the statuses of the site's Applications, and lets rollouts continue. The first report of a site
     /// enrols its agent. Importing a report twice, or after a newer one, changes nothing.
     Import(import::Import),
-    /// Write the drive that starts a site which has only an empty Kubernetes cluster
+    /// Write a kit, which installs the agent and the first workloads at a new air-gapped site
     ///
-    /// The kit has the agent's binary, its systemd unit, a full export with its images, and an enrolment that needs no round
-    /// trip. The command prints a checksum and a passphrase, which must travel separately from the drive.
+    /// The kit has the agent's binary, its systemd unit, temporary keys, and a full export with its images.
+    /// The command prints a checksum and a passphrase, which must travel separately from the drive.
     Kit(Box<kit::CreateKit>),
     /// Revoke the newest kit of a cluster, and mark its key groups for rotation
     ///

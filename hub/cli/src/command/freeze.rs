@@ -154,9 +154,13 @@ pub(crate) async fn warn_of_frozen_children(client: &Client, parent: &Value, out
     let advice = "Roll each back with `windlass app rollback NAME`, or end the freeze";
     if !named.is_empty() {
         let names = Vec::from_iter(named).join(", ");
-        output.print_message(format!("Warning: these children are frozen, and keep what they run: {names}. {advice}"));
+        output.print_message(format!(
+            "Warning: these children are frozen, and stay at their current revision: {names}. {advice}"
+        ));
     } else if freezes.iter().any(|freeze| application_count(freeze) > 0) {
-        output.print_message(format!("Warning: frozen Applications below this parent keep what they run. {advice}"));
+        output.print_message(format!(
+            "Warning: frozen Applications below this parent stay at their current revision. {advice}"
+        ));
     }
 }
 

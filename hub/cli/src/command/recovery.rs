@@ -34,8 +34,7 @@ pub(crate) enum Recovery {
     Review(Review),
     /// Resume held Applications and ApplicationSets
     ///
-    /// After a restore, the hub holds Applications: it deploys nothing to them until they are resumed. Run
-    /// `windlass recovery review` first to see what would change.
+    /// Run `windlass recovery review` first to see what would change.
     ///
     /// Resuming does not bypass rollouts: an Application keeps its current manifests until its rollout step deploys
     /// those in Git. The command exits with 1 if a selected object stays held.
@@ -202,6 +201,8 @@ fn warn_unlisted(review: RecoveryReviewRef<'_>, output: &mut Output) {
         output.print_message("No selected Application or ApplicationSet is held.");
     }
     if review.is_partial() {
-        output.print_message("Warning: your permissions may hide other held objects.");
+        output.print_message(
+            "Warning: more Applications or ApplicationSets may be held. You see only those that you may read.",
+        );
     }
 }

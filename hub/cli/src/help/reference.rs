@@ -42,7 +42,7 @@ fn pages() -> BTreeMap<String, String> {
         pages.insert(format!("cli/{file}"), command_page(command, &path, &mut flags));
     }
     for server in &servers {
-        let text = command_page(server, server.get_name(), &mut DescribedFlags::default());
+        let text = command_page(server, server.get_name(), &mut DescribedFlags::in_configuration(server));
         pages.insert(format!("cli/{}", file_name(server)), text);
     }
     pages
@@ -69,7 +69,7 @@ fn index_page(cli: &Command, servers: &[Command]) -> String {
     };
     let mut blocks = vec!["# CLI reference".to_owned(), description(cli)];
     blocks.push("Run any command with `--help` to see the same text in your terminal.".to_owned());
-    blocks.extend(examples(cli));
+    blocks.extend(examples(cli, cli.get_name()));
     blocks.push("## Commands".to_owned());
     let commands = visible_subcommands(cli).map(|command| row("windlass ", command));
     blocks.extend(table("Command", commands.chain(servers.iter().map(|server| row("", server))).collect()));
@@ -88,25 +88,18 @@ fn command_page(top: &Command, top_path: &str, flags: &mut DescribedFlags) -> St
         let is_title = blocks.is_empty();
         blocks.push(format!("{} {path}", if is_title { "#" } else { "##" }));
         blocks.push(description(command));
-        if is_title {
-            let link = if is_binary {
-                "[Configuration](../configuration.md)"
-            } else {
-                "the [global flags](../cli.md#global-flags)"
-            };
-            blocks.push(format!("See also {link}."));
-        }
         let aliases: Vec<String> = command.get_visible_aliases().map(|alias| format!("`{alias}`")).collect();
         blocks.extend((!aliases.is_empty()).then(|| format!("Alias: {}", aliases.join(", "))));
         // The examples of a mere group repeat those of its subcommands.
         if !command.is_subcommand_required_set() {
             blocks.extend(usage(command));
-            blocks.extend(examples(command));
+            blocks.extend(examples(command, &path));
         }
         blocks.extend(subcommand_links(command, &path));
         let link = format!("[{path}]({}{})", file_name(top), anchor(&path));
-        // The index lists the CLI's global flags. Those of a server are shared like any other flag.
-        let arguments = documented_arguments(command).filter(|argument| is_binary || !argument.is_global_set());
+        // The index lists the CLI's global flags, and the first section of its page those of a server.
+        let has_global_flags = is_binary && is_title;
+        let arguments = documented_arguments(command).filter(|argument| has_global_flags || !argument.is_global_set());
         let arguments = arguments.filter(|argument| !common.contains(&argument_row(argument)));
         let (own, shared) = flags.split(arguments.collect(), &link);
         if is_title {
@@ -114,6 +107,10 @@ fn command_page(top: &Command, top_path: &str, flags: &mut DescribedFlags) -> St
         }
         blocks.extend(argument_tables(own));
         blocks.extend(shared);
+        let global: Vec<&Arg> = documented_arguments(command).filter(|argument| argument.is_global_set()).collect();
+        if has_global_flags && !global.is_empty() {
+            blocks.push(format!("Every subcommand also accepts {}.", flag_names(&global)));
+        }
     }
     page(&blocks)
 }
@@ -135,6 +132,23 @@ fn common_positionals<'a>(commands: impl Iterator<Item = &'a Command>) -> Vec<Ro
 struct DescribedFlags(BTreeMap<Row, String>);
 
 impl DescribedFlags {
+    /// Returns the settings of a server, which the configuration reference describes. Their environment variables start
+    /// with the name of the binary.
+    fn in_configuration(server: &Command) -> Self {
+        let name = server.get_name();
+        let prefix = name.to_uppercase().replace('-', "_");
+        let link = format!("[Configuration](../configuration.md#{name})");
+        let mut described = BTreeMap::new();
+        for (_, command) in visible_commands(server, name) {
+            for flag in documented_arguments(command) {
+                if flag.get_env().is_some_and(|variable| variable.to_string_lossy().starts_with(&prefix)) {
+                    described.insert(argument_row(flag), link.clone());
+                }
+            }
+        }
+        Self(described)
+    }
+
     /// Returns the arguments that the section with the given `link` has to describe, and sentences that refer to earlier
     /// sections for the others.
     fn split<'a>(&mut self, mut arguments: Vec<&'a Arg>, link: &str) -> (Vec<&'a Arg>, Vec<String>) {
@@ -148,13 +162,17 @@ impl DescribedFlags {
         shared
             .retain(|_, flags| flags.iter().map(|flag| argument_row(flag)[1].len()).sum::<usize>() >= LINKED_CHARS_MIN);
         arguments.retain(|argument| shared.values().flatten().all(|flag| flag.get_id() != argument.get_id()));
-        let reference = |(section, flags): (&String, &Vec<&Arg>)| {
-            let names: Vec<String> =
-                flags.iter().filter_map(|flag| flag.get_long()).map(|name| format!("`--{name}`")).collect();
-            format!("Flags shared with {section}: {}.", names.join(", "))
-        };
+        let reference =
+            |(section, flags): (&String, &Vec<&Arg>)| format!("Flags described in {section}: {}.", flag_names(flags));
         (arguments, shared.iter().map(reference).collect())
     }
+}
+
+/// Returns the long names of flags as a Markdown list in one line.
+fn flag_names(flags: &[&Arg]) -> String {
+    let names: Vec<String> =
+        flags.iter().filter_map(|flag| flag.get_long()).map(|name| format!("`--{name}`")).collect();
+    names.join(", ")
 }
 
 /// Returns the summary and the details of a command as Markdown paragraphs.
@@ -166,9 +184,9 @@ fn description(command: &Command) -> String {
 /// Returns the usage lines in a `text` block, which the manual's checks do not parse as commands. Returns `None` if the
 /// command has neither positional arguments nor required flags, because its usage then only repeats its name.
 fn usage(command: &Command) -> Option<String> {
-    let usage = command.clone().render_usage().to_string();
+    let usage = command.clone().render_usage().to_string().replace(" [OPTIONS]", "");
     let lines: Vec<&str> = usage.trim_start_matches("Usage:").lines().map(str::trim).collect();
-    let is_informative = usage.replace("[OPTIONS]", "").contains(['<', '[']);
+    let is_informative = usage.contains(['<', '[']);
     is_informative.then(|| format!("```text\n{}\n```", lines.join("\n")))
 }
 
@@ -176,11 +194,21 @@ fn usage(command: &Command) -> Option<String> {
 ///
 /// The manual's checks would start a process for each line of an `sh` block. The tests of each binary already
 /// parse every example, more strictly.
-fn examples(command: &Command) -> Option<String> {
+///
+/// The caption of an only example, or of a first example without flags, repeats the command's summary and is omitted.
+/// Returns `None` if that leaves only the command's `path`.
+fn examples(command: &Command, path: &str) -> Option<String> {
     let help = command.get_after_help()?.to_string();
     let lines = help.strip_prefix("Examples:\n")?.lines();
-    let lines: Vec<&str> = lines.map(|line| line.strip_prefix("  ").unwrap_or(line)).collect();
-    Some(format!("```shell\n{}\n```", lines.join("\n")))
+    let mut lines: Vec<&str> = lines.map(|line| line.strip_prefix("  ").unwrap_or(line)).collect();
+    let caption_lines = lines.iter().take_while(|line| line.starts_with('#')).count();
+    let is_only = lines.iter().all(|line| !line.is_empty());
+    let has_flags =
+        lines.iter().skip(caption_lines).take_while(|line| !line.is_empty()).any(|line| line.contains(" -"));
+    if is_only || !has_flags {
+        lines.drain(..caption_lines);
+    }
+    (lines != [path]).then(|| format!("```shell\n{}\n```", lines.join("\n")))
 }
 
 /// Returns a sentence with a link to the section of each subcommand.
@@ -221,7 +249,8 @@ fn argument_row(argument: &Arg) -> Row {
         }
     };
     if argument.get_action().takes_values() {
-        if !argument.is_hide_possible_values_set() {
+        let is_boolean = argument.to_string().contains("<BOOL>");
+        if !argument.is_hide_possible_values_set() && !is_boolean {
             let values = argument.get_possible_values();
             add("Values", values.iter().filter(|value| !value.is_hide_set()).map(possible_value).collect());
         }
@@ -237,7 +266,8 @@ fn argument_row(argument: &Arg) -> Row {
 }
 
 fn possible_value(value: &PossibleValue) -> String {
-    let help = value.get_help().map(|help| format!(" ({})", escape(&help.to_string()))).unwrap_or_default();
+    let help = value.get_help().map(ToString::to_string).filter(|help| !help.eq_ignore_ascii_case(value.get_name()));
+    let help = help.map(|help| format!(" ({})", escape(&help))).unwrap_or_default();
     format!("`{}`{help}", value.get_name())
 }
 
@@ -318,7 +348,7 @@ fn pages_show_usage_flags_and_examples() {
     for expected in [
         "[watch](#windlass-rollout-watch)",
         "\n## windlass rollout watch\n",
-        "```text\nwindlass rollout watch [OPTIONS] <NAME>\n```",
+        "```text\nwindlass rollout watch <NAME>\n```",
         "\nwindlass rollout watch shop\n",
         "| `--timeout <SECONDS>` | ",
     ] {
@@ -335,7 +365,20 @@ fn the_hub_and_the_agent_have_pages() {
     assert!(pages["cli.md"].contains("[windlass-hub](cli/windlass-hub.md)"));
     assert!(pages["cli/windlass-hub.md"].contains("\nwindlass-hub token --data /var/lib/windlass --expires 600\n"));
     assert!(pages["cli/windlass-agent.md"].contains("\n## windlass-agent import\n"));
-    assert!(pages["cli/windlass-agent.md"].contains("| `--via <COMMAND>` | "));
+    let agent = &pages["cli/windlass-agent.md"];
+    assert!(agent.contains("\nFlags described in [Configuration](../configuration.md#windlass-agent): `--config`, "));
+    assert_eq!(agent.matches("`--via`").count(), 2, "once as a setting, and once as a flag of every subcommand");
+    assert!(agent.contains("| `--registry <URL>` | ") && !agent.contains("WINDLASS_AGENT_VIA`"));
+}
+
+#[test]
+fn captions_that_repeat_the_summary_are_omitted() {
+    let shown = |text: &str| examples(&Command::new("tool").after_help(format!("Examples:\n{text}")), "tool");
+    let block = |text: &str| Some(format!("```shell\n{text}\n```"));
+    assert_eq!(shown("  # Run\n  tool"), None);
+    assert_eq!(shown("  # Run\n  tool --fast"), block("tool --fast"));
+    assert_eq!(shown("  # Run\n  tool a\n\n  # Hurry\n  tool --fast"), block("tool a\n\n# Hurry\ntool --fast"));
+    assert_eq!(shown("  # Hurry\n  tool --fast\n\n  # Run\n  tool"), block("# Hurry\ntool --fast\n\n# Run\ntool"));
 }
 
 #[test]
@@ -348,7 +391,7 @@ fn flags_that_commands_share_are_described_once() {
     top.build();
     let page = command_page(&top, "tool", &mut DescribedFlags::default());
     assert_eq!(page.matches(&long_help).count(), 1, "{page}");
-    assert!(page.contains("| Second. |\n\nFlags shared with [tool add](tool.md#tool-add): `--same`.\n"), "{page}");
+    assert!(page.contains("| Second. |\n\nFlags described in [tool add](tool.md#tool-add): `--same`.\n"), "{page}");
 }
 
 #[test]

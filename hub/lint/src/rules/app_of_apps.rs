@@ -15,8 +15,9 @@ use crate::{
 static NEEDS_TRUST: Rule = Rule::new(
     "application/needs-trust",
     Severity::Warning,
-    "An Application creates itself, AppProjects, Applications of other projects or hub settings. Its sync fails unless an \
-     administrator trusts its project, or the project's annotations list these objects.",
+    "An app-of-apps manages objects that its project may not write: AppProjects, hub settings, Applications of other \
+     projects, or itself. Its sync will fail. Run `windlass proj trust PROJECT`, or grant the objects one by one in the \
+     project's annotations.",
 );
 static INSTALLS_ARGO_CD: Rule = Rule::new(
     "application/installs-argo-cd",

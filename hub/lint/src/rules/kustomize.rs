@@ -37,7 +37,7 @@ static IMAGE: Rule = Rule::new(
 static FAILS: Rule = Rule::new(
     "kustomize/does-not-build",
     Severity::Error,
-    "The manifests of an Application fail to render, so the Application is not updated (ComparisonError).",
+    "The manifests of an Application fail to render, so the Application is not updated.",
 );
 static LOST_KEYS: Rule = Rule::new(
     "kustomize/replace-drops-keys",

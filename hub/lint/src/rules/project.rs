@@ -41,7 +41,7 @@ static DESTINATION: Rule = Rule::new(
     "project/destination",
     Severity::Error,
     "The project does not allow an Application's destination cluster and namespace, so the Application is not \
-     deployed (InvalidSpecError).",
+     deployed.",
 );
 static KIND: Rule = Rule::new(
     "project/kind",
@@ -63,8 +63,7 @@ static REDUNDANT_POLICY: Rule = Rule::new(
 static NO_EFFECT: Rule = Rule::new(
     "project/deny-without-effect",
     Severity::Info,
-    "An AppProject's list of denied kinds has no effect on kinds that its list of allowed kinds already \
-         excludes.",
+    "An entry of an AppProject's resource blacklist has no effect, because the whitelist does not allow the kind anyway.",
 );
 pub(super) static RULES: &[&Rule] =
     &[&UNKNOWN, &SOURCE, &DESTINATION, &KIND, &ROLE_POLICY, &REDUNDANT_POLICY, &NO_EFFECT];

@@ -36,7 +36,7 @@ static SHAPE: Rule = Rule::new(
 pub(super) static UNRESOLVED: Rule = Rule::new(
     "secrets/unresolved",
     Severity::Error,
-    "Windlass refuses an Application (ComparisonError) rather than deploy ciphertext, a placeholder or a chart's default in place of a \
+    "Windlass refuses an Application rather than deploy ciphertext, a placeholder or a chart's default in place of a \
      secret. A SOPS file must be complete and have an age or PGP recipient, and the project must name a key.",
 );
 pub(super) static RULES: &[&Rule] = &[&PLAIN, &NEWLINE, &SHAPE, &UNRESOLVED, &super::sops::UNDECRYPTABLE];

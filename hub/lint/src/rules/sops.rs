@@ -18,7 +18,7 @@ pub(super) static UNDECRYPTABLE: Rule = Rule::new(
     "secrets/undecryptable",
     Severity::Error,
     "An agent decrypts a SOPS file only with a key that the Application's project names. If the file is not encrypted to such a \
-     key, the Application gets a ComparisonError and nothing is applied.",
+     key, nothing of the Application is applied.",
 );
 
 pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &mut Findings) {

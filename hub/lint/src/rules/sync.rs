@@ -32,8 +32,8 @@ static CHILD_WAVES: Rule = Rule::new(
     "sync/child-waves",
     Severity::Warning,
     "Sync waves on child Applications only order their creation. Since version 1.8, Argo CD does not wait for the \
-     Applications of a wave to become healthy unless argocd-cm defines a health check for them. Windlass always \
-     waits.",
+     Applications of a wave to become healthy unless argocd-cm defines a health check for them. By default, \
+     Windlass waits for children that have automated sync (`windlass.waitForChildren` in argocd-cm).",
 );
 pub(super) static RULES: &[&Rule] = &[&UNKNOWN_OPTION, &DEFAULT_OPTION, &PRODUCTION, &CHILD_WAVES];
 

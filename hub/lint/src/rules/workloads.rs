@@ -27,8 +27,8 @@ static SHARED: Rule = Rule::new(
 static REPLICAS: Rule = Rule::new(
     "workload/replicas-and-autoscaler",
     Severity::Warning,
-    "The manifests set `replicas` on a workload that a HorizontalPodAutoscaler scales. Every sync resets the \
-     replica count, even under load.",
+    "The manifests set `replicas` on a workload that a HorizontalPodAutoscaler scales. With Argo CD, every sync \
+     resets the replica count, even under load. Windlass leaves the count to the autoscaler.",
 );
 static HOST: Rule = Rule::new(
     "workload/shared-host",

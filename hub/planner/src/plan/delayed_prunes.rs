@@ -111,8 +111,8 @@ impl RecentRemoval {
     fn blocker(&self) -> Option<Blocker> {
         let broken = self.receiver.as_ref().map(|receiver| {
             let message = format!(
-                "No resource is pruned for up to an hour, because the change that removed it also broke Application \
-                 {receiver}, to which it may have moved. Fix that Application"
+                "Pruning waits until Application {receiver} renders again, for at most an hour. The same change broke that \
+                 Application, and the removed resources may have moved there. Fix that Application"
             );
             Blocker::new(Reason::BrokenReceiver, message).caused_by(Kind::Application.info().name, receiver)
         });

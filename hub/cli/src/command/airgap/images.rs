@@ -43,7 +43,7 @@ pub(super) struct PullOptions {
     /// Pull the images of a registry from its mirror, such as docker.io=harbor.example/hub; can be repeated
     #[arg(long, value_name = "REGISTRY=URL")]
     image_mirror: Vec<String>,
-    /// Take the images that it contains from this OCI layout, a directory or tar file; can be repeated
+    /// OCI layout (a directory or tar file) to read images from instead of their registry; can be repeated
     #[arg(long, value_name = "PATH")]
     image_archive: Vec<PathBuf>,
 }

@@ -15,7 +15,7 @@ use crate::{client::Client, failure::Failure, output::Output};
 pub(crate) struct ConfirmDeletion {
     /// Application name, as NAME or NAMESPACE/NAME
     name: String,
-    /// Confirm instead that no resource of a deleted Application has moved to a broken one, which deletes its data
+    /// Delete the data of a deleted Application, by confirming that none of it has moved to a broken Application
     #[arg(long)]
     not_moved: bool,
 }

@@ -35,7 +35,7 @@ pub(crate) struct Set {
     /// Project to reserve the cluster for; "" removes the reservation
     #[arg(long, value_name = "PROJECT")]
     project: Option<String>,
-    /// Carry exports and reports instead of expecting a connection; --air-gapped=false switches back
+    /// Mark the cluster as air-gapped, so that it uses exports and reports; --air-gapped=false switches back
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     air_gapped: Option<bool>,
     /// Only compare, and never write to the cluster; --observe=false switches back without the checks of `migrate cutover`
