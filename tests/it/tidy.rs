@@ -18,6 +18,7 @@ mod layout;
 mod licences;
 mod log_fields;
 mod manual;
+mod maps;
 mod precedence;
 mod shared;
 mod source;
@@ -122,6 +123,19 @@ fn links_in_the_manual_resolve() -> Result<()> {
         if place.is_dir() { Some(LinkTarget::Folder) } else { fs::read(place).ok().map(file) }
     };
     report(manual::check_links(&pages()?, &look))
+}
+
+#[test]
+fn the_files_that_code_maps_name_exist() -> Result<()> {
+    let root = workspace_root();
+    let paths: Vec<String> = walk(&root)?.iter().map(|path| path.to_string_lossy().into_owned()).collect();
+    let files: Vec<&str> = paths.iter().map(String::as_str).filter(|path| path.ends_with(".rs")).collect();
+    let mut violations = Vec::new();
+    for path in paths.iter().filter(|path| path.ends_with(".rs") || path.ends_with(".md")) {
+        let text = fs::read_to_string(root.join(path)).with_context(|| format!("read {path}"))?;
+        violations.extend(maps::check(path, &text, &files));
+    }
+    report(violations)
 }
 
 #[test]
