@@ -8,17 +8,10 @@
 //!
 //! | decision | file |
 //! |---|---|
-//! | whether a cluster can be cut over from Argo CD | `command/migrate/readiness.rs` |
-//! | what an import changes | `command/admin/import/plan.rs` |
 //! | in which clusters `cluster add` installs an agent | `command/cluster/install/plan.rs` |
 //! | which hub the CLI uses | `client/failover.rs`, among the members that it has learned (`client/members.rs`) |
 //!
-//! # Migration from Argo CD
-//!
-//! `migrate check` and `admin import` read an export or a running Argo CD into one `Installation`.
-//! `command/migrate/findings.rs` assesses it without I/O, so the import warns about the same things as the check. The
-//! import uses only the public API. It writes no owner references: ApplicationSets adopt their Applications afterwards
-//! (`hub/decide/src/planner/adoption.rs`).
+//! The rules of `migrate` and `admin import` are in [`windlass_migrate`].
 
 mod argocd;
 mod args;

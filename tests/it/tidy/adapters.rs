@@ -50,7 +50,7 @@ const ADAPTERS: [Adapter; 19] = [
 ];
 
 /// The source directories of the pure crates, which must do no I/O. Nested crates are not included.
-const PURE_PLACES: [&str; 14] = [
+const PURE_PLACES: [&str; 15] = [
     "protocol/src",
     "protocol/compression",
     "protocol/formats",
@@ -62,6 +62,7 @@ const PURE_PLACES: [&str; 14] = [
     "hub/core",
     "hub/decide",
     "hub/lint",
+    "hub/migrate",
     "hub/render",
     "hub/template",
     "agent/engine",

@@ -48,6 +48,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "windlass-sops",
         ],
     ),
+    ("windlass-migrate", &["windlass-hub-core", "windlass-decide", "windlass-engine"]),
     ("windlass-engine", &["windlass-protocol", "windlass-compression"]),
     ("windlass-interpreter", &["windlass-protocol", "windlass-engine"]),
     ("windlass-store", &["windlass-protocol"]),
@@ -181,6 +182,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "windlass-hub-core",
             "windlass-decide",
             "windlass-lint",
+            "windlass-migrate",
             "windlass-notify",
             "windlass-delivery",
             "windlass-render",
@@ -210,7 +212,7 @@ const INDEPENDENT: [&str; 3] = ["windlass-story", "windlass-test-host", "windlas
 const ANYTHING: &[&str] = &["*"];
 
 /// The pure crates, which contain deterministic logic and do no I/O.
-pub(super) const PURE: [&str; 18] = [
+pub(super) const PURE: [&str; 19] = [
     "windlass-compression",
     "windlass-ledger",
     "windlass-decide",
@@ -226,6 +228,7 @@ pub(super) const PURE: [&str; 18] = [
     "windlass-protocol",
     "windlass-hub-core",
     "windlass-lint",
+    "windlass-migrate",
     "windlass-render",
     "windlass-template",
     "windlass-engine",

@@ -10,7 +10,6 @@ mod import;
 mod notifications;
 mod rbac;
 mod settings;
-pub(crate) mod tokens;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};

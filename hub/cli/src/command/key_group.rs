@@ -35,7 +35,6 @@ use windlass_model::{
 };
 use windlass_sops::{GROUP_FINGERPRINTS, fingerprint};
 
-pub(super) use self::entitlement::{is_key_group, keep_membership};
 use self::{
     audience::Audience,
     entitlement::{HubEpoch, generation, holder, holder_key, is_unconfirmed, roster},

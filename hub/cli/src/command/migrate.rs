@@ -1,26 +1,20 @@
-//! `windlass migrate`: moves a fleet from Argo CD to a hub.
+//! `windlass migrate`: moves a fleet from Argo CD to a hub. [`windlass_migrate`] makes the decisions.
 
 mod check;
 mod compare;
 mod cutover;
-mod differences;
-pub(crate) mod findings;
-pub(crate) mod fleet;
-mod image_updater;
-mod impact;
-pub(crate) mod installation;
-mod leftovers;
+pub(crate) mod file;
 pub(crate) mod live;
-pub(crate) mod parents;
-mod readiness;
+mod selection;
 
 use std::path::Path;
 
 use anyhow::Result;
 use clap::Subcommand;
+use windlass_migrate::installation::Installation;
 use windlass_model::resource::ClusterMode;
 
-use self::{installation::Installation, live::ArgoCdFlags};
+use self::live::ArgoCdFlags;
 use crate::{args::Global, output::Output};
 
 #[derive(Debug, Subcommand)]
@@ -80,7 +74,7 @@ pub(crate) async fn read(
     output: &mut Output,
 ) -> Result<Installation> {
     match file {
-        Some(file) => Installation::of_file(file, flags.given_namespace(), output),
+        Some(file) => file::read(file, flags.given_namespace(), output),
         None => Box::pin(live::read(flags, global)).await,
     }
 }

@@ -15,6 +15,10 @@ use windlass_decide::{
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::app_of_apps::ApplyTargets;
 use windlass_lint::{Severity, lint};
+use windlass_migrate::{
+    findings::{Support, assess},
+    installation::Installation,
+};
 use windlass_model::{
     ids::Digest,
     manifest,
@@ -26,13 +30,7 @@ use windlass_protocol::message::BundleRef;
 use windlass_render::{BuildEnvironment, MemoryTree, Request, render};
 use windlass_test_support::Random;
 
-use crate::{
-    command::migrate::{
-        findings::{Support, assess},
-        installation::Installation,
-    },
-    manifest::Depth,
-};
+use crate::{command::migrate::file::input_objects, manifest::Depth};
 
 const SEEDS: u64 = 60;
 const APPLICATIONS: usize = 6;
@@ -160,7 +158,7 @@ fn refused_by_migrate_check(files: &[(String, Vec<u8>)]) -> BTreeSet<String> {
     }
     let read = crate::manifest::read(&[folder.path().to_owned()], Depth::Flat, &mut super::captured().0).unwrap();
     assert_eq!(read.problems, Vec::<String>::new());
-    let reports = assess(&Installation::new(read.manifests, None)).into_iter();
+    let reports = assess(&Installation::new(input_objects(read.manifests), None)).into_iter();
     let refused = reports.filter(|report| report.kind == "Application" && report.result != Support::Works);
     refused.map(|report| report.name.rsplit('/').next().unwrap().to_owned()).collect()
 }

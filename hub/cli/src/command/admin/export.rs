@@ -6,8 +6,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use serde_json::Value;
 use windlass_formats::{json, yaml};
+use windlass_migrate::export::{is_accounts, strip};
 use windlass_model::resource::{KINDS, Kind};
 
 use crate::{
@@ -26,23 +26,6 @@ pub(crate) struct Export {
     #[arg(long)]
     with_secrets: bool,
 }
-
-/// The name of the accounts Secret. It is never exported or imported, because importing it would lock out the importing
-/// user.
-const ACCOUNTS: &str = "windlass-accounts";
-/// The type of the Secrets in which a hub records the imports from Argo CD.
-pub(super) const IMPORT_RECORD_TYPE: &str = "windlass.io/import-record";
-/// The paths of the fields that the hub manages, which are removed from exported objects.
-const HUB_MANAGED_FIELDS: &[&[&str]] = &[
-    &["status"],
-    &["operation"],
-    &["metadata", "uid"],
-    &["metadata", "resourceVersion"],
-    &["metadata", "generation"],
-    &["metadata", "creationTimestamp"],
-    &["metadata", "managedFields"],
-    &["metadata", "selfLink"],
-];
 
 pub(super) async fn export(client: &Client, options: Export, output: &mut Output) -> Result<()> {
     let may = client.get("/api/v1/account/can-i/hubs/update/*").await;
@@ -81,17 +64,4 @@ pub(super) async fn export(client: &Client, options: Export, output: &mut Output
         output.print_message(format!("skipped {secrets} Secrets; pass --with-secrets to export them unencrypted"));
     }
     Ok(())
-}
-
-pub(super) fn strip(object: &mut Value) {
-    for path in HUB_MANAGED_FIELDS {
-        drop(json::remove(object, path));
-    }
-}
-
-pub(super) fn is_accounts(object: &Value) -> bool {
-    // Issued tokens and sessions are not valid on any other hub cluster, and neither is the record of imports.
-    let is_issued = ["windlass.io/credentials", IMPORT_RECORD_TYPE].contains(&json::text(object, &["type"]));
-    json::text(object, &["kind"]) == Kind::Secret.info().name
-        && (is_issued || json::text(object, &["metadata", "name"]) == ACCOUNTS)
 }

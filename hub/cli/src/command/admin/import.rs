@@ -1,17 +1,12 @@
 //! `admin import`: writes the objects of a hub's export, an Argo CD export or a running Argo CD to the hub.
 //!
-//! `plan` decides what happens, and this module carries it out. Invariant: everything in the input is imported, or the output
-//! names it.
+//! [`windlass_migrate::import`] decides what happens, and this module carries it out. Invariant: everything in the input is
+//! imported, or the output names it.
 
 mod clusters;
-mod merge;
 mod objects;
 mod parents;
-mod plan;
-mod record;
-mod rules;
-#[cfg(test)]
-mod tests;
+mod tokens;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,33 +14,31 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use windlass_decide::agents::rules::argo_cd::SkipObstacle;
 use windlass_hub_core::{app_of_apps::SKIP_ARGO_CD_SETTING, feature::Feature};
+use windlass_migrate::{
+    export::is_accounts,
+    findings::{self, Support},
+    import::{
+        key_groups::is_key_group,
+        plan::{self, HubObjects, ImportPlan, ImportRequest, ORDER, SkipReason},
+        record::ImportRecord,
+        rules::{ImportStep, Outcome, shown},
+    },
+    installation::{InputOrigin, Installation},
+    tokens::{ArgoTokens, signing_key},
+};
 use windlass_model::{manifest, resource::Kind};
 
-use self::{
-    plan::{HubObjects, ImportPlan, ImportRequest, ORDER, SkipReason},
-    record::ImportRecord,
-    rules::{ImportStep, Outcome, shown},
-};
-use super::{
-    export::is_accounts,
-    tokens::{ArgoTokens, ImportedTokens, TokenImport, signing_key},
-};
+use self::tokens::{ImportedTokens, TokenImport};
 use crate::{
     args::Global,
     client::{Client, Query, path},
     command::{
         hub::STATUS,
-        key_group::is_key_group,
-        migrate::{
-            self,
-            findings::{self, Support},
-            installation::{InputOrigin, Installation},
-            live::ArgoCdFlags,
-        },
+        migrate::{self, live::ArgoCdFlags},
     },
     failure::Failure,
     output::{Output, clean},
@@ -64,7 +57,7 @@ pub(crate) struct Import {
     source: Option<PathBuf>,
     /// Origin of the file's objects: those of a hub replace existing objects, and those of Argo CD are merged into them
     #[arg(long, value_name = "ORIGIN", conflicts_with_all = ["argocd_context", "argocd_kubeconfig"])]
-    from: Option<InputOrigin>,
+    from: Option<OriginFlag>,
     /// Validate the objects on the hub without storing them
     #[arg(long)]
     dry_run: bool,
@@ -89,6 +82,21 @@ pub(crate) struct Import {
     yes: bool,
     #[command(flatten)]
     argocd: ArgoCdFlags,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum OriginFlag {
+    Hub,
+    ArgoCd,
+}
+
+impl From<OriginFlag> for InputOrigin {
+    fn from(flag: OriginFlag) -> Self {
+        match flag {
+            OriginFlag::Hub => Self::Hub,
+            OriginFlag::ArgoCd => Self::ArgoCd,
+        }
+    }
 }
 
 /// The progress of one import.
@@ -118,7 +126,7 @@ pub(super) async fn run(global: &Global, options: &Import, output: &mut Output) 
     }
     let hub = read_hub(&client).await?;
     let mut record = ImportRecord::read(|name| hub.control_object(Kind::Secret, name))?;
-    installation.settle_origin(options.from, options.observe || record.exists())?;
+    installation.settle_origin(options.from.map(InputOrigin::from), options.observe || record.exists())?;
     let is_argo_cd = installation.is_argo_cd();
     let namespace =
         if is_argo_cd && global.namespace.is_none() { hub.control_namespace.as_str() } else { client.namespace() };
@@ -252,9 +260,10 @@ impl Importer<'_> {
         };
         if !self.options.dry_run {
             let projects = self.hub.of_kind(Kind::AppProject).map(|(_, project)| project);
-            let result = ArgoTokens::revoking_all(ours, projects)
-                .import(self.client, self.namespace, TokenImport { is_repeated: true, is_dry: false })
-                .await;
+            let revoking = ArgoTokens::revoking_all(ours, projects);
+            let result =
+                tokens::import(revoking, self.client, self.namespace, TokenImport { is_repeated: true, is_dry: false })
+                    .await;
             if !result.failures.is_empty() {
                 return Err(Failure::new(result.failures.join("\n")).into());
             }
@@ -273,7 +282,7 @@ impl Importer<'_> {
         // The hub has no token of another key, so a dry run has nothing to compare.
         let is_known = tokens.signing_key() == stored_key.as_deref();
         let result = if tokens.signing_key().is_some() && (is_known || !is_dry) {
-            tokens.import(self.client, self.namespace, TokenImport { is_repeated, is_dry }).await
+            tokens::import(tokens, self.client, self.namespace, TokenImport { is_repeated, is_dry }).await
         } else {
             ImportedTokens::default()
         };
@@ -369,7 +378,7 @@ impl Importer<'_> {
 
     async fn save_record(&mut self, output: &mut Output) -> Result<()> {
         let Some(record) = &mut self.record else { return Ok(()) };
-        match record.save(self.client, &self.hub.control_namespace).await {
+        match objects::save_record(self.client, record, &self.hub.control_namespace).await {
             Err(error) if error.is_forbidden() => {
                 output.print_message("Warning: this import is not recorded, because you are not an administrator");
                 self.record = None;

@@ -5,11 +5,9 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use serde_json::json;
+use windlass_migrate::findings::{self, ObjectReport, Support};
 
-use super::{
-    findings::{self, ObjectReport, Support},
-    live::ArgoCdFlags,
-};
+use super::live::ArgoCdFlags;
 use crate::{
     args::Global,
     failure::Failure,

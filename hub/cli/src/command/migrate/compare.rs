@@ -10,15 +10,13 @@ use serde_json::{Value, json};
 use windlass_engine::Customizations;
 use windlass_formats::{json, percent};
 use windlass_interpreter::Scripts;
+use windlass_migrate::differences;
 use windlass_model::{
     manifest,
     resource::{Kind, SETTINGS_CONFIG_MAP},
 };
 
-use super::{
-    differences,
-    fleet::{ClusterSelection, Fleet},
-};
+use super::selection::ClusterSelection;
 use crate::{
     args::Global,
     client::{ApiError, Client, path, read_pem, server_url},
@@ -80,7 +78,7 @@ pub(super) async fn run(global: &Global, options: &Compare, output: &mut Output)
 /// Returns the differences of every selected Application, by its qualified name.
 async fn compare_all(global: &Global, options: &Compare) -> Result<BTreeMap<String, Vec<String>>> {
     let (hub, argo) = (Client::new(global).await?.strict(), options.connect(global).await?);
-    let fleet = Fleet::read(&hub, &options.clusters).await?;
+    let fleet = options.clusters.read_fleet(&hub).await?;
     let listed =
         argo.get("/api/v1/applications").await.map_err(describe).context("cannot list Argo CD's Applications")?;
     let mut pairs: BTreeMap<String, Counterparts<'_>> = BTreeMap::new();
@@ -126,9 +124,13 @@ async fn compare(
         *line = format!("{line}, because {}", differences::sync_reason(theirs, ours));
     }
     match Box::pin(manifests(argo, hub, ours)).await {
-        Ok((rendered_by_argo, rendered)) => {
-            found.extend(differences::of_manifests(ours, settings, rendered_by_argo, rendered))
-        }
+        Ok((rendered_by_argo, rendered)) => found.extend(differences::of_manifests(
+            ours,
+            settings.customizations(),
+            settings,
+            rendered_by_argo,
+            rendered,
+        )),
         Err(error) => found.push(format!("the manifests were not compared: {error:#}")),
     }
     (name, found)

@@ -2,24 +2,24 @@
 //!
 //! Both commands check every selected cluster before they change any, and only read Argo CD.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
-use windlass_formats::{json, percent};
-use windlass_model::{
-    application::{is_operating, is_skipped},
-    manifest,
-    resource::{ClusterMode, ClusterSecret, Destination, Kind, SECRET_TYPE_LABEL, SETTINGS_CONFIG_MAP},
-};
-
-use super::{
-    fleet::{ClusterSelection, Fleet},
-    live::ArgoCdFlags,
+use windlass_formats::percent;
+use windlass_migrate::{
+    argo_cd::ArgoCd,
     readiness::{ClusterView, Controllers, is_observing},
 };
+use windlass_model::{
+    application::is_operating,
+    manifest,
+    resource::{ClusterMode, Kind, SECRET_TYPE_LABEL, SETTINGS_CONFIG_MAP},
+};
+
+use super::{live::ArgoCdFlags, selection::ClusterSelection};
 use crate::{
     args::Global,
     client::{Client, Query, path},
@@ -52,21 +52,14 @@ pub(crate) struct Revert {
     clusters: ClusterSelection,
 }
 
-/// The objects of Argo CD that show where it still writes.
-struct ArgoCd {
-    applications: Vec<Value>,
-    cluster_secrets: Vec<Value>,
-    controllers: Controllers,
-}
-
 pub(super) async fn cut_over(global: &Global, options: &Cutover, output: &mut Output) -> Result<()> {
     require_selection(&options.clusters)?;
     let client = options.argo.connect(global).await?;
-    let argo = Box::pin(ArgoCd::read(&client, options.argo.namespace())).await;
+    let argo = Box::pin(read_argo_cd(&client, options.argo.namespace())).await;
     let argo = argo.with_context(|| format!("cannot read Argo CD from the cluster at {}", client.server()))?;
     // The hub is read last, so that its statuses include everything that Argo CD has applied.
     let hub = Client::new(global).await?.strict();
-    let fleet = Fleet::read(&hub, &options.clusters).await?;
+    let fleet = options.clusters.read_fleet(&hub).await?;
     let (on_hub, in_argo) = (fleet.by_cluster(&fleet.applications), argo.by_cluster(&fleet));
     let paused = argo.paused_clusters(&fleet);
     let (mut ready, mut problems) = (Vec::new(), Vec::new());
@@ -109,7 +102,7 @@ pub(super) async fn cut_over(global: &Global, options: &Cutover, output: &mut Ou
 pub(super) async fn revert(global: &Global, options: &Revert, output: &mut Output) -> Result<()> {
     require_selection(&options.clusters)?;
     let hub = Client::new(global).await?.strict();
-    let fleet = Fleet::read(&hub, &options.clusters).await?;
+    let fleet = options.clusters.read_fleet(&hub).await?;
     let mut problems = Vec::new();
     for (name, applications) in fleet.by_cluster(&fleet.applications) {
         // An agent that stops in the middle of a sync could no longer remove its finalizers from the hooks.
@@ -173,89 +166,21 @@ async fn switch(hub: &Client, names: &[&str], mode: ClusterMode, output: &mut Ou
     Ok(())
 }
 
-impl ArgoCd {
-    async fn read(client: &Client, namespace: &str) -> Result<Self> {
-        // In the wrong cluster or namespace, nothing would seem to write.
-        let settings = client.find(&path(Kind::ConfigMap, Some(namespace), Some(SETTINGS_CONFIG_MAP))).await?;
-        settings.with_context(|| {
+async fn read_argo_cd(client: &Client, namespace: &str) -> Result<ArgoCd> {
+    // In the wrong cluster or namespace, nothing would seem to write.
+    let settings = client.find(&path(Kind::ConfigMap, Some(namespace), Some(SETTINGS_CONFIG_MAP))).await?;
+    settings.with_context(|| {
             format!("the namespace {namespace} has no ConfigMap {SETTINGS_CONFIG_MAP}: check --argocd-kube-context and --argocd-namespace")
         })?;
-        let mut workloads = Vec::new();
-        for plural in ["statefulsets", "deployments"] {
-            let list = client.get(&format!("/apis/apps/v1/namespaces/{}/{plural}", percent::encode(namespace))).await?;
-            workloads.extend(view::items(&list, &["items"]).cloned());
-        }
-        let labelled = Query { selector: Some(format!("{SECRET_TYPE_LABEL}=cluster")) };
-        Ok(Self {
-            cluster_secrets: client.list(Kind::Secret, Some(namespace), &labelled).await?,
-            applications: client.list(Kind::Application, None, &Query::default()).await?,
-            controllers: Controllers::of(&workloads),
-        })
+    let mut workloads = Vec::new();
+    for plural in ["statefulsets", "deployments"] {
+        let list = client.get(&format!("/apis/apps/v1/namespaces/{}/{plural}", percent::encode(namespace))).await?;
+        workloads.extend(view::items(&list, &["items"]).cloned());
     }
-
-    /// Groups the Applications by the name of their Cluster. Argo CD's own Secrets resolve a destination, because the hub may
-    /// know the cluster under another name.
-    fn by_cluster(&self, fleet: &Fleet) -> BTreeMap<String, Vec<&Value>> {
-        let (mut by_name, mut by_server) = (BTreeMap::new(), BTreeMap::new());
-        for secret in self.cluster_secrets.iter().filter_map(ClusterSecret::read) {
-            let Some(cluster) = cluster_of_secret(fleet, &secret) else { continue };
-            by_server.insert(secret.server.trim_end_matches('/').to_owned(), cluster.clone());
-            by_name.insert(secret.name, cluster);
-        }
-        let mut groups: BTreeMap<String, Vec<&Value>> = BTreeMap::new();
-        for application in &self.applications {
-            let [name, server] =
-                ["name", "server"].map(|field| json::text(application, &["spec", "destination", field]));
-            let described: Option<&String> = by_name.get(name).or_else(|| by_server.get(server.trim_end_matches('/')));
-            if let Some(cluster) = described.cloned().or_else(|| fleet.cluster_of(application)) {
-                groups.entry(cluster).or_default().push(application);
-            }
-        }
-        groups
-    }
-
-    /// Returns for each Cluster with Secrets in Argo CD whether all of them have `skip-reconcile`.
-    fn paused_clusters(&self, fleet: &Fleet) -> BTreeMap<String, bool> {
-        let mut paused = BTreeMap::new();
-        for secret in &self.cluster_secrets {
-            if let Some(name) = ClusterSecret::read(secret).and_then(|it| cluster_of_secret(fleet, &it)) {
-                *paused.entry(name).or_insert(true) &= is_skipped(secret);
-            }
-        }
-        paused
-    }
-}
-
-/// Returns the Cluster that has the URL of one of Argo CD's Secrets, or else a selected one that has its name and no URL.
-fn cluster_of_secret(fleet: &Fleet, secret: &ClusterSecret) -> Option<String> {
-    fleet.resolve(&Destination { server: secret.server.clone(), ..Destination::default() }).or_else(|| {
-        let name = fleet.resolve(&Destination { name: secret.name.clone(), ..Destination::default() })?;
-        let has_url = view::items(fleet.clusters.get(&name)?, &["spec", "servers"]).next().is_some();
-        (!has_url).then_some(name)
+    let labelled = Query { selector: Some(format!("{SECRET_TYPE_LABEL}=cluster")) };
+    Ok(ArgoCd {
+        cluster_secrets: client.list(Kind::Secret, Some(namespace), &labelled).await?,
+        applications: client.list(Kind::Application, None, &Query::default()).await?,
+        controllers: Controllers::of(&workloads),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_secrets_of_argo_cd_resolve_its_destinations() {
-        let secret = json!({
-            "metadata": {"labels": {SECRET_TYPE_LABEL: "cluster"}}, "stringData": {"name": "prod", "server": "https://a"},
-        });
-        let applications = [json!({"name": "prod"}), json!({"server": "https://a/"})]
-            .map(|destination| json!({"spec": {"destination": destination}}));
-        let argo = ArgoCd {
-            applications: Vec::from(applications),
-            cluster_secrets: vec![secret],
-            controllers: Controllers::Current,
-        };
-        for (name, servers, count) in
-            [("eu-1", json!(["https://a"]), 2), ("prod", json!([]), 2), ("eu-1", json!(["https://b"]), 0)]
-        {
-            let fleet = Fleet::new(vec![json!({"metadata": {"name": name}, "spec": {"servers": servers}})], Vec::new());
-            assert_eq!(argo.by_cluster(&fleet).get(name).map_or(0, Vec::len), count, "{name} {servers}");
-        }
-    }
 }

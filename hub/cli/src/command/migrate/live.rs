@@ -7,19 +7,21 @@ use clap::Args;
 use serde_json::{Value, json};
 use windlass_decide::projects::matches_namespace;
 use windlass_formats::json;
+use windlass_migrate::installation::{ALWAYS_EXPORTED, InputObject, Installation, NEVER_EXPORTED};
 use windlass_model::{
     manifest,
     resource::{CONTROL_NAMESPACE, Kind, SECRET_TYPE_LABEL, SETTINGS_CONFIG_MAP},
 };
 
-use super::installation::{ALWAYS_EXPORTED, Installation, NEVER_EXPORTED};
 use crate::{
     args::Global,
     client::{ApiError, Client, Query, path},
     failure::Failure,
     kubeconfig::{self, Files},
-    manifest::Manifest,
+    view,
 };
+
+const IMAGE_UPDATER_API: &str = "/apis/argocd-image-updater.argoproj.io/v1alpha1";
 
 /// The flags that select the cluster and namespace in which Argo CD runs.
 #[derive(Args, Clone, Debug, Default)]
@@ -82,7 +84,7 @@ pub(super) async fn read(flags: &ArgoCdFlags, global: &Global) -> Result<Install
             installation.manifests.extend(found.map(|object| exported(object, namespace)));
         }
     }
-    installation.image_updaters = super::image_updater::read(&client, namespace).await;
+    installation.image_updaters = read_image_updaters(&client, namespace).await;
     Ok(installation)
 }
 
@@ -119,11 +121,23 @@ async fn read_objects(client: &Client, namespace: &str) -> Result<Vec<Value>> {
     Ok(objects)
 }
 
+/// Returns the ImageUpdater objects of Argo CD's cluster, or only those of `namespace` if the user may list no others. Returns
+/// `None` if they cannot be listed.
+async fn read_image_updaters(client: &Client, namespace: &str) -> Option<Vec<Value>> {
+    for scope in [String::new(), format!("/namespaces/{namespace}")] {
+        if let Ok(list) = client.get(&format!("{IMAGE_UPDATER_API}{scope}/imageupdaters")).await {
+            return Some(view::items(&list, &["items"]).cloned().collect());
+        }
+    }
+    // Kubernetes checks the permission before it looks for the CRD, but every user may read the discovery document.
+    matches!(client.get(IMAGE_UPDATER_API).await, Err(ApiError::UnknownPath { .. })).then(Vec::new)
+}
+
 /// Returns an object in the form of an export, which has no owners and omits Argo CD's own namespace.
-fn exported(mut object: Value, namespace: &str) -> Manifest {
+fn exported(mut object: Value, namespace: &str) -> InputObject {
     json::remove(&mut object, &["metadata", "ownerReferences"]);
     if manifest::namespace(&object) == namespace {
         json::remove(&mut object, &["metadata", "namespace"]);
     }
-    Manifest { object, location: "Argo CD".to_owned() }
+    InputObject { object, location: "Argo CD".to_owned() }
 }

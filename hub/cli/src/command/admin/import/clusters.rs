@@ -7,16 +7,13 @@ use std::{
 
 use anyhow::Result;
 use serde_json::{Value, json};
+use windlass_migrate::{fleet::Fleet, import::plan::ImportPlan};
 use windlass_model::{
     manifest,
     resource::{ClusterMode, Destination, Kind},
 };
 
-use super::plan::ImportPlan;
-use crate::{
-    client::{Client, Query, path},
-    command::migrate::fleet::Fleet,
-};
+use crate::client::{Client, Query, path};
 
 /// The time for which the import waits after the hub has last created a Cluster from a Secret.
 const CLUSTER_WAIT: Duration = Duration::from_secs(15);

@@ -1,13 +1,15 @@
-//! Writes one imported object to the hub, with the sync history of an Application.
+//! Writes imported objects to the hub, with the sync histories of Applications, and the record of the import.
 
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_model::{application_status::ApplicationStatus, manifest};
-
-use super::{
+use windlass_migrate::import::{
+    history::merged_history,
     merge::FieldNote,
+    record::ImportRecord,
     rules::{HubRules, ImportStep, MergedObject, Outcome},
 };
+use windlass_model::{application_status::ApplicationStatus, manifest, resource::Kind};
+
 use crate::client::{ApiError, Client, path};
 
 /// The number of attempts to write an object that the hub changes at the same time.
@@ -79,48 +81,16 @@ async fn put_history(client: &Client, address: &str, imported: &[Value], is_dry:
     client.patch_without_response(&format!("{address}/status"), &patch).await.map(|()| true)
 }
 
-/// Returns the entries of both histories in the order of their deployment, with increasing IDs. Returns `None` if the
-/// hub already has the newest imported entry.
-pub(super) fn merged_history(imported: &[Value], live: &[Value]) -> Option<Vec<Value>> {
-    let is_in = |list: &[Value], entry: &Value| {
-        let is_same = |other: &Value| ["deployedAt", "revision"].iter().all(|it| other.get(it) == entry.get(it));
-        list.iter().any(is_same)
-    };
-    if is_in(live, imported.last()?) {
-        return None;
-    }
-    let mut all: Vec<Value> = imported.iter().chain(live.iter().filter(|it| !is_in(imported, it))).cloned().collect();
-    all.sort_by_cached_key(|entry| json::text(entry, &["deployedAt"]).to_owned());
-    let mut next = 0;
-    for entry in &mut all {
-        let id = entry.get("id").and_then(Value::as_u64).unwrap_or_default().max(next);
-        json::set(entry, &["id"], json!(id));
-        next = id.saturating_add(1);
-    }
-    Some(all)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn merging_histories_keeps_every_entry_and_is_idempotent() {
-        let history = |days: u32, first_id: u64| -> Vec<Value> {
-            let days = (1..=5).filter(|day| (days >> (day - 1)) & 1 == 1).zip(first_id..);
-            days.map(|(day, id)| json!({"id": id, "revision": "r", "deployedAt": format!("2026-01-0{day}")})).collect()
+/// Writes the changed Secrets of the record. It fails with a conflict if another import has written them meanwhile.
+pub(super) async fn save_record(client: &Client, record: &mut ImportRecord, namespace: &str) -> Result<(), ApiError> {
+    for secret in record.changed_secrets(namespace) {
+        let object = &secret.object;
+        let stored = if secret.exists {
+            client.replace(&path(Kind::Secret, Some(namespace), Some(manifest::name(object))), object).await?
+        } else {
+            client.create(&path(Kind::Secret, Some(namespace), None), object).await?
         };
-        for (theirs, ours) in (1..32_u32).flat_map(|theirs| (0..32_u32).map(move |ours| (theirs, ours))) {
-            let (imported, live) = (history(theirs, 7), history(ours, 0));
-            let Some(merged) = merged_history(&imported, &live) else {
-                assert_eq!((ours >> theirs.ilog2()) & 1, 1, "skipped although the newest entry is missing");
-                continue;
-            };
-            let days = |list: &[Value]| list.iter().map(|it| it["deployedAt"].clone()).collect::<Vec<_>>();
-            assert_eq!(days(&merged), days(&history(theirs | ours, 0)));
-            assert!(merged.windows(2).all(|pair| pair[0]["id"].as_u64() < pair[1]["id"].as_u64()), "{merged:?}");
-            assert!(ours != 0 || merged == imported, "the IDs of Argo CD are kept");
-            assert_eq!(merged_history(&imported, &merged), None);
-        }
+        record.mark_saved(&secret, &stored);
     }
+    Ok(())
 }

@@ -10,12 +10,11 @@ use windlass_model::{
     manifest::{self, ResourceKey},
 };
 
-use super::installation::resources;
-use crate::view;
+use crate::{fields, installation::resources};
 
 /// A resource in the status of an Application of Argo CD.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct TrackedResource {
+pub struct TrackedResource {
     group: String,
     kind: String,
     namespace: String,
@@ -60,7 +59,7 @@ pub(super) fn advice(application: &Value) -> Option<String> {
     let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
     let name = match manifest::namespace(application) {
         "" => manifest::name(application).to_owned(),
-        _ => view::qualified(application),
+        _ => fields::qualified(application),
     };
     // Argo CD has no safeguard for data, so the command must not be pasted unread.
     let step = match found.iter().find(|resource| resource.may_contain_data()) {

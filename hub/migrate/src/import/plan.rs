@@ -23,21 +23,17 @@ use super::{
     rules::{HubRules, ImportStep, Origin, Outcome, shown, shown_name},
 };
 use crate::{
-    command::{
-        admin::tokens::signing_key,
-        migrate::{
-            fleet::Fleet,
-            installation::{Installation, resources},
-        },
-    },
-    view,
+    fields,
+    fleet::Fleet,
+    installation::{Installation, resources},
+    tokens::signing_key,
 };
 
 const PRUNED: [Kind; 5] =
     [Kind::Application, Kind::ApplicationSet, Kind::AppProject, Kind::Rollout, Kind::RolloutPolicy];
 /// The kinds in the order in which they are imported. Each may depend on those before it, and an ApplicationSet adopts
 /// the Applications that exist.
-pub(super) const ORDER: [Kind; 10] = [
+pub const ORDER: [Kind; 10] = [
     Kind::Namespace,
     Kind::AppProject,
     Kind::ConfigMap,
@@ -52,36 +48,36 @@ pub(super) const ORDER: [Kind; 10] = [
 
 /// The hub's objects, by their IDs as [`shown`] formats them.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct HubObjects {
-    pub(super) control_namespace: String,
-    pub(super) objects: BTreeMap<String, Value>,
+pub struct HubObjects {
+    pub control_namespace: String,
+    pub objects: BTreeMap<String, Value>,
 }
 
 impl HubObjects {
-    pub(super) fn control_object(&self, kind: Kind, name: &str) -> Option<&Value> {
+    pub fn control_object(&self, kind: Kind, name: &str) -> Option<&Value> {
         self.objects.get(&shown_name(kind, &self.control_namespace, name))
     }
 
-    pub(super) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&String, &Value)> {
+    pub fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&String, &Value)> {
         self.objects.iter().filter(move |(_, object)| kind_of(object) == Some(kind))
     }
 }
 
 /// The input and the flags of an import.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ImportRequest<'a> {
-    pub(super) installation: &'a Installation,
+pub struct ImportRequest<'a> {
+    pub installation: &'a Installation,
     /// The namespace of the objects that specify none.
-    pub(super) namespace: &'a str,
-    pub(super) observe: bool,
-    pub(super) overwrite: bool,
+    pub namespace: &'a str,
+    pub observe: bool,
+    pub overwrite: bool,
     /// The globs of `KIND/NAME` of the objects to create although they may have been deleted on the hub.
-    pub(super) create: &'a [String],
+    pub create: &'a [String],
 }
 
 /// The reason why an object of the input is not written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum SkipReason {
+pub enum SkipReason {
     #[error("it was being deleted")]
     Terminating,
     #[error("it was deleted on the hub after an earlier import; `--create {0}` creates it again")]
@@ -109,27 +105,27 @@ pub(super) enum SkipReason {
 }
 
 #[derive(Debug)]
-pub(super) struct ImportPlan {
-    pub(super) rules: HubRules,
+pub struct ImportPlan {
+    pub rules: HubRules,
     /// The objects in the order in which they are written, each with its effect.
-    pub(super) steps: Vec<(ImportStep, Result<Outcome, SkipReason>)>,
+    pub steps: Vec<(ImportStep, Result<Outcome, SkipReason>)>,
     /// The Clusters that must be in observe mode before an Application is written.
-    pub(super) observed: BTreeSet<String>,
+    pub observed: BTreeSet<String>,
     /// The URLs of the Clusters that the hub will create from Secrets.
-    pub(super) awaited: BTreeSet<String>,
+    pub awaited: BTreeSet<String>,
     /// The objects that were imported earlier, and that only the hub still has.
-    pub(super) missing: Vec<String>,
+    pub missing: Vec<String>,
     /// The objects that `--prune` deletes.
-    pub(super) prunable: Vec<(Kind, Value)>,
+    pub prunable: Vec<(Kind, Value)>,
     /// One message for each object of a kind that the hub does not store.
-    pub(super) unknown: Vec<String>,
+    pub unknown: Vec<String>,
     /// The Clusters that the import leaves alone.
-    pub(super) cut_over: BTreeSet<String>,
+    pub cut_over: BTreeSet<String>,
 }
 
 impl ImportPlan {
     /// Returns the fields that the import would remove although no recorded import has written them, each with its object.
-    pub(super) fn discarded_fields(&self, hub: &HubObjects) -> Vec<String> {
+    pub fn discarded_fields(&self, hub: &HubObjects) -> Vec<String> {
         let mut found = Vec::new();
         for (step, _) in self.steps.iter().filter(|(_, effect)| *effect == Ok(Outcome::Updated)) {
             let Some(live) = hub.objects.get(&step.id) else { continue };
@@ -140,7 +136,7 @@ impl ImportPlan {
     }
 
     /// Returns the step after which the hub's `argocd-cm` makes Applications skip Argo CD's components, with its effect.
-    pub(super) fn step_that_skips_argo_cd(&self, hub: &HubObjects) -> Option<(&ImportStep, Outcome)> {
+    pub fn step_that_skips_argo_cd(&self, hub: &HubObjects) -> Option<(&ImportStep, Outcome)> {
         let id = shown_name(Kind::ConfigMap, &hub.control_namespace, SETTINGS_CONFIG_MAP);
         let (step, effect) = self.steps.iter().find(|(step, _)| step.id == id)?;
         let outcome = *effect.as_ref().ok()?;
@@ -148,7 +144,7 @@ impl ImportPlan {
     }
 
     /// Returns a cut-over cluster that an ApplicationSet in `namespace` would deploy to, or whose Application it would adopt.
-    pub(super) fn cut_over_cluster_of(&self, hub: &HubObjects, namespace: &str, generated: &[Value]) -> Option<String> {
+    pub fn cut_over_cluster_of(&self, hub: &HubObjects, namespace: &str, generated: &[Value]) -> Option<String> {
         let fleet = Fleet::new(hub.of_kind(Kind::Cluster).map(|(_, cluster)| cluster.clone()).collect(), Vec::new());
         let ids = generated.iter().map(|it| shown_name(Kind::Application, namespace, manifest::name(it)));
         let adopted = ids.filter_map(|id| hub.objects.get(&id));
@@ -157,7 +153,7 @@ impl ImportPlan {
 }
 
 /// Plans an import.
-pub(super) fn plan(request: ImportRequest<'_>, hub: &HubObjects, record: &ImportRecord) -> ImportPlan {
+pub fn plan(request: ImportRequest<'_>, hub: &HubObjects, record: &ImportRecord) -> ImportPlan {
     let (mut steps, unknown) = input_steps(request, record);
     let is_unrecorded = if record.exists() { record.follows_unrecorded() } else { was_imported(request, hub, &steps) };
     let mut clusters: Vec<Value> = hub.of_kind(Kind::Cluster).map(|(_, cluster)| cluster.clone()).collect();
@@ -255,7 +251,7 @@ fn was_imported(request: ImportRequest<'_>, hub: &HubObjects, steps: &[ImportSte
 }
 
 /// Returns whether the recorded imports came from another Argo CD: one with another signing key and other Applications.
-pub(super) fn is_other_installation(plan: &ImportPlan, hub: &HubObjects) -> bool {
+pub fn is_other_installation(plan: &ImportPlan, hub: &HubObjects) -> bool {
     let steps = || plan.steps.iter().map(|(step, _)| step);
     let has_other_key = steps().any(|step| {
         let keys = signing_key(&step.object).zip(hub.objects.get(&step.id).and_then(signing_key));
@@ -351,7 +347,7 @@ fn protected_objects(
     let mut protected = BTreeMap::new();
     for (id, object) in hub.objects.iter().chain(steps.iter().map(|step| (&step.id, &step.object))) {
         let Some(cluster) = cluster_of(fleet, object).filter(|cluster| cut_over.contains(cluster)) else { continue };
-        let owners = view::items(object, &["metadata", "ownerReferences"]);
+        let owners = fields::items(object, &["metadata", "ownerReferences"]);
         for owner in owners.filter(|owner| json::text(owner, &["kind"]) == Kind::ApplicationSet.info().name) {
             let set = shown_name(Kind::ApplicationSet, manifest::namespace(object), json::text(owner, &["name"]));
             protected.insert(set, cluster.clone());

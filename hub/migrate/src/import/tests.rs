@@ -12,10 +12,7 @@ use super::{
     record::ImportRecord,
     rules::{Outcome, shown},
 };
-use crate::{
-    command::migrate::installation::{InputOrigin, Installation},
-    manifest::Manifest,
-};
+use crate::installation::{InputObject, InputOrigin, Installation};
 
 const PROJECT: &str = "argoproj.io/AppProject argocd/shop";
 const SETTINGS: &str = "/ConfigMap argocd/argocd-cm";
@@ -83,7 +80,7 @@ impl FakeHub {
     }
 
     fn import(&mut self, objects: Vec<Value>, observe: bool) -> ImportPlan {
-        let manifests = objects.into_iter().map(|object| Manifest { object, location: String::new() }).collect();
+        let manifests = objects.into_iter().map(|object| InputObject { object, location: String::new() }).collect();
         let installation = Installation::new(manifests, None);
         let request = ImportRequest {
             installation: &installation,
@@ -317,7 +314,7 @@ fn during_a_migration_the_form_alone_does_not_make_a_file_a_hubs_export() {
         (vec![namespace("argocd"), namespace("default"), policy, placed("AppProject", "default")], None),
     ] {
         let settled = |named: Option<InputOrigin>, is_migrating: bool| {
-            let manifests = objects.iter().cloned().map(|object| Manifest { object, location: String::new() });
+            let manifests = objects.iter().cloned().map(|object| InputObject { object, location: String::new() });
             let mut installation = Installation::new(manifests.collect(), None);
             installation.settle_origin(named, is_migrating).ok().map(|()| installation.is_argo_cd())
         };

@@ -5,15 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use windlass_engine::diff::IgnoreRules;
+use windlass_engine::{Customizations, Extension, diff::IgnoreRules};
 use windlass_formats::json;
-use windlass_interpreter::Scripts;
 use windlass_model::{
     application_status::ApplicationStatus,
     manifest::{self, OWNER_LABEL, ResourceKey, TRACKING_ANNOTATION},
 };
 
-use crate::view;
+use crate::fields;
 
 /// The maximum number of fields that are named for one resource.
 const FIELDS_SHOWN_MAX: usize = 5;
@@ -21,20 +20,24 @@ const FIELDS_SHOWN_MAX: usize = 5;
 const ADDED_ANNOTATIONS: [&str; 2] = [TRACKING_ANNOTATION, "argocd.argoproj.io/installation-id"];
 
 /// Returns one line for each resource that differs. `application` is the hub's Application. Fields that it or the hub's
-/// `settings` ignore are not compared.
-pub(super) fn of_manifests(application: &Value, settings: &Scripts, argo: Vec<Value>, hub: Vec<Value>) -> Vec<String> {
+/// `settings` ignore are not compared. `scripts` runs their jq expressions.
+pub fn of_manifests(
+    application: &Value,
+    settings: &Customizations,
+    scripts: &dyn Extension,
+    argo: Vec<Value>,
+    hub: Vec<Value>,
+) -> Vec<String> {
     let namespace = json::text(application, &["spec", "destination", "namespace"]);
     let (mut argo, mut hub) = (by_key(argo, namespace), by_key(hub, namespace));
     let name = manifest::name(application);
     let instances = [json!(name), json!(format!("{}_{name}", manifest::namespace(application)))];
     let keys: BTreeSet<ResourceKey> = argo.keys().chain(hub.keys()).cloned().collect();
-    let rules = IgnoreRules::new(
-        view::items(application, &["spec", "ignoreDifferences"]).chain(settings.customizations().ignored()),
-    );
+    let rules = IgnoreRules::new(fields::items(application, &["spec", "ignoreDifferences"]).chain(settings.ignored()));
     let describe = |key: ResourceKey| match (argo.remove(&key), hub.remove(&key)) {
         (Some(mut theirs), Some(mut ours)) => {
             let namespace = if key.namespace.is_empty() { namespace } else { &key.namespace }.to_owned();
-            if rules.of(&ResourceKey { namespace, ..key.clone() }).strip(&mut theirs, &mut ours, settings).is_err() {
+            if rules.of(&ResourceKey { namespace, ..key.clone() }).strip(&mut theirs, &mut ours, scripts).is_err() {
                 return Some(format!("{key} was not compared, because a jq expression of ignoreDifferences fails"));
             }
             // With tracking by label, Argo CD adds the Application's name under a configurable key.
@@ -54,8 +57,8 @@ pub(super) fn of_manifests(application: &Value, settings: &Scripts, argo: Vec<Va
 }
 
 /// Returns the reason why two Applications have different sync statuses.
-pub(super) fn sync_reason(argo: &Value, hub: &Value) -> String {
-    let (application, is_hub) = if view::sync_status(hub) == "Synced" { (argo, false) } else { (hub, true) };
+pub fn sync_reason(argo: &Value, hub: &Value) -> String {
+    let (application, is_hub) = if fields::sync_status(hub) == "Synced" { (argo, false) } else { (hub, true) };
     let (status, (system, program)) =
         (ApplicationStatus::of(application), if is_hub { ("Windlass", "windlass") } else { ("Argo CD", "argocd") });
     let error = status.conditions().find(|it| it.kind().ends_with("Error")).map(|it| format!("has a {}", it.kind()));
@@ -66,11 +69,11 @@ pub(super) fn sync_reason(argo: &Value, hub: &Value) -> String {
     });
     let reason =
         error.or(resource).unwrap_or_else(|| "has not compared the newest manifests with the cluster".to_owned());
-    format!("{system} {reason}: see `{program} app get {}`", view::qualified(application))
+    format!("{system} {reason}: see `{program} app get {}`", fields::qualified(application))
 }
 
 /// Returns the fields in which the specs of two Applications differ, or `None` if they have the same meaning.
-pub(super) fn of_specs(argo: &Value, hub: &Value) -> Option<String> {
+pub(crate) fn of_specs(argo: &Value, hub: &Value) -> Option<String> {
     let [theirs, ours] = [argo, hub].map(|application| {
         let mut spec = application.get("spec").cloned().unwrap_or_default();
         json::set(&mut spec, &["project"], json!(windlass_model::application::project(application)));
@@ -149,13 +152,21 @@ fn differing_fields(path: &str, theirs: &Value, ours: &Value, fields: &mut Vec<S
 
 #[cfg(test)]
 mod tests {
+    use windlass_engine::NoExtension;
+
     use super::*;
 
     fn compare(argo: Value, hub: Value) -> String {
         let ignored = json!([{"kind": "ConfigMap", "namespace": "web", "jsonPointers": ["/data/caBundle"]}]);
         let spec = json!({"destination": {"namespace": "web"}, "ignoreDifferences": ignored});
-        of_manifests(&json!({"metadata": {"name": "shop"}, "spec": spec}), &Scripts::default(), vec![argo], vec![hub])
-            .join("\n")
+        of_manifests(
+            &json!({"metadata": {"name": "shop"}, "spec": spec}),
+            &Customizations::default(),
+            &NoExtension,
+            vec![argo],
+            vec![hub],
+        )
+        .join("\n")
     }
 
     #[test]

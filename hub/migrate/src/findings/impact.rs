@@ -8,10 +8,13 @@ use windlass_formats::json;
 use windlass_model::{
     manifest,
     resource::{Kind, SETTINGS_CONFIG_MAP},
+    sources,
 };
 
-use super::installation::{Installation, generator_fields};
-use crate::view;
+use crate::{
+    fields,
+    installation::{Installation, generator_fields},
+};
 
 /// The prefixes of the keys that configure the Kustomize version whose name follows.
 const KUSTOMIZE_VERSION_KEYS: [&str; 3] = ["kustomize.path.", "kustomize.version.", "kustomize.buildOptions."];
@@ -79,7 +82,7 @@ fn of_parameter(installation: &Installation, key: &str, is_on: bool) -> Option<&
 
 /// Returns whether Argo CD ignores the `RollingSync` strategy of an ApplicationSet, as it does by default.
 pub(super) fn has_dormant_strategy(installation: &Installation, set: &Value) -> bool {
-    let has_status = |field| view::items(set, &["status", field]).next().is_some();
+    let has_status = |field| fields::items(set, &["status", field]).next().is_some();
     if json::text(set, &["spec", "strategy", "type"]) != "RollingSync" || has_status("applicationStatus") {
         return false;
     }
@@ -104,6 +107,6 @@ fn flag(config_map: &Value, key: &str) -> Option<bool> {
 fn selects_kustomize_version(installation: &Installation, version: &str) -> bool {
     let templates = installation.of_kind(Kind::ApplicationSet).filter_map(|set| json::at(set, &["spec", "template"]));
     let specs = installation.of_kind(Kind::Application).chain(templates).filter_map(|it| it.get("spec"));
-    let mut selected = specs.flat_map(view::sources).map(|source| json::text(source, &["kustomize", "version"]));
+    let mut selected = specs.flat_map(sources::of).map(|source| json::text(source, &["kustomize", "version"]));
     selected.any(|name| name == version || name.contains("{{"))
 }

@@ -8,27 +8,11 @@ use windlass_formats::{
 };
 use windlass_model::{manifest, resource::LabelSelector};
 
-use crate::{
-    client::{ApiError, Client},
-    view,
-};
+use crate::fields;
 
 pub(super) const ADVICE: &str = "relies on Argo CD Image Updater, whose version 1.x cannot use the hub: update its images with \
      Kargo, Renovate or CI (how-to/promote-images.md)";
 const IMAGE_LIST_ANNOTATION: &str = "argocd-image-updater.argoproj.io/image-list";
-const API: &str = "/apis/argocd-image-updater.argoproj.io/v1alpha1";
-
-/// Returns the ImageUpdater objects of Argo CD's cluster, or only those of `namespace` if the user may list no others. Returns
-/// `None` if they cannot be listed.
-pub(super) async fn read(client: &Client, namespace: &str) -> Option<Vec<Value>> {
-    for scope in [String::new(), format!("/namespaces/{namespace}")] {
-        if let Ok(list) = client.get(&format!("{API}{scope}/imageupdaters")).await {
-            return Some(view::items(&list, &["items"]).cloned().collect());
-        }
-    }
-    // Kubernetes checks the permission before it looks for the CRD, but every user may read the discovery document.
-    matches!(client.get(API).await, Err(ApiError::UnknownPath { .. })).then(Vec::new)
-}
 
 /// Returns whether an Application or a template has the updater's annotation, or one of `updaters` selects it.
 pub(super) fn is_updated(application: &Value, updaters: &[&Value]) -> bool {
@@ -40,5 +24,5 @@ pub(super) fn is_updated(application: &Value, updaters: &[&Value]) -> bool {
             && selector.is_none_or(|selector| selector.matches(|key: &str| manifest::label(application, key)))
     };
     manifest::annotation(application, IMAGE_LIST_ANNOTATION).is_some()
-        || updaters.iter().any(|updater| view::items(updater, &["spec", "applicationRefs"]).any(selects))
+        || updaters.iter().any(|updater| fields::items(updater, &["spec", "applicationRefs"]).any(selects))
 }

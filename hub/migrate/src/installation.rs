@@ -1,18 +1,13 @@
 //! The objects of an Argo CD installation, from an export or from its cluster, and the facts that follow from them.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::{Path, PathBuf},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::Result;
-use clap::ValueEnum;
 use serde_json::Value;
 use windlass_decide::{
     planner::{Admission, cluster_secrets::object_name},
     settings::{CASCADE_ANNOTATION, kind_of},
 };
-use windlass_formats::{json, yaml::Limits};
+use windlass_formats::json;
 use windlass_model::{
     application, manifest,
     resource::{
@@ -20,16 +15,10 @@ use windlass_model::{
     },
 };
 
-use crate::{
-    command::admin::tokens::ArgoTokens,
-    failure::Failure,
-    manifest::{Depth, Manifest, read_within},
-    output::Output,
-    view,
-};
+use crate::{fields, tokens::ArgoTokens};
 
 /// The objects with fixed names that `argocd admin export` writes.
-pub(super) const ALWAYS_EXPORTED: [(Kind, &str); 5] = [
+pub const ALWAYS_EXPORTED: [(Kind, &str); 5] = [
     (Kind::ConfigMap, SETTINGS_CONFIG_MAP),
     (Kind::ConfigMap, "argocd-rbac-cm"),
     (Kind::ConfigMap, "argocd-ssh-known-hosts-cm"),
@@ -37,43 +26,62 @@ pub(super) const ALWAYS_EXPORTED: [(Kind, &str); 5] = [
     (Kind::Secret, "argocd-secret"),
 ];
 /// The settings that `argocd admin export` omits.
-pub(super) const NEVER_EXPORTED: [(Kind, &str); 4] = [
+pub const NEVER_EXPORTED: [(Kind, &str); 4] = [
     (Kind::ConfigMap, "argocd-cmd-params-cm"),
     (Kind::ConfigMap, "argocd-gpg-keys-cm"),
     (Kind::ConfigMap, "argocd-notifications-cm"),
     (Kind::Secret, "argocd-notifications-secret"),
 ];
-/// The maximum size of an export file. An export contains the status of every Application.
-const EXPORT_BYTES_MAX: usize = 512 << 20;
-const EXPORT_OBJECTS_MAX: usize = 200_000;
-
 /// The kind, namespace and name of an object. The namespace is empty for Argo CD's own.
-pub(super) type Reference = (Kind, String, String);
+pub type Reference = (Kind, String, String);
 
 /// The system that a user names as the origin of a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum InputOrigin {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InputOrigin {
     Hub,
     ArgoCd,
 }
 
+/// The reason why an import cannot decide which system its objects come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OriginError {
+    #[error(
+        "nothing was imported, because the file is no export of a hub: give each object its namespace, and remove \
+         `status` and `metadata.uid`, or omit `--from hub`"
+    )]
+    NotFromHub,
+    #[error(
+        "nothing was imported, because the file may come from a hub or from Argo CD: pass `--from hub` to replace the \
+         hub's objects, or `--from argo-cd` to merge the file into them"
+    )]
+    Ambiguous,
+}
+
+/// An object of the input.
+#[derive(Clone, Debug, PartialEq)]
+pub struct InputObject {
+    pub object: Value,
+    /// The place from which the object was read, such as `file:line`, for error messages.
+    pub location: String,
+}
+
 /// A set of objects to check or import. An object in Argo CD's own namespace has no `metadata.namespace`.
 #[derive(Debug, Default)]
-pub(crate) struct Installation {
-    pub(crate) manifests: Vec<Manifest>,
+pub struct Installation {
+    pub manifests: Vec<InputObject>,
     /// The namespace in which Argo CD runs, if it is known.
-    pub(crate) namespace: Option<String>,
+    pub namespace: Option<String>,
     /// Whether the objects were read from a cluster instead of a file.
-    pub(crate) is_live: bool,
+    pub is_live: bool,
     /// The ImageUpdater objects of the cluster, which are not imported. It is `None` if they were not listed.
-    pub(crate) image_updaters: Option<Vec<Value>>,
+    pub image_updaters: Option<Vec<Value>>,
     /// Whether the objects are taken for Argo CD's, whatever form they have.
-    pub(crate) is_assumed_argo_cd: bool,
+    pub is_assumed_argo_cd: bool,
 }
 
 impl Installation {
     /// Creates an installation. The objects of Argo CD get the form of its export, however they were saved.
-    pub(crate) fn new(manifests: Vec<Manifest>, namespace: Option<&str>) -> Self {
+    pub fn new(manifests: Vec<InputObject>, namespace: Option<&str>) -> Self {
         let objects = || manifests.iter().map(|it| &it.object);
         let reported = objects().map(|it| json::text(it, &["status", "controllerNamespace"]));
         let settings = objects().filter(|it| manifest::name(it) == SETTINGS_CONFIG_MAP).map(manifest::namespace);
@@ -87,7 +95,7 @@ impl Installation {
 
     fn omit_own_namespace(&mut self) {
         let own = self.control_namespace().to_owned();
-        for Manifest { object, .. } in &mut self.manifests {
+        for InputObject { object, .. } in &mut self.manifests {
             if manifest::namespace(object) == own {
                 json::remove(object, &["metadata", "namespace"]);
             }
@@ -95,7 +103,7 @@ impl Installation {
     }
 
     /// Takes the objects for Argo CD's, unless a hub has marked them as its own.
-    pub(crate) fn assume_argo_cd(&mut self) {
+    pub fn assume_argo_cd(&mut self) {
         if !self.has_hub_mark() {
             self.mark_as_argo_cd();
         }
@@ -107,18 +115,12 @@ impl Installation {
     }
 
     /// Decides whose objects an import has. During a migration, their form alone never makes them a hub's.
-    pub(crate) fn settle_origin(&mut self, named: Option<InputOrigin>, is_migrating: bool) -> Result<()> {
+    pub fn settle_origin(&mut self, named: Option<InputOrigin>, is_migrating: bool) -> Result<(), OriginError> {
         match named {
-            Some(InputOrigin::Hub) if self.is_argo_cd() => {
-                let message = "nothing was imported, because the file is no export of a hub: give each object its namespace, \
-                     and remove `status` and `metadata.uid`, or omit `--from hub`";
-                return Err(Failure::new(message).into());
-            }
+            Some(InputOrigin::Hub) if self.is_argo_cd() => return Err(OriginError::NotFromHub),
             Some(InputOrigin::ArgoCd) => self.mark_as_argo_cd(),
             None if is_migrating && !self.is_argo_cd() && !self.has_hub_mark() && self.has_export_form() => {
-                let message = "nothing was imported, because the file may come from a hub or from Argo CD: pass `--from hub` \
-                     to replace the hub's objects, or `--from argo-cd` to merge the file into them";
-                return Err(Failure::new(message).into());
+                return Err(OriginError::Ambiguous);
             }
             None if is_migrating => self.assume_argo_cd(),
             Some(InputOrigin::Hub) | None => {}
@@ -145,51 +147,9 @@ impl Installation {
             && self.of_kind(Kind::AppProject).any(|it| manifest::name(it) == "default")
     }
 
-    /// Reads an export from a file, or from standard input for `-`.
-    pub(super) fn of_file(file: &Path, namespace: Option<&str>, output: &mut Output) -> Result<Self> {
-        let limits = Limits {
-            bytes: EXPORT_BYTES_MAX,
-            documents: EXPORT_OBJECTS_MAX,
-            nodes: EXPORT_BYTES_MAX / 4,
-            ..Limits::default()
-        };
-        let read = read_within(&[PathBuf::from(file)], Depth::Flat, limits, output)?;
-        if !read.problems.is_empty() {
-            return Err(Failure::new(read.problems.join("\nerror: ")).into());
-        }
-        if read.manifests.is_empty() {
-            return Err(Failure::new("the file contains no objects").into());
-        }
-        // `argocd admin export` starts with these ConfigMaps, and writes a separator after every object.
-        let names = read.manifests.iter().map(|it| (manifest::namespace(&it.object), manifest::name(&it.object)));
-        let first = ALWAYS_EXPORTED.iter().filter(|(kind, _)| *kind == Kind::ConfigMap).map(|(_, name)| ("", *name));
-        let is_long = read.manifests.len() >= first.clone().count();
-        let is_export = (is_long || read.has_separator) && names.zip(first).all(|(name, expected)| name == expected);
-        let (is_terminated, installation) = (read.ends_with_separator, Self::new(read.manifests, namespace));
-        if !is_export {
-            return Ok(installation);
-        }
-        let unterminated = (!is_terminated).then(|| "it does not end with the line `---`".to_owned());
-        if let Some(reason) = unterminated.or_else(|| installation.missing_end()) {
-            let message = format!(
-                "the export {} is cut off, because {reason}: run `argocd admin export` again. If you have edited the file, move \
-                 argocd-cm to its end to skip this check",
-                file.display()
-            );
-            return Err(Failure::new(message).into());
-        }
-        let [applications, sets] =
-            [Kind::Application, Kind::ApplicationSet].map(|kind| installation.of_kind(kind).count());
-        output.print_message(format!(
-            "The export has {applications} Applications and {sets} ApplicationSets. Compare these numbers with Argo CD, because an \
-             export that is cut off between two objects can look complete."
-        ));
-        Ok(installation)
-    }
-
     /// Returns the evidence that an export ends too early. It has the AppProjects, Applications and ApplicationSets in this order,
     /// each sorted by name, and Argo CD always has an AppProject.
-    fn missing_end(&self) -> Option<String> {
+    pub fn missing_end(&self) -> Option<String> {
         const LAST_KINDS: [&str; 3] = ["AppProject", "Application", "ApplicationSet"];
         let place = |kind: &str, name: &str| Some((LAST_KINDS.iter().position(|it| *it == kind)?, name.to_owned()));
         let own = self.objects().filter(|it| manifest::namespace(it).is_empty());
@@ -207,22 +167,22 @@ impl Installation {
         })
     }
 
-    pub(crate) fn objects(&self) -> impl Iterator<Item = &Value> {
+    pub fn objects(&self) -> impl Iterator<Item = &Value> {
         self.manifests.iter().map(|manifest| &manifest.object)
     }
 
-    pub(crate) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = &Value> {
+    pub fn of_kind(&self, kind: Kind) -> impl Iterator<Item = &Value> {
         self.objects().filter(move |object| kind_of(object) == Some(kind))
     }
 
     /// Returns the object with this name in Argo CD's own namespace.
-    pub(crate) fn find(&self, kind: Kind, name: &str) -> Option<&Value> {
+    pub fn find(&self, kind: Kind, name: &str) -> Option<&Value> {
         self.of_kind(kind).find(|object| manifest::name(object) == name && self.is_own(manifest::namespace(object)))
     }
 
     /// Returns whether the objects come from Argo CD. A hub's export specifies the namespace of every object, contains
     /// its Namespaces, and has no field that a server manages.
-    pub(crate) fn is_argo_cd(&self) -> bool {
+    pub fn is_argo_cd(&self) -> bool {
         let is_namespaced = |object: &Value| kind_of(object).is_some_and(|kind| kind.info().namespaced);
         let is_native = |object: &Value| kind_of(object).is_some_and(|kind| kind.info().group == "windlass.io");
         let is_served = |it: &Value| it.get("status").is_some() || json::at(it, &["metadata", "uid"]).is_some();
@@ -233,7 +193,7 @@ impl Installation {
                 && (self.objects().any(is_served) || (has_secret() && self.of_kind(Kind::Namespace).next().is_none())))
     }
 
-    pub(crate) fn control_namespace(&self) -> &str {
+    pub fn control_namespace(&self) -> &str {
         self.namespace.as_deref().unwrap_or(CONTROL_NAMESPACE)
     }
 
@@ -241,19 +201,19 @@ impl Installation {
         namespace.is_empty() || namespace == self.control_namespace()
     }
 
-    pub(crate) fn tokens(&self) -> ArgoTokens {
+    pub fn tokens(&self) -> ArgoTokens {
         let holders = self.of_kind(Kind::AppProject).chain(self.find(Kind::Secret, "argocd-secret"));
         ArgoTokens::of(&holders.cloned().collect::<Vec<_>>())
     }
 
-    pub(crate) fn clusters(&self) -> Vec<ClusterSecret> {
+    pub fn clusters(&self) -> Vec<ClusterSecret> {
         let own = self.of_kind(Kind::Secret).filter(|secret| self.is_own(manifest::namespace(secret)));
         own.filter_map(ClusterSecret::read).collect()
     }
 
     /// Returns a message for each cluster Secret whose Cluster would have the name of another cluster's, by the Secret's name.
     /// Applications for one of them could reach the other.
-    pub(crate) fn colliding_clusters(&self) -> BTreeMap<&str, String> {
+    pub fn colliding_clusters(&self) -> BTreeMap<&str, String> {
         let (mut first, mut found) = (BTreeMap::new(), BTreeMap::new());
         // A hub's export has its Clusters.
         if self.of_kind(Kind::Cluster).next().is_some() {
@@ -277,7 +237,7 @@ impl Installation {
 
     /// Returns each cluster Secret that has the server of an earlier one, with its cluster's name and that earlier Secret. A server
     /// has only one Cluster.
-    pub(super) fn shadowed_clusters(&self) -> Vec<(&str, String, &str)> {
+    pub(crate) fn shadowed_clusters(&self) -> Vec<(&str, String, &str)> {
         let (mut first, mut found) = (BTreeMap::new(), Vec::new());
         for secret in self.of_kind(Kind::Secret).filter(|secret| self.is_own(manifest::namespace(secret))) {
             let (Some(cluster), own) = (ClusterSecret::read(secret), manifest::name(secret)) else { continue };
@@ -304,7 +264,7 @@ impl Installation {
     }
 
     /// Returns the rules of the hub after the import. A file without any AppProject is taken for a part of an installation.
-    pub(super) fn admission(&self) -> Admission {
+    pub(crate) fn admission(&self) -> Admission {
         let objects: Vec<&Value> = self.objects().collect();
         let mut admission = Admission::of_objects(self.control_namespace(), &objects);
         if self.of_kind(Kind::AppProject).next().is_none() {
@@ -314,7 +274,7 @@ impl Installation {
     }
 
     /// Returns whether an Application deploys to the cluster in which Argo CD runs, under any name.
-    pub(super) fn deploys_next_to_argo_cd(&self, application: &Value) -> bool {
+    pub(crate) fn deploys_next_to_argo_cd(&self, application: &Value) -> bool {
         let name = json::text(application, &["spec", "destination", "name"]);
         let is_named = |secret: &Value| {
             ClusterSecret::read(secret).is_some_and(|cluster| cluster.name == name && is_own_server(&cluster.server))
@@ -323,7 +283,7 @@ impl Installation {
     }
 
     /// Returns the Secrets and ConfigMaps that an object refers to and that are not among the objects.
-    pub(super) fn missing_references_of(&self, object: &Value) -> BTreeSet<Reference> {
+    pub(crate) fn missing_references_of(&self, object: &Value) -> BTreeSet<Reference> {
         let mut found = references(object);
         found.retain(|(kind, namespace, name)| {
             !self.of_kind(*kind).any(|known| manifest::name(known) == name && manifest::namespace(known) == namespace)
@@ -331,21 +291,21 @@ impl Installation {
         found
     }
 
-    pub(super) fn missing_references(&self) -> BTreeSet<Reference> {
+    pub fn missing_references(&self) -> BTreeSet<Reference> {
         self.objects().flat_map(|object| self.missing_references_of(object)).collect()
     }
 }
 
 /// Returns the resources that Argo CD lists in an Application's status.
 pub(crate) fn resources(application: &Value) -> impl Iterator<Item = &Value> {
-    view::items(application, &["status", "resources"])
+    fields::items(application, &["status", "resources"])
 }
 
 fn is_own_server(server: &str) -> bool {
     server.trim_end_matches('/') == IN_CLUSTER_SERVER
 }
 
-pub(super) fn targets_in_cluster(application: &Value) -> bool {
+pub(crate) fn targets_in_cluster(application: &Value) -> bool {
     let text = |field| json::text(application, &["spec", "destination", field]);
     is_own_server(text("server")) || text("name") == IN_CLUSTER_NAME
 }
@@ -380,7 +340,7 @@ fn references(object: &Value) -> BTreeSet<Reference> {
 }
 
 /// Returns every field of an ApplicationSet's generators, at any depth, except for the user's own data.
-pub(super) fn generator_fields(set: &Value) -> Vec<(&str, &Value)> {
+pub(crate) fn generator_fields(set: &Value) -> Vec<(&str, &Value)> {
     let (mut found, mut rest) = (Vec::new(), Vec::from_iter(json::at(set, &["spec", "generators"])));
     while let Some(value) = rest.pop() {
         rest.extend(value.as_array().into_iter().flatten());

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use windlass_formats::{json, semver::Version};
+use windlass_hub_core::applications::has_automated_sync;
 use windlass_model::{
     application::{is_operating, is_skipped},
     application_status::ApplicationStatus,
@@ -16,8 +17,7 @@ use windlass_model::{
     views::ClusterRef,
 };
 
-use super::{differences::of_specs, installation::resources};
-use crate::view::{self, Policy};
+use crate::{differences::of_specs, fields, installation::resources};
 
 /// The first version of Argo CD that obeys `skip-reconcile` on a cluster Secret.
 const FIRST_PAUSING_VERSION: &str = "3.4.0-0";
@@ -33,7 +33,7 @@ const BLOCKING_CONDITIONS: [&str; 6] = [
 
 /// The state of Argo CD's application controllers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Controllers {
+pub enum Controllers {
     /// All of them are scaled to zero, and their Pods are gone.
     Stopped,
     /// One of them is too old to pause a whole cluster.
@@ -44,24 +44,25 @@ pub(super) enum Controllers {
 }
 
 /// The objects that concern one cluster.
-pub(super) struct ClusterView<'a> {
-    pub(super) cluster: &'a Value,
-    pub(super) on_hub: &'a [&'a Value],
-    pub(super) in_argo: &'a [&'a Value],
+#[derive(Debug)]
+pub struct ClusterView<'a> {
+    pub cluster: &'a Value,
+    pub on_hub: &'a [&'a Value],
+    pub in_argo: &'a [&'a Value],
     /// Whether Argo CD has Secrets for the cluster, and all of them have `skip-reconcile`.
-    pub(super) is_paused_in_argo: bool,
-    pub(super) controllers: Controllers,
+    pub is_paused_in_argo: bool,
+    pub controllers: Controllers,
 }
 
 impl Controllers {
     /// Reads the StatefulSets and Deployments of Argo CD's namespace.
-    pub(super) fn of(workloads: &[Value]) -> Self {
+    pub fn of(workloads: &[Value]) -> Self {
         let found: Vec<&Value> =
             workloads.iter().filter(|it| manifest::name(it).ends_with("application-controller")).collect();
         let replicas = |workload: &Value, part: &str| json::at(workload, &[part, "replicas"]).and_then(Value::as_u64);
         let is_stopped = |it: &&Value| replicas(it, "spec") == Some(0) && replicas(it, "status").unwrap_or(0) == 0;
         let is_current = |workload: &&Value| {
-            let container = view::items(workload, &["spec", "template", "spec", "containers"]).next()?;
+            let container = fields::items(workload, &["spec", "template", "spec", "containers"]).next()?;
             let (_, tag) = json::text(container, &["image"]).split('@').next()?.rsplit_once(':')?;
             let version = Version::parse(tag.trim_start_matches('v')).ok()?;
             Some(version.precedence(&Version::parse(FIRST_PAUSING_VERSION).ok()?).is_ge())
@@ -79,7 +80,7 @@ impl Controllers {
 
 impl ClusterView<'_> {
     /// Returns the reasons why both systems could write to the cluster, or why the hub's view of it may be outdated.
-    pub(super) fn obstacles(&self) -> Vec<String> {
+    pub fn obstacles(&self) -> Vec<String> {
         let mut found = Vec::new();
         if ClusterRef::new(self.cluster).phase() != ClusterPhase::Connected {
             found.push("its agent is not connected".to_owned());
@@ -93,20 +94,20 @@ impl ClusterView<'_> {
         found.extend(self.on_hub.iter().find_map(|application| {
             let mut all = ApplicationStatus::of(application).conditions();
             let condition = all.find(|it| it.kind() == conditions::AGENT_UPGRADE_REQUIRED)?;
-            Some(format!("{}: {}", view::qualified(application), condition.message()))
+            Some(format!("{}: {}", fields::qualified(application), condition.message()))
         }));
         found.extend(self.reconciliation_by_argo_cd());
         for application in self.in_argo.iter().filter(|it| is_operating(it)) {
-            found.push(format!("Argo CD has not finished a sync of {}", view::qualified(application)));
+            found.push(format!("Argo CD has not finished a sync of {}", fields::qualified(application)));
         }
         for application in self.on_hub.iter().filter(|it| json::at(it, &["metadata", "deletionTimestamp"]).is_some()) {
-            found.push(format!("the hub has not finished deleting {}", view::qualified(application)));
+            found.push(format!("the hub has not finished deleting {}", fields::qualified(application)));
         }
         found
     }
 
     /// Returns a message if Argo CD still reconciles an Application of the cluster.
-    pub(super) fn reconciliation_by_argo_cd(&self) -> Option<String> {
+    pub fn reconciliation_by_argo_cd(&self) -> Option<String> {
         let is_stopped = match self.controllers {
             Controllers::Stopped => true,
             Controllers::Old => false,
@@ -119,16 +120,16 @@ impl ClusterView<'_> {
             "Argo CD still reconciles {} of its Applications, such as {}; set the annotation {SKIP_RECONCILE_ANNOTATION}=true \
              on each of them{secret}, or scale the application controller to zero",
             reconciled.len(),
-            view::qualified(first)
+            fields::qualified(first)
         ))
     }
 
     /// Returns the reasons why the cutover would change the cluster, or leave an Application unmanaged.
-    pub(super) fn differences(&self) -> Vec<String> {
-        let on_hub: BTreeMap<String, &Value> = self.on_hub.iter().map(|it| (view::qualified(it), *it)).collect();
+    pub fn differences(&self) -> Vec<String> {
+        let on_hub: BTreeMap<String, &Value> = self.on_hub.iter().map(|it| (fields::qualified(it), *it)).collect();
         let mut found = Vec::new();
         for theirs in self.in_argo {
-            let name = view::qualified(theirs);
+            let name = fields::qualified(theirs);
             let Some(ours) = on_hub.get(&name) else {
                 found.push(format!("only Argo CD deploys {name} to it"));
                 continue;
@@ -142,7 +143,7 @@ impl ClusterView<'_> {
                 format!("{name}: the Secret {secret} gets another hash suffix, so the next sync restarts the Pods that use it")
             }));
         }
-        let in_argo: BTreeSet<String> = self.in_argo.iter().map(|it| view::qualified(it)).collect();
+        let in_argo: BTreeSet<String> = self.in_argo.iter().map(|it| fields::qualified(it)).collect();
         for (name, application) in &on_hub {
             if !in_argo.contains(name) {
                 found.push(format!("only the hub deploys {name} to it; if Argo CD has moved it, repeat the import"));
@@ -153,19 +154,19 @@ impl ClusterView<'_> {
             }
         }
         for application in self.on_hub {
-            found.extend(pending_change(application).map(|why| format!("{}: {why}", view::qualified(application))));
+            found.extend(pending_change(application).map(|why| format!("{}: {why}", fields::qualified(application))));
         }
         found
     }
 }
 
 /// Returns whether the agent of a Cluster has reported that it only observes.
-pub(super) fn is_observing(cluster: &Value) -> bool {
+pub fn is_observing(cluster: &Value) -> bool {
     ClusterRef::new(cluster).status().facts().is_observing()
 }
 
 /// Returns a name without the hash that Kustomize has appended, or `None` if it has none.
-pub(super) fn without_hash(name: &str) -> Option<&str> {
+pub(crate) fn without_hash(name: &str) -> Option<&str> {
     let (stem, hash) = name.rsplit_once('-')?;
     (hash.len() == 10 && hash.chars().all(|it| "2456789bcdfghkmt".contains(it))).then_some(stem)
 }
@@ -187,12 +188,12 @@ fn pending_change(application: &Value) -> Option<String> {
     if is_operating(application) {
         return Some("a sync is waiting on the hub".to_owned());
     }
-    if is_skipped(application) || Policy::of(application.get("spec")?) == Policy::Manual {
+    if is_skipped(application) || !has_automated_sync(application) {
         return None;
     }
     let status = ApplicationStatus::of(application);
     if status.sync().status() != Some(SyncStatus::Synced) {
-        return Some(format!("the Application is {}, and its sync is automated", view::sync_status(application)));
+        return Some(format!("the Application is {}, and its sync is automated", fields::sync_status(application)));
     }
     status.conditions().find(|it| BLOCKING_CONDITIONS.contains(&it.kind())).map(|it| it.message().to_owned())
 }

@@ -33,7 +33,7 @@ enum MergeSide {
 
 /// The knowledge about the last import of an object.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Baseline<'a> {
+pub(crate) enum Baseline<'a> {
     /// The fingerprint of the imported value, or `None` if the input did not have the field.
     Recorded(Option<&'a Value>),
     /// The object was never imported. The input replaces its spec, and the hub's other fields stay.
@@ -47,13 +47,13 @@ pub(super) enum Baseline<'a> {
 
 /// A decision about one field that the user must know of.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct FieldNote {
-    pub(super) field: String,
-    pub(super) decision: FieldDecision,
+pub struct FieldNote {
+    pub field: String,
+    pub decision: FieldDecision,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FieldDecision {
+pub enum FieldDecision {
     Overwritten,
     NotRestored,
     Removed,
@@ -64,7 +64,7 @@ pub(super) enum FieldDecision {
 }
 
 impl FieldDecision {
-    pub(super) const fn explanation(self) -> &'static str {
+    pub const fn explanation(self) -> &'static str {
         match self {
             Self::Overwritten => "was also changed on the hub, and gets the value of the input",
             Self::NotRestored => "has changed in the input, but stays removed on the hub",
@@ -135,12 +135,12 @@ struct Merger<'a> {
 }
 
 /// Returns a digest of each separately merged part of an object. It contains no value.
-pub(super) fn fingerprint(kind: Kind, object: &Value) -> Value {
+pub(crate) fn fingerprint(kind: Kind, object: &Value) -> Value {
     Merger::new(kind, object).fingerprint(object)
 }
 
 /// Returns the object that the hub should have.
-pub(super) fn merge(kind: Kind, base: Baseline<'_>, input: &Value, hub: &Value) -> (Value, Vec<FieldNote>) {
+pub(crate) fn merge(kind: Kind, base: Baseline<'_>, input: &Value, hub: &Value) -> (Value, Vec<FieldNote>) {
     let mut merger = Merger::new(kind, input);
     let merged = merger.merge(base, Some(input), Some(hub));
     (merged.unwrap_or_else(|| hub.clone()), merger.notes)

@@ -24,7 +24,7 @@ use windlass_model::{
     resource::{ApplicationSpec, KINDS, Kind, SETTINGS_CONFIG_MAP, parse},
 };
 
-use super::installation::{Installation, resources};
+use crate::installation::{Installation, resources};
 
 /// The result of the write gate for a parent whose project is not trusted.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ impl<'a> Parents<'a> {
         Self { installation, admission: installation.admission(), routing, objects: keyed.collect(), containers }
     }
 
-    pub(super) const fn admission(&self) -> &Admission {
+    pub(crate) const fn admission(&self) -> &Admission {
         &self.admission
     }
 

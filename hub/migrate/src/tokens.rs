@@ -3,20 +3,20 @@
 //! The hub accepts a token of Argo CD only if it is signed with the exported key and the export lists its ID. It revokes the
 //! imported tokens that a later export no longer lists.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
-use windlass_formats::{json, percent, time::Millis};
-use windlass_model::resource::Kind;
-
-use crate::client::{self, Client};
+use windlass_formats::{json, time::Millis};
 
 const KEY: &str = "server.secretkey";
 
 /// The tokens that an Argo CD export lists.
 #[derive(Default)]
-pub(crate) struct ArgoTokens {
+pub struct ArgoTokens {
     signing_key: Vec<u8>,
     /// The tokens of each holder by ID, in the format of the hub's API.
     listed: BTreeMap<TokenHolder, BTreeMap<String, Value>>,
@@ -25,39 +25,26 @@ pub(crate) struct ArgoTokens {
     /// Whether the export lacks `argocd-secret`, so that the tokens of all accounts are left as they are.
     omits_accounts: bool,
     /// One message for each group of tokens that cannot be carried over.
-    pub(crate) notes: Vec<String>,
+    pub notes: Vec<String>,
 }
 
-/// The outcome of importing tokens.
-#[derive(Default)]
-pub(crate) struct ImportedTokens {
-    /// The number of earlier imported tokens that the export no longer lists.
-    pub(crate) revoked: usize,
-    /// The number of listed tokens that were revoked earlier.
-    pub(crate) skipped: usize,
-    /// The ID and the holder of each token that a repeated import has not added.
-    pub(crate) withheld: Vec<String>,
-    /// One message for each account or role that failed.
-    pub(crate) failures: Vec<String>,
-}
-
-/// The options of one import of tokens.
-#[derive(Clone, Copy)]
-pub(crate) struct TokenImport {
-    /// Whether no token is added.
-    pub(crate) is_repeated: bool,
-    pub(crate) is_dry: bool,
-}
-
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum TokenHolder {
+/// An account or a project role that can have tokens.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TokenHolder {
     Account(String),
     Role { project: String, role: String },
 }
 
+/// Omits the signing key.
+impl fmt::Debug for ArgoTokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ArgoTokens").field("listed", &self.listed).finish_non_exhaustive()
+    }
+}
+
 impl ArgoTokens {
     /// Collects the tokens from `argocd-secret` and the AppProjects, which must still have their status.
-    pub(crate) fn of(objects: &[Value]) -> Self {
+    pub fn of(objects: &[Value]) -> Self {
         let mut tokens = Self::default();
         for object in objects {
             match (json::text(object, &["kind"]), json::text(object, &["metadata", "name"])) {
@@ -78,77 +65,42 @@ impl ArgoTokens {
     }
 
     /// Collects the tokens of AppProjects from an export without `argocd-secret`. `signing_key` was imported earlier.
-    pub(crate) fn of_roles<'a>(signing_key: Vec<u8>, projects: impl Iterator<Item = &'a Value>) -> Self {
+    pub fn of_roles<'a>(signing_key: Vec<u8>, projects: impl Iterator<Item = &'a Value>) -> Self {
         let mut tokens = Self { signing_key, omits_accounts: true, ..Self::default() };
         projects.for_each(|project| tokens.add_roles(json::text(project, &["metadata", "name"]), project));
         tokens
     }
 
     /// Returns empty lists for all accounts and the roles of `projects`. Importing them revokes the tokens of `signing_key`.
-    pub(crate) fn revoking_all<'a>(signing_key: Vec<u8>, projects: impl Iterator<Item = &'a Value>) -> Self {
+    pub fn revoking_all<'a>(signing_key: Vec<u8>, projects: impl Iterator<Item = &'a Value>) -> Self {
         let mut tokens = Self { omits_accounts: false, ..Self::of_roles(signing_key, projects) };
         tokens.listed.values_mut().for_each(BTreeMap::clear);
         tokens
     }
 
-    pub(crate) fn signing_key(&self) -> Option<&[u8]> {
+    pub fn signing_key(&self) -> Option<&[u8]> {
         Some(self.signing_key.as_slice()).filter(|key| !key.is_empty())
     }
 
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.listed.values().map(BTreeMap::len).sum()
     }
 
-    /// Makes the hub's imported tokens equal to those of the export. The hub's projects are in `namespace`.
-    pub(crate) async fn import(mut self, client: &Client, namespace: &str, options: TokenImport) -> ImportedTokens {
-        let TokenImport { is_repeated, is_dry } = options;
-        let query = if is_dry { "?dryRun=All" } else { "" };
-        let mut result = ImportedTokens::default();
-        // The export may not mention an account whose last token was revoked.
-        match client.get("/apis/windlass.io/v1alpha1/accounts").await {
-            _ if self.omits_accounts => {}
-            Ok(accounts) => {
-                let accounts = accounts.get("items").and_then(Value::as_array).into_iter().flatten();
-                for name in accounts.map(|it| json::text(it, &["name"])).filter(|it| !self.unreadable.contains(*it)) {
-                    self.listed.entry(TokenHolder::Account(name.to_owned())).or_default();
-                }
-            }
-            Err(error) => result.failures.push(format!("cannot list the accounts to revoke their old tokens: {error}")),
+    /// Returns the tokens of each holder by ID, in the format of the hub's API.
+    pub const fn listed(&self) -> &BTreeMap<TokenHolder, BTreeMap<String, Value>> {
+        &self.listed
+    }
+
+    /// Returns whether the export lacks `argocd-secret`, so that the tokens of all accounts are left as they are.
+    pub const fn omits_accounts(&self) -> bool {
+        self.omits_accounts
+    }
+
+    /// Adds an empty list for each account of the hub that the export does not mention, which revokes its imported tokens.
+    pub fn add_hub_accounts<'a>(&mut self, names: impl Iterator<Item = &'a str>) {
+        for name in names.filter(|name| !self.unreadable.contains(*name)) {
+            self.listed.entry(TokenHolder::Account(name.to_owned())).or_default();
         }
-        for (holder, tokens) in &self.listed {
-            let (path, name) = match holder {
-                TokenHolder::Account(name) => (
-                    format!("/apis/windlass.io/v1alpha1/accounts/{}", percent::encode(name)),
-                    format!("account {name}"),
-                ),
-                TokenHolder::Role { project, role } => {
-                    let path = client::path(Kind::AppProject, Some(namespace), Some(project));
-                    (format!("{path}/roles/{}", percent::encode(role)), format!("role {role} of project {project}"))
-                }
-            };
-            let items: Vec<&Value> = tokens.values().collect();
-            let body = json!({"signingKey": STANDARD.encode(&self.signing_key), "items": items, "complete": true, "repeated": is_repeated});
-            match client.replace(&format!("{path}/tokens{query}"), &body).await {
-                Ok(counts) => {
-                    let count =
-                        |field: &str| counts.get(field).and_then(Value::as_u64).and_then(|it| usize::try_from(it).ok());
-                    result.revoked += count("revoked").unwrap_or_default();
-                    result.skipped += count("skipped").unwrap_or_default();
-                    let ids = counts.get("withheld").and_then(Value::as_array).into_iter().flatten();
-                    result.withheld.extend(ids.filter_map(Value::as_str).map(|id| format!("{id} of {name}")));
-                }
-                // A dry run has not created the account or role.
-                Err(error) if error.is_not_found() && is_dry => {
-                    result.withheld.extend(tokens.keys().filter(|_| is_repeated).map(|id| format!("{id} of {name}")));
-                }
-                // The account or role was removed on the hub.
-                Err(error) if error.is_not_found() && (is_repeated || tokens.is_empty()) => {
-                    result.skipped += tokens.len()
-                }
-                Err(error) => result.failures.push(format!("cannot import the tokens of {name}: {error}")),
-            }
-        }
-        result
     }
 
     fn add_accounts(&mut self, data: &BTreeMap<String, Vec<u8>>) {
@@ -196,13 +148,13 @@ impl ArgoTokens {
 }
 
 /// Returns the key in an `argocd-secret` with which Argo CD signs tokens.
-pub(super) fn signing_key(secret: &Value) -> Option<Vec<u8>> {
+pub fn signing_key(secret: &Value) -> Option<Vec<u8>> {
     secret_data(secret).remove(KEY).filter(|key| !key.is_empty())
 }
 
 /// Keeps the passwords that were changed on the hub after an earlier import of the same `argocd-secret`. Both Secrets then
 /// have the same signing key. Before the first import, the hub's passwords are newer too, but must be replaced.
-pub(super) fn keep_newer_passwords(imported: &mut Value, live: &Value) {
+pub(crate) fn keep_newer_passwords(imported: &mut Value, live: &Value) {
     let (theirs, ours) = (secret_data(imported), secret_data(live));
     if !theirs.contains_key(KEY) || theirs.get(KEY) != ours.get(KEY) {
         return;

@@ -3,6 +3,10 @@
 //! Invariant: every object gets exactly one report, and no message contains a value of a Secret. Validation and
 //! unsupported settings use the hub's own rules.
 
+mod image_updater;
+mod impact;
+mod leftovers;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -28,17 +32,17 @@ use windlass_model::{
         ApplicationSpec, CONTROL_NAMESPACE, ClusterSecret, IN_CLUSTER_NAME, Kind, SETTINGS_CONFIG_MAP,
         SKIP_RECONCILE_ANNOTATION, parse,
     },
+    sources,
     status::conditions,
 };
 
-use super::{
-    image_updater, impact,
+pub use self::leftovers::TrackedResource;
+use crate::{
+    fields,
     installation::{Installation, NEVER_EXPORTED, generator_fields, resources},
-    leftovers::{self, TrackedResource},
     parents::{ParentAccess, Parents},
     readiness::without_hash,
 };
-use crate::view;
 
 const INSTALL_AGENT: &str =
     "the cluster needs an agent: after the import, run `windlass cluster add --waiting --image IMAGE`";
@@ -48,7 +52,7 @@ const LIVE_IMPORT: &str = "`windlass admin import --argocd-kube-context CONTEXT`
 
 /// How well an object or a setting works, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(crate) enum Support {
+pub enum Support {
     Works,
     NeedsAction,
     Unsupported,
@@ -56,29 +60,29 @@ pub(crate) enum Support {
 
 /// One fact about an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Finding {
-    pub(crate) result: Support,
-    pub(crate) message: String,
+pub struct Finding {
+    pub result: Support,
+    pub message: String,
     /// Whether the hub returns the same warning or error when the object is written.
     #[serde(skip)]
-    pub(crate) is_reported_by_hub: bool,
+    pub is_reported_by_hub: bool,
 }
 
 /// The findings about one object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct ObjectReport {
-    pub(crate) kind: String,
+pub struct ObjectReport {
+    pub kind: String,
     /// The name, as `NAMESPACE/NAME` outside Argo CD's own namespace.
-    pub(crate) name: String,
+    pub name: String,
     /// The worst result of the findings.
-    pub(crate) result: Support,
-    pub(crate) findings: Vec<Finding>,
+    pub result: Support,
+    pub findings: Vec<Finding>,
     /// Whether the object has manifests, which the result does not cover.
     #[serde(rename = "notRendered", skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_unrendered: bool,
+    pub is_unrendered: bool,
     /// The resources that Argo CD tracks for an Application, but that Git no longer has.
     #[serde(rename = "notInGit", skip_serializing_if = "Vec::is_empty")]
-    pub(crate) not_in_git: Vec<TrackedResource>,
+    pub not_in_git: Vec<TrackedResource>,
 }
 
 impl ObjectReport {
@@ -104,7 +108,7 @@ fn action(message: impl Into<String>) -> Finding {
 }
 
 /// Returns a report for each object, for the tokens, and for Argo CD's own cluster if it is used without a Secret.
-pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
+pub fn assess(installation: &Installation) -> Vec<ObjectReport> {
     let (parents, colliding) = (Parents::of(installation), installation.colliding_clusters());
     let shadowed = installation.shadowed_clusters();
     let listed = installation.objects().filter(|object| manifest::kind(object) == "ImageUpdater");
@@ -116,7 +120,7 @@ pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
     let report = |object: &Value| {
         let name = match manifest::namespace(object) {
             "" => manifest::name(object).to_owned(),
-            _ => view::qualified(object),
+            _ => fields::qualified(object),
         };
         let mut findings = of_object(installation, &parents, object);
         let collision = colliding.get(name.as_str()).filter(|_| kind_of(object) == Some(Kind::Secret));
@@ -256,19 +260,19 @@ fn by_hub_rules(installation: &Installation, kind: Kind, object: &Value) -> Vec<
 
 /// Returns the findings about the plugins and encrypted files of an Application or a template.
 fn of_sources(application: &Value) -> Vec<Finding> {
-    let sources = application.get("spec").map(view::sources).unwrap_or_default();
+    let sources = application.get("spec").map(sources::of).unwrap_or_default();
     let mut plugins: Vec<&str> = sources
         .iter()
         .filter_map(|source| source.get("plugin").filter(|plugin| plugin.is_object()))
         .map(|plugin| json::text(plugin, &["name"]))
         .collect();
     let mut types =
-        view::items(application, &["status", "sourceTypes"]).chain(json::at(application, &["status", "sourceType"]));
+        fields::items(application, &["status", "sourceTypes"]).chain(json::at(application, &["status", "sourceType"]));
     if plugins.is_empty() && types.any(|kind| kind == "Plugin") {
         plugins.push("");
     }
     let is_sops = |name: &str| name.contains("sops") || name.contains("helm-secrets");
-    let value_files = sources.iter().flat_map(|source| view::items(source, &["helm", "valueFiles"]));
+    let value_files = sources.iter().flat_map(|source| fields::items(source, &["helm", "valueFiles"]));
     // A scheme can follow a source's `ref`, as in `$values/secrets://a.yaml`.
     let schemes = value_files.filter_map(|file| file.as_str()?.split_once("://")?.0.rsplit('/').next());
     let (encrypted, others): (BTreeSet<&str>, BTreeSet<&str>) = schemes.partition(|it| it.starts_with("secrets"));
@@ -337,7 +341,7 @@ fn of_admission(installation: &Installation, admission: &Admission, application:
 
 /// Returns the finding for an Application that the hub would not sync. It fails the check if Argo CD does sync it.
 fn refusal(application: &Value, message: String) -> Finding {
-    let is_deployed = view::sync_status(application) == "Synced";
+    let is_deployed = fields::sync_status(application) == "Synced";
     finding(if is_deployed { Support::Unsupported } else { Support::NeedsAction }, message)
 }
 
@@ -397,7 +401,7 @@ fn of_hashed_secrets(installation: &Installation, application: &Value) -> Option
         |it: &&Value| json::text(it, &["kind"]) == "Secret" && without_hash(json::text(it, &["name"])).is_some();
     let name = json::text(resources(application).find(is_hashed)?, &["name"]);
     let settings = installation.find(Kind::ConfigMap, SETTINGS_CONFIG_MAP).unwrap_or(&Value::Null);
-    let sources = application.get("spec").map(view::sources).unwrap_or_default();
+    let sources = application.get("spec").map(sources::of).unwrap_or_default();
     let may_use_ksops = json::text(settings, &["data", "kustomize.buildOptions"]).contains("--enable-alpha-plugins")
         || sources.iter().any(|source| json::text(source, &["plugin", "name"]).contains("sops"));
     may_use_ksops.then(|| {

@@ -30,19 +30,18 @@ use windlass_model::{
 };
 
 use super::{
+    history::merged_history,
+    key_groups::keep_membership,
     merge::{self, Baseline, FieldDecision, FieldNote},
-    objects::merged_history,
-    parents::{listed, revoke_in, revoked_projects},
     plan::{HubObjects, ImportRequest, SkipReason},
     record::ImportRecord,
+    trust::{listed, revoke_in, revoked_projects},
 };
 use crate::{
-    command::{
-        admin::{export::strip, tokens::keep_newer_passwords},
-        key_group::keep_membership,
-        migrate::parents::{ParentAccess, Parents},
-    },
-    view,
+    export::strip,
+    fields,
+    parents::{ParentAccess, Parents},
+    tokens::keep_newer_passwords,
 };
 
 const OWNERS: [&str; 2] = ["metadata", "ownerReferences"];
@@ -52,14 +51,14 @@ const LIMITING_ANNOTATIONS: [&str; 5] =
 
 /// The effect of importing an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub enum Outcome {
     Created,
     Updated,
     Unchanged,
 }
 
 impl Outcome {
-    pub(super) const fn verb(self) -> &'static str {
+    pub const fn verb(self) -> &'static str {
         match self {
             Self::Created => "created",
             Self::Updated => "updated",
@@ -69,7 +68,7 @@ impl Outcome {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Origin {
+pub enum Origin {
     /// The object comes from Argo CD. It is merged and recorded.
     ArgoCd,
     /// The object comes from a hub's export. It replaces the hub's object.
@@ -80,22 +79,22 @@ pub(super) enum Origin {
 
 /// One object to import.
 #[derive(Clone, Debug)]
-pub(super) struct ImportStep {
+pub struct ImportStep {
     /// The kind and name, as [`shown`] formats them.
-    pub(super) id: String,
-    pub(super) kind: Kind,
-    pub(super) origin: Origin,
-    pub(super) location: String,
+    pub id: String,
+    pub kind: Kind,
+    pub origin: Origin,
+    pub location: String,
     /// The object in the form in which the hub returns it, without the fields that a server manages.
-    pub(super) object: Value,
+    pub object: Value,
     /// The object as the input has it.
-    pub(super) exported: Value,
+    pub exported: Value,
     /// The fingerprint of `object` at the last import.
-    pub(super) last: Option<Value>,
+    pub last: Option<Value>,
 }
 
 impl ImportStep {
-    pub(super) fn new(kind: Kind, exported: &Value, namespace: &str, origin: Origin, location: &str) -> Self {
+    pub fn new(kind: Kind, exported: &Value, namespace: &str, origin: Origin, location: &str) -> Self {
         let mut object = exported.clone();
         strip(&mut object);
         if kind.info().namespaced && manifest::namespace(&object).is_empty() {
@@ -103,7 +102,7 @@ impl ImportStep {
         }
         // A binding and an owner name a UID, which differs on each hub. The hub deletes an object whose owner does not exist.
         json::remove(&mut object, &["metadata", "annotations", PARENT_ANNOTATION]);
-        let has_set = view::items(&object, &OWNERS).any(|owner| json::text(owner, &["kind"]) == "ApplicationSet");
+        let has_set = fields::items(&object, &OWNERS).any(|owner| json::text(owner, &["kind"]) == "ApplicationSet");
         if has_set || origin == Origin::ArgoCd {
             json::remove(&mut object, &OWNERS);
         }
@@ -134,27 +133,27 @@ impl ImportStep {
     }
 
     /// Returns the sync history that an Application has in the input.
-    pub(super) fn history(&self) -> &[Value] {
+    pub fn history(&self) -> &[Value] {
         if self.kind == Kind::Application { ApplicationStatus::of(&self.exported).history() } else { &[] }
     }
 }
 
 /// The facts about the hub and the flags that apply to every step.
 #[derive(Clone, Debug)]
-pub(super) struct HubRules {
-    pub(super) is_argo_cd: bool,
+pub struct HubRules {
+    pub is_argo_cd: bool,
     /// Whether an import that kept no record has filled the hub.
-    pub(super) is_unrecorded: bool,
+    pub is_unrecorded: bool,
     /// The projects whose trust was revoked on the hub.
-    pub(super) revoked: BTreeSet<String>,
+    pub revoked: BTreeSet<String>,
     /// The projects that become trusted.
-    pub(super) trusted: BTreeSet<String>,
+    pub trusted: BTreeSet<String>,
     /// The revoked projects that have a parent which needs trust.
-    pub(super) still_revoked: BTreeSet<String>,
+    pub still_revoked: BTreeSet<String>,
     /// The keys that `argocd-cm` gets unless it has them.
     settings: BTreeMap<&'static str, &'static str>,
     /// The ID of the `argocd-cm` that gets `trusted` and `settings`.
-    pub(super) settings_id: String,
+    pub settings_id: String,
     control_namespace: String,
     observe: bool,
     overwrite: bool,
@@ -163,15 +162,15 @@ pub(super) struct HubRules {
 
 /// The result of merging one step into the hub's object.
 #[derive(Debug)]
-pub(super) struct MergedObject {
-    pub(super) object: Value,
+pub struct MergedObject {
+    pub object: Value,
     /// The effect on the object, without its sync history.
-    pub(super) outcome: Outcome,
-    pub(super) notes: Vec<FieldNote>,
+    pub outcome: Outcome,
+    pub notes: Vec<FieldNote>,
 }
 
 impl HubRules {
-    pub(super) fn new(
+    pub fn new(
         request: ImportRequest<'_>,
         (hub, steps): (&HubObjects, &[ImportStep]),
         record: &ImportRecord,
@@ -248,7 +247,7 @@ impl HubRules {
     }
 
     /// Notes in the record that a step has succeeded.
-    pub(super) fn record(&self, step: &ImportStep, record: &mut ImportRecord) {
+    pub fn record(&self, step: &ImportStep, record: &mut ImportRecord) {
         if step.origin == Origin::ArgoCd {
             record.insert(&step.id, merge::fingerprint(step.kind, &step.object));
         }
@@ -277,7 +276,7 @@ impl HubRules {
     }
 
     /// Returns the fields that an object of Argo CD would remove from `live`, an object that no import is known to have written.
-    pub(super) fn discarded_fields(&self, step: &ImportStep, live: &Value) -> Vec<String> {
+    pub fn discarded_fields(&self, step: &ImportStep, live: &Value) -> Vec<String> {
         let is_unknown = matches!(self.baseline(step), Baseline::First | Baseline::Unrecorded);
         if !is_unknown || is_initial_project(step.kind, live) {
             return Vec::new();
@@ -289,7 +288,7 @@ impl HubRules {
     }
 
     /// Returns the object that replaces `live`, without the fields that a server manages.
-    pub(super) fn merge(&self, step: &ImportStep, live: Option<&Value>) -> MergedObject {
+    pub fn merge(&self, step: &ImportStep, live: Option<&Value>) -> MergedObject {
         let mut live = live.cloned();
         live.iter_mut().for_each(strip);
         let (mut object, mut notes) = match (step.origin, &live) {
@@ -376,11 +375,11 @@ fn trust_addition(project: &str) -> String {
 }
 
 /// Formats an object's kind and name as argocd does, such as `argoproj.io/AppProject argocd/p`.
-pub(super) fn shown(kind: Kind, object: &Value) -> String {
+pub fn shown(kind: Kind, object: &Value) -> String {
     shown_name(kind, manifest::namespace(object), manifest::name(object))
 }
 
-pub(super) fn shown_name(kind: Kind, namespace: &str, name: &str) -> String {
+pub fn shown_name(kind: Kind, namespace: &str, name: &str) -> String {
     let info = kind.info();
     let place = if namespace.is_empty() || !info.namespaced { name.to_owned() } else { format!("{namespace}/{name}") };
     format!("{}/{} {place}", info.group, info.name)

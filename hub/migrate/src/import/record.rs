@@ -5,17 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context as _, Result};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_model::resource::Kind;
 
-use crate::{
-    client::{ApiError, Client, path},
-    command::admin::export::IMPORT_RECORD_TYPE,
-};
+use crate::export::IMPORT_RECORD_TYPE;
 
 const NAME_PREFIX: &str = "windlass-import-";
 const DATA_KEY: &str = "record";
@@ -43,22 +38,38 @@ struct RecordPart {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct ImportRecord {
+pub struct ImportRecord {
     parts: Vec<RecordPart>,
     /// The position in `parts` of each object's entry.
     positions: BTreeMap<String, usize>,
 }
 
+/// A Secret of the record that has to be written.
+#[derive(Debug)]
+pub struct RecordSecret {
+    pub object: Value,
+    /// Whether the Secret replaces a stored one.
+    pub exists: bool,
+    position: usize,
+}
+
+/// The error for a Secret of the record whose content cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot read the record of earlier imports in the Secret {NAME_PREFIX}{position}")]
+pub struct UnreadableRecord {
+    position: usize,
+    source: serde_json::Error,
+}
+
 impl ImportRecord {
     /// Reads the record. `secret` returns a Secret of the control namespace by its name.
-    pub(super) fn read<'a>(secret: impl Fn(&str) -> Option<&'a Value>) -> Result<Self> {
+    pub fn read<'a>(secret: impl Fn(&str) -> Option<&'a Value>) -> Result<Self, UnreadableRecord> {
         let mut record = Self::default();
         while let Some(stored) = secret(&format!("{NAME_PREFIX}{}", record.parts.len())) {
             let position = record.parts.len();
             let bytes = STANDARD.decode(json::text(stored, &["data", DATA_KEY])).unwrap_or_default();
-            let content: RecordContent = serde_json::from_slice(&bytes).with_context(|| {
-                format!("cannot read the record of earlier imports in the Secret {NAME_PREFIX}{position}")
-            })?;
+            let content: RecordContent =
+                serde_json::from_slice(&bytes).map_err(|source| UnreadableRecord { position, source })?;
             record.positions.extend(content.objects.keys().map(|id| (id.clone(), position)));
             let version = Some(json::text(stored, &["metadata", "resourceVersion"]).to_owned());
             record.parts.push(RecordPart { content, version, bytes: bytes.len(), is_changed: false });
@@ -66,12 +77,12 @@ impl ImportRecord {
         Ok(record)
     }
 
-    pub(super) const fn exists(&self) -> bool {
+    pub const fn exists(&self) -> bool {
         !self.parts.is_empty()
     }
 
     /// Starts the record, unless it exists.
-    pub(super) fn start(&mut self, follows_unrecorded: bool) {
+    pub fn start(&mut self, follows_unrecorded: bool) {
         if !self.exists() {
             let content = RecordContent { follows_unrecorded, ..RecordContent::default() };
             self.parts.push(RecordPart { content, is_changed: true, ..RecordPart::default() });
@@ -96,7 +107,7 @@ impl ImportRecord {
         self.parts.get(*self.positions.get(id)?)?.content.objects.get(id)
     }
 
-    pub(super) fn insert(&mut self, id: &str, fingerprint: Value) {
+    pub fn insert(&mut self, id: &str, fingerprint: Value) {
         if self.fingerprint(id) == Some(&fingerprint) {
             return;
         }
@@ -111,32 +122,35 @@ impl ImportRecord {
         }
     }
 
-    pub(super) fn remove(&mut self, id: &str) {
+    pub fn remove(&mut self, id: &str) {
         if let Some(part) = self.positions.remove(id).and_then(|position| self.parts.get_mut(position)) {
             part.content.objects.remove(id);
             part.is_changed = true;
         }
     }
 
-    /// Writes the changed Secrets. It fails with a conflict if another import has written them meanwhile.
-    pub(super) async fn save(&mut self, client: &Client, namespace: &str) -> Result<(), ApiError> {
-        for (position, part) in self.parts.iter_mut().enumerate().filter(|(_, part)| part.is_changed) {
-            let name = format!("{NAME_PREFIX}{position}");
-            let mut secret = json!({
+    /// Returns the Secrets that have changed since they were read or saved.
+    pub fn changed_secrets(&self, namespace: &str) -> Vec<RecordSecret> {
+        let mut changed = Vec::new();
+        for (position, part) in self.parts.iter().enumerate().filter(|(_, part)| part.is_changed) {
+            let mut object = json!({
                 "apiVersion": "v1", "kind": "Secret", "type": IMPORT_RECORD_TYPE,
-                "metadata": {"name": name, "namespace": namespace},
+                "metadata": {"name": format!("{NAME_PREFIX}{position}"), "namespace": namespace},
                 "data": {DATA_KEY: STANDARD.encode(json!(part.content).to_string())},
             });
-            let stored = match &part.version {
-                Some(version) => {
-                    json::set(&mut secret, &["metadata", "resourceVersion"], json!(version));
-                    client.replace(&path(Kind::Secret, Some(namespace), Some(&name)), &secret).await?
-                }
-                None => client.create(&path(Kind::Secret, Some(namespace), None), &secret).await?,
-            };
-            part.version = Some(json::text(&stored, &["metadata", "resourceVersion"]).to_owned());
+            if let Some(version) = &part.version {
+                json::set(&mut object, &["metadata", "resourceVersion"], json!(version));
+            }
+            changed.push(RecordSecret { object, exists: part.version.is_some(), position });
+        }
+        changed
+    }
+
+    /// Notes that `secret` was written. `stored` is the hub's response.
+    pub fn mark_saved(&mut self, secret: &RecordSecret, stored: &Value) {
+        if let Some(part) = self.parts.get_mut(secret.position) {
+            part.version = Some(json::text(stored, &["metadata", "resourceVersion"]).to_owned());
             part.is_changed = false;
         }
-        Ok(())
     }
 }
