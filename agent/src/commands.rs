@@ -27,7 +27,7 @@ Examples:
 pub enum Subcommand {
     /// Import an export from `windlass airgap export`, either completely or not at all.
     Import(import::ImportArgs),
-    /// Install the agent on this host from a kit (see `windlass airgap kit`), and deploy the kit's Applications.
+    /// Install the agent on this host from a kit, and deploy the Applications that the kit contains.
     ///
     /// With systemd, the agent runs as the service windlass-agent. You can repeat the command.
     Install(Box<install::InstallArgs>),

@@ -66,11 +66,11 @@ pub(crate) enum KeyGroupCommand {
     List,
     /// Print a .sops.yaml that encrypts to the current key of a group
     Recipients(GroupName),
-    /// Give clusters the keys of a group
+    /// Add clusters to a key group
     ///
     /// The clusters can then decrypt every file of the group, without a commit.
     Add(Members),
-    /// Take the keys of a group from clusters
+    /// Remove clusters from a key group
     ///
     /// A removed cluster may have kept the keys. Rotate the group's key and change the secrets afterwards.
     Remove {
