@@ -61,6 +61,7 @@ fn the_sources_follow_the_rules() -> Result<()> {
         ("one crate makes all HTTP requests", http_clients::check_owners(&sources)),
         ("HTTP clients need no CA certificates", http_clients::check(&sources)),
         ("top level modules have no import cycles", cycles::check(&sources, cycles::EXCEPTIONS)),
+        ("imports in the sync engine run one way", cycles::check_sync_engine(&sources)),
         ("mixed logical operators have parentheses", precedence::check(&sources)),
         ("no other decision imports access control", cycles::check_top("hub/decide/src", "access", &sources)),
         ("files have a module comment and stay short", layout::check_files(&sources)),

@@ -1,5 +1,5 @@
 //! Checks that a crate's top-level modules have no import cycles, so that each can be read, tested and moved
-//! independently.
+//! independently. In the sync engine, the same applies to single files, and imports follow the order of its stages.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -40,7 +40,10 @@ pub(super) const EXCEPTIONS: &[(&str, &str)] = &[
     ("tests/compare", "clusters observer repository"),
 ];
 
-/// For each top-level module, the modules that it imports and the location of the first such import.
+/// The modules of `agent/engine/src/sync`. Each may import only those before it.
+const SYNC_STAGES: &[&str] = &["inputs", "comparison", "decision", "operation", "report", "reconciler"];
+
+/// For each module or file, those that it imports and the location of the first such import.
 type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, String>>;
 
 /// Checks the library or binary of every crate in `files`. Test code is ignored.
@@ -101,6 +104,66 @@ pub(super) fn check_top(folder: &str, top: &str, files: &[SourceFile]) -> Vec<St
         return vec![format!("{folder} has no module {top}")];
     }
     graph.into_values().filter_map(|mut imports| imports.remove(top)).collect()
+}
+
+pub(super) fn check_sync_engine(files: &[SourceFile]) -> Vec<String> {
+    check_stages("agent/engine/src", "sync", SYNC_STAGES, files)
+}
+
+/// Checks the files of the top-level `module` of the crate in `folder`: each belongs to one of the `stages`, imports no
+/// later stage, and is in no cycle. A parent and its child are two files, and a `mod` declaration is not an import.
+fn check_stages(folder: &str, module: &str, stages: &[&str], files: &[SourceFile]) -> Vec<String> {
+    let modules: BTreeMap<Vec<&str>, &SourceFile> =
+        without_tests(files).filter_map(|file| Some((module_path(folder, &file.path)?, file))).collect();
+    let mut violations = Vec::new();
+    for stage in stages.iter().filter(|stage| !modules.keys().any(|path| *path == [module, **stage])) {
+        violations.push(format!("{folder}/{module} has no stage {stage}"));
+    }
+    let position = |stage: &str| stages.iter().position(|known| *known == stage);
+    let mut graph = Graph::new();
+    for (path, file) in modules.iter().filter(|(path, _)| path.len() > 1 && path[0] == module) {
+        let imports = graph.entry(file.path.as_str()).or_default();
+        let Some(own) = position(path[1]) else {
+            violations.push(format!("{} is in no stage: move it into one of {}", file.path, stages.join(", ")));
+            continue;
+        };
+        for name in file.names.iter().filter(|name| !name.in_test) {
+            let mut target = absolute_path(name, path);
+            // This is the visibility `pub(in crate::module)`.
+            if target == [module] {
+                continue;
+            }
+            while !target.is_empty() && !modules.contains_key(&target) {
+                target.pop();
+            }
+            let place = format!("{}:{} imports {name}", file.path, name.line);
+            if target.is_empty() || target == [module] {
+                violations.push(format!("{place} through a re-export, which hides its stage: name its module"));
+            } else if target[0] == module && target != *path {
+                if position(target[1]).is_some_and(|stage| stage > own) {
+                    violations.push(format!("{place}, but the stage {} comes after {}", target[1], path[1]));
+                }
+                imports.entry(modules[&target].path.as_str()).or_insert(place);
+            }
+        }
+    }
+    violations.extend(compare(folder, &graph, &[]));
+    violations
+}
+
+/// Returns the path of a name from the crate root, when used in `module`. A name from another crate, or one that a `use`
+/// has brought into scope, looks like an item of `module` itself.
+fn absolute_path<'a>(name: &'a Name, module: &[&'a str]) -> Vec<&'a str> {
+    let mut path = module.to_vec();
+    for segment in name.segments() {
+        match segment.as_str() {
+            "crate" => path.clear(),
+            "super" => path.truncate(path.len().saturating_sub(1)),
+            "self" => {}
+            segment => path.push(segment),
+        }
+    }
+    path
 }
 
 fn graph<'a>(folder: &str, files: &[&'a SourceFile]) -> Graph<'a> {
@@ -208,6 +271,58 @@ mod tests {
             .map(|(path, text)| SourceFile::new(&format!("hub/core/src/{path}"), text.to_owned()));
         assert_eq!(check_top("hub/core/src", "access", &files), ["hub/core/src/state.rs:1 imports access"]);
         assert_eq!(check_top("hub/core/src", "access", &files[..1]), [""; 0]);
+    }
+
+    /// Checks a module with the stages `read` and `write`, after replacing or adding the `changed` files.
+    fn stages(changed: &[(&str, &str)]) -> Vec<String> {
+        let mut files = BTreeMap::from([
+            ("lib.rs", "pub use self::sync::Writer;"),
+            ("json.rs", ""),
+            ("sync.rs", "mod read; mod write; pub use self::write::Writer;"),
+            ("sync/read.rs", "pub(super) mod cache; use self::cache::Cache;"),
+            ("sync/read/cache.rs", "use crate::json; #[cfg(test)] mod tests { use crate::sync::write; }"),
+            ("sync/write.rs", "mod plan; mod run; use super::read::cache::Cache; use std::sync::Arc;"),
+            ("sync/write/plan.rs", "use super::Writer; pub(in crate::sync) fn plan() {}"),
+            ("sync/write/run.rs", "use super::{Writer, plan}; fn run() { plan::plan() }"),
+        ]);
+        files.extend(changed.iter().copied());
+        let files: Vec<SourceFile> =
+            files.iter().map(|(path, text)| SourceFile::new(&format!("src/{path}"), (*text).to_owned())).collect();
+        check_stages("src", "sync", &["read", "write"], &files)
+    }
+
+    #[test]
+    fn finds_an_import_of_a_later_stage() {
+        assert_eq!(stages(&[]), [""; 0]);
+        for text in ["use crate::sync::{write::plan};", "fn f() { super::super::write::run::run() }"] {
+            let [found] = &stages(&[("sync/read/list.rs", text)])[..] else { panic!("{text}") };
+            assert!(found.starts_with("src/sync/read/list.rs:1 imports"), "{found}");
+            assert!(found.ends_with("but the stage write comes after read"), "{found}");
+        }
+    }
+
+    #[test]
+    fn finds_a_cycle_of_files_within_a_stage() {
+        for (path, text, cycle) in [
+            ("sync/write/plan.rs", "use super::run::run;", "plan.rs -> src/sync/write/run.rs -> "),
+            ("sync/write.rs", "mod plan; fn f() { plan::plan() }", "write.rs -> src/sync/write/plan.rs -> "),
+        ] {
+            let [found] = &stages(&[(path, text)])[..] else { panic!("{text}") };
+            assert!(found.contains(cycle), "{found}");
+        }
+    }
+
+    #[test]
+    fn finds_code_that_evades_the_stages() {
+        for text in ["use crate::Writer;", "use crate::sync::Writer;"] {
+            let [found] = &stages(&[("sync/read/cache.rs", text)])[..] else { panic!("{text}") };
+            assert!(found.contains("through a re-export"), "{found}");
+        }
+        assert_eq!(
+            stages(&[("sync/misc.rs", "")]),
+            ["src/sync/misc.rs is in no stage: move it into one of read, write"]
+        );
+        assert_eq!(check_stages("src", "sync", &["read"], &[]), ["src/sync has no stage read"]);
     }
 
     #[test]
