@@ -172,7 +172,7 @@ const ROLLOUT_PHASES: &[CatalogueEntry] = &[
     entry(RolloutPhase::Progressing.as_str(), "Applications are being updated or are soaking.", NO_ACTION),
     entry(
         RolloutPhase::Paused.as_str(),
-        "A step is waiting for its approval or window, or a user paused the rollout.",
+        "A step is waiting for its approval, its window or the end of a freeze, or a user paused the rollout.",
         "[Approve, promote or resume](../how-to/manage-rollouts.md#control-a-rollout) the rollout.",
     ),
     entry(RolloutPhase::Succeeded.as_str(), "All steps have completed.", NO_ACTION),

@@ -10,7 +10,7 @@ use windlass_hub_core::{
     state::{ObjectKey, State, Wait},
 };
 use windlass_model::{ids::NamespacedName, resource::SKIP_RECONCILE_ANNOTATION, status::HealthStatus};
-use windlass_rollout::{DEGRADED_MAX, IdleReason, Member, MemberState};
+use windlass_rollout::{DEGRADED_MAX, IdleReason, Member, MemberState, Stage, Unverified};
 
 use super::{
     RolloutView,
@@ -83,6 +83,24 @@ impl<'a> RolloutView<'a> {
     /// Returns whether the obstacle is a freeze, which stops neither a rollback nor a sync that has started.
     fn is_only_frozen(&self, mode: Inaction<'_>) -> bool {
         matches!(mode, Inaction::Restrained(_, name) if self.state.restraint(name) == Some(Restraint::Frozen))
+    }
+
+    /// Returns whether the current step is not verified only because its Applications are frozen.
+    pub(super) fn awaits_only_freezes(&self) -> bool {
+        let lacks_evidence = matches!(self.rollout.wait, windlass_rollout::Wait::Unverified(Unverified::TooFew { .. }));
+        if self.rollout.stage != Stage::Running || !lacks_evidence {
+            return false;
+        }
+        let mut missing = self
+            .members_where(|class| {
+                let is_left_out = matches!(class.state, MemberState::Deferred | MemberState::Unrendered);
+                class.step == self.rollout.step && (is_left_out || class.has_failure)
+            })
+            .peekable();
+        missing.peek().is_some()
+            && missing.all(|(name, member)| {
+                member.state == MemberState::Deferred && self.mode(name).is_some_and(|mode| self.is_only_frozen(mode))
+            })
     }
 
     pub(super) fn is_paused(&self, name: &NamespacedName) -> bool {

@@ -92,6 +92,8 @@ impl<'a> RolloutView<'a> {
     pub fn phase(&self) -> RolloutPhase {
         match self.kept_back().next() {
             Some(_) => RolloutPhase::Degraded,
+            // Like a closed window, a freeze is a planned wait.
+            None if self.awaits_only_freezes() => RolloutPhase::Paused,
             None => self.rollout.phase(self.scope.pause().is_some()),
         }
     }

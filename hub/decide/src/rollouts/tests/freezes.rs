@@ -268,11 +268,23 @@ fn a_frozen_canary_blocks_the_later_steps() {
     site.freeze(freeze_of("ring=canary"));
     site.commit("v2");
     site.work(200);
-    assert_eq!(site.runs(), "v1 v1 v1 v1");
+    assert_eq!((site.runs().as_str(), site.phase().as_str()), ("v1 v1 v1 v1", "Paused"));
     assert!(site.message().contains("frozen by test (sale)"), "{}", site.message());
     site.unfreeze();
     site.work(200);
-    assert_eq!(site.runs(), "v2 v2 v2 v2");
+    assert_eq!((site.runs().as_str(), site.phase().as_str()), ("v2 v2 v2 v2", "Succeeded"));
+}
+
+#[test]
+fn a_step_that_the_end_of_its_freeze_would_not_verify_is_degraded() {
+    let mut site = site(CANARY);
+    site.freeze(freeze_of("ring=canary"));
+    site.commit("v2");
+    site.work(200);
+    let paused = json!({"argocd.argoproj.io/skip-reconcile": "true"});
+    site.edit(Kind::Application, "a", |it| it["metadata"]["annotations"] = paused.clone());
+    site.work(30);
+    assert_eq!(site.phase(), "Degraded");
 }
 
 #[test]
