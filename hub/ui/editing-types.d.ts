@@ -8,6 +8,7 @@ declare namespace Api {
 
   interface Source {
     plugin?: unknown;
+    directory?: unknown;
   }
 
   /** The responses of the routes below `/api/v1/repositories/URL`. */

@@ -43,6 +43,7 @@ function writeChart(directory, name, version) {
 async function publishSources() {
   writeChart("gitops/charts/shop", "shop", "1.0.0");
   const secret = { apiVersion: "v1", kind: "Secret", metadata: { name: "db" }, stringData: { user: "shop", password: "old" } };
+  write({ "gitops/overlay/kustomization.yaml": "configMapGenerator: [{name: shop, literals: [colour=red]}]\n" });
   fleet.commit("mail", [...workload("mail", "1.0"), secret]);
   fleet.shell("git -C gitops branch release && git -C gitops tag v1.0");
   const cache = VERSIONS.map((version) => ({ version, urls: [`cache-${version}.tgz`] }));
@@ -136,7 +137,7 @@ function workingDay(user, project, namespace) {
     await choose("Revision", "release");
     assert.deepEqual(await offered("Revision"), ["HEAD", "main", "release", "v1.0"]);
     await choose("Path or chart", "charts/shop");
-    assert.deepEqual(await offered("Path or chart"), ["charts/shop", "mail"]);
+    assert.deepEqual(await offered("Path or chart"), ["charts/shop", "mail", "overlay"]);
     await user.choose("Add a value file", "values-prod.yaml");
     await user.find("textbox", "Values").fill("colour: red\n");
     await check("create-from-lists");
@@ -161,6 +162,16 @@ function workingDay(user, project, namespace) {
     await reader.open(`/applications/${namespace}/shop?tab=parameters`);
     await reader.row(/password\s*hidden\s*Value file values-prod.yaml/).waitFor();
     assert.equal(await reader.find("button", "Edit source").count(), 0);
+  });
+
+  test("switch from Helm to Kustomize, which removes the Helm settings", async () => {
+    await open("shop", "tab=parameters");
+    await user.press("Edit source");
+    await choose("Path or chart", "overlay");
+    await user.waitForText("Saving removes the field helm", "dialog");
+    await user.clickInDialog("Save");
+    const { spec } = await fleet.api("GET", `${applications}/shop`);
+    assert.deepEqual(spec.source, { repoURL: fleet.repoURL, path: "overlay", targetRevision: "release" });
   });
 
   test("install a chart, and upgrade it to a version from the list", async () => {

@@ -183,7 +183,7 @@ function editSource(app, fullApp, index) {
   const source = sourcesOf(spec)[index];
   editSpec(app, fullApp, {
     title: `Edit the source of ${app.name}`,
-    body: sourceFields({ project: app.project, source, show: (fields) => fields.location() }),
+    body: sourceFields({ project: app.project, source, show: (fields) => [fields.location(), fields.unusableSettings()] }),
     verb: "Save",
     renders: true,
     edit: (values) => ({

@@ -4,13 +4,15 @@ import * as api from "../lib/api.js";
 import { checkbox, columns, field, valuesOf } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import * as live from "../lib/live.js";
-import { pathIcon } from "../lib/parts.js";
+import { notice, pathIcon } from "../lib/parts.js";
 import { asArray } from "../lib/status.js";
 import { define, View } from "../lib/view.js";
 import { number } from "../lib/words.js";
 
 /** The maximum number of entries in a list. Of a longer list, those that contain the field's text are shown. */
 const OPTIONS_MAX = 500;
+/** The fields of a source that contain the settings of one tool. */
+const TOOLS = /** @type {const} */ (["helm", "kustomize", "directory"]);
 
 /** @typedef {{project: string, source: Api.Source, show: (fields: SourceFields) => Content}} Props */
 
@@ -94,15 +96,35 @@ export class SourceFields extends View {
     return this.#projects.find(({ metadata }) => metadata.name === this.#text("project"));
   }
 
-  /** The tool and the chart of the selected source. */
-  get details() {
+  /** Returns the tool and the chart of the selected source, or undefined until the hub has found them. */
+  #currentDetails() {
     const [repoURL, path, appProject] = [this.#text("repoURL"), this.#text("path"), this.#text("project")];
     const source = { repoURL, targetRevision: this.#text("targetRevision"), [this.#text("isChart") ? "chart" : "path"]: path };
     const body = { source, appProject };
     /** @returns {Promise<Api.SourceDetails>} */
     const load = () => api.argo("POST", ["repositories", repoURL, "appdetails"], { body });
-    if (repoURL && path) this.#details = this.#load(body, load).value ?? this.#details;
+    return repoURL && path ? this.#load(body, load).value : undefined;
+  }
+
+  /** The tool and the chart of the selected source, or of the previous one while those load. */
+  get details() {
+    this.#details = this.#currentDetails() ?? this.#details;
     return this.#details;
+  }
+
+  /**
+   * Renders a warning if the user has selected a source of another tool than the one that has settings. `withLocation` then removes them,
+   * because they would select their tool.
+   */
+  unusableSettings() {
+    const { source } = this.props;
+    const tool = TOOLS.find((name) => source[name]);
+    const isMoved = this.#text("repoURL") !== source.repoURL || this.#text("path") !== (source.chart || source.path || "");
+    const type = tool && isMoved && !source.plugin && this.#currentDetails()?.type;
+    if (!type || type.toLowerCase() === tool) return false;
+    const text = `The selected source has the type ${type}. Saving removes the field ${tool} from the Application.`;
+    const removal = h("input", { type: "hidden", name: "removedTool", value: tool });
+    return h("div", { key: "unusable settings" }, notice("warn", "The source's settings will be removed", text), removal);
   }
 
   /**
@@ -203,11 +225,12 @@ export class SourceFields extends View {
 export const sourceFields = define("wl-source-fields", SourceFields);
 
 /** Returns `source` with the values of the fields of `location`. @param {Api.Source} source @param {Record<string, string>} values */
-export function withLocation(source, { repoURL, targetRevision, path, isChart }) {
+export function withLocation(source, { repoURL, targetRevision, path, isChart, removedTool }) {
   /** An unchanged field keeps its spelling, so that it is not saved. @param {string | undefined} before @param {string} text */
   const entered = (before, text) => (text.trim() === (before ?? "") ? before : text.trim() || undefined);
   return {
     ...source,
+    ...(removedTool && { [removedTool]: undefined }),
     repoURL: repoURL.trim(),
     targetRevision: entered(source.targetRevision, targetRevision),
     path: isChart && source.chart ? source.path : entered(source.path, isChart ? "" : path),
