@@ -720,7 +720,7 @@ declare namespace Api {
     creationTimestamp: string,
     error: string | null,
     cluster: string | null,
-    wait?: { deployedRevisions?: string[]; blockers: BriefBlocker[] } | null,
+    wait?: { deployedRevisions: string[]; partialRevisions?: string[]; blockers: BriefBlocker[] } | string | null,
   ];
 
   /** The value of `includeObject`. Only Applications have an inventory. */

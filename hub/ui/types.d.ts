@@ -49,6 +49,10 @@ interface ApplicationRow extends ListRow {
   revisions: string[];
   /** The revision of each source whose manifests the cluster runs. */
   deployed: string[];
+  /** The revisions of which a later sync has applied some resources. */
+  partial?: string[];
+  /** Whether the Application deploys objects to the hub, such as other Applications. */
+  isParent: boolean;
   blockers: (Api.BriefBlocker & { label: string })[];
   /** `Syncing`, `SyncFailed`, `Deleting` or the type of an error condition. Empty if none applies. */
   activity: string;

@@ -13,8 +13,10 @@ const browser = await launch();
 async function report(label, run) {
   const times = [];
   for (let round = 0; round < 5; round++) times.push(Math.round(await run(round)));
-  console.log(`${label}: ${times.sort((a, b) => a - b).join(", ")} ms`);
+  print(label, times);
 }
+
+const print = (label, times) => console.log(`${label}: ${times.sort((a, b) => a - b).join(", ")} ms`);
 
 /** Runs in the browser and records the time from navigation to the first frame with cluster cells. Polling would distort the result. */
 function noteFirstView() {
@@ -63,19 +65,26 @@ try {
   await context.addInitScript(noteFirstView);
   const shown = (text) => admin.page.waitForFunction((text) => document.body.textContent.includes(text), text);
   const move = (index, region) => fleet.relabel("clusters", index % clusters, region);
+  /** The hub's CPU time for each first view. Other load on the machine affects it less than the elapsed time. */
+  const hubTimes = [];
   /** Returns the time to the first view in a new tab. */
   async function firstView(prepare) {
     await admin.page.close();
     admin.page = await context.newPage();
     await prepare?.();
     await fleet.untilIdle();
+    const before = fleet.usage().seconds;
     await admin.open("/");
-    return admin.page.evaluate(() => window.firstView);
+    const elapsed = await admin.page.evaluate(() => window.firstView);
+    hubTimes.push(Math.round(1000 * (fleet.usage().seconds - before)));
+    return elapsed;
   }
   await admin.open("/");
   await admin.signIn(fleet.token);
   await report("first view after a hub restart", () => firstView(() => fleet.killHub().then(() => fleet.startHub())));
+  print("  the hub's CPU time", hubTimes.splice(0));
   await report("first view", () => firstView());
+  print("  the hub's CPU time", hubTimes.splice(0));
   const { page } = admin;
   const lists = await page.evaluate(() =>
     performance

@@ -20,7 +20,6 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
     "application.css",
     "base.css",
     "console.css",
-    "editing.css",
     "fleet.css",
     "icon.svg",
     "index.html",

@@ -3,6 +3,7 @@
 //! [`explain`] describes the progress of a Rollout, [`event_messages`] and [`event_objects`] derive Events, and
 //! [`wording`] translates stored messages.
 
+pub mod application_cache;
 pub mod blockers;
 mod computed;
 pub mod derived;

@@ -13,6 +13,7 @@ use serde::{
     de::{IgnoredAny, MapAccess, Visitor},
 };
 use serde_json::json;
+use windlass_decide::status::application_cache;
 use windlass_formats::time::Millis;
 use windlass_hub_core::ObjectRecord;
 use windlass_model::{
@@ -91,7 +92,7 @@ pub(crate) fn parse<T: Default + for<'de> Deserialize<'de>>(record: &ObjectRecor
 
 impl ApplicationFields {
     pub(crate) fn of(record: &ObjectRecord) -> Option<&Self> {
-        record.derived(|| {
+        application_cache::metric_fields(record, || {
             let mut fields = Self { project: project_or_default("").into(), ..Self::default() };
             // This reports an error for the text after `spec`, which the visitor leaves unread.
             let _ = record.body.deserializer().deserialize_map(UpToSpec(&mut fields));

@@ -3,7 +3,7 @@
 
 import * as api from "./api.js";
 import { expirePermissions } from "./rights.js";
-import { appOf, inventoryOf, keyOf, summaryOf } from "./status.js";
+import { appOf, asArray, inventoryOf, keyOf, pendingApprovalId, summaryOf } from "./status.js";
 import { redraw, refetchAll } from "./view.js";
 
 /** The time without data after which the watch connection is considered dead. The hub sends a bookmark every 30 s. */
@@ -15,6 +15,8 @@ const PAUSE_MAX_MS = 8000;
 const DIGITS = 10;
 /** The reason with which the watch is aborted in order to start it again with other lists. */
 const RESTART = Symbol("restart");
+/** The minimum delay before the Applications are fetched again after a change of an owner. The changes of one commit share that list. */
+const RELIST_DELAY_MS = 3000;
 
 /** Sorts keys in natural order (`c-9` before `c-10`). This is much faster than `Intl.Collator`. @param {string[]} keys */
 export function sorted(keys) {
@@ -28,6 +30,8 @@ class LiveList {
   version = "";
   isLoaded = false;
   isForbidden = false;
+  /** Returns the part of a row on which the blockers of its Applications depend. @type {((row: Row) => string) | undefined} */
+  ownerState;
   /** @type {Map<string, Row>} */
   #rows = new Map();
   /** @type {string[] | undefined} */
@@ -85,11 +89,18 @@ class LiveList {
     if (type === "BOOKMARK") return;
     const size = this.#rows.size;
     for (const row of /** @type {TableRow[]} */ (table.rows).map(this.read)) {
+      if (type !== "ADDED") this.#noticeOwnerChange(row, type === "DELETED");
       if (type === "DELETED") this.#rows.delete(row.key);
       else this.#rows.set(row.key, row);
     }
     this.#all = this.#unsorted = undefined;
     if (this.#rows.size !== size) this.#order = undefined;
+  }
+
+  /** @param {Row} row @param {boolean} isDeleted */
+  #noticeOwnerChange(row, isDeleted) {
+    const before = this.#rows.get(row.key);
+    if (before && this.ownerState && this.ownerState(before) !== (isDeleted ? "" : this.ownerState(row))) relistSoon();
   }
 }
 
@@ -100,6 +111,12 @@ export const clusters = new LiveList("clusters", summaryOf);
 export const rollouts = new LiveList("rollouts", summaryOf);
 /** @type {LiveList<Api.SummaryRows["applicationsets"], ApplicationSetRow>} */
 export const sets = new LiveList("applicationsets", summaryOf);
+applications.ownerState = ({ isParent, sync, revisions, blockers }) =>
+  isParent && (sync !== "Synced" || blockers.length > 0) ? JSON.stringify([sync, revisions, blockers]) : "";
+sets.ownerState = ({ object }) => {
+  const isBehind = asArray(object.status?.conditions).some(({ type, status }) => type === "ResourcesUpToDate" && status === "False");
+  return pendingApprovalId(object) ?? (isBehind ? "behind" : "");
+};
 const LISTS = [applications, clusters, rollouts, sets];
 /** The sources and running versions of the Applications. The first view does not need them, so call `loadInventory` first. */
 export const inventory = new LiveList("applications", inventoryOf, "Inventory");
@@ -113,6 +130,7 @@ export let heldProblem;
 let isFollowing = false;
 let drawnAt = 0;
 let isRedrawScheduled = false;
+let isRelistScheduled = false;
 /** @type {AbortController | undefined} */
 let currentWatch;
 /** @type {Promise<void> | undefined} */
@@ -177,6 +195,23 @@ function redrawSoon() {
     redraw();
   };
   setTimeout(draw, drawnAt + api.BATCH_MS - performance.now());
+}
+
+/**
+ * Fetches the Applications again. The hub sends no event for an Application whose only change is a blocker from its ApplicationSet or parent.
+ * A hidden tab waits until it is shown.
+ */
+function relistSoon() {
+  if (isRelistScheduled) return;
+  isRelistScheduled = true;
+  const relist = () => {
+    isRelistScheduled = false;
+    // Without an open watch, a list may be loading whose rows are too old.
+    if (currentWatch?.signal.aborted) return relistSoon();
+    applications.version = "";
+    currentWatch?.abort(RESTART);
+  };
+  setTimeout(() => requestAnimationFrame(relist), RELIST_DELAY_MS * (1 + Math.random()));
 }
 
 function resetLists() {

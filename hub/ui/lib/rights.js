@@ -1,6 +1,7 @@
 // Cached permission checks, used to hide actions that the user may not perform. A check returns false until the hub has responded.
 
 import * as api from "./api.js";
+import { isFrozen } from "./status.js";
 import { redraw } from "./view.js";
 
 const CACHE_MAX = 500;
@@ -56,8 +57,8 @@ export function mayApp(action, { project, namespace = "", name }, resource = "ap
 }
 
 /**
- * Returns whether the user may sync an Application. The hub decides this, because under a rollout policy the `sync` permission alone is not
- * enough.
+ * Returns whether the user may sync an Application. The hub decides this, because under a rollout policy or a freeze the `sync` permission
+ * alone is not enough.
  * @param {ApplicationRow} app
  */
-export const maySync = (app) => may("sync", "applications", app);
+export const maySync = (app) => cachedPermission(`sync ${app.key} ${isFrozen(app)}`, () => api.review("sync", "applications", app));

@@ -75,6 +75,16 @@ const labelled = (blocker) => ({
     : (DECISION_LABELS[blocker.decision ?? ""] ?? WAIT_LABELS.get(blocker.reason) ?? blocker.reason),
 });
 
+/** The blockers of the rows whose wait is only a reason. A whole fleet can share one. @type {Map<string, ApplicationRow["blockers"]>} */
+const sharedBlockers = new Map();
+
+/** @param {string} reason */
+function blockersOf(reason) {
+  const blockers = sharedBlockers.get(reason) ?? [labelled({ reason })];
+  sharedBlockers.set(reason, blockers);
+  return blockers;
+}
+
 /** @param {string} status */
 export const toneOf = (status) => TONE_OF.get(status) ?? (status?.endsWith(", paused") ? "warn" : "idle");
 
@@ -158,7 +168,8 @@ export function appOf({ cells }) {
   const revision = cells[column.revision];
   const several = cells[column.revisions];
   const revisions = several?.length ? several : revision ? [revision] : [];
-  const wait = cells[column.wait];
+  const cell = cells[column.wait];
+  const wait = typeof cell === "string" ? undefined : cell;
   const operation = ACTIVITIES.get(cells[column.operationPhase] ?? "");
   const activity = cells[column.deletionTimestamp] ? "Deleting" : (operation ?? cells[column.error] ?? "");
   return {
@@ -177,7 +188,10 @@ export function appOf({ cells }) {
     revisions,
     // An older hub sends no wait, so the deployed revision is unknown unless the Application is synced.
     deployed: wait?.deployedRevisions ?? (sync === "Synced" ? revisions : []),
-    blockers: wait ? wait.blockers.map(labelled) : NO_BLOCKERS,
+    partial: wait?.partialRevisions,
+    blockers: typeof cell === "string" ? blockersOf(cell) : (wait?.blockers.map(labelled) ?? NO_BLOCKERS),
+    // The hub's own API is a cluster without a name.
+    isParent: cells[column.cluster] === "",
     activity,
     createdAt: cells[column.creationTimestamp],
     finishedAt: cells[column.operationFinished] ?? undefined,
@@ -185,6 +199,9 @@ export function appOf({ cells }) {
     tone: wait?.blockers.some(({ error }) => error) ? "bad" : worst([toneOf(health), toneOf(sync), toneOf(activity)]),
   };
 }
+
+/** @param {ApplicationRow} app */
+export const isFrozen = ({ blockers }) => blockers.some(({ reason }) => reason === "Frozen");
 
 /** Converts a row of the Application inventory table. @param {{cells: Api.InventoryCells}} row @returns {InventoryRow} */
 export function inventoryOf({ cells: [name, namespace, repositories, paths, images, revisions, step, stepIndex] }) {

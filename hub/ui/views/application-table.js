@@ -12,6 +12,12 @@ export const clusterLink = ({ cluster: name }) => (live.clusters.find({ name }) 
 /** @param {ApplicationRow} app */
 export const lastSync = (app) => [app.isDryRun && "dry run: ", time(app.finishedAt)];
 
+/** Renders the revisions that an Application runs. @param {ApplicationRow} app */
+export function deployedRevisions({ deployed, partial }) {
+  if (!partial) return revisions(deployed);
+  return h("span", {}, revisions(deployed), deployed.length > 0 ? ", partly " : "partly ", revisions(partial));
+}
+
 /** The maximum number of blockers in a row. */
 const BLOCKERS_MAX = 2;
 /** The reasons of the blockers that each activity already shows. @type {Record<string, string[] | undefined>} */
@@ -39,7 +45,7 @@ export const COLUMNS = [
   ["Cluster", clusterLink, "minor long"],
   ["Namespace", (app) => app.destination, "minor"],
   ["Project", (app) => app.project, "minor"],
-  ["Deployed", (app) => revisions(app.deployed), "minor"],
+  ["Deployed", deployedRevisions, "minor"],
   ["Last sync", lastSync, "minor"],
 ];
 

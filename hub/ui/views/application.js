@@ -25,10 +25,10 @@ import {
   time,
 } from "../lib/parts.js";
 import { mayApp } from "../lib/rights.js";
-import { asArray, displayPhaseOf, phaseOf, sourcesOf } from "../lib/status.js";
+import { asArray, displayPhaseOf, phaseOf, revisionsOf, sourcesOf } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 import { formatMessage, shortenShas } from "../lib/words.js";
-import { clusterLink } from "./application-table.js";
+import { clusterLink, deployedRevisions } from "./application-table.js";
 import { advice, blockers } from "./blockers.js";
 import { commits } from "./commit.js";
 import { dependencies } from "./dependencies.js";
@@ -99,10 +99,13 @@ function overview(app, fullApp, links) {
   );
   const [rollout] = set ? rolloutsOf("ApplicationSet", set) : [...ofProject, ...rolloutsOf("Application", app)];
   const sources = sourcesOf(spec).map((source, index) => sourceLinks(source, app.revisions[index]));
+  const lastSynced = asArray(appStatus?.history).at(-1);
+  // The history lacks a sync that has failed, although it may have changed the cluster.
+  const isInHistory = !app.partial && revisionsOf(lastSynced).join() === app.deployed.join();
   return facts([
     [sources.length > 1 ? "Sources" : "Source", sources],
     ["Commit", commits(app, app.revisions)],
-    ["Last deployed", app.sync !== "Synced" && revisionLinks(asArray(appStatus?.history).at(-1))],
+    ["Deployed", app.sync !== "Synced" && (isInHistory ? revisionLinks(lastSynced) : deployedRevisions(app))],
     ["Cluster", clusterLink(app)],
     ["Namespace", spec.destination?.namespace],
     ["Project", app.project],

@@ -7,27 +7,12 @@ import { newButton } from "../lib/editor.js";
 import { favouriteButton, favourites, starIcon } from "../lib/favourites.js";
 import { filter } from "../lib/filter.js";
 import * as live from "../lib/live.js";
-import {
-  actions,
-  button,
-  choice,
-  empty,
-  heading,
-  loading,
-  notice,
-  paged,
-  revisions,
-  row,
-  search,
-  status,
-  table,
-  unavailable,
-} from "../lib/parts.js";
+import { actions, button, choice, empty, heading, loading, notice, paged, row, search, status, table, unavailable } from "../lib/parts.js";
 import { may } from "../lib/rights.js";
 import { worstFirst } from "../lib/status.js";
 import { define, memo, View } from "../lib/view.js";
 import { number } from "../lib/words.js";
-import { appLink, COLUMNS, lastSync, SOURCE_COLUMN, syncStatuses } from "./application-table.js";
+import { appLink, COLUMNS, deployedRevisions, lastSync, SOURCE_COLUMN, syncStatuses } from "./application-table.js";
 import { createApplication } from "./new-application.js";
 import { operationButtons } from "./operations.js";
 
@@ -180,7 +165,7 @@ class Applications extends View {
       { key: app.key },
       row(h("strong", {}, appLink(app)), actions(favouriteButton(app), this.#box([app], `Select ${app.name}`))),
       row(status(app.health), syncStatuses(app)),
-      h("div.row.dim", {}, app.cluster, revisions(app.deployed), actions(lastSync(app))),
+      h("div.row.dim", {}, app.cluster, deployedRevisions(app), actions(lastSync(app))),
     );
   }
 

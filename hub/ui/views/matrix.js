@@ -5,11 +5,11 @@ import { searchApplications } from "../lib/application-search.js";
 import { h } from "../lib/dom.js";
 import * as live from "../lib/live.js";
 import { BY_CLUSTER, BY_PROJECT, BY_SET, BY_STEP, columnsOf, rowsOf, versionsIn } from "../lib/matrix-model.js";
-import { actions, choice, empty, icon, loading, notice, paged, revisions, row, search, table, tags } from "../lib/parts.js";
+import { actions, choice, empty, icon, loading, notice, paged, row, search, table, tags } from "../lib/parts.js";
 import { TONE_TITLES, worst, worstFirst } from "../lib/status.js";
 import { define, every, memo, View } from "../lib/view.js";
 import { count, number } from "../lib/words.js";
-import { COLUMNS } from "./application-table.js";
+import { COLUMNS, deployedRevisions } from "./application-table.js";
 
 /** @import {MatrixColumn, MatrixRow} from "../lib/matrix-model.js" */
 /** @typedef {{rows: MatrixRow[], columns: MatrixColumn[], columnOf: (app: ApplicationRow) => string}} Model */
@@ -149,7 +149,7 @@ const members = memo((/** @type {Model} */ { rows, columns, columnOf }) => {
   /** @type {Column<ApplicationRow>[]} */
   const running = [
     ["Images", (app) => tags(live.inventory.withKey(app.key)?.images ?? [])],
-    ["Deployed revision", (app) => revisions(live.inventory.withKey(app.key)?.revisions ?? []), "minor"],
+    ["Deployed revision", deployedRevisions, "minor"],
     ["Step", (app) => live.inventory.withKey(app.key)?.step, "minor"],
   ];
   const title = h("h2", {}, param("row"), param("column") && ` · ${column?.title ?? param("column")}`);

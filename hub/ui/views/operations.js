@@ -5,9 +5,9 @@ import * as api from "../lib/api.js";
 import { checkbox, columns, dialog, field, reportOutcome, select } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { button, notice, revisions, tags } from "../lib/parts.js";
-import { mayApp, maySync } from "../lib/rights.js";
+import { may, mayApp, maySync } from "../lib/rights.js";
 import { rooted, viewPath } from "../lib/root.js";
-import { asArray, sourcesOf } from "../lib/status.js";
+import { asArray, isFrozen, sourcesOf } from "../lib/status.js";
 import { count, messageOf, number } from "../lib/words.js";
 import { SyncReview, syncReview } from "./sync-review.js";
 
@@ -44,7 +44,7 @@ const namesOf = (apps) =>
  * @param {ApplicationRow[]} apps @param {string} operation
  */
 function freezeWarning(apps, operation) {
-  const names = apps.filter(({ blockers }) => blockers.some(({ reason }) => reason === "Frozen")).map(({ name }) => name);
+  const names = apps.filter(isFrozen).map(({ name }) => name);
   const text = `Frozen: ${truncate(names).join(", ")}. The ${operation} is carried out if you have the permission override, and refused otherwise.`;
   return names.length > 0 && notice("bad", "This overrides a freeze", text);
 }
@@ -216,7 +216,7 @@ function remove(apps, fullApp) {
 }
 
 /** @param {ApplicationRow} app */
-const mayDelete = (app) => mayApp("delete", app);
+const mayDelete = (app) => mayApp("delete", app) && (!isFrozen(app) || may("override", "applications", app));
 
 /**
  * Renders the Sync, Refresh and Delete buttons that the user may use.

@@ -3,11 +3,16 @@
 //!
 //! These columns are not part of the summary, because they need the agent's detailed report, which is a file.
 
-use serde::Deserialize;
+use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Value, json};
 use windlass_decide::access::without_password;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, status_inputs::StatusInputs};
-use windlass_model::{sources, status::SyncStatus};
+use windlass_model::{
+    application_status::SyncResultView,
+    sources,
+    status::{OperationPhase, SyncStatus},
+};
+use windlass_protocol::message::SyncResultResource;
 
 use super::{detail::Detail, object::View};
 
@@ -47,14 +52,39 @@ struct StoredSource {
 }
 
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 struct StoredStatus {
     sync: StoredRevision,
+    operation_state: Option<StoredOperationState>,
     history: Vec<StoredRevision>,
     summary: StoredImages,
 }
 
-/// The value of `status.sync`, or an entry of `status.history`.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct StoredOperationState {
+    operation: Option<StoredOperation>,
+    sync_result: Option<StoredRevision>,
+}
+
+#[derive(Deserialize)]
+struct StoredOperation {
+    sync: Option<StoredSyncRequest>,
+}
+
+#[derive(Deserialize)]
+struct StoredSyncRequest {
+    resources: Option<Vec<IgnoredAny>>,
+}
+
+impl StoredOperationState {
+    fn is_selective(&self) -> bool {
+        let resources = self.operation.as_ref().and_then(|it| it.sync.as_ref()?.resources.as_ref());
+        resources.is_some_and(|selected| !selected.is_empty())
+    }
+}
+
+/// The value of `status.sync` or `status.operationState.syncResult`, or an entry of `status.history`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct StoredRevision {
@@ -99,22 +129,51 @@ pub(crate) fn row(view: &View, key: &ObjectKey, record: &ObjectRecord) -> Value 
         detail.images().unwrap_or(&status.summary.images)
     };
     let (step, index) = rollout_step(&view.state, key, record).unzip();
-    let (paths, revisions) = (paths.collect::<Vec<_>>(), deployed_revisions(&inputs, &status));
+    let (paths, revisions) = (paths.collect::<Vec<_>>(), deployed(&inputs, &status, || detail.sync_results()).whole);
     json!({"cells": [key.name.name, key.name.namespace, repositories, paths, images, revisions, step, index]})
 }
 
-/// Returns the cell `Deployed Revisions` alone.
-pub(super) fn deployed_revisions_of(inputs: &StatusInputs<'_>, record: &ObjectRecord) -> Value {
-    let StoredApplication { status, .. } = record.body.parse().unwrap_or_default();
-    json!(deployed_revisions(inputs, &status))
+/// The revisions of each source whose manifests a cluster runs. They differ from `status.sync.revision` while a change waits
+/// for a sync or a rollout step, and after a rollback.
+pub(super) struct Deployed {
+    /// The revisions that were last applied completely.
+    pub(super) whole: Vec<String>,
+    /// The revisions of which a later sync has applied some resources. Usually empty.
+    pub(super) partial: Vec<String>,
 }
 
-/// Returns the revision of each source whose manifests the cluster runs. It differs from `status.sync.revision` while a
-/// change waits for a sync or a rollout step, and after a rollback.
-fn deployed_revisions<'a>(inputs: &StatusInputs<'a>, status: &'a StoredStatus) -> Vec<&'a str> {
-    if status.sync.status == SyncStatus::Synced.as_str() {
-        return status.sync.of_each_source();
-    }
+/// Returns the revisions that an Application runs. `results` reads the results of its last sync, and is rarely called.
+pub(super) fn deployed_of(
+    inputs: &StatusInputs<'_>,
+    record: &ObjectRecord,
+    results: impl FnOnce() -> Vec<SyncResultResource>,
+) -> Deployed {
+    let StoredApplication { status, .. } = record.body.parse().unwrap_or_default();
+    deployed(inputs, &status, results)
+}
+
+fn deployed(
+    inputs: &StatusInputs<'_>,
+    status: &StoredStatus,
+    results: impl FnOnce() -> Vec<SyncResultResource>,
+) -> Deployed {
+    let (whole, partial) = if status.sync.status == SyncStatus::Synced.as_str() {
+        (status.sync.of_each_source(), Vec::new())
+    } else if let Some(revision) = inputs.unsynced_revision() {
+        (sources::split(revision), Vec::new())
+    } else {
+        match incomplete_sync(inputs, status).map(|revisions| (revisions, AppliedShare::of(&results()))) {
+            Some((revisions, AppliedShare::All)) => (revisions, Vec::new()),
+            Some((revisions, AppliedShare::Part)) => (last_synced(inputs, status), revisions),
+            Some((_, AppliedShare::Nothing)) | None => (last_synced(inputs, status), Vec::new()),
+        }
+    };
+    let owned = |revisions: Vec<&str>| revisions.into_iter().map(str::to_owned).collect::<Vec<_>>();
+    Deployed { whole: owned(whole), partial: owned(partial) }
+}
+
+/// Returns the revisions of the last complete and successful sync.
+fn last_synced<'a>(inputs: &StatusInputs<'a>, status: &'a StoredStatus) -> Vec<&'a str> {
     let applied = inputs.assignment.and_then(|record| {
         let digest = record.receipt.as_ref()?.applied?;
         let bundle = record.bundles().find(|bundle| bundle.digest == digest)?;
@@ -125,9 +184,73 @@ fn deployed_revisions<'a>(inputs: &StatusInputs<'a>, status: &'a StoredStatus) -
     applied.or_else(|| status.history.last().map(StoredRevision::of_each_source)).unwrap_or_default()
 }
 
+/// Returns the revisions of a later sync of other manifests that is running, has failed, or was limited to some resources.
+fn incomplete_sync<'a>(inputs: &StatusInputs<'a>, status: &'a StoredStatus) -> Option<Vec<&'a str>> {
+    let (record, stored) = inputs.assignment.zip(status.operation_state.as_ref())?;
+    let receipt = record.receipt.as_ref()?;
+    let operation = receipt.operation.as_ref().filter(|operation| Some(operation.bundle) != receipt.applied)?;
+    if operation.phase == OperationPhase::Succeeded && !stored.is_selective() {
+        return None;
+    }
+    match record.bundles().find(|bundle| bundle.digest == operation.bundle) {
+        Some(bundle) => Some(sources::split(&bundle.revision)),
+        None => stored.sync_result.as_ref().map(StoredRevision::of_each_source),
+    }
+}
+
+/// The share of its manifests that a sync has applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AppliedShare {
+    Nothing,
+    Part,
+    All,
+}
+
+impl AppliedShare {
+    fn of(results: &[SyncResultResource]) -> Self {
+        let is_written = |result: &SyncResultResource| {
+            result.hook_type.is_empty()
+                && matches!(result.status.as_str(), "Synced" | "Pruned")
+                && !SyncResultView::is_of_dry_run(&json!({"message": result.message}))
+        };
+        // A PostSync hook starts only after all resources are applied.
+        let is_started_post_sync =
+            |result: &SyncResultResource| result.sync_phase == "PostSync" && !result.hook_phase.is_empty();
+        if !results.iter().any(is_written) {
+            Self::Nothing
+        } else if results.iter().any(is_started_post_sync) {
+            Self::All
+        } else {
+            Self::Part
+        }
+    }
+}
+
 /// Returns the name and position of the Application's step in the newest rollout that includes it.
 fn rollout_step<'a>(state: &'a State, key: &ObjectKey, record: &ObjectRecord) -> Option<(&'a str, usize)> {
     let (_, scope, track) = state.ledger().track(&key.name).filter(|(_, _, track)| track.uid == record.uid)?;
     let index = scope.member(track.last, &key.name)?.step;
     Some((scope.rollout(track.last)?.steps.get(index)?.name.as_str(), index))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_writes_of_ordinary_resources_deploy_a_revision() {
+        let hook = |phase| json!({"status": "Synced", "syncPhase": phase, "hookType": phase, "hookPhase": "Failed"});
+        let resource = |status, message| json!({"status": status, "syncPhase": "Sync", "message": message});
+        let (written, refused) = (resource("Synced", "configured"), resource("SyncFailed", "forbidden"));
+        for (results, expected) in [
+            (json!([hook("PreSync")]), AppliedShare::Nothing),
+            (json!([refused, hook("SyncFail")]), AppliedShare::Nothing),
+            (json!([resource("Synced", "configured (dry run)"), hook("PostSync")]), AppliedShare::Nothing),
+            (json!([written, refused, hook("SyncFail")]), AppliedShare::Part),
+            (json!([written, hook("PostSync")]), AppliedShare::All),
+        ] {
+            let parsed: Vec<SyncResultResource> = serde_json::from_value(results.clone()).unwrap();
+            assert_eq!(AppliedShare::of(&parsed), expected, "{results}");
+        }
+    }
 }

@@ -5,7 +5,12 @@ use std::borrow::Cow;
 use serde_json::{Map, Value, json, value::RawValue};
 use windlass_decide::{
     rollouts,
-    status::{ComputedConditions as _, blockers, wording},
+    status::{
+        ComputedConditions as _,
+        application_cache::{self, RowFlags},
+        blockers::{self, SyncedWait},
+        wording,
+    },
 };
 use windlass_hub_core::{
     ObjectKey, ObjectRecord,
@@ -21,11 +26,13 @@ use windlass_model::{
     },
 };
 
-use super::{actions::SuggestedAction, detail::Detail, inventory, object::View};
+use super::{
+    actions::SuggestedAction,
+    detail::Detail,
+    inventory::{self, Deployed},
+    object::View,
+};
 use crate::server::error::ApiError;
-
-/// The cell `Wait` of a paused Application that is Synced. Its status is not updated, so Git may have a newer revision.
-const PAUSED_CELL: &str = r#"{"blockers":[{"reason":"Paused"}]}"#;
 
 /// Returns the name and type of each column of a kind's summary table.
 pub(crate) fn columns(kind: Kind) -> Vec<(&'static str, &'static str)> {
@@ -44,31 +51,55 @@ pub(crate) fn row(view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mu
             key.kind.info().plural
         )));
     }
+    if key.kind == Kind::Application {
+        return application_row(view, key, record, text);
+    }
     // Part of a Rollout's status is computed on read, so the stored summary is not enough.
     let found = if key.kind == Kind::Rollout {
         summary::of(key.kind, &view.text(key, record)?).map(Cow::Owned)
-    } else if let Some(corrected) = corrected_summary(view, key, record) {
-        Some(Cow::Owned(corrected))
     } else {
-        record.summary(key.kind).map(|summary| wording::translate_object_text(key.kind, summary))
+        stored_summary(key, record)
     };
-    let found = found.ok_or_else(|| ApiError::internal(format!("failed to parse the stored object {}", key.name)))?;
-    if key.kind == Kind::Application {
-        // Add the resolved cluster name, because a destination may use any of the cluster's URLs.
-        let assignment = view.state.assignment(&key.name).filter(|assignment| assignment.uid == record.uid);
-        let cluster = assignment.and_then(|assignment| view.state.cluster(&assignment.cluster));
-        let cluster = json!(cluster.map(|cluster| &cluster.name)).to_string();
-        let wait = if !is_settled(&found) || view.state.frozen(&key.name).is_some() {
-            Cow::Owned(wait_cell(view, key, record).to_string())
-        } else if blockers::has_pause(&view.state, &key.name, record) {
-            Cow::Borrowed(PAUSED_CELL)
-        } else {
-            Cow::Borrowed("null")
-        };
-        text.extend(["{\"cells\":", found.strip_suffix(']').unwrap_or_default(), ",", &cluster, ",", &wait, "]}"]);
-    } else {
-        text.extend(["{\"cells\":[", &json!(key.name.name).to_string(), "],\"object\":", &found, "}"]);
+    let found = found.ok_or_else(|| unreadable(key))?;
+    text.extend(["{\"cells\":[", &json!(key.name.name).to_string(), "],\"object\":", &found, "}"]);
+    Ok(())
+}
+
+fn stored_summary<'a>(key: &ObjectKey, record: &'a ObjectRecord) -> Option<Cow<'a, str>> {
+    record.summary(key.kind).map(|summary| wording::translate_object_text(key.kind, summary))
+}
+
+fn unreadable(key: &ObjectKey) -> ApiError {
+    ApiError::internal(format!("failed to parse the stored object {}", key.name))
+}
+
+/// Appends an Application's row. A list calls this for a whole fleet, so the usual row only copies cached text.
+fn application_row(view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mut String) -> Result<(), ApiError> {
+    let assignment = view.state.assignment(&key.name).filter(|it| it.uid == record.uid).map(|it| &**it);
+    let corrected = assignment.and_then(|_| corrected_summary(view, key, record));
+    let cells = corrected.map(Cow::Owned).or_else(|| stored_summary(key, record)).ok_or_else(|| unreadable(key))?;
+    text.push_str("{\"cells\":");
+    text.push_str(cells.strip_suffix(']').unwrap_or_default());
+    text.push(',');
+    // Add the resolved cluster name, because a destination may use any of the cluster's URLs.
+    match assignment.and_then(|assignment| view.state.cluster(&assignment.cluster)) {
+        Some(cluster) => text.push_str(&json!(cluster.name).to_string()),
+        None => text.push_str("null"),
     }
+    text.push(',');
+    let read = || RowFlags { is_settled: is_settled(&cells), is_paused: blockers::is_paused(record) };
+    let flags = application_cache::row_flags(record, read);
+    let wait = if flags.is_settled {
+        blockers::wait_of_synced(&view.owners(), (key, record), assignment, flags.is_paused)
+    } else {
+        SyncedWait::Unknown
+    };
+    match wait {
+        SyncedWait::Nothing => text.push_str("null"),
+        SyncedWait::Only(reason) => text.extend(["\"", reason.as_str(), "\""]),
+        SyncedWait::Unknown => text.push_str(&wait_cell(view, key, record).to_string()),
+    }
+    text.push_str("]}");
     Ok(())
 }
 
@@ -99,7 +130,18 @@ fn wait_cell(view: &View, key: &ObjectKey, record: &ObjectRecord) -> Value {
     let is_aborted = inputs.quarantine.is_none() && rollouts::is_aborted(&view.state, &key.name);
     let mut briefs: Vec<Value> = all.iter().map(|blocker| brief(blocker, is_aborted)).collect();
     briefs.dedup();
-    json!({"deployedRevisions": inventory::deployed_revisions_of(&inputs, record), "blockers": briefs})
+    let results = || {
+        let report = report.or_else(|| view.detail(key, record));
+        Detail::read(report.as_ref().map(|(text, _)| text.as_str())).sync_results()
+    };
+    let Deployed { whole, partial } = inventory::deployed_of(&inputs, record, results);
+    let mut cell = Map::new();
+    cell.insert("deployedRevisions".to_owned(), json!(whole));
+    if !partial.is_empty() {
+        cell.insert("partialRevisions".to_owned(), json!(partial));
+    }
+    cell.insert("blockers".to_owned(), briefs.into());
+    cell.into()
 }
 
 /// Returns a blocker's reason, whether it is an error or due to an abort, and the rollout decision that is its remedy.

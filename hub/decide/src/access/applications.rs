@@ -59,7 +59,7 @@ impl Authorizer<'_> {
         };
         let mut new = old.clone();
         json::set(&mut new, &["operation"], serde_json::json!({"sync": {}}));
-        self.on_operation(&key, &old, &new)
+        self.on_operation(&key, &old, &new).and(self.on_frozen(&key))
     }
 
     /// Returns the permission to roll back an Application to a history entry. Without an existing Application, it is

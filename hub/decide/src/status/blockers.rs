@@ -8,7 +8,7 @@ mod owners;
 
 use serde_json::{Value, json};
 use windlass_hub_core::{
-    ObjectKey, ObjectRecord, State,
+    ObjectKey, ObjectRecord, State, app_of_apps,
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
     state::AssignmentRecord,
     status_inputs::StatusInputs,
@@ -46,8 +46,10 @@ pub fn is_stalled(state: &State, name: &NamespacedName, record: &ObjectRecord) -
         || !of_modes(state, name, record).is_empty()
 }
 
-fn is_paused(record: &ObjectRecord) -> bool {
-    // Lists call this for each row, so it must not parse the whole Application.
+/// Returns whether an Application or a Cluster has the annotation `skip-reconcile`.
+#[must_use]
+pub fn is_paused(record: &ObjectRecord) -> bool {
+    // Lists call this for each row, so it must not parse the whole object.
     record.has_annotation_where(SKIP_RECONCILE_ANNOTATION, |value| {
         windlass_model::application::is_skipped(
             &json!({"metadata": {"annotations": {SKIP_RECONCILE_ANNOTATION: value}}}),
@@ -55,10 +57,52 @@ fn is_paused(record: &ObjectRecord) -> bool {
     })
 }
 
-/// Returns whether an Application has the blocker `Paused`.
+/// The result of [`wait_of_synced`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SyncedWait {
+    Nothing,
+    /// A pause, observe mode or an owner's wait, which can apply to a whole fleet.
+    Only(Reason),
+    /// Only [`collect`] finds the blockers.
+    Unknown,
+}
+
+/// Returns the wait of an Application that is Synced and has no error. Most of a fleet is, so this parses nothing.
+/// `has_annotation` is the result of [`is_paused`] for the Application.
 #[must_use]
-pub fn has_pause(state: &State, name: &NamespacedName, record: &ObjectRecord) -> bool {
-    is_paused(record) || PausedCluster::of_application(state, name).is_some()
+pub fn wait_of_synced(
+    owners: &Owners<'_>,
+    (key, record): (&ObjectKey, &ObjectRecord),
+    assignment: Option<&AssignmentRecord>,
+    has_annotation: bool,
+) -> SyncedWait {
+    let (state, name) = (owners.state, &key.name);
+    let has_stored_wait = || {
+        let flags = record.status_flags();
+        flags.has_pending_prune || flags.has_delayed_prune || flags.has_changed_rendering
+    };
+    if record.deleting || state.restraint(name).is_some() || (assignment.is_some() && has_stored_wait()) {
+        return SyncedWait::Unknown;
+    }
+    let (is_cluster_paused, is_observed) = match assignment {
+        Some(parent) if parent.cluster == app_of_apps::CLUSTER => (
+            PausedCluster::of_application(state, name).is_some(),
+            ObservedCluster::of_application(state, name).is_some(),
+        ),
+        Some(assignment) => {
+            let cluster = state.cluster(&assignment.cluster);
+            let object = cluster.and_then(|it| state.object(&ObjectKey::new(Kind::Cluster, "", it.name.as_str())));
+            object.map_or((false, false), |it| (is_paused(it), it.spec_flags().has_observe_mode))
+        }
+        None => (false, false),
+    };
+    match (has_annotation || is_cluster_paused, is_observed, owners.blocker(key, record)) {
+        (false, false, None) => SyncedWait::Nothing,
+        (true, false, None) => SyncedWait::Only(Reason::Paused),
+        (false, true, None) => SyncedWait::Only(Reason::ObserveMode),
+        (false, false, Some(blocker)) => SyncedWait::Only(blocker.reason),
+        (true, true, _) | (true, false, Some(_)) | (false, true, Some(_)) => SyncedWait::Unknown,
+    }
 }
 
 /// Returns the type under which a stored condition is shown. The undelete period is stored as an error, but is none.

@@ -132,3 +132,17 @@ async fn another_application_cannot_take_over_or_delete_the_namespace_of_a_froze
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_review_denies_the_sync_of_a_frozen_application_without_override() {
+    let hub = Hub::shared(&["applications, get, shop/*", "applications, sync, shop/*"]).await;
+    let attributes = json!({"verb": "sync", "resource": "applications", "namespace": "argocd", "name": "shop"});
+    let input = json!({"spec": {"resourceAttributes": attributes}});
+    let path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+    let may_sync = async || hub.allows("POST", path, &input).await["status"]["allowed"] == true;
+    assert!(may_sync().await);
+    hub.create(FREEZES, &json!({"reason": "sale", "project": "shop"})).await;
+    assert!(!may_sync().await);
+    hub.grant(&["applications, *, */*"]).await;
+    assert!(may_sync().await);
+}
