@@ -331,6 +331,9 @@ pub struct LastReportedStatus {
     /// Whether all unhealthy resources were already unhealthy before `applied` was synced.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub was_sick_before: bool,
+    /// Whether rollout steps start the Application's syncs, so that a rebuilt cluster needs no user for its first sync.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_synced_by_steps: bool,
     /// The resources in the report. Older hubs send none.
     #[serde(skip_serializing_if = "ReportedResources::is_empty")]
     pub resources: ReportedResources,

@@ -162,6 +162,9 @@ pub struct ResumePoint {
     /// The bundle that a rebuilt cluster has yet to install. Its sync runs all hooks, even if it is the last good bundle.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_sync: Option<Digest>,
+    /// Whether that sync repeats the one of a rollout step, so that it starts without automated sync.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub repeats_step: bool,
 }
 
 /// The facts from the last status report with which an agent without a checkpoint recognizes a rebuilt cluster.
@@ -176,6 +179,8 @@ pub struct RebuildCheck {
     pub synced_at: Option<Millis>,
     /// Whether the resources prove nothing, so that the cluster's creation time must be read.
     pub needs_cluster_age: bool,
+    /// Whether rollout steps start the Application's syncs.
+    pub is_synced_by_steps: bool,
 }
 
 /// The state of the approval of [`ResumePoint::replaced_claims`].

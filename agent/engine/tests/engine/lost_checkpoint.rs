@@ -21,6 +21,16 @@ const CLAIM: &str = "PersistentVolumeClaim";
 
 /// Restarts the agent with nothing but its last status report. `meanwhile` runs while no agent does.
 pub(crate) fn lose_checkpoint(driver: &mut Driver, epoch: u64, meanwhile: impl FnOnce(&mut Driver)) {
+    lose_checkpoint_with(driver, epoch, meanwhile, |_| {});
+}
+
+/// Does the same as [`lose_checkpoint`]. `edit` changes the rules that the new agent gets.
+pub(crate) fn lose_checkpoint_with(
+    driver: &mut Driver,
+    epoch: u64,
+    meanwhile: impl FnOnce(&mut Driver),
+    edit: impl FnOnce(&mut ApplicationRules),
+) {
     let status = driver.status();
     let resources = ReportedResources { comparison: status.comparison, ..ReportedResources::of(&status.resources) };
     let last = LastReportedStatus {
@@ -34,7 +44,9 @@ pub(crate) fn lose_checkpoint(driver: &mut Driver, epoch: u64, meanwhile: impl F
     driver.disk = None;
     driver.restart();
     driver.reconciler.handle_epoch(Epoch(epoch));
-    driver.reconciler.handle_rules(ApplicationRules { last: Some(Box::new(last)), ..ApplicationRules::default() });
+    let mut rules = ApplicationRules { last: Some(Box::new(last)), ..ApplicationRules::default() };
+    edit(&mut rules);
+    driver.reconciler.handle_rules(rules);
     driver.writes();
     driver.run(LONG);
 }

@@ -5,11 +5,15 @@ use windlass_engine::{DryRun, Propagation, sim::SimulatedCluster};
 use windlass_formats::time::Millis;
 use windlass_model::{
     manifest::ResourceKey,
+    resource::BY_STEP_OPTION,
     status::{OperationPhase, SyncStatus},
 };
-use windlass_protocol::message::Automated;
+use windlass_protocol::{message::Automated, rules::ApplicationRules};
 
-use crate::{driver::*, lost_checkpoint::lose_checkpoint};
+use crate::{
+    driver::*,
+    lost_checkpoint::{lose_checkpoint, lose_checkpoint_with},
+};
 
 const LONG: Millis = Millis(600_000);
 const NO_SELF_HEAL: Automated = Automated { self_heal: false, ..ALL };
@@ -154,4 +158,80 @@ fn a_cluster_that_a_backup_tool_has_restored_runs_no_hook() {
         driver.cluster.apply(&backup, "velero", DryRun::No).unwrap();
     });
     assert!(driver.writes().iter().all(|write| !write.contains("Job")));
+}
+
+const MIGRATION: &str = "apply batch/Job default/migrate";
+
+fn migrated(image: &str, value: &str) -> [Value; 2] {
+    [hook("migrate", "PreSync", image), config("a", value)]
+}
+
+/// Returns an Application without automated sync, after the sync that a rollout step has requested.
+fn synced_by_step(manifests: &[Value]) -> Driver {
+    let mut driver = Driver::new(None);
+    driver.release(manifests);
+    driver.sync(|operation| operation.sync_options = vec![BY_STEP_OPTION.to_owned()]);
+    driver.run(LONG);
+    driver.assignment.operation = None;
+    driver.assign();
+    driver
+}
+
+fn with_steps(rules: &mut ApplicationRules) {
+    rules.last.as_mut().unwrap().is_synced_by_steps = true;
+}
+
+#[test]
+fn a_rebuilt_cluster_repeats_the_sync_of_its_step_once() {
+    let mut driver = synced_by_step(&migrated("ok", "1"));
+    // The second version waits for a later step.
+    let (released, ordinal) = (driver.assignment.released.clone(), driver.assignment.ordinal);
+    driver.release(&migrated("ok", "2"));
+    driver.assignment.last_good.clone_from(&released);
+    (driver.assignment.released, driver.assignment.ordinal) = (released, ordinal);
+    driver.assign();
+    driver.run(LONG);
+    lose_checkpoint_with(&mut driver, 1, |_| {}, with_steps);
+    assert_eq!(driver.writes(), [""; 0]);
+    lose_checkpoint_with(&mut driver, 1, rebuild, with_steps);
+    assert_eq!(driver.live("ConfigMap", "a").unwrap()["data"]["value"], "1");
+    assert_eq!(driver.count(MIGRATION), 1);
+
+    let key = ResourceKey::of(driver.live("ConfigMap", "a").unwrap());
+    driver.cluster.delete(&key, None, Propagation::Background).unwrap();
+    driver.run(LONG);
+    assert!(driver.live("ConfigMap", "a").is_none(), "the first sync enables no self-heal");
+}
+
+#[test]
+fn a_failed_repetition_of_a_step_does_not_start_again() {
+    let mut driver = synced_by_step(&migrated("bad", "1"));
+    lose_checkpoint_with(&mut driver, 1, rebuild, with_steps);
+    driver.run(LONG);
+    assert_ne!(driver.writes(), [""; 0]);
+    driver.run(LONG);
+    assert_eq!((driver.phase().0, driver.writes().len()), (OperationPhase::Failed, 0));
+}
+
+#[test]
+fn a_rebuilt_cluster_starts_no_sync_that_needs_a_user() {
+    let mut manual = synced_by_step(&migrated("ok", "1"));
+    lose_checkpoint(&mut manual, 1, rebuild);
+    assert_eq!(manual.writes(), [""; 0]);
+
+    let mut unrequested = synced_by_step(&migrated("ok", "1"));
+    unrequested.release(&migrated("ok", "2"));
+    unrequested.run(LONG);
+    lose_checkpoint_with(&mut unrequested, 1, rebuild, with_steps);
+    assert_eq!(unrequested.writes(), [""; 0]);
+
+    let mut paused = synced_by_step(&migrated("ok", "1"));
+    lose_checkpoint_with(&mut paused, 1, rebuild, |rules| {
+        with_steps(rules);
+        rules.pause();
+    });
+    assert_eq!(paused.writes(), [""; 0]);
+    paused.reconciler.handle_rules(ApplicationRules::default());
+    paused.run(LONG);
+    assert_eq!(paused.count(MIGRATION), 1);
 }

@@ -37,6 +37,7 @@ use windlass_hub_core::{
     cluster_modes::pause::PausedCluster,
     dependencies,
     effect::Change,
+    gating::PolicyIndex,
     rollouts::requested_checks,
     state::{ObjectKey, ObjectRecord, State},
 };
@@ -240,6 +241,7 @@ impl CommonRules {
     ) -> Result<RulesDocument, RulesTooLarge> {
         // Decoding cannot fail, because the document was just encoded.
         let mut rules = self.document(state, cluster, moment)?.rules().unwrap_or_default();
+        let policies = std::cell::LazyCell::new(|| PolicyIndex::of(state));
         for (name, record) in state.assignments_of(cluster).filter(|(_, record)| record.cluster == cluster) {
             let Some(receipt) = &record.receipt else { continue };
             let said = rules.applications.entry(name.to_string()).or_default();
@@ -254,11 +256,21 @@ impl CommonRules {
                 target: receipt.target,
                 operation,
                 was_sick_before,
+                is_synced_by_steps: record.policy.automated.is_none()
+                    && state.is_tracked(name)
+                    && has_step(state, &policies, name),
                 ..LastReportedStatus::default()
             }));
         }
         rules.document()
     }
+}
+
+/// Returns whether a step of a RolloutPolicy or of RollingSync selects an Application.
+fn has_step(state: &State, policies: &PolicyIndex, name: &NamespacedName) -> bool {
+    let Some(application) = state.object(&ObjectKey::application(name)) else { return false };
+    policies.of_application(state, name).is_some()
+        && policies.policy_for(state, name).is_ok_and(|policy| policy.has_step_for(&application.labels))
 }
 
 /// Returns the keys of the ConfigMaps that [`CommonRules`] are read from.

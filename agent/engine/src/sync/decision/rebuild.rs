@@ -2,6 +2,7 @@
 //!
 //! That report can describe a cluster that no longer exists. Its sync attempt is then forgotten, so that automated sync
 //! runs again with its hooks. The applied bundle is kept, because a freeze lets a cluster return to the version that it ran.
+//! A rollout step requests its sync only once, so the agent repeats that too.
 //!
 //! Invariant: an attempt is forgotten only if the Application tracks no object, and there is evidence of a loss. An empty
 //! cluster alone is none: hooks and finished Jobs remove themselves, and a user may have deleted the resources earlier.
@@ -10,7 +11,7 @@ use std::collections::BTreeSet;
 
 use windlass_formats::{json, time::Millis};
 use windlass_model::manifest::ResourceKey;
-use windlass_protocol::rules::LastReportedStatus;
+use windlass_protocol::{message::BundleRef, rules::LastReportedStatus};
 
 use crate::{
     resume::RebuildCheck,
@@ -35,13 +36,15 @@ pub(crate) fn recall(record: &mut Record, last: &LastReportedStatus) {
         missing,
         synced_at: last.operation.as_ref().map(|operation| operation.finished_at.unwrap_or(operation.started_at)),
         needs_cluster_age: false,
+        is_synced_by_steps: last.is_synced_by_steps,
     });
 }
 
 /// Ends the check once the cluster has been read. Returns the key of an object that must be read before it can end.
 pub(crate) fn update(view: View<'_>, record: &mut Record) -> Option<ResourceKey> {
     let check = record.rebuild_check.as_ref()?;
-    if view.inputs.assignment.policy.automated.is_none() || view.cache.ours().next().is_some() {
+    let is_manual = view.inputs.assignment.policy.automated.is_none() && !check.is_synced_by_steps;
+    if is_manual || view.cache.ours().next().is_some() {
         record.edit().rebuild_check = None;
         return None;
     }
@@ -56,7 +59,10 @@ pub(crate) fn update(view: View<'_>, record: &mut Record) -> Option<ResourceKey>
     let is_lost = |item: &&ResolvedManifest| !check.missing.contains(&*item.key) && !may_remove_itself(item);
     let is_rebuilt = (check.was_installed && absent.iter().any(is_lost)) || is_newer_than_sync(view, check);
     if !absent.is_empty() && is_rebuilt {
+        // A release that the old cluster never synced waits for its own request.
+        let repeats_step = check.is_synced_by_steps && record.attempt.as_ref().is_some_and(|it| it.digest == released);
         let point = record.edit();
+        point.repeats_step = repeats_step;
         (point.attempt, point.rebuild_check, point.first_sync) = (None, None, Some(released));
     } else if !absent.is_empty() && check.synced_at.is_some() && !check.needs_cluster_age {
         record.edit().rebuild_check.as_mut()?.needs_cluster_age = true;
@@ -65,6 +71,17 @@ pub(crate) fn update(view: View<'_>, record: &mut Record) -> Option<ResourceKey>
         record.edit().rebuild_check = None;
     }
     None
+}
+
+/// Returns the released bundle, if a rebuilt cluster must now repeat the sync of its rollout step.
+pub(crate) fn due_step_sync(view: View<'_>, record: &Record) -> Option<BundleRef> {
+    let released = view.inputs.assignment.released.as_ref()?;
+    let is_due = record.repeats_step
+        && record.first_sync == Some(released.digest)
+        && record.attempt.is_none()
+        && view.inputs.pending_request(record).is_none()
+        && observe::is_ready(view, record, released.digest);
+    is_due.then(|| released.clone())
 }
 
 /// Returns whether the cluster was created after the Application's last operation.

@@ -160,6 +160,8 @@ impl Decider<'_> {
             } else {
                 self.heal_kept(now);
             }
+        } else if let Some(released) = rebuild::due_step_sync(view_of!(self), self.record) {
+            self.begin(Cause::Automatic, released, now);
         }
         if !self.operations.is_running() {
             self.adopt();

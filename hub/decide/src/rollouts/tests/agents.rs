@@ -79,6 +79,29 @@ fn a_step_syncs_an_application_without_automated_sync() {
 }
 
 #[test]
+fn a_new_agent_learns_whether_a_step_selects_its_application() {
+    let has_steps = |mut site: Site| {
+        site.git.values_mut().for_each(|change| change.policy.automated = None);
+        site.commit("v2");
+        site.work(50);
+        ["a", "b"].map(|name| {
+            let (state, calendar) = (site.state(), &crate::projects::windows::tests::Hours);
+            let moment = windlass_model::windows::Moment { calendar, now: site.hub.clock };
+            let document =
+                crate::agents::rules::CommonRules::new(state).document_with_last_reports(state, name, moment);
+            document.unwrap().rules().unwrap().of(&app(name), name).last.unwrap().is_synced_by_steps
+        })
+    };
+    assert_eq!(has_steps(Site::without_policy(STATE_VERSION)), [false, false]);
+    assert_eq!(has_steps(site(CANARY)), [true, true]);
+    let mut rolling = Site::without_policy(STATE_VERSION);
+    let canary = json!({"matchExpressions": [{"key": "ring", "operator": "In", "values": ["canary"]}]});
+    let strategy = json!({"type": "RollingSync", "rollingSync": {"steps": [canary]}});
+    rolling.edit(Kind::ApplicationSet, "fleet", |set| set["spec"]["strategy"] = strategy);
+    assert_eq!(has_steps(rolling), [true, false]);
+}
+
+#[test]
 fn an_agent_learns_the_approval_of_its_own_step() {
     let mut site = site(APPROVAL);
     site.commit("v2");
