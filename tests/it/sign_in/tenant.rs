@@ -376,6 +376,8 @@ fn the_administrator_makes_the_clusters_of_an_existing_tenant_private() -> Resul
         hub.look.until("applications", "argocd", "base-till", |_| Ok(())).await?;
         let warned = printed("proj set default --dest till,*")?;
         ensure!(warned.contains("argocd/base-west") && !warned.contains("base-till"), "{warned}");
+        let warned = printed("proj create default --upsert --src * --dest west,*")?;
+        ensure!(warned.contains("argocd/base-till") && !warned.contains("base-west"), "{warned}");
         Ok(())
     })
 }

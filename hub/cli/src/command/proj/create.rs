@@ -35,6 +35,9 @@ pub(crate) struct Create {
     /// Update the project if it already exists with a different spec
     #[arg(long)]
     upsert: bool,
+    /// Skip the confirmation prompt of --upsert
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     tenant: TenantOptions,
     /// Print the objects instead of creating them
@@ -92,7 +95,7 @@ pub(super) async fn create(client: &Client, options: Create, output: &mut Output
         let objects: Vec<Value> = tenant.iter().map(Tenant::namespace).chain([wanted]).collect();
         print(output, options.output.unwrap_or(Document::Yaml), &objects)?;
     } else {
-        let verb = Box::pin(store(client, (&namespace, &name), &wanted, options.upsert)).await?;
+        let verb = Box::pin(store(client, (&namespace, &name), &wanted, &options, output)).await?;
         if let Some(tenant) = &tenant {
             Box::pin(tenant.complete(client)).await?;
         }
@@ -118,14 +121,16 @@ async fn store(
     client: &Client,
     (namespace, name): (&str, &str),
     wanted: &Value,
-    may_update: bool,
+    options: &Create,
+    output: &mut Output,
 ) -> Result<&'static str> {
     let address = path(Kind::AppProject, Some(namespace), Some(name));
     let Some(live) = client.find(&address).await? else {
         client.create(&path(Kind::AppProject, Some(namespace), None), wanted).await?;
         return Ok("created");
     };
-    let mut update = json!({});
+    let (mut update, mut changed) = (json!({}), live.clone());
+    json::set(&mut changed, &["spec"], spec(wanted).clone());
     if let Some(spec) = patch::three_way(live.get("spec"), spec(wanted), spec(&live)) {
         json::set(&mut update, &["spec"], spec);
     }
@@ -133,22 +138,29 @@ async fn store(
         let field = ["metadata", "annotations", annotation];
         if let Some(value) = json::at(wanted, &field).filter(|value| Some(*value) != json::at(&live, &field)) {
             json::set(&mut update, &field, value.clone());
+            json::set(&mut changed, &field, value.clone());
         }
     }
     if update == json!({}) {
         return Ok("unchanged");
     }
-    if !may_update {
+    if !options.upsert {
         let message = format!("project {name} already exists with a different spec: pass --upsert to update it");
         return Err(Failure::new(message).into());
     }
+    confirm_invalidation(client, &ProjectRules::read(client).await?, &changed, options.yes, output).await?;
     client.patch(&address, &update).await?;
     Ok("updated")
 }
 
 pub(super) async fn set(client: &Client, options: Set, output: &mut Output) -> Result<()> {
-    if options.spec.affect_destinations() && !confirm_invalidation(client, &options, output).await? {
-        return Err(Failure::new(format!("cancelled: project {} was not changed", options.name)).into());
+    if options.spec.affect_destinations() {
+        let ((_, name), rules) = (client.project(&options.name).await?, ProjectRules::read(client).await?);
+        // The update itself reports a project that is missing or forbidden.
+        if let Some(mut changed) = rules.project(&name).cloned() {
+            options.spec.write(&mut changed)?;
+            confirm_invalidation(client, &rules, &changed, options.yes, output).await?;
+        }
     }
     edit::project(client, &options.name, |project| {
         if options.spec.write(project)? == 0 {
@@ -160,21 +172,27 @@ pub(super) async fn set(client: &Client, options: Set, output: &mut Output) -> R
     output.line(format!("project '{}' updated", options.name))
 }
 
-/// Lists the Applications that would lose their destination, and returns whether to proceed. A script is only warned.
-async fn confirm_invalidation(client: &Client, options: &Set, output: &mut Output) -> Result<bool> {
-    let ((_, name), rules) = (client.project(&options.name).await?, ProjectRules::read(client).await?);
-    // The update itself reports a project that is missing or forbidden.
-    let Some(mut changed) = rules.project(&name).cloned() else { return Ok(true) };
-    options.spec.write(&mut changed)?;
-    let invalidated = rules.invalidated_by(client, &changed).await?;
+/// Lists the Applications that would lose their destination, and fails if the user then declines. A script is only warned.
+async fn confirm_invalidation(
+    client: &Client,
+    rules: &ProjectRules,
+    changed: &Value,
+    is_confirmed: bool,
+    output: &mut Output,
+) -> Result<()> {
+    let invalidated = rules.invalidated_by(client, changed).await?;
     if invalidated.is_empty() {
-        return Ok(true);
+        return Ok(());
     }
     output.print_message(format!(
         "warning: with this change, these Applications lose their destination. They stop updating, and are not deleted:\n  {}",
         invalidated.join("\n  ")
     ));
-    Ok(options.yes || !output.is_interactive() || output.confirm(&format!("Change project '{name}' anyway?"))?)
+    let name = json::text(changed, &["metadata", "name"]);
+    if is_confirmed || !output.is_interactive() || output.confirm(&format!("Change project '{name}' anyway?"))? {
+        return Ok(());
+    }
+    Err(Failure::new(format!("cancelled: project {name} was not changed")).into())
 }
 
 /// Returns the `spec` of an object, or null if it is missing.
