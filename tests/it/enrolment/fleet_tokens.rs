@@ -156,11 +156,17 @@ fn a_spare_gets_the_cluster_and_its_applications_after_an_approval() -> Result<(
         })
         .await?;
         ensure!(!listed.contains("planted-pin"), "the request discloses a value");
-        ensure!(cluster(&hub, "get store-7", 0).await?.contains("awaits approval"));
+        for command in ["get store-7", "list"] {
+            ensure!(cluster(&hub, command, 0).await?.contains("awaits approval"), "{command}");
+        }
+        let conditions = hub.look.get("applications", "argocd", "till").await?["status"]["conditions"].to_string();
+        ensure!(conditions.contains("AgentPending") && conditions.contains("awaits approval"), "{conditions}");
         let explanation = hub.windlass(&["app", "explain", "till"]).await?.1;
         ensure!(explanation.contains("windlass cluster requests"), "{explanation}");
         cluster(&hub, "approve store-7", 0).await?;
-        ensure!(!cluster(&hub, "get store-7", 0).await?.contains("awaits approval"));
+        for command in ["get store-7", "list"] {
+            ensure!(!cluster(&hub, command, 0).await?.contains("awaits approval"), "{command}");
+        }
         let installed = hub.settled("till", &revision).await?;
 
         let mut spare = EnrollingAgent::start(&token, "--cluster-name store-7")?;

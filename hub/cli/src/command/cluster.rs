@@ -111,8 +111,9 @@ pub(crate) async fn run(client: &Client, command: Cluster, output: &mut Output) 
                 narrow: &["SERVER", "NAME", "VERSION", "STATUS", "MESSAGE", "PROJECT", "AGENT"],
                 wide: &["APPS", "GENERATION", "HUB", "TRANSPORT", "SINCE", "LABELS"],
             };
+            let requests = Box::pin(approve::request_notes(client, &clusters)).await;
             list::print(output, options.output, &columns, clusters, list::plain_name, |object| {
-                row(ClusterRef::new(object))
+                row(ClusterRef::new(object), requests.get(&list::plain_name(object)).map(String::as_str))
             })
         }
         Cluster::Get(options) => get(client, options, output).await,
@@ -128,14 +129,14 @@ pub(crate) async fn run(client: &Client, command: Cluster, output: &mut Output) 
     }
 }
 
-fn row(cluster: ClusterRef<'_>) -> Vec<String> {
+fn row(cluster: ClusterRef<'_>, request: Option<&str>) -> Vec<String> {
     let status = cluster.status();
     vec![
         servers(cluster),
         cluster.metadata().name().to_owned(),
         status.facts().kubernetes_version().to_owned(),
         shown_phase(cluster),
-        message(cluster),
+        message(cluster, request),
         cluster.spec().project().to_owned(),
         status.facts().agent_version().to_owned(),
         number(status.assignments()),
@@ -176,7 +177,11 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
     if let Some(hold) = LocalHold::of_cluster(&object) {
         output.field("Hold", &hold.message())?;
     }
-    Box::pin(approve::show_request(client, &object, output)).await?;
+    if let Some(note) =
+        Box::pin(approve::request_notes(client, std::slice::from_ref(&object))).await.get(metadata.name())
+    {
+        output.field("Request", note)?;
+    }
     output.field("Project", cluster.spec().project())?;
     Box::pin(super::proj::private_clusters::show(client, &object, output)).await?;
     output.field("Server", &servers(cluster))?;
@@ -237,18 +242,19 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
     Ok(())
 }
 
-/// Returns the column MESSAGE: a pause, a local hold, and any problem of the agent.
-fn message(cluster: ClusterRef<'_>) -> String {
+/// Returns the column MESSAGE: a pause, a local hold, any problem of the agent, and the request of a new agent.
+fn message(cluster: ClusterRef<'_>, request: Option<&str>) -> String {
     let object = cluster.as_json();
     let pause = windlass_model::application::is_skipped(object).then(|| "paused by skip-reconcile".to_owned());
-    let problem = Some(agent_problem(cluster)).filter(|problem| !problem.is_empty());
+    let is_explained = request.is_some() && cluster.phase() == ClusterPhase::Pending;
+    let problem = Some(agent_problem(cluster)).filter(|problem| !problem.is_empty() && !is_explained);
     let hold = LocalHold::of_cluster(object).map(|hold| hold.message());
     let schedule = cluster.status().schedule_error().map(str::to_owned);
     let mode = (ClusterMode::of_cluster(object) == ClusterMode::Observe).then(|| "observe mode".to_owned());
     let site = cluster.status().air_gap();
     let delay = if site.needs_export() || site.awaits_report() { " (may not have reached the site)" } else { "" };
     let stops = mode.into_iter().chain(pause).map(|stop| stop + delay);
-    stops.chain(hold).chain(schedule).chain(problem).collect::<Vec<_>>().join("; ")
+    stops.chain(hold).chain(schedule).chain(problem).chain(request.map(str::to_owned)).collect::<Vec<_>>().join("; ")
 }
 
 fn agent_problem(cluster: ClusterRef<'_>) -> String {

@@ -1,5 +1,7 @@
 //! `cluster requests`, `cluster approve` and `cluster reject`: decide the clusters that agents have requested.
 
+use std::collections::BTreeMap;
+
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
@@ -54,19 +56,17 @@ pub(super) async fn list(client: &Client, options: &Requests, output: &mut Outpu
     list::print(output, options.output, &columns, requests, list::plain_name, row)
 }
 
-/// Prints the request of a new agent for a Cluster, if one awaits approval and the user may see it.
-pub(super) async fn show_request(client: &Client, cluster: &Value, output: &mut Output) -> Result<()> {
+/// Returns a note for each of `clusters` for which a new agent awaits approval, by name, if the user may see the request.
+pub(super) async fn request_notes(client: &Client, clusters: &[Value]) -> BTreeMap<String, String> {
     // The status keeps a request that has ended, so only the hub's list is reliable.
-    if json::at(cluster, &["status", "agentRequests", "latest"]).is_none() {
-        return Ok(());
+    if clusters.iter().all(|cluster| json::at(cluster, &["status", "agentRequests", "latest"]).is_none()) {
+        return BTreeMap::new();
     }
-    let (name, requests) = (list::plain_name(cluster), client.get(REQUESTS_PATH).await.unwrap_or_default());
-    if let Some(request) = view::items(&requests, &["items"]).find(|request| list::plain_name(request) == name) {
+    let note = |request: &Value| {
         let key = short(json::text(request, &["spec", "key"]));
-        output
-            .field("Request", &format!("a new agent (key {key}) awaits approval; see `windlass cluster requests`"))?;
-    }
-    Ok(())
+        (list::plain_name(request), format!("a new agent (key {key}) awaits approval; see `windlass cluster requests`"))
+    };
+    view::items(&client.get(REQUESTS_PATH).await.unwrap_or_default(), &["items"]).map(note).collect()
 }
 
 pub(super) async fn approve(client: &Client, options: &Approval, output: &mut Output) -> Result<()> {
