@@ -169,6 +169,7 @@ impl ApplicationRenderer<'_> {
             warnings,
             name,
             made_of: Digest([0; 32]),
+            source_cluster: None,
         })
     }
 }

@@ -125,6 +125,21 @@ pub(super) fn sets<'a>(generator: &ClusterGenerator, inputs: &Inputs<'a>) -> Res
     Ok(result)
 }
 
+/// Returns the URL of the cluster in a cluster generator's parameters, unless it is the destination in `spec`.
+pub(super) fn other_server<'a>(parameters: &'a Map<String, Value>, spec: &Value) -> Option<&'a str> {
+    let parameter = |name: &str| parameters.get(name).and_then(Value::as_str);
+    let is_destination = |field: &str| parameter(field) == Some(json::text(spec, &["destination", field]));
+    // No other generator sets `nameNormalized`.
+    if parameter("nameNormalized").is_none() || is_destination("name") || is_destination("server") {
+        return None;
+    }
+    parameter("server")
+}
+
+pub(super) fn names_by_server(clusters: &[ClusterView]) -> BTreeMap<&str, &str> {
+    clusters.iter().map(|cluster| (cluster.server.as_str(), cluster.name.as_str())).collect()
+}
+
 fn cluster_set(cluster: &ClusterView, engine: &Engine) -> Map<String, Value> {
     let mut set = Map::new();
     set.insert("name".to_owned(), json!(cluster.name));

@@ -31,7 +31,7 @@ mod run;
 mod size;
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, LazyCell, RefCell},
     collections::BTreeMap,
     sync::Arc,
 };
@@ -165,6 +165,8 @@ pub struct GeneratedApplication {
     /// A digest of the generator's position and the parameters. While the ApplicationSet is unchanged, equal digests
     /// mean equal Applications.
     pub made_of: Digest,
+    /// The name of the cluster that a cluster generator produced the parameters for, unless that is the destination.
+    pub source_cluster: Option<String>,
 }
 
 impl GeneratedApplication {
@@ -382,6 +384,7 @@ fn generate_from(
     IgnoredFields::new(&spec.ignore_application_differences).map_err(GenerateError::of_set)?;
     let making = ApplicationRenderer { set: inputs.set, spec, engine, limits };
     let shared = Fingerprint::of_template(spec);
+    let cluster_names = LazyCell::new(|| clusters::names_by_server(inputs.clusters));
     for (index, generator) in spec.generators.iter().enumerate() {
         let settings = Fingerprint::of_settings(generator);
         let produced = inputs
@@ -408,7 +411,9 @@ fn generate_from(
                     {
                         Ok(new) => {
                             inputs.budget.charge_application(new.size()).map_err(error)?;
-                            (new.name.clone(), Some(GeneratedApplication { made_of, ..new }))
+                            let server = clusters::other_server(&set, &new.spec);
+                            let source_cluster = server.and_then(|it| cluster_names.get(it)).map(|it| (*it).to_owned());
+                            (new.name.clone(), Some(GeneratedApplication { made_of, source_cluster, ..new }))
                         }
                         Err(refused) if refused.application().is_some() => {
                             let size = Size::of_bytes(size::displayed_bytes(&refused));

@@ -48,7 +48,7 @@ impl NodeBackend {
         let mut trees = trees.for_preview(Arc::clone(&reservation));
         let clusters = Applications::cluster_views(&state);
         let clusters = own_clusters(&state, set, &clusters).unwrap_or(clusters);
-        let visible = without_private_clusters(&state, &name, set, &clusters);
+        let visible = without_private_clusters(&state, set, &clusters);
         let (has_hidden, clusters) = (visible.is_some(), Arc::new(visible.unwrap_or(clusters)));
         let reader = repositories.reader_for_set(&self.sources, &state, set);
         let project = json::text(set, &["spec", "template", "spec", "project"]);

@@ -16,6 +16,7 @@ use super::{
     need::{Permission, Resource},
     objects::{Authorizer, Verb},
 };
+pub(super) use crate::projects::set_projects::is_template;
 pub use crate::projects::set_projects::{
     OWN_CLUSTERS, REFRESH_ANNOTATION, own_clusters, projects, without_private_clusters,
 };
@@ -131,8 +132,4 @@ impl Authorizer<'_> {
         }
         Permission::All(all)
     }
-}
-
-pub(super) fn is_template(text: &str) -> bool {
-    text.contains("{{")
 }

@@ -76,7 +76,7 @@ impl EarlierSet {
     pub fn clusters(&self, state: &State) -> Vec<ClusterView> {
         let all = Applications::cluster_views(state);
         let own = set_projects::own_clusters(state, &self.value, &all).unwrap_or(all);
-        set_projects::without_private_clusters(state, &self.key.name, &self.value, &own).unwrap_or(own)
+        set_projects::without_private_clusters(state, &self.value, &own).unwrap_or(own)
     }
 
     /// Checks the Applications `names` as `run` generated them. The results have the order of `names`.

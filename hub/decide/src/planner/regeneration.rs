@@ -14,7 +14,7 @@ use windlass_hub_core::{
 use windlass_model::{
     ids::Digest,
     manifest,
-    resource::{APPROVED_ANNOTATION, Kind, WITHHELD_ANNOTATION},
+    resource::{APPROVED_ANNOTATION, Kind, TENANT_CLUSTERS_ANNOTATION, WITHHELD_ANNOTATION},
     status::conditions,
 };
 
@@ -75,8 +75,11 @@ impl<'a> SharedInputs<'a> {
         let safeguard = safeguard_inputs(state, &value) + &gate_inputs(state, &value);
         let key = ObjectKey::new(Kind::ApplicationSet, manifest::namespace(&value), manifest::name(&value));
         let hold = state.hold(&key).map(|_| super::sets::held::awaits_owner(state, &key));
-        let text =
-            format!("{} {} {} {safeguard} {taken:?} {names:?} {fits} {hold:?}", set.uid, set.generation, self.text);
+        let (uid, tenants) = (&set.uid, manifest::annotation(&value, TENANT_CLUSTERS_ANNOTATION));
+        let text = format!(
+            "{uid} {} {} {safeguard} {taken:?} {names:?} {tenants:?} {fits} {hold:?}",
+            set.generation, self.text
+        );
         SetInputs { own_clusters, text }
     }
 }

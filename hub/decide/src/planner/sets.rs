@@ -41,7 +41,7 @@ use crate::{
         adoption, deletions,
         removal_gate::{Dependents, RemovalGate, waiting_message},
     },
-    projects::PrivateClusters,
+    projects::set_projects::HiddenClusters,
     settings::parameters::Parameters,
 };
 
@@ -149,7 +149,8 @@ fn plan_behind(
     }
     let mut wanted = record_wanted(state, key, &difference.withdrawn);
     wanted.extend(is_held.then(|| held::continuation(key, set)));
-    let dropped = difference.withdrawn.iter().filter(|change| change.body.is_none()).cloned().collect();
+    let dropped: Vec<Withdrawal> =
+        difference.withdrawn.iter().filter(|change| change.body.is_none()).cloned().collect();
     let (mut withdrawn, mut obstacles) = (difference.withdrawn, Vec::new());
     withdrawn.retain(|change| {
         let application = ObjectKey::new(Kind::Application, key.name.namespace.as_str(), change.name.as_str());
@@ -159,7 +160,11 @@ fn plan_behind(
     });
     report.waiting = obstacles.first().map(|first| waiting_message(state, first, obstacles.len() - 1));
     let withheld: Vec<String> = withdrawn.iter().map(|it| it.name.clone()).collect();
-    let withdrawals = Withdrawals::new(state, key, set, withdrawn, report.emptied(counts));
+    // An approval would permit nothing if private clusters have left the ApplicationSet without any change.
+    let is_idle = !difference.kept.is_empty() && run.inputs.is_empty() && dropped.is_empty();
+    let emptied = if is_idle { Vec::new() } else { report.emptied(counts) };
+    let withdrawals = Withdrawals::new(state, key, set, withdrawn, emptied);
+    report.kept = shortened(difference.kept);
     report.problems = shortened(difference.problems);
     let mut plan = SetPlan { first: wanted, settled: difference.settled, dropped: Some(dropped), ..SetPlan::default() };
     plan.first.extend(undeletions);
@@ -221,6 +226,8 @@ struct Difference {
     withdrawn: Vec<Withdrawal>,
     /// The Applications whose deletion has not been sent and that this run generates again.
     regenerated: Vec<Undeletion>,
+    /// The Applications that are not generated, and stay because their cluster is private.
+    kept: Vec<String>,
     problems: Vec<String>,
     taken: Vec<ObjectKey>,
     claimed: Vec<ObjectKey>,
@@ -286,11 +293,12 @@ impl Difference {
         // An Application that failed validation is still generated, so it must not be deleted.
         let refused = run.refused.iter().filter_map(GenerateError::application);
         let names: BTreeSet<&str> = made.chain(refused).collect();
-        let private = std::cell::LazyCell::new(|| PrivateClusters::of(state));
+        let hidden = std::cell::LazyCell::new(|| HiddenClusters::of(state, &set_value));
         for (app, record) in state.applications_owned_by(&set.uid, &key.name.namespace) {
-            // Only a user deletes an Application whose cluster has become private.
-            let is_dropped =
-                may_delete(sync) && !names.contains(app.name.name.as_str()) && !private.has_lost_cluster(record);
+            let is_generated = names.contains(app.name.name.as_str());
+            let is_kept = !is_generated && hidden.has_lost_cluster(&app.name, record);
+            difference.kept.extend((is_kept && !record.deleting).then(|| app.name.name.clone()));
+            let is_dropped = may_delete(sync) && !is_generated && !is_kept;
             let new_owner = moves.new_owners.get(&app.name);
             let parent = (is_dropped || new_owner.is_some()).then(|| new_parent(state, record)).flatten();
             if parent.is_some() && (is_dropped || parent.as_ref() == new_owner) {

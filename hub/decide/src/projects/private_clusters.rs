@@ -3,8 +3,8 @@
 //! A tenant chooses the names, URLs and labels of its clusters, so it could match any pattern and receive another project's
 //! manifests. Another project therefore reaches a private cluster only by its exact name or URL, or if it opts in.
 //!
-//! The generators' result is always filtered. Their input is filtered only where that cannot delete an Application: see
-//! `set_projects::without_private_clusters`.
+//! Cluster generators do not read such a cluster: see [`HiddenClusters`](super::set_projects::HiddenClusters). The result of
+//! the other generators is filtered here.
 
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -37,7 +37,11 @@ fn is_private_record(project: &ObjectRecord) -> bool {
 /// Returns whether a project lets its wildcard destinations match the private clusters of `tenant`.
 #[must_use]
 pub fn has_opted_in(project: &AppProjectSpec, tenant: &str) -> bool {
-    let patterns = project.tenant_clusters.as_ref().and_then(|it| it.0.as_str()).unwrap_or_default();
+    lists_tenant(project.tenant_clusters.as_ref().and_then(|it| it.0.as_str()).unwrap_or_default(), tenant)
+}
+
+/// Returns whether one of the comma-separated `patterns` matches `tenant`.
+pub(super) fn lists_tenant(patterns: &str, tenant: &str) -> bool {
     patterns.split(',').map(str::trim).any(|it| !it.is_empty() && glob::matches(it, tenant, Dialect::Text))
 }
 
@@ -101,13 +105,17 @@ impl<'a> PrivateClusters<'a> {
         self.clusters.iter().filter(|it| it.project == project).map(|it| it.name.as_str()).collect()
     }
 
+    pub(super) fn entries(&self) -> &[ClusterEntry] {
+        &self.clusters
+    }
+
     /// Returns the destination in an Application's spec, if it is a private cluster.
-    pub(crate) fn destination(&self, spec: &Value) -> Option<ResolvedDestination> {
+    pub(super) fn destination(&self, spec: &Value) -> Option<ResolvedDestination> {
         self.index.resolve(&Destination::deserialize(spec.get("destination")?).ok()?).ok()
     }
 
     /// Returns whether the destination in an Application's spec [is excluded](is_excluded) for its project.
-    pub(crate) fn exclude(&self, spec: &Value) -> bool {
+    fn exclude(&self, spec: &Value) -> bool {
         let Some(cluster) = self.destination(spec) else { return false };
         let name = project_or_default(spec.get("project").and_then(Value::as_str).unwrap_or_default());
         let project = effective_spec(self.state, name).and_then(|it| AppProjectSpec::from_json(&it));
@@ -115,8 +123,7 @@ impl<'a> PrivateClusters<'a> {
     }
 
     /// Returns whether a stored Application has lost its cluster, because that is private.
-    #[must_use]
-    pub fn has_lost_cluster(&self, application: &ObjectRecord) -> bool {
+    pub(super) fn has_lost_cluster(&self, application: &ObjectRecord) -> bool {
         !self.clusters.is_empty() && application.spec().is_some_and(|spec| self.exclude(&spec))
     }
 

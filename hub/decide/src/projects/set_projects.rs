@@ -1,22 +1,23 @@
 //! The projects that an ApplicationSet deploys to, and the clusters that they let its generators see.
 
-use std::{
-    cell::LazyCell,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use windlass_formats::json;
 use windlass_generate::ClusterView;
-use windlass_hub_core::state::{ObjectKey, State};
+use windlass_hub_core::state::{ObjectRecord, State};
 use windlass_model::{
     ids::NamespacedName,
-    resource::{AppProjectSpec, CLUSTER_ALIAS_ANNOTATION, Kind},
+    manifest,
+    resource::{AppProjectSpec, CLUSTER_ALIAS_ANNOTATION, Kind, TENANT_CLUSTERS_ANNOTATION},
     secrets,
 };
 
+use super::private_clusters::lists_tenant;
 use crate::projects::{self, ClusterEntry, PrivateClusters, ResolvedDestination};
 
+/// The annotation of a generated Application that names the cluster of its parameters, if that is not its destination.
+pub(crate) const SOURCE_CLUSTER_ANNOTATION: &str = "windlass.io/generated-for";
 /// The annotation that requests a new run of an ApplicationSet's generators, as Argo CD's webhook server sets it. The
 /// hub removes it afterwards.
 pub const REFRESH_ANNOTATION: &str = "argocd.argoproj.io/application-set-refresh";
@@ -73,56 +74,76 @@ pub fn own_clusters(state: &State, set: &Value, all: &[ClusterView]) -> Option<V
     Some(all.iter().filter(is_own).map(shown).collect())
 }
 
-/// Returns `clusters` without the private ones that the ApplicationSet `name` may not deploy to, or `None` if it sees all.
-/// A tenant's labels could otherwise fail its generators, or produce the name of another cluster's Application.
-///
-/// A cluster stays if the ApplicationSet has an Application there, or if its Applications might have another destination.
-/// Hiding it could then delete them.
+/// Returns `clusters` without the [hidden](HiddenClusters) ones, or `None` if the ApplicationSet sees all.
 #[must_use]
-pub fn without_private_clusters(
-    state: &State,
-    name: &NamespacedName,
-    set: &Value,
-    clusters: &[ClusterView],
-) -> Option<Vec<ClusterView>> {
-    let (field, names) = (destination_parameter(set)?, projects(set));
-    // A templated project is not known before the run.
-    if names.iter().any(|project| state.object(&state.control_key(Kind::AppProject, project)).is_none()) {
+pub fn without_private_clusters(state: &State, set: &Value, clusters: &[ClusterView]) -> Option<Vec<ClusterView>> {
+    let hidden = HiddenClusters::of(state, set);
+    if hidden.names.is_empty() {
         return None;
     }
-    let private = PrivateClusters::of(state);
-    let used = LazyCell::new(|| {
-        let stored = state.object(&ObjectKey::new(Kind::ApplicationSet, name.namespace.as_str(), name.name.as_str()));
-        let owned = stored.into_iter().flat_map(|it| state.applications_owned_by(&it.uid, &name.namespace));
-        owned.filter_map(|(_, it)| Some(private.destination(&it.spec()?)?.name)).collect::<BTreeSet<_>>()
-    });
-    let is_hidden = |cluster: &ClusterView| {
-        let target = if field == "name" { &cluster.name } else { &cluster.server };
-        let is_excluded = |project: &String| {
-            let spec = json!({"project": project, "destination": {field: target}});
-            private.exclude(&spec) && private.destination(&spec).is_some_and(|it| !used.contains(&it.name))
-        };
-        !cluster.project.is_empty() && names.iter().all(is_excluded)
-    };
+    let is_hidden = |cluster: &ClusterView| hidden.views.contains(&(cluster.project.clone(), cluster.name.clone()));
     clusters.iter().any(is_hidden).then(|| clusters.iter().filter(|it| !is_hidden(it)).cloned().collect())
 }
 
-/// Returns the parameter of the cluster generator, `name` or `server`, that is the destination of every Application.
-fn destination_parameter(set: &Value) -> Option<&'static str> {
-    const FIELDS: [&str; 2] = ["name", "server"];
-    fn written<'a>(owner: &'a Value, field: &str) -> &'a str {
-        json::text(owner, &["template", "spec", "destination", field])
+/// The private clusters that the cluster generators of one ApplicationSet do not read.
+///
+/// Invariant: a private cluster is an input of an ApplicationSet only after an opt-in. Its tenant could otherwise fail the
+/// generators, take the name of another cluster's Application, or make every change wait for an approval.
+pub(crate) struct HiddenClusters<'a> {
+    state: &'a State,
+    private: PrivateClusters<'a>,
+    /// The names of the Clusters.
+    names: BTreeSet<String>,
+    /// The project and the name of each one's [`ClusterView`], which may be an alias.
+    views: BTreeSet<(String, String)>,
+}
+
+impl<'a> HiddenClusters<'a> {
+    pub(crate) fn of(state: &'a State, set: &Value) -> Self {
+        let mut hidden =
+            Self { state, private: PrivateClusters::of(state), names: BTreeSet::new(), views: BTreeSet::new() };
+        if hidden.private.entries().is_empty() || generators(set).iter().all(|(kind, _)| *kind != "clusters") {
+            return hidden;
+        }
+        let spec = |name: &str| projects::effective_spec(state, name).and_then(|it| AppProjectSpec::from_json(&it));
+        let (templated, named): (Vec<_>, Vec<_>) = projects(set).into_iter().partition(|name| is_template(name));
+        let named: Vec<_> = named.iter().map(|name| (name, spec(name).unwrap_or_default())).collect();
+        // The tenant's labels may choose a templated project, so the ApplicationSet itself must opt in.
+        let tenants = manifest::annotation(set, TENANT_CLUSTERS_ANNOTATION).filter(|_| !templated.is_empty());
+        for entry in hidden.private.entries() {
+            let cluster = entry.destination();
+            let is_visible = cluster.is_in_cluster()
+                || tenants.is_some_and(|patterns| lists_tenant(patterns, &entry.project))
+                || named.iter().any(|(name, spec)| !projects::is_excluded(name, spec, &cluster));
+            if !is_visible {
+                let shown = if entry.alias.is_empty() { &entry.name } else { &entry.alias };
+                hidden.views.insert((entry.project.clone(), shown.clone()));
+                hidden.names.insert(entry.name.clone());
+            }
+        }
+        hidden
     }
-    let (spec, all) = (set.get("spec")?, generators(set));
-    let is_overridden = json::text(spec, &["templatePatch"]).contains("destination")
-        || all.iter().any(|(_, generator)| FIELDS.iter().any(|field| !written(generator, field).is_empty()));
-    if is_overridden || all.iter().all(|(kind, _)| *kind != "clusters") {
-        return None;
+
+    /// Returns whether an Application of the ApplicationSet has lost its destination, or the cluster of its parameters,
+    /// because that is private. Only a user deletes such an Application.
+    pub(crate) fn has_lost_cluster(&self, name: &NamespacedName, application: &ObjectRecord) -> bool {
+        if self.names.is_empty() {
+            return self.private.has_lost_cluster(application);
+        }
+        let written = application.spec().and_then(|spec| self.private.destination(&spec));
+        // The tenant may have changed the URL in the destination.
+        let assigned = self.state.assignment(name).and_then(|assignment| self.state.cluster(&assignment.cluster));
+        self.private.has_lost_cluster(application)
+            || written.is_some_and(|cluster| self.names.contains(&cluster.name))
+            || assigned.is_some_and(|cluster| self.names.contains(&cluster.name))
+            || application.has_annotation_where(SOURCE_CLUSTER_ANNOTATION, |source| {
+                self.views.iter().any(|(_, name)| name == source)
+            })
     }
-    FIELDS.into_iter().find(|field| {
-        let action = written(spec, field).strip_prefix("{{").and_then(|it| it.strip_suffix("}}"));
-        action.is_some_and(|it| it.trim_matches([' ', '.', '-']) == *field)
-    })
+}
+
+pub(crate) fn is_template(text: &str) -> bool {
+    text.contains("{{")
 }
 
 /// Returns the names of the annotations that only those who may update a Cluster can read.

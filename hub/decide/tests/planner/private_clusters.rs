@@ -48,7 +48,7 @@ fn run(hub: &mut Hub, key: &ObjectKey) -> Vec<String> {
     let record = hub.state.object(key).unwrap().clone();
     let spec = parse::<ApplicationSetSpec>("spec", &record.value()["spec"]).unwrap().value;
     let clusters = Applications::cluster_views(&hub.state);
-    let clusters = without_private_clusters(&hub.state, &key.name, &record.value(), &clusters).unwrap_or(clusters);
+    let clusters = without_private_clusters(&hub.state, &record.value(), &clusters).unwrap_or(clusters);
     let mut run = generate_again(&key.name, &spec, &clusters, &NoSources, &GenerateLimits::default(), &BTreeMap::new());
     assert_eq!(authorize_run(&hub.state, (key, &record), &spec, &mut run), None);
     let changed = set_changes(&hub.state, key, &spec, &run).into_iter().map(|it| it.key.name.name).collect();
@@ -59,8 +59,8 @@ fn run(hub: &mut Hub, key: &ObjectKey) -> Vec<String> {
     };
     let (moves, wall) = (sets::Moves::default(), Millis::from_secs(1_000));
     let plan = sets::plan(&hub.state, (key, &record), &moves, &spec, &run, wall, new_uid);
-    if !plan.writes.is_empty() {
-        hub.apply(Command::Write { writes: plan.writes });
+    for writes in [plan.writes, plan.report].into_iter().filter(|writes| !writes.is_empty()) {
+        hub.apply(Command::Write { writes });
     }
     changed
 }
@@ -122,16 +122,75 @@ fn the_labels_of_a_private_cluster_do_not_take_the_application_of_another() {
     assert!(run(&mut hub, &set).is_empty());
 }
 
+/// Creates an ApplicationSet with one Application for each cluster that has the label `region`, named after its value.
+fn regional_set(hub: &mut Hub, project: &str, destination: &str) -> ObjectKey {
+    for (cluster, region) in [("eu", "west"), ("kiosk", "mall")] {
+        hub.change(&ObjectKey::new(Kind::Cluster, "", cluster), &["metadata", "labels", "region"], json!(region));
+    }
+    let template = json!({"metadata": {"name": "{{.metadata.labels.region}}"}, "spec": spec(project, destination)});
+    let selector = json!({"matchExpressions": [{"key": "region", "operator": "Exists"}]});
+    let values = json!({"first": "{{index .metadata.labels.region 0}}"});
+    let generators = json!([{"clusters": {"selector": selector, "values": values}}]);
+    let spec = json!({"goTemplate": true, "generators": generators, "template": template});
+    hub.create(Kind::ApplicationSet, "argocd", &json!({"metadata": {"name": "base"}, "spec": spec}))
+}
+
+/// Returns the status and the message of the condition `ResourcesUpToDate`.
+fn up_to_date(hub: &Hub, set: &ObjectKey) -> (bool, String) {
+    let condition = hub.state.object(set).unwrap().value()["status"]["conditions"][2].clone();
+    (condition["status"] == "True", condition["message"].to_string())
+}
+
+const SHAPES: [(&str, &str); 4] =
+    [("ops", "{{.name}}"), ("ops", "{{.nameNormalized}}"), ("ops", "eu"), ("{{or .project `ops`}}", "{{.name}}")];
+
 #[test]
-fn a_private_cluster_is_hidden_only_if_that_deletes_no_application() {
+fn no_label_of_a_private_cluster_disturbs_a_set_or_deletes_an_application() {
+    for (project, destination) in SHAPES {
+        for was_shared in [false, true] {
+            let (mut hub, shop, _) = hub();
+            hub.change(&shop, &PRIVATE, json!((!was_shared).to_string()));
+            let set = regional_set(&mut hub, project, destination);
+            let case = format!("{project} {destination} {was_shared}");
+            assert_eq!(run(&mut hub, &set).len(), 1 + usize::from(was_shared), "{case}");
+            hub.change(&shop, &PRIVATE, json!("true"));
+            // These are unchanged, a duplicate name, an invalid name, and a failure of the generator.
+            for region in ["mall", "west", "Not_A_Name", ""] {
+                let kiosk = ObjectKey::new(Kind::Cluster, "", "kiosk");
+                hub.change(&kiosk, &["metadata", "labels", "region"], json!(region));
+                assert_eq!(run(&mut hub, &set), [""; 0], "{case} {region}");
+                let (is_up_to_date, message) = up_to_date(&hub, &set);
+                assert!(is_up_to_date && message.contains("mall") == was_shared, "{case} {region}: {message}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_set_that_loses_its_only_cluster_needs_no_approval() {
     let (mut hub, shop, _) = hub();
+    let set = regional_set(&mut hub, "ops", "eu");
+    hub.change(&ObjectKey::new(Kind::Cluster, "", "eu"), &["metadata", "labels"], json!({}));
+    assert_eq!(run(&mut hub, &set), ["mall"]);
     hub.change(&shop, &PRIVATE, json!("true"));
-    let (name, all) = (NamespacedName::new("argocd", "base"), Applications::cluster_views(&hub.state));
-    for (project, destination, is_hidden) in
-        [("ops", "{{.name}}", true), ("ops", "eu", false), ("shop", "{{.name}}", false), ("{{.x}}", "{{.name}}", false)]
-    {
-        let set = json!({"spec": {"generators": [{"clusters": {}}], "template": {"spec": spec(project, destination)}}});
-        let visible = without_private_clusters(&hub.state, &name, &set, &all);
-        assert_eq!(visible.map(|it| it.len()), is_hidden.then_some(all.len() - 1), "{project} {destination}");
+    assert_eq!(run(&mut hub, &set), [""; 0]);
+    assert!(up_to_date(&hub, &set).0);
+}
+
+#[test]
+fn only_a_set_with_a_templated_project_opts_in_by_itself() {
+    for (project, tenants, is_hidden) in [
+        ("shop", "", false),
+        ("ops", "shop", true),
+        ("{{.project}}", "", true),
+        ("{{.project}}", "bank", true),
+        ("{{.project}}", "bank, sh*", false),
+    ] {
+        let (mut hub, shop, _) = hub();
+        hub.change(&shop, &PRIVATE, json!("true"));
+        let set = regional_set(&mut hub, project, "{{.name}}");
+        hub.change(&set, &OPTED_IN, json!(tenants));
+        let (set, all) = (hub.state.object(&set).unwrap().value(), Applications::cluster_views(&hub.state));
+        assert_eq!(without_private_clusters(&hub.state, &set, &all).is_some(), is_hidden, "{project} {tenants}");
     }
 }

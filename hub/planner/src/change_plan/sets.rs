@@ -173,11 +173,11 @@ impl PlanRun {
         let spec = Arc::new(
             spec.map_err(|error| NotGenerated::Failed(Finding::new(ProblemType::Error, error.to_string())))?.value,
         );
-        let (state, draft, name, value) = (Arc::clone(live), draft.clone(), key.name.clone(), set.clone());
+        let (state, draft, value) = (Arc::clone(live), draft.clone(), set.clone());
         let clusters = off_thread(move || {
             let all = Applications::cluster_views(&state);
             let own = sets::own_clusters(&state, &value, &all).unwrap_or(all);
-            Arc::new(sets::without_private_clusters(&draft, &name, &value, &own).unwrap_or(own))
+            Arc::new(sets::without_private_clusters(&draft, &value, &own).unwrap_or(own))
         })
         .await?;
         let (reservation, _cancel) = services.previews.begin();

@@ -20,7 +20,7 @@ use windlass_model::{
     resource::{ApplicationSetSpec, REFRESH_ANNOTATION},
 };
 
-use crate::settings::parameters::Parameters;
+use crate::{projects::set_projects::SOURCE_CLUSTER_ANNOTATION, settings::parameters::Parameters};
 
 /// The annotations that are always preserved on generated Applications.
 const KEPT_ANNOTATIONS: [&str; 3] =
@@ -66,6 +66,9 @@ impl<'a> ApplicationBuilder<'a> {
         let own = KEPT_ANNOTATIONS.into_iter().chain(self.parameters.preserved_annotations.iter().map(String::as_str));
         let annotations = preserved.into_iter().flat_map(|kept| &kept.annotations).map(String::as_str).chain(own);
         set_map(&mut value, "annotations", &generated.annotations, annotations);
+        if let Some(cluster) = &generated.source_cluster {
+            json::set(&mut value, &["metadata", "annotations", SOURCE_CLUSTER_ANNOTATION], json!(cluster));
+        }
         let labels = preserved.into_iter().flat_map(|kept| &kept.labels).chain(&self.parameters.preserved_labels);
         let labels = labels.map(String::as_str);
         set_map(&mut value, "labels", &generated.labels, labels);

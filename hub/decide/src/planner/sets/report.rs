@@ -39,6 +39,8 @@ pub(super) struct SetReport<'a> {
     new: Value,
     wall: Millis,
     pub(super) problems: Vec<String>,
+    /// The Applications that stay as they are, because their cluster is private.
+    pub(super) kept: Vec<String>,
     /// The Applications whose update does not happen.
     outdated: BTreeSet<String>,
     /// Whether the run changes no Application, and cannot tell which ones it would change.
@@ -69,6 +71,7 @@ impl<'a> SetReport<'a> {
             old,
             wall,
             problems: Vec::new(),
+            kept: Vec::new(),
             outdated: BTreeSet::new(),
             is_stopped: false,
             waiting: None,
@@ -197,6 +200,21 @@ impl<'a> SetReport<'a> {
         main.into_iter().chain(status).map(write).collect()
     }
 
+    /// Names the kept Applications in [`UP_TO_DATE`]. They are no error, so its status stays.
+    fn list_kept(&self, conditions: &mut Value) {
+        let mut all = conditions.as_array_mut().into_iter().flatten();
+        let current = all.find(|condition| json::text(condition, &["type"]) == UP_TO_DATE);
+        if let Some(condition) = current.filter(|_| !self.kept.is_empty()) {
+            let message = format!(
+                "{}; these Applications are no longer generated, because their cluster is private, and stay until you \
+                 delete them: {}",
+                json::text(condition, &["message"]),
+                self.kept.join(", ")
+            );
+            json::set(condition, &["message"], json!(message));
+        }
+    }
+
     /// Returns the ApplicationSet's `status.conditions`. An unchanged condition keeps its `lastTransitionTime`.
     fn conditions(&self, run: &GeneratorRun) -> Value {
         let mut conditions = serde_json::to_value(conditions(run)).unwrap_or_default();
@@ -230,6 +248,7 @@ impl<'a> SetReport<'a> {
                 json::set(condition, &["message"], json!(waiting));
             }
         }
+        self.list_kept(&mut conditions);
         let old = json::at(&self.old, &["status", "conditions"]).and_then(Value::as_array);
         for condition in conditions.as_array_mut().into_iter().flatten() {
             let mut same = old.into_iter().flatten().filter(|old| {

@@ -64,6 +64,7 @@ impl Site {
                 project: "default".to_owned(),
                 warnings: Vec::new(),
                 made_of: Digest::of(name.as_bytes()),
+                source_cluster: None,
             }
         };
         let run = GeneratorRun::from(Ok(names.iter().map(generated).collect::<Vec<_>>()));

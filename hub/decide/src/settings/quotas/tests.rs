@@ -200,6 +200,7 @@ fn an_application_set_over_one_quota_updates_other_projects_and_deletes_nothing(
             project: (*project).to_owned(),
             warnings: Vec::new(),
             made_of: Digest::of(project.as_bytes()),
+            source_cluster: None,
         });
         let mut run = GeneratorRun::from(Ok(generated.collect::<Vec<_>>()));
         (enforce_on_run(&hub.state, &Content, (&key, &set), &mut run).unwrap(), run)

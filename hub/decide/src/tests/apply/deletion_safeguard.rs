@@ -31,6 +31,7 @@ fn made(name: &str, namespace: &str) -> GeneratedApplication {
         project: "default".to_owned(),
         warnings: Vec::new(),
         made_of: Digest::of(name.as_bytes()),
+        source_cluster: None,
     }
 }
 

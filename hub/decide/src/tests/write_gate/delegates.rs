@@ -28,6 +28,7 @@ impl Hub {
             project: json::text(manifest, &["spec", "project"]).to_owned(),
             warnings: Vec::new(),
             made_of: Digest::of(b""),
+            source_cluster: None,
         };
         let (key, mut run) = (key_of(set), GeneratorRun::from(Ok(vec![generated])));
         let record = self.state.object(&key).unwrap();

@@ -269,7 +269,7 @@ impl Planner {
             let _cancel_on_drop = cancel_on_drop;
             let generating = spawn_blocking(move || {
                 let started = Instant::now();
-                let visible = access::sets::without_private_clusters(&state, &name, &set.value(), &clusters);
+                let visible = access::sets::without_private_clusters(&state, &set.value(), &clusters);
                 let clusters = visible.map_or(clusters, Arc::new);
                 let run = of_parent.run(|| match wait {
                     Some(error) => Err(error).into(),
