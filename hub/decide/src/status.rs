@@ -73,7 +73,13 @@ pub fn add_computed_conditions(value: &mut Value, standing: &StatusInputs<'_>, n
         let message = format!("{UNFINISHED}, was rolled back, or none has run: sync revision {revision}");
         computed.block(Blocker::new(Reason::SyncFailed, message));
     }
-    let agent_pending = standing.agent_pending();
+    let mut agent_pending = standing.agent_pending();
+    if let Some((condition, cluster)) = agent_pending.as_mut().zip(standing.cluster)
+        && let Some((state, _)) = standing.stored
+        && let Some(message) = blockers::agent_request_message(state, &cluster.name)
+    {
+        condition.message = format!("{message}: see `windlass cluster requests`");
+    }
     if !computed.conditions.is_empty() || agent_pending.is_some() {
         // `AgentPending` comes last, because errors in the source or the spec are more urgent.
         let stored = status.conditions_json().iter().cloned().chain(agent_pending.iter().map(|it| json!(it)));

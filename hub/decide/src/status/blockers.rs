@@ -171,13 +171,18 @@ pub fn collect(
     blockers
 }
 
+/// Returns the message for a cluster without a connected agent, if a new agent awaits approval.
+pub(super) fn agent_request_message(state: &State, cluster: &str) -> Option<String> {
+    crate::agents::replacements::has_stored_request(state, cluster)
+        .then(|| format!("cluster {cluster} has no connected agent, and a new agent awaits approval"))
+}
+
 /// Replaces the advice to start or repair an agent, if a new agent is running and only lacks an approval.
 fn name_agent_request(blockers: &mut [Blocker], state: &State, cluster: &str) {
     for blocker in
         blockers.iter_mut().filter(|it| matches!(it.reason, Reason::AgentPending | Reason::AgentDisconnected))
     {
-        if crate::agents::replacements::has_stored_request(state, cluster) {
-            let message = format!("cluster {cluster} has no connected agent, and a new agent awaits approval");
+        if let Some(message) = agent_request_message(state, cluster) {
             let request = of_cluster(blocker.reason, message, cluster)
                 .with_remedy("review the new agent's request, and approve or reject it")
                 .with_remedy_command("windlass cluster requests");
