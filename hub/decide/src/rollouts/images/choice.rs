@@ -32,6 +32,9 @@ pub struct Promotion {
     /// The state of `to` in the earlier step.
     pub state: ImageState,
     pub applications: BTreeSet<String>,
+    /// A number for each Application. The Application must get all promotions with the same number, or none of them.
+    #[serde(skip)]
+    pub groups: BTreeMap<String, usize>,
 }
 
 /// The inputs of a promotion.
@@ -79,21 +82,21 @@ impl ChoiceRequest<'_> {
         let (sources, targets) = (Sources::new(self)?, Targets::new(self));
         let mut alike: BTreeMap<&BTreeSet<Image>, Vec<&String>> = BTreeMap::new();
         self.images.iter().for_each(|(name, images)| alike.entry(images).or_default().push(name));
-        let (mut choice, mut all) = (Choice::default(), BTreeMap::<_, BTreeSet<String>>::new());
+        let (mut choice, mut all) = (Choice::default(), BTreeMap::<_, BTreeMap<String, usize>>::new());
         for (images, names) in alike {
             let candidates = sources.candidates(images);
             for name in names {
                 let mut chooser = Chooser { request: self, targets: &targets, application: name, choice: &mut choice };
                 let slots = sources.slots(name, images, &candidates);
-                for (from, offer) in chooser.choose(&slots) {
-                    all.entry((!from.chart, from, offer.image, offer.state)).or_default().insert(name.clone());
+                for (from, offer, group) in chooser.choose(&slots) {
+                    all.entry((!from.chart, from, offer.image, offer.state)).or_default().insert(name.clone(), group);
                 }
             }
         }
-        let promotions = all.into_iter();
-        choice.promotions = promotions
-            .map(|((_, from, to, state), applications)| Promotion { from, to, state, applications })
-            .collect();
+        for ((_, from, to, state), groups) in all {
+            let applications = groups.keys().cloned().collect();
+            choice.promotions.push(Promotion { from, to, state, applications, groups });
+        }
         Ok(choice)
     }
 }
@@ -147,7 +150,8 @@ struct Chooser<'a> {
 }
 
 impl Chooser<'_> {
-    fn choose(&mut self, slots: &[Slot<'_>]) -> Vec<(Image, Offer)> {
+    /// Returns the old and new versions, each with its number in [`Promotion::groups`].
+    fn choose(&mut self, slots: &[Slot<'_>]) -> Vec<(Image, Offer, usize)> {
         let mut clear = Vec::new();
         for slot in slots {
             match slot.ambiguous.first() {
@@ -158,15 +162,21 @@ impl Chooser<'_> {
                 None => clear.push(slot),
             }
         }
-        let all = Vec::from_iter(slots::groups(&clear).iter().flat_map(|group| self.newest_verified(group)));
+        let mut all = Vec::new();
+        for (index, group) in slots::groups(&clear).iter().enumerate() {
+            let change = self.newest_verified(group);
+            // The versions at the start of a history may have arrived together.
+            let is_oldest = change.iter().any(|(slot, offer)| slot.offer(0) == Some(*offer));
+            all.extend(change.into_iter().map(|(slot, offer)| (slot, offer, if is_oldest { 0 } else { index + 1 })));
+        }
         let mut chosen = Vec::new();
-        for &(slot, offer) in &all {
+        for &(slot, offer, group) in &all {
             // An Application with two versions of one repository needs both.
-            let is_merged = all.iter().any(|(other, its)| its.image == offer.image && other.from != slot.from);
+            let is_merged = all.iter().any(|(other, its, _)| its.image == offer.image && other.from != slot.from);
             if is_merged && !slot.is_named {
                 self.omit((slot, offer), OmissionReason::Merged, &[(slot, offer)]);
             } else {
-                chosen.push((slot.from.clone(), offer.clone()));
+                chosen.push((slot.from.clone(), offer.clone(), group));
             }
         }
         chosen

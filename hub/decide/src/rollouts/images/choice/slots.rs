@@ -29,7 +29,7 @@ pub(super) struct Slot<'a> {
 }
 
 impl Slot<'_> {
-    fn offer(&self, index: usize) -> Option<&Offer> {
+    pub(super) fn offer(&self, index: usize) -> Option<&Offer> {
         self.offers.get(index)?.as_ref()
     }
 

@@ -92,6 +92,16 @@ fn images_that_arrived_together_are_promoted_together() {
 }
 
 #[test]
+fn only_promotions_that_may_have_arrived_together_share_a_group() {
+    for (source, is_shared) in
+        [("web:1 db:1 > web:2 db:2", true), ("web:2 db:2", true), ("web:1 db:1 > web:2 db:1 > web:2 db:2", false)]
+    {
+        let promotions = choose(source, "web:1 db:1", "").unwrap().promotions;
+        assert_eq!(promotions[0].groups == promotions[1].groups, is_shared, "{source}");
+    }
+}
+
+#[test]
 fn a_rollback_and_a_hotfix_are_overridden_only_by_naming_the_version() {
     check(&[
         ["web:1 > web:2 > web:3", "web:1 > web:3 > web:1", "", "", "web:3 is left out"],
