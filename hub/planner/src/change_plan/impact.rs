@@ -55,9 +55,14 @@ pub(super) fn find_repository(
         })
     };
     of_application.or_else(of_set).ok_or_else(|| {
+        let hint = if url.starts_with("http://") || url.starts_with("https://") {
+            ""
+        } else {
+            ". If the host is an alias from ~/.ssh/config, pass the Applications' URL with --repo"
+        };
         PlanError::Invalid(format!(
             "no Application or ApplicationSet that you may plan uses the repository {}: check the URL, and the RBAC \
-             permissions `applications, get` and `applications, plan`",
+             permissions `applications, get` and `applications, plan`{hint}",
             without_password(url)
         ))
     })
