@@ -94,7 +94,7 @@ impl Fixture {
         .await
     }
 
-    async fn promote(&self, flags: &[&str], expected: i32, text: &str) -> Result<()> {
+    pub(super) async fn promote(&self, flags: &[&str], expected: i32, text: &str) -> Result<()> {
         let command = [
             "image",
             "promote",

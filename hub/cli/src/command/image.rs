@@ -1,7 +1,10 @@
 //! `windlass image`: shows the versions of images in each rollout step, and promotes them to the next step.
 
 mod applications;
+mod chart_lock;
 mod checkout;
+mod comments;
+mod edits;
 mod layout;
 mod overrides;
 mod promote;
@@ -44,8 +47,8 @@ pub(crate) enum ImageCommand {
     /// Each service gets its newest verified version. A version that the next step has rolled back or reverted is left
     /// out, and a hotfix stays, unless you name the new version with --image.
     ///
-    /// The hub renders the edited files, which needs the permission `applications, plan`. Nothing is written if another
-    /// Application or image would change. The command prints the diff, and does not commit.
+    /// The hub renders the edited files, which needs the permission `applications, plan`. A version is left out if its
+    /// edit would change another Application or image. The command prints the diff, and does not commit.
     Promote(promote::Promote),
 }
 

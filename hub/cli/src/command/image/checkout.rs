@@ -25,6 +25,8 @@ const VERSION_KEYS: [&str; 8] = ["tag", "version", "image", "revision", "release
 pub(super) const DISTINCT_BYTES_MIN: usize = 7;
 /// The maximum number of commits in which earlier versions of a file are looked for.
 const HISTORY_MAX: usize = 20;
+/// The maximum number of commits whose changes are searched for a digest. Each costs a diff.
+const SEARCHED_COMMITS_MAX: usize = 200;
 
 /// The text of files, by their path in the repository.
 pub(super) type Files = BTreeMap<String, String>;
@@ -81,6 +83,25 @@ impl Checkout {
         let arguments = ["log", "--first-parent", "--format=%H", &format!("--max-count={HISTORY_MAX}"), "--", path];
         let commits = git(&self.root, &arguments).unwrap_or_default();
         commits.lines().filter_map(|commit| git(&self.root, &["show", &format!("{commit}:{path}")]).ok()).collect()
+    }
+
+    /// Returns the lines of the tracked files that contain a string, and then the recent diffs that add or remove it.
+    pub(super) fn lines_with(&self, text: &str) -> String {
+        let current = git(&self.root, &["grep", "--no-color", "-I", "-h", "--fixed-strings", "-e", text]);
+        let options = ["log", "--first-parent", "--format=", "--no-color", "--no-textconv", "--unified=0", "-S", text];
+        let log = |commits: &str| git(&self.root, &[options.as_slice(), &[commits, "--"]].concat());
+        // The range is invalid in a shorter history.
+        let earlier = log(&format!("HEAD~{SEARCHED_COMMITS_MAX}..HEAD")).or_else(|_| log("HEAD"));
+        [current.unwrap_or_default(), earlier.unwrap_or_default()].concat()
+    }
+
+    /// Returns the path, the earlier text and the current text of each file that was edited after the edits `before`.
+    pub(super) fn changes_since(&self, before: &Files) -> Vec<(String, String, String)> {
+        let change = |(path, new): (&String, &String)| {
+            let old = before.get(path).or_else(|| self.original.get(path)).filter(|old| *old != new)?;
+            Some((path.clone(), old.clone(), new.clone()))
+        };
+        self.edited.iter().filter_map(change).collect()
     }
 
     fn read(&self, path: &str) -> Result<Option<String>> {

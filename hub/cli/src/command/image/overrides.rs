@@ -10,8 +10,9 @@ use windlass_decide::rollouts::images::Image;
 use windlass_formats::{json, semver::Version};
 
 use super::{
+    chart_lock,
     checkout::Checkout,
-    layout::{Layout, SourceFiles, Tool},
+    layout::{Layout, SourceFiles, Tool, join},
     tags::written_forms,
     yaml_edit::{self, PathPart, content, keyed_scalars},
 };
@@ -44,6 +45,19 @@ pub(super) enum Setting {
         index: usize,
         version: String,
     },
+    /// The whole text of a `Chart.lock`, which sets the version of a dependency with a range.
+    Lock(String),
+}
+
+impl Override {
+    /// Returns the chart's directory and the archive in it, if the edit is of a dependency whose archive is committed.
+    pub(super) fn committed_archive(&self, checkout: &Checkout) -> Option<(String, String)> {
+        let Setting::Dependency { index, .. } = self.setting else { return None };
+        let (name, version) = dependencies(&content(&checkout.text(&self.path)?)).into_iter().nth(index)?;
+        let directory = self.path.rsplit_once('/').map_or(".", |(directory, _)| directory);
+        let archive = join(directory, &format!("charts/{name}-{version}.tgz")).filter(|it| checkout.has(it))?;
+        Some((directory.to_owned(), archive))
+    }
 }
 
 impl Setting {
@@ -70,9 +84,8 @@ impl Setting {
             Self::Values(values) => values.iter().try_fold(text.to_owned(), |text, (keys, value)| {
                 yaml_edit::set(&text, &Vec::from_iter(keys.iter().cloned().map(PathPart::Key)), value)
             }),
-            Self::Dependency { index, version } => {
-                yaml_edit::set(text, &field("dependencies", *index, "version"), version)
-            }
+            Self::Dependency { index, version } => chart_lock::set_version(text, *index, version),
+            Self::Lock(new) => Some(new.clone()),
         }
     }
 }
@@ -120,8 +133,9 @@ impl OverrideSearch<'_> {
                 proposed.extend(self.value_overrides(&files, &ranks, values));
             }
             proposed.extend(self.dependency_overrides(source, &versions));
-            // The key of a chart that `helm create` has made.
-            let usual = HelmValues::from([(vec!["image".to_owned(), "tag".to_owned()], self.to.version())]);
+            // The key of a chart that `helm create` has made, or the usual one for a digest.
+            let key = if self.to.tag.is_empty() { "digest" } else { "tag" };
+            let usual = HelmValues::from([(vec!["image".to_owned(), key.to_owned()], self.to.version())]);
             proposed.extend(self.value_overrides(&files, &ranks, &usual));
         }
         all
@@ -167,9 +181,11 @@ impl OverrideSearch<'_> {
                 } else if scalar.text.ends_with(&format!(":{}", self.to.version())) {
                     // The earlier step may have another registry.
                     found.insert(HelmValues::from([(scalar.keys, self.to.to_string())]));
-                } else if self.to.digest.is_empty() && self.may_be_tag_key(&scalar.keys) {
+                } else if self.to.digest.is_empty() && self.may_be_key(&scalar.keys, "tag") {
                     // The earlier step may have moved on to a newer version.
                     found.extend(forms.iter().map(|(_, new)| HelmValues::from([(scalar.keys.clone(), new.clone())])));
+                } else if self.to.tag.is_empty() && self.may_be_key(&scalar.keys, "digest") {
+                    found.insert(HelmValues::from([(scalar.keys, self.to.digest.clone())]));
                 }
             }
             found.extend(by_parent.into_values());
@@ -177,10 +193,10 @@ impl OverrideSearch<'_> {
         found
     }
 
-    /// Returns whether keys such as `web.image.tag` name the image's repository and its tag.
-    fn may_be_tag_key(&self, keys: &[String]) -> bool {
+    /// Returns whether keys such as `web.image.tag` name the image's repository, and end with `field`.
+    fn may_be_key(&self, keys: &[String], field: &str) -> bool {
         let name = self.from.repository.rsplit('/').next().unwrap_or_default();
-        keys.last().is_some_and(|key| key.to_lowercase().ends_with("tag"))
+        keys.last().is_some_and(|key| key.to_lowercase().ends_with(field))
             && keys.iter().any(|key| key.eq_ignore_ascii_case(name))
     }
 
@@ -191,9 +207,10 @@ impl OverrideSearch<'_> {
         let wanted = BTreeSet::from_iter(targets.iter().filter_map(|it| it.chart.as_ref()).flat_map(names));
         let charts = BTreeSet::from_iter(self.layout.earlier.iter().filter_map(|it| it.chart.as_ref()));
         let mut all: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for chart in charts.into_iter().filter(|it| !names(it).is_disjoint(&wanted)).take(CHARTS_MAX) {
+        let charts = charts.into_iter().filter(|it| !names(it).is_disjoint(&wanted)).take(CHARTS_MAX);
+        for file in charts.flat_map(|chart| [Some(chart.clone()), self.lock_of(chart)]).flatten() {
             let mut lowest: BTreeMap<String, String> = BTreeMap::new();
-            for (name, version) in self.checkout.history(chart).iter().flat_map(|text| dependencies(&content(text))) {
+            for (name, version) in self.checkout.history(&file).iter().flat_map(|text| dependencies(&content(text))) {
                 if lowest.get(&name).is_none_or(|later| is_lower(&version, later)) {
                     lowest.insert(name.clone(), version.clone());
                     let known = all.entry(name).or_default();
@@ -208,14 +225,30 @@ impl OverrideSearch<'_> {
         let Some(path) = &source.chart else { return Vec::new() };
         let mut all = Vec::new();
         for (index, (name, current)) in dependencies(&self.parsed(path)).into_iter().enumerate() {
-            for version in versions.get(&name).into_iter().flatten().filter(|it| is_lower(&current, it)) {
-                all.push(Override {
-                    path: path.clone(),
-                    setting: Setting::Dependency { index, version: version.clone() },
-                });
+            for version in versions.get(&name).into_iter().flatten() {
+                let is_locked = !chart_lock::is_exact(&current) && chart_lock::is_exact(version);
+                if is_locked && let Some(edit) = self.lock_override(path, index, version) {
+                    all.push(edit);
+                } else if is_lower(&current, version) {
+                    let setting = Setting::Dependency { index, version: version.clone() };
+                    all.push(Override { path: path.clone(), setting });
+                }
             }
         }
         all
+    }
+
+    /// Returns the edit that raises the locked version of a dependency within its range.
+    fn lock_override(&self, chart: &str, index: usize, version: &str) -> Option<Override> {
+        let path = self.lock_of(chart)?;
+        let lock = self.checkout.text(&path)?;
+        dependencies(&content(&lock)).get(index).filter(|(_, locked)| is_lower(locked, version))?;
+        let text = chart_lock::with_version(&self.checkout.text(chart)?, &lock, index, version)?;
+        Some(Override { path, setting: Setting::Lock(text) })
+    }
+
+    fn lock_of(&self, chart: &str) -> Option<String> {
+        join(chart, "../Chart.lock").filter(|it| self.checkout.has(it))
     }
 
     fn parsed(&self, path: &str) -> Value {

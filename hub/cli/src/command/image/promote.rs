@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use clap::Args;
 use serde_json::json;
 use tokio::time::Instant;
 use windlass_decide::{
     change_plan::PlanRequest,
-    rollouts::images::{Image, ImageState, VersionWait},
+    rollouts::images::{ImageState, VersionWait},
 };
 use windlass_formats::unified;
 
@@ -16,11 +16,11 @@ use super::{
     Subject,
     applications::StepApplications,
     checkout::{Checkout, FILE_BYTES_MAX},
-    layout::join,
+    edits::edit_files,
     listed,
-    selection::{ApplicationImages, Promotion, Selection, desired_images},
+    selection::{Promotion, Selection, desired_images},
     tags::is_moving,
-    trials::{Trials, VersionNotFound},
+    trials::Trials,
 };
 use crate::{
     client::{ApiError, Client},
@@ -86,77 +86,13 @@ pub(super) async fn run(client: &Client, options: &Promote, output: &mut Output)
     }
     let is_target = |name: &String| trials.stored.contains_key(name) || trials.left_out.contains(name);
     trials.layout = applications.layout(&trials.checkout, is_target);
-    let before = trials.images();
-    let promotions = edit_files(options, candidates, &applications, &mut trials, output).await?;
-    let (before, after) = trials.compared_with(before);
-    if let Some(effect) = side_effect(&promotions, &before, &after) {
-        let files = listed(trials.checkout.edited.keys());
-        bail!(
-            "no file was written, because a version in {files} is shared or ambiguous: {effect}. Promote the images together, or give each a value of its own"
-        );
-    }
+    let are_named = !options.selection.image.is_empty();
+    let promotions = edit_files(candidates, are_named, &applications, &mut trials, output).await?;
     warn_before_writing(&promotions, &trials, output);
     if !options.dry_run {
         trials.checkout.write()?;
     }
     print(options, &promotions, &trials.checkout, output)
-}
-
-/// Makes the edits, and returns the promotions that they achieve.
-///
-/// An Application with a version that cannot be edited gets none of its images, and delays no other Application. That is
-/// an error only if `--image` names the images, or if no promotion remains.
-async fn edit_files(
-    options: &Promote,
-    mut candidates: Vec<Promotion>,
-    applications: &StepApplications,
-    trials: &mut Trials<'_>,
-    output: &mut Output,
-) -> Result<Vec<Promotion>> {
-    let failure = |image: &Image| format!("cannot promote {image}, so no file was written");
-    let (unedited, mut refusals) = (trials.plan.clone(), Vec::new());
-    // Each further pass has fewer candidates.
-    let promotions = loop {
-        let (mut promotions, mut refused) = (Vec::new(), BTreeSet::new());
-        for it in candidates {
-            match trials.promote(&it).await {
-                Ok(()) => promotions.push(it),
-                Err(error) if error.is::<VersionNotFound>() && applications.are_elsewhere(&it.applications) => {
-                    let (to, names) = (&it.to, listed(&it.applications));
-                    output.print_message(format!(
-                        "Warning: {to} is left out. Promote it in a checkout of the repository of {names}."
-                    ));
-                }
-                Err(error) if error.is::<ApiError>() || !options.selection.image.is_empty() => {
-                    return Err(error.context(failure(&it.to)));
-                }
-                Err(error) => {
-                    refused.extend(it.applications.iter().cloned());
-                    refusals.push((it, error));
-                }
-            }
-        }
-        if refused.is_empty() {
-            break promotions;
-        }
-        trials.checkout.edited.clear();
-        trials.plan.clone_from(&unedited);
-        for it in &mut promotions {
-            it.applications.retain(|name| !refused.contains(name));
-        }
-        promotions.retain(|it| !it.applications.is_empty());
-        candidates = promotions;
-    };
-    let mut refusals = refusals.into_iter();
-    let fatal = if promotions.is_empty() { refusals.next() } else { None };
-    for (it, error) in refusals {
-        let (to, names) = (&it.to, listed(&it.applications));
-        output.print_message(format!("Warning: no image is promoted for {names}: cannot promote {to}: {error:#}."));
-    }
-    match fatal {
-        Some((it, error)) => Err(error.context(failure(&it.to))),
-        None => Ok(promotions),
-    }
 }
 
 fn warn_before_writing(promotions: &[Promotion], trials: &Trials<'_>, output: &mut Output) {
@@ -168,10 +104,6 @@ fn warn_before_writing(promotions: &[Promotion], trials: &Trials<'_>, output: &m
             "Warning: {image} has a moving tag, so the target step may get an image that was never verified. Pin a \
              version or a digest in the earlier step."
         ));
-    }
-    let charts = trials.checkout.edited.keys().filter(|path| path.rsplit('/').next() == Some("Chart.yaml"));
-    for lock in charts.filter_map(|path| join(path, "../Chart.lock")).filter(|it| trials.checkout.has(it)) {
-        output.print_message(format!("Warning: {lock} may be outdated now. Run `helm dependency update` there."));
     }
 }
 
@@ -244,23 +176,6 @@ async fn verified_promotions(
             .print_message(format!("Not checked, because no earlier step uses the repository: {}", listed(unchecked)));
     }
     Ok(choice.promotions)
-}
-
-/// Describes the first change of an image that is not one of the promotions. A new chart brings its own images.
-pub(super) fn side_effect(
-    promotions: &[Promotion],
-    before: &ApplicationImages,
-    after: &ApplicationImages,
-) -> Option<String> {
-    before.iter().find_map(|(name, old)| {
-        let new = after.get(name)?;
-        let own = || promotions.iter().filter(|it| it.applications.contains(name));
-        let is_expected =
-            |image: &Image| own().any(|it| it.from == *image || it.to == *image || (it.to.chart && !image.chart));
-        let other = new.symmetric_difference(old).find(|image| !is_expected(image));
-        let missing = own().find(|it| !new.contains(&it.to)).map(|it| format!("{name} would not get {}", it.to));
-        other.map(|it| format!("{} would change too in {name}", it.repository)).or(missing)
-    })
 }
 
 fn print(options: &Promote, promotions: &[Promotion], checkout: &Checkout, output: &mut Output) -> Result<()> {

@@ -10,7 +10,7 @@ pub(super) fn written_forms(old: &str, new: &str) -> Vec<(String, String)> {
     let word = old.split_inclusive(['-', '_']).next().unwrap_or_default();
     let letters = old.split(|c: char| c.is_ascii_digit()).next().unwrap_or_default();
     let mut forms = Vec::new();
-    for prefix in ["", letters, word] {
+    for prefix in ["", "sha256:", letters, word] {
         let Some((old, new)) = old.strip_prefix(prefix).zip(new.strip_prefix(prefix)) else { continue };
         let suffixes = old.match_indices(['-', '_']).filter_map(|(start, _)| old.get(start..));
         for suffix in [""].into_iter().chain(suffixes) {
@@ -22,6 +22,11 @@ pub(super) fn written_forms(old: &str, new: &str) -> Vec<(String, String)> {
         }
     }
     forms
+}
+
+/// Returns a digest without the name of its algorithm, which some charts add themselves.
+pub(super) fn digest_digits(digest: &str) -> &str {
+    digest.rsplit(':').next().unwrap_or(digest)
 }
 
 /// Returns whether an image has no digest, and a tag such as `latest` or `main` that names no particular build.

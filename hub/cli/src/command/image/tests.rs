@@ -6,7 +6,7 @@ use windlass_test_support::Random;
 
 use super::{
     checkout::{find_version, replace_version},
-    promote::side_effect,
+    edits::side_effects,
     selection::{Selection, desired_images},
 };
 
@@ -73,8 +73,8 @@ fn a_value_that_sets_two_images_is_a_side_effect() {
     let report = ImageReport { steps: vec![step("a", "web:2 worker:1"), step("b", "web:1")], ..ImageReport::default() };
     let selection = Selection { from: "a".to_owned(), ..Selection::default() };
     let promotions = selection.choose(&report, &before, false).unwrap().promotions;
-    assert_eq!(side_effect(&promotions, &before, &images("web:2 worker:1")), None);
-    assert!(side_effect(&promotions, &before, &images("web:2 worker:2")).is_some());
+    assert!(side_effects(&promotions, &before, &images("web:2 worker:1")).is_empty());
+    assert_eq!(side_effects(&promotions, &before, &images("web:2 worker:2"))["shop"], "worker");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! Each place gets a version of its own, so one plan shows which of them reach an image. A trial that breaks a render is
 //! split. Invariant: an edit is kept only if it changes the promoted image of an intended Application.
 
+mod digest_keys;
 mod inherited;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use windlass_model::resource::Kind;
 
 use super::{
     checkout::{Checkout, Files, VersionPlace},
+    comments::update_comments,
     layout::Layout,
     listed,
     overrides::HelmValues,
@@ -49,10 +51,21 @@ pub(super) struct Trials<'a> {
 }
 
 /// The replacement of one version in some Applications. Both images have the same repository.
+#[derive(Clone)]
 struct VersionChange<'a> {
     from: &'a Image,
     to: &'a Image,
     applications: BTreeSet<String>,
+    /// The Applications that an edit may change: these, and those in which another image has the same two versions.
+    permitted: BTreeSet<String>,
+}
+
+/// The edits at one point of a promotion.
+#[derive(Clone)]
+pub(super) struct SavedEdits {
+    files: Files,
+    plan: ChangePlan,
+    upgraded: BTreeSet<String>,
 }
 
 /// The places of a version that were not edited.
@@ -82,6 +95,14 @@ impl<'a> Trials<'a> {
         }
         let (stored, left_out, layout, upgraded) = Default::default();
         Ok(Self { client, request, checkout, plan, stored, left_out, layout, upgraded })
+    }
+
+    pub(super) fn save(&self) -> SavedEdits {
+        SavedEdits { files: self.checkout.edited.clone(), plan: self.plan.clone(), upgraded: self.upgraded.clone() }
+    }
+
+    pub(super) fn restore(&mut self, SavedEdits { files, plan, upgraded }: SavedEdits) {
+        (self.checkout.edited, self.plan, self.upgraded) = (files, plan, upgraded);
     }
 
     /// Returns a warning if the checkout lacks the commit that the hub now has for the base branch.
@@ -138,17 +159,38 @@ impl<'a> Trials<'a> {
     }
 
     /// Makes the edits for one promotion, unless an earlier edit has had that effect.
-    pub(super) async fn promote(&mut self, Promotion { from, to, applications, .. }: &Promotion) -> Result<()> {
+    pub(super) async fn promote(&mut self, promotion: &Promotion, permitted: BTreeSet<String>) -> Result<()> {
+        let Promotion { from, to, applications, .. } = promotion;
         let users =
             self.images().into_iter().filter(|(name, images)| applications.contains(name) && images.contains(from));
-        let mut change = VersionChange { from, to, applications: users.map(|(name, _)| name).collect() };
+        let change = VersionChange { from, to, applications: users.map(|(name, _)| name).collect(), permitted };
         if change.applications.is_empty() {
             return Ok(());
         }
         let before = self.checkout.edited.clone();
-        let mut skipped = self.replace(&change).await?;
+        self.set_version(change.clone(), &before).await?;
+        if !to.digest.is_empty() {
+            if from.digest.is_empty() {
+                self.move_digests(&change, &before).await?;
+            }
+            update_comments(&mut self.checkout, &before, (from, to));
+        }
+        Ok(())
+    }
+
+    /// Gives all Applications of a change the new version, in the place of the old one or with an override.
+    async fn set_version(&mut self, mut change: VersionChange<'_>, before: &Files) -> Result<()> {
+        let from = change.from;
+        if from.digest.is_empty() && change.to.tag.is_empty() {
+            // Many charts ignore the tag once their key for a digest is set.
+            self.add_overrides(&change, &BTreeMap::new()).await?;
+            if self.unfinished(&change).is_empty() {
+                return Ok(());
+            }
+        }
+        let (mut skipped, mut archive) = (self.replace(&change).await?, None);
         if !from.chart && !self.unfinished(&change).is_empty() {
-            self.add_overrides(&change, &skipped.inherited).await?;
+            archive = self.add_overrides(&change, &skipped.inherited).await?;
         }
         let unfinished = self.unfinished(&change);
         if !unfinished.is_empty() && unfinished != change.applications && !skipped.inherited.is_empty() {
@@ -167,15 +209,15 @@ impl<'a> Trials<'a> {
              Set the version in the step's own file manually this time",
             listed(skipped.inherited.keys())
         );
-        if let Some(obstacle) = skipped.obstacle {
+        if let Some(obstacle) = skipped.obstacle.or(archive) {
             bail!(obstacle);
         }
-        ensure!(self.checkout.edited != before, VersionNotFound(from.clone(), names));
+        ensure!(self.checkout.edited != *before, VersionNotFound(from.clone(), names));
         bail!("no file in the checkout sets {from} for {names}. {NOT_FOUND}")
     }
 
     /// Returns the Applications that still have the old version, or lack the new one.
-    fn unfinished(&self, VersionChange { from, to, applications }: &VersionChange<'_>) -> BTreeSet<String> {
+    fn unfinished(&self, VersionChange { from, to, applications, .. }: &VersionChange<'_>) -> BTreeSet<String> {
         let all = self.images().into_iter().filter(|(name, _)| applications.contains(name));
         all.filter(|(_, images)| images.contains(from) || !images.contains(to)).map(|(name, _)| name).collect()
     }
@@ -208,7 +250,7 @@ impl<'a> Trials<'a> {
                     skipped.inherited.entry(path).or_default().extend(value);
                 }
                 if !own.is_empty() {
-                    self.keep(&own, (&old, &new), &change.applications).await?;
+                    self.keep(&own, (&old, &new), &change.permitted).await?;
                 }
                 if is_inherited {
                     break;

@@ -18,11 +18,12 @@ const OVERRIDES_MAX: usize = 60;
 
 impl Trials<'_> {
     /// Keeps the overrides that bring an Application closer to the new version, and change no other Application.
+    /// Returns the next step if a committed archive may be what keeps an Application at the old version.
     pub(super) async fn add_overrides(
         &mut self,
         change: &VersionChange<'_>,
         inherited: &BTreeMap<String, HelmValues>,
-    ) -> Result<()> {
+    ) -> Result<Option<String>> {
         let (checkout, layout, from, to) = (&self.checkout, &self.layout, change.from, change.to);
         let proposed = OverrideSearch { checkout, layout, from, to, inherited }.propose(&self.unfinished(change));
         for round in 0..OVERRIDES_MAX {
@@ -42,16 +43,24 @@ impl Trials<'_> {
             if advanced.is_empty() {
                 continue;
             }
-            let (_, others) = compare_plans(|| self.render_both(&edited), &change.applications).await?;
+            let (_, others) = compare_plans(|| self.render_both(&edited), &change.permitted).await?;
             if !others.is_empty() {
                 continue;
             }
-            let is_upgraded =
-                |name: &String| next(name).is_some_and(|it| matches!(it.setting, Setting::Dependency { .. }));
+            let is_upgraded = |name: &String| {
+                next(name).is_some_and(|it| matches!(it.setting, Setting::Dependency { .. } | Setting::Lock(_)))
+            };
             self.upgraded.extend(advanced.into_iter().filter(is_upgraded));
             (self.checkout.edited, self.plan) = (edited, plan);
         }
-        Ok(())
+        let unfinished = self.unfinished(change);
+        let mut remaining = unfinished.iter().filter_map(|name| proposed.get(name)).flatten();
+        Ok(remaining.find_map(|it| it.committed_archive(&self.checkout)).map(|(directory, archive)| {
+            format!(
+                "{from} may come from the committed archive {archive}, which only Helm can replace. Set the \
+                 dependency's version manually, run `helm dependency update {directory}`, and commit the result"
+            )
+        }))
     }
 
     /// Returns the edited files and their plan, or `None` if the overrides change no file or cannot be rendered.
