@@ -369,6 +369,14 @@ impl Renderer {
                 self.metrics.count_render(RenderResult::Cached);
                 return Ok(*rendering);
             }
+            Attempt::KnownForOtherApis(rendering, shared) => {
+                self.metrics.count_render(RenderResult::Cached);
+                if is_shared {
+                    // The next lookup then needs no list of APIs.
+                    self.cache.insert(&key, shared);
+                }
+                return Ok(*rendering);
+            }
             Attempt::New(rendered) => *rendered,
         };
         if self.captured.is_some() {

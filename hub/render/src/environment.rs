@@ -1,5 +1,6 @@
 //! The build environment: the Application and cluster details that are available during rendering.
 
+mod api_queries;
 mod capabilities;
 mod cluster_values;
 mod recorded;
@@ -9,7 +10,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_model::jsonnet::Evaluator;
 
-pub use self::{capabilities::ClusterCapabilities, cluster_values::ClusterValues, recorded::EnvironmentReads};
+pub use self::{
+    api_queries::ApiQueries, capabilities::ClusterCapabilities, cluster_values::ClusterValues,
+    recorded::EnvironmentReads,
+};
 pub(crate) use self::{
     recorded::RecordedEnvironment,
     stand_ins::{check_choices, check_structure},

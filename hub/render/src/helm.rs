@@ -59,6 +59,7 @@ use self::{
 };
 use crate::{
     corrections::Corrections,
+    environment::ApiQueries,
     error::{Problem, ProblemKind, RenderError},
     limits::Limits,
     reader::Reader,
@@ -205,9 +206,10 @@ fn documents_within(
     options: &HelmOptions,
 ) -> Result<Vec<ChartDocument>, Problem> {
     reader.has_charts = true;
-    let RenderedChart { documents, steps, has_used_chance } =
+    let RenderedChart { documents, steps, has_used_chance, api_queries } =
         template(chart, given, options, reader.limits, reader.corrections)?;
     reader.has_used_chance |= has_used_chance;
+    reader.api_queries.merge(&api_queries);
     reader.charge_steps(steps)?;
     reader.charge_bytes(documents.iter().map(|document| document.text.len()).sum())?;
     Ok(documents)
@@ -309,6 +311,8 @@ struct RenderedChart {
     steps: usize,
     /// Whether any pass has used the current time or a random value.
     has_used_chance: bool,
+    /// The APIs that any pass has queried.
+    api_queries: ApiQueries,
 }
 
 fn template(
@@ -342,16 +346,17 @@ fn template(
         warnings.tables(&chart, &values::coalesced(&chart, given, Null::Removes).map_err(failed)?, "");
     }
     let chart = &chart;
-    let (steps, has_used_chance) = (Cell::new(0_usize), Cell::new(false));
+    let (steps, has_used_chance, queries) = (Cell::new(0_usize), Cell::new(false), Rc::default());
     let render = |session: &Session| {
         let values = values::coalesced(chart, given, Null::Removes).map_err(failed)?;
         if !options.skip_schema_validation {
             schema::check(chart, &values).map_err(failed)?;
         }
         check_cluster(chart, &version)?;
+        let capabilities = Capabilities::new(defaults, &version, &options.api_versions, Rc::clone(&queries));
         let top = record([
             ("Release", release(options)),
-            ("Capabilities", Value::Object(Rc::new(Capabilities::new(defaults, &version, &options.api_versions)))),
+            ("Capabilities", Value::Object(Rc::new(capabilities))),
             ("Values", Value::Map(values)),
         ]);
         let Value::Map(top) = top else { return Ok(Vec::new()) };
@@ -372,7 +377,12 @@ fn template(
             })
         }
     }?;
-    Ok(RenderedChart { documents, steps: steps.get(), has_used_chance: has_used_chance.get() })
+    Ok(RenderedChart {
+        documents,
+        steps: steps.get(),
+        has_used_chance: has_used_chance.get(),
+        api_queries: queries.take(),
+    })
 }
 
 fn documents(

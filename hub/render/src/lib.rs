@@ -41,7 +41,7 @@ pub use crate::{
     directory::{contains_manifests, list_items, parse_yaml_manifests},
     discovery::{deployable_directories, detect_source_type},
     encoding::decode_manifest_file,
-    environment::{BuildEnvironment, ClusterCapabilities, ClusterValues, EnvironmentReads},
+    environment::{ApiQueries, BuildEnvironment, ClusterCapabilities, ClusterValues, EnvironmentReads},
     error::{Problem, ProblemKind, RenderError},
     helm::{
         ArchiveError, ArchiveLimits, ChartDetails, ChartDocument, ChartLocation, EffectiveValue, HelmOptions,

@@ -14,6 +14,7 @@ use windlass_formats::yaml::{self, Dialect, DuplicateKeys, Node};
 
 use crate::{
     corrections::Corrections,
+    environment::ApiQueries,
     error::{Problem, ProblemKind},
     limits::Limits,
     path,
@@ -50,6 +51,8 @@ pub(crate) struct Reader<'t> {
     pub(crate) has_stand_ins: bool,
     /// Whether a template has used the current time or a random value.
     pub(crate) has_used_chance: bool,
+    /// The APIs that templates have queried.
+    pub(crate) api_queries: ApiQueries,
     /// The path of the Application's own override file, if that file does not exist.
     absent_override: Option<String>,
     /// Ciphertext in the Helm values and generator inputs that were read.
@@ -77,6 +80,7 @@ impl<'t> Reader<'t> {
             has_charts: false,
             has_stand_ins: false,
             has_used_chance: false,
+            api_queries: ApiQueries::default(),
             absent_override: None,
             encrypted: EncryptedInputs::default(),
             sops: SopsFiles::default(),

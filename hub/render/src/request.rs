@@ -9,7 +9,9 @@ use crate::{
     build_options,
     detect::{self, SourceType},
     directory,
-    environment::{BuildEnvironment, EnvironmentReads, RecordedEnvironment, check_choices, check_structure},
+    environment::{
+        ApiQueries, BuildEnvironment, EnvironmentReads, RecordedEnvironment, check_choices, check_structure,
+    },
     error::{Problem, ProblemKind, RenderError},
     helm,
     kustomize::build_adjusted,
@@ -60,6 +62,8 @@ pub struct RenderedSource {
     pub has_charts: bool,
     /// The Application-specific values of the build environment that the result depends on.
     pub environment_reads: EnvironmentReads,
+    /// The APIs of the cluster that the result depends on.
+    pub api_queries: ApiQueries,
     /// The path that is in `read` only because the Application's own override file would be there.
     pub own_path: Option<String>,
     /// The object ID of every path that was looked up, with `None` for missing paths. The result stays valid while
@@ -74,7 +78,7 @@ pub struct RenderedSource {
 /// The source cannot be rendered. The error contains all problems that could be found in one pass.
 pub fn render(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
     let mut rendered = render_source(request, false)?;
-    check_structure(request, &rendered)?;
+    check_structure(request, &mut rendered)?;
     check_choices(request, &mut rendered)?;
     Ok(rendered)
 }
@@ -125,7 +129,7 @@ pub(crate) fn render_source(request: &Request<'_>, has_stand_ins: bool) -> Resul
         environment.record(EnvironmentReads::TIME_AND_SEED);
     }
     let (read, own_path, environment_reads) = (reader.object_ids()?, reader.own_path(), environment.reads());
-    let Reader { warnings, unreadable, has_charts, usage, .. } = reader;
+    let Reader { warnings, unreadable, has_charts, api_queries, usage, .. } = reader;
     Ok(RenderedSource {
         source_type,
         manifests,
@@ -133,6 +137,7 @@ pub(crate) fn render_source(request: &Request<'_>, has_stand_ins: bool) -> Resul
         unreadable,
         has_charts,
         environment_reads,
+        api_queries: if environment.has_read_apis() { api_queries } else { ApiQueries::default() },
         own_path,
         read,
         usage,

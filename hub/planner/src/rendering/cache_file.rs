@@ -19,7 +19,10 @@ use windlass_render::EnvironmentReads;
 use windlass_rollout::Input;
 use windlass_store::disk;
 
-use super::{ReadPaths, Renderer, cache::CachedRender};
+use super::{
+    ReadPaths, Renderer,
+    cache::{ApiAnswers, CachedRender},
+};
 
 /// The number of results from which the cache is saved. Fewer are rendered again in about a second.
 pub(super) const RESULTS_MIN: usize = 100;
@@ -34,6 +37,7 @@ struct SavedRender {
     inputs: Vec<Input>,
     read: Vec<ReadPaths>,
     environment_reads: EnvironmentReads,
+    api_answers: Option<ApiAnswers>,
     has_charts: bool,
     unreadable: Vec<Vec<String>>,
     bundle: BundleRef,
@@ -55,6 +59,7 @@ impl SavedRender {
             inputs: result.inputs.to_vec(),
             read: result.read.to_vec(),
             environment_reads: result.environment_reads,
+            api_answers: result.api_answers.clone(),
             has_charts: result.has_charts,
             unreadable: result.unreadable.to_vec(),
             bundle,
@@ -74,6 +79,7 @@ impl SavedRender {
             inputs: self.inputs.into(),
             read: self.read.into(),
             environment_reads: self.environment_reads,
+            api_answers: self.api_answers,
             has_charts: self.has_charts,
             has_keys: false,
             observed: RenderedSources {

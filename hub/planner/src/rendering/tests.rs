@@ -11,9 +11,11 @@ use windlass_formats::time::Millis;
 use windlass_hub_core::{Command, Envelope, ObjectKey, State, command::Write};
 use windlass_hub_state::{blobs::BundleLimits, sealing::Sealer};
 use windlass_model::{
+    cluster_apis::BLOB_FACT,
     ids::{RequestId, uuid_v4},
     jsonnet::{Evaluator, Failure, File, Imports, JsonnetInputs},
     resource::Kind,
+    status::KUBERNETES_VERSION_FACT,
 };
 use windlass_render::{BuildEnvironment, ClusterCapabilities, MemoryTree, Randomness, STACK_BYTES, TimeAndSeed};
 use windlass_source::{CommitId, SourceConfig, Sources};
@@ -171,6 +173,58 @@ fn a_fleet_takes_one_render_for_each_distinct_input() {
 }
 
 #[test]
+fn a_new_api_renders_only_the_charts_that_have_queried_it() {
+    let nested = r#"and (.Capabilities.APIVersions.Has "a.io/v1") (.Capabilities.APIVersions.Has "b.io/v1")"#;
+    // Whether the chart is rendered for each of the clusters below.
+    let cases = [
+        ("1", [true, false, false, false]),
+        (".Capabilities.KubeVersion.Minor", [true, false, false, false]),
+        (r#".Capabilities.APIVersions.Has "a.io/v1""#, [true, false, true, false]),
+        (r#"tpl `{{ .Capabilities.APIVersions.Has "b.io/v1" }}` (deepCopy .)"#, [true, true, false, false]),
+        (nested, [true, false, true, true]),
+        ("range .Capabilities.APIVersions }}{{ . }}{{ end", [true; 4]),
+        (".Capabilities.APIVersions", [true; 4]),
+        ("len .Capabilities.APIVersions", [true; 4]),
+        (r#"has "a.io/v1" .Capabilities.APIVersions"#, [true; 4]),
+        ("toJson .Capabilities | sha256sum", [true; 4]),
+    ];
+    let clusters: [&[&str]; 4] = [&[], &["b.io/v1"], &["a.io/v1", "b.io/v1"], &["a.io/v1", "c.io/v1"]];
+    let mut hub = Hub::new();
+    let application = hub.application("web", "shop", &json!({"repoURL": URL, "path": "chart"}));
+    for (path, (expression, expected)) in ["chart", "inflated"].into_iter().flat_map(|path| cases.map(|it| (path, it)))
+    {
+        let mut tree = files(expression, "first");
+        tree.insert("inflated/web/templates/a.yaml", config_map(&format!("{{{{ {expression} }}}}")));
+        hub.renderer.cache = Arc::new(RenderCache::new());
+        let mut results = Vec::new();
+        let rendered = clusters.map(|apis| {
+            let mut part = part(&json!({"repoURL": URL, "path": path}), &tree, 0);
+            part.environment.capabilities = ClusterCapabilities::new("1.34.0", apis);
+            assert!(hub.compare(&application, &part), "{path}: {expression}");
+            // Each render allocates this list, and a shared result refers to it.
+            let attempt = hub.runtime.block_on(hub.renderer.attempt(&application, vec![part], "revision", 0));
+            let result = attempt.ok().unwrap().unreadable;
+            let is_new = !results.iter().any(|known| Arc::ptr_eq(known, &result));
+            results.push(result);
+            is_new
+        });
+        assert_eq!(rendered, expected, "{path}: {expression}");
+    }
+}
+
+#[test]
+fn an_unreadable_list_of_apis_is_not_taken_for_an_empty_one() {
+    let (mut hub, source) = (Hub::new(), json!({"repoURL": URL, "path": "chart"}));
+    let application = hub.application("web", "shop", &source);
+    let mut part = part(&source, &files(r#".Capabilities.APIVersions.Has "c.io/v1""#, "first"), 0);
+    assert!(hub.compare(&application, &part));
+    let facts = json!({KUBERNETES_VERSION_FACT: "1.30.0", BLOB_FACT: Digest::of(b"lost").to_string()});
+    part.environment.capabilities = ClusterCapabilities::from_facts(move || facts, |_| None, true);
+    let attempt = hub.runtime.block_on(hub.renderer.attempt(&application, vec![part], "revision", 0));
+    assert!(matches!(attempt, Err(AttemptError::Hub(_))));
+}
+
+#[test]
 fn removed_data_is_looked_for_once_for_each_readable_change() {
     let (mut hub, source) = (Hub::new(), json!({"repoURL": URL, "path": "plain"}));
     let application = hub.application("web", "shop", &source);
@@ -252,7 +306,8 @@ fn shared_renders_of_generated_applications_equal_separate_ones() {
     cases
         .extend(variables.iter().map(|it| (json!({"repoURL": URL, "path": "overlay", "kustomize": labelled(it)}), "")));
     let has_api = r#".Capabilities.APIVersions.Has "a.io/v1""#;
-    let expressions = ["1", "randAlphaNum 12", "now | unixEpoch", ".Capabilities.KubeVersion.Version", has_api];
+    let (version, last_api) = (".Capabilities.KubeVersion.Version", "last .Capabilities.APIVersions");
+    let expressions = ["1", "randAlphaNum 12", "now | unixEpoch", version, has_api, last_api];
     cases.extend(expressions.map(|expression| (chart.clone(), expression)));
     let mut hub = Hub::new();
     let application = hub.application("web", "shop", &chart);
@@ -378,6 +433,7 @@ fn a_copy_has_all_pages_but_no_result_of_keys_or_of_another_build() {
         let result = cache::CachedRender {
             inputs: Arc::clone(&known.inputs),
             read: Arc::clone(&known.read),
+            api_answers: None,
             has_keys: number >= 1_100,
             observed: known.observed.clone(),
             unreadable: Arc::clone(&known.unreadable),

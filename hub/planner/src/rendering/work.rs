@@ -15,7 +15,9 @@ use windlass_hub_core::app_of_apps::ApplyTargets;
 use windlass_hub_state::blobs::{BundleError, EncodedBundle};
 use windlass_model::{ids::Digest, kinds::ManifestKind, manifest, resource::ApplicationSource, sources};
 use windlass_protocol::{agent_feature::AgentFeature, message::BundleRef};
-use windlass_render::{BuildEnvironment, EnvironmentReads, HelmSecrets, MountedTree, OwnOverride, Request, Tree as _};
+use windlass_render::{
+    ApiQueries, BuildEnvironment, EnvironmentReads, HelmSecrets, MountedTree, OwnOverride, Request, Tree as _,
+};
 use windlass_rollout::Input;
 
 use super::{
@@ -50,6 +52,8 @@ pub(super) struct SourceInput {
 /// The result of a render worker: a cached bundle or a newly rendered one.
 pub(super) enum Attempt {
     Known(Box<Rendering>),
+    /// A cached result for other APIs of the cluster, none of which its charts have queried.
+    KnownForOtherApis(Box<Rendering>, Arc<CachedRender>),
     New(Box<UnstoredBundle>),
 }
 
@@ -92,13 +96,22 @@ impl Work {
     }
 
     pub(super) fn run(self) -> Result<Attempt, AttemptError> {
-        let candidates = self.renderer.cache.candidates(&cache_key(self.common, &self.parts));
-        if let Some(known) = candidates.iter().find_map(|known| self.reuse(known)) {
+        let (cache, key) = (&self.renderer.cache, cache_key(self.common, &self.parts));
+        if let Some(known) = cache.candidates(&key).iter().find_map(|known| self.reuse(known)) {
             return Ok(Attempt::Known(Box::new(known)));
         }
+        for known in cache.candidates_for_other_apis(&key) {
+            if let Some(rendering) = self.reuse(&known) {
+                return Ok(Attempt::KnownForOtherApis(Box::new(rendering), known));
+            }
+        }
+        self.render_bundle(&key)
+    }
+
+    fn render_bundle(&self, key: &CacheKey<'_>) -> Result<Attempt, AttemptError> {
         let (mut manifests, mut warnings, mut has_charts) = (Vec::new(), Vec::new(), false);
         let (mut types, mut read, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut environment_reads, mut own) = (EnvironmentReads::NONE, Vec::new());
+        let (mut environment_reads, mut queries, mut own) = (EnvironmentReads::NONE, ApiQueries::default(), Vec::new());
         let (metrics, started) = (&self.renderer.metrics, Instant::now());
         let sources = self.render();
         metrics.observe_worker(started.elapsed());
@@ -113,6 +126,7 @@ impl Work {
                 warnings.extend(rendered.warnings);
                 has_charts |= rendered.has_charts;
                 environment_reads = environment_reads | rendered.environment_reads;
+                queries.merge(&rendered.api_queries);
                 (rendered.source_type.name(), rendered.read, rendered.unreadable)
             });
             let (tool, paths, files) = found.unwrap_or_default();
@@ -149,6 +163,7 @@ impl Work {
             inputs,
             read,
             environment_reads,
+            api_answers: key.api_answers(environment_reads, queries),
             has_charts,
             has_keys,
             observed,

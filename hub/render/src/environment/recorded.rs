@@ -95,7 +95,17 @@ impl BuildEnvironment {
     /// digest and [`Self::common_digest`] are equal.
     #[must_use]
     pub fn digest_of_reads(&self, reads: EnvironmentReads) -> Digest {
-        let capabilities = || self.capabilities.fingerprint();
+        self.digest_with(reads, || self.capabilities.fingerprint())
+    }
+
+    /// Returns the same as [`Self::digest_of_reads`], without the cluster's APIs. Compare those with
+    /// [`super::ApiQueries::digest_of_answers`].
+    #[must_use]
+    pub fn digest_without_apis(&self, reads: EnvironmentReads) -> Digest {
+        self.digest_with(reads, || self.capabilities.kube_version().to_owned())
+    }
+
+    fn digest_with(&self, reads: EnvironmentReads, capabilities: impl FnOnce() -> String) -> Digest {
         let all = (
             reads.has_any(EnvironmentReads::RELEASE_NAME).then_some(&self.app_name),
             reads.has_any(EnvironmentReads::INSTANCE_NAME).then(|| self.instance_name()),
@@ -118,6 +128,7 @@ impl BuildEnvironment {
 pub(crate) struct RecordedEnvironment<'a> {
     values: &'a BuildEnvironment,
     reads: Cell<EnvironmentReads>,
+    has_read_apis: Cell<bool>,
     pub(crate) kustomize_build_options: &'a str,
     pub(crate) allow_load_restrictions_none: bool,
     pub(crate) references: &'a BTreeMap<String, Option<String>>,
@@ -135,6 +146,7 @@ impl<'a> RecordedEnvironment<'a> {
         Self {
             values,
             reads: Cell::default(),
+            has_read_apis: Cell::default(),
             kustomize_build_options: &values.kustomize_build_options,
             allow_load_restrictions_none: values.allow_load_restrictions_none,
             references: &values.references,
@@ -170,7 +182,13 @@ impl<'a> RecordedEnvironment<'a> {
     }
 
     pub(crate) fn api_versions(&self) -> &'a [String] {
+        self.has_read_apis.set(true);
         self.read(EnvironmentReads::CAPABILITIES).capabilities.api_versions()
+    }
+
+    /// Returns whether charts have received the cluster's APIs. A source may list its own instead.
+    pub(crate) const fn has_read_apis(&self) -> bool {
+        self.has_read_apis.get()
     }
 
     /// Returns the time and seed for a template session, which records whether a template uses them.

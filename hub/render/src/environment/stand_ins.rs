@@ -8,19 +8,26 @@ use windlass_model::{
     images, manifest,
 };
 
-use super::{BuildEnvironment, EnvironmentReads, cluster_values::FIELD};
+use super::{ApiQueries, BuildEnvironment, EnvironmentReads, cluster_values::FIELD};
 use crate::{
     error::{Problem, RenderError},
     request::{RenderedSource, Request, render_source},
 };
 
-/// Renders with the result of `replace` for each key and value.
-fn render_with(request: &Request<'_>, replace: impl Fn(&str, &str) -> String) -> Result<RenderedSource, RenderError> {
+/// Renders with the result of `replace` for each key and value. Adds to `queries`, because the outcome of a check
+/// depends on the APIs that this rendering queries too.
+fn render_with(
+    request: &Request<'_>,
+    queries: &mut ApiQueries,
+    replace: impl Fn(&str, &str) -> String,
+) -> Result<RenderedSource, RenderError> {
     let mut environment: BuildEnvironment = request.environment.clone();
     let values = request.environment.cluster_values.published.iter();
     environment.cluster_values.published =
         PublishedValues::new(values.map(|(key, value)| (key.to_owned(), replace(key, value))));
-    render_source(&Request { environment: &environment, ..*request }, true)
+    let rendered = render_source(&Request { environment: &environment, ..*request }, true)?;
+    queries.merge(&rendered.api_queries);
+    Ok(rendered)
 }
 
 fn refuse(message: String) -> Problem {
@@ -28,7 +35,7 @@ fn refuse(message: String) -> Problem {
 }
 
 /// Refuses Helm values whose commas or asterisks add or remove a field, an item or a manifest, as in `args: [{{ .Values.a }}]`.
-pub(crate) fn check_structure(request: &Request<'_>, rendered: &RenderedSource) -> Result<(), Problem> {
+pub(crate) fn check_structure(request: &Request<'_>, rendered: &mut RenderedSource) -> Result<(), Problem> {
     let published = &request.environment.cluster_values.published;
     let keys = request.source.cluster_values.iter().flat_map(|it| &it.helm).map(|it| it.key_and_type().0);
     let keys: Vec<&str> = keys.filter(|key| published.get(key).is_ok_and(|it| it.contains(YAML_SYNTAX))).collect();
@@ -36,7 +43,7 @@ pub(crate) fn check_structure(request: &Request<'_>, rendered: &RenderedSource) 
         return Ok(());
     }
     let subject = format!("a comma or * in the cluster value {}", keys.join(" or "));
-    let probe = render_with(request, |_, value| without_syntax(value))
+    let probe = render_with(request, &mut rendered.api_queries, |_, value| without_syntax(value))
         .map_err(|error| refuse(format!("the chart renders only with {subject}: {error}")))?;
     let mut pairs = (0..rendered.manifests.len().max(probe.manifests.len()))
         .map(|index| (rendered.manifests.get(index), probe.manifests.get(index)));
@@ -91,8 +98,9 @@ pub(crate) fn check_choices(request: &Request<'_>, rendered: &mut RenderedSource
     let is_switch =
         |key: &str| references.helm.iter().any(|it| it.key_and_type() == (key, Some(HelmValueType::Boolean)));
     for fill in [('a', '1'), ('b', '2')] {
-        let probe =
-            render_with(request, |key, value| if is_switch(key) { value.to_owned() } else { stand_in(value, fill) });
+        let probe = render_with(request, &mut rendered.api_queries, |key, value| {
+            if is_switch(key) { value.to_owned() } else { stand_in(value, fill) }
+        });
         let probe = probe.map_err(|error| {
             refuse(format!(
                 "cannot check that the cluster chooses no namespace and no exported image, because the source does not \

@@ -1,6 +1,6 @@
 //! Helm's `.Capabilities` object, which describes the destination cluster to chart templates.
 
-use std::rc::Rc;
+use std::{cell::RefCell, rc::Rc};
 
 use windlass_formats::semver::Version;
 use windlass_template::go::{
@@ -10,7 +10,10 @@ use windlass_template::go::{
 };
 
 use super::metadata::record;
-use crate::corrections::{Correction, Corrections};
+use crate::{
+    corrections::{Correction, Corrections},
+    environment::ApiQueries,
+};
 
 /// The capabilities that are compiled into one version of Helm.
 pub(super) struct HelmDefaults {
@@ -164,9 +167,12 @@ impl Object for KubeVersion {
     }
 }
 
-/// The `.Capabilities.APIVersions` template object.
+/// The `.Capabilities.APIVersions` template object. It records every use of its names.
 #[derive(Clone, Debug)]
-struct VersionSet(Vec<String>);
+struct VersionSet {
+    names: Vec<String>,
+    queries: Rc<RefCell<ApiQueries>>,
+}
 
 impl Object for VersionSet {
     fn type_name(&self) -> &'static str {
@@ -174,7 +180,8 @@ impl Object for VersionSet {
     }
 
     fn plain(&self) -> Value {
-        Value::texts(self.0.iter().map(String::as_str))
+        self.queries.replace(ApiQueries::All);
+        Value::texts(self.names.iter().map(String::as_str))
     }
 
     fn method(&self, name: &str) -> Option<Signature> {
@@ -183,7 +190,10 @@ impl Object for VersionSet {
     }
 
     fn call(&self, _: &str, _: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
-        Ok(self.0.iter().any(|known| known.as_bytes() == arguments.bytes(0)).into())
+        // No cluster serves a name that is not UTF-8.
+        let Ok(name) = std::str::from_utf8(arguments.bytes(0)) else { return Ok(false.into()) };
+        self.queries.borrow_mut().record(name);
+        Ok(self.names.iter().any(|known| known == name).into())
     }
 }
 
@@ -193,8 +203,14 @@ pub(super) struct Capabilities(Value);
 
 impl Capabilities {
     /// Creates the capabilities of a cluster that serves the API versions in `served` in addition to Helm's defaults.
-    pub(super) fn new(defaults: &HelmDefaults, version: &KubeVersion, served: &[String]) -> Self {
+    pub(super) fn new(
+        defaults: &HelmDefaults,
+        version: &KubeVersion,
+        served: &[String],
+        queries: Rc<RefCell<ApiQueries>>,
+    ) -> Self {
         let known = API_VERSIONS.into_iter().filter(|api| !defaults.absent_apis.contains(api)).map(str::to_owned);
+        let names = known.chain(served.iter().cloned()).collect();
         let client = defaults.kubernetes_version.trim_end_matches(".0");
         let helm = record([
             ("Version", defaults.helm_version.into()),
@@ -205,7 +221,7 @@ impl Capabilities {
         ]);
         Self(record([
             ("KubeVersion", Value::Object(Rc::new(version.clone()))),
-            ("APIVersions", Value::Object(Rc::new(VersionSet(known.chain(served.iter().cloned()).collect())))),
+            ("APIVersions", Value::Object(Rc::new(VersionSet { names, queries }))),
             ("HelmVersion", helm),
         ]))
     }
