@@ -18,7 +18,7 @@ use windlass_formats::{json, time::Millis};
 use windlass_model::manifest::{self, FIELD_MANAGER, OWNER_LABEL, ResourceKey, TRACKING_ANNOTATION};
 
 pub use self::faults::{Delays, Faults};
-use self::{controllers::IdleState, store::Store};
+use self::{controllers::Schedule, store::Store};
 use crate::{
     action::{Apply, ApplyMode, DryRun, Failure, FailureReason, LiveChange, Outcome, Propagation, Work},
     diff,
@@ -33,8 +33,7 @@ pub struct SimulatedCluster {
     kinds: Arc<Kinds>,
     /// The kinds that CRDs have added.
     custom: BTreeSet<GroupKind>,
-    /// The state at which the controllers were last idle, used to skip needless passes.
-    rest: Option<IdleState>,
+    schedule: Schedule,
     /// The injected faults.
     pub faults: Faults,
     /// The simulated durations, such as the time until a Pod is ready.
@@ -49,7 +48,7 @@ impl SimulatedCluster {
             store: Store::new(seed, now),
             kinds: Arc::new(built_in()),
             custom: BTreeSet::new(),
-            rest: None,
+            schedule: Schedule::default(),
             faults: Faults::default(),
             delays: Delays::default(),
         };
@@ -98,7 +97,7 @@ impl SimulatedCluster {
     /// Returns the objects of a kind, sorted by namespace and name.
     #[must_use]
     pub fn list(&self, kind: &GroupKind) -> Vec<Arc<Value>> {
-        self.store.iter().filter(|(key, _)| GroupKind::of(key) == *kind).map(|(_, object)| Arc::clone(object)).collect()
+        self.store.of_kind(&kind.group, &kind.kind).map(|(_, object)| Arc::clone(object)).collect()
     }
 
     /// Returns all objects, sorted by key.
@@ -179,7 +178,8 @@ impl SimulatedCluster {
     fn scaled(&self, apply: &Apply) -> Apply {
         let mut apply = apply.clone();
         let key = Some(apply.key.clone());
-        let mut autoscalers = self.store.iter().filter(|(_, it)| scope::autoscaled(it) == key);
+        let autoscalers = scope::AUTOSCALERS.into_iter().flat_map(|(group, kind)| self.store.of_kind(group, kind));
+        let mut autoscalers = autoscalers.filter(|(_, it)| scope::autoscaled(it) == key);
         if apply.may_be_scaled
             && let Some(live) = self.store.get(&apply.key)
             && autoscalers.any(|(_, it)| diff::controls_replicas(it, &apply.manifest, live))
@@ -344,9 +344,8 @@ impl SimulatedCluster {
         if dry_run != DryRun::No {
             return Arc::new(object);
         }
-        let before = self.store.version;
         let written = self.store.put(key, object);
-        controllers::notice(self, key, &written, before);
+        controllers::notice(self, key, &written);
         self.store.get(key).cloned().unwrap_or(written)
     }
 }

@@ -1,10 +1,13 @@
-//! The controllers of the simulated cluster. Each pass reconciles every object.
+//! The controllers of the simulated cluster. Each pass reconciles the objects that the store has marked as stale.
 //!
 //! Time jumps from one scheduled event to the next, so the result does not depend on how often the caller advances it.
 
 mod workloads;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde_json::{Value, json};
 use windlass_formats::{
@@ -20,29 +23,20 @@ use crate::{
     tracking,
 };
 
-/// A record that the controllers are idle until the store or the delays change, or until the time `next`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct IdleState {
-    version: u64,
+/// The scheduled work of the controllers.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Schedule {
+    /// The delays from which `timers` were computed.
     delays: Delays,
-    next: Option<Millis>,
+    /// The time at which each object must be reconciled even if nothing has changed.
+    timers: BTreeMap<ResourceKey, Millis>,
+    /// The number of objects that passes have visited.
+    #[cfg(test)]
+    pub(super) visits: usize,
 }
 
 /// Advances the virtual time to `now`, running the controllers at each scheduled event.
 pub(super) fn advance(cluster: &mut SimulatedCluster, now: Millis) {
-    let is_unchanged = |rest: &IdleState| rest.version == cluster.store.version && rest.delays == cluster.delays;
-    if let Some(rest) = cluster.rest.filter(is_unchanged)
-        && rest.next.is_none_or(|next| next > now)
-    {
-        cluster.store.now = now.max(cluster.store.now);
-        return;
-    }
-    work(cluster, now);
-    cluster.rest =
-        Some(IdleState { version: cluster.store.version, delays: cluster.delays, next: next_event_at(cluster) });
-}
-
-fn work(cluster: &mut SimulatedCluster, now: Millis) {
     settle(cluster);
     for _ in 0..MOMENTS_MAX {
         match next_event_at(cluster).filter(|next| *next <= now && *next > cluster.store.now) {
@@ -64,15 +58,11 @@ const PASSES_MAX: usize = 32;
 
 /// Returns the time of the next scheduled event, such as a Pod becoming ready.
 pub(super) fn next_event_at(cluster: &SimulatedCluster) -> Option<Millis> {
-    let now = cluster.store.now;
-    let is_unchanged = |rest: &IdleState| rest.version == cluster.store.version && rest.delays == cluster.delays;
-    if let Some(rest) = cluster.rest.filter(is_unchanged)
-        && rest.next.is_none_or(|next| next > now)
-    {
-        return rest.next;
+    if cluster.store.stale.is_empty() && cluster.schedule.delays == cluster.delays {
+        return cluster.schedule.timers.values().min().copied();
     }
     let due = cluster.store.iter().filter_map(|(key, object)| due(cluster, key, object));
-    due.filter(|due| *due > now).min()
+    due.filter(|due| *due > cluster.store.now).min()
 }
 
 fn due(cluster: &SimulatedCluster, key: &ResourceKey, object: &Value) -> Option<Millis> {
@@ -95,34 +85,59 @@ fn due(cluster: &SimulatedCluster, key: &ResourceKey, object: &Value) -> Option<
 }
 
 /// Runs all controllers at the current time until nothing changes.
-pub(super) fn settle(cluster: &mut SimulatedCluster) {
+fn settle(cluster: &mut SimulatedCluster) {
+    mark_due(cluster);
     for _ in 0..PASSES_MAX {
-        let mut changed = collect_garbage(cluster);
-        let keys: Vec<ResourceKey> = cluster.store.iter().map(|(key, _)| key.clone()).collect();
-        for key in keys {
-            let Some(object) = cluster.store.get(&key).cloned() else { continue };
-            if tracking::is_terminating(&object) {
-                continue;
-            }
-            changed |= control(cluster, &key, &object);
-        }
-        if !changed {
+        if cluster.store.stale.is_empty() {
             break;
+        }
+        let stale = std::mem::take(&mut cluster.store.stale);
+        collect_garbage(cluster, &stale);
+        for key in stale {
+            reconcile(cluster, key);
         }
     }
 }
 
-/// Runs the controllers after a write. `before` is the store version before it. A full pass is skipped if the written
-/// object cannot affect others.
-pub(super) fn notice(cluster: &mut SimulatedCluster, key: &ResourceKey, written: &Arc<Value>, before: u64) {
+/// Marks the objects whose timers have expired, or all objects if the delays have changed.
+fn mark_due(cluster: &mut SimulatedCluster) {
+    let SimulatedCluster { store, schedule, delays, .. } = cluster;
+    if std::mem::replace(&mut schedule.delays, *delays) != *delays {
+        let all: Vec<ResourceKey> = store.iter().map(|(key, _)| key.clone()).collect();
+        store.stale.extend(all);
+    }
+    let now = store.now;
+    for (key, _) in schedule.timers.iter().filter(|(_, at)| **at <= now) {
+        if let Some(object) = store.get(key).cloned() {
+            store.mark_stale(key, &object);
+        }
+    }
+}
+
+/// Runs the controller of one object, which may have been deleted, and updates its timer.
+fn reconcile(cluster: &mut SimulatedCluster, key: ResourceKey) {
+    #[cfg(test)]
+    {
+        cluster.schedule.visits += 1;
+    }
+    cluster.schedule.timers.remove(&key);
+    let Some(object) = cluster.store.get(&key).cloned() else { return };
+    if !tracking::is_terminating(&object) {
+        control(cluster, &key, &object);
+    }
+    if let Some(at) = due(cluster, &key, &object).filter(|at| *at > cluster.store.now) {
+        cluster.schedule.timers.insert(key, at);
+    }
+}
+
+/// Runs the controllers after a write. If the written object cannot affect others, only its own controller runs.
+pub(super) fn notice(cluster: &mut SimulatedCluster, key: &ResourceKey, written: &Arc<Value>) {
     if affects_other_objects(key, written) {
         settle(cluster);
         return;
     }
     control(cluster, key, written);
-    if let Some(rest) = cluster.rest.as_mut().filter(|rest| rest.version == before) {
-        rest.version = cluster.store.version;
-    }
+    cluster.store.stale.remove(key);
 }
 
 fn affects_other_objects(key: &ResourceKey, object: &Value) -> bool {
@@ -136,12 +151,16 @@ fn affects_other_objects(key: &ResourceKey, object: &Value) -> bool {
 
 /// Returns the Pods that an object controls. A Job's Pod is synthesized here, because it is not stored.
 pub(super) fn pods_of(cluster: &SimulatedCluster, owner: &ResourceKey, uid: &str) -> Vec<Arc<Value>> {
-    let owned = cluster.store.of_kind("", "Pod").filter(|(_, pod)| store::owner_uids(pod).contains(&uid));
+    let owned =
+        cluster.store.dependents_of_uid(uid).into_iter().filter(|key| key.group.is_empty() && key.kind == "Pod");
     let job = cluster.store.get(owner).filter(|owner| manifest::kind(owner) == "Job");
-    owned.map(|(_, pod)| Arc::clone(pod)).chain(job.map(|job| Arc::new(workloads::pod_of_job(job)))).collect()
+    owned
+        .filter_map(|key| cluster.store.get(&key).cloned())
+        .chain(job.map(|job| Arc::new(workloads::pod_of_job(job))))
+        .collect()
 }
 
-fn control(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Arc<Value>) -> bool {
+fn control(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Arc<Value>) {
     match (&*key.group, &*key.kind) {
         ("", "Pod") => workloads::pod(cluster, key, object),
         ("apps", "Deployment") => workloads::deployment(cluster, key, object),
@@ -159,18 +178,19 @@ fn control(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Arc<Value
             provision(cluster, key, object, json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.2"}]}}))
         }
         ("apiextensions.k8s.io", "CustomResourceDefinition") => definition(cluster, key, object),
-        _ => false,
+        _ => {}
     }
 }
 
-fn provision(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value, status: Value) -> bool {
-    let ready = cluster.store.now >= cluster.store.born(object).plus(cluster.delays.provision);
-    ready && cluster.store.put_status(key, status)
+fn provision(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value, status: Value) {
+    if cluster.store.now >= cluster.store.born(object).plus(cluster.delays.provision) {
+        cluster.store.put_status(key, status);
+    }
 }
 
 /// Reconciles a CRD. Its names are accepted immediately, and its kind is served after a delay.
-fn definition(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value) -> bool {
-    let Some((kind, scope)) = discovery::defined_by(object) else { return false };
+fn definition(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value) {
+    let Some((kind, scope)) = discovery::defined_by(object) else { return };
     let served = cluster.store.now >= cluster.store.born(object).plus(cluster.delays.crd);
     if served {
         serve(cluster, object, &kind, scope);
@@ -180,7 +200,7 @@ fn definition(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value)
         {"type": "NamesAccepted", "status": "True", "reason": "NoConflicts"},
         {"type": "Established", "status": established, "reason": reason},
     ]);
-    cluster.store.put_status(key, json!({"conditions": conditions}))
+    cluster.store.put_status(key, json!({"conditions": conditions}));
 }
 
 fn serve(cluster: &mut SimulatedCluster, definition: &Value, kind: &GroupKind, scope: Scope) {
@@ -193,53 +213,40 @@ fn serve(cluster: &mut SimulatedCluster, definition: &Value, kind: &GroupKind, s
     }
 }
 
-/// Deletes the objects whose owner, namespace or CRD was deleted. Returns whether anything changed.
-fn collect_garbage(cluster: &mut SimulatedCluster) -> bool {
-    let mut changed = false;
-    for key in cluster.store.abandoned() {
-        cluster.store.delete(&key, Propagation::Background);
-        changed = true;
+/// Deletes the objects whose owner, namespace or CRD was deleted. Only a `stale` object can have lost its owner.
+fn collect_garbage(cluster: &mut SimulatedCluster, stale: &BTreeSet<ResourceKey>) {
+    let abandoned: Vec<&ResourceKey> = stale.iter().filter(|key| cluster.store.is_abandoned(key)).collect();
+    for key in abandoned {
+        cluster.store.delete(key, Propagation::Background);
     }
-    let leaving: Vec<(ResourceKey, Arc<Value>)> = cluster
-        .store
-        .iter()
-        .filter(|(_, object)| tracking::is_terminating(object))
-        .map(|(key, object)| (key.clone(), Arc::clone(object)))
-        .collect();
+    let leaving: Vec<(ResourceKey, Arc<Value>)> =
+        cluster.store.terminating().map(|(key, object)| (key.clone(), Arc::clone(object))).collect();
     for (key, object) in leaving {
         let finalizers = manifest::finalizers(&object);
         if finalizers.contains(&store::FOREGROUND) {
-            changed |= finish(cluster, &key, cluster.store.dependents(&object), store::FOREGROUND);
+            finish(cluster, &key, cluster.store.dependents(&object), store::FOREGROUND);
         }
         if finalizers.contains(&store::NAMESPACE) {
             let content = cluster.store.iter().filter(|(it, _)| it.namespace == manifest::name(&object));
             let content: Vec<ResourceKey> = content.map(|(key, _)| key.clone()).collect();
-            changed |= finish(cluster, &key, content, store::NAMESPACE);
+            finish(cluster, &key, content, store::NAMESPACE);
         }
     }
-    changed |= drop_undefined(cluster);
-    changed
+    drop_undefined(cluster);
 }
 
 /// Deletes the dependents in `before`, and removes `finalizer` from the object once none are left.
-fn finish(cluster: &mut SimulatedCluster, key: &ResourceKey, before: Vec<ResourceKey>, finalizer: &str) -> bool {
+fn finish(cluster: &mut SimulatedCluster, key: &ResourceKey, before: Vec<ResourceKey>, finalizer: &str) {
     if before.is_empty() {
         cluster.store.release(key, finalizer);
-        return true;
     }
-    let mut changed = false;
     for dependent in before {
-        let leaving = cluster.store.get(&dependent).is_none_or(tracking::is_terminating);
-        if !leaving {
-            cluster.store.delete(&dependent, Propagation::Foreground);
-            changed = true;
-        }
+        cluster.store.delete(&dependent, Propagation::Foreground);
     }
-    changed
 }
 
 /// Stops serving the kinds whose CRD was deleted, and deletes their objects.
-fn drop_undefined(cluster: &mut SimulatedCluster) -> bool {
+fn drop_undefined(cluster: &mut SimulatedCluster) {
     let defined: BTreeSet<GroupKind> = cluster
         .store
         .of_kind("apiextensions.k8s.io", "CustomResourceDefinition")
@@ -256,5 +263,4 @@ fn drop_undefined(cluster: &mut SimulatedCluster) -> bool {
     for kind in defined {
         cluster.custom.insert(kind);
     }
-    !stale.is_empty()
 }

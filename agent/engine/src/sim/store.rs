@@ -1,5 +1,7 @@
 //! The object store of the simulated cluster. It assigns UIDs, resource versions and generations, handles finalizers,
-//! and queues watch events.
+//! and queues watch events and the objects to reconcile.
+
+mod index;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -16,6 +18,7 @@ use windlass_model::{
     manifest::{self, ResourceKey},
 };
 
+use self::index::Index;
 use crate::action::{LiveChange, Propagation};
 
 /// The objects of a simulated cluster.
@@ -23,6 +26,9 @@ use crate::action::{LiveChange, Propagation};
 pub(super) struct Store {
     pub(super) now: Millis,
     objects: BTreeMap<ResourceKey, Arc<Value>>,
+    index: Index,
+    /// The keys of the objects, present or deleted, whose controllers have not seen all changes that concern them.
+    pub(super) stale: BTreeSet<ResourceKey>,
     /// The creation time of each object by UID. `creationTimestamp` lacks the millisecond precision that the
     /// controllers need.
     born: BTreeMap<String, Millis>,
@@ -37,10 +43,12 @@ pub(super) struct Store {
 }
 
 impl Store {
-    pub(super) const fn new(seed: u64, now: Millis) -> Self {
+    pub(super) fn new(seed: u64, now: Millis) -> Self {
         Self {
             now,
             objects: BTreeMap::new(),
+            index: Index::default(),
+            stale: BTreeSet::new(),
             born: BTreeMap::new(),
             seed,
             version: 0,
@@ -65,7 +73,17 @@ impl Store {
         group: &'a str,
         kind: &'a str,
     ) -> impl Iterator<Item = (&'a ResourceKey, &'a Arc<Value>)> {
-        self.objects.iter().filter(move |(key, _)| key.group == group && key.kind == kind)
+        let first = ResourceKey { group: group.to_owned(), kind: kind.to_owned(), ..ResourceKey::default() };
+        self.objects.range(first..).take_while(move |(key, _)| key.group == group && key.kind == kind)
+    }
+
+    pub(super) fn with_uid(&self, uid: &str) -> Option<&Arc<Value>> {
+        self.objects.get(self.index.key_of(uid)?)
+    }
+
+    /// Returns the objects that have a deletion timestamp.
+    pub(super) fn terminating(&self) -> impl Iterator<Item = (&ResourceKey, &Arc<Value>)> {
+        self.index.terminating.iter().filter_map(|key| self.objects.get_key_value(key))
     }
 
     pub(super) fn born(&self, object: &Value) -> Millis {
@@ -97,7 +115,12 @@ impl Store {
         }
         let finished = crate::tracking::is_terminating(&object) && manifest::finalizers(&object).is_empty();
         let object = Arc::new(object);
-        self.objects.insert(key.clone(), Arc::clone(&object));
+        if let Some(old) = self.objects.insert(key.clone(), Arc::clone(&object)) {
+            self.index.remove(key, &old);
+            self.mark_stale(key, &old);
+        }
+        self.index.insert(key, &object);
+        self.mark_stale(key, &object);
         self.queue_change(key);
         if finished {
             self.remove_object(key);
@@ -105,16 +128,11 @@ impl Store {
         object
     }
 
-    /// Sets an object's status. Returns whether it changed.
-    pub(super) fn put_status(&mut self, key: &ResourceKey, status: Value) -> bool {
-        let Some(old) = self.objects.get(key) else { return false };
-        if old.get("status") == Some(&status) {
-            return false;
-        }
+    pub(super) fn put_status(&mut self, key: &ResourceKey, status: Value) {
+        let Some(old) = self.objects.get(key).filter(|old| old.get("status") != Some(&status)) else { return };
         let mut object = (**old).clone();
         json::set(&mut object, &["status"], status);
         self.put(key, object);
-        true
     }
 
     pub(super) fn delete(&mut self, key: &ResourceKey, propagation: Propagation) {
@@ -157,9 +175,41 @@ impl Store {
             self.version += 1;
             let uid = text(&object, &["metadata", "uid"]).to_owned();
             self.born.remove(&uid);
+            self.index.remove(key, &object);
+            self.mark_stale(key, &object);
             self.queue_change(key);
             self.buried.insert(key.clone(), uid);
         }
+    }
+
+    /// Marks the objects that a change of `object` concerns: itself, its dependents, and two levels of its controllers.
+    pub(super) fn mark_stale(&mut self, key: &ResourceKey, object: &Value) {
+        let mut concerned = self.dependents(object);
+        for (key, controller) in self.controllers_of(key, object) {
+            concerned.push(key.clone());
+            concerned.extend(self.controllers_of(key, controller).into_iter().map(|(key, _)| key.clone()));
+        }
+        self.stale.insert(key.clone());
+        self.stale.extend(concerned);
+    }
+
+    /// Returns an object's owners, and the workloads that would give its name to an object of their own.
+    fn controllers_of(&self, key: &ResourceKey, object: &Value) -> Vec<(&ResourceKey, &Arc<Value>)> {
+        let kinds: &[&str] = match (&*key.group, &*key.kind) {
+            ("", "Pod") => &["ReplicaSet", "StatefulSet", "DaemonSet"],
+            ("apps", "ReplicaSet") => &["Deployment"],
+            _ => &[],
+        };
+        let name = key.name.rsplit_once('-').map_or("", |(name, _)| name);
+        let named = kinds.iter().map(|kind| ResourceKey {
+            group: "apps".to_owned(),
+            kind: (*kind).to_owned(),
+            namespace: key.namespace.clone(),
+            name: name.to_owned(),
+        });
+        let owners = owner_uids(object).into_iter().filter_map(|uid| self.index.key_of(uid).cloned());
+        let keys: BTreeSet<ResourceKey> = named.chain(owners).collect();
+        keys.iter().filter_map(|key| self.objects.get_key_value(key)).collect()
     }
 
     fn queue_change(&mut self, key: &ResourceKey) {
@@ -180,12 +230,11 @@ impl Store {
 
     /// Returns the keys of the objects that have an owner reference to `owner`.
     pub(super) fn dependents(&self, owner: &Value) -> Vec<ResourceKey> {
-        let uid = text(owner, &["metadata", "uid"]);
-        self.objects
-            .iter()
-            .filter(|(_, object)| owner_uids(object).contains(&uid))
-            .map(|(key, _)| key.clone())
-            .collect()
+        self.dependents_of_uid(text(owner, &["metadata", "uid"]))
+    }
+
+    pub(super) fn dependents_of_uid(&self, uid: &str) -> Vec<ResourceKey> {
+        self.index.dependents(uid).cloned().collect()
     }
 
     fn has_dependents(&self, owner: &Value) -> bool {
@@ -202,14 +251,10 @@ impl Store {
         }
     }
 
-    /// Returns the keys of the objects whose owners have all been deleted.
-    pub(super) fn abandoned(&self) -> Vec<ResourceKey> {
-        let alive: BTreeSet<&str> = self.objects.values().map(|object| text(object, &["metadata", "uid"])).collect();
-        let abandoned = self.objects.iter().filter(|(_, object)| {
-            let owners = owner_uids(object);
-            !owners.is_empty() && !owners.iter().any(|uid| alive.contains(uid))
-        });
-        abandoned.map(|(key, _)| key.clone()).collect()
+    /// Returns whether an object has owners, all of which have been deleted.
+    pub(super) fn is_abandoned(&self, key: &ResourceKey) -> bool {
+        let owners = self.objects.get(key).map(|object| owner_uids(object)).unwrap_or_default();
+        !owners.is_empty() && owners.iter().all(|uid| self.index.key_of(uid).is_none())
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests that the simulated cluster has the Kubernetes behaviour that the engine relies on.
 
+use proptest::prelude::*;
 use serde_json::json;
 
 use super::*;
@@ -142,4 +143,82 @@ fn an_apply_orders_its_items_of_a_keyed_list_and_keeps_the_others() {
     assert_eq!(apply(&["x"], "injector"), "bax");
     assert_eq!(apply(&["b", "c", "a"], "me"), "bcax");
     assert_eq!(apply(&["a", "b", "d"], "me"), "axbd");
+}
+
+/// Returns a workload of this kind and name.
+fn workload(kind: &str, name: &str, image: &str, replicas: u64) -> Value {
+    let mut manifest = deployment(image, replicas);
+    manifest["kind"] = json!(kind);
+    manifest["metadata"]["name"] = json!(name);
+    if kind == "Job" {
+        manifest["apiVersion"] = json!("batch/v1");
+        manifest["spec"]["ttlSecondsAfterFinished"] = json!(1);
+        manifest["spec"]["template"]["spec"]["restartPolicy"] = json!("Never");
+    }
+    manifest
+}
+
+#[test]
+fn the_work_for_one_deployment_does_not_depend_on_the_others() {
+    let visits = |others: usize| {
+        let mut cluster = cluster();
+        for number in 0..others {
+            cluster.apply(&workload("Deployment", &format!("other-{number}"), "web:1", 1), "me", DryRun::No).unwrap();
+        }
+        cluster.advance(Millis(1_000));
+        let before = cluster.schedule.visits;
+        for (image, now) in [("web:1", 2_000), ("web:2", 3_000)] {
+            cluster.apply(&deployment(image, 2), "me", DryRun::No).unwrap();
+            cluster.advance(Millis(now));
+        }
+        cluster.delete(&ResourceKey::of(&deployment("", 0)), None, Propagation::Background).unwrap();
+        cluster.advance(Millis(4_000));
+        assert_eq!(cluster.list(&GroupKind::new("", "Pod")).len(), others);
+        cluster.schedule.visits - before
+    };
+    assert_eq!(visits(300), visits(0));
+}
+
+/// Performs one of several kinds of changes. `choice` selects its details.
+fn play(cluster: &mut SimulatedCluster, action: usize, choice: usize) {
+    let pick = |divisor: usize, count: usize| choice / divisor % count;
+    match action {
+        0..=2 => {
+            let kind = ["Deployment", "Deployment", "StatefulSet", "DaemonSet", "Job"][pick(1, 5)];
+            let image = ["web:1", "web:2", "bad:1"][pick(5, 3)];
+            let manifest = workload(kind, ["a", "b"][pick(15, 2)], image, [0, 1, 3][pick(30, 3)]);
+            // A Job's template is immutable.
+            drop(cluster.apply(&manifest, "me", DryRun::No));
+        }
+        3 | 4 => {
+            let keys = Vec::from_iter(cluster.iter().map(|(key, _)| key.clone()).filter(|key| key.kind != "Namespace"));
+            let propagation = [Propagation::Background, Propagation::Foreground, Propagation::Orphan][pick(1, 3)];
+            if let Some(key) = keys.get(pick(3, keys.len().max(1))) {
+                cluster.delete(key, None, propagation).unwrap();
+            }
+        }
+        5 => cluster.delays.ready = Millis([0, 400, 5_000][pick(1, 3)]),
+        _ => cluster.advance(cluster.now().plus(Millis([100, 400, 2_000, 600_000][pick(1, 4)]))),
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_pass_over_all_objects_finds_nothing_that_the_index_has_missed(
+        steps in prop::collection::vec((0..8_usize, 0..900_usize), 1..30),
+    ) {
+        let mut cluster = cluster();
+        for (action, choice) in steps {
+            play(&mut cluster, action, choice);
+            let mut cluster = cluster.clone();
+            cluster.advance(cluster.now());
+            let (version, next) = (cluster.store.version, cluster.next_event_at());
+            cluster.store.stale = cluster.iter().map(|(key, _)| key.clone()).collect();
+            prop_assert_eq!(cluster.next_event_at(), next);
+            cluster.advance(cluster.now());
+            prop_assert_eq!(cluster.store.version, version);
+        }
+    }
 }

@@ -47,14 +47,13 @@ pub(super) fn pod_of_job(job: &Value) -> Value {
 
 /// Returns the progress deadline of the Deployment that owns the ReplicaSet.
 pub(super) fn deadline(cluster: &SimulatedCluster, replica_set: &Value) -> Millis {
-    let owner = store::owner_uids(replica_set).first().map(|uid| (*uid).to_owned()).unwrap_or_default();
-    let deployment =
-        cluster.store.of_kind("apps", "Deployment").find(|(_, it)| text(it, &["metadata", "uid"]) == owner);
-    let seconds = deployment.and_then(|(_, it)| at(it, &["spec", "progressDeadlineSeconds"])?.as_u64());
+    let owner = store::owner_uids(replica_set).first().and_then(|uid| cluster.store.with_uid(uid));
+    let deployment = owner.filter(|owner| manifest::kind(owner) == "Deployment");
+    let seconds = deployment.and_then(|it| at(it, &["spec", "progressDeadlineSeconds"])?.as_u64());
     seconds.map_or(cluster.delays.progress_deadline, Millis::from_secs)
 }
 
-pub(super) fn pod(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value) -> bool {
+pub(super) fn pod(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value) {
     let ready = cluster.store.now >= cluster.store.born(object).plus(cluster.delays.ready);
     let finite = matches!(text(object, &["spec", "restartPolicy"]), "Never" | "OnFailure");
     let status = if is_bad(object) {
@@ -68,24 +67,24 @@ pub(super) fn pod(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Va
     } else {
         json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]})
     };
-    cluster.store.put_status(key, status)
+    cluster.store.put_status(key, status);
 }
 
-pub(super) fn deployment(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value) -> bool {
+pub(super) fn deployment(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value) {
     if at(object, &["spec", "paused"]) == Some(&Value::Bool(true)) {
-        return false;
+        return;
     }
     let wanted = replicas(object);
     let hash = template_hash(object);
     let current = ResourceKey { kind: "ReplicaSet".to_owned(), name: format!("{}-{hash}", key.name), ..key.clone() };
-    let mut changed = scale_set(cluster, &current, object, wanted);
+    scale_set(cluster, &current, object, wanted);
     let (ready, alive) = counts(cluster, &current);
     let done = alive == wanted && ready == wanted;
     let old: Vec<ResourceKey> = sets_of(cluster, object).into_iter().filter(|it| *it != current).collect();
     let mut old_pods = 0;
     for set in old {
         if done {
-            changed |= scale_set(cluster, &set, object, 0);
+            scale_set(cluster, &set, object, 0);
         }
         old_pods += counts(cluster, &set).1;
     }
@@ -106,7 +105,7 @@ pub(super) fn deployment(cluster: &mut SimulatedCluster, key: &ResourceKey, obje
         "readyReplicas": ready + old_pods, "availableReplicas": ready,
         "conditions": [{"type": "Available", "status": available}, progress],
     });
-    changed | cluster.store.put_status(key, status)
+    cluster.store.put_status(key, status);
 }
 
 fn deadline_of(cluster: &SimulatedCluster, deployment: &Value) -> Millis {
@@ -120,9 +119,9 @@ fn sets_of(cluster: &SimulatedCluster, deployment: &Value) -> Vec<ResourceKey> {
     dependents.into_iter().filter(|key| key.kind == "ReplicaSet").collect()
 }
 
-fn scale_set(cluster: &mut SimulatedCluster, key: &ResourceKey, deployment: &Value, wanted: u64) -> bool {
+fn scale_set(cluster: &mut SimulatedCluster, key: &ResourceKey, deployment: &Value, wanted: u64) {
     let mut set = match cluster.store.get(key) {
-        Some(set) if replicas(set) == wanted => return false,
+        Some(set) if replicas(set) == wanted => return,
         Some(set) => (**set).clone(),
         None => {
             json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "metadata": {"name": key.name, "namespace": key.namespace,
@@ -131,28 +130,24 @@ fn scale_set(cluster: &mut SimulatedCluster, key: &ResourceKey, deployment: &Val
     };
     windlass_formats::json::set(&mut set, &["spec", "replicas"], Value::from(wanted));
     cluster.store.put(key, set);
-    true
 }
 
-pub(super) fn replica_set(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value) -> bool {
+pub(super) fn replica_set(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value) {
     let wanted = replicas(object);
     let names: Vec<String> =
         (0..wanted).map(|index| format!("{}-{}", key.name, suffix(&format!("{}/{index}", key.name)))).collect();
-    let changed = make_pods(cluster, object, &names, None);
+    make_pods(cluster, object, &names, None);
     let (ready, alive) = counts(cluster, key);
     let generation = at(object, &["metadata", "generation"]);
-    changed
-        | cluster.store.put_status(
-            key,
-            json!({"observedGeneration": generation, "replicas": alive, "readyReplicas": ready, "availableReplicas": ready}),
-        )
+    let status = json!({"observedGeneration": generation, "replicas": alive, "readyReplicas": ready, "availableReplicas": ready});
+    cluster.store.put_status(key, status);
 }
 
-pub(super) fn stateful_set(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value) -> bool {
+pub(super) fn stateful_set(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value) {
     let wanted = replicas(object);
     let revision = format!("{}-{}", key.name, template_hash(object));
     let names: Vec<String> = (0..wanted).map(|index| format!("{}-{index}", key.name)).collect();
-    let changed = make_pods(cluster, object, &names, Some(&revision));
+    make_pods(cluster, object, &names, Some(&revision));
     let (ready, alive) = counts(cluster, key);
     let done = ready == wanted;
     let before = text(object, &["status", "currentRevision"]);
@@ -160,26 +155,25 @@ pub(super) fn stateful_set(cluster: &mut SimulatedCluster, key: &ResourceKey, ob
     let status = json!({"observedGeneration": at(object, &["metadata", "generation"]), "replicas": alive,
         "readyReplicas": ready, "availableReplicas": ready, "updatedReplicas": alive, "currentReplicas": alive,
         "currentRevision": current, "updateRevision": revision});
-    changed | cluster.store.put_status(key, status)
+    cluster.store.put_status(key, status);
 }
 
-pub(super) fn daemon_set(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value) -> bool {
+pub(super) fn daemon_set(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value) {
     let revision = template_hash(object);
     let names = [format!("{}-{}", key.name, suffix(&key.name))];
-    let changed = make_pods(cluster, object, &names, Some(&revision));
+    make_pods(cluster, object, &names, Some(&revision));
     let (ready, alive) = counts(cluster, key);
     let status = json!({"observedGeneration": at(object, &["metadata", "generation"]), "desiredNumberScheduled": 1,
         "currentNumberScheduled": alive, "updatedNumberScheduled": alive, "numberReady": ready, "numberAvailable": ready});
-    changed | cluster.store.put_status(key, status)
+    cluster.store.put_status(key, status);
 }
 
-pub(super) fn job(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value) -> bool {
+pub(super) fn job(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Value) {
     if !text(object, &["status", "completionTime"]).is_empty() || has_failed(object) {
-        let goes = leaves_at(cluster, object).is_some_and(|at| cluster.store.now >= at);
-        if goes {
+        if leaves_at(cluster, object).is_some_and(|at| cluster.store.now >= at) {
             cluster.store.delete(key, Propagation::Background);
         }
-        return goes;
+        return;
     }
     let due = cluster.store.now >= cluster.store.born(object).plus(cluster.delays.job);
     let template = at(object, &["spec", "template"]).cloned().unwrap_or_default();
@@ -192,7 +186,7 @@ pub(super) fn job(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Va
         let time = cluster.store.now.rfc3339();
         json!({"succeeded": 1, "completionTime": time, "conditions": [{"type": "Complete", "status": "True"}]})
     };
-    cluster.store.put_status(key, status)
+    cluster.store.put_status(key, status);
 }
 
 /// Returns the time at which a Job is deleted because of `ttlSecondsAfterFinished`.
@@ -206,8 +200,7 @@ fn has_failed(job: &Value) -> bool {
 }
 
 /// Creates the named Pods, and deletes the owner's Pods that have another name or revision.
-fn make_pods(cluster: &mut SimulatedCluster, set: &Value, names: &[String], revision: Option<&str>) -> bool {
-    let mut changed = false;
+fn make_pods(cluster: &mut SimulatedCluster, set: &Value, names: &[String], revision: Option<&str>) {
     for key in cluster.store.dependents(set).into_iter().filter(|key| key.kind == "Pod") {
         let outdated = cluster
             .store
@@ -215,7 +208,6 @@ fn make_pods(cluster: &mut SimulatedCluster, set: &Value, names: &[String], revi
             .is_some_and(|pod| revision.is_some_and(|revision| manifest::label(pod, REVISION_LABEL) != Some(revision)));
         if !names.contains(&key.name) || outdated {
             cluster.store.delete(&key, Propagation::Background);
-            changed = true;
         }
     }
     for name in names {
@@ -233,10 +225,8 @@ fn make_pods(cluster: &mut SimulatedCluster, set: &Value, names: &[String], revi
                 windlass_formats::json::set(&mut pod, &["metadata", "labels", REVISION_LABEL], Value::from(revision));
             }
             cluster.store.put(&key, pod);
-            changed = true;
         }
     }
-    changed
 }
 
 /// Returns the number of ready Pods and the total number of Pods of an owner.
