@@ -379,15 +379,19 @@ impl Checkpoint {
         Ok(rules)
     }
 
-    /// Durably stores an assignment's sync progress.
+    /// Durably stores the sync progress of some assignments, in one write.
     ///
     /// # Errors
     /// Fails if the write fails.
-    pub(crate) fn save_resume(&self, application: &NamespacedName, point: &ResumePoint) -> Result<(), CheckpointError> {
-        let bytes = serde_json::to_vec(&ResumeToStore { application, point }).map_err(|error| {
-            CheckpointError::Damaged { record: format!("resume point of {application}"), reason: error.to_string() }
-        })?;
-        self.commit(&[(resume_key(application, &point.uid), Some(bytes))])
+    pub(crate) fn save_resume(&self, points: &[(NamespacedName, ResumePoint)]) -> Result<(), CheckpointError> {
+        let mut batch = Vec::new();
+        for (application, point) in points {
+            let bytes = serde_json::to_vec(&ResumeToStore { application, point }).map_err(|error| {
+                CheckpointError::Damaged { record: format!("resume point of {application}"), reason: error.to_string() }
+            })?;
+            batch.push((resume_key(application, &point.uid), Some(bytes)));
+        }
+        self.commit(&batch)
     }
 
     /// Removes an assignment and its sync progress after its deletion has finished. Its tombstone remains until the hub
@@ -406,12 +410,13 @@ impl Checkpoint {
         self.commit(&batch)
     }
 
-    /// Removes a tombstone after the hub has acknowledged that the deletion finished.
+    /// Removes tombstones in one write, after the hub has acknowledged that the deletions finished.
     ///
     /// # Errors
     /// Fails if the write fails.
-    pub(crate) fn forget_tombstone(&self, application: &NamespacedName, uid: &str) -> Result<(), CheckpointError> {
-        self.commit(&[(tombstone_key(application, uid), None)])
+    pub(crate) fn forget_tombstones(&self, ended: &[(NamespacedName, String)]) -> Result<(), CheckpointError> {
+        let batch: Vec<_> = ended.iter().map(|(application, uid)| (tombstone_key(application, uid), None)).collect();
+        if batch.is_empty() { Ok(()) } else { self.commit(&batch) }
     }
 
     /// Stores a blob under its digest. It becomes durable with the next [`Self::accept`].

@@ -21,7 +21,9 @@ mod orphans;
 pub(crate) mod perform;
 mod probe;
 mod recreate;
+mod reports;
 pub(crate) mod requested_checks;
+mod resume_queue;
 mod scripts;
 mod search;
 pub(crate) mod secret_references;
@@ -48,8 +50,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use windlass_engine::{
-    ActionId, Customizations, DeletionProgress, Environment, Outage, Outcome, Packed, ResumePoint, StatusView, outage,
-    sync::TimeOfDay,
+    ActionId, Customizations, Environment, Outage, Outcome, Packed, ResumePoint, StatusView, sync::TimeOfDay,
 };
 use windlass_formats::time::Millis;
 use windlass_interpreter::Scripts;
@@ -68,6 +69,7 @@ use self::{
     interest::Interest,
     loading::{LoadedBatch, Loader},
     requested_checks::{RequestedChecks, requested_checks},
+    resume_queue::ResumeQueue,
     scripts::ScriptQueue,
     search::{FoundObjects, UntrackedDeletion},
     slot::{RoutedChange, Slot},
@@ -76,7 +78,7 @@ use self::{
     write_budget::WriteBudget,
 };
 use crate::{
-    checkpoint::{Checkpoint, RestoredState},
+    checkpoint::{Checkpoint, CheckpointError, RestoredState},
     clock::{Clock, SharedTime},
     cluster::{Change, ClusterError, ClusterPort, Discovery, Freshness},
     identity::IdentityStorage,
@@ -202,6 +204,7 @@ pub(crate) struct Executor {
     watches: Watches,
     orphans: orphans::OrphanMonitor,
     loader: Loader,
+    resume_queue: ResumeQueue,
     scripts: ScriptQueue,
     write_budget: Arc<WriteBudget>,
     tasks: JoinSet<TaskResult>,
@@ -221,6 +224,7 @@ enum CheckpointHistory {
 enum TaskResult {
     Outcome { key: Key, action: ActionId, outcome: Outcome<Packed> },
     Bundles(LoadedBatch),
+    Saved(Result<(), CheckpointError>),
     SourcesChecked { key: Key, changed: Vec<windlass_model::ids::Digest> },
     Discovery { answer: Result<Arc<Discovery>, ClusterError>, asked: Option<(Key, ActionId)> },
     Forgotten { key: Key, ok: bool },
@@ -248,6 +252,7 @@ impl Executor {
             time: TimeOfDay::default(),
             is_on_hold: false,
             loader: Loader::new(&limits),
+            resume_queue: ResumeQueue::new(),
             scripts: ScriptQueue::new(),
             orphans: orphans::OrphanMonitor::default(),
             write_budget: Arc::new(WriteBudget::new()),
@@ -606,6 +611,7 @@ impl Executor {
         self.slots.remove(key);
         self.dirty.remove(key);
         self.interest.remove(key);
+        self.resume_queue.remove(key);
         self.loader.retry_refused();
         let needed = self.slots.values().flat_map(Slot::observed).cloned().collect();
         self.watches.retain(&needed);
@@ -625,6 +631,7 @@ impl Executor {
                 }
             }
             TaskResult::Bundles(batch) => self.handle_bundles(batch),
+            TaskResult::Saved(saved) => self.handle_saved(&saved, now),
             TaskResult::SourcesChecked { key, changed } => self.handle_checked_sources(&key, changed),
             TaskResult::Discovery { answer, asked } => self.handle_discovery(answer, asked, now),
             TaskResult::Forgotten { key, ok } => self.handle_forgotten(&key, ok),
@@ -716,55 +723,6 @@ impl Executor {
                 self.dirty.insert(key);
             }
         }
-    }
-
-    /// Queues the status report of one assignment. If its deletion has finished, starts removing it from the
-    /// checkpoint.
-    fn report(&mut self, key: &Key, now: Millis) {
-        let Some(slot) = self.slots.get_mut(key) else { return };
-        slot.report_at = None;
-        slot.reported_at = now;
-        let begun = self.clock.now();
-        let mut view = slot.reconciler.status();
-        slot.report_took = self.clock.now().since(begun);
-        slot.log_site_rollback(&view);
-        self.orphans.add_condition(key, &mut view);
-        if let (None, Some(error)) = (&self.discovery, &self.cluster_error) {
-            view.message = error.to_string();
-        }
-        if let Some(error) = &self.outage_error {
-            outage::mark_unobservable(&mut view, error);
-        }
-        match &view.end {
-            // As in Argo CD, the status is not updated while reconciliation is skipped.
-            None if slot.reconciler.is_skipped() => {}
-            None => {
-                let again = self.shared.reporter().offer(&view, now);
-                slot.reconciler.acknowledge_report();
-                slot.report_at = again;
-            }
-            Some(DeletionProgress::Done) if slot.forgetting => {}
-            Some(DeletionProgress::Done) => {
-                slot.forgetting = true;
-                self.forget(key.clone());
-            }
-            Some(end) => self.shared.reporter().ending(&key.0, &key.1, end),
-        }
-        self.shared.reports.notify_one();
-    }
-
-    /// Removes a deleted Application from the checkpoint in the background. The deletion is reported to the hub only
-    /// afterwards.
-    fn forget(&mut self, key: Key) {
-        let checkpoint = self.checkpoint.clone();
-        self.tasks.spawn(async move {
-            let (application, uid) = key.clone();
-            let forgotten = checkpoint.run(move |disk| disk.forget_assignment(&application, &uid)).await;
-            if let Err(error) = &forgotten {
-                tracing::error!(application = %key.0, %error, "cannot remove the deleted Application from the desired state on the agent's disk");
-            }
-            TaskResult::Forgotten { key, ok: forgotten.is_ok() }
-        });
     }
 
     fn collect_garbage(&mut self) {

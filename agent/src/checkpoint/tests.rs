@@ -71,7 +71,7 @@ fn an_accepted_change_survives() {
         bundle = put_bundle(&checkpoint, "a");
         checkpoint.accept(&change(3, vec![assignment("a", bundle)])).unwrap();
         let point = ResumePoint { uid: "uid-a".into(), sequence: 7, ..ResumePoint::default() };
-        checkpoint.save_resume(&NamespacedName::new("argocd", "a"), &point).unwrap();
+        checkpoint.save_resume(&[(NamespacedName::new("argocd", "a"), point)]).unwrap();
     }
     let checkpoint = Checkpoint::open(folder.path(), 1 << 20).unwrap();
     let restored = checkpoint.restore().unwrap();
@@ -95,7 +95,7 @@ fn garbage_collection_removes_only_unreferenced_blobs() {
     let hooks = put_bundle(&checkpoint, "hooks");
     let bundle = BundleRef { digest: hooks, revision: String::new() };
     let point = ResumePoint { delete_hook_bundle: Some(bundle), ..ResumePoint::default() };
-    checkpoint.save_resume(&NamespacedName::new("argocd", "a"), &point).unwrap();
+    checkpoint.save_resume(&[(NamespacedName::new("argocd", "a"), point)]).unwrap();
     assert_eq!(checkpoint.collect_garbage().unwrap(), 2);
     assert_eq!(checkpoint.missing(&[kept, lost, coming, hooks]), [lost]);
     assert!(checkpoint.bundle(kept, &Limits::default()).is_ok());
@@ -134,7 +134,7 @@ fn tombstones_stay_until_acknowledged() {
     checkpoint.forget_assignment(&application, "uid-a").unwrap();
     let restored = checkpoint.restore().unwrap();
     assert_eq!((restored.assignments.len(), restored.tombstones.len()), (0, 1));
-    checkpoint.forget_tombstone(&application, "uid-a").unwrap();
+    checkpoint.forget_tombstones(&[(application, "uid-a".to_owned())]).unwrap();
     assert!(checkpoint.restore().unwrap().tombstones.is_empty());
 }
 

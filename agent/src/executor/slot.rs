@@ -124,6 +124,10 @@ impl Slot {
         if self.reconciler.has_finished_request() {
             return now;
         }
+        // Until the bundle is loaded, a report could only show the health as Unknown.
+        if !self.loading.is_empty() && !self.reconciler.is_operating() {
+            return now.plus(PROGRESS_INTERVAL);
+        }
         let soon = now.plus(REPORT_DELAY);
         let interval =
             Millis(self.report_took.0.saturating_mul(REPORT_SHARE)).clamp(PROGRESS_INTERVAL, PROGRESS_INTERVAL_MAX);
@@ -235,5 +239,36 @@ impl<'a> RoutedChange<'a> {
     /// Returns the Application named in the object's tracking annotation, if the annotation refers to this object.
     pub(super) fn tracked_by(&self) -> Option<&str> {
         application_of_tracking_id(self.tracking?, &self.key)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use windlass_interpreter::Scripts;
+    use windlass_model::ids::{NamespacedName, Ordinal};
+    use windlass_protocol::message::AssignmentPolicy;
+
+    use super::*;
+    use crate::executor::scripts::ScriptQueue;
+
+    #[test]
+    fn a_report_waits_briefly_for_a_bundle_that_is_being_loaded() {
+        let assignment = Assignment {
+            application: NamespacedName::new("argocd", "shop"),
+            uid: "uid".into(),
+            tracking_name: "shop".into(),
+            namespace: "shop".into(),
+            target: None,
+            released: None,
+            last_good: None,
+            ordinal: Ordinal(1),
+            policy: AssignmentPolicy::default(),
+            operation: None,
+        };
+        let environment = ScriptQueue::new().scheduler.environment(&Environment::default(), Scripts::default());
+        let mut slot = Slot::new(assignment, None, environment, Millis(0), Millis::from_secs(300));
+        assert_eq!(slot.report_due(Millis(0)), REPORT_DELAY);
+        slot.loading.insert(Digest::of(b"bundle"));
+        assert_eq!(slot.report_due(Millis(0)), PROGRESS_INTERVAL);
     }
 }

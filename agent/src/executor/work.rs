@@ -62,6 +62,7 @@ impl Executor {
         self.request_hub_connection(&dirty);
         self.wake_dependants();
         self.start_loading();
+        self.save_resume_points();
         for key in due.union(&dirty) {
             if self.slots.get(key).is_some_and(|slot| slot.report_at.is_some_and(|at| at <= now)) {
                 self.report(key, now);
@@ -116,7 +117,7 @@ impl Executor {
         let Some(discovery) = self.discovery.clone() else {
             // Until API discovery has completed, only actions that do not access objects can run.
             match work {
-                Work::Persist(point) => self.persist(key, id, *point),
+                Work::Persist(point) => self.resume_queue.push(key, id, *point),
                 Work::RefreshKinds => self.discover(Freshness::Fresh, Some((key.clone(), id)), Duration::ZERO),
                 Work::Observe { .. }
                 | Work::Apply(_)
@@ -154,7 +155,7 @@ impl Executor {
                 }
             }
             Work::RefreshKinds => self.discover(Freshness::Fresh, Some((key.clone(), id)), Duration::ZERO),
-            Work::Persist(point) => self.persist(key, id, *point),
+            Work::Persist(point) => self.resume_queue.push(key, id, *point),
             Work::Apply(apply) => self.start_apply(key, id, acting, apply.pack()),
             Work::Delete { key: object, version, uid, propagation, cause, permit } => {
                 let request = RequestedDeletion { object, version, uid, propagation, cause, permit };
@@ -247,25 +248,6 @@ impl Executor {
             fail: Box::new(move |outcome| TaskResult::Outcome { key: failed_key, action: id, outcome }),
         };
         self.watches.observe(&resource, pending, &mut self.tasks);
-    }
-
-    fn persist(&mut self, key: &Key, id: ActionId, point: windlass_engine::ResumePoint) {
-        let (checkpoint, key) = (self.checkpoint.clone(), key.clone());
-        self.tasks.spawn(async move {
-            let application = key.0.clone();
-            let saved = checkpoint.run(move |disk| disk.save_resume(&application, &point)).await;
-            let outcome = match saved {
-                Ok(()) => Outcome::Done,
-                Err(error) => {
-                    // The checkpoint logs a disk failure once, and not for every retry of every Application.
-                    if !error.is_disk_failure() {
-                        tracing::error!(application = %key.0, %error, "cannot save the Application's sync progress to the agent's disk");
-                    }
-                    Outcome::Failed(Failure::new(FailureReason::Disk, error.with_cause()))
-                }
-            };
-            TaskResult::Outcome { key, action: id, outcome }
-        });
     }
 
     /// Runs API discovery after the delay `after`. The result is passed to all reconcilers, and completes the action in

@@ -207,7 +207,7 @@ async fn add_applications(
 ) -> anyhow::Result<()> {
     let ended = journal.acknowledged_deletions(acknowledged);
     let stored = checkpoint.run(move |disk| {
-        ended.iter().try_for_each(|(application, uid)| disk.forget_tombstone(application, uid))?;
+        disk.forget_tombstones(&ended)?;
         disk.restore()
     });
     let stored = stored.await?;

@@ -462,8 +462,8 @@ impl Session<'_> {
 
     async fn committed(&self, up_to: ReceiptSeq) -> anyhow::Result<()> {
         let ended = self.uplink.shared.reporter().committed(up_to);
-        for (application, uid) in ended {
-            self.uplink.checkpoint.run(move |disk| disk.forget_tombstone(&application, &uid)).await?;
+        if !ended.is_empty() {
+            self.uplink.checkpoint.run(move |disk| disk.forget_tombstones(&ended)).await?;
         }
         Ok(())
     }

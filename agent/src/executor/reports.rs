@@ -1,0 +1,58 @@
+//! Passes the status of assignments to the reporter, and ends the assignments whose deletion has finished.
+
+use windlass_engine::{DeletionProgress, outage};
+use windlass_formats::time::Millis;
+
+use super::{Executor, Key, TaskResult};
+
+impl Executor {
+    /// Queues the status report of one assignment. If its deletion has finished, starts removing it from the
+    /// checkpoint.
+    pub(super) fn report(&mut self, key: &Key, now: Millis) {
+        let Some(slot) = self.slots.get_mut(key) else { return };
+        slot.report_at = None;
+        slot.reported_at = now;
+        let begun = self.clock.now();
+        let mut view = slot.reconciler.status();
+        slot.report_took = self.clock.now().since(begun);
+        slot.log_site_rollback(&view);
+        self.orphans.add_condition(key, &mut view);
+        if let (None, Some(error)) = (&self.discovery, &self.cluster_error) {
+            view.message = error.to_string();
+        }
+        if let Some(error) = &self.outage_error {
+            outage::mark_unobservable(&mut view, error);
+        }
+        match &view.end {
+            // As in Argo CD, the status is not updated while reconciliation is skipped.
+            None if slot.reconciler.is_skipped() => {}
+            None => {
+                let again = self.shared.reporter().offer(&view, now);
+                slot.reconciler.acknowledge_report();
+                slot.report_at = again;
+            }
+            // A later write would restore the resume point. The end of that write causes another report.
+            Some(DeletionProgress::Done) if slot.forgetting || self.resume_queue.contains(key) => {}
+            Some(DeletionProgress::Done) => {
+                slot.forgetting = true;
+                self.forget(key.clone());
+            }
+            Some(end) => self.shared.reporter().ending(&key.0, &key.1, end),
+        }
+        self.shared.reports.notify_one();
+    }
+
+    /// Removes a deleted Application from the checkpoint in the background. The deletion is reported to the hub only
+    /// afterwards.
+    pub(super) fn forget(&mut self, key: Key) {
+        let checkpoint = self.checkpoint.clone();
+        self.tasks.spawn(async move {
+            let (application, uid) = key.clone();
+            let forgotten = checkpoint.run(move |disk| disk.forget_assignment(&application, &uid)).await;
+            if let Err(error) = &forgotten {
+                tracing::error!(application = %key.0, %error, "cannot remove the deleted Application from the desired state on the agent's disk");
+            }
+            TaskResult::Forgotten { key, ok: forgotten.is_ok() }
+        });
+    }
+}
