@@ -9,9 +9,10 @@ use futures::future::try_join_all;
 use windlass_tests::{ControlPlane, Tools};
 
 use crate::{
-    clusters::{Clusters, cluster_of},
+    clusters::{Clusters, cluster_of, cpu_time_of, wait_for_quiet_planes},
     report::{BaselineCosts, Cost},
     repository::{CHANGING_OBJECTS, Repository, application_name},
+    rounds::Rounds,
 };
 
 /// The manifests that one kubectl process applies.
@@ -23,15 +24,20 @@ pub(crate) async fn measure(clusters: &Clusters, repository: &mut Repository) ->
     let inputs = render_clusters(clusters, repository)?;
     let creation = apply(clusters, &inputs, "", clusters.wait_for_all(count)).await?;
 
-    let change = repository.change_base()?;
-    let inputs = render_clusters(clusters, repository)?;
-    let base = apply(clusters, &inputs, CHANGING_OBJECTS, clusters.wait_for_base(count, &change)).await?;
-
-    let change = repository.change_overlay(0)?;
-    let inputs = [(clusters.plane_of(0)?, render(repository, &format!("overlays/{}", application_name(0)))?)];
-    let overlay = apply(clusters, &inputs, CHANGING_OBJECTS, clusters.wait_for_overlay(&change)).await?;
+    let mut base = Rounds::of_kubernetes();
+    while base.next_round().is_some() {
+        let change = repository.change_base()?;
+        let inputs = render_clusters(clusters, repository)?;
+        base.record(apply(clusters, &inputs, CHANGING_OBJECTS, clusters.wait_for_base(count, &change)).await?);
+    }
+    let mut overlay = Rounds::of_kubernetes();
+    while overlay.next_round().is_some() {
+        let change = repository.change_overlay(0)?;
+        let inputs = [(clusters.plane_of(0)?, render(repository, &format!("overlays/{}", application_name(0)))?)];
+        overlay.record(apply(clusters, &inputs, CHANGING_OBJECTS, clusters.wait_for_overlay(&change)).await?);
+    }
     repository.git.push()?;
-    Ok(BaselineCosts { creation, base, overlay })
+    Ok(BaselineCosts { creation, base: base.mean(), overlay: overlay.mean() })
 }
 
 /// Applies the objects that match `selector`. `applied` returns the time at which the last object changed.
@@ -41,12 +47,12 @@ async fn apply(
     selector: &str,
     applied: impl Future<Output = Result<Instant>>,
 ) -> Result<Cost> {
-    clusters.wait_for_quiet().await?;
+    wait_for_quiet_planes(&clusters.planes).await?;
     let arguments = ["apply", "--server-side", "--selector", selector, "--filename", "-"];
-    let (before, begun) = (clusters.cpu_time()?, Instant::now());
+    let (before, begun) = (cpu_time_of(&clusters.planes)?, Instant::now());
     try_join_all(inputs.iter().map(|(plane, manifests)| plane.kubectl_with_input(&arguments, manifests))).await?;
     let time = applied.await?.saturating_duration_since(begun);
-    Ok(Cost { time, kubernetes_cpu: clusters.cpu_time()?.saturating_sub(before), ..Cost::default() })
+    Ok(Cost { time, kubernetes_cpu: cpu_time_of(&clusters.planes)?.saturating_sub(before), ..Cost::default() })
 }
 
 fn render_clusters<'a>(clusters: &'a Clusters, repository: &Repository) -> Result<Vec<Input<'a>>> {

@@ -1,6 +1,9 @@
 //! The two clusters to which every product deploys.
 
-use std::time::{Duration, Instant};
+use std::{
+    ops::Range,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::try_join_all;
@@ -52,16 +55,6 @@ impl Clusters {
         self.planes.iter().find(|plane| plane.name() == cluster_of(application)).context("the cluster does not exist")
     }
 
-    /// Returns the CPU time of the API servers, etcd, the controllers and kwok.
-    pub(crate) fn cpu_time(&self) -> Result<Duration> {
-        self.planes.iter().map(ControlPlane::cpu_time).sum()
-    }
-
-    /// Waits until the controllers have finished the work that follows a change.
-    pub(crate) async fn wait_for_quiet(&self) -> Result<()> {
-        wait_for_quiet("Kubernetes", QUIET_CPU_TIME, || self.cpu_time()).await
-    }
-
     /// Returns the time at which the last object of the workload was created.
     pub(crate) async fn wait_for_all(&self, applications: usize) -> Result<Instant> {
         self.observer.wait_for(applications * OBJECTS, |_, _| true).await
@@ -77,10 +70,10 @@ impl Clusters {
         self.observer.wait_for(1, |_, object| object.fields.overlay == change.value).await
     }
 
-    /// Edits one object in each of the first `count` Applications. Half of the edits change a ConfigMap, and the others scale
+    /// Edits one object in each of these Applications. Half of the edits change a ConfigMap, and the others scale
     /// a Deployment.
-    pub(crate) async fn edit(&self, count: usize) -> Result<()> {
-        for number in 0..count {
+    pub(crate) async fn edit(&self, numbers: Range<usize>) -> Result<()> {
+        for number in numbers {
             let namespace = application_name(number);
             let (path, patch) = if number % 4 < 2 {
                 (format!("/api/v1/namespaces/{namespace}/configmaps/web"), json!({"data": {"release": "edited"}}))
@@ -110,8 +103,18 @@ impl Clusters {
         eprintln!("deleting the workload");
         try_join_all(self.planes.iter().map(delete_namespaces)).await?;
         self.observer.wait_for(0, |_, _| true).await?;
-        self.wait_for_quiet().await
+        wait_for_quiet_planes(&self.planes).await
     }
+}
+
+/// Returns the CPU time of the API servers, etcd, the controllers and kwok.
+pub(crate) fn cpu_time_of(planes: &[ControlPlane]) -> Result<Duration> {
+    planes.iter().map(ControlPlane::cpu_time).sum()
+}
+
+/// Waits until the controllers have finished the work that follows a change.
+pub(crate) async fn wait_for_quiet_planes(planes: &[ControlPlane]) -> Result<()> {
+    wait_for_quiet("Kubernetes", QUIET_CPU_TIME, || cpu_time_of(planes)).await
 }
 
 async fn delete_namespaces(plane: &ControlPlane) -> Result<()> {

@@ -1,6 +1,6 @@
 //! Runs Flux's source and kustomize controllers in each cluster, as `flux bootstrap` installs them.
 
-use std::{path::Path, process::Command};
+use std::{ops::Range, path::Path, process::Command};
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::try_join_all;
@@ -68,9 +68,9 @@ impl Flux {
         try_join_all(self.0.iter().map(|(_, client)| reconcile(client, SOURCE, "compare", commit))).await.map(drop)
     }
 
-    /// Requests a reconciliation of the first `count` Applications. Flux would notice their drift only at its interval.
-    pub(crate) async fn heal(&self, count: usize) -> Result<()> {
-        for number in 0..count {
+    /// Requests a reconciliation of these Applications. Flux would notice their drift only at its interval.
+    pub(crate) async fn heal(&self, numbers: Range<usize>) -> Result<()> {
+        for number in numbers {
             reconcile(self.client(cluster_of(number))?, KUSTOMIZATION, &application_name(number), "heal").await?;
         }
         Ok(())
@@ -87,6 +87,11 @@ impl Flux {
             settled += all.iter().filter(|it| it.data.pointer("/status/lastAppliedRevision") == revision).count();
         }
         Ok(settled)
+    }
+
+    /// Returns the API of each cluster's Kustomizations.
+    pub(crate) fn kustomizations(&self) -> Vec<Api<DynamicObject>> {
+        self.0.iter().map(|(_, client)| api(client, KUSTOMIZATION)).collect()
     }
 
     fn client(&self, cluster: &str) -> Result<&Client> {

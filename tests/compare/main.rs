@@ -8,10 +8,13 @@ mod baseline;
 mod clusters;
 mod flux;
 mod observer;
+mod one_cluster;
 mod platform;
 mod product;
 mod report;
 mod repository;
+mod rounds;
+mod status;
 mod steps;
 mod windlass;
 
@@ -52,6 +55,9 @@ struct Arguments {
     /// Deploy 15 public Helm charts instead, from subdirectories such as DIR/dexidp__dex/chart
     #[arg(long, value_name = "DIR", conflicts_with_all = ["applications", "flux"])]
     platform: Option<PathBuf>,
+    /// Measure only how soon Windlass shows the status, with one ConfigMap per Application on one cluster
+    #[arg(long, conflicts_with_all = ["flux", "platform", "idle_seconds"])]
+    one_cluster: bool,
     /// Path of the argocd binary
     #[arg(long, env = "WINDLASS_ARGOCD")]
     argocd: PathBuf,
@@ -67,6 +73,7 @@ fn main() -> ExitCode {
     scenario(async {
         match &arguments.platform {
             Some(charts) => println!("{}", Box::pin(compare_platform(&arguments, charts)).await?),
+            None if arguments.one_cluster => println!("{}", Box::pin(measure_one_cluster(&arguments)).await?),
             None => println!("{}", Box::pin(compare(&arguments)).await?),
         }
         Ok(())
@@ -109,6 +116,15 @@ async fn compare(arguments: &Arguments) -> Result<Report> {
         report.flux = Some(steps::measure(product, &clusters, &mut repository, idle).await?);
     }
     Ok(report)
+}
+
+async fn measure_one_cluster(arguments: &Arguments) -> Result<String> {
+    let binaries = Binaries::locate()?;
+    let (hub, agent) = (binaries.path("windlass-hub")?, binaries.path("windlass-agent")?);
+    eprintln!("starting Windlass and a cluster");
+    let plane = ControlPlane::start("east").await?;
+    let product = windlass::start(&hub, &agent, slice::from_ref(&plane)).await?;
+    one_cluster::measure(&product, &plane, usize::from(arguments.applications)).await
 }
 
 /// Gives each product a new cluster, because the charts leave CRDs and other cluster resources behind.

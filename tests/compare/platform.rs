@@ -1,6 +1,11 @@
 //! A second workload: public Helm charts, some with large CRDs and hooks, on one cluster.
 
-use std::{fs, path::Path, time::Duration};
+use std::{
+    fs,
+    path::Path,
+    slice,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use k8s_openapi::api::apps::v1::Deployment;
@@ -8,14 +13,17 @@ use kube::{
     Api, ResourceExt as _,
     api::{ListParams, Patch, PatchParams},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use windlass_tests::{ControlPlane, GitRepo, GitServer, wait_until};
 
 use crate::{
     observer::STEP_TIMEOUT,
     product::{Control, Product},
-    report::{compare, compare_memory},
-    repository::{Change, generate_paths},
+    report::{Cost, compare, compare_memory},
+    repository::{Change, application},
+    rounds::{ROUNDS_MAX, Rounds},
+    status::ExpectedStatus,
+    steps::Turn,
 };
 
 /// The charts, by their directory. Each gets the namespace that follows the two underscores.
@@ -36,15 +44,15 @@ const CHARTS: [&str; 15] = [
     "prometheus-community__prometheus-node-exporter",
     "vmware-tanzu__velero",
 ];
-const NEW_VERSION: &str = "99.0.0";
 const EDITED_IMAGE: &str = "registry.invalid/edited:1";
 /// The time in which a product finds the new CRDs and renders the charts again. That work belongs to the installation.
 const DISCOVERY_PERIOD: Duration = Duration::from_secs(20);
 
 /// The costs of one product's turn.
 pub(crate) struct PlatformCosts {
-    /// The CPU time of each step.
-    steps: Vec<(String, Duration)>,
+    steps: Vec<(String, Cost)>,
+    idle: Duration,
+    idle_cpu: Duration,
     anonymous_kib: u64,
     /// The peak resident memory of the last process, which is the agent of Windlass.
     last_peak_kib: u64,
@@ -59,40 +67,70 @@ pub(crate) async fn measure(
 ) -> Result<PlatformCosts> {
     let server = GitServer::temporary().await?;
     let git = create_repository(&server, charts)?;
-    let Control::Applications(api) = &product.control else { bail!("{} does not deploy charts", product.name) };
-    let mut steps = Vec::new();
-    let mut before = product.wait_until_settled(0).await?;
-    let mut finish = async |name: &str| {
-        let cpu = product.wait_until_settled(CHARTS.len()).await?.saturating_sub(before);
-        eprintln!("{}: {name}: CPU time {cpu:.2?}", product.name);
-        steps.push((name.to_owned(), cpu));
-        before = product.cpu_time()?;
-        anyhow::Ok(())
-    };
-    for name in names() {
-        api.create(application(name, git.url(), plane.name())).await?;
-    }
-    product.wait_until_settled(CHARTS.len()).await?;
-    tokio::time::sleep(DISCOVERY_PERIOD).await;
-    finish("install").await?;
-
-    let values = json!({"podAnnotations": {"changed": "yes"}}).to_string();
-    product.publish(&git, &commit(&git, vec![("dex/platform.yaml".to_owned(), values)])?).await?;
-    wait_for_deployments(plane, 1, |it| it.contains(r#""changed":"yes""#)).await?;
-    finish("one value changed").await?;
-
-    let upgraded = names().map(|name| upgrade(&git, name)).collect::<Result<_>>()?;
-    product.publish(&git, &commit(&git, upgraded)?).await?;
-    wait_for_deployments(plane, 1, |it| it.contains(&format!(r#""dex-{NEW_VERSION}""#))).await?;
-    finish("all charts upgraded").await?;
-
-    let edits = edit_images(plane).await?;
-    wait_for_deployments(plane, 0, |it| it.contains(EDITED_IMAGE)).await?;
-    finish(&format!("{edits} manual edits healed")).await?;
-
-    steps.push((format!("idle for {} s", idle.as_secs()), product.measure_idle(idle).await?));
+    let steps = Box::pin(measure_steps(&product, plane, &git)).await?;
+    let idle_cpu = product.measure_idle(idle).await?;
     let last_peak_kib = product.processes.last().context("the product has no process")?.memory_kib()?.1;
-    Ok(PlatformCosts { steps, anonymous_kib: product.anonymous_kib()?, last_peak_kib })
+    Ok(PlatformCosts { steps, idle, idle_cpu, anonymous_kib: product.anonymous_kib()?, last_peak_kib })
+}
+
+/// Runs the active steps. No watch sees every kind of the charts, so each step returns its start as the time of its last write.
+async fn measure_steps(product: &Product, plane: &ControlPlane, git: &GitRepo) -> Result<Vec<(String, Cost)>> {
+    let Control::Applications(api) = &product.control else { bail!("{} does not deploy charts", product.name) };
+    product.wait_until_settled(0).await?;
+    let (all, dex) = (Vec::from_iter(names().map(str::to_owned)), ["dex".to_owned()]);
+    let turn = Turn::start(product, slice::from_ref(plane), CHARTS.len());
+    let step = async {
+        let begun = Instant::now();
+        for name in names() {
+            let mut object = application(name, git.url(), plane.name());
+            json_patch::merge(&mut object, &json!({"spec": {"source": {"helm": {"valueFiles": ["platform.yaml"]}}}}));
+            api.create(object).await?;
+        }
+        product.wait_until_settled(CHARTS.len()).await?;
+        tokio::time::sleep(DISCOVERY_PERIOD).await;
+        Ok(begun)
+    };
+    let install = turn.measure("install", &ExpectedStatus { applications: &all, commit: None }, step).await?;
+
+    let publish = async |name: &str, applications: &[String], files: Vec<(String, String)>, text: &str| {
+        let change = Change::commit(git, files, text)?;
+        let step = async {
+            let begun = Instant::now();
+            product.publish(git, &change).await?;
+            wait_for_deployments(plane, 1, |it| it.contains(&change.value)).await?;
+            Ok(begun)
+        };
+        turn.measure(name, &ExpectedStatus { applications, commit: Some(&change.after) }, step).await
+    };
+    let mut value = Rounds::new(1..=ROUNDS_MAX);
+    while let Some(round) = value.next_round() {
+        let text = format!("changed-{round}");
+        let files = vec![("dex/platform.yaml".to_owned(), json!({"podAnnotations": {"changed": text}}).to_string())];
+        value.record(publish("one value changed", &dex, files, &text).await?);
+    }
+    let mut upgrades = Rounds::new(1..=ROUNDS_MAX);
+    while let Some(round) = upgrades.next_round() {
+        let version = format!("99.0.{round}");
+        let files = names().map(|name| upgrade(git, name, &version)).collect::<Result<_>>()?;
+        upgrades.record(publish("all charts upgraded", &all, files, &format!(r#""dex-{version}""#)).await?);
+    }
+
+    // This step is not repeated, because a product delays the second self-heal of an object.
+    let mut edits = 0;
+    let step = async {
+        let begun = Instant::now();
+        edits = edit_images(plane).await?;
+        wait_for_deployments(plane, 0, |it| it.contains(EDITED_IMAGE)).await?;
+        Ok(begun)
+    };
+    let healing =
+        turn.measure("manual edits healed", &ExpectedStatus { applications: &all, commit: None }, step).await?;
+    Ok(vec![
+        ("install".to_owned(), install),
+        ("one value changed".to_owned(), value.mean()),
+        ("all charts upgraded".to_owned(), upgrades.mean()),
+        (format!("{edits} manual edits healed"), healing),
+    ])
 }
 
 /// Returns the Markdown table of both turns.
@@ -101,10 +139,12 @@ pub(crate) fn report(version: &str, argocd: &PlatformCosts, windlass: &PlatformC
         format!("Argo CD {version} and Windlass, with {} charts on one cluster\n", CHARTS.len()),
         "| step | measurement | Argo CD | Windlass | ratio |\n|---|---|--:|--:|--:|".to_owned(),
     ];
-    let steps = argocd.steps.iter().zip(&windlass.steps);
-    lines.extend(
-        steps.map(|((name, theirs), (_, ours))| format!("| {name} | CPU time | {} |", compare(*theirs, *ours))),
-    );
+    for ((name, theirs), (_, ours)) in argocd.steps.iter().zip(&windlass.steps) {
+        lines.push(format!("| {name} | time until the status | {} |", compare(theirs.status, ours.status)));
+        lines.push(format!("| {name} | CPU time | {} |", compare(theirs.cpu, ours.cpu)));
+    }
+    let idle = compare(argocd.idle_cpu, windlass.idle_cpu);
+    lines.push(format!("| idle for {} s | CPU time | {idle} |", argocd.idle.as_secs()));
     let memory = compare_memory(argocd.anonymous_kib, windlass.anonymous_kib);
     lines.push(format!("| at the end | anonymous memory | {memory} |"));
     lines.push(format!("\nThe agent's resident memory peaked at {} MiB.", windlass.last_peak_kib >> 10));
@@ -131,34 +171,15 @@ fn create_repository(server: &GitServer, charts: &Path) -> Result<GitRepo> {
     Ok(git)
 }
 
-fn application(name: &str, url: &str, cluster: &str) -> Value {
-    json!({
-        "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
-        "metadata": {"name": name, "namespace": "argocd", "annotations": generate_paths(".")},
-        "spec": {
-            "project": "default", "destination": {"name": cluster, "namespace": name},
-            "source": {"repoURL": url, "targetRevision": "main", "path": name, "helm": {"valueFiles": ["platform.yaml"]}},
-            "syncPolicy": {"automated": {"prune": true, "selfHeal": true}, "syncOptions": ["CreateNamespace=true"]},
-        },
-    })
-}
-
 /// Returns the path and the text of a chart's `Chart.yaml` with new versions, which change its labels and most of its images.
-fn upgrade(git: &GitRepo, name: &str) -> Result<(String, String)> {
+fn upgrade(git: &GitRepo, name: &str, version: &str) -> Result<(String, String)> {
     let path = format!("{name}/Chart.yaml");
     let line = |line: &str| match line.split_once(':') {
-        Some((key @ ("version" | "appVersion"), _)) => format!("{key}: {NEW_VERSION}\n"),
+        Some((key @ ("version" | "appVersion"), _)) => format!("{key}: {version}\n"),
         _ => format!("{line}\n"),
     };
     let text = fs::read_to_string(git.path().join(&path))?.lines().map(line).collect();
     Ok((path, text))
-}
-
-fn commit(git: &GitRepo, files: Vec<(String, String)>) -> Result<Change> {
-    let before = git.head()?;
-    files.iter().try_for_each(|(path, text)| git.write(path, text))?;
-    let files = files.into_iter().map(|(path, _)| path).collect();
-    Ok(Change { before, after: git.commit("Change the charts")?, files, value: String::new() })
 }
 
 /// Changes the image of every Deployment, and returns their number.

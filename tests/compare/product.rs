@@ -16,6 +16,7 @@ use crate::{
     flux::Flux,
     observer::STEP_TIMEOUT,
     repository::{Change, Repository, application_name},
+    status::Status,
 };
 
 pub(crate) const WEBHOOK_SECRET: &str = "compare";
@@ -157,15 +158,11 @@ impl ApplicationApi {
 
     /// Returns the number of Applications that are Synced and Healthy, and whose hooks have finished.
     async fn count_settled(&self) -> Result<usize> {
-        let is_settled = |application: &&DynamicObject| {
-            let read = |pointer: &str| application.data.pointer(pointer).and_then(Value::as_str);
-            (read("/status/sync/status"), read("/status/health/status")) == (Some("Synced"), Some("Healthy"))
-                && read("/status/operationState/phase") != Some("Running")
-        };
+        let is_settled = |application: &&DynamicObject| Status::of_application(&application.data).is_settled;
         Ok(self.resource("Application").list(&ListParams::default()).await?.iter().filter(is_settled).count())
     }
 
-    fn resource(&self, kind: &str) -> Api<DynamicObject> {
+    pub(crate) fn resource(&self, kind: &str) -> Api<DynamicObject> {
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("argoproj.io", "v1alpha1", kind));
         Api::namespaced_with(self.api.clone(), "argocd", &resource)
     }

@@ -7,6 +7,8 @@ use std::{fmt, time::Duration};
 pub(crate) struct Cost {
     /// The time until the last object was applied.
     pub(crate) time: Duration,
+    /// The time until the product showed the affected Applications as Synced and Healthy.
+    pub(crate) status: Duration,
     /// The CPU time of the product.
     pub(crate) cpu: Duration,
     /// The CPU time of the two control planes during `time`.
@@ -21,6 +23,7 @@ impl Cost {
         };
         Self {
             time: mean(|cost| cost.time),
+            status: mean(|cost| cost.status),
             cpu: mean(|cost| cost.cpu),
             kubernetes_cpu: mean(|cost| cost.kubernetes_cpu),
         }
@@ -106,6 +109,7 @@ fn write_products(
     writeln!(out, "| step | measurement | {name} | Windlass | ratio |\n|---|---|--:|--:|--:|")?;
     for ((step, theirs), (_, ours)) in peer.steps().into_iter().zip(windlass.steps()) {
         writeln!(out, "| {step} | time | {} |", compare(theirs.time, ours.time))?;
+        writeln!(out, "| {step} | time until the status | {} |", compare(theirs.status, ours.status))?;
         writeln!(out, "| {step} | CPU time | {} |", compare(theirs.cpu, ours.cpu))?;
     }
     writeln!(out, "| idle for {} s | CPU time | {} |", peer.idle.as_secs(), compare(peer.idle_cpu, windlass.idle_cpu))?;
@@ -121,8 +125,13 @@ pub(crate) fn compare_memory(theirs: u64, ours: u64) -> String {
 
 /// Returns three table cells: both durations and their ratio.
 pub(crate) fn compare(theirs: Duration, ours: Duration) -> String {
-    let (theirs, ours) = (theirs.as_secs_f64(), ours.as_secs_f64());
-    format!("{theirs:.2} s | {ours:.2} s | {}", ratio(theirs, ours))
+    format!("{} | {} | {}", seconds(theirs), seconds(ours), ratio(theirs.as_secs_f64(), ours.as_secs_f64()))
+}
+
+/// Returns a duration in seconds, with one more decimal if it is shorter than a second.
+pub(crate) fn seconds(duration: Duration) -> String {
+    let decimals = if duration.as_secs() == 0 { 3 } else { 2 };
+    format!("{:.decimals$} s", duration.as_secs_f64())
 }
 
 fn ratio(theirs: f64, ours: f64) -> String {
@@ -136,6 +145,7 @@ mod tests {
     fn cost(milliseconds: u64, cpu_milliseconds: u64) -> Cost {
         Cost {
             time: Duration::from_millis(milliseconds),
+            status: Duration::from_millis(milliseconds + 2_000),
             cpu: Duration::from_millis(cpu_milliseconds),
             ..Cost::default()
         }
@@ -162,7 +172,8 @@ mod tests {
         let report = report.to_string();
         for row in [
             "| shared base changed | time | 30.00 s | 2.00 s | 15.0 |",
-            "| shared base changed | CPU time | 9.00 s | 0.30 s | 30.0 |",
+            "| shared base changed | CPU time | 9.00 s | 0.300 s | 30.0 |",
+            "| shared base changed | time until the status | 32.00 s | 4.00 s | 8.0 |",
             "| shared base changed | time | 1.00 s | 2.00 s | 0.5 |",
             "| at the end | resident memory | 512 MiB | 64 MiB | 8.0 |",
             "| at the end | anonymous memory | 256 MiB | 16 MiB | 16.0 |",
@@ -173,6 +184,6 @@ mod tests {
 
     #[test]
     fn a_value_below_the_resolution_has_no_ratio() {
-        assert_eq!(compare(Duration::from_secs(1), Duration::ZERO), "1.00 s | 0.00 s | too small to measure");
+        assert_eq!(compare(Duration::from_secs(1), Duration::ZERO), "1.00 s | 0.000 s | too small to measure");
     }
 }

@@ -32,6 +32,16 @@ pub(crate) struct Change {
     pub(crate) value: String,
 }
 
+impl Change {
+    /// Commits files, each given as its path and its text.
+    pub(crate) fn commit(git: &GitRepo, files: Vec<(String, String)>, value: &str) -> Result<Self> {
+        let before = git.head()?;
+        files.iter().try_for_each(|(path, text)| git.write(path, text))?;
+        let files = files.into_iter().map(|(path, _)| path).collect();
+        Ok(Self { before, after: git.commit("Change the workload")?, files, value: value.to_owned() })
+    }
+}
+
 /// Returns the name of an Application, which is also the name of its overlay and of its namespace.
 pub(crate) fn application_name(number: usize) -> String {
     format!("app-{number:03}")
@@ -73,13 +83,9 @@ impl Repository {
 
     fn commit(&mut self, files: impl Fn(&str) -> Vec<(String, Value)>) -> Result<Change> {
         self.changes += 1;
-        let (before, value) = (self.git.head()?, self.changes.to_string());
-        let files = files(&value);
-        for (path, content) in &files {
-            self.git.write(path, &serde_json::to_string_pretty(content)?)?;
-        }
-        let after = self.git.commit("Change the workload")?;
-        Ok(Change { before, after, files: files.into_iter().map(|(path, _)| path).collect(), value })
+        let value = self.changes.to_string();
+        let files = files(&value).into_iter().map(|(path, content)| (path, format!("{content:#}")));
+        Change::commit(&self.git, files.collect(), &value)
     }
 
     /// Returns the ApplicationSet that deploys each overlay to the cluster in its `config.json`.
@@ -93,7 +99,7 @@ impl Repository {
                 "goTemplate": true, "generators": [{"git": files}],
                 "template": {
                     "metadata": {"name": "{{.name}}", "annotations": generate_paths(".;/base")},
-                    "spec": self.application_spec("{{.path.path}}", "{{.cluster}}", "{{.name}}"),
+                    "spec": application_spec(self.git.url(), "{{.path.path}}", "{{.cluster}}", "{{.name}}"),
                 },
             },
         })
@@ -104,21 +110,30 @@ impl Repository {
         json!({
             "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
             "metadata": {"name": format!("warm-up-{cluster}"), "namespace": "argocd", "annotations": generate_paths(".")},
-            "spec": self.application_spec("warm-up", cluster, "warm-up"),
-        })
-    }
-
-    fn application_spec(&self, path: &str, cluster: &str, namespace: &str) -> Value {
-        json!({
-            "project": "default", "source": {"repoURL": self.git.url(), "targetRevision": "main", "path": path},
-            "destination": {"name": cluster, "namespace": namespace},
-            "syncPolicy": {"automated": {"prune": true, "selfHeal": true}, "syncOptions": ["CreateNamespace=true"]},
+            "spec": application_spec(self.git.url(), "warm-up", cluster, "warm-up"),
         })
     }
 }
 
+/// Returns an Application that deploys the directory `name` to the namespace `name`.
+pub(crate) fn application(name: &str, url: &str, cluster: &str) -> Value {
+    json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
+        "metadata": {"name": name, "namespace": "argocd", "annotations": generate_paths(".")},
+        "spec": application_spec(url, name, cluster, name),
+    })
+}
+
+fn application_spec(url: &str, path: &str, cluster: &str, namespace: &str) -> Value {
+    json!({
+        "project": "default", "source": {"repoURL": url, "targetRevision": "main", "path": path},
+        "destination": {"name": cluster, "namespace": namespace},
+        "syncPolicy": {"automated": {"prune": true, "selfHeal": true}, "syncOptions": ["CreateNamespace=true"]},
+    })
+}
+
 /// Returns the annotation with which Argo CD skips the Applications that a commit does not affect.
-pub(crate) fn generate_paths(paths: &str) -> Value {
+fn generate_paths(paths: &str) -> Value {
     json!({"argocd.argoproj.io/manifest-generate-paths": paths})
 }
 
