@@ -109,8 +109,8 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
     },
     CatalogueEntry {
         name: conditions::PRUNE_DELAYED,
-        meaning: "No resource is pruned for up to an hour, because the same change [broke a related \
-                  Application](pruning.md#moves-to-a-broken-application), or the hub is still evaluating one.",
+        meaning: "Pruning waits for at most an hour, because the removed resources may have moved to an Application that \
+                  [is broken](pruning.md#moves-to-a-broken-application), or that the hub is still evaluating.",
         next_step: "Fix that Application. `windlass app explain NAME` shows the override and its risk.",
     },
     CatalogueEntry {
@@ -196,8 +196,8 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
     },
     CatalogueEntry {
         name: conditions::UNAPPLIED_EDITS,
-        meaning: "Resources lack edits that Git has had since before the agent's upgrade or the cutover. Self-heal does not \
-                  deploy them.",
+        meaning: "Some older changes in Git never reached the cluster. They date from before the agent's upgrade or the \
+                  cutover, so self-heal does not deploy them.",
         next_step: "[Review the edits, and sync](../how-to/upgrade.md#deploy-edits-that-never-arrived).",
     },
     CatalogueEntry {
