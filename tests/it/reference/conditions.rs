@@ -201,8 +201,6 @@ const CATALOGUE: [&[CatalogueEntry]; 5] =
 /// Returns the headings, paragraphs and tables of the page.
 pub(super) fn blocks() -> Vec<String> {
     let mut application = [APPLICATION_CONDITIONS, HUB_CONDITIONS].concat();
-    // The blockers reference lists the conditions that mirror a blocker.
-    application.retain(|entry| Reason::ALL.iter().all(|reason| reason.condition() != Some(entry.name)));
     application.sort_by_key(|entry| entry.name);
     let text = |text: &str| text.to_owned();
     vec![
