@@ -127,6 +127,7 @@ fn files(expression: &str, value: &str) -> MemoryTree {
         ("chart/templates/a.yaml", config_map(&format!("{value} {{{{ {expression} }}}}"))),
         ("inflated/kustomization.yaml", inflating.to_owned()),
         ("inflated/web/Chart.yaml", chart.to_owned()),
+        ("inflated/web/values.yaml", "{}".to_owned()),
         ("inflated/web/templates/a.yaml", config_map("{{ .Release.Name }}")),
     ])
 }
