@@ -16,7 +16,7 @@ use crate::{
     flux::Flux,
     observer::STEP_TIMEOUT,
     repository::{Change, Repository, application_name},
-    status::Status,
+    status::{Status, StatusObserver},
 };
 
 pub(crate) const WEBHOOK_SECRET: &str = "compare";
@@ -75,6 +75,16 @@ impl Product {
             }
         }
         self.wait_until_settled(CLUSTER_NAMES.len()).await.map(drop)
+    }
+
+    /// Starts to watch the statuses that the product shows.
+    pub(crate) fn watch_statuses(&self) -> StatusObserver {
+        match &self.control {
+            Control::Applications(api) => {
+                StatusObserver::start(vec![api.resource("Application")], Status::of_application)
+            }
+            Control::Flux(flux) => StatusObserver::start(flux.kustomizations(), Status::of_kustomization),
+        }
     }
 
     /// Deploys every overlay.
@@ -162,7 +172,7 @@ impl ApplicationApi {
         Ok(self.resource("Application").list(&ListParams::default()).await?.iter().filter(is_settled).count())
     }
 
-    pub(crate) fn resource(&self, kind: &str) -> Api<DynamicObject> {
+    fn resource(&self, kind: &str) -> Api<DynamicObject> {
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("argoproj.io", "v1alpha1", kind));
         Api::namespaced_with(self.api.clone(), "argocd", &resource)
     }

@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 use windlass_tests::wait_until;
 
-use crate::{observer::STEP_TIMEOUT, product::Control};
+use crate::observer::STEP_TIMEOUT;
 
 /// The part of a status that a pipeline waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl Status {
         Self { is_settled, commit: read("/status/sync/revision").to_owned() }
     }
 
-    fn of_kustomization(object: &Value) -> Self {
+    pub(crate) fn of_kustomization(object: &Value) -> Self {
         let is = |condition: &Value, field: &str, value: &str| condition.get(field).is_some_and(|it| it == value);
         let mut conditions = object.pointer("/status/conditions").and_then(Value::as_array).into_iter().flatten();
         let is_settled = conditions.any(|it| is(it, "type", "Ready") && is(it, "status", "True"));
@@ -99,17 +99,11 @@ pub(crate) struct StatusObserver {
 }
 
 impl StatusObserver {
-    pub(crate) fn start(control: &Control) -> Self {
+    /// Starts one watch on each API. `read` returns the status of an object.
+    pub(crate) fn start(apis: Vec<Api<DynamicObject>>, read: fn(&Value) -> Status) -> Self {
         let (statuses, mut watches) = (Arc::default(), JoinSet::new());
-        match control {
-            Control::Applications(api) => {
-                watches.spawn(record(api.resource("Application"), Status::of_application, Arc::clone(&statuses)));
-            }
-            Control::Flux(flux) => {
-                for api in flux.kustomizations() {
-                    watches.spawn(record(api, Status::of_kustomization, Arc::clone(&statuses)));
-                }
-            }
+        for api in apis {
+            watches.spawn(record(api, read, Arc::clone(&statuses)));
         }
         Self { statuses, _watches: watches }
     }

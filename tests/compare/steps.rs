@@ -99,7 +99,7 @@ pub(crate) struct Turn<'a> {
 
 impl<'a> Turn<'a> {
     pub(crate) fn start(product: &'a Product, planes: &'a [ControlPlane], applications: usize) -> Self {
-        Self { product, planes, statuses: StatusObserver::start(&product.control), applications }
+        Self { product, planes, statuses: product.watch_statuses(), applications }
     }
 
     /// Runs a step, which returns the time at which its last object was applied. The product's CPU time also includes
