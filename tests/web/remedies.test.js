@@ -134,12 +134,16 @@ test("a freeze hides Sync and Delete from a user who may not override it", async
   };
   await operator.open("/applications/mail");
   await untilButtons("visible");
-  const { id } = await fleet.api("POST", `${WINDLASS_API}/freezes`, { reason: "stocktaking" });
-  await untilButtons("detached");
   // A button is also absent while its permission is being checked.
-  const isSyncReview = (response) => response.url().endsWith("reviews") && response.request().postData().includes('"sync"');
-  const [review] = await Promise.all([operator.page.waitForResponse(isSyncReview), operator.page.reload()]);
-  assert.equal((await review.json()).status.allowed, false);
+  const deniesSync = async (response) => {
+    const review = response.url().endsWith("reviews") && (await response.json());
+    return review && review.spec.resourceAttributes.verb === "sync" && !review.status.allowed;
+  };
+  const [{ id }] = await Promise.all([
+    fleet.api("POST", `${WINDLASS_API}/freezes`, { reason: "stocktaking" }),
+    operator.page.waitForResponse(deniesSync),
+  ]);
+  await untilButtons("detached");
   await fleet.api("DELETE", `${WINDLASS_API}/freezes/${id}`);
   await untilButtons("visible");
 });

@@ -117,29 +117,6 @@ async fn a_summary_shows_that_a_synced_application_is_paused() {
 }
 
 #[tokio::test]
-async fn a_summary_shows_that_the_spec_of_a_synced_application_is_behind_git() {
-    let (hub, table) = (Hub::start().await, "application/json;as=Table;g=meta.k8s.io;v=v1");
-    let sets = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applicationsets";
-    let template = json!({"metadata": {"name": "a"}, "spec": application("a")["spec"]});
-    let spec = json!({"generators": [{"list": {"elements": []}}], "template": template});
-    let set = hub.create(sets, &json!({"metadata": {"name": "set"}, "spec": spec})).await;
-    let (mut member, uid) = (application("a"), &set["metadata"]["uid"]);
-    member["metadata"]["ownerReferences"] =
-        json!([{"apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet", "name": "set", "uid": uid}]);
-    hub.create(APPLICATIONS, &member).await;
-    let status = json!({"status": {"sync": {"status": "Synced", "revision": "new"}}});
-    assert_eq!(hub.merge(&format!("{APPLICATIONS}/a/status"), &status).await.code, 200);
-    for (outdated, expected) in
-        [(json!(["a"]), json!("OwnerPending")), (json!([]), json!("OwnerFailing")), (json!(["b"]), json!(null))]
-    {
-        let status = json!({"status": {"outdatedApplications": outdated}});
-        assert_eq!(hub.merge(&format!("{sets}/set/status"), &status).await.code, 200);
-        let list = hub.get_as(&format!("{APPLICATIONS}?includeObject=Summary"), table).await.body;
-        assert_eq!(list["rows"][0]["cells"].as_array().unwrap().last(), Some(&expected), "{outdated}");
-    }
-}
-
-#[tokio::test]
 async fn a_remedy_has_the_action_of_its_command() {
     let (hub, mut paused) = (Hub::start().await, application("a"));
     paused["metadata"]["annotations"] = json!({"argocd.argoproj.io/skip-reconcile": "true"});

@@ -188,7 +188,8 @@ impl Controller {
                 Some(transition) if !state.has(Feature::LedgerExtensions) => transition.positional(&scope),
                 other => other,
             };
-            let transition = transition.or_else(|| (!images.changed.is_empty()).then(|| Transition::empty(&scope)));
+            let is_outdated = || !images.changed.is_empty() || !objects::outdated_phases(state, id, &scope).is_empty();
+            let transition = transition.or_else(|| is_outdated().then(|| Transition::empty(&scope)));
             work.commands.extend(transition.map(|it| objects::commands(hub, id, &scope, it, &images.changed)));
         }
         let (settled, unread) = (checks.into_settled(), reader.take_unread());

@@ -56,6 +56,19 @@ pub(super) fn remaining_parts(state: &State, scope: &ScopeId) -> Option<Vec<Comm
     )
 }
 
+/// Returns the rollouts whose object has another phase than it should. The phase of a step that cannot be verified depends on
+/// freezes and pauses, which can change without a transition.
+pub(super) fn outdated_phases(state: &State, id: &ScopeId, scope: &Scope) -> Vec<RolloutId> {
+    let is_outdated = |view: &RolloutView<'_>| {
+        let stored = state.object(&ObjectKey { kind: Kind::Rollout, name: view.name.clone() });
+        stored.is_some_and(|it| json::text(&it.brief_status(), &["status", "phase"]) != view.phase().as_str())
+    };
+    let unverified =
+        scope.rollouts().filter(|(_, it)| it.stage == Stage::Running && matches!(it.wait, Wait::Unverified(_)));
+    let views = unverified.filter_map(|(rollout, _)| RolloutView::new(state, id, scope, rollout));
+    views.filter(is_outdated).map(|view| view.id).collect()
+}
+
 pub(super) fn commands(
     hub: Surroundings<'_>,
     id: &ScopeId,
@@ -65,6 +78,7 @@ pub(super) fn commands(
 ) -> Vec<Command> {
     let Transition { serial, writes, events, kept_changes, scope } = transition;
     let mut changed: BTreeSet<RolloutId> = images.keys().copied().collect();
+    changed.extend(outdated_phases(hub.state, id, &scope));
     // Without writes, the requests for approvals stay as they are stored.
     let is_decided = !writes.is_empty();
     for write in &writes {
