@@ -3,6 +3,7 @@
 
 mod lost_edits;
 mod named_resources;
+mod no_writes;
 pub(crate) mod older_hub;
 mod parents;
 mod rendering;

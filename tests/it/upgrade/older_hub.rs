@@ -76,7 +76,8 @@ async fn admit(data: &Path, address: String, state_version: u32) -> Result<()> {
     Ok(())
 }
 
-async fn until_version(hub: &Hub, version: u32) -> Result<()> {
+/// Waits until the hub cluster is at a state version.
+pub(super) async fn until_version(hub: &Hub, version: u32) -> Result<()> {
     wait_until(WAIT_DEADLINE, format!("state version {version}"), async || {
         let (_, output) = hub.windlass(&["hub", "status", "-o", "json"]).await?;
         let status = serde_json::from_str(&output).context("the status is not JSON")?;
