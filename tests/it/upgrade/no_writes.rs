@@ -137,11 +137,16 @@ async fn deploy_jobs(fleet: &Fleet) -> Result<()> {
 /// Removes a claim from `ledger` in a commit that breaks `blog`, so that the prune waits. Returns their repository.
 async fn block_prune(fleet: &Fleet) -> Result<GitRepo> {
     let repository = fleet.repository("ledger")?;
+    // The PostSync hook runs only after a volume has bound the claim.
+    let (modes, size) = (["ReadWriteOnce"], json!({"storage": "1Gi"}));
+    let volume = json!({
+        "apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "orders"},
+        "spec": {"accessModes": modes, "capacity": size, "csi": {"driver": "none.example.com", "volumeHandle": "orders"}},
+    });
+    fleet.first()?.plane.apply(&volume.to_string()).await?;
     let claim = json!({
-        "apiVersion": "v1", "kind": "PersistentVolumeClaim",
-        // No volume binds the claim in this cluster.
-        "metadata": {"name": "orders", "annotations": {"argocd.argoproj.io/ignore-healthcheck": "true"}},
-        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
+        "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "orders"},
+        "spec": {"accessModes": modes, "resources": {"requests": size}},
     });
     let page = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "page"}});
     repository.write("ledger/workloads.yaml", WORKLOADS)?;
