@@ -30,7 +30,7 @@ const APPLICATIONS: [&str; 5] = ["jobs", "for-west", "ledger", "staging", "produ
 const GENERATED_FOR: &str = "/metadata/annotations/windlass.io~1generated-for";
 const IMAGE: &str = "/spec/template/spec/containers/0/image";
 
-/// The fate of the agent's checkpoint in the upgrade.
+/// Whether the new agent finds the checkpoint of the released one on its disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Checkpoint {
     Kept,
@@ -56,7 +56,7 @@ fn check_upgrade(checkpoint: Checkpoint) -> Result<()> {
     scenario(async {
         let mut fleet = Box::pin(start_fleet(programs.join(HUB), programs.join(AGENT))).await?;
         deploy_jobs(&fleet).await?;
-        let ledger = block_prune(&fleet).await?;
+        block_prune(&fleet).await?;
         let rollout = pause_rollout(&fleet).await?;
         reconcile(&fleet, "probe-release", &rollout).await?;
         // This holds only while the release is older than the annotation.
@@ -75,7 +75,7 @@ fn check_upgrade(checkpoint: Checkpoint) -> Result<()> {
         reconcile(&fleet, "probe-new-agent", &rollout).await?;
         audit.expect_only_probe(&fleet, "probe-new-agent").await.context("after the agent's upgrade")?;
 
-        end_waits(&fleet, &mut audit, &ledger, &rollout).await
+        end_waits(&fleet, &mut audit, &rollout).await
     })
 }
 
@@ -134,8 +134,8 @@ async fn deploy_jobs(fleet: &Fleet) -> Result<()> {
     fleet.hub.settled("for-west", &commit).await.map(drop)
 }
 
-/// Removes a claim from `ledger` in a commit that breaks `blog`, so that the prune waits. Returns their repository.
-async fn block_prune(fleet: &Fleet) -> Result<GitRepo> {
+/// Removes a claim from `ledger` in a commit that breaks `blog`, so that the prune waits.
+async fn block_prune(fleet: &Fleet) -> Result<()> {
     let repository = fleet.repository("ledger")?;
     // The PostSync hook runs only after a volume has bound the claim.
     let (modes, size) = (["ReadWriteOnce"], json!({"storage": "1Gi"}));
@@ -166,8 +166,7 @@ async fn block_prune(fleet: &Fleet) -> Result<GitRepo> {
         same(application, "/status/operationState/syncResult/revision", second.as_str())?;
         same(application, "/status/operationState/phase", "Succeeded")
     };
-    fleet.hub.until("ledger", has_synced).await?;
-    Ok(repository)
+    fleet.hub.until("ledger", has_synced).await.map(drop)
 }
 
 /// Rolls out a new image to `staging`, and returns the name of the Rollout, which waits for an approval of `production`.
@@ -251,8 +250,8 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-/// Approves the rollout and fixes `blog`. This is the control: the audit log must show the writes that were waiting.
-async fn end_waits(fleet: &Fleet, audit: &mut AuditLog, ledger: &GitRepo, rollout: &str) -> Result<()> {
+/// Approves the rollout and the prune. This is the control: the audit log must show the writes that were waiting.
+async fn end_waits(fleet: &Fleet, audit: &mut AuditLog, rollout: &str) -> Result<()> {
     let (code, output) = fleet.hub.windlass(&["rollout", "approve", rollout]).await?;
     ensure!(code == 0, "{output}");
     fleet.hub.look.until("rollouts", "argocd", rollout, |it| same(it, "/status/phase", "Succeeded")).await?;
@@ -262,8 +261,10 @@ async fn end_waits(fleet: &Fleet, audit: &mut AuditLog, ledger: &GitRepo, rollou
     others.retain(|object| !object.starts_with("production/"));
     ensure!(others.is_empty(), "after the approval, the agent also wrote {others:?}");
 
-    ledger.remove("blog/kustomization.yaml")?;
-    ledger.commit_and_push("fix the blog")?;
+    let claim = ":PersistentVolumeClaim:orders";
+    let (code, output) =
+        fleet.hub.windlass(&["app", "sync", "ledger", "--prune", "--approve-prune", "--resource", claim]).await?;
+    ensure!(code == 0, "{output}");
     audit.take_other_writes(fleet, &["ledger/persistentvolumeclaims/orders".to_owned()]).await.map(drop)
 }
 
