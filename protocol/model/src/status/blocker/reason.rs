@@ -80,7 +80,7 @@ reasons! {
     DeletionPending, Wait, DELETION_PENDING, "the deletion waits for its rollout step";
     Protected, User, "", "an option such as Prune=false, another controller or a setting keeps the resource";
     PruneDisabled, User, "", "Git no longer contains the resource, and automated pruning is off";
-    KeptAfterRestore, User, "", "the data may be newer than the manifests, because the hub was restored or the agent was reinstalled";
+    KeptAfterRestore, User, "", "the data may be newer than the manifests, because the hub was restored, or the agent was reinstalled or upgraded";
     MayBeTakenOver, User, "", "the agent lost its checkpoint during a rollout that may have taken over the resource";
     KeptForRollback, Wait, "", "a rollback or the newest commit needs the data";
     KeptSinceUpgrade, User, PRUNE_BLOCKED, "the prune was waiting when Windlass was upgraded";
