@@ -183,7 +183,7 @@ impl KubernetesCluster {
         target: &Target,
         write: Write<'_>,
         options: WriteOptions,
-    ) -> Result<Packed, ClusterError> {
+    ) -> Result<CanonicalJson, ClusterError> {
         let request = Request::new(collection(&target.resource, &target.namespace));
         let name = valid_name(target)?;
         let patch_params = PatchParams {
@@ -219,7 +219,8 @@ impl KubernetesCluster {
                 .replace(name, &post_params, manifest.to_string().into_bytes())
                 .map(|request| validated(request, options)),
         };
-        Ok(pack_live(&target.resource, self.send_write(target, request).await?))
+        let written: CanonicalJson = self.send_write(target, request).await?;
+        Ok(written.into_live_object(&target.resource.api_version(), &target.resource.kind))
     }
 
     async fn delete_object(&self, target: &Target, options: &DeleteOptions) -> Result<Deletion, ClusterError> {
@@ -327,7 +328,10 @@ impl ClusterPort for KubernetesCluster {
         write: Write<'a>,
         options: WriteOptions,
     ) -> BoxFuture<'a, Result<Value, ClusterError>> {
-        Box::pin(async move { Ok(self.write_object(target, write, options).await?.parse()) })
+        Box::pin(async move {
+            let written = self.write_object(target, write, options).await?;
+            serde_json::from_str(written.as_str()).map_err(|error| ClusterError::Unreadable(error.to_string()))
+        })
     }
 
     fn write_packed<'a>(
@@ -336,7 +340,7 @@ impl ClusterPort for KubernetesCluster {
         write: Write<'a>,
         options: WriteOptions,
     ) -> BoxFuture<'a, Result<Packed, ClusterError>> {
-        Box::pin(self.write_object(target, write, options))
+        Box::pin(async move { Ok(Packed::from_json(&self.write_object(target, write, options).await?)) })
     }
 
     fn delete<'a>(

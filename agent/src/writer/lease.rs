@@ -24,8 +24,9 @@ use crate::{
     cluster::{ClusterError, ClusterPort, Freshness, ResourceType, Target, Write, WriteOptions},
 };
 
-/// The interval at which the holder renews the Lease. Several attempts fit into the lifetime of one write permit.
-const RENEW_INTERVAL: Duration = Duration::from_secs(2);
+/// The interval at which the holder renews the Lease. Each renewal is a write to etcd, and most of an idle agent's work.
+/// If one fails, five retries still fit into the lifetime of the write permit.
+const RENEW_INTERVAL: Duration = Duration::from_secs(4);
 /// The interval at which a standby reads the Lease, and at which a failed attempt is retried.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before the Lease is read again after a write conflict.
