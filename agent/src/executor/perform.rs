@@ -50,11 +50,11 @@ impl Performer {
         Self { port: Arc::clone(port), own_port: Arc::clone(port), discovery, application }
     }
 
-    /// Reads the live objects of a type that have this owner label, and any other objects in `keys`.
+    /// Reads the live objects of a type that have this owner label, if one is given, and any other objects in `keys`.
     pub(super) async fn observe(
         &self,
         resource: &ResourceType,
-        owner: &str,
+        owner: Option<&str>,
         keys: Vec<ResourceKey>,
         reduce: fn(Packed) -> Packed,
     ) -> Outcome<Packed> {
@@ -67,12 +67,14 @@ impl Performer {
     async fn try_observe(
         &self,
         resource: &ResourceType,
-        owner: &str,
+        owner: Option<&str>,
         keys: Vec<ResourceKey>,
         reduce: fn(Packed) -> Packed,
     ) -> Result<Vec<Packed>, ClusterError> {
-        let selector = format!("{OWNER_LABEL}={owner}");
-        let mut objects = self.port.list_packed(resource, "", &selector, reduce).await?;
+        let mut objects = match owner {
+            Some(owner) => self.port.list_packed(resource, "", &format!("{OWNER_LABEL}={owner}"), reduce).await?,
+            None => Vec::new(),
+        };
         let seen: std::collections::BTreeSet<ResourceKey> = objects.iter().map(Packed::key).collect();
         let unseen = keys.into_iter().filter(|key| !seen.contains(key)).collect();
         let targets: Vec<Target> = self

@@ -5,15 +5,19 @@
 //! are. Each type has two watches for that, one for the objects with the owner label and one for those without. Nothing is written
 //! to an object in order to watch it. An observation begins only after both have started. The second watch lists nothing, so after
 //! an interruption the objects without the label are read again ([`WatchUpdate::Restarted`]).
+//!
+//! The API server scans all objects of a type for each list by label, so a new Application lists only the types of which a watch
+//! has seen an object with its label. If such an object appears later, the watch delivers it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    hash::{DefaultHasher, Hash as _, Hasher as _},
     sync::Arc,
 };
 
 use futures::future::BoxFuture;
 use tokio::{sync::mpsc, task::JoinSet};
-use windlass_engine::{GroupKind, LiveChange, Outage, Outcome, Packed};
+use windlass_engine::{GroupKind, LiveChange, Metadata as _, Outage, Outcome, Packed};
 use windlass_formats::time::Millis;
 
 use super::{Executor, TaskResult, interest::Interest, perform};
@@ -21,7 +25,10 @@ use crate::cluster::{Change, ClusterError, ClusterPort, ResourceType, WatchGuard
 
 /// A read of live objects that starts once the watches for its type are running.
 pub(super) struct PendingRead {
-    pub(super) begin: Box<dyn FnOnce() -> BoxFuture<'static, TaskResult> + Send>,
+    /// The Application's value of the owner label.
+    pub(super) owner: String,
+    /// Starts the read. Its argument is `owner`, or `None` if no object has that label.
+    pub(super) begin: Box<dyn FnOnce(Option<String>) -> BoxFuture<'static, TaskResult> + Send>,
     /// Completes the read with a failure if the type cannot be watched.
     pub(super) fail: Box<dyn FnOnce(Outcome<Packed>) -> TaskResult + Send>,
 }
@@ -61,6 +68,29 @@ struct WatchedType {
     labelled: WatchState,
     unlabelled: WatchState,
     pending: Vec<PendingRead>,
+    owners: SeenOwners,
+}
+
+/// The values of the owner label that the watches of one type have ever reported. A short hash of each value bounds the
+/// memory, and a collision only causes a needless list.
+#[derive(Debug, Default)]
+struct SeenOwners(BTreeSet<[u8; 2]>);
+
+impl SeenOwners {
+    fn insert(&mut self, owner: &str) {
+        self.0.insert(Self::hash(owner));
+    }
+
+    fn may_contain(&self, owner: &str) -> bool {
+        self.0.contains(&Self::hash(owner))
+    }
+
+    fn hash(owner: &str) -> [u8; 2] {
+        let mut hasher = DefaultHasher::new();
+        owner.hash(&mut hasher);
+        let [first, second, ..] = hasher.finish().to_le_bytes();
+        [first, second]
+    }
 }
 
 #[derive(Debug)]
@@ -98,7 +128,8 @@ impl WatchedType {
     fn begin_pending(&mut self, tasks: &mut JoinSet<TaskResult>) {
         if self.has_started() {
             for pending in self.pending.drain(..) {
-                tasks.spawn((pending.begin)());
+                let may_exist = self.labelled.is_interrupted || self.owners.may_contain(&pending.owner);
+                tasks.spawn((pending.begin)(may_exist.then_some(pending.owner)));
             }
         }
     }
@@ -127,6 +158,7 @@ impl Watches {
                 self.changes.clone(),
             )),
             pending: Vec::new(),
+            owners: SeenOwners::default(),
         });
         watched.pending.push(pending);
         watched.begin_pending(tasks);
@@ -188,7 +220,12 @@ impl Watches {
             self.record_response();
         }
         match change {
-            Change::Present { resource, object } => Some(WatchUpdate::Changed(resource, LiveChange::Present(object))),
+            Change::Present { resource, object } => {
+                if let Some((watched, owner)) = self.open.get_mut(&resource).zip(object.owner_label()) {
+                    watched.owners.insert(owner);
+                }
+                Some(WatchUpdate::Changed(resource, LiveChange::Present(object)))
+            }
             Change::Gone { resource, key, uid } => Some(WatchUpdate::Changed(resource, LiveChange::Gone { key, uid })),
             Change::Complete { resource } => {
                 self.outage.end();
@@ -240,10 +277,41 @@ impl Executor {
 #[cfg(test)]
 mod tests {
     use windlass_engine::outage::STATUS_GRACE;
-    use windlass_model::manifest::ResourceKey;
+    use windlass_model::manifest::{OWNER_LABEL, ResourceKey};
 
     use super::*;
     use crate::cluster::EmbeddedCluster;
+
+    #[tokio::test]
+    async fn a_read_lists_by_label_unless_a_working_watch_has_seen_no_such_object() {
+        let mut watches = Watches::new(Arc::new(EmbeddedCluster::new(1)), mpsc::channel(1).0, Interest::default());
+        let (resource, mut tasks, (begun, listed)) =
+            (ResourceType::default(), JoinSet::new(), std::sync::mpsc::channel());
+        let read = |owner: &str| {
+            let begun = begun.clone();
+            let begin = move |owner: Option<String>| -> BoxFuture<'static, TaskResult> {
+                begun.send(owner).unwrap();
+                Box::pin(async { TaskResult::Nothing })
+            };
+            PendingRead { owner: owner.to_owned(), begin: Box::new(begin), fail: Box::new(|_| TaskResult::Nothing) }
+        };
+        watches.observe(&resource, read("shop"), &mut tasks);
+        watches.observe(&resource, read("new"), &mut tasks);
+        let object = Packed::of(&serde_json::json!({"metadata": {"labels": {OWNER_LABEL: "shop"}}}));
+        for change in [
+            Change::UnlabelledStarted { resource: resource.clone() },
+            Change::Present { resource: resource.clone(), object },
+            Change::Complete { resource: resource.clone() },
+        ] {
+            watches.handle(change, &mut tasks, Millis(0));
+        }
+        assert_eq!(Vec::from_iter(listed.try_iter()), [Some("shop".to_owned()), None]);
+
+        let interrupted = Change::Interrupted { resource: resource.clone(), error: ClusterError::Timeout(1) };
+        watches.handle(interrupted, &mut tasks, Millis(1));
+        watches.observe(&resource, read("new"), &mut tasks);
+        assert_eq!(Vec::from_iter(listed.try_iter()), [Some("new".to_owned())]);
+    }
 
     #[tokio::test]
     async fn rejected_credentials_are_reported_although_open_watches_deliver_events() {

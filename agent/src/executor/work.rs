@@ -239,9 +239,10 @@ impl Executor {
         slot.observe(id, kind, resource.clone());
         let (failed_key, begun_key, begun_resource) = (key.clone(), key.clone(), resource.clone());
         let pending = PendingRead {
-            begin: Box::new(move || {
+            owner,
+            begin: Box::new(move |owner| {
                 Box::pin(async move {
-                    let outcome = performer.observe(&begun_resource, &owner, keys, reduce).await;
+                    let outcome = performer.observe(&begun_resource, owner.as_deref(), keys, reduce).await;
                     TaskResult::Outcome { key: begun_key, action: id, outcome }
                 })
             }),
