@@ -24,6 +24,24 @@ pub(super) enum RenewalResult {
     Never(String),
 }
 
+/// The facts that determine when a valid certificate is renewed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RenewalTerms {
+    pub(super) due: Millis,
+    /// Whether the certificate is under another root than the current one, and will eventually be rejected.
+    pub(super) is_outdated: bool,
+}
+
+impl RenewalTerms {
+    /// Returns `None` if the agent has no certificate.
+    pub(super) fn of(record: &IdentityRecord) -> anyhow::Result<Option<Self>> {
+        let Some((identity, bundle)) = record.identity()? else { return Ok(None) };
+        // The first root in the bundle is the current one.
+        let is_outdated = identity.root_among(&bundle) != bundle.pins()?.first().copied();
+        Ok(Some(Self { due: Millis::from_secs(identity.describe().renew_at_unix()), is_outdated }))
+    }
+}
+
 impl Uplink {
     /// Requests a new certificate from one hub, over a connection without a client certificate.
     pub(super) async fn renew_without_certificate(

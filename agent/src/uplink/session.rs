@@ -36,7 +36,7 @@ use windlass_transport::{
 };
 
 use self::{apis::SentApis, download::ProgressReport};
-use super::{HELLO_DEADLINE, SOFTWARE, SessionEnd, Uplink, is_disk_failure, uploads::Uploads};
+use super::{HELLO_DEADLINE, SOFTWARE, SessionEnd, Uplink, is_disk_failure, renew::RenewalTerms, uploads::Uploads};
 use crate::{
     ask::RequestHandler,
     checkpoint::{Checkpoint, CheckpointError, Position},
@@ -90,6 +90,8 @@ struct Session<'a> {
     renewal_asked: bool,
     /// Whether a renewal was already requested because of a new root certificate.
     root_asked: bool,
+    /// The result of the last check that has parsed the certificate and the roots, unless one of them has changed since.
+    renewal_terms: Option<RenewalTerms>,
     /// The time of the next check for certificate renewal.
     renewal: Instant,
     time: SessionTime,
@@ -155,6 +157,7 @@ pub(super) async fn run(
         answers: None,
         renewal_asked: false,
         root_asked: false,
+        renewal_terms: None,
         renewal: Instant::now(),
         progress: ProgressReport::default(),
         mark: None,
@@ -377,6 +380,7 @@ impl Session<'_> {
                 }
                 AgentAction::Certificate(chain) => {
                     self.record.renew(chain)?;
+                    self.renewal_terms = None;
                     self.uplink.publish_identity(self.record);
                     self.uplink.identity_storage.write(self.record).await?;
                     self.renewal_asked = false;
@@ -385,6 +389,7 @@ impl Session<'_> {
                 }
                 AgentAction::Trust { roots, hubs } => {
                     self.record.trust(roots, hubs)?;
+                    self.renewal_terms = None;
                     self.uplink.publish_identity(self.record);
                     self.uplink.identity_storage.write(self.record).await?;
                     tracing::info!("received updated root certificates and hub addresses");
@@ -537,16 +542,17 @@ impl Session<'_> {
     }
 
     async fn renew_when_due(&mut self) -> anyhow::Result<()> {
-        let Some((identity, bundle)) = self.record.identity()? else { return Ok(()) };
-        let due = Millis::from_secs(identity.describe().renew_at_unix());
-        // The first root in the bundle is the current one. Certificates under other roots will eventually be rejected.
-        let outdated = identity.root_among(&bundle) != bundle.pins()?.first().copied();
-        if self.renewal_asked || (self.uplink.shared.time.now() < due && (!outdated || self.root_asked)) {
+        if self.renewal_terms.is_none() {
+            self.renewal_terms = RenewalTerms::of(self.record)?;
+        }
+        let Some(RenewalTerms { due, is_outdated }) = self.renewal_terms else { return Ok(()) };
+        if self.renewal_asked || (self.uplink.shared.time.now() < due && (!is_outdated || self.root_asked)) {
             return Ok(());
         }
+        let Some((identity, _)) = self.record.identity()? else { return Ok(()) };
         self.renewal_asked = true;
         // Request this only once per session, because the hub may not have the new root yet.
-        self.root_asked |= outdated;
+        self.root_asked |= is_outdated;
         let signing_request = identity.key().signing_request()?;
         self.control.send(&AgentControl::Renew { signing_request }).await?;
         Ok(())

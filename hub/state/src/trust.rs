@@ -32,7 +32,7 @@ use windlass_transport::{
         TrustDomain, TrustDomainName, Validity,
     },
     secret_files,
-    subjects::{earliest_expiry, first_validity},
+    subjects::first_validity,
 };
 
 pub use self::root::{change_key, root_material};
@@ -98,6 +98,10 @@ struct Keys {
     /// The current root cross-signed by the previous root, for clients that trust only the previous one, followed by
     /// the certificates of [`with_earlier_roots`]. Empty before the first rotation.
     cross: String,
+    /// The earliest expiry of a root certificate, in Unix seconds. The hub checks it every second.
+    root_expiry: Option<u64>,
+    /// The same for the chain of the issuing key.
+    issuer_expiry: Option<u64>,
 }
 
 /// The key with which this hub signs files for sites that never connect, and the certificates that verify it.
@@ -288,8 +292,8 @@ impl Trust {
     pub fn expiries(&self) -> [(&'static str, Option<u64>); 3] {
         let keys = self.keys();
         [
-            ("root", earliest_expiry(keys.bundle.pem())),
-            ("issuer", earliest_expiry(keys.issuer.chain_pem())),
+            ("root", keys.root_expiry),
+            ("issuer", keys.issuer_expiry),
             ("hub", Some(self.hub_expiry.load(Ordering::Relaxed)).filter(|expiry| *expiry > 0)),
         ]
     }

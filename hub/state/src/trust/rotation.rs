@@ -15,7 +15,10 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{ObjectKey, State, state::TrustRecord};
 use windlass_model::resource::Kind;
-use windlass_transport::identity::{IdentityError, IssuingAuthority, KeyMaterial, RootPin, TrustBundle, TrustDomain};
+use windlass_transport::{
+    identity::{IdentityError, IssuingAuthority, KeyMaterial, RootPin, TrustBundle, TrustDomain},
+    subjects::earliest_expiry,
+};
 
 use super::{
     ADMIN_KUBECONFIG, ISSUER_KEY_FILE, Keys, ROOT_KEY_FILE, ROOT_LIFE, SigningRoot, Trust, TrustError,
@@ -199,7 +202,8 @@ impl Keys {
         })?;
         // The file does not exist before the first rotation.
         let cross = if folder.join("cross.pem").exists() { read("cross.pem")? } else { String::new() };
-        Ok(Self { issuer, bundle, pin, cross })
+        let (root_expiry, issuer_expiry) = (earliest_expiry(bundle.pem()), earliest_expiry(issuer.chain_pem()));
+        Ok(Self { issuer, bundle, pin, cross, root_expiry, issuer_expiry })
     }
 
     /// Returns the certificate chain that this hub presents in TLS handshakes.
