@@ -18,7 +18,7 @@ use super::{Planner, watch::RefKey};
 
 /// The number of Applications on one reference from which comparing two commits is cheaper than checking each
 /// Application.
-pub(super) const COMPARED_MIN: usize = 50;
+pub(super) const COMPARED_MIN: usize = 10;
 
 /// The hub's real sources and clock.
 #[derive(Debug)]
