@@ -78,15 +78,21 @@ impl Figures {
         values.get(values.len() / 2).copied()
     }
 
+    /// Returns the median of a figure, followed by the range of its values if they differ.
+    fn cell(&self, name: &str) -> String {
+        let Some(median) = self.median(name) else { return "absent".to_owned() };
+        let values = self.0.iter().filter(|(known, _)| known == name).flat_map(|(_, values)| values);
+        let (least, most) = values.fold((median, median), |(least, most), value| (least.min(*value), most.max(*value)));
+        if least < most { format!("{median:.2} ({least:.2} to {most:.2})") } else { format!("{median:.2}") }
+    }
+
     /// Returns a Markdown table of the medians, with their ratios to those of `baseline` if there is one.
     pub(super) fn table(&self, baseline: Option<&Self>) -> String {
-        let cell = |value: Option<f64>| value.map_or_else(|| "absent".to_owned(), |value| format!("{value:.2}"));
         let rows = self.0.iter().map(|(name, _)| {
-            let own = self.median(name);
-            let Some(baseline) = baseline else { return format!("| {name} | {} |", cell(own)) };
-            let other = baseline.median(name);
-            let ratio = own.zip(other.filter(|other| *other > 0.0)).map(|(own, other)| format!("{:.2}", own / other));
-            format!("| {name} | {} | {} | {} |", cell(own), cell(other), ratio.unwrap_or_default())
+            let Some(baseline) = baseline else { return format!("| {name} | {} |", self.cell(name)) };
+            let medians = self.median(name).zip(baseline.median(name).filter(|other| *other > 0.0));
+            let ratio = medians.map(|(own, other)| format!("{:.2}", own / other)).unwrap_or_default();
+            format!("| {name} | {} | {} | {ratio} |", self.cell(name), baseline.cell(name))
         });
         let head = match baseline {
             Some(_) => "| figure | median | baseline | ratio to the baseline |\n|---|--:|--:|--:|",
@@ -124,6 +130,6 @@ mod tests {
         let own = figures(&[("time", Some(9.0)), ("parses", Some(3.0)), ("time", Some(1.0)), ("time", Some(2.0))]);
         let table = own.table(Some(&figures(&[("time", Some(8.0)), ("parses", None)])));
         let rows: Vec<&str> = table.lines().skip(2).collect();
-        assert_eq!(rows, ["| time | 2.00 | 8.00 | 0.25 |", "| parses | 3.00 | absent |  |"]);
+        assert_eq!(rows, ["| time | 2.00 (1.00 to 9.00) | 8.00 | 0.25 |", "| parses | 3.00 | absent |  |"]);
     }
 }
