@@ -84,31 +84,19 @@ impl Policy {
 
 /// Returns an object's condition types with their counts, such as `ComparisonError,SyncError(2)`, or `<none>`.
 pub(crate) fn conditions_summary(object: &Value) -> String {
+    count_names(items(object, &["status", "conditions"]).map(|condition| json::text(condition, &["type"])))
+}
+
+fn count_names<'a>(names: impl Iterator<Item = &'a str>) -> String {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for condition in items(object, &["status", "conditions"]) {
-        *counts.entry(json::text(condition, &["type"])).or_default() += 1;
+    for name in names {
+        *counts.entry(name).or_default() += 1;
     }
     if counts.is_empty() {
         return "<none>".to_owned();
     }
     let text = |(kind, count): (&str, usize)| if count > 1 { format!("{kind}({count})") } else { kind.to_owned() };
     counts.into_iter().map(text).collect::<Vec<_>>().join(",")
-}
-
-/// Returns the column CONDITIONS of `app list`. It also names a wait for the parent or ApplicationSet, which has no
-/// condition and leaves the Application Synced.
-fn conditions_or_waits(app: &Value) -> String {
-    let status = ApplicationStatus::of(app);
-    let mut parts = Vec::new();
-    if status.conditions().next().is_some() {
-        parts.push(conditions_summary(app));
-    }
-    for reason in status.blockers().iter().map(|blocker| blocker.reason) {
-        if reason.outdates_spec() || reason == windlass_model::status::blocker::Reason::OwnerPaused {
-            parts.push(reason.as_str().to_owned());
-        }
-    }
-    if parts.is_empty() { conditions_summary(app) } else { parts.join(",") }
 }
 
 /// The columns of `app list`.
@@ -135,7 +123,7 @@ pub(crate) fn app_row(app: &Value) -> Vec<String> {
         sync_status(app).to_owned(),
         health(app).to_owned(),
         Policy::of(spec).short().to_owned(),
-        conditions_or_waits(app),
+        count_names(blockers::conditions_and_waits(app).into_iter()),
         source("repoURL"),
         if path.is_empty() { source("chart") } else { path },
         source("targetRevision"),

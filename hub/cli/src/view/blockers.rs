@@ -1,5 +1,7 @@
 //! Formats the blockers of an Application.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use serde_json::Value;
 use windlass_model::{
@@ -70,6 +72,28 @@ pub(super) fn summary(app: &Value) -> String {
     if reasons.is_empty() { "<none>".to_owned() } else { reasons.join(",") }
 }
 
+/// Returns the names for the column CONDITIONS of `app list`. An error has the name of its condition, as in Argo CD, and a
+/// wait has the name of its blocker. Waits that the other columns imply, such as for a manual sync, are omitted.
+pub(super) fn conditions_and_waits(app: &Value) -> Vec<&str> {
+    let status = ApplicationStatus::of(app);
+    let mut names: Vec<&str> = status.conditions().map(|condition| condition.kind()).collect();
+    let (blockers, mut waits) = (status.blockers(), BTreeSet::new());
+    for &Blocker { reason, error, .. } in &blockers {
+        let mirror = reason.condition().filter(|kind| status.conditions().any(|it| it.kind() == *kind));
+        let is_shown = match mirror {
+            Some(_) => !error,
+            None => reason.stops_only_prunes() || reason.outdates_spec() || reason == Reason::OwnerPaused,
+        };
+        if is_shown && waits.insert(reason.as_str()) {
+            // An error can have a condition of the same type.
+            let is_also_error = blockers.iter().any(|other| other.error && other.reason.condition() == mirror);
+            names.retain(|name| is_also_error || Some(*name) != mirror);
+        }
+    }
+    names.extend(waits);
+    names
+}
+
 /// Returns the conditions whose cause no blocker shows.
 pub(crate) fn other_conditions(app: &Value) -> impl Iterator<Item = ConditionView<'_>> {
     let blockers = ApplicationStatus::of(app).blockers();
@@ -80,4 +104,29 @@ pub(crate) fn other_conditions(app: &Value) -> impl Iterator<Item = ConditionVie
             || condition.kind() == windlass_model::status::conditions::SYNC_PENDING
     };
     ApplicationStatus::of(app).conditions().filter(move |it| !blockers.iter().any(|blocker| shows(blocker, it)))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_list_names_a_wait_by_its_blocker_and_an_error_by_its_condition() {
+        for (conditions, reasons, expected) in [
+            (&["RolloutPending"][..], &[Reason::RolloutDecision][..], &["RolloutDecision"][..]),
+            (&["SyncPending", "SourceWarning"], &[Reason::SyncWindow], &["SourceWarning", "SyncWindow"]),
+            (&["SyncError"], &[Reason::LargePrune], &["LargePrune"]),
+            (&["SyncError"], &[Reason::SyncFailed, Reason::LargePrune], &["SyncError", "LargePrune"]),
+            (&["ComparisonError"], &[Reason::ComparisonFailed], &["ComparisonError"]),
+            (&[], &[Reason::PruneDisabled, Reason::OwnerPending], &["OwnerPending", "PruneDisabled"]),
+            (&[], &[Reason::ManualSync], &[]),
+        ] {
+            let conditions = Vec::from_iter(conditions.iter().map(|kind| json!({"type": kind})));
+            let blockers = Vec::from_iter(reasons.iter().map(|reason| Blocker::new(*reason, "")));
+            let app = json!({"status": {"conditions": conditions, "blockers": blockers}});
+            assert_eq!(conditions_and_waits(&app), expected, "{reasons:?}");
+        }
+    }
 }

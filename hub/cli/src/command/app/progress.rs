@@ -41,11 +41,11 @@ pub(super) fn obstacles(app: &Value) -> Vec<(String, String)> {
     blockers.chain(others.map(|it| (it.kind().to_owned(), it.message().to_owned()))).collect()
 }
 
-/// Returns a blocker's message, followed by its remedy and its override.
+/// Returns a blocker's name and message, followed by its remedy and its override.
 fn blocker_line(mut blocker: Blocker) -> String {
     // `describe` would add the command for scripts.
     blocker.command = None;
-    let message = blocker.describe();
+    let message = format!("{}: {}", blocker.reason.as_str(), blocker.describe());
     let remedy = blocker.remedy.unwrap_or_default();
     match blocker.r#override {
         Some(it) => format!("{message} (next step: {remedy}; to override: `{}`, which {})", it.command, it.risk),
@@ -141,8 +141,7 @@ mod tests {
     fn the_command_of_an_older_hub_is_shown_as_an_override() {
         let blocker = Blocker::new(Reason::Quarantined, "failed").ended_by("windlass app sync shop --override");
         let (_, line) = obstacles(&serde_json::json!({"status": {"blockers": [blocker]}})).remove(0);
-        let expected =
-            "failed (next step: fix or revert the commit; to override: `windlass app sync shop --override`, which ";
+        let expected = "Quarantined: failed (next step: fix or revert the commit; to override: `windlass app sync shop --override`, which ";
         assert!(line.starts_with(expected), "{line}");
     }
 
