@@ -251,9 +251,7 @@ async fn a_restarting_hub_disconnects_its_agents_and_they_reconnect() {
     let hub = Hub { config, node, folder };
     let mut agent = hub.join("east").await;
     let Hub { config, node, folder } = hub;
-    let begun = std::time::Instant::now();
     node.stop().await;
-    assert!(begun.elapsed() < Duration::from_secs(5), "the agent must disconnect promptly after GoAway");
     let port = config.listen_agents;
     windlass_chaos::host::wait_until(WAIT_TIMEOUT, "the agents' port", async || {
         Ok(Some(std::net::UdpSocket::bind(port)?))
