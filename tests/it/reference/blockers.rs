@@ -54,7 +54,7 @@ or `RemovedFromGit`. If the parent or the ApplicationSet fails, the hub cannot t
 `OwnerFailing`. `app wait` keeps waiting for all three. To ignore them, run `app wait --health --operation`."#;
 
 const FOR_SCRIPTS: &str = r"Many blockers also appear in `status.conditions`, which Argo CD's clients, metrics and `app list --condition` use. A resource with the status
-`PruneSkipped` in `status.operationState.syncResult` has a `skipReason`.";
+`PruneSkipped` in `status.operationState.syncResult` has a `skipReason`. Only `status.blockers` lists every wait.";
 
 const SCRIPT_NOTES: &str = r"- The message of `DeletionError` or `DeletionPending` can begin with `AgentUnreachable`, `AwaitingReport` (air-gapped) or `HeldForUndelete`.
 - The skip reason `Postponed` marks a parent's prune that waits for a rollout. It becomes `Cancelled` if the prune no longer applies.";
@@ -87,7 +87,7 @@ pub(super) fn blocks() -> Vec<String> {
          sync window with `manualSync: true` stops no request of a user."
             .to_owned(),
         "## Prunes".to_owned(),
-        "These blockers keep single resources. [The sync finishes without them](pruning.md#prunes-that-wait).".to_owned(),
+        "These blockers keep single resources. [The other resources are synced](pruning.md#prunes-that-wait).".to_owned(),
         reasons(prunes),
         "Some of them also stop other deletions, and some have an override. An approval covers data only if you name it with `--resource`."
             .to_owned(),

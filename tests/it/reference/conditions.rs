@@ -165,6 +165,7 @@ const CLUSTER_PHASES: &[CatalogueEntry] = &[
         "An agent has joined, but is not connected to any hub.",
         "Check that the agent is running and can reach a hub over UDP or TCP.",
     ),
+    entry(ClusterPhase::AirGapped.as_str(), "The agent exchanges files instead of connecting.", NO_ACTION),
 ];
 
 const ROLLOUT_PHASES: &[CatalogueEntry] = &[
