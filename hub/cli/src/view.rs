@@ -82,12 +82,8 @@ impl Policy {
     }
 }
 
-/// Returns an object's condition types with their counts, such as `ComparisonError,SyncError(2)`, or `<none>`.
-pub(crate) fn conditions_summary(object: &Value) -> String {
-    count_names(items(object, &["status", "conditions"]).map(|condition| json::text(condition, &["type"])))
-}
-
-fn count_names<'a>(names: impl Iterator<Item = &'a str>) -> String {
+/// Returns the names with their counts, such as `ComparisonError,SyncError(2)`, or `<none>`.
+fn count_names(names: Vec<&str>) -> String {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for name in names {
         *counts.entry(name).or_default() += 1;
@@ -123,7 +119,7 @@ pub(crate) fn app_row(app: &Value) -> Vec<String> {
         sync_status(app).to_owned(),
         health(app).to_owned(),
         Policy::of(spec).short().to_owned(),
-        count_names(blockers::conditions_and_waits(app).into_iter()),
+        count_names(blockers::conditions_and_waits(app)),
         source("repoURL"),
         if path.is_empty() { source("chart") } else { path },
         source("targetRevision"),
