@@ -84,7 +84,8 @@ limits! {
     /// The maximum total size in bytes of the status reports and detailed statuses queued for the hub.
     receipt_queue_bytes: 16_777_216, 65_536..=1_073_741_824;
     /// The minimum number of seconds between an Application's detailed status uploads, each of which is stored on every
-    /// hub. An operation's end or first failure, or a new sync or health status, is sent immediately.
+    /// hub. An operation's end or first failure, or a new sync or health status, is sent immediately, and a new health
+    /// of a single resource after a tenth of this time.
     detail_interval_seconds: 10, 1..=3600;
     /// The idle seconds after which the agent pings its hub. After three such intervals without a response, it tries
     /// another hub. Raise it on metered links: a ping and its response take about 80 bytes.

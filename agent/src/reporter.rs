@@ -6,7 +6,8 @@
 //! does not miss a brief failure.
 //!
 //! A detailed status (JSON) is created at most once per interval for each assignment. It is created immediately if it
-//! is the first, if the target or the sync or health status changes, or if an operation first fails or finishes.
+//! is the first, if the target or the sync or health status changes, or if an operation first fails or finishes. Outside an
+//! operation, a change in the health of a single resource waits for only a part of the interval.
 //!
 //! This module does no I/O; the hub connection calls [`Reporter::next_stamped_upload`]. It is public so that load
 //! tests send the same reports as an agent.
@@ -41,6 +42,9 @@ const BATCH: usize = 256;
 const BATCH_DETAILS: usize = 256 << 10;
 /// The estimated size of one status report in bytes, for the `receipt_queue_bytes` limit.
 const RECEIPT_COST: u64 = 512;
+/// The factor by which a change in a resource's health shortens the interval between detailed statuses. A user may wait
+/// for that resource, but a large Application can have such changes all the time.
+const HEALTH_SPEEDUP: u64 = 10;
 
 /// The queue of status reports that the hub has not committed yet.
 #[derive(Debug)]
@@ -90,6 +94,8 @@ struct Entry {
     waiting: Option<ReceiptSeq>,
     detail: Option<Digest>,
     detail_at: Option<Millis>,
+    /// The digest of the resources' health in that detailed status.
+    resource_health: Option<Digest>,
     /// Whether the last offered status had the condition `SyncPending`.
     is_pending: bool,
     /// The message of the condition `RolledBackAtSite` in the last offered status.
@@ -229,6 +235,7 @@ impl Reporter {
         if let Some((digest, _)) = &detail {
             entry.detail = Some(*digest);
             entry.detail_at = Some(now);
+            entry.resource_health = Some(view.resources.health_digest());
         }
         // The replaced report's detailed status may not have reached the hub, so carry it over.
         let replaced = previous.filter(|seq| !self.has_requested_result(*seq, view));
@@ -409,9 +416,7 @@ impl Reporter {
         if before.is_none() && is_blank(view) {
             return (None, None);
         }
-        let due = entry
-            .and_then(|entry| entry.detail_at)
-            .map_or(now, |at| at.plus(Millis::from_secs(self.limits.detail_interval_seconds)));
+        let due = entry.and_then(|entry| self.next_detail_at(entry, view)).unwrap_or(now);
         if !ended && !retried && !judged && !has_new_target && !waits && due > now {
             // Skip serializing too. With thousands of objects, that would be most of the work of a sync.
             return (None, Some(due));
@@ -428,6 +433,17 @@ impl Reporter {
             return (None, Some(now.plus(Millis::from_secs(self.limits.detail_interval_seconds))));
         }
         (Some((digest, content)), None)
+    }
+
+    /// Returns the earliest time for the next detailed status without urgent news, or `None` before the first one.
+    fn next_detail_at(&self, entry: &Entry, view: &StatusView) -> Option<Millis> {
+        let (last, interval) = (entry.detail_at?, Millis::from_secs(self.limits.detail_interval_seconds));
+        let is_operating = view.operation.as_ref().is_some_and(|operation| !operation.phase.is_final());
+        if is_operating || entry.resource_health == Some(view.resources.health_digest()) {
+            Some(last.plus(interval))
+        } else {
+            Some(last.plus(Millis(interval.0 / HEALTH_SPEEDUP)))
+        }
     }
 
     fn push(&mut self, receipt: Receipt, detail: Option<(Digest, Vec<u8>)>) -> ReceiptSeq {

@@ -2,7 +2,7 @@
 
 use windlass_model::{
     ids::Ordinal,
-    status::{Condition, HealthStatus, OperationPhase, SyncStatus},
+    status::{Condition, Health, HealthStatus, OperationPhase, ResourceStatus, SyncStatus},
 };
 use windlass_protocol::message::OperationReport;
 
@@ -98,6 +98,25 @@ fn details_are_rate_limited_except_at_the_end_of_an_operation() {
     assert_eq!(reporter.offer(&with("d", Some(OperationPhase::Succeeded)), Millis(3_000)), Some(Millis(12_000)));
     assert_eq!(reporter.offer(&with("d", Some(OperationPhase::Succeeded)), Millis(12_000)), None);
     assert_eq!(details(&mut reporter), 1);
+}
+
+#[test]
+fn a_new_health_of_one_resource_shortens_the_interval_outside_an_operation() {
+    let with = |status, phase| {
+        let mut view = with_operation("", Some(phase), 0);
+        let health = Some(Health { status, message: String::new() });
+        view.resources.push(ResourceStatus { name: "web".into(), health, ..ResourceStatus::default() });
+        view
+    };
+    for (phase, due) in [(OperationPhase::Succeeded, Millis(1_000)), (OperationPhase::Running, Millis(10_000))] {
+        let mut reporter = reporter();
+        reporter.offer(&with(HealthStatus::Healthy, phase), Millis(0));
+        reporter.committed(ReceiptSeq(1));
+        assert_eq!(reporter.offer(&with(HealthStatus::Healthy, phase), Millis(100)), Some(Millis(10_000)));
+        assert_eq!(reporter.offer(&with(HealthStatus::Progressing, phase), Millis(200)), Some(due));
+        assert_eq!(reporter.offer(&with(HealthStatus::Progressing, phase), due), None);
+        assert_eq!(details(&mut reporter), 1);
+    }
 }
 
 #[test]

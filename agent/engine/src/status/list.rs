@@ -15,6 +15,7 @@ use std::{
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser::Error as _};
 use serde_json::value::RawValue;
 use windlass_model::{
+    ids::Digest,
     manifest::ResourceKey,
     status::{ResourceStatus, SyncStatus},
 };
@@ -266,6 +267,21 @@ impl<T: ResourceEntry + PartialEq> PartialEq for ResourceList<T> {
 impl<T: ResourceEntry + fmt::Debug> fmt::Debug for ResourceList<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.iter()).finish()
+    }
+}
+
+impl ResourceList<ResourceStatus> {
+    /// Returns a digest of the health status of each resource that has one, without building the entries.
+    #[must_use]
+    pub fn health_digest(&self) -> Digest {
+        let compact = self.compact.iter().flat_map(|it| &it.entries).filter_map(ListEntry::as_full);
+        let mut text = String::new();
+        for ResourceStatus { group, kind, namespace, name, health, .. } in compact.chain(&self.changed) {
+            if let Some(health) = health {
+                text.extend([group, "/", kind, "/", namespace, "/", name, " ", health.status.as_str(), "\n"]);
+            }
+        }
+        Digest::of(text.as_bytes())
     }
 }
 
