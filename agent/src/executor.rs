@@ -31,6 +31,7 @@ pub(crate) mod site_commands;
 pub(crate) mod site_rollback;
 mod slot;
 mod time_of_day;
+mod unknown_status;
 mod usage;
 mod watches;
 mod work;

@@ -90,4 +90,5 @@ mod trust_store;
 mod tutorials;
 mod twin;
 mod unauthenticated;
+mod unknown_status;
 mod upgrade;

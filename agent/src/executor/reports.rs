@@ -2,6 +2,7 @@
 
 use windlass_engine::{DeletionProgress, outage};
 use windlass_formats::time::Millis;
+use windlass_model::status::{HealthStatus, SyncStatus};
 
 use super::{Executor, Key, TaskResult};
 
@@ -11,10 +12,17 @@ impl Executor {
     pub(super) fn report(&mut self, key: &Key, now: Millis) {
         let Some(slot) = self.slots.get_mut(key) else { return };
         slot.report_at = None;
-        slot.reported_at = now;
         let begun = self.clock.now();
         let mut view = slot.reconciler.status();
         slot.report_took = self.clock.now().since(begun);
+        let is_unknown = view.sync == SyncStatus::Unknown || view.health == HealthStatus::Unknown;
+        let is_reading = self.discovery.is_none() || !slot.loading.is_empty() || slot.reconciler.awaits_outcome();
+        let has_error = self.cluster_error.is_some() || self.outage_error.is_some();
+        if let Some(until) = slot.unknown.wait(is_unknown, is_reading && !has_error && !slot.ending, now) {
+            slot.report_at = Some(until);
+            return;
+        }
+        slot.reported_at = now;
         slot.log_site_rollback(&view);
         self.orphans.add_condition(key, &mut view);
         if let (None, Some(error)) = (&self.discovery, &self.cluster_error) {

@@ -18,7 +18,7 @@ use windlass_model::{
 };
 use windlass_protocol::message::Assignment;
 
-use super::{decryption::EncryptedBundles, secret_references::FollowedReferences};
+use super::{decryption::EncryptedBundles, secret_references::FollowedReferences, unknown_status::UnknownStatus};
 use crate::cluster::ResourceType;
 
 /// The delay between a change and its status report, so that a burst of changes produces one report.
@@ -57,6 +57,7 @@ pub(super) struct Slot {
     /// The time at which the next status report is due.
     pub(super) report_at: Option<Millis>,
     pub(super) reported_at: Millis,
+    pub(super) unknown: UnknownStatus,
     /// The time that building the last status report took.
     pub(super) report_took: Millis,
     /// The time of this assignment's entry in the executor's timer queue.
@@ -105,6 +106,7 @@ impl Slot {
             is_admitted: false,
             report_at: None,
             reported_at: Millis(0),
+            unknown: UnknownStatus::default(),
             report_took: Millis(0),
             wakes_at: None,
             review_at: None,
@@ -123,10 +125,6 @@ impl Slot {
     pub(super) fn report_due(&self, now: Millis) -> Millis {
         if self.reconciler.has_finished_request() {
             return now;
-        }
-        // Until the bundle is loaded, a report could only show the health as Unknown.
-        if !self.loading.is_empty() && !self.reconciler.is_operating() {
-            return now.plus(PROGRESS_INTERVAL);
         }
         let soon = now.plus(REPORT_DELAY);
         let interval =
@@ -239,36 +237,5 @@ impl<'a> RoutedChange<'a> {
     /// Returns the Application named in the object's tracking annotation, if the annotation refers to this object.
     pub(super) fn tracked_by(&self) -> Option<&str> {
         application_of_tracking_id(self.tracking?, &self.key)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use windlass_interpreter::Scripts;
-    use windlass_model::ids::{NamespacedName, Ordinal};
-    use windlass_protocol::message::AssignmentPolicy;
-
-    use super::*;
-    use crate::executor::scripts::ScriptQueue;
-
-    #[test]
-    fn a_report_waits_briefly_for_a_bundle_that_is_being_loaded() {
-        let assignment = Assignment {
-            application: NamespacedName::new("argocd", "shop"),
-            uid: "uid".into(),
-            tracking_name: "shop".into(),
-            namespace: "shop".into(),
-            target: None,
-            released: None,
-            last_good: None,
-            ordinal: Ordinal(1),
-            policy: AssignmentPolicy::default(),
-            operation: None,
-        };
-        let environment = ScriptQueue::new().scheduler.environment(&Environment::default(), Scripts::default());
-        let mut slot = Slot::new(assignment, None, environment, Millis(0), Millis::from_secs(300));
-        assert_eq!(slot.report_due(Millis(0)), REPORT_DELAY);
-        slot.loading.insert(Digest::of(b"bundle"));
-        assert_eq!(slot.report_due(Millis(0)), PROGRESS_INTERVAL);
     }
 }

@@ -176,6 +176,12 @@ impl Reconciler {
         self.operations.is_running()
     }
 
+    /// Returns whether an action has started whose outcome has not arrived.
+    #[must_use]
+    pub fn awaits_outcome(&self) -> bool {
+        self.schedule.in_flight().len() > 0
+    }
+
     /// Returns whether a requested operation has finished and its result is saved, so that it can be reported.
     #[must_use]
     pub fn has_finished_request(&self) -> bool {
