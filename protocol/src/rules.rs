@@ -363,12 +363,16 @@ pub struct ReportedResources {
     /// The resources with edits that wait for a manual sync, each with its [`ResourceStatus::unapplied`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unapplied: Vec<(ResourceKey, Box<str>)>,
+    /// The hooks that existed, which are in no other list. The Application's deletion removes them, even if they have left
+    /// the manifests. Older hubs send none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hooks: Vec<ResourceKey>,
     #[serde(skip_serializing_if = "ComparisonState::is_empty")]
     pub comparison: ComparisonState,
 }
 
 impl ReportedResources {
-    /// Returns the resources of a status, without hooks and without the resources that the agent could not compare.
+    /// Returns the resources of a status, without those that the agent could not compare.
     #[must_use]
     pub fn of(resources: &[ResourceStatus]) -> Self {
         let known = resources.iter().filter(|resource| !resource.hook && resource.status != SyncStatus::Unknown);
@@ -394,6 +398,7 @@ impl ReportedResources {
             differing,
             modified,
             unapplied,
+            hooks: resources.iter().filter(|it| it.hook).map(ResourceStatus::key).collect(),
             comparison: ComparisonState::default(),
         }
     }
@@ -401,12 +406,17 @@ impl ReportedResources {
     /// Returns whether no resource is listed.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.desired.is_empty() && self.extraneous.is_empty()
+        self.desired.is_empty() && self.extraneous.is_empty() && self.hooks.is_empty()
     }
 
-    /// Returns the keys of all listed resources.
+    /// Returns the keys of the listed resources, without the hooks.
     pub fn keys(&self) -> impl Iterator<Item = &ResourceKey> {
         self.desired.iter().chain(&self.extraneous)
+    }
+
+    /// Returns the keys of everything that the Application may own.
+    pub fn inventory(&self) -> impl Iterator<Item = &ResourceKey> {
+        self.keys().chain(&self.hooks)
     }
 }
 

@@ -49,7 +49,7 @@ impl Executor {
         let known = self.forgotten.extract_if(.., is_same).last();
         let (known_assignment, known_keys) = known.map(|known| (known.assignment, known.reported)).unwrap_or_default();
         let last = self.rules.of(application, uid).last;
-        let reported = last.map_or(known_keys, |last| last.resources.keys().cloned().collect());
+        let reported = last.map_or(known_keys, |last| last.resources.inventory().cloned().collect());
         self.forgotten.push(UntrackedDeletion { tombstone, assignment: assignment.or(known_assignment), reported });
         self.search();
     }

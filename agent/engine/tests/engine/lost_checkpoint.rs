@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use windlass_engine::DryRun;
+use windlass_engine::{DeletionProgress, DryRun};
 use windlass_formats::time::Millis;
 use windlass_model::{
     ids::Epoch,
@@ -10,7 +10,7 @@ use windlass_model::{
     status::{ResourceOrigin, SyncStatus},
 };
 use windlass_protocol::{
-    message::Automated,
+    message::{Automated, Cascade},
     rules::{ApplicationRules, LastReportedStatus, ReportedResources},
 };
 
@@ -139,6 +139,25 @@ fn a_claim_that_was_kept_after_a_restore_stays_until_a_user_prunes_it() {
     driver.sync(|operation| operation.prune = true);
     driver.run(LONG);
     assert!(driver.live(CLAIM, "orders").is_none());
+}
+
+#[test]
+fn a_hook_that_has_left_git_stays_until_its_application_is_deleted() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.release(&[config("a", "1"), hook("migrate", "PreSync", "ok")]);
+    driver.run(LONG);
+    driver.release(&[config("a", "2")]);
+    driver.run(LONG);
+    for _ in 0..2 {
+        lose_checkpoint(&mut driver, 1, |_| {});
+        assert_eq!(driver.writes(), [""; 0]);
+        assert_eq!(driver.status().sync, SyncStatus::Synced);
+    }
+    assert!(driver.live("Job", "migrate").is_some());
+    driver.reconciler.end(Cascade::Foreground);
+    driver.run(LONG);
+    assert_eq!(driver.status().end, Some(DeletionProgress::Done));
+    assert!(driver.live("Job", "migrate").is_none());
 }
 
 /// Restarts the agent without a checkpoint, with this report and rollback target.

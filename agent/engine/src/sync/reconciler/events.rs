@@ -84,7 +84,7 @@ impl Reconciler {
         }
         if let Some(last) = last {
             // No UID is recalled, so only its tracking annotation makes a resource this Application's own.
-            self.cache.intend(last.resources.keys().cloned());
+            self.cache.intend(last.resources.inventory().cloned());
             hub_restore::recall_kept(&mut self.record, &last);
             rebuild::recall(&mut self.record, &last);
             self.history.recall(&last);
