@@ -411,6 +411,16 @@ impl LiveCache {
         }
     }
 
+    /// Returns whether inserting `object` would change nothing. While its kind is being listed, every event counts.
+    pub(crate) fn is_current(&self, key: &ResourceKey, object: &Packed) -> bool {
+        let is_same = |known: &Live| {
+            known.owner == Owner::Ours
+                && known.object.resource_version() == object.resource_version()
+                && known.object == *object
+        };
+        self.live.get(key).is_some_and(is_same) && self.watches(key).all(|watch| watch.pending.is_none())
+    }
+
     /// Adds or updates a live object, unless a newer version is cached.
     pub(crate) fn insert(&mut self, object: Packed, context: &AssessmentContext<'_>) {
         let key = object.key();

@@ -208,6 +208,8 @@ impl Reconciler {
             LiveChange::Gone { key, .. } => key.clone(),
         };
         match change {
+            // A watch repeats the response to each write, which need not be parsed and compared twice.
+            LiveChange::Present(object) if self.cache.is_current(&key, &object) => {}
             LiveChange::Present(object) => {
                 let tracking =
                     tracking::tracked_by(&object).is_some_and(|name| name == self.inputs.assignment.tracking_name);
