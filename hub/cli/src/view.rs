@@ -16,7 +16,7 @@ use windlass_model::{
 };
 
 pub(crate) use self::{
-    blockers::{WAITING_COLUMNS, blockers, other_conditions, waiting_row},
+    blockers::{WAITING_COLUMNS, blockers, has_condition_or_blocker, other_conditions, waiting_row},
     result::operation_rows,
 };
 use crate::output::{Output, Table, clean};

@@ -137,7 +137,7 @@ pub(crate) struct ListApps {
     /// List only Applications that deploy to this cluster (name or server URL)
     #[arg(short, long, value_name = "CLUSTER")]
     cluster: Option<String>,
-    /// List only Applications with a condition of one of these types, such as UnappliedEdits (comma-separated)
+    /// List only Applications with one of these conditions or blockers, such as UnappliedEdits (comma-separated)
     #[arg(long, value_name = "TYPE", value_delimiter = ',')]
     condition: Vec<String>,
     /// List only Applications with a blocker, and show its reasons
@@ -266,7 +266,6 @@ impl ListApps {
             let written = ["name", "server"].map(|field| json::text(spec, &["destination", field]));
             names.iter().any(|name| written.contains(&name.as_str()))
         };
-        let mut conditions = ApplicationStatus::of(app).conditions();
         let is_among = |wanted: &[String], status: &str| {
             wanted.is_empty() || wanted.iter().any(|it| it.eq_ignore_ascii_case(status))
         };
@@ -275,7 +274,7 @@ impl ListApps {
             && is_among(&self.health, view::health(app))
             && (!self.waiting || !ApplicationStatus::of(app).blockers().is_empty())
             && (self.condition.is_empty()
-                || conditions.any(|it| self.condition.iter().any(|wanted| wanted == it.kind())))
+                || self.condition.iter().any(|name| view::has_condition_or_blocker(app, name)))
             && source("repoURL", &self.repo)
             && source("path", &self.path)
             && destinations.is_none_or(destination)

@@ -94,6 +94,12 @@ pub(super) fn conditions_and_waits(app: &Value) -> Vec<&str> {
     names
 }
 
+/// Returns whether an Application has a condition or a blocker with this name.
+pub(crate) fn has_condition_or_blocker(app: &Value, name: &str) -> bool {
+    let status = ApplicationStatus::of(app);
+    status.conditions().any(|it| it.kind() == name) || status.blockers().iter().any(|it| it.reason.as_str() == name)
+}
+
 /// Returns the conditions whose cause no blocker shows.
 pub(crate) fn other_conditions(app: &Value) -> impl Iterator<Item = ConditionView<'_>> {
     let blockers = ApplicationStatus::of(app).blockers();
@@ -127,6 +133,11 @@ mod tests {
             let blockers = Vec::from_iter(reasons.iter().map(|reason| Blocker::new(*reason, "")));
             let app = json!({"status": {"conditions": conditions, "blockers": blockers}});
             assert_eq!(conditions_and_waits(&app), expected, "{reasons:?}");
+            assert!(
+                expected.iter().all(|name| has_condition_or_blocker(&app, name)),
+                "--condition accepts each of {expected:?}"
+            );
+            assert!(!has_condition_or_blocker(&app, "Paused"));
         }
     }
 }
