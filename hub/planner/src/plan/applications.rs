@@ -331,7 +331,13 @@ impl RenderJob {
         renderer: &Renderer,
     ) -> Result<Rendering, NotRendered> {
         let (rendered, mut earlier) = (&rendering.observed.bundle, Vec::new());
+        let digests = |earlier: &[Option<Rendering>]| -> Vec<_> {
+            earlier.iter().map(|it| Some(it.as_ref()?.observed.bundle.digest)).collect()
+        };
         for version in self.upgrade.versions_to_compare(rendered, &rendering.inputs) {
+            if UpgradeCheck::is_unaffected(rendered, &digests(&earlier)) {
+                break;
+            }
             // Boxed, since it is rare and would otherwise enlarge the future of every Application.
             let render = Box::new(self.render.with_renderer(version));
             if render.rules.charts.is_some() {
@@ -347,8 +353,7 @@ impl RenderJob {
                 result => earlier.push(result.ok()),
             }
         }
-        let digests: Vec<_> = earlier.iter().map(|it| Some(it.as_ref()?.observed.bundle.digest)).collect();
-        let kept = match self.upgrade.decide(rendered, &digests) {
+        let kept = match self.upgrade.decide(rendered, &digests(&earlier)) {
             UpgradeDecision::Proceed => return Ok(rendering),
             UpgradeDecision::KeepEarlier(index) => earlier.into_iter().nth(index).flatten(),
             UpgradeDecision::KeepUnrendered => None,

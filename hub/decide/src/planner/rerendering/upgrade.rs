@@ -117,13 +117,19 @@ impl UpgradeCheck {
         self.renderer.earlier().filter(|_| is_needed).collect()
     }
 
+    /// Returns whether the results so far make the remaining versions irrelevant: the oldest one renders the same manifests.
+    #[must_use]
+    pub fn is_unaffected(rendered: &BundleRef, earlier: &[Option<Digest>]) -> bool {
+        earlier.first() == Some(&Some(rendered.digest))
+    }
+
     /// Decides on the new manifests. `earlier` has the bundle of each compared version, or `None` if it failed.
     pub fn decide(&mut self, rendered: &BundleRef, earlier: &[Option<Digest>]) -> UpgradeDecision {
         if self.was_unreachable {
             self.waiting = Some(rendered.digest);
             return UpgradeDecision::KeepUnrendered;
         }
-        let Some(oldest) = earlier.first().filter(|oldest| **oldest != Some(rendered.digest)) else {
+        let Some(oldest) = earlier.first().filter(|_| !Self::is_unaffected(rendered, earlier)) else {
             return UpgradeDecision::Proceed;
         };
         let decision = match earlier.iter().position(|bundle| bundle.is_some() && *bundle == self.target) {
