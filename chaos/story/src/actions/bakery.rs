@@ -56,10 +56,6 @@ fn expect(world: &mut World, subject: &str, approves: bool, is_done: impl Fn(&Va
         if approves && text(&status, "/waitingFor") == "Approval" {
             world.runtime.block_on(world.hub.run_cli(&["rollout", "approve", BAKERY]))?;
         }
-        // A real API server gives a new CronJob a status, and the simulated one does not.
-        for cluster in clusters(world)? {
-            cluster.patch(NIGHTLY, &json!({"status": {"active": []}}));
-        }
         world.tick()?;
         status = newest(world);
     }

@@ -195,15 +195,17 @@ impl Store {
     }
 
     fn initial_fields(&self, key: &Key) -> Value {
-        let phase = match key.plural.as_str() {
-            "persistentvolumeclaims" => Some("Bound"),
-            "namespaces" => Some("Active"),
+        let status = match key.plural.as_str() {
+            "persistentvolumeclaims" => Some(json!({"phase": "Bound"})),
+            "namespaces" => Some(json!({"phase": "Active"})),
+            // A real API server does the same. Without a status, a CronJob is Progressing.
+            "cronjobs" => Some(json!({})),
             _ => None,
         };
         let uid = format!("{}-{}", self.cluster, *self.version.borrow());
         let namespace = Some(&key.namespace).filter(|namespace| !namespace.is_empty());
         json!({"metadata": {"uid": uid, "generation": 1, "namespace": namespace, "creationTimestamp": "2025-01-01T00:00:00Z"},
-            "status": phase.map(|phase| json!({"phase": phase}))})
+            "status": status})
     }
 
     /// Stores an object with a new resource version, and wakes the watches.
