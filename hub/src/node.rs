@@ -138,6 +138,7 @@ impl Node {
         tasks.spawn(monitor.run(shutdown.clone()));
         tasks.spawn(keep_keys(keeper, shutdown.clone()));
         tasks.spawn(follow_trust_bundle(Arc::clone(&trust), sealer, replica.clone(), listeners, shutdown.clone()));
+        members::raise_first_version(&replica, &bundles).await;
         parts.spawn(config, sockets, &api_runtime, &tasks, &shutdown)?;
         let peers_address = peers.local_address()?;
         let mut hub = announcement(config, Some(node), hubs.clone());

@@ -116,9 +116,10 @@ async fn a_hub_takes_a_snapshot_after_raising_the_state_version_and_when_it_stop
     let snapshots = || std::fs::read_dir(config.data.join("snapshots")).unwrap().count();
     assert_eq!(snapshots(), 0);
     let hub = Hub { node: Node::start(&config).await.unwrap(), _folder: folder };
+    assert_eq!(hub.node.replica.state().meta().version, windlass_hub_core::STATE_VERSION, "the API is already serving");
     let mut status = hub.node.replica.raft().status();
     assert!(soon(async { status.wait_for(|status| status.snapshot.is_some()).await.is_ok() }).await);
-    assert_eq!((snapshots(), hub.node.replica.state().meta().version), (1, windlass_hub_core::STATE_VERSION));
+    assert_eq!(snapshots(), 1);
     let metadata = json!({"name": "note", "namespace": "argocd"});
     hub.create(Kind::ConfigMap, json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata})).await;
     hub.node.stop().await;
