@@ -26,7 +26,7 @@ use crate::{
 
 /// The subdirectory of the data directory in which a restore builds its files. `init` refuses to run while it exists.
 pub(crate) const RESTORING: &str = ".restoring";
-pub(crate) const FIRST_NODE: u64 = 1;
+const FIRST_NODE: u64 = 1;
 
 /// The credentials and file paths that `init` created.
 #[derive(Debug)]

@@ -16,8 +16,6 @@ use windlass_hub_state::{
 };
 use windlass_raft::{Peer, Status};
 
-use crate::init::FIRST_NODE;
-
 /// The shortest interval between two checks, and the interval at which a learner's progress is checked.
 const PERIOD: Duration = Duration::from_millis(250);
 /// The longest time for which a new hub delays its API to raise the state version.
@@ -53,7 +51,8 @@ impl std::fmt::Display for MembershipChange {
 /// Raises the state version of a hub that has just been initialized. Call this before the API serves requests, which would
 /// otherwise meet the rules of the oldest version.
 pub async fn raise_first_version(replica: &Replica, bundles: &Bundles) {
-    if replica.raft().identity().node != FIRST_NODE || replica.state().next_version().is_none() {
+    // A joining hub has no state yet, and gets the version from its leader.
+    if replica.state().hubs().next().is_none() || replica.state().next_version().is_none() {
         return;
     }
     let raise = async {
