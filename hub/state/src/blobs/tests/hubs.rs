@@ -192,19 +192,22 @@ async fn installing_a_snapshot_fetches_its_manifests() {
     group.stop_hub(away).await;
     let mut digests = Vec::new();
     let mut indexes = Vec::new();
-    while leader.replica.raft().status().borrow().purged.is_none() {
+    // Whichever hub leads, the entries up to this index can arrive only in a snapshot.
+    let purged =
+        |group: &Group| group.hubs.values().map(|hub| hub.replica.raft().status().borrow().purged).min().unwrap();
+    while indexes.first().is_none_or(|first| purged(&group) < Some(*first)) {
         assert!(digests.len() < 1_000, "compaction by bytes never happened");
         digests.push(group.deploy(&format!("app-{}", digests.len())).await);
         indexes.push(soon(leader.replica.raft().read_index()).await.unwrap());
     }
+    let purged = purged(&group);
     group.start_hub(away).await;
     let hub = Arc::clone(&group.hubs[&away]);
     let mut status = hub.replica.raft().status();
-    let installed = status.wait_for(|status| status.snapshot.is_some());
-    let snapshot = soon(installed).await.unwrap().snapshot.unwrap();
-    // The snapshot's manifests must be on disk as soon as it is installed, without a repair. The hub's state may
-    // already include later entries, so it cannot tell which manifests those are.
-    let in_snapshot = indexes.partition_point(|index| *index <= snapshot);
+    soon(status.wait_for(|status| status.snapshot >= purged)).await.unwrap();
+    // The snapshot's manifests must be on disk as soon as it is installed, without a repair. The hub may already have
+    // later entries and a snapshot of its own, so its status cannot tell which manifests those are.
+    let in_snapshot = indexes.partition_point(|index| Some(*index) <= purged);
     assert!(in_snapshot > 0);
     for digest in &digests[..in_snapshot] {
         assert!(hub.bundles.manifests_here(digest).unwrap().is_ok(), "{digest}");
