@@ -306,6 +306,8 @@ pub(super) async fn check_new_namespace(fleet: &Fleet) -> Result<()> {
     let mut parent = fleet.application("relocated-parent", &repository, "apps", json!({}))?;
     parent["spec"]["destination"] = json!({"server": "https://kubernetes.default.svc", "namespace": "argocd"});
     fleet.hub.apply(&parent).await?;
+    // The hub knows the receiver only once it has rendered the parent.
+    fleet.hub.until("relocated-parent", |parent| same(parent, "/status/sync/status", "OutOfSync")).await?;
 
     fleet.hub.patch("relocated", &json!({"spec": {"destination": {"namespace": "relocated-new"}}})).await?;
     fleet.hub.until("relocated", |application| is_pending(application, true)).await?;
