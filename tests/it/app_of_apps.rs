@@ -413,7 +413,7 @@ fn deleting_the_older_application_of_a_cycle_keeps_the_other() -> Result<()> {
         git.commit("a cycle")?;
         group.request_until_accepted(Method::POST, APPLICATIONS, Some(&child)).await?;
         setting.until("child", |it| is(it, "/status/operationState/phase", "Succeeded")).await?;
-        setting.until("platform", |it| is(it, "/status/sync/status", "OutOfSync")).await?;
+        setting.until("platform", |it| is(it, "/status/resources/0/name", "child")).await?;
 
         group.request_until_accepted(Method::DELETE, &format!("{APPLICATIONS}/child"), None).await?;
         wait_until(WAIT_DEADLINE, "the child to be deleted", async || {
