@@ -116,11 +116,16 @@ pub(super) fn edit_without_effect(evidence: &Evidence<'_>, difference: &Differen
         return false;
     }
     if inputs.policy.sync == SyncMode::Manual {
-        let unsynced = inputs
-            .steps
-            .iter()
-            .rev()
-            .take_while(|step| !matches!(step, Step::Argocd(command) if command == "sync --prune"));
+        // A rollback undoes the sync before it.
+        let mut syncs_left = 1;
+        let unsynced = inputs.steps.iter().rev().take_while(|step| {
+            match step {
+                Step::Argocd(command) if command == "sync --prune" => syncs_left -= 1,
+                Step::Argocd(command) if command.starts_with("rollback") => syncs_left += 1,
+                _ => {}
+            }
+            syncs_left > 0
+        });
         let edited = unsynced.filter_map(Step::edits).flat_map(Edits::keys).map(|target| locate(target).0).collect();
         return evidence.is_in_comparison(difference)
             && windlass.sync_status() == "OutOfSync"
@@ -183,9 +188,10 @@ pub(super) fn rollback_hooks(evidence: &Evidence<'_>, difference: &Difference) -
 
 pub(super) fn replace_bound_claim(evidence: &Evidence<'_>, difference: &Difference) -> bool {
     let Evidence { argo_cd, windlass, .. } = evidence;
+    let has_reached_broken_hook = windlass.has_created(HOOK) && windlass.has_job_condition(HOOK, "Failed");
     failed_with(argo_cd, "error when replacing")
         && failed_with(argo_cd, "for bound claims")
-        && evidence.has_windlass_synced()
+        && (evidence.has_windlass_synced() || has_reached_broken_hook)
         && !windlass.has_recreated("claim")
         && !matches!(&difference.aspect, Aspect::Field("claim", path) if path.iter().any(|key| key.starts_with("pv.kubernetes.io/")))
 }

@@ -160,14 +160,21 @@ async fn play(installation: &Installation, name: &str, change: &Change) -> Resul
                 .await?;
         }
         if !change.split.is_empty() {
-            let second = format!("{}-split", twin.name);
+            let second = receiver(twin).name;
             let mut spec = spec(installation, twin.product, repository, &second);
             spec["destination"]["namespace"] = json!(twin.name);
+            // Argo CD fails the sync if the first Application prunes the resource while the second applies it.
+            spec["syncPolicy"]["retry"]["limit"] = json!(5);
             create_application(installation, twin.product, &second, spec).await?;
         }
         *count = count_commands(installation, twin, &second, Some(&change.until)).await?;
     }
     Ok(commands)
+}
+
+/// Returns the second Application of a change, which only a split creates.
+fn receiver(twin: &Twin) -> Twin {
+    Twin { product: twin.product, name: format!("{}-split", twin.name) }
 }
 
 /// Waits for the result of a change, and runs a command whenever the product needs one.
@@ -178,7 +185,9 @@ async fn count_commands(
     goal: Option<&Goal>,
 ) -> Result<usize> {
     for count in 0..=COMMANDS_MAX {
+        let mut last_seen = None;
         let next = poll_every(POLL_INTERVAL, DEADLINE, format!("the change of {}", twin.name), async || {
+            let earlier = last_seen.take();
             let application = installation.application(twin).await?;
             let status = &application["status"];
             let is_idle = application["operation"].is_null() && status["operationState"]["phase"] != "Running";
@@ -186,11 +195,16 @@ async fn count_commands(
                 if status["sync"]["status"] == "Synced" && is_reached(installation, twin, goal).await? {
                     return Ok(Some(None));
                 }
-                if let Some(command) = needed_command(twin, status, revision) {
+                // Right after a sync, the comparison may not have seen its last writes, so a need must last.
+                last_seen = needed_command(twin, status, revision);
+                if let Some(command) = earlier.filter(|earlier| last_seen.as_ref() == Some(earlier)) {
+                    println!("{} needs `{command}`, with the blockers {}", twin.name, status["blockers"]);
                     return Ok(Some(Some(command)));
                 }
             }
             installation.refresh(twin).await?;
+            // Argo CD's periodic refresh is off, so the second Application needs requests too.
+            installation.refresh(&receiver(twin)).await?;
             bail!("{status}")
         });
         let Some(command) = next.await? else { return Ok(count) };
