@@ -255,7 +255,7 @@ impl Reconciler {
                 let failure = if let Outcome::Failed(failure) = outcome { Some(failure) } else { None };
                 self.record.settle_save(failure, now);
             }
-            Purpose::Refresh => {}
+            Purpose::Refresh => self.observer.end_discovery(),
             Purpose::Observe(kind) => match outcome {
                 Outcome::Observed(objects) => {
                     self.cache.observed(&kind, action, objects, &self.inputs.assessment(&self.operations));

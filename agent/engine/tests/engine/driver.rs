@@ -57,6 +57,8 @@ pub(crate) struct Driver {
     pub(crate) conflicts: Option<(&'static str, &'static str)>,
     /// The prefix of the names whose writes get no response until [`Self::time_out`] is called.
     pub(crate) hangs: Option<&'static str>,
+    /// Whether API discovery gets no response until [`Self::time_out`] is called.
+    pub(crate) is_discovery_slow: bool,
     hanging: Vec<windlass_engine::ActionId>,
     /// The manifests that bundles share, by their text, as in the agent. With `None`, no bundle reuses any earlier result.
     pub(crate) loaded: Option<BTreeMap<String, Packed>>,
@@ -120,6 +122,7 @@ impl Driver {
             cluster_facts: None,
             conflicts: None,
             hangs: None,
+            is_discovery_slow: false,
             hanging: Vec::new(),
             loaded: Some(BTreeMap::new()),
             started: false,
@@ -301,6 +304,7 @@ impl Driver {
             self.disk = Some(serde_json::from_str(&text).unwrap());
         }
         if matches!((&action.work, self.hangs), (Work::Apply(apply), Some(prefix)) if apply.key.name.starts_with(prefix))
+            || (self.is_discovery_slow && matches!(action.work, Work::RefreshKinds))
         {
             self.hanging.push(action.id);
             return true;

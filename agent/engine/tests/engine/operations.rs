@@ -379,6 +379,27 @@ fn custom_resources_wait_for_their_definition() {
 }
 
 #[test]
+fn a_slow_discovery_fails_no_sync_of_a_new_kind() {
+    let definition = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": {"name": "widgets.example.com"}, "spec": {"group": "example.com", "scope": "Namespaced",
+        "names": {"kind": "Widget"}, "versions": [{"name": "v1"}]}});
+    for (answers, expected) in [(true, OperationPhase::Succeeded), (false, OperationPhase::Failed)] {
+        let mut driver = Driver::new(Some(ALL));
+        driver.run(Millis(1_000));
+        driver.cluster.apply(&definition, "operator", windlass_engine::DryRun::No).unwrap();
+        driver.is_discovery_slow = true;
+        driver.release(&[json!({"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "one"}})]);
+        driver.run(Millis(10_000));
+        assert_eq!(phase(&driver).0, OperationPhase::Running, "{:?}", phase(&driver));
+        if answers {
+            driver.reconciler.handle_kinds(driver.cluster.kinds());
+        }
+        driver.run(Millis(120_000));
+        assert_eq!(phase(&driver).0, expected, "{:?}", phase(&driver));
+    }
+}
+
+#[test]
 fn denied_objects_end_a_sync_before_it_begins() {
     let mut driver = Driver::new(Some(ALL));
     driver.assignment.policy.permitted.namespaces = vec!["default".to_owned()];

@@ -121,6 +121,9 @@ struct Rediscovery {
     is_wanted: bool,
     attempts: u32,
     not_before: Millis,
+    /// The start of the latest request, and of the latest one that has ended.
+    started_at: Option<Millis>,
+    ended_start: Option<Millis>,
 }
 
 /// The result of [`Observer::scan`].
@@ -169,6 +172,16 @@ impl Observer {
         self.rediscovery.not_before
     }
 
+    /// Records that the latest request for API discovery has ended.
+    pub(crate) const fn end_discovery(&mut self) {
+        self.rediscovery.ended_start = self.rediscovery.started_at;
+    }
+
+    /// Returns whether an API discovery that started at or after `time` has ended.
+    pub(crate) fn has_discovered_since(&self, time: Millis) -> bool {
+        self.rediscovery.ended_start.is_some_and(|start| start >= time)
+    }
+
     /// Pauses or resumes all requests.
     pub(crate) const fn defer(&mut self, is_deferred: bool) {
         self.is_deferred = is_deferred;
@@ -194,6 +207,7 @@ impl Observer {
             return None;
         }
         self.rediscovery.is_wanted = false;
+        self.rediscovery.started_at = Some(now);
         Some(schedule.start(Work::RefreshKinds, Purpose::Refresh))
     }
 

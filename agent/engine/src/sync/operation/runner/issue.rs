@@ -21,7 +21,7 @@ use crate::{
     prepare,
     resume::RevealedEdits,
     status::resource_name,
-    sync::inputs::{live_cache::CacheLookup, live_objects::Live},
+    sync::inputs::{live_cache::CacheLookup, live_objects::Live, schedule::Purpose},
     takeover, tracking,
 };
 
@@ -131,14 +131,18 @@ impl Runner<'_> {
         };
         let defined = comes || comparison.is_some_and(|comparison| comparison.placed.defines.contains_key(kind));
         let waited = now.since(since);
-        let timeout = if defined { self.inputs.environment.settings.crd_timeout } else { LOOK_UP_TIMEOUT };
+        // An older discovery may predate the CRD, and a new one can take seconds in a large cluster.
+        let may_exist = defined || !self.observer.has_discovered_since(since);
+        let timeout = if may_exist { self.inputs.environment.settings.crd_timeout } else { LOOK_UP_TIMEOUT };
         if waited >= timeout {
             task.state = TaskState::Failed;
             task.message = unserved_message(task, kind, self.observer.kinds());
             return false;
         }
         let due = self.observer.rediscover_with_backoff(now);
-        self.schedule.wake(due.max(now.plus(Millis(1))).min(since.plus(timeout)));
+        let deadline = since.plus(timeout);
+        let is_asking = self.schedule.is_in_flight(&Purpose::Refresh);
+        self.schedule.wake(if is_asking { deadline } else { due.max(now.plus(Millis(1))).min(deadline) });
         false
     }
 
@@ -299,7 +303,7 @@ pub(super) fn new_apply(key: &ResourceKey, manifest: Arc<Value>, mode: ApplyMode
     }
 }
 
-/// How long discovery is retried for an unknown kind whose CRD is not expected.
+/// How long discovery is retried, at least, for an unknown kind whose CRD is not expected.
 const LOOK_UP_TIMEOUT: Millis = Millis(1_500);
 /// The retry interval after a temporary failure.
 const NOT_YET_RETRY: Millis = Millis(500);
