@@ -1,7 +1,7 @@
 # Builds the images windlass-hub, windlass-agent and windlass from binaries that are already compiled. At the root of the repository:
 #
 #   cargo build --release -p windlass-agent
-#   docker build -f deploy/Dockerfile --target windlass-agent -t windlass-agent:0.4.0 .
+#   docker build -f deploy/Dockerfile --target windlass-agent -t windlass-agent:0.5.0 .
 #
 # The C library comes from BASE, so BASE must be at least as new as the distribution on which the binaries were compiled.
 # deploy/release/images builds this same file without BASE: it replaces the stage `collect` with the build machine's files.

@@ -1,4 +1,4 @@
-# Builds a release for amd64 and arm64. A tag such as v0.4.0 also publishes it; a manual run only builds it.
+# Builds a release for amd64 and arm64. A tag such as v0.5.0 also publishes it; a manual run only builds it.
 # Publishing needs the secrets COSIGN_PRIVATE_KEY and COSIGN_PASSWORD, from `cosign generate-key-pair`.
 name: release
 

@@ -140,7 +140,7 @@ fn fill(bundles: &Bundles, count: usize) -> State {
             writes.push(create(Kind::Application, "argocd", &name, &application(&name, &cluster)));
             let (digest, lease) = bundles.put(&manifests(&name)).unwrap();
             drop(lease);
-            let change = change(&name, &cluster, BundleRef { digest, revision: "0".repeat(40) });
+            let change = change(&name, &cluster, BundleRef::new(digest, "0".repeat(40)));
             changes.push(PlannedChange { generation: 1, replaces: None, change });
         }
         apply(Command::Write { writes });

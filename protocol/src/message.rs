@@ -23,12 +23,13 @@ pub(crate) mod site_action;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use windlass_formats::{json::Json, time::Millis};
+use windlass_formats::{added, json::Json, time::Millis};
 use windlass_model::{
     ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, OperationId, Ordinal, ReceiptSeq},
     manifest::ResourceKey,
     permitted::{KindPattern, Permitted},
     resource::CONTROL_NAMESPACE,
+    version::ProductVersion,
 };
 
 pub use self::{
@@ -254,6 +255,17 @@ pub struct BundleRef {
     pub digest: Digest,
     /// The source revision that the bundle was rendered from, as shown in `status.sync.revision`.
     pub revision: String,
+    /// The oldest agent that can apply the manifests, if some supported agent cannot.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub min_agent_version: Option<ProductVersion>,
+}
+
+impl BundleRef {
+    /// Returns a reference to a bundle that every supported agent can apply.
+    #[must_use]
+    pub const fn new(digest: Digest, revision: String) -> Self {
+        Self { digest, revision, min_agent_version: None }
+    }
 }
 
 /// The list of resources in a bundle. It is stored and transferred as a blob.

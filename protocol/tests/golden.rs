@@ -51,7 +51,7 @@ fn application() -> NamespacedName {
 }
 
 fn bundle(byte: u8) -> BundleRef {
-    BundleRef { digest: Digest([byte; 32]), revision: text("abc") }
+    BundleRef::new(Digest([byte; 32]), text("abc"))
 }
 
 fn key() -> ResourceKey {

@@ -520,7 +520,7 @@ mod tests {
         let digest = Digest::of(b"");
         let stored = json!({
             "lastAsked": 7,
-            "farewell": BundleRef { digest, revision: "main".to_owned() },
+            "farewell": BundleRef::new(digest, "main".to_owned()),
             "sickness": {"release": digest, "good": null, "isSettled": true, "objects": []},
         });
         let point: ResumePoint = serde_json::from_value(stored).unwrap();

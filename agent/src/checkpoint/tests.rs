@@ -14,7 +14,7 @@ impl Checkpoint {
 }
 
 fn assignment(name: &str, bundle: Digest) -> Assignment {
-    let bundle = BundleRef { digest: bundle, revision: "abc".into() };
+    let bundle = BundleRef::new(bundle, "abc".into());
     Assignment {
         application: NamespacedName::new("argocd", name),
         uid: format!("uid-{name}"),
@@ -93,7 +93,7 @@ fn garbage_collection_removes_only_unreferenced_blobs() {
     let coming = put_bundle(&checkpoint, "coming");
     // This bundle's hooks run when the Application is deleted, so it must be kept even if a newer bundle is rolled out.
     let hooks = put_bundle(&checkpoint, "hooks");
-    let bundle = BundleRef { digest: hooks, revision: String::new() };
+    let bundle = BundleRef::new(hooks, String::new());
     let point = ResumePoint { delete_hook_bundle: Some(bundle), ..ResumePoint::default() };
     checkpoint.save_resume(&[(NamespacedName::new("argocd", "a"), point)]).unwrap();
     assert_eq!(checkpoint.collect_garbage().unwrap(), 2);

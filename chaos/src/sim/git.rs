@@ -171,7 +171,7 @@ impl Git {
         let digest = Digest::of(&index);
         blobs.push((digest, Arc::new(index)));
         let crashes = directory.manifests.values().any(|manifest| json::at(manifest, &["spec", CRASHES]).is_some());
-        Ok(Rendered { crashes, bundle: BundleRef { digest, revision: format!("{commit:040x}") }, blobs, kinds })
+        Ok(Rendered { crashes, bundle: BundleRef::new(digest, format!("{commit:040x}")), blobs, kinds })
     }
 }
 

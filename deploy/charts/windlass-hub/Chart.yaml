@@ -2,8 +2,8 @@ apiVersion: v2
 name: windlass-hub
 description: Highly available Windlass hubs, which deliver Git to fleets of Kubernetes clusters
 type: application
-version: 0.4.0
-appVersion: 0.4.0
+version: 0.5.0
+appVersion: 0.5.0
 kubeVersion: ">=1.30.0-0"
 keywords: [gitops, argo-cd, fleet]
 annotations:

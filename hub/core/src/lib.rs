@@ -89,7 +89,7 @@ pub use self::{
 /// During an upgrade, old and new hubs apply the same log entries and must compute identical bytes. Every change to
 /// `apply`, including the statuses that it writes, must therefore be guarded by a [`feature::Feature`]. The Windlass
 /// version in `.ci/released` has state version 8, so the next such change must raise this to 9.
-pub const STATE_VERSION: u32 = 8;
+pub const STATE_VERSION: u32 = 9;
 /// The oldest state version that this build can read. New hub clusters start at this version, so raising it changes how
 /// old logs are replayed.
 pub const STATE_VERSION_MIN: u32 = 5;

@@ -176,7 +176,7 @@ impl Fleet {
                 cluster: Some(uid(member)),
                 tracking_name: name(member).name,
                 namespace: "shop".to_owned(),
-                target: Some(BundleRef { digest: Digest::of(content.as_bytes()), revision: content.to_owned() }),
+                target: Some(BundleRef::new(Digest::of(content.as_bytes()), content.to_owned())),
                 policy: AssignmentPolicy { automated: Some(Automated::default()), ..AssignmentPolicy::default() },
                 conditions: Vec::new(),
                 source_type: "Directory".to_owned(),

@@ -543,7 +543,7 @@ fn an_application_reports_agent_pending_until_an_agent_joins() {
 /// Returns a rendering result whose manifests are all applied by an agent.
 fn observed() -> RenderedSources {
     RenderedSources {
-        bundle: BundleRef { digest: Digest::of(b"manifests"), revision: "1".to_owned() },
+        bundle: BundleRef::new(Digest::of(b"manifests"), "1".to_owned()),
         source_type: "Directory".to_owned(),
         images: Vec::new(),
         kinds: Vec::new(),

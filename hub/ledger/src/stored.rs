@@ -238,7 +238,7 @@ mod tests {
             let mut version = || {
                 let mut own = rules(1_300);
                 own.ignored.retain(|_| random.chance(90));
-                let bundle = BundleRef { digest: Digest::of(b""), revision: String::new() };
+                let bundle = BundleRef::new(Digest::of(b""), String::new());
                 Arc::new(Version::new(bundle, Placement::default()).with_rules(own))
             };
             let entry = |version| Entry {

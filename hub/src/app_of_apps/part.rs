@@ -460,7 +460,7 @@ fn release(
     let application = assignment.application.clone();
     let named = [assignment.target.as_ref(), assignment.released.as_ref()].into_iter().flatten();
     let revision = named.filter(|bundle| bundle.digest == *whole).map(|bundle| bundle.revision.clone()).next();
-    let bundle = BundleRef { digest: stage.bundle, revision: revision.unwrap_or_default() };
+    let bundle = BundleRef::new(stage.bundle, revision.unwrap_or_default());
     let (support, part) = (wave_support(state, &cluster), state.on_agent(&application));
     let operation = request::for_wave(asked, &assignment.policy, order::wave(&stage.manifest), is_last)
         .and_then(|operation| support.adapt(operation, !stage.hooks.is_empty() && asked.is_some()))

@@ -116,7 +116,7 @@ impl World {
             cluster: Some(CLUSTER.to_owned()),
             tracking_name: name.to_owned(),
             namespace: "shop".to_owned(),
-            target: Some(BundleRef { digest, revision: "abc".to_owned() }),
+            target: Some(BundleRef::new(digest, "abc".to_owned())),
             policy: AssignmentPolicy { automated, ..AssignmentPolicy::default() },
             conditions: Vec::new(),
             source_type: "Directory".to_owned(),

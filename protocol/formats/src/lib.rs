@@ -5,6 +5,7 @@
 //! The hub's state machine calls this crate, so a result that it stores must not change within a state version. This
 //! crate uses no sockets, clocks, randomness or disk. A test enforces this.
 
+pub mod added;
 pub mod backoff;
 pub mod challenge;
 pub mod fair;

@@ -47,6 +47,7 @@ pub mod site;
 pub mod sops;
 pub mod sources;
 pub mod status;
+pub mod version;
 pub mod views;
 pub mod windows;
 

@@ -123,7 +123,7 @@ fn bundle(hub: &mut Hub, manifests: &[&str]) -> BundleRef {
     let index = codec::to_bytes(&BundleIndex::V1 { resources }, BLOB_BYTES_MAX).unwrap();
     let digest = Digest::of(&index);
     hub.blobs.insert(digest, index);
-    BundleRef { digest, revision: "abc".to_owned() }
+    BundleRef::new(digest, "abc".to_owned())
 }
 
 fn assignment(name: &str, target: &BundleRef) -> Assignment {

@@ -459,7 +459,7 @@ fn put_bundle(state: &mut State, manifests: &[Value]) -> BundleRef {
     let index = codec::to_bytes(&BundleIndex::V1 { resources }, BLOB_BYTES_MAX).expect("indexes of tests are small");
     let digest = Digest::of(&index);
     state.blobs.insert(digest, index);
-    BundleRef { digest, revision: digest.short() }
+    BundleRef::new(digest, digest.short())
 }
 
 fn validity() -> Result<Validity> {

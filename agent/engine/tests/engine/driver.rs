@@ -141,7 +141,7 @@ impl Driver {
     pub(crate) fn release(&mut self, manifests: &[Value]) -> Digest {
         let digest = Digest::of(Value::from(manifests.to_vec()).to_string().as_bytes());
         self.bundles.insert(digest, manifests.to_vec());
-        let bundle = BundleRef { digest, revision: digest.short() };
+        let bundle = BundleRef::new(digest, digest.short());
         self.assignment.target = Some(bundle.clone());
         self.assignment.released = Some(bundle);
         self.assignment.ordinal = self.assignment.ordinal.next();

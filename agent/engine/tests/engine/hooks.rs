@@ -167,7 +167,7 @@ fn a_rollback_waits_for_no_hook() {
     driver.release(&after);
     driver.run(SECOND);
     driver.assignment.policy.automated = None;
-    driver.sync(|operation| operation.bundle = Some(BundleRef { digest: older, revision: older.short() }));
+    driver.sync(|operation| operation.bundle = Some(BundleRef::new(older, older.short())));
     driver.run(Millis(100));
     assert!(driver.live("Job", "migrate").is_none());
     assert_eq!(driver.live("ConfigMap", "a").unwrap()["data"]["value"], "0");

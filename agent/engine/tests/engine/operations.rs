@@ -620,7 +620,7 @@ fn automated_sync_reapplies_a_revision_after_a_manual_rollback() {
     driver.release(&[config("a", "2")]);
     driver.sync(|_| {});
     driver.run(SECOND);
-    driver.sync(|operation| operation.bundle = Some(BundleRef { digest: first, revision: first.short() }));
+    driver.sync(|operation| operation.bundle = Some(BundleRef::new(first, first.short())));
     driver.run(SECOND);
     assert_eq!(driver.live("ConfigMap", "a").unwrap()["data"]["value"], "1");
     driver.assignment.policy.automated = Some(Automated { prune: false, self_heal: false, allow_empty: false });
@@ -637,7 +637,7 @@ fn a_rollback_keeps_resources_that_may_contain_data() {
     driver.run(SECOND);
     driver.release(&[config("a", "2"), config("b", "1"), annex]);
     driver.run(SECOND);
-    let back = BundleRef { digest: first, revision: first.short() };
+    let back = BundleRef::new(first, first.short());
     driver.assignment.released = Some(back.clone());
     driver.assign();
     driver.run(MINUTE);

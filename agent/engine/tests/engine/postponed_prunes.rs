@@ -20,7 +20,7 @@ fn with_unreleased_removal(automated: Option<Automated>) -> (Driver, Option<Bund
     driver.run(MINUTE);
     let (released, digest) = (driver.assignment.released.clone(), Digest::of(b"without the child"));
     driver.bundles.insert(digest, vec![config("kept", "1")]);
-    driver.assignment.target = Some(BundleRef { digest, revision: "r2".to_owned() });
+    driver.assignment.target = Some(BundleRef::new(digest, "r2".to_owned()));
     driver.postpones = true;
     driver.assign();
     (driver, released)

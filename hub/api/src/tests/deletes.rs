@@ -195,7 +195,7 @@ pub(super) async fn deploy(hub: &Hub, name: &str, finalizers: &[&str], cluster: 
         cluster: Some(cluster.to_owned()),
         tracking_name: name.to_owned(),
         namespace: "shop".to_owned(),
-        target: Some(BundleRef { digest: Digest::of(b"manifests"), revision: "r1".to_owned() }),
+        target: Some(BundleRef::new(Digest::of(b"manifests"), "r1".to_owned())),
         policy: AssignmentPolicy::default(),
         conditions: Vec::new(),
         source_type: String::new(),

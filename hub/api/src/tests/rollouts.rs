@@ -34,7 +34,7 @@ fn scope() -> ScopeId {
 }
 
 fn version(revision: &str) -> Arc<Version> {
-    let bundle = BundleRef { digest: Digest::of(revision.as_bytes()), revision: revision.to_owned() };
+    let bundle = BundleRef::new(Digest::of(revision.as_bytes()), revision.to_owned());
     Arc::new(Version::new(bundle, Placement::default()))
 }
 

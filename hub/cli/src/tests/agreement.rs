@@ -131,7 +131,7 @@ fn refused_by_hub(tree: &MemoryTree) -> BTreeSet<String> {
         let PreparedApplication::Render(prepared) = planner.prepare(&key.name, record) else { return true };
         let kinds = windlass_model::kinds::ManifestKind::of_all(&rendered(tree, &prepared.sources[0].path));
         let change = prepared.finish(Ok(RenderedSources {
-            bundle: BundleRef { digest: Digest::of(b"manifests"), revision: "commit".to_owned() },
+            bundle: BundleRef::new(Digest::of(b"manifests"), "commit".to_owned()),
             source_type: "Directory".to_owned(),
             images: Vec::new(),
             kinds,

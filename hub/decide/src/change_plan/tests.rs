@@ -50,7 +50,7 @@ fn edit(number: usize, value: usize) -> ApplicationChange {
         labels: Vec::new(),
         annotations: Vec::new(),
     };
-    let bundle = BundleRef { digest: Digest::of(b""), revision: String::new() };
+    let bundle = BundleRef::new(Digest::of(b""), String::new());
     let version = Arc::new(Version::new(bundle, placement));
     let map =
         |data: Value| vec![json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "m"}, "data": data})];

@@ -112,8 +112,7 @@ impl DeploymentLog {
         let status = application.get("status")?;
         let is_verified = !render.rules.requires_signatures()
             || render.requirement.is_some_and(|rules| verified_bundles::contains(status, rules, digest));
-        (is_as_deployed && is_verified)
-            .then(|| BundleRef { digest, revision: json::text(entry, &["revision"]).to_owned() })
+        (is_as_deployed && is_verified).then(|| BundleRef::new(digest, json::text(entry, &["revision"]).to_owned()))
     }
 }
 

@@ -126,13 +126,13 @@ mod tests {
         let application = NamespacedName::new("argocd", "web");
         let outdated = OutdatedTarget {
             version: 6,
-            target: Some(BundleRef { digest: digest("old"), revision: "c1".to_owned() }),
+            target: Some(BundleRef::new(digest("old"), "c1".to_owned())),
             released: released.map(digest),
             has_same_sources: true,
             uses_plugin: false,
             result: Rerendered { application, uid: "u1".to_owned(), version: 7, held: None },
         };
-        let rendered = BundleRef { digest: digest(content), revision: revision.to_owned() };
+        let rendered = BundleRef::new(digest(content), revision.to_owned());
         outdated.decide(&rendered, earlier.map(digest)).held == Some(rendered.digest)
     }
 

@@ -229,10 +229,7 @@ fn the_hubs_api_needs_no_agent() {
         let PreparedApplication::Render(render) = Applications::new(&state).prepare(&name, record) else {
             panic!("blocked")
         };
-        let bundle = windlass_protocol::message::BundleRef {
-            digest: windlass_model::ids::Digest::of(b"x"),
-            revision: String::new(),
-        };
+        let bundle = windlass_protocol::message::BundleRef::new(windlass_model::ids::Digest::of(b"x"), String::new());
         let source_type = "Directory".to_owned();
         let (images, kinds, warnings) = (Vec::new(), Vec::new(), Vec::new());
         let change = render.finish(Ok(RenderedSources {

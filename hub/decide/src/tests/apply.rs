@@ -226,7 +226,7 @@ impl Hub {
 }
 
 pub(crate) fn bundle(content: &str) -> BundleRef {
-    BundleRef { digest: Digest::of(content.as_bytes()), revision: format!("commit-of-{content}") }
+    BundleRef::new(Digest::of(content.as_bytes()), format!("commit-of-{content}"))
 }
 
 pub(crate) fn change(name: &str, uid: &str, content: &str, automated: bool) -> TargetChange {

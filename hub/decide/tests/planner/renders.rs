@@ -39,7 +39,7 @@ pub(super) fn spec(cluster: &str) -> Value {
 
 pub(super) fn rendered(content: &str) -> RenderedSources {
     RenderedSources {
-        bundle: BundleRef { digest: Digest::of(content.as_bytes()), revision: content.to_owned() },
+        bundle: BundleRef::new(Digest::of(content.as_bytes()), content.to_owned()),
         source_type: "Directory".to_owned(),
         images: Vec::new(),
         kinds: Vec::new(),

@@ -113,7 +113,7 @@ mod tests {
     }
 
     fn version(random: &mut Random) -> Arc<Version> {
-        let bundle = BundleRef { digest: Digest::of(&random.below(2).to_le_bytes()), revision: String::new() };
+        let bundle = BundleRef::new(Digest::of(&random.below(2).to_le_bytes()), String::new());
         Arc::new(Version::new(bundle, Placement::default()))
     }
 

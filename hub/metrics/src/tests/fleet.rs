@@ -160,7 +160,7 @@ impl Fleet {
                 cluster: Some(cluster.clone()),
                 tracking_name: name.name.clone(),
                 namespace: set.to_owned(),
-                target: Some(BundleRef { digest: Digest::of(revision.as_bytes()), revision: revision.to_owned() }),
+                target: Some(BundleRef::new(Digest::of(revision.as_bytes()), revision.to_owned())),
                 policy: AssignmentPolicy { automated: Some(Automated::default()), ..AssignmentPolicy::default() },
                 conditions: Vec::new(),
                 source_type: "Directory".to_owned(),

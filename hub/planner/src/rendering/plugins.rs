@@ -355,7 +355,7 @@ impl PluginWork {
                 // This also fetches the manifests that only other hubs have.
                 let manifests = bundles.manifests(&digest).await.map_err(|error| transient(&error))?;
                 let Some(Rerouted { manifests: None, warnings }) = self.reroute(&manifests) else { return Ok(None) };
-                let bundle = BundleRef { digest, revision: revision(self.opened.iter().map(|it| &it.commit)) };
+                let bundle = BundleRef::new(digest, revision(self.opened.iter().map(|it| &it.commit)));
                 let namespace = self.application.namespace();
                 let observed =
                     work::observe(renderer, &manifests, bundle, run.source_type.clone(), namespace, warnings);

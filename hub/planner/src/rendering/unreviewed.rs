@@ -153,7 +153,7 @@ impl Renderer {
         let Some(read) = rendering.read.clone() else { return };
         let remotes: Box<[RemoteVersion]> = rendering.remotes.as_slice().into();
         let bytes = read.paths().map(|path| path.len() + 3 * STRING_OVERHEAD).sum::<usize>() + size_of_val(&*remotes);
-        let BundleRef { digest: bundle, revision } = rendering.observed.bundle.clone();
+        let BundleRef { digest: bundle, revision, .. } = rendering.observed.bundle.clone();
         let known = KnownReads { generation: record.generation, bundle, revision, read, remotes };
         lock(&self.reads).insert(Digest::of(record.uid.as_bytes()), known, bytes);
     }

@@ -151,7 +151,7 @@ impl Work {
             _ => AttemptError::Interrupted(error.to_string()),
         })?;
         metrics.peaks.observe_bundle(bundle.sizes);
-        let stored = BundleRef { digest: bundle.digest, revision: self.revision.clone() };
+        let stored = BundleRef::new(bundle.digest, self.revision.clone());
         let observed = observe(&self.renderer, &manifests, stored, sources::join(types), namespace, warnings);
         self.renderer.capture(manifests, has_charts);
         let inputs = self.inputs(&read, environment_reads);
@@ -243,7 +243,7 @@ impl Work {
         inputs.sort_unstable();
         inputs.dedup();
         let read = RenderReads { shared: Arc::clone(&shared.read), ..missing };
-        let bundle = BundleRef { digest: shared.observed.bundle.digest, revision: self.revision.clone() };
+        let bundle = BundleRef::new(shared.observed.bundle.digest, self.revision.clone());
         Rendering {
             observed: RenderedSources { bundle, ..shared.observed.clone() },
             unreadable: Arc::clone(&shared.unreadable),

@@ -136,7 +136,7 @@ impl Content {
             labels: (label != 0).then(|| ("a".to_owned(), label.to_string())).into_iter().collect(),
             annotations: Vec::new(),
         };
-        Version::new(BundleRef { digest, revision: commit.to_string() }, placement)
+        Version::new(BundleRef::new(digest, commit.to_string()), placement)
     }
 }
 

@@ -47,7 +47,7 @@ impl AgentWaves {
         let is_syncing = machine.is_operating() || part.is_some_and(|part| self.needs_comparison(part));
         let whole = parent.target.as_ref().filter(|_| given.is_none() || !is_syncing);
         let share = whole.and_then(|whole| Some((whole, self.last_wave(&whole.digest)?)));
-        let target = share.map(|(whole, wave)| BundleRef { digest: wave.bundle, revision: whole.revision.clone() });
+        let target = share.map(|(whole, wave)| BundleRef::new(wave.bundle, whole.revision.clone()));
         let target = target.or_else(|| part?.target.clone()).filter(|_| state.has(Feature::ParentSettings));
         let Some(target) = target else { return Ok(()) };
         let policy = match part.zip(given) {

@@ -81,7 +81,7 @@ impl Link {
         let index = codec::to_bytes(&BundleIndex::V1 { resources }, BLOB_BYTES_MAX).unwrap();
         let digest = Digest::of(&index);
         self.store.blobs.insert(digest, index);
-        BundleRef { digest, revision: String::new() }
+        BundleRef::new(digest, String::new())
     }
 
     fn commit(&mut self, name: &str, sizes: &[u32]) {

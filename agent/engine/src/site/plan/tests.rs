@@ -7,7 +7,7 @@ use super::*;
 use crate::site::{ReleaseTrial, SiteRollback, SiteVersion};
 
 fn bundle(revision: &str) -> Option<BundleRef> {
-    Some(BundleRef { digest: Digest::of(revision.as_bytes()), revision: revision.to_owned() })
+    Some(BundleRef::new(Digest::of(revision.as_bytes()), revision.to_owned()))
 }
 
 fn tombstone() -> Tombstone {

@@ -130,7 +130,7 @@ impl ConnectionTrial {
     fn version_before(&self, inputs: &Inputs, record: &Record, current: &SiteVersion) -> SiteVersion {
         let bundle = match inputs.assignment.last_good.as_ref().or(record.applied.as_ref()) {
             Some(bundle) => bundle.clone(),
-            None => BundleRef { digest: *NOT_INSTALLED, revision: String::new() },
+            None => BundleRef::new(*NOT_INSTALLED, String::new()),
         };
         if let Some(replaced) = self.replaced.as_ref().filter(|it| it.bundle.digest == bundle.digest) {
             return replaced.clone();

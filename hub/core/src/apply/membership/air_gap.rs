@@ -355,7 +355,7 @@ fn applied_bundle(status: &SiteStatus) -> Option<BundleRef> {
         let operation = sync.status.assignment().and_then(|it| it.operation.as_ref());
         !sync.revision.is_empty() && operation.is_some_and(|it| it.bundle == digest)
     })?;
-    Some(BundleRef { digest, revision: sync.revision.clone() })
+    Some(BundleRef::new(digest, sync.revision.clone()))
 }
 
 /// Returns whether a status describes an Application or a release that the hub neither assigns to the cluster nor is

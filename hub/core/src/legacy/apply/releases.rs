@@ -82,7 +82,7 @@ impl Transaction {
         }
         let mut record = (*record).clone();
         let target = record.target.clone().filter(|target| target.digest == member.digest);
-        let frozen = || BundleRef { digest: member.digest, revision: rollout.spec.revision.clone() };
+        let frozen = || BundleRef::new(member.digest, rollout.spec.revision.clone());
         let bundle = target.unwrap_or_else(frozen);
         if record.policy.automated.is_none() && !self.is_governed(application) {
             // The policy was removed, so the step no longer starts the sync. A user has to.

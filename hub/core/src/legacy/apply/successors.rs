@@ -61,7 +61,7 @@ impl Transaction {
             by: format!("rollout {name}"),
             at: self.wall,
             is_left_out: false,
-            repeats: is_newer.then_some(BundleRef { digest: member.digest, revision }),
+            repeats: is_newer.then_some(BundleRef::new(member.digest, revision)),
             is_partial: is_newer,
             is_uncompared: is_newer,
         };

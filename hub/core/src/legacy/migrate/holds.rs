@@ -35,7 +35,7 @@ pub(super) fn quarantines<'a>(state: &'a State, scope: &OldScope<'a>) -> Vec<Qua
         for ((_, candidate), held) in state.quarantined.range((key.clone(), Digest([0; 32]))..=(key, Digest([255; 32])))
         {
             let Some(rollout) = held.rollout().filter(|_| held.uid == tracked.assignment.uid) else { continue };
-            let bundle = BundleRef { digest: *candidate, revision: held.revision.clone() };
+            let bundle = BundleRef::new(*candidate, held.revision.clone());
             // The hubs no longer keep a bundle that Git has dropped, so only its exact return can be blocked.
             let hold = own_hold(tracked, Some(NOT_COMPARED));
             let quarantine = Quarantine { application, tracked, rollout, bundle, hold, cause: None };
@@ -90,7 +90,7 @@ fn of_target<'a>(state: &State, held: &QuarantineRecord, target: Quarantine<'a>)
 }
 
 fn own_hold(tracked: Tracked<'_>, good: Option<Digest>) -> QuarantineScope {
-    let key = |digest| version(tracked.assignment, BundleRef { digest, revision: String::new() }).key();
+    let key = |digest| version(tracked.assignment, BundleRef::new(digest, String::new())).key();
     QuarantineScope::Own { good: good.map(key) }
 }
 

@@ -42,7 +42,7 @@ pub(super) fn convert(
             assignment.map(|assignment| Version { inputs: inputs.clone(), ..own_version(old, known, assignment) });
         let previous = assignment
             .zip(known.previous)
-            .map(|(assignment, digest)| version(assignment, BundleRef { digest, revision: String::new() }).key());
+            .map(|(assignment, digest)| version(assignment, BundleRef::new(digest, String::new())).key());
         let is_proven = record.done.get(name) == Some(OldState::Proven) && gates.is_finished() && !old.is_undone();
         let gone = if is_proven { MemberState::Verified } else { MemberState::Gone };
         let member_state = assignment.map_or(gone, |assignment| member_state(old, (step, known), assignment));
@@ -81,7 +81,7 @@ fn own_version(old: OldRollout<'_>, member: &RolloutMember, assignment: &Assignm
         return version(assignment, released);
     }
     let known = assignment.bundles().find(|bundle| bundle.digest == member.digest).cloned();
-    let frozen = || BundleRef { digest: member.digest, revision: old.record.spec.revision.clone() };
+    let frozen = || BundleRef::new(member.digest, old.record.spec.revision.clone());
     version(assignment, known.unwrap_or_else(frozen))
 }
 

@@ -293,5 +293,5 @@ fn version(cluster: &str, namespace: &str, policy: &AssignmentPolicy) -> Version
 }
 
 const fn no_bundle() -> BundleRef {
-    BundleRef { digest: Digest([0; 32]), revision: String::new() }
+    BundleRef::new(Digest([0; 32]), String::new())
 }

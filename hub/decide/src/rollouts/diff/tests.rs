@@ -11,7 +11,7 @@ use super::*;
 fn version(cluster: &str, namespace: &str, labels: &[(&str, &str)]) -> Arc<Version> {
     let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
     Arc::new(Version {
-        bundle: BundleRef { digest: Digest::of(b""), revision: String::new() },
+        bundle: BundleRef::new(Digest::of(b""), String::new()),
         placement: Placement { cluster: cluster.into(), namespace: namespace.into(), labels, annotations: Vec::new() },
         inputs: Inputs::default(),
         extension: Default::default(),

@@ -16,7 +16,7 @@ use crate::testing::seeded;
 
 fn version(cluster: &str, namespace: &str) -> Option<Arc<Version>> {
     let placement = Placement { cluster: cluster.to_owned(), namespace: namespace.to_owned(), ..Placement::default() };
-    let bundle = BundleRef { digest: Digest::of(b""), revision: String::new() };
+    let bundle = BundleRef::new(Digest::of(b""), String::new());
     Some(Arc::new(Version::new(bundle, placement)))
 }
 

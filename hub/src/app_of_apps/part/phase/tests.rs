@@ -29,7 +29,7 @@ fn report(phase: OperationPhase, at: u64) -> OperationReport {
 
 /// Returns a part with the ordinal 2, to which `digest` has been released.
 pub(in crate::app_of_apps::part) fn part(digest: Digest) -> AssignmentRecord {
-    let bundle = Some(BundleRef { digest, revision: "r2".to_owned() });
+    let bundle = Some(BundleRef::new(digest, "r2".to_owned()));
     AssignmentRecord {
         uid: "u".to_owned(),
         cluster: "c".to_owned(),

@@ -164,7 +164,7 @@ impl Group {
             cluster: Some("cluster".to_owned()),
             tracking_name: name.to_owned(),
             namespace: "shop".to_owned(),
-            target: Some(BundleRef { digest, revision: "commit".to_owned() }),
+            target: Some(BundleRef::new(digest, "commit".to_owned())),
             policy: AssignmentPolicy::default(),
             conditions: Vec::new(),
             source_type: "Directory".to_owned(),
