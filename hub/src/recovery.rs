@@ -18,14 +18,13 @@ use std::{
 use anyhow::{Context as _, bail, ensure};
 use tokio::runtime::Handle;
 use windlass_formats::time::Millis;
-use windlass_hub_core::{Envelope, State, command::ENVELOPE_BYTES_MAX};
+use windlass_hub_core::{Envelope, State};
 use windlass_hub_state::{
     live::{LiveState, snapshot_source},
     sealing::Sealer,
     trust::{Trust, operator_key},
 };
 use windlass_model::ids::Epoch;
-use windlass_protocol::codec;
 use windlass_raft::{NodeId, Peer, StoredLog, peers::is_hub_running, write_initial_snapshot};
 use windlass_store::{Identity, Store, StoreError, StoreId, StoreOptions, StoreView};
 use windlass_transport::clock::system_time;
@@ -236,7 +235,7 @@ impl Survivor {
         let others = runtime.block_on(futures::future::try_join_all(probes));
         let others = others.context("cannot check whether the other hubs are running")?.into_iter().collect();
         // Avoid loading the state if possible: a running hub in the same container already has it in memory.
-        let last = self.log.last_command().map(|bytes| codec::from_bytes::<Envelope>(bytes, ENVELOPE_BYTES_MAX));
+        let last = self.log.last_command().map(Envelope::decode);
         let last_write = match last {
             Some(Ok(envelope)) => envelope.proposed_at,
             Some(Err(_)) | None => self.replay()?.state().meta().wall,

@@ -5,8 +5,15 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use windlass_formats::time::Millis;
-use windlass_model::{ids::Ordinal, job_checks::JobOutcome, manifest::ResourceKey};
+use windlass_formats::{
+    added::{self, ReleasedForm},
+    time::Millis,
+};
+use windlass_model::{
+    ids::{Digest, Ordinal},
+    job_checks::JobOutcome,
+    manifest::ResourceKey,
+};
 
 /// The handshake capability of hubs that accept [`Receipt::Checked`](crate::message::Receipt::Checked).
 pub const CHECKS_CAPABILITY: &str = "checks";
@@ -23,11 +30,12 @@ pub const CHECK_OUTSIDE_MAX: usize = 3;
 pub const CHECK_RESULT_AGE_MAX: Millis = Millis(4 * CHECK_INTERVAL.0);
 /// The name of the default endpoint for queries.
 pub const PROMETHEUS: &str = "prometheus";
-/// The text before a template's name in [`CheckDefinition::path`]. An HTTP path begins with a slash instead.
+/// The text before a Job template's name in the `path` of Windlass 0.4.0. An HTTP path begins with a slash instead.
 const JOB_PREFIX: &str = "job:";
 
 /// The definition of a check that an agent runs: a Prometheus query, an HTTP path to probe, or a Job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct CheckDefinition {
     /// The name of the check, which is unique within its step.
     pub name: String,
@@ -37,22 +45,50 @@ pub struct CheckDefinition {
     pub query: String,
     /// The HTTP path to probe. Empty for a Prometheus query.
     pub path: String,
+    /// The name of the Job template to run. Such a check has no endpoint, query or path.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub job: Option<String>,
 }
 
 impl CheckDefinition {
-    /// Returns a check that runs a Job template. The stored layout has no field for it, so the path names it. The check
-    /// has no endpoint, so an agent without Job checks never passes it.
+    /// Returns a check that runs a Job template.
     #[must_use]
     pub fn of_job(name: &str, template: &str) -> Self {
-        Self { name: name.to_owned(), path: format!("{JOB_PREFIX}{template}"), ..Self::default() }
+        Self { name: name.to_owned(), job: Some(template.to_owned()), ..Self::default() }
     }
 
     /// Returns the name of the Job template, if the check runs one.
     #[must_use]
     pub fn job(&self) -> Option<&str> {
-        self.path.strip_prefix(JOB_PREFIX)
+        self.job.as_deref()
+    }
+
+    /// Returns the key of a list of checks. Another key starts the checks again, so it is the same in every version.
+    #[must_use]
+    pub fn key_of(checks: &[Self]) -> String {
+        let released: Vec<Self> = checks.iter().map(Self::to_released).collect();
+        // The checks contain only strings, so serialization cannot fail.
+        Digest::of(&serde_json::to_vec(&released).unwrap_or_default()).short()
     }
 }
+
+impl ReleasedForm for CheckDefinition {
+    fn to_released(&self) -> Self {
+        match &self.job {
+            Some(template) => Self { path: format!("{JOB_PREFIX}{template}"), job: None, ..self.clone() },
+            None => self.clone(),
+        }
+    }
+
+    fn into_current(self) -> Self {
+        match self.path.strip_prefix(JOB_PREFIX) {
+            Some(template) => Self { job: Some(template.to_owned()), path: String::new(), ..self },
+            None => self,
+        }
+    }
+}
+
+windlass_formats::serde_with_released_form!(CheckDefinition);
 
 /// The checks that an agent must run for one Application.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,7 +135,7 @@ pub enum CheckResult {
     Job(Box<JobResult>),
 }
 
-/// The state of the Job of one check. It is also stored as bincode, so no field may be added or skipped.
+/// The state of the Job of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobResult {
     /// The [`AssignedChecks::questions`] that requested the Job.

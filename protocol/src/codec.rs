@@ -1,6 +1,6 @@
-//! Binary encoding of frames and records. This is the only module that uses bincode directly.
+//! Binary encoding of frames and records. This is the only module that uses bincode and MessagePack directly.
 //!
-//! A *frame* is the unit sent on a stream: a fixed header and one bincode value. A *record* is the bincode value alone,
+//! A *frame* is the unit sent on a stream: a fixed header and one encoded value. A *record* is the encoded value alone,
 //! used in the Raft log and in stores, which have their own checksums.
 //!
 //! ```text
@@ -12,13 +12,19 @@
 //!     18     n  payload
 //! ```
 //!
-//! Integers in a payload are varints, and an enum tag takes one byte, which keeps the many small status reports
-//! compact. bincode is not self-describing, so every encoded type is an append-only, versioned enum whose bytes are
-//! pinned by golden tests. The decoder validates every length before using it and never panics on input. Message types
-//! must not be recursive, because bincode has no depth limit.
+//! A payload has one of two [`Layout`]s. The functions of this file write the positional one, which is plain bincode
+//! with varints. It is not self-describing, so golden tests pin its bytes. The decoder validates every length before
+//! using it and never panics on input. Message types must not be recursive, because bincode has no depth limit.
+
+mod layout;
 
 use bincode::Options;
 use serde::{Serialize, de::DeserializeOwned};
+/// Serde helpers that encode a `Vec<u8>` as one byte string: `#[serde(with = "codec::as_bytes")]`. By default serde
+/// handles each byte separately, which is slow, and makes the named layout larger.
+pub use serde_bytes as as_bytes;
+
+pub use self::layout::{Layout, named_len};
 
 /// The magic bytes at the start of every frame. They let the decoder reject another protocol at its first byte.
 pub const MAGIC: [u8; 4] = *b"WNDL";
@@ -114,9 +120,9 @@ pub fn frame_payload(payload: &[u8], limit: usize) -> Result<Vec<u8>, CodecError
     fill_header(frame, limit)
 }
 
-/// Decodes the payload of one frame; left-over bytes are an error.
+/// Decodes a payload of either [`Layout`].
 pub fn decode_payload<T: DeserializeOwned>(payload: &[u8]) -> Result<T, CodecError> {
-    from_bytes(payload, payload.len())
+    Layout::of(payload).decode(payload)
 }
 
 /// Encodes a record for the log or a store. Fails with [`CodecError::TooLong`] above `limit` bytes.
@@ -156,7 +162,7 @@ pub(crate) fn from_borrowed_bytes<'a, T: serde::Deserialize<'a>>(
     encoding()
         .with_limit(u64::try_from(limit).unwrap_or(u64::MAX))
         .deserialize(bytes)
-        .map_err(|error| CodecError::Malformed { type_name: std::any::type_name::<T>(), reason: error.to_string() })
+        .map_err(|error| malformed::<T>(&error))
 }
 
 /// An incremental decoder that splits a byte stream into frame payloads. It buffers at most one frame.
@@ -283,44 +289,6 @@ impl FrameDecoder {
     }
 }
 
-/// Serde helpers that encode a `Vec<u8>` as one byte string: `#[serde(with = "crate::codec::as_bytes")]`.
-///
-/// The encoded bytes are the same as without them. By default serde handles each byte separately, which is slow for
-/// blobs and manifests.
-pub mod as_bytes {
-    use std::fmt;
-
-    use serde::{Deserializer, Serializer, de};
-
-    /// Writes the length and the bytes.
-    pub fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(bytes)
-    }
-
-    /// Reads what [`serialize`] wrote.
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
-        deserializer.deserialize_byte_buf(Bytes)
-    }
-
-    struct Bytes;
-
-    impl de::Visitor<'_> for Bytes {
-        type Value = Vec<u8>;
-
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("bytes")
-        }
-
-        fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Vec<u8>, E> {
-            Ok(bytes.to_vec())
-        }
-
-        fn visit_byte_buf<E: de::Error>(self, bytes: Vec<u8>) -> Result<Vec<u8>, E> {
-            Ok(bytes)
-        }
-    }
-}
-
 /// Encodes `value` into the empty buffer `out`, after `gap` zero bytes.
 fn encode_behind<T: Serialize + ?Sized>(
     out: &mut Vec<u8>,
@@ -355,7 +323,11 @@ fn encoding() -> impl Options {
     bincode::DefaultOptions::new().with_varint_encoding().with_little_endian().reject_trailing_bytes()
 }
 
-fn unencodable<T: ?Sized>(error: &bincode::Error) -> CodecError {
+fn malformed<T: ?Sized>(error: &dyn std::error::Error) -> CodecError {
+    CodecError::Malformed { type_name: std::any::type_name::<T>(), reason: error.to_string() }
+}
+
+fn unencodable<T: ?Sized>(error: &dyn std::error::Error) -> CodecError {
     CodecError::Unencodable { type_name: std::any::type_name::<T>(), reason: error.to_string() }
 }
 

@@ -46,7 +46,13 @@ fn at(url: &str) -> EndpointConfig {
 
 fn question(endpoint: &str, query: &str, path: &str) -> CheckDefinition {
     let text = str::to_owned;
-    CheckDefinition { name: format!("of-{endpoint}"), endpoint: text(endpoint), query: text(query), path: text(path) }
+    CheckDefinition {
+        name: format!("of-{endpoint}"),
+        endpoint: text(endpoint),
+        query: text(query),
+        path: text(path),
+        job: None,
+    }
 }
 
 /// Returns cluster rules that request the same checks for each of `applications`.

@@ -8,11 +8,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
-    Command, Envelope, ObjectKey, Precondition, Rejection, Reply, State, apply::Applied, command::ENVELOPE_BYTES_MAX,
-    snapshot,
+    Command, Envelope, ObjectKey, Precondition, Rejection, Reply, State, apply::Applied, snapshot,
 };
 use windlass_model::ids::RequestId;
-use windlass_protocol::codec;
+use windlass_protocol::codec::Layout;
 
 use super::{
     World, checks::with_altered_results, describe::describe, event::Event, outbox::Part, rollouts::RolloutLoop,
@@ -163,8 +162,7 @@ impl World {
         }
         self.time.note(format_args!("log {} {}", self.log.len(), describe(&envelope)));
         // Round-trip the entry through the codec. An entry that cannot be decoded would be lost on every restart.
-        let stored = codec::to_bytes(&*envelope, ENVELOPE_BYTES_MAX);
-        let read = stored.and_then(|bytes| codec::from_bytes::<Envelope>(&bytes, ENVELOPE_BYTES_MAX));
+        let read = envelope.encode(Layout::Named).and_then(|entry| Ok(Envelope::decode(&entry)?));
         if read.as_ref() != Ok(&*envelope) {
             let message = format!("{envelope:?} is read back as {read:?}");
             let rule = "decoding a log entry must return the command that was proposed";

@@ -3,8 +3,7 @@
 
 use std::sync::Arc;
 
-use windlass_hub_core::{Envelope, State, command::ENVELOPE_BYTES_MAX, snapshot};
-use windlass_protocol::codec::{self, CodecError};
+use windlass_hub_core::{Envelope, State, command::EncodeError, snapshot};
 
 /// The number of log entries between two state hashes in a recording.
 const HASHED_EVERY: usize = 10;
@@ -13,11 +12,11 @@ const HASHED_EVERY: usize = 10;
 ///
 /// # Errors
 /// Fails if an entry exceeds the size limit for proposals.
-pub fn recording(log: &[Arc<Envelope>]) -> Result<Vec<u8>, CodecError> {
+pub fn recording(log: &[Arc<Envelope>]) -> Result<Vec<u8>, EncodeError> {
     let (mut bytes, mut state) = (Vec::new(), State::default());
     for entries in log.chunks(HASHED_EVERY) {
         for entry in entries {
-            let encoded = codec::to_bytes(&**entry, ENVELOPE_BYTES_MAX)?;
+            let encoded = entry.encode(state.layout())?;
             let length = u32::try_from(encoded.len()).unwrap_or(u32::MAX);
             bytes.extend(length.to_le_bytes());
             bytes.extend(encoded);

@@ -173,7 +173,7 @@ impl AirGapCommand {
 pub fn split_statuses(statuses: Vec<SiteStatus>) -> Vec<Vec<SiteStatus>> {
     let (mut parts, mut open, mut bytes) = (Vec::new(), Vec::new(), 0_usize);
     for status in statuses {
-        let size = codec::encoded_len(&status, PART_BYTES_MAX).unwrap_or(PART_BYTES_MAX);
+        let size = codec::named_len(&status, PART_BYTES_MAX).unwrap_or(PART_BYTES_MAX);
         if !open.is_empty() && (bytes + size > PART_BYTES_MAX || open.len() >= ENVELOPE_OBJECTS_MAX) {
             parts.push(std::mem::take(&mut open));
             bytes = 0;

@@ -1,6 +1,8 @@
 //! The commands of the Raft log, and the envelope that gives each one a request ID and preconditions. The enums are
 //! stored, so variants may only be appended.
 
+mod encoding;
+
 use serde::{Deserialize, Serialize};
 use windlass_formats::{json::Json, time::Millis};
 use windlass_model::{
@@ -8,8 +10,12 @@ use windlass_model::{
     resource::{Kind, RolloutCause},
     status::Condition,
 };
-use windlass_protocol::message::{AssignmentPolicy, BundleRef, Operation, Receipt};
+use windlass_protocol::{
+    codec::as_bytes,
+    message::{AssignmentPolicy, BundleRef, Operation, Receipt},
+};
 
+pub use self::encoding::EncodeError;
 use crate::{
     air_gap::AirGapCommand,
     audit::AuditEvent,
@@ -532,6 +538,7 @@ pub struct KeyChange {
     /// The version of the trust record that `root_key` belongs to.
     pub trust_version: u64,
     /// The private key of the root CA, encrypted with the new operator key.
+    #[serde(with = "as_bytes")]
     pub root_key: Vec<u8>,
     /// The node IDs of hubs that are not required to have the new key yet.
     pub away: Vec<u64>,
@@ -546,6 +553,7 @@ pub struct ReencryptedSecret {
     pub uid: String,
     /// The resource version of the Secret whose data was re-encrypted.
     pub revision: StateRevision,
+    #[serde(with = "as_bytes")]
     pub sealed: Vec<u8>,
 }
 
@@ -623,6 +631,7 @@ pub enum Write {
         /// The object as JSON.
         body: String,
         /// The encrypted data, if the object is a Secret.
+        #[serde(with = "as_bytes")]
         sealed: Option<Vec<u8>>,
     },
     /// Replaces an existing object.
@@ -633,6 +642,7 @@ pub enum Write {
         /// The object as JSON.
         body: String,
         /// The encrypted data of a Secret, or `None` to keep the stored data.
+        #[serde(with = "as_bytes")]
         sealed: Option<Vec<u8>>,
     },
     /// Deletes an object, or marks it for deletion if it has finalizers.

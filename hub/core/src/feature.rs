@@ -156,6 +156,8 @@ pub enum Feature {
     IntervalsInDays,
     /// An object gets a new resource version at the next ticks after a change of its computed status.
     WatchedComputedStatuses,
+    /// Log entries and snapshot records have named fields.
+    NamedFields,
 }
 
 impl Feature {
@@ -241,6 +243,7 @@ impl Feature {
             | Self::ParentSettings
             | Self::PluginRemotes
             | Self::StepRollbacks => 8,
+            Self::NamedFields => 9,
         }
     }
 }

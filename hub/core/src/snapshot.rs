@@ -1,7 +1,7 @@
 //! Converts the state to and from a sequence of encoded records, for snapshots and for the state hash.
 //!
-//! Variants are only appended to the record enum, so a newer build can read an older snapshot. The caller adds framing
-//! and checksums and does the disk I/O.
+//! From state version 9, records have named fields. Earlier ones are positional, so variants are only appended to the
+//! record enum. The caller adds framing and checksums and does the disk I/O.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use windlass_model::{
     audit::Link,
     ids::{Digest, NamespacedName, RequestId},
 };
-use windlass_protocol::codec;
+use windlass_protocol::codec::{self, Layout};
 
 use crate::{
     air_gap::AirGapRecord,
@@ -32,7 +32,7 @@ use crate::{
 
 /// The maximum encoded size of a record. It fits a Rollout with [`crate::apply::ROLLOUT_MEMBERS_MAX`] members that all
 /// have the longest possible names.
-pub const RECORD_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub const RECORD_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// One record of a snapshot. This enum is stored, so only append variants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -137,10 +137,18 @@ pub fn write_releasing<E: From<SnapshotError>>(
 ) -> Result<(), E> {
     let (objects, assignments) = (std::mem::take(&mut state.objects), std::mem::take(&mut state.assignments));
     let state = &state;
-    let mut records = 0_u64;
+    let encode = |layout: Layout, record: &Record, index: u64| {
+        let encoded = layout.encode(record, RECORD_BYTES_MAX);
+        encoded.map_err(|error| E::from(SnapshotError::Record { index, message: error.to_string() }))
+    };
+    let (layout, mut records) = (state.layout(), 0_u64);
+    if layout == Layout::Named {
+        // Every release can read this copy, and so reports the state version instead of damaged data.
+        write(encode(Layout::Positional, &Record::Meta(state.meta.clone()), records)?)?;
+        records += 1;
+    }
     let mut put = |record: &Record| -> Result<(), E> {
-        let encoded = codec::to_temporary_bytes(record, RECORD_BYTES_MAX)
-            .map_err(|error| E::from(SnapshotError::Record { index: records, message: error.to_string() }))?;
+        let encoded = encode(layout, record, records)?;
         records += 1;
         write(encoded)
     };
@@ -196,10 +204,7 @@ pub fn write_releasing<E: From<SnapshotError>>(
     state.deletions().try_for_each(|(uid, it)| put(&Record::Deletion(uid.clone(), Named(it.clone()))))?;
     state.freezes.records().try_for_each(|record| put(&Record::Freeze(Box::new(record))))?;
     state.holds.records().try_for_each(|record| put(&Record::Hold(Box::new(Named(record)))))?;
-    let end = Record::End { records };
-    let encoded = codec::to_bytes(&end, RECORD_BYTES_MAX)
-        .map_err(|error| E::from(SnapshotError::Record { index: records, message: error.to_string() }))?;
-    write(encoded)
+    write(encode(layout, &Record::End { records }, records)?)
 }
 
 /// Writes the remaining records: per-Application rollout state, clocks, the audit log, keys and sync counts.
@@ -334,7 +339,7 @@ impl Reader {
         if self.announced.is_some() {
             return Err(bad("the snapshot has unexpected data after its end marker".to_owned()));
         }
-        let record = codec::from_bytes::<Record>(bytes, RECORD_BYTES_MAX).map_err(|error| bad(error.to_string()))?;
+        let record = codec::decode_payload::<Record>(bytes).map_err(|error| bad(error.to_string()))?;
         let state = &mut self.state;
         match record {
             Record::Meta(Meta { version: found, .. }) if found > crate::STATE_VERSION => {
@@ -427,7 +432,7 @@ fn load_request(state: &mut State, request: RequestId, record: RequestRecord) {
 /// # Errors
 /// Returns [`SnapshotError::Record`] if the record cannot be decoded.
 pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
-    let decoded = codec::from_bytes::<Record>(record, RECORD_BYTES_MAX);
+    let decoded = codec::decode_payload::<Record>(record);
     match decoded.map_err(|error| SnapshotError::Record { index: 0, message: error.to_string() })? {
         Record::Assignment(_, record) | Record::Ending(_, record) => {
             Ok(record.bundles().map(|bundle| bundle.digest).collect())

@@ -154,6 +154,7 @@ pub struct ObjectRecord {
     /// The object as JSON. For a Secret, the data is omitted.
     pub body: Body,
     /// The encrypted data of a Secret, which this crate cannot decrypt.
+    #[serde(with = "windlass_protocol::codec::as_bytes")]
     pub sealed: Option<Vec<u8>>,
     #[serde(skip)]
     pub known: ParsedFields,

@@ -20,6 +20,7 @@ mod cursor;
 pub mod fleet_map;
 mod ledger;
 mod member;
+mod released;
 mod removal;
 mod rollout;
 mod rules;

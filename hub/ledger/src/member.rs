@@ -1,9 +1,9 @@
-//! The record of one Application in one rollout. All types here are stored by position, so only append enum variants.
+//! The record of one Application in one rollout.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
-use windlass_formats::time::Millis;
+use windlass_formats::{added, time::Millis};
 use windlass_model::ids::Digest;
 use windlass_protocol::checks::JobResult;
 
@@ -11,6 +11,7 @@ use crate::{Inputs, RolloutId, Version, VersionKey};
 
 /// One Application's part in a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Member {
     /// The version that the rollout deploys. It is `None` if the Application could not be rendered.
     pub version: Option<Arc<Version>>,
@@ -39,11 +40,17 @@ pub struct Member {
     /// The failure, which is kept after the rollback.
     pub failure: Option<Failure>,
     pub hold: Option<QuarantineScope>,
+    /// Whether the cluster has been offline since before the Application received the version.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub is_unsent: bool,
+    /// The time at which the cluster was found to have gone silent with the version, or to have undone it.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub lost_at: Option<Millis>,
     #[serde(skip)]
     pub extension: MemberExtension,
 }
 
-/// The fields of a [`Member`] that are stored by name. A new field goes here, and its default must describe older records.
+/// The fields that state version 8 added to a [`Member`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct MemberExtension {
@@ -154,6 +161,12 @@ impl Member {
         self.version.as_ref().map(|version| version.placement.cluster.as_str())
     }
 
+    /// Enters a state with its timers, and forgets what was known about the cluster's absence in the previous one.
+    pub const fn enter(&mut self, state: MemberState, since: Option<Millis>, degraded_since: Option<Millis>) {
+        (self.state, self.since, self.degraded_since) = (state, since, degraded_since);
+        (self.is_unsent, self.lost_at) = (false, None);
+    }
+
     /// Returns a member that is waiting for the last step of `selection`.
     #[must_use]
     pub fn new(version: Option<Arc<Version>>, origin: RolloutId, selection: Vec<usize>) -> Self {
@@ -173,6 +186,8 @@ impl Member {
             has_unverified_hooks: false,
             failure: None,
             hold: None,
+            is_unsent: false,
+            lost_at: None,
             extension: MemberExtension::default(),
         }
     }

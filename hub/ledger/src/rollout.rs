@@ -12,6 +12,7 @@ pub struct RolloutId(pub u64);
 
 /// The progress of one change through the steps. Its members have records of their own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Rollout {
     /// The name of the Rollout object. It is `None` for the record of what a scope ran when its policy was attached.
     pub name: Option<NamespacedName>,
@@ -39,7 +40,7 @@ pub struct Rollout {
     pub extension: RolloutExtension,
 }
 
-/// The fields of a [`Rollout`] that are stored by name. A new field goes here, and its default must describe older records.
+/// The fields that state version 8 added to a [`Rollout`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RolloutExtension {
@@ -168,6 +169,8 @@ pub enum Wait {
     Peer,
     /// Another scope of the project cannot pass an earlier step with the change.
     PeerStopped,
+    /// More clusters have gone silent with the change, or have undone it, than the step tolerates.
+    LostClusters,
 }
 
 /// The reason why a step that has nothing left to do is no evidence for the change.
@@ -186,6 +189,7 @@ impl Wait {
         matches!(
             self,
             Self::Unhealthy
+                | Self::LostClusters
                 | Self::PeerStopped
                 | Self::Misconfigured
                 | Self::Unverified(_)

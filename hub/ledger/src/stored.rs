@@ -1,8 +1,7 @@
 //! The stored form of the ledger's records.
 //!
-//! State version 7 stores records by position, and that layout is frozen. Every later field belongs to the record's
-//! `extension`, which follows the positional fields as JSON with named fields. A record whose extensions are all empty
-//! has the bytes of state version 7.
+//! The fields that state version 8 added are in each record's `extension`, which follows the other fields as JSON. A
+//! record whose extensions are all empty has the bytes of state version 7.
 
 use std::{collections::BTreeMap, sync::Arc};
 

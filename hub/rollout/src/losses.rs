@@ -1,7 +1,4 @@
 //! The record of clusters that went silent with a change. `pass/losses.rs` has the rules.
-//!
-//! Hubs of the previous release must store the same bytes, so a loss has no field of its own. It is a combination of
-//! stored values that no other rule produces, and only this file knows them.
 
 use windlass_formats::time::Millis;
 
@@ -9,10 +6,6 @@ use crate::{Member, MemberState, Rollout, Share, Wait};
 
 /// The share of its updated clusters that a step may lose if its policy has no `maxLost`.
 pub const MAX_LOST: Share = Share::Percent(10);
-/// The wait of a rollout that has lost too many clusters. Without a policy, it means that Applications have failed.
-pub(crate) const LOST: Wait = Wait::Unhealthy;
-/// The `degraded_since` of a member whose cluster has not been connected since its release. It is never reached.
-const UNSENT: Millis = Millis(u64::MAX / 2);
 
 /// The state of a cluster's session, as evidence about the changes of one Application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,26 +22,21 @@ pub enum Presence {
 /// Returns whether a rollout waits because clusters have gone silent with its change, or have undone it.
 #[must_use]
 pub fn has_lost_clusters(rollout: &Rollout) -> bool {
-    rollout.wait == LOST && rollout.is_open() && !rollout.is_plain()
+    rollout.wait == Wait::LostClusters && rollout.is_open()
 }
 
 /// Returns whether a member's cluster has gone silent with the change, or has undone it.
 #[must_use]
 pub fn is_lost(member: &Member) -> bool {
-    member.state == MemberState::Deferred && member.degraded_since.is_some()
+    member.state == MemberState::Deferred && member.lost_at.is_some()
 }
 
 pub(crate) const fn mark_lost(member: &mut Member, now: Millis) {
-    member.state = MemberState::Deferred;
-    member.since = Some(now);
-    member.degraded_since = Some(now);
+    member.enter(MemberState::Deferred, Some(now), None);
+    member.lost_at = Some(now);
 }
 
 /// Returns whether a member's cluster has been offline since before its release.
 pub(crate) fn is_unsent(member: &Member) -> bool {
-    member.state == MemberState::Updating && member.degraded_since == Some(UNSENT)
-}
-
-pub(crate) const fn mark_unsent(member: &mut Member) {
-    member.degraded_since = Some(UNSENT);
+    member.state == MemberState::Updating && member.is_unsent
 }

@@ -326,7 +326,7 @@ impl<'a> Pass<'a> {
     fn set_state(&mut self, id: RolloutId, application: &NamespacedName, state: MemberState) {
         let now = self.now;
         self.edit_member(id, application, |member| {
-            (member.state, member.since, member.degraded_since) = (state, Some(now), None);
+            member.enter(state, Some(now), None);
         });
     }
 

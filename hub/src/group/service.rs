@@ -44,7 +44,7 @@ impl GroupService {
     async fn handle_request(&self, ask: PeerRequest) -> PeerResponse {
         let raft = self.replica.raft();
         match ask {
-            PeerRequest::Propose(envelope) => match raft.propose(envelope).await {
+            PeerRequest::Propose(envelope) => match self.replica.propose_forwarded(envelope).await {
                 Ok(answer) => PeerResponse::Answer(answer),
                 Err(ProposeError::NotLeader { .. }) => PeerResponse::NotLeader,
                 Err(ProposeError::Overloaded { .. }) => PeerResponse::Overloaded,

@@ -499,7 +499,7 @@ impl Outbox {
     }
 
     fn write(&mut self, write: NotificationWrite) {
-        self.bytes += codec::encoded_len(&write, ENVELOPE_BYTES_MAX).unwrap_or(ENVELOPE_BYTES_MAX);
+        self.bytes += codec::named_len(&write, ENVELOPE_BYTES_MAX).unwrap_or(ENVELOPE_BYTES_MAX);
         self.records.write(write.clone());
         self.writes.push(write);
     }

@@ -173,7 +173,7 @@ impl LiveState {
 
 impl Replicated for LiveState {
     fn apply(&self, index: u64, _term: u64, command: &[u8]) -> Vec<u8> {
-        let result = match codec::from_bytes::<Envelope>(command, ENVELOPE_BYTES_MAX) {
+        let result = match Envelope::decode(command) {
             Ok(envelope) => {
                 let mut state = (*self.state()).clone();
                 let applied = state.apply(&envelope);
@@ -204,7 +204,7 @@ impl Replicated for LiveState {
     }
 
     fn is_slow(&self, command: &[u8]) -> bool {
-        codec::from_bytes::<Envelope>(command, ENVELOPE_BYTES_MAX).is_ok_and(|envelope| match envelope.command {
+        Envelope::decode(command).is_ok_and(|envelope| match envelope.command {
             // These are frequent, and change only the objects that they name.
             Command::Batch { .. } | Command::Write { .. } | Command::Clock { .. } => false,
             Command::Tick { .. } => self.state().has_unannounced_statuses(),
@@ -256,7 +256,7 @@ pub(crate) fn bundles_of_snapshot(input: &mut dyn Read) -> Result<BTreeSet<Diges
 }
 
 /// Encodes the result of a command for its proposer.
-fn encode_reply(result: &Result<Reply, Rejection>) -> Vec<u8> {
+pub(crate) fn encode_reply(result: &Result<Reply, Rejection>) -> Vec<u8> {
     codec::to_bytes(result, REPLY_BYTES_MAX).unwrap_or_else(|_| {
         // Only object bodies can exceed the limit. The write has succeeded, so report it without them.
         let short = result.as_ref().map(|reply| Reply { bodies: Vec::new(), ..reply.clone() }).map_err(Clone::clone);

@@ -12,10 +12,9 @@ use tokio::{
 };
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
-    Command, Envelope, Precondition, Rejection, Reply, STATE_VERSION_MIN, State, command::ENVELOPE_BYTES_MAX,
+    Command, Envelope, Precondition, Rejection, Reply, STATE_VERSION, STATE_VERSION_MIN, State, command::EncodeError,
 };
 use windlass_model::ids::{RequestId, StateRevision, uuid_v4};
-use windlass_protocol::codec;
 use windlass_raft::{
     LinkError, PROPOSAL_TIME_MAX, ProposeError, RaftNode, ReadError,
     peers::{FORWARDED_PROPOSALS_MAX, Peers},
@@ -23,7 +22,7 @@ use windlass_raft::{
 
 use crate::{
     clock,
-    live::{LiveState, decode_reply},
+    live::{LiveState, decode_reply, encode_reply},
     peer_requests::{PeerRequest, PeerResponse, send_request},
 };
 
@@ -63,6 +62,15 @@ pub enum CommandError {
     /// The operating system's random number generator failed.
     #[error("the operating system's random number generator failed")]
     Random,
+}
+
+impl From<EncodeError> for CommandError {
+    fn from(error: EncodeError) -> Self {
+        match error {
+            EncodeError::NeedsUpgrade => Self::Rejected(Rejection::Precondition(error.to_string())),
+            EncodeError::Codec(error) => Self::Encoding(error.to_string()),
+        }
+    }
 }
 
 impl Replica {
@@ -150,17 +158,14 @@ impl Replica {
         preconditions: Vec<Precondition>,
         command: Command,
     ) -> Result<Reply, CommandError> {
-        let (needs, has) = (command.since_version(), self.state().meta().version);
-        if needs > STATE_VERSION_MIN && needs > has {
-            let message = format!(
-                "this operation requires version {needs} of the hubs' replicated state, but the hub cluster is \
-                     at version {has}: upgrade all hubs first"
-            );
-            return Err(CommandError::Rejected(Rejection::Precondition(message)));
+        let (version, layout) = {
+            let state = self.state();
+            (state.meta().version, state.layout())
+        };
+        if command.since_version() > version.max(STATE_VERSION_MIN) {
+            return Err(EncodeError::NeedsUpgrade.into());
         }
-        let envelope = self.envelope(subject, source, preconditions, command)?;
-        let encoded = codec::to_temporary_bytes(&envelope, ENVELOPE_BYTES_MAX)
-            .map_err(|error| CommandError::Encoding(error.to_string()))?;
+        let encoded = self.envelope(subject, source, preconditions, command)?.encode(layout)?;
         let answer = self.propose_anywhere(encoded).await?;
         let reply = decode_reply(&answer).map_err(CommandError::Encoding)??;
         self.catch_up(reply.revision).await;
@@ -189,6 +194,21 @@ impl Replica {
             }
         }
         self.propose(subject, source, Vec::new(), command).await
+    }
+
+    /// Appends a log entry that another hub has forwarded to this leader, and returns its encoded result.
+    ///
+    /// # Errors
+    /// Returns [`ProposeError`] if Raft cannot commit the entry.
+    pub async fn propose_forwarded(&self, entry: Vec<u8>) -> Result<Vec<u8>, ProposeError> {
+        let state = self.state();
+        if state.hubs().all(|(_, hub)| hub.state_version <= STATE_VERSION) {
+            return self.raft.propose(entry).await;
+        }
+        match Envelope::accept_from_newer_hub(&entry, state.layout()) {
+            Ok(entry) => self.raft.propose(entry).await,
+            Err(error) => Ok(encode_reply(&Err(Rejection::Precondition(error.to_string())))),
+        }
     }
 
     fn envelope(

@@ -19,7 +19,7 @@ use tokio::{
     io::{AsyncRead, AsyncReadExt, ReadBuf},
     time::{Instant, timeout_at},
 };
-use windlass_protocol::codec::{self, CodecError, FrameDecoder};
+use windlass_protocol::codec::{self, CodecError, FrameDecoder, Layout};
 
 use crate::{
     endpoint::{CloseCode, Closed, FrameLimits, Link, ReceiveHalf, SendHalf, UnauthenticatedAllowance},
@@ -90,11 +90,17 @@ pub struct FrameSender {
     /// The unsent remainder of a frame whose send was cancelled.
     pending: Bytes,
     throttle: Throttle,
+    layout: Layout,
 }
 
 impl FrameSender {
     pub(crate) fn new(stream: SendHalf, link: Link, limits: FrameLimits, throttle: Throttle) -> Self {
-        Self { stream, link, limits, pending: Bytes::new(), throttle }
+        Self { stream, link, limits, pending: Bytes::new(), throttle, layout: Layout::Positional }
+    }
+
+    /// Sets the layout of the following frames. A receiver detects it.
+    pub const fn set_layout(&mut self, layout: Layout) {
+        self.layout = layout;
     }
 
     /// Sends one value as a frame. Returns when the frame is in the connection's send buffer, which may be before it is
@@ -104,7 +110,7 @@ impl FrameSender {
     /// makes no progress for [`FrameLimits::send_deadline`], the stream is reset. If the call is cancelled, the
     /// frame may be partly sent. The next call sends the remainder first, so do not send the value again.
     pub async fn send<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), StreamError> {
-        let frame = codec::encode(value, self.limits.frame)?;
+        let frame = self.layout.encode_frame(value, self.limits.frame)?;
         self.send_frame(frame.into()).await
     }
 
@@ -113,7 +119,7 @@ impl FrameSender {
     pub async fn send_all<T: Serialize + Sync>(&mut self, values: &[T]) -> Result<(), StreamError> {
         let mut frames: Vec<u8> = Vec::new();
         for value in values {
-            frames.extend(codec::encode(value, self.limits.frame)?);
+            frames.extend(self.layout.encode_frame(value, self.limits.frame)?);
             if frames.len() >= JOINED_BYTES {
                 self.send_frame(std::mem::take(&mut frames).into()).await?;
             }

@@ -21,7 +21,7 @@ const ADAPTERS: [Adapter; 19] = [
     Adapter { crates: &["prometheus_client"], places: &["protocol/metrics"] },
     Adapter { crates: &["zstd"], places: &["protocol/compression"] },
     Adapter { crates: &["age"], places: &["protocol/encryption"] },
-    Adapter { crates: &["bincode"], places: &["protocol/src/codec"] },
+    Adapter { crates: &["bincode", "rmp_serde"], places: &["protocol/src/codec"] },
     Adapter {
         crates: &["serde_saphyr", "saphyr", "granit_parser", "serde_yaml", "serde_yml", "yaml_rust2"],
         places: &["protocol/formats/src/yaml"],

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use windlass_formats::fair::tenant_of;
-use windlass_ledger::Named;
 use windlass_model::{
     ids::{Generation, NamespacedName, OperationId, Ordinal},
     resource::Kind,
@@ -29,7 +28,7 @@ use crate::{
 impl Transaction {
     pub(super) fn freeze_command(&mut self, command: &FreezeCommand) -> Result<(), Rejection> {
         match command {
-            FreezeCommand::Begin { id, freeze: Named(freeze) } => self.begin_freeze(id, freeze),
+            FreezeCommand::Begin { id, freeze } => self.begin_freeze(id, freeze),
             FreezeCommand::End { id } if self.state.freeze(id).is_none() => {
                 Err(Rejection::NotFound { kind: "freezes.windlass.io".to_owned(), name: id.clone() })
             }

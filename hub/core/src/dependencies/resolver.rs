@@ -88,7 +88,7 @@ impl<'a> DependencyResolver<'a> {
 pub fn commands(changes: impl IntoIterator<Item = DependencyChange>) -> Vec<Command> {
     let mut batches: Vec<(usize, Vec<DependencyChange>)> = Vec::new();
     for change in changes {
-        let size = codec::encoded_len(&change, ENVELOPE_BYTES_MAX).unwrap_or(ENVELOPE_BYTES_MAX);
+        let size = codec::named_len(&change, ENVELOPE_BYTES_MAX).unwrap_or(ENVELOPE_BYTES_MAX);
         match batches.last_mut() {
             Some((bytes, batch)) if *bytes + size <= BATCH_BYTES_MAX && batch.len() < ENVELOPE_OBJECTS_MAX => {
                 *bytes += size;

@@ -100,6 +100,7 @@ fn read_one(path: &str, check: &PolicyCheck, problems: &mut Problems) -> CheckRu
         endpoint: endpoint.to_owned(),
         query: query.clone(),
         path: http_path.clone(),
+        job: None,
     };
     CheckRules { question, min: least, max: most, passes_without_data: *no_data == Some(NoData::Pass) }
 }

@@ -94,8 +94,7 @@ pub fn requested_checks(state: &State, application: &NamespacedName) -> Option<(
     if rules.has_job_checks() && skips_job_checks(state, application) {
         checks.retain(|check| check.job().is_none());
     }
-    // The checks contain only strings, so serialization cannot fail.
-    let mut questions = Digest::of(&serde_json::to_vec(&checks).unwrap_or_default()).short();
+    let mut questions = CheckDefinition::key_of(&checks);
     if checks.iter().any(|check| check.job().is_some()) {
         // Agents run the Jobs once for each suffix. It must be the same on every leader and in every version, and must not
         // change when a policy adds a check.

@@ -7,6 +7,8 @@
 //! - **Every release and operation during a freeze is permitted.** An agent therefore only needs the counters at which
 //!   the Application joined its newest freeze.
 
+mod stored;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -63,6 +65,10 @@ pub struct FreezeReach {
     pub projects: BTreeSet<String>,
     /// The UIDs of the other Applications for which the user had it.
     pub applications: BTreeSet<String>,
+    /// Whether overriding the freeze needs the permission for this whole reach. The freezes of Windlass 0.2.0 need it only
+    /// for the Application.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub binds_overrides: bool,
 }
 
 impl FreezeReach {
@@ -120,8 +126,14 @@ pub struct FrozenApplication {
 /// A command that begins or ends a freeze. It is stored, so only append variants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FreezeCommand {
-    Begin { id: String, freeze: Named<Freeze> },
-    End { id: String },
+    Begin {
+        id: String,
+        #[serde(with = "stored")]
+        freeze: Freeze,
+    },
+    End {
+        id: String,
+    },
 }
 
 impl From<FreezeCommand> for Command {
@@ -133,13 +145,13 @@ impl From<FreezeCommand> for Command {
 impl FreezeCommand {
     #[must_use]
     pub const fn begin(id: String, freeze: Freeze) -> Self {
-        Self::Begin { id, freeze: Named(freeze) }
+        Self::Begin { id, freeze }
     }
 
     /// Returns the verb, the object and the details for the audit log.
     pub(crate) fn describe(&self) -> (&'static str, String, String) {
         match self {
-            Self::Begin { id, freeze: Named(Freeze { reason, selector, project, until, .. }) } => {
+            Self::Begin { id, freeze: Freeze { reason, selector, project, until, .. } } => {
                 let until = until.map(Millis::rfc3339).unwrap_or_default();
                 let fields = [("reason", reason), ("selector", selector), ("project", project), ("until", &until)];
                 let given = fields.into_iter().filter(|(_, value)| !value.is_empty());
@@ -163,14 +175,14 @@ pub(crate) struct Freezes {
 /// One record of [`Freezes`] in a snapshot. It is stored, so only append variants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum FreezeRecord {
-    Freeze(String, Named<Freeze>),
+    Freeze(String, #[serde(with = "stored")] Freeze),
     Application(NamespacedName, Named<FrozenApplication>),
     Unannounced(NamespacedName),
 }
 
 impl Freezes {
     pub(crate) fn records(&self) -> impl Iterator<Item = FreezeRecord> + '_ {
-        let freezes = self.by_id.iter().map(|(id, it)| FreezeRecord::Freeze(id.clone(), Named((**it).clone())));
+        let freezes = self.by_id.iter().map(|(id, it)| FreezeRecord::Freeze(id.clone(), (**it).clone()));
         let frozen = self.applications.iter();
         let frozen = frozen.map(|(name, it)| FreezeRecord::Application(name.clone(), Named((**it).clone())));
         freezes.chain(frozen).chain(self.unannounced.keys().cloned().map(FreezeRecord::Unannounced))
@@ -178,7 +190,7 @@ impl Freezes {
 
     pub(crate) fn load(&mut self, record: FreezeRecord) {
         match record {
-            FreezeRecord::Freeze(id, Named(freeze)) => self.by_id.insert_mut(id, Arc::new(freeze)),
+            FreezeRecord::Freeze(id, freeze) => self.by_id.insert_mut(id, Arc::new(freeze)),
             FreezeRecord::Application(name, Named(frozen)) => self.applications.insert_mut(name, Arc::new(frozen)),
             FreezeRecord::Unannounced(name) => self.unannounced.insert_mut(name, Arc::new(())),
         }

@@ -22,9 +22,6 @@ use super::{
 };
 
 const OVERRIDE: &str = "override";
-/// The entry of [`FreezeReach::applications`] with which overriding a freeze needs its whole reach. The stored layout has
-/// no field for that, and the freezes of 0.2.0 lack it.
-const BINDING: &str = "*";
 
 impl Authorizer<'_> {
     /// Returns the permission that any request to begin or end a freeze needs.
@@ -67,7 +64,7 @@ impl Authorizer<'_> {
             let project = if freeze.project.is_empty() { "*" } else { freeze.project.as_str() };
             return Err(Need::new(Resource::Applications, OVERRIDE, format!("{project}/*")).to_string());
         }
-        reach.applications.insert(BINDING.to_owned());
+        reach.binds_overrides = true;
         Ok(reach)
     }
 
@@ -137,7 +134,7 @@ impl Authorizer<'_> {
         let freezes = frozen.flat_map(|(_, it)| &it.freezes).filter(|(_, own)| *own == project);
         let ids: BTreeSet<&String> = freezes.map(|(id, _)| id).collect();
         let reaches = ids.into_iter().filter_map(|id| Some(&self.state.freeze(id)?.reach));
-        let each = reaches.filter(|reach| reach.applications.contains(BINDING)).map(|it| self.on_freeze_reach(it));
+        let each = reaches.filter(|reach| reach.binds_overrides).map(|it| self.on_freeze_reach(it));
         Permission::All(each.collect()).because("a frozen Application has resources in that namespace")
     }
 
@@ -156,7 +153,7 @@ impl Authorizer<'_> {
         };
         let ids = frozen.into_iter().flat_map(|frozen| frozen.freezes.keys()).chain(joins.iter().copied());
         let reaches = ids.filter_map(|id| Some(&self.state.freeze(id)?.reach));
-        let authors = reaches.filter(|reach| reach.applications.contains(BINDING)).map(|it| self.on_freeze_reach(it));
+        let authors = reaches.filter(|reach| reach.binds_overrides).map(|it| self.on_freeze_reach(it));
         let own = projects.into_iter().map(|project| self.on_override(project, name));
         Permission::All(own.chain(authors).collect()).because(why)
     }

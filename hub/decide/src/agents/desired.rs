@@ -51,7 +51,7 @@ fn parts(state: &State, cluster: &str, (epoch, generation): (Epoch, Generation),
     let part = || Delta { epoch: state.meta().epoch, from, to: record.generation, ..Delta::default() };
     let (mut parts, mut last, mut bytes) = (Vec::new(), part(), 0);
     for assignment in assignments {
-        let Ok(size) = codec::encoded_len(&assignment, ASSIGNMENT_BYTES_MAX) else {
+        let Ok(size) = codec::named_len(&assignment, ASSIGNMENT_BYTES_MAX) else {
             continue;
         };
         if last.assignments.len() >= PART_ASSIGNMENTS_MAX || (bytes > 0 && bytes + size > PART_BYTES_MAX) {

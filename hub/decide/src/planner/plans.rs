@@ -190,5 +190,5 @@ pub fn proceed(state: &State, calendar: &dyn Calendar) -> Option<Command> {
 
 /// Estimates the encoded size of a change in bytes.
 fn size(change: &TargetChange) -> usize {
-    windlass_protocol::codec::encoded_len(change, ENVELOPE_BYTES_MAX).unwrap_or(ENVELOPE_BYTES_MAX) + 1024
+    windlass_protocol::codec::named_len(change, ENVELOPE_BYTES_MAX).unwrap_or(ENVELOPE_BYTES_MAX) + 1024
 }

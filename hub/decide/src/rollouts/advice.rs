@@ -136,9 +136,7 @@ impl<'a> RolloutView<'a> {
                 .obstacle_of_members(examined)
                 .map_or_else(|| manual("fix the dependency that the message names"), Advice::Elsewhere),
             Reason::Disconnected => manual("reconnect the clusters of the step"),
-            Reason::Unhealthy if windlass_rollout::has_lost_clusters(self.rollout) => {
-                Advice::Manual(self.loss_advice())
-            }
+            Reason::LostClusters => Advice::Manual(self.loss_advice()),
             Reason::Unhealthy => manual("fix the Applications that are not healthy"),
             Reason::Unverified(_) => self.evidence_advice().map_or_else(
                 || manual("make an Application of the step available, for example by reconnecting its cluster"),

@@ -232,7 +232,7 @@ impl RolloutView<'_> {
                     "continues the rollout based on the health that those Applications last reported",
                 )
             }
-            Reason::Unhealthy if has_lost_clusters(self.rollout) => self.loss_wait(),
+            Reason::LostClusters => self.loss_wait(),
             Reason::Unhealthy => {
                 or_skip(format!("{}; the rollout continues when those Applications are healthy", self.failures()))
             }

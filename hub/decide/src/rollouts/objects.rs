@@ -134,7 +134,7 @@ struct Parts {
 impl Parts {
     /// Returns the part to which `record` must be added. It counts as `weight` records.
     fn with_room(&mut self, record: &impl serde::Serialize, weight: usize) -> &mut TransitionPart {
-        let bytes = codec::encoded_len(record, ENVELOPE_BYTES_MAX).unwrap_or(ENVELOPE_BYTES_MAX);
+        let bytes = codec::named_len(record, ENVELOPE_BYTES_MAX).unwrap_or(ENVELOPE_BYTES_MAX);
         if self.records + weight > PART_RECORDS_MAX || (self.records > 0 && self.bytes + bytes > PART_BYTES_MAX) {
             self.full.push(std::mem::take(&mut self.last));
             (self.records, self.bytes) = (0, 0);
@@ -270,10 +270,9 @@ impl RolloutView<'_> {
                 let next = self.shown_steps().into_iter().find(|next| *next > event.step).unwrap_or(event.step);
                 ("StepDone", format!("step {step} completed; the next step is {}", self.step_name(next)))
             }
-            EventKind::Blocked => (
-                if self.rollout.wait == Wait::Unhealthy && self.rollout.is_plain() { "Waiting" } else { "Stopped" },
-                self.wait().why,
-            ),
+            EventKind::Blocked => {
+                (if self.rollout.wait == Wait::Unhealthy { "Waiting" } else { "Stopped" }, self.wait().why)
+            }
             EventKind::RolledBackAlone(name) => ("GoesBack", format!("only {}", self.failure_of(name))),
             EventKind::Requested(action, _) => (action.as_str(), "requested by a user".to_owned()),
             EventKind::Synced(name) => ("sync", format!("a user manually synced the change to {name}")),
@@ -337,7 +336,7 @@ pub(super) const fn waiting_for(stage: &Stage, wait: &Wait) -> WaitingFor {
         (_, Wait::Approval) => WaitingFor::Approval,
         (_, Wait::Window) => WaitingFor::Window,
         (_, Wait::Busy(_) | Wait::Peer) => WaitingFor::Rollout,
-        (_, Wait::EarlierStep | Wait::Updating | Wait::Unhealthy) => WaitingFor::Health,
+        (_, Wait::EarlierStep | Wait::Updating | Wait::Unhealthy | Wait::LostClusters) => WaitingFor::Health,
         (_, Wait::ManualSync) => WaitingFor::ManualSync,
         (_, Wait::Soak(_)) => WaitingFor::Soak,
         (_, Wait::Checks) => WaitingFor::Checks,

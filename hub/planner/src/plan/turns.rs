@@ -349,7 +349,7 @@ impl Planner {
     async fn propose_without_targets(&self, changes: Vec<PlannedChange>) -> bool {
         let (limits, mut parts) = (PlanLimits::default(), Vec::<(usize, Vec<PlannedChange>)>::new());
         for change in changes {
-            let size = codec::encoded_len(&change, limits.bytes).unwrap_or(limits.bytes);
+            let size = codec::named_len(&change, limits.bytes).unwrap_or(limits.bytes);
             match parts.last_mut() {
                 Some((bytes, part)) if *bytes + size <= limits.bytes && part.len() < limits.changes => {
                     *bytes += size;

@@ -11,7 +11,7 @@ use super::{Pass, observe::Observed};
 use crate::{
     Block, BlockCause, Comparison, Link, Member, MemberState, Presence, Repetition, Rollout, RolloutId, Share, Stage,
     Track, Wait,
-    losses::{LOST, has_lost_clusters, is_lost, is_unsent, mark_lost, mark_unsent},
+    losses::{has_lost_clusters, is_lost, is_unsent, mark_lost},
     permits::SendPermit,
 };
 
@@ -19,7 +19,7 @@ impl Pass<'_> {
     /// Records that a member was released while its cluster was offline, so that its silence is no loss.
     pub(super) fn note_unsent(&mut self, id: RolloutId, application: &NamespacedName) {
         if self.is_away(application) && self.scope.rollout(id).is_some_and(|rollout| !rollout.is_plain()) {
-            self.edit_member(id, application, mark_unsent);
+            self.edit_member(id, application, |member| member.is_unsent = true);
         }
     }
 
@@ -114,7 +114,7 @@ impl Pass<'_> {
         for (name, member) in self.scope.members(id) {
             if is_lost(member) {
                 if self.is_undone(name) {
-                    return Some(LOST);
+                    return Some(Wait::LostClusters);
                 }
                 lost.extend(member.cluster());
                 away.extend(member.cluster());
@@ -127,7 +127,7 @@ impl Pass<'_> {
         }
         let tolerated = self.tolerated_losses(id, rollout);
         if lost.len() > tolerated {
-            Some(LOST)
+            Some(Wait::LostClusters)
         } else if away.len() > tolerated {
             Some(Wait::Disconnected)
         } else {

@@ -211,9 +211,7 @@ impl Pass<'_> {
     /// Stores a member's state with its `since` and `degraded_since`, if they have changed.
     fn note_progress(&mut self, it: Observed<'_>, state: MemberState, timers: (Option<Millis>, Option<Millis>)) {
         if (it.member.state, (it.member.since, it.member.degraded_since)) != (state, timers) {
-            self.edit_member(it.id, it.name, |member| {
-                (member.state, (member.since, member.degraded_since)) = (state, timers)
-            });
+            self.edit_member(it.id, it.name, |member| member.enter(state, timers.0, timers.1));
         }
     }
 

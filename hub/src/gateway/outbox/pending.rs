@@ -27,8 +27,8 @@ pub(super) const ITEMS_MAX: usize = ENVELOPE_OBJECTS_MAX;
 pub(super) const ITEMS_FULL: usize = 96;
 /// The size limit for cluster facts in one batch. Together with the status reports, they must fit in one log entry.
 const FACTS_BYTES_MAX: usize = 256 * 1024;
-/// The size limit for the status reports in one batch, which must fit into one command.
-pub(in crate::gateway) const RECEIPTS_BYTES_MAX: usize = 512 * 1024;
+/// The size limit for the status reports in one batch, without their field names. With those, it must fit into one command.
+pub(in crate::gateway) const RECEIPTS_BYTES_MAX: usize = 256 * 1024;
 
 /// The queued session changes of one cluster.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use windlass_formats::time::Millis;
+use windlass_formats::{added::ReleasedForm as _, time::Millis};
 use windlass_ledger::{
     Action, Cause, DecisionRecord, Halt, Input, Inputs, Member, MemberState, Misconfiguration, OnFailure, Outcome,
     Pause, Rollout, RolloutId, Rules, Share, Stage, Step, StepRun, Unverified, Wait,
@@ -49,6 +49,8 @@ pub(super) fn convert(old: OldRollout<'_>) -> Rollout {
         extension: windlass_ledger::RolloutExtension::default(),
         decisions: gates.decisions.iter().map(decision).collect(),
     }
+    // A hub that reads this record from a snapshot must get the same value.
+    .into_current()
 }
 
 /// Converts a step. Its canaries are already chosen, so it takes no further ones.

@@ -38,7 +38,7 @@ pub fn change_to_propose(state: &State, record: &ObjectRecord, mut change: Targe
     if let Some(message) = crate::rollouts::oversized_rules_message(state, &change) {
         change = TargetChange { cluster: None, target: None, conditions: vec![invalid(message)], ..change };
     }
-    if windlass_protocol::codec::encoded_len(&change, CHANGE_BYTES_MAX).is_err() {
+    if windlass_protocol::codec::named_len(&change, CHANGE_BYTES_MAX).is_err() {
         let message = format!(
             "the sync policy, project permissions, images and messages of the Application exceed {CHANGE_BYTES_MAX} bytes: \
              shorten them"
