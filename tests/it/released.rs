@@ -8,6 +8,7 @@ mod fixture;
 mod permissions;
 mod resuming;
 mod safeguards;
+mod waits;
 
 use std::{fs, path::Path, process::Command, sync::Arc, time::Duration};
 
@@ -15,8 +16,8 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 use windlass_agent::{Config, cluster::EmbeddedCluster, run_with_cluster};
-use windlass_hub_core::{State, command::ENVELOPE_BYTES_MAX, snapshot};
-use windlass_protocol::codec;
+use windlass_hub_core::{Envelope, STATE_VERSION, State, snapshot};
+use windlass_protocol::codec::Layout;
 use windlass_tests::{Binaries, WAIT_DEADLINE, Workdir, wait_until};
 
 use self::archives::{for_each_archive, for_each_archive_after, unpack};
@@ -44,6 +45,11 @@ const ALL: fn(&Workdir) -> bool = |_| true;
 /// Returns whether an archive is from Windlass 0.3.0 or later, and so has a tenant, a waiting prune and verified images.
 fn has_tenant(archive: &Workdir) -> bool {
     archive.join("tenant.token").exists()
+}
+
+/// Returns whether an archive is from Windlass 0.4.0 or later, and so has a swap of data, a waiting sync and a lost cluster.
+fn has_waits(archive: &Workdir) -> bool {
+    archive.join("kiosks").exists()
 }
 
 /// Returns whether an archive is from state version 8 or later, and so has a freeze, holds, a Job check and a kit.
@@ -120,7 +126,14 @@ fn replaying_released_logs_gives_the_same_state() -> Result<()> {
                     more
                 } else {
                     let (bytes, more) = take(length)?;
-                    state.apply(&codec::from_bytes(&bytes, ENVELOPE_BYTES_MAX)?);
+                    let envelope = Envelope::decode(&bytes)?;
+                    // An upgraded hub forwards such commands to a leader of the release, and later names their fields.
+                    ensure!(envelope.encode(state.layout())? == bytes, "{envelope:?} has other bytes");
+                    ensure!(
+                        Envelope::decode(&envelope.encode(Layout::Named)?)? == envelope,
+                        "{envelope:?} has changed"
+                    );
+                    state.apply(&envelope);
                     applied += 1;
                     more
                 };
@@ -129,9 +142,26 @@ fn replaying_released_logs_gives_the_same_state() -> Result<()> {
                 }
             }
             ensure!(compared > 40, "only {compared} states were compared");
+            survives_named_snapshot(state).with_context(|| path.display().to_string())?;
         }
         Ok(())
     })
+}
+
+/// Checks that a state has the same bytes in its own layout after it was stored with named fields.
+fn survives_named_snapshot(mut state: State) -> Result<()> {
+    let (version, expected) = (state.meta().version, snapshot::hash(&state));
+    state.meta_mut().version = STATE_VERSION;
+    let mut records = Vec::new();
+    snapshot::write::<snapshot::SnapshotError>(&state, |record| {
+        records.push(record);
+        Ok(())
+    })?;
+    ensure!(records.iter().skip(1).all(|record| Layout::of(record) == Layout::Named), "a record is positional");
+    let mut restored = snapshot::read(records.iter().map(Vec::as_slice))?;
+    restored.meta_mut().version = version;
+    ensure!(snapshot::hash(&restored) == expected, "the named snapshot has lost something");
+    Ok(())
 }
 
 #[test]

@@ -17,7 +17,7 @@ use windlass_tests::{WAIT_DEADLINE, Workdir, wait_until};
 
 use super::{
     archives::{for_each_archive, unpack},
-    copy_directory, has_safeguards, has_tenant, take_over,
+    copy_directory, has_safeguards, has_tenant, has_waits, take_over,
 };
 use crate::fleet::{AgentTask, Hub, same};
 
@@ -49,7 +49,11 @@ impl ConnectedCluster {
         // The simulated cluster is not in the archive, so the agent first fills it from its checkpoint.
         let (cluster, data) = (EmbeddedCluster::new(1), archive.join(data));
         if has_tenant(archive) {
-            restore_pruning(archive, &cluster)?;
+            restore_objects(archive, &cluster, "pruning")?;
+        }
+        if has_waits(archive) {
+            restore_objects(archive, &cluster, "swapping")?;
+            restore_objects(archive, &cluster, "confirming")?;
         }
         let agent = start_agent(&data, &cluster, None);
         if has_tenant(archive) {
@@ -60,6 +64,9 @@ impl ConnectedCluster {
             until_data(&cluster, namespace, "settings", json!({"color": color})).await?;
         }
         until_decrypted(&cluster, "encrypted").await?;
+        if has_waits(archive) {
+            wait_until(WAIT_DEADLINE, "the generated password", async || Ok(find(&cluster, "Secret", "chart"))).await?;
+        }
         wait_until(WAIT_DEADLINE, "the Deployments and Secrets of shop", async || {
             Ok((contents(&cluster).keys().filter(|key| key.name == "web").count() == 4).then_some(()))
         })
@@ -101,10 +108,10 @@ pub(super) async fn read(hub: &Hub, path: &str) -> Result<Value> {
     hub.client().request(http::Request::get(path).body(Vec::new())?).await.with_context(|| format!("read {path}"))
 }
 
-/// Creates the objects of the Application `pruning`. Git no longer has its claim, so the agent would not.
-fn restore_pruning(archive: &Workdir, cluster: &EmbeddedCluster) -> Result<()> {
-    let documents = yaml::values(&fs::read(archive.join("pruning.yaml"))?, &yaml::Options::default())?;
-    let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "pruning"}});
+/// Creates the archived objects of an Application. Some have left Git, so the agent would not create them.
+fn restore_objects(archive: &Workdir, cluster: &EmbeddedCluster, application: &str) -> Result<()> {
+    let documents = yaml::values(&fs::read(archive.join(format!("{application}.yaml")))?, &yaml::Options::default())?;
+    let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": application}});
     for mut object in [namespace].into_iter().chain(documents.into_iter().map(|it| it.value)) {
         for field in ["uid", "resourceVersion", "managedFields"] {
             windlass_formats::json::remove(&mut object, &["metadata", field]);
@@ -206,7 +213,10 @@ pub(super) async fn refresh_without_a_sync(hub: &Hub, applications: &[Value]) ->
         let namespace = before["metadata"]["namespace"].as_str().context("no namespace")?;
         succeed(hub, &["app", "get", &format!("{namespace}/{name}"), "--refresh"]).await?;
         let application = hub.look.get("applications", namespace, name).await?;
-        ensure!(has_condition(&application, conditions::COMPARISON_ERROR) == (name == "receiver"), "{application}");
+        let is_offline =
+            ["lost", "unsent"].iter().any(|cluster| application["spec"]["destination"]["name"] == *cluster);
+        let has_error = has_condition(&application, conditions::COMPARISON_ERROR);
+        ensure!(is_offline || has_error == (name == "receiver"), "{application}");
         ensure!(!has_condition(&application, conditions::RENDERING_CHANGED), "{application}");
         ensure!(application["status"]["history"] == before["status"]["history"], "{name} was synced: {application}");
     }

@@ -13,7 +13,7 @@ use super::{
 use crate::fleet::{Hub, same};
 
 /// Checks that a refreshed Application has a blocker, and that its cluster is unchanged.
-async fn keeps_waiting(hub: &Hub, site: &ConnectedCluster, name: &str, reason: &str) -> Result<()> {
+pub(super) async fn keeps_waiting(hub: &Hub, site: &ConnectedCluster, name: &str, reason: &str) -> Result<()> {
     succeed(hub, &["app", "get", name, "--refresh"]).await?;
     let has_blocker = |application: &Value| {
         let blockers = application["status"]["blockers"].as_array().context("no blockers")?;

@@ -1,7 +1,9 @@
 //! Tests with the API server's audit log that upgrading a running hub and agent changes no workload.
 //!
 //! The installation has finished Jobs, hooks, self-healed Deployments, a prune that waits, a rollout that waits for an
-//! approval, and a generated Application that the new hub annotates.
+//! approval, and an Application that is generated for another cluster.
+
+mod rolling;
 
 use std::{
     collections::BTreeSet,
@@ -27,7 +29,6 @@ const AGENT: &str = "windlass-agent";
 const WORKLOADS: &str = include_str!("no_writes/workloads.yaml");
 /// The Applications that have the [`WORKLOADS`], each in the namespace of its name.
 const APPLICATIONS: [&str; 5] = ["jobs", "for-west", "ledger", "staging", "production"];
-const GENERATED_FOR: &str = "/metadata/annotations/windlass.io~1generated-for";
 const IMAGE: &str = "/spec/template/spec/containers/0/image";
 
 /// Whether the new agent finds the checkpoint of the released one on its disk.
@@ -59,15 +60,12 @@ fn check_upgrade(checkpoint: Checkpoint) -> Result<()> {
         block_prune(&fleet).await?;
         let rollout = pause_rollout(&fleet).await?;
         reconcile(&fleet, "probe-release", &rollout).await?;
-        // This holds only while the release is older than the annotation.
-        fleet.hub.until("for-west", |it| same(it, GENERATED_FOR, Value::Null)).await?;
 
         let mut audit = AuditLog::from_now(&fleet)?;
         fleet.hub.process.terminate().await?;
         link_current_build(&programs.join(HUB), HUB)?;
         fleet.hub.restart().await?;
         until_version(&fleet.hub, STATE_VERSION).await?;
-        fleet.hub.until("for-west", |it| same(it, GENERATED_FOR, "west")).await?;
         reconcile(&fleet, "probe-new-hub", &rollout).await?;
         audit.expect_only_probe(&fleet, "probe-new-hub").await.context("after the hub's upgrade")?;
 
