@@ -38,7 +38,6 @@ use windlass_delivery::{Addresses, Sender};
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     State,
-    feature::Feature,
     notifications::{Destination, Subject},
 };
 use windlass_hub_state::{
@@ -130,7 +129,7 @@ impl Notifier {
 
     async fn lead(&self) {
         // The previous leader's last batch must be applied, or its deliveries would be repeated.
-        while self.replica.read_barrier().await.is_err() || !self.replica.state().has(Feature::Notifications) {
+        while self.replica.read_barrier().await.is_err() || !self.replica.state().can_serve() {
             sleep(IDLE_PERIOD).await;
         }
         let (start, mut revisions) = (Instant::now(), self.replica.live().revision());

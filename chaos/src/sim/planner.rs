@@ -21,9 +21,7 @@ use windlass_generate::{
     GenerateError, GenerateLimits, GeneratedApplication, SourceFile, SourceUnavailable, Sources, generate_again,
 };
 use windlass_hub_core::{
-    Command, ObjectKey, ObjectRecord, Precondition, State,
-    command::{InitialBundle, Write},
-    dependencies::resolver::DependencyResolver,
+    Command, ObjectKey, ObjectRecord, Precondition, State, command::Write, dependencies::resolver::DependencyResolver,
     operations,
 };
 use windlass_model::{
@@ -88,7 +86,7 @@ impl World {
             node.commit = self.git.head();
         }
         let (state, commit) = (node.state.clone(), node.commit);
-        if state.meta().cluster_id.is_empty() {
+        if !state.is_upgraded() {
             return;
         }
         let mut memory = std::mem::take(&mut node.planner);
@@ -99,38 +97,20 @@ impl World {
             .map(|step| (Command::Write { writes: step.writes }, step.preconditions));
         plans.extend(garbage);
         plans.extend(plan_operations(&state, &memory.tracker.renders, self.wall_of(hub)));
-        let uid = uuid_v4(self.time.random.bytes16());
-        let name = |owner: &ObjectKey| {
-            let suffix: String = uid.chars().take(8).collect();
-            (NamespacedName::new(super::client::NAMESPACE, format!("{}-{suffix}", owner.name.name)), uid.clone())
-        };
-        let next = planner::proceed(&state, &NoCalendar).or_else(|| self.compare(&state));
+        let next = planner::proceed(&state);
         let targets = self.plan_targets(&state, commit, &mut memory);
         plans.extend(DependencyResolver::new(&state).all_commands().into_iter().map(|command| (command, Vec::new())));
         plans.extend(self.advance_revisions(&state, &memory).map(|command| (command, Vec::new())));
         if let Some(node) = self.hubs.get_mut(&hub) {
             node.planner = memory;
         }
-        // Begin a rollout only when no changes remain to be planned.
-        let next =
-            next.or_else(|| targets.is_empty().then(|| planner::begin(&state, &BTreeSet::new(), name)).flatten());
         plans.extend(next.map(|command| (command, Vec::new())));
         plans.extend(targets);
-        plans.extend(self.catch_up(&state).map(|command| (command, Vec::new())));
         let subject = if self.plant == Some(Plant::BorrowsNames) { "user:admin" } else { SUBJECT };
         for (command, preconditions) in plans {
             self.propose(hub, (subject, command), preconditions, Waiter::Planner);
         }
         self.control_soon(hub);
-    }
-
-    fn compare(&self, state: &State) -> Option<Command> {
-        let answer = |asked: planner::Comparison| {
-            let contents: Vec<_> = asked.bundles.iter().map(|bundle| self.resources(*bundle)).collect();
-            asked.answer(&contents.iter().map(Vec::as_slice).collect::<Vec<_>>())
-        };
-        let compared: Vec<_> = planner::comparisons(state).into_iter().map(answer).collect();
-        (!compared.is_empty()).then_some(Command::Compared { compared })
     }
 
     fn plan_sets(&mut self, hub: u64, state: &State, memory: &mut PlannerMemory) -> Vec<(Command, Vec<Precondition>)> {
@@ -274,27 +254,6 @@ impl World {
             changes.into_iter().filter_map(|(record, planned)| plans.add(record, planned, &mut name)).collect();
         commands.extend(plans.finish());
         commands.into_iter().map(|command| (command, Vec::new())).collect()
-    }
-}
-
-impl World {
-    /// Returns the command that gives new Applications the revision that the rest of their ApplicationSet has already
-    /// rolled out. Only legacy rollouts need it.
-    fn catch_up(&mut self, state: &State) -> Option<Command> {
-        let applications = Applications::new(state);
-        let newcomers = state.newcomers(state.assignments().map(|(name, _)| name));
-        let joined = newcomers.into_iter().filter_map(|newcomer| {
-            let record = state.object(&ObjectKey::application(&newcomer.application))?;
-            let PreparedApplication::Render(render) = applications.prepare(&newcomer.application, record) else {
-                return None;
-            };
-            let commit = usize::from_str_radix(&newcomer.revision, 16).ok()?;
-            let rendered = self.git.render(commit, path(&render)).ok()?;
-            self.blobs.extend(rendered.blobs);
-            Some(InitialBundle { application: newcomer.application, uid: record.uid.clone(), bundle: rendered.bundle })
-        });
-        let joined: Vec<InitialBundle> = joined.collect();
-        (!joined.is_empty()).then_some(Command::Join { joined })
     }
 }
 

@@ -1,5 +1,5 @@
 //! The gated Rollouts of state versions 5 and 6. This code is frozen: the logs of those versions must replay to the
-//! same bytes, and a hub runs it until every hub supports version 7.
+//! same bytes.
 //!
 //! [`State::has_legacy_rollouts`] is the only version switch. `apply` enters this module only through the functions in
 //! `hooks.rs`, which do nothing once the switch is off. The queries on the records do not check the switch.
@@ -23,8 +23,8 @@ pub(crate) use self::{
 pub use self::{
     rules::rollback_target,
     state::{
-        BlockedCommit, CheckProgress, CheckedRecord, DECISIONS_MAX, DecisionRecord, GatesRecord, NewApplication,
-        OpenMember, Stage, Stall, Startable,
+        CheckProgress, CheckedRecord, DECISIONS_MAX, DecisionRecord, GatesRecord, NewApplication, OpenMember, Stage,
+        Stall, Startable,
     },
 };
 use crate::State;

@@ -75,6 +75,7 @@ pub mod status_inputs;
 pub mod summary;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod upgrade;
 pub mod work;
 
 pub use self::{

@@ -31,8 +31,6 @@ pub struct StatusInputs<'a> {
     tried: Option<&'a TriedRecord>,
     /// The rollback that prevents the target bundle from being deployed.
     pub quarantine: Option<&'a QuarantineRecord>,
-    /// Whether `windlass rollout retry` would deploy the rolled-back target again.
-    pub may_retry: bool,
     replaced: &'a [BundleRef],
     /// Set if the target is waiting to be rolled out. The state and the Application's name are used to look up the
     /// reason.
@@ -72,7 +70,6 @@ impl State {
             track: self.ledger().track(application).map(|(_, _, track)| track).filter(|track| track.uid == uid),
             assignment,
             quarantine: quarantine.filter(|record| record.uid == uid),
-            may_retry: quarantine.is_some_and(|record| self.may_retry(application, record)),
             cluster: runs.and_then(|cluster| self.cluster(cluster)).map(|record| &**record),
             unreachable_since: runs.and_then(|cluster| self.silent(cluster)).map(|silence| silence.since),
             tried: self.tried(application).filter(|record| record.uid == uid),

@@ -2,12 +2,18 @@
 //! because only commands may change the state.
 
 use windlass_formats::time::Millis;
-use windlass_model::ids::{Digest, NamespacedName, RequestId};
+use windlass_model::{
+    ids::{Digest, NamespacedName, RequestId},
+    resource::Decision,
+    windows::Calendar,
+};
 
 use crate::{
     apply::Transaction,
+    command::{Command, Repetition, RepetitionResult},
     fleet_tokens::{ClusterRequest, FleetRecord},
-    legacy::{CheckedRecord, GatesRecord},
+    gating::{Opening, PolicyIndex},
+    legacy::{self, CheckedRecord, GatesRecord},
     rollouts::{PendingTransition, ScopeId, TransitionPart},
     state::{
         AssignmentRecord, Hashes, HubTokenRecord, Map, Meta, ObjectKey, Owner, QuarantineRecord, RenderingRecord,
@@ -74,5 +80,60 @@ impl State {
             (0..count).for_each(|_| transaction.record(name, gates, ("pause", user), String::new()));
         }
         *self = transaction.state;
+    }
+}
+
+/// The leader of state versions 5 and 6, with which tests build the states that a raise converts.
+impl State {
+    /// Returns whether gated Rollouts are in the form that a raise converts.
+    #[must_use]
+    pub const fn has_unconverted_rollouts(&self) -> bool {
+        self.has_legacy_rollouts()
+    }
+
+    /// Returns the next command for such Rollouts. A new one gets `name`. `compare` is called with the deployed, the failed
+    /// and the new bundle.
+    pub fn next_unconverted_command(
+        &self,
+        name: &NamespacedName,
+        calendar: &dyn Calendar,
+        compare: impl Fn(Option<Digest>, Digest, Digest) -> Repetition,
+    ) -> Option<Command> {
+        for (name, gates, record) in self.gated() {
+            let (rollout, step) = (name.clone(), u32::try_from(record.step).ok()?);
+            if gates.available_slots(record) > 0 {
+                return Some(Command::Advance { rollout, step, next: u32::try_from(gates.next).ok()? });
+            }
+            if gates.needs_calendar(self.meta.wall) {
+                let opening = Opening::of(gates.rule(record.step)?.window.as_ref()?, calendar, self.meta.wall);
+                return Some(Command::Opening { rollout, step, opening });
+            }
+        }
+        if let Some(((key, candidate), held)) = self.quarantined.iter().find(|(_, held)| held.is_uncompared) {
+            let deployed = self.assignment(&key.name)?.released.as_ref().map(|bundle| bundle.digest);
+            let repetition = compare(deployed, held.repeats.as_ref()?.digest, *candidate);
+            let result = RepetitionResult { application: key.name.clone(), candidate: *candidate, repetition };
+            return Some(Command::Compared { compared: vec![result] });
+        }
+        let policies = PolicyIndex::of(self);
+        self.candidates().find_map(|(_, owner)| {
+            let startable = self.startable(owner);
+            policies.policy_for(self, startable.applications.first()?).ok()?;
+            policies.added(self, &startable.applications).ok()?;
+            let (owner, rollout, taken) = (owner.clone(), name.clone(), startable.digest(self));
+            Some(Command::Begin { owner, rollout, rollout_uid: name.name.clone(), taken })
+        })
+    }
+
+    /// Returns the bundle to which such a Rollout can roll an Application back.
+    #[must_use]
+    pub fn unconverted_rollback_target(&self, application: &NamespacedName) -> Option<Digest> {
+        legacy::rollback_target(self, &self.assignment(application)?.cluster, application)
+    }
+
+    /// Returns the reason for which such a Rollout refuses a decision.
+    #[must_use]
+    pub fn unconverted_refusal(&self, rollout: &NamespacedName, decision: Decision) -> Option<String> {
+        self.refusal(rollout, decision)
     }
 }

@@ -190,7 +190,7 @@ impl Fleet {
         }
         commands.extend(plans.finish());
         commands.into_iter().for_each(|command| _ = self.apply(command));
-        while let Some(command) = planner::proceed(&self.state, &NoCalendar) {
+        while let Some(command) = planner::proceed(&self.state) {
             self.apply(command);
         }
         self.proceed();

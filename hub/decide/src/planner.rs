@@ -87,4 +87,3 @@ pub use self::{
     routes::{ApplicationRoutes, Rerouted},
     tried::{SourceResolution, refreshed_revision, tried},
 };
-pub use crate::rollouts::legacy::{Comparison, begin, comparisons};

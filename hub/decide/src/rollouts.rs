@@ -26,7 +26,6 @@ pub mod images;
 mod jobs;
 mod kept_changes;
 mod kept_fields;
-pub(crate) mod legacy;
 mod losses;
 mod messages;
 mod objects;

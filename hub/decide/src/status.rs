@@ -18,9 +18,7 @@ pub mod wording;
 use serde_json::{Value, json};
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{
-    feature::Feature,
     gating::obstacle_of_set,
-    legacy::{BlockedCommit, GatesRecord},
     state::{ObjectKey, ObjectRecord, State, Wait},
     status_inputs::StatusInputs,
 };
@@ -127,15 +125,9 @@ pub fn application_set(value: &mut Value, state: &State, key: &ObjectKey, set: &
         if !progress.is_empty() {
             json::set(value, &["status", "applicationStatus"], Value::Array(progress));
         }
-    } else if let Some((policy, obstacle)) =
-        obstacle_of_set(state, key, set).filter(|_| state.has(Feature::SetObstacles))
-    {
+    } else if let Some((policy, obstacle)) = obstacle_of_set(state, key, set) {
         rolling::add_obstacle(value, &obstacle, rolling::written_at(state, set, Some(&policy)));
-    } else if let Some(slip) = misconfiguration::misconfiguration_warnings(value)
-        .into_iter()
-        .next()
-        .filter(|_| state.has(Feature::SetObstacles))
-    {
+    } else if let Some(slip) = misconfiguration::misconfiguration_warnings(value).into_iter().next() {
         rolling::add_obstacle(value, &Wait::new(slip), rolling::written_at(state, set, None));
     }
     if let Some(warning) = crate::rollouts::step_coverage::unordered_set_warning(state, key, set) {
@@ -143,23 +135,14 @@ pub fn application_set(value: &mut Value, state: &State, key: &ObjectKey, set: &
     }
 }
 
-/// Updates a Rollout's `status.message` on read. An idle Rollout gets its current reason and next steps, and `held`
-/// adds the changes that are blocked outside it.
-pub fn rollout(value: &mut Value, state: &State, name: &NamespacedName, held: Option<&BlockedCommit>) {
-    if let Some(view) = crate::rollouts::RolloutView::find(state, name) {
-        // A watch event describes an earlier moment, for which the stored message is the right one and no reason is known.
-        let stored = state.object(&ObjectKey { kind: Kind::Rollout, name: name.clone() });
-        if stored.is_some_and(|it| it.revision.to_string() == json::text(value, &["metadata", "resourceVersion"])) {
-            let message = view.message();
-            json::set(value, &["status", "why"], json!(message.why));
-            json::set(value, &["status", "message"], json!(message.quoted()));
-        }
-        return;
-    }
-    let is_at_rest = state.gates(name).is_some_and(GatesRecord::is_at_rest);
-    let own = if is_at_rest { state.wait(name) } else { Wait::new(json::text(value, &["status", "message"])) };
-    let whole = held.map_or_else(|| own.clone(), |held| own.clone().and(&held.wait)).to_string();
-    if !whole.is_empty() {
-        json::set(value, &["status", "message"], json!(whole));
+/// Updates the `status.message` of a gated Rollout on read, so that an idle one shows its current reason and next steps.
+pub fn rollout(value: &mut Value, state: &State, name: &NamespacedName) {
+    let Some(view) = crate::rollouts::RolloutView::find(state, name) else { return };
+    // A watch event describes an earlier moment, for which the stored message is the right one and no reason is known.
+    let stored = state.object(&ObjectKey { kind: Kind::Rollout, name: name.clone() });
+    if stored.is_some_and(|it| it.revision.to_string() == json::text(value, &["metadata", "resourceVersion"])) {
+        let message = view.message();
+        json::set(value, &["status", "why"], json!(message.why));
+        json::set(value, &["status", "message"], json!(message.quoted()));
     }
 }

@@ -2,7 +2,8 @@
 
 mod app_of_apps;
 pub(crate) mod apply;
-pub(crate) mod legacy;
+mod legacy;
 mod migration;
+mod rerendering;
 mod routing;
 mod write_gate;

@@ -157,7 +157,7 @@ fn conditions_are_counted_by_type() {
 /// Asserts that the counted conditions are those of a full evaluation. Returns their number, and the number of
 /// Applications that were evaluated.
 fn check_conditions(state: &State) -> (usize, usize) {
-    let compute = |name: &NamespacedName, uid: &str| state.status_inputs(name, uid).brief_findings(fleet::SCRAPE_TIME);
+    let compute = |name: &NamespacedName, uid: &str| state.status_inputs(name, uid).findings(fleet::SCRAPE_TIME);
     let mut evaluated = 0;
     let counts = waiting::count(state, &windlass_decide::settings::quotas::Unmeasured, |name, uid| {
         evaluated += 1;

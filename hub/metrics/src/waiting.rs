@@ -82,7 +82,7 @@ pub(crate) fn write_conditions(
     content: &dyn StoredContent,
     now: Millis,
 ) -> fmt::Result {
-    let counts = count(state, content, |name, uid| state.status_inputs(name, uid).brief_findings(now));
+    let counts = count(state, content, |name, uid| state.status_inputs(name, uid).findings(now));
     let mut samples = out.gauges("windlass_application_conditions", "The number of Applications with a condition.")?;
     for ((project, kind), count) in counts.conditions {
         samples.add(&[("project", project), ("type", kind.as_str())], count)?;

@@ -11,7 +11,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use windlass_decide::planner::ReachabilityMonitor;
-use windlass_hub_core::{Effect, feature::Feature};
+use windlass_hub_core::Effect;
 use windlass_hub_state::{
     calendar::CronCalendar,
     replica::{Replica, millis},
@@ -43,7 +43,7 @@ async fn lead(replica: &Replica, wakeup: &mut Wakeup, mut monitor: ReachabilityM
     loop {
         let changed = changed_clusters(&mut effects).filter(|_| Instant::now() < scan_at);
         let (state, now) = (replica.state(), millis(start.elapsed()));
-        if !replica.is_leader() || !state.has(Feature::Silences) {
+        if !replica.is_leader() {
             return;
         }
         let commands = if let Some(changed) = changed {

@@ -15,7 +15,6 @@ mod data_moves;
 mod delayed_prunes;
 mod earlier_steps;
 mod groups;
-mod joining;
 mod older_agents;
 mod proposals;
 mod receivers;
@@ -118,9 +117,6 @@ pub struct Planner {
     /// The manifests and Applications that this pass has admitted. It is empty while unused, because it keeps a state.
     admission: OnceLock<Arc<Mutex<Admission>>>,
     awaiting_room: BTreeMap<NamespacedName, Room>,
-    /// The new Applications for which the last rolled-out revision failed to render, each with that revision. It is not
-    /// retried until the next round of the review.
-    unrendered: BTreeMap<NamespacedName, String>,
     pending_prunes: BTreeMap<NamespacedName, data_moves::PendingPrune>,
     prune_search: receivers::SearchMemory,
     delayed_prunes: delayed_prunes::DelayedPrunes,
@@ -180,7 +176,6 @@ impl Planner {
             background: Background::default(),
             admission: OnceLock::new(),
             awaiting_room: BTreeMap::new(),
-            unrendered: BTreeMap::new(),
             pending_prunes: BTreeMap::new(),
             prune_search: BTreeMap::new(),
             delayed_prunes: delayed_prunes::DelayedPrunes::default(),
@@ -301,7 +296,6 @@ impl Planner {
         self.sets.clear();
         self.cluster_secrets.clear();
         self.led_since = None;
-        self.unrendered.clear();
         self.pending_prunes.clear();
         self.prune_search.clear();
         self.delayed_prunes = delayed_prunes::DelayedPrunes::default();
@@ -349,8 +343,6 @@ impl Planner {
         self.review_delayed_prunes(&repositories).await;
         self.publish();
         self.report_backlog().await;
-        let changed = changed.of(Kind::Application).map(|names| names.cloned().collect());
-        self.catch_up(changed.filter(|_| !self.background.has_other_revisions()), &repositories).await;
         self.handle_requests(&repositories).await;
         self.advance_revisions().await;
         self.review_pending_prunes(&repositories).await;

@@ -34,7 +34,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use windlass_decide::planner::{self, RenderableApplication, RenderedSources};
+use windlass_decide::planner::{RenderableApplication, RenderedSources};
 use windlass_formats::fair::{FairPermit, FairPool};
 use windlass_hub_state::{
     blobs::{BundleError, Bundles},
@@ -447,18 +447,6 @@ impl Renderer {
     /// Returns the manifests of a stored bundle.
     pub(crate) async fn manifests(&self, bundle: &Digest) -> Result<Vec<serde_json::Value>, BundleError> {
         self.bundles.manifests(bundle).await
-    }
-
-    /// Compares the contents of bundles, as Rollouts require before they start. Returns the command that records the
-    /// results.
-    pub async fn compare(&self, comparisons: Vec<planner::Comparison>) -> windlass_hub_core::Command {
-        let mut compared = Vec::new();
-        for comparison in comparisons {
-            let found = self.bundles.indexes(comparison.bundles.clone()).await.unwrap_or_default();
-            let contents: Vec<_> = found.iter().map(|resources| resources.as_slice()).collect();
-            compared.push(comparison.answer(&contents));
-        }
-        windlass_hub_core::Command::Compared { compared }
     }
 }
 

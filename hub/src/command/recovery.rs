@@ -3,7 +3,6 @@
 use std::{io::Write as _, path::PathBuf};
 
 use clap::Args;
-use windlass_hub_core::feature::Feature;
 use windlass_hub_state::trust::{keys_in_file, operator_key};
 use windlass_transport::clock::system_time;
 
@@ -19,6 +18,8 @@ const REVOCATION_ADVICE: &str = "Warning: any of them may have been revoked sinc
     --new-admin-token. To revoke an agent, run `windlass cluster rm NAME`. To revoke a project's access to the \
     hub, run `windlass proj untrust NAME` before you resume its Applications.";
 
+/// The first state version whose incidents name their installation.
+const NAMED_INCIDENTS_VERSION: u32 = 8;
 /// The warning for a backup whose lost history has opened incidents without the name of the installation.
 const INCIDENT_ADVICE: &str = "Warning: the hubs cannot resolve the incidents that an earlier Windlass version opened \
     after this backup. They alert you to those with a default key. If your templates set dedupKey, alias or labels, close \
@@ -150,8 +151,7 @@ pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow
             made.missing
         )?;
     }
-    let version = made.header.state_version;
-    if !options.omits_notifications && !Feature::Incidents.is_in(version) {
+    if !options.omits_notifications && made.header.state_version < NAMED_INCIDENTS_VERSION {
         writeln!(talk, "\n{INCIDENT_ADVICE}")?;
     }
     writeln!(talk, "\nThese credentials from the backup are valid:\n{}\n{REVOCATION_ADVICE}", made.credentials)?;

@@ -7,7 +7,6 @@ use windlass_decide::access::resolve_older_authors;
 use windlass_hub_core::{
     Command, ObjectRecord, State,
     app_of_apps::{AUTHOR_ANNOTATION, Author},
-    feature::Feature,
 };
 use windlass_hub_state::{
     replica::Replica,
@@ -27,7 +26,7 @@ pub(crate) async fn resolve(replica: Replica, sealer: Arc<Sealer>, shutdown: Can
     let work = async {
         loop {
             wakeup.until(|leadership| leadership.is_leader).await;
-            if replica.state().has(Feature::BoundParents) {
+            if replica.state().can_serve() {
                 break;
             }
             wakeup.wait(Input::Changes, None).await;

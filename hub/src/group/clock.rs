@@ -21,16 +21,12 @@ pub async fn publish_clock(replica: Replica, shutdown: CancellationToken) {
             return;
         }
         let (state, now) = (replica.state(), system_time());
-        let command = Command::Clock { node };
-        if command.since_version() > state.meta().version {
-            continue;
-        }
-        if state.is_clock_current(node, now) {
+        if !state.can_serve() || state.is_clock_current(node, now) {
             continue;
         }
         let told = tokio::select! {
             () = shutdown.cancelled() => return,
-            told = replica.propose("hub", "clock", Vec::new(), command) => told,
+            told = replica.propose("hub", "clock", Vec::new(), Command::Clock { node }) => told,
         };
         if let Err(error) = told {
             tracing::debug!(%error, "failed to publish this hub's time; retrying");

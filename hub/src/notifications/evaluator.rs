@@ -15,7 +15,6 @@ use std::{collections::BTreeSet, sync::Arc};
 use windlass_formats::{fair::Contention, time::Millis};
 use windlass_hub_core::{
     Change, ChangeType, ObjectRecord, State,
-    feature::Feature,
     notifications::{Destination, MessageHeader, Subject},
 };
 use windlass_hub_state::events::{EventRing, Gone};
@@ -110,8 +109,6 @@ pub(super) struct Evaluator {
     hubs: HubIncidents,
     /// The IDs of the freezes that were old enough to be announced in the last pass.
     freezes: BTreeSet<String>,
-    /// Whether the state version has records of incidents.
-    records_incidents: bool,
     has_incidents: bool,
     /// The subjects whose incidents must be compared with their problems.
     due_incidents: BTreeSet<Subject>,
@@ -142,7 +139,6 @@ impl Evaluator {
             has_unstored_changes: false,
             hubs: HubIncidents::new(),
             freezes: BTreeSet::new(),
-            records_incidents: false,
             has_incidents: false,
             due_incidents: BTreeSet::new(),
             incidents_checked_at: None,
@@ -179,7 +175,6 @@ impl Evaluator {
     pub(super) fn run(&mut self, inputs: &Inputs, outbox: &mut Outbox) {
         self.shares.advance(inputs.now);
         outbox.contention = Contention::among(inputs.state.objects(Kind::AppProject, None).map(|(key, _)| key));
-        self.records_incidents = inputs.state.has(Feature::Incidents);
         self.has_incidents = outbox.records().incidents().len() > 0;
         let is_first = self.swept_at.is_none();
         let are_settings_new = self.settings.refresh(&inputs.state, inputs.sources.sealer()) && !is_first;
@@ -358,7 +353,7 @@ impl Evaluator {
             error: String::new(),
         };
         let (to, content) = (destination(notification), serde_json::to_string(notification).unwrap_or_default());
-        let kind = self.settings.kind(&to).filter(|kind| self.records_incidents && kind.tracks_incidents());
+        let kind = self.settings.kind(&to).filter(|kind| kind.tracks_incidents());
         let Some((kind, incident)) = kind.zip(notification.incident.as_ref()) else {
             return outbox.enqueue(to, header, &content);
         };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use windlass_decide::hubs::fitness::{HubFacts, MemberFacts, ProblemReason};
 use windlass_formats::time::Millis;
-use windlass_hub_core::{State, feature::Feature, notifications::Subject};
+use windlass_hub_core::{State, notifications::Subject};
 
 /// How long a problem must be absent before its end is announced. A hub that has just started needs a few probes to find
 /// its problems again.
@@ -67,7 +67,7 @@ fn observe(state: &State, facts: &HubFacts) -> HubIncidents {
             current.insert(Subject::Hub(node), (!is_up).then(String::new));
         }
         // An unreachable hub has its own event, and its other problems are unknown.
-        if !is_up || !state.has(Feature::HubProblems) {
+        if !is_up {
             continue;
         }
         for reason in ProblemReason::ALL.into_iter().filter(|reason| *reason != ProblemReason::Unreachable) {

@@ -83,7 +83,7 @@ pub use self::{
 };
 use self::{
     details::Details, frames::SharedFrames, group::Group, index_cache::IndexCache, leases::TemporaryLeases,
-    push::PushRefusals, recent::RecentBlobs, replicate::ReplicationQueue, write::WriteQueue,
+    recent::RecentBlobs, replicate::ReplicationQueue, write::WriteQueue,
 };
 use crate::sealing::{SealError, Sealer};
 
@@ -135,7 +135,6 @@ struct SharedBundleState {
     details: Details,
     recent: RecentBlobs,
     frames: SharedFrames,
-    push_refusals: PushRefusals,
     /// Remaining capacity of the write queue, with one permit per byte.
     write_room: Arc<Semaphore>,
     /// Limits how many bundles are parsed concurrently.
@@ -215,7 +214,6 @@ impl Bundles {
             details: Details::default(),
             recent: RecentBlobs::default(),
             frames: SharedFrames::default(),
-            push_refusals: PushRefusals::default(),
             write_room: Arc::new(Semaphore::new(write::QUEUED_BYTES_MAX)),
             parsers: Arc::new(Semaphore::new(PARSERS_MAX)),
             background_rounds: replicate::background_semaphore(),

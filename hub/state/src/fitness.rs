@@ -14,16 +14,13 @@ use windlass_decide::hubs::fitness::{
 };
 use windlass_formats::time::Millis;
 use windlass_hub_core::{State, state::apart};
-use windlass_raft::{LinkError, Majority};
+use windlass_raft::Majority;
 
 use crate::{
     peer_requests::{MemberStatus, PeerRequest, PeerResponse, send_request},
     replica::{Replica, millis},
     sealing::{KeyFileProblem, Sealer},
 };
-
-/// The state version from which a hub stores the previous operator key itself while its disk needs that key.
-const KEEPS_PREVIOUS_KEY: u32 = 7;
 
 /// This hub's knowledge about the fitness of all hubs. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -159,10 +156,10 @@ impl Fitness {
         let mut observations = self.observations();
         let (status, facts) = match response {
             None => (None, MemberFacts::Unreachable),
-            Some((status, findings)) => {
+            Some((status, clock_difference, report)) => {
                 let applied = status.applied.unwrap_or_default();
                 observations.log.record(self.uptime(), applied);
-                let (lag, (clock_difference, report)) = (observations.log.lag(at, applied), findings.unzip());
+                let lag = observations.log.lag(at, applied);
                 (Some(status), MemberFacts::Reachable { lag, clock_difference, report })
             }
         };
@@ -172,21 +169,16 @@ impl Fitness {
         status
     }
 
-    /// Returns a hub's status, with the difference of its clock and its report unless it is an older hub.
-    async fn query(&self, node: u64, limit: Duration) -> Option<(MemberStatus, Option<(Millis, FitnessReport)>)> {
+    /// Returns a hub's status, with the difference of its clock and its report.
+    async fn query(&self, node: u64, limit: Duration) -> Option<(MemberStatus, Millis, FitnessReport)> {
         let peers = self.replica.peers()?;
         let (status, fitness) = tokio::join!(
             send_request(peers, node, &PeerRequest::Status, limit),
             send_request(peers, node, &PeerRequest::Fitness, limit),
         );
         let Ok(PeerResponse::Status(status)) = status else { return None };
-        match fitness {
-            Ok(PeerResponse::Fitness { clock, report }) => {
-                Some((status, Some((apart(clock, (self.system_time)()), serde_json::from_str(&report).ok()?))))
-            }
-            Err(LinkError::Refused(_)) => Some((status, None)),
-            _ => None,
-        }
+        let Ok(PeerResponse::Fitness { clock, report }) = fitness else { return None };
+        Some((status, apart(clock, (self.system_time)()), serde_json::from_str(&report).ok()?))
     }
 
     /// Returns the problems with operator key files, from this hub's file as last read and the keys that the other hubs
@@ -195,11 +187,10 @@ impl Fitness {
         let sealing = state.group_key().map(|key| key.id).or_else(|| self.sealer.key_id().ok());
         let Some(sealing) = sealing else { return Vec::new() };
         let own = self.sealer.file_problem(sealing).map(|problem| (this, problem));
-        let others = state.hubs().filter(|(node, _)| *node != this).filter_map(|(node, hub)| {
-            let keys = state.held_keys(node)?;
-            let disk = (hub.state_version < KEEPS_PREVIOUS_KEY).then_some(keys.disk);
-            Some((node, KeyFileProblem::find(&keys.held, sealing, disk)?))
-        });
+        let others = state
+            .hubs()
+            .filter(|(node, _)| *node != this)
+            .filter_map(|(node, _)| Some((node, KeyFileProblem::find(&state.held_keys(node)?.held, sealing)?)));
         own.into_iter().chain(others).map(|(node, problem)| (node, problem.to_string())).collect()
     }
 

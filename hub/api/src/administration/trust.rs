@@ -5,7 +5,7 @@ use axum::body::Body;
 use http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_hub_core::{Command, feature::Feature, state::TrustRecord};
+use windlass_hub_core::{Command, state::TrustRecord};
 use windlass_hub_state::trust::{self, RotationError};
 use windlass_transport::identity::{RootPin, TrustBundle};
 
@@ -38,11 +38,7 @@ impl ApiServer {
                 let mut serials = serials.into_iter();
                 let now = replica.time_of_day();
                 let begun = trust::begin(state.trust(), &self.context.sealer, now, || serials.next().unwrap_or(1));
-                if state.has(Feature::AirGaps) {
-                    begun.map(|begun| trust::with_earlier_roots(begun, state.trust()))
-                } else {
-                    begun
-                }
+                begun.map(|begun| trust::with_earlier_roots(begun, state.trust()))
             }
             RotationStep::Finish => {
                 let forced = json::at(&input, &["spec", "force"]).and_then(Value::as_bool).unwrap_or_default();

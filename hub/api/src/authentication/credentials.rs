@@ -255,7 +255,7 @@ impl ApiServer {
             )));
         }
         let expires_at = token_lifetime(input)?.map(|seconds| now + seconds);
-        let token = all.issue(state, id.clone(), now, expires_at, vault.sealer.random()?);
+        let token = all.issue(id.clone(), now, expires_at, vault.sealer.random()?);
         all.save(vault, author(request), state).await?;
         Ok(json!({"token": token, "id": id, "issuedAt": now, "expiresAt": expires_at}))
     }

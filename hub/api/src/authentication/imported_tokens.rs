@@ -9,7 +9,6 @@ use windlass_hub_core::State;
 
 use super::{
     accounts::{
-        jwt,
         revocations::Revocations,
         tokens::{TOKENS_MAX, Tokens},
     },
@@ -65,9 +64,6 @@ impl ApiServer {
         let TokenImport { signing_key, items, complete, repeated } = TokenImport::deserialize(input).map_err(|_| {
             ApiError::bad_request("the request body must have signingKey, and items with id and issuedAt")
         })?;
-        if !items.is_empty() && !jwt::is_enabled(state) {
-            return Err(ApiError::bad_request("cannot import tokens until every hub is upgraded"));
-        }
         if !STANDARD.decode(&signing_key).is_ok_and(|key| (1..=KEY_BYTES_MAX).contains(&key.len())) {
             return Err(ApiError::bad_request(format!("signingKey must be 1 to {KEY_BYTES_MAX} bytes in base64")));
         }

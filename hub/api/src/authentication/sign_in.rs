@@ -10,7 +10,7 @@ use windlass_formats::{json, time::Millis};
 
 use super::{
     accounts::{
-        jwt::{self, Jwt},
+        jwt::Jwt,
         oidc::{Frontend, OidcError},
         sessions::{Purpose, SESSIONS_MAX, Session, SessionCredential, Ticket, VerifiedCredential},
         tokens::TokenHash,
@@ -118,15 +118,13 @@ impl ApiServer {
     ) -> Result<String, ApiError> {
         let vault = self.vault()?;
         let proven = self.verify_password_or_token(name, secret, address).await?;
-        let as_jwt = jwt::is_enabled(&self.context.replica.state());
         let is_token = !matches!(proven.basis, SessionCredential::Password { .. });
-        if is_token && (!as_jwt || Jwt::parse(secret).is_some()) {
+        if is_token && Jwt::parse(secret).is_some() {
             self.audit_sign_in(name, address, SignInOutcome::SignedIn);
             return Ok(secret.to_owned());
         }
         let (session, identity) = self.begin_session(proven, address).await?;
-        let ticket = session.long_ticket(Purpose::Bearer);
-        Ok(if as_jwt { ticket.write_jwt(vault, &identity)? } else { ticket.write(vault)? })
+        Ok(session.long_ticket(Purpose::Bearer).write_jwt(vault, &identity)?)
     }
 
     /// Ends the session that a request's credential refers to, even if its ticket has expired. Returns the session if

@@ -12,15 +12,13 @@ use windlass_decide::{
     status::wording,
 };
 use windlass_formats::{json, suggest};
-use windlass_hub_core::{ObjectKey, State, feature::Feature, gating::Policy, state::schedule_error};
+use windlass_hub_core::{ObjectKey, State, gating::Policy, state::schedule_error};
 use windlass_hub_state::{calendar, clock::time_of_day};
 use windlass_model::{
-    application_status::ApplicationStatus,
     ids::StateRevision,
     manifest,
     resource::{FieldError, Kind, SECRET_TYPE_LABEL},
     schema::prune::suggest_field,
-    status::OperationPhase,
     views::ClusterRef,
     windows::{Moment, is_open, read},
 };
@@ -119,11 +117,9 @@ pub(crate) fn check(
         errors.retain(|error| !before.contains(error));
     }
     errors.extend(immutable_changes(key, value, old));
-    errors.extend(unsupported_air_gap(state, key, value).or_else(|| connected_kit(state, key, value)));
-    errors.extend(unsupported_observe_mode(state, key, value).or_else(|| unsupported_skip(state, key, value)));
-    errors.extend(unsupported_termination(state, key, value, old));
-    errors.extend(unsupported_cluster_values(state, key, value).or(edited_values));
-    errors.extend(unsupported_chart_signatures(state, key, value, old));
+    errors.extend(connected_kit(state, key, value));
+    errors.extend(unsupported_skip(state, key, value));
+    errors.extend(edited_values);
     errors.extend(invalid_bandwidth(key, value, old));
     errors.extend(invalid_label_prefix(value, old).filter(|_| request.is_for_argo));
     errors.extend(invalid_connection_schedule(state, key, value, old));
@@ -220,43 +216,6 @@ fn invalid_bandwidth(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Optio
     is_new.then(|| FieldError { path, message: format!("Invalid value: {error}") })
 }
 
-/// Returns an error for an observed Cluster while an older hub is a member, because that hub would let the agent write.
-fn unsupported_observe_mode(state: &State, key: &ObjectKey, value: &Value) -> Option<FieldError> {
-    use windlass_model::resource::ClusterMode;
-
-    let is_observed = key.kind == Kind::Cluster && ClusterMode::of_cluster(value) == ClusterMode::Observe;
-    let message = "Forbidden: observe mode needs state version 7; upgrade all hubs first";
-    (is_observed && !state.has(Feature::ObserveMode)).then(|| FieldError::new("spec.mode", message))
-}
-
-/// Returns an error for the termination of a parent's sync that cannot reach the agent while an older hub is a member.
-fn unsupported_termination(state: &State, key: &ObjectKey, new: &Value, old: Option<&Value>) -> Option<FieldError> {
-    let is_terminating =
-        |value: &Value| ApplicationStatus::of(value).operation_state().phase() == Some(OperationPhase::Terminating);
-    let is_requested = key.kind == Kind::Application && is_terminating(new) && !old.is_some_and(is_terminating);
-    let message = "Forbidden: this sync cannot be terminated until all hubs are upgraded, because its current wave is already \
-                   running in the cluster. Wait for the wave to finish, or finish the upgrade";
-    (is_requested && state.has_unstoppable_wave(&key.name))
-        .then(|| FieldError::new("status.operationState.phase", message))
-}
-
-/// Returns an error for new rules for chart signatures while an older hub is a member, because as the leader it would
-/// deploy unsigned charts.
-fn unsupported_chart_signatures(
-    state: &State,
-    key: &ObjectKey,
-    value: &Value,
-    old: Option<&Value>,
-) -> Option<FieldError> {
-    use windlass_model::chart_signatures::ANNOTATION;
-
-    let has_rules = |project: &Value| manifest::annotation(project, ANNOTATION).is_some();
-    let is_added = key.kind == Kind::AppProject && has_rules(value) && !old.is_some_and(has_rules);
-    let message = "Forbidden: signed charts need state version 8; upgrade all hubs first";
-    (is_added && !state.has(Feature::ChartSignatures))
-        .then(|| FieldError::new(format!("metadata.annotations.{ANNOTATION}"), message))
-}
-
 /// Returns an error for a write after which a hub or an agent would ignore `windlass.skipArgoCDComponents`.
 fn unsupported_skip(state: &State, key: &ObjectKey, new: &Value) -> Option<FieldError> {
     use windlass_decide::agents::rules::argo_cd::write_obstacle;
@@ -268,44 +227,12 @@ fn unsupported_skip(state: &State, key: &ObjectKey, new: &Value) -> Option<Field
     Some(FieldError::new(path, format!("Forbidden: {obstacle}")))
 }
 
-/// Returns an error for a use of cluster values while an older hub is a member, because that hub would render without them.
-fn unsupported_cluster_values(state: &State, key: &ObjectKey, value: &Value) -> Option<FieldError> {
-    use windlass_model::cluster_values::{REFERENCES_FIELD, ValueProblem, is_publishing};
-
-    fn has_references(value: &Value) -> bool {
-        match value {
-            Value::Array(items) => items.iter().any(has_references),
-            Value::Object(fields) => {
-                (fields.contains_key("repoURL") && fields.contains_key(REFERENCES_FIELD))
-                    || fields.values().any(has_references)
-            }
-            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => false,
-        }
-    }
-    let is_used = || match key.kind {
-        Kind::Cluster => is_publishing(value),
-        Kind::Application | Kind::ApplicationSet => has_references(value),
-        _ => false,
-    };
-    (!state.has(Feature::ClusterValues) && is_used())
-        .then(|| FieldError::new("spec", format!("Forbidden: {}", ValueProblem::OldHubs)))
-}
-
 /// Returns an error for an edit of the values that a cluster has published. Its agent would not correct them.
 fn edited_cluster_values(kind: Kind, new: &Value, old: Option<&Value>) -> Option<FieldError> {
     let path = ["status", windlass_model::cluster_values::VALUES_FIELD];
     let message = "Forbidden: only the agent reports values: edit the ConfigMap windlass-values in the cluster";
     (kind == Kind::Cluster && json::at(new, &path) != old.and_then(|old| json::at(old, &path)))
         .then(|| FieldError::new("status.values", message))
-}
-
-/// Returns an error for an air-gapped Cluster while an older hub is a member, because the setting would have no effect.
-fn unsupported_air_gap(state: &State, key: &ObjectKey, value: &Value) -> Option<FieldError> {
-    let is_set = key.kind == Kind::Cluster && ClusterRef::new(value).spec().is_air_gapped();
-    (is_set && !state.has(Feature::AirGaps)).then(|| FieldError {
-        path: "spec.airGapped".to_owned(),
-        message: "Forbidden: not all hubs support air-gapped clusters: upgrade all hubs first".to_owned(),
-    })
 }
 
 /// Returns an error for a Cluster that stops being air-gapped while only a report can enrol its agent.

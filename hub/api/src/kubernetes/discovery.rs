@@ -3,7 +3,7 @@
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde_json::{Value, json};
-use windlass_hub_core::{State, feature::Feature};
+use windlass_hub_core::State;
 use windlass_model::{
     chart_signatures::ENFORCED_FIELD,
     resource::{KINDS, KindInfo},
@@ -56,7 +56,7 @@ pub(crate) fn version(state: &State) -> Value {
         "gitVersion": format!("v{KUBERNETES_MAJOR}.{KUBERNETES_MINOR}.0+windlass.{}", env!("CARGO_PKG_VERSION")),
         "gitCommit": "", "gitTreeState": "", "buildDate": "1970-01-01T00:00:00Z",
         "goVersion": "", "compiler": "rustc", "controlNamespace": state.control_namespace(),
-        ENFORCED_FIELD: state.has(Feature::ChartSignatures),
+        ENFORCED_FIELD: true,
         "platform": format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH),
     })
 }

@@ -3,7 +3,6 @@
 
 use std::{
     borrow::Cow,
-    collections::BTreeMap,
     fmt,
     sync::{
         Arc, OnceLock,
@@ -27,12 +26,11 @@ use windlass_formats::json;
 use windlass_hub_core::{
     ObjectKey, ObjectRecord, State,
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
-    legacy::{BlockedCommit, GatesRecord},
 };
 use windlass_hub_state::{clock::time_of_day, sealing::Sealer};
 use windlass_model::{
     application_status,
-    ids::{Digest, NamespacedName},
+    ids::Digest,
     resource::{Kind, SECRET_TYPE_LABEL},
     secrets,
     status::{HealthStatus, blocker::Blocker},
@@ -56,8 +54,6 @@ pub(crate) struct View {
     rights: Arc<Rights>,
     pub(crate) sealer: Arc<Sealer>,
     pub(crate) backend: Arc<dyn Backend>,
-    /// The changes that are blocked from rolling out, by the Rollout whose status shows them. Computed once per list.
-    held: Arc<OnceLock<BTreeMap<NamespacedName, BlockedCommit>>>,
     sets: Arc<SetBlockers>,
     /// The names of the annotations whose values are masked. Read once per list.
     masked: Arc<OnceLock<Vec<String>>>,
@@ -75,8 +71,8 @@ impl fmt::Debug for View {
 
 impl View {
     pub(crate) fn new(state: Arc<State>, rights: Arc<Rights>, sealer: Arc<Sealer>, backend: Arc<dyn Backend>) -> Self {
-        let (held, sets, masked, is_unshareable) = Default::default();
-        Self { state, rights, sealer, backend, held, sets, masked, is_stale: false, is_unshareable }
+        let (sets, masked, is_unshareable) = Default::default();
+        Self { state, rights, sealer, backend, sets, masked, is_stale: false, is_unshareable }
     }
 
     pub(super) fn is_unshareable(&self) -> bool {
@@ -148,19 +144,12 @@ impl View {
         Owners::new(&self.state, self.backend.stored_content(), &self.sets)
     }
 
-    fn held(&self, rollout: &NamespacedName) -> Option<&BlockedCommit> {
-        self.held.get_or_init(|| self.state.blocked_commits()).get(rollout)
-    }
-
     /// Returns an object as JSON text. The stored text is borrowed if no field needs to be added.
     pub(crate) fn text<'a>(&self, key: &ObjectKey, record: &'a ObjectRecord) -> Result<Cow<'a, str>, ApiError> {
         let plain = match key.kind {
             Kind::Secret => record.sealed.is_none() && !self.masks_annotations(key, record),
             Kind::AppProject => !settings::has_conditions(key, &record.body),
-            Kind::Rollout => {
-                let is_at_rest = self.state.gates(&key.name).is_some_and(GatesRecord::is_at_rest);
-                !is_at_rest && self.held(&key.name).is_none() && self.state.ledger().find(&key.name).is_none()
-            }
+            Kind::Rollout => self.state.ledger().find(&key.name).is_none(),
             Kind::Cluster if self.is_stale || self.masks_annotations(key, record) => false,
             Kind::Namespace | Kind::Application | Kind::ApplicationSet => false,
             _ => true,
@@ -223,7 +212,7 @@ impl View {
                 self.correct_member_health(&mut value);
                 status::derived::add_set_health(&mut value);
             }
-            Kind::Rollout => status::rollout(&mut value, &self.state, &key.name, self.held(&key.name)),
+            Kind::Rollout => status::rollout(&mut value, &self.state, &key.name),
             Kind::Cluster => {
                 if self.is_stale {
                     json::set(&mut value, &["status", "stale"], json!(true));

@@ -118,7 +118,7 @@ fn is_settled(cells: &str) -> bool {
 /// all callers can share it.
 fn wait_cell(view: &View, key: &ObjectKey, record: &ObjectRecord) -> Value {
     let inputs = view.state.status_inputs(&key.name, &record.uid);
-    let mut of_hub = inputs.brief_findings(time_of_day(&view.state)).blockers;
+    let mut of_hub = inputs.findings(time_of_day(&view.state)).blockers;
     // A rollout can make the whole fleet wait, and each report is a file.
     let report = if of_hub.is_empty() { view.detail(key, record) } else { None };
     let of_agent = Detail::read(report.as_ref().map(|(text, _)| text.as_str())).blockers();

@@ -13,7 +13,6 @@ use windlass_decide::{
 use windlass_formats::{hex, json, time::Millis};
 use windlass_hub_core::{
     ObjectKey, Rejection, State,
-    feature::Feature,
     freeze::{Freeze, FreezeCommand},
 };
 use windlass_hub_state::replica::CommandError;
@@ -90,10 +89,6 @@ impl ApiServer {
                 .map_err(|error| rejected(Rejection::Invalid(error.to_string())))?;
         let until = until.map(|text| parse_until(&text, replica.time_of_day())).transpose()?;
         let state = self.newest_state().await?;
-        if !state.has(Feature::Freezes) {
-            let why = "cannot freeze: freezes need state version 8; upgrade every hub, and check `windlass hub status`";
-            return Err(rejected(Rejection::Precondition(why.to_owned())));
-        }
         let mut freeze = Freeze { reason, selector, project, until, ..Freeze::default() };
         let reach = self.view_of(request, Arc::clone(&state)).guarded(|it| it.freeze_reach(&request.rights, &freeze));
         freeze.reach = reach.map_err(|lack| denied(request, "freeze", &lack))?;

@@ -37,9 +37,6 @@ impl ApiServer {
 
     async fn diff_body(&self, request: &ApiRequest, state: Arc<State>, key: ObjectKey) -> Result<Value, ApiError> {
         state.object(&key).ok_or_else(|| ApiError::not_found(&key))?;
-        if state.has_legacy_rollouts() {
-            return Err(ApiError::conflict(&key, "the diff of a rollout is available once all hubs are upgraded"));
-        }
         // A Rollout without gates releases all its changes at once, so none of them is waiting.
         let changes = RolloutView::find(&state, &key.name).map(|view| view.pending_changes()).unwrap_or_default();
         self.authorize_manifests(request, &state, &changes)?;

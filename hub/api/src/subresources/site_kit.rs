@@ -8,7 +8,6 @@ use windlass_airgap::report::is_recipient;
 use windlass_hub_core::{
     ObjectKey, State,
     air_gap::{DeliveryChange, KitChange, KitStatus, ReportRefusal},
-    feature::Feature,
 };
 use windlass_model::{ids::Digest, resource::Kind};
 
@@ -94,11 +93,6 @@ impl ApiServer {
 
 /// Checks a request for a new kit, and returns the key that the kit replaces.
 fn check_creation(state: &State, uid: &str, input: &KitRequest) -> Result<Option<Digest>, ApiError> {
-    if !state.has(Feature::SiteDeliveries) {
-        return Err(conflict(
-            "a kit needs every hub to run this Windlass version; finish the upgrade first".to_owned(),
-        ));
-    }
     if !is_recipient(&input.recipient) {
         return Err(invalid("the recipient is not a public age key that starts with age1pq1".to_owned()));
     }

@@ -11,7 +11,6 @@ use windlass_formats::{json::Json, time::Millis};
 use windlass_hub_core::{
     Command, ObjectKey,
     air_gap::{AirGapCommand, DeliveryChange, KitChange, ReportHeader, ReportRefusal, split_statuses},
-    feature::Feature,
     holds::HoldCommand,
 };
 use windlass_model::{ids::Digest, resource::Kind};
@@ -111,7 +110,7 @@ impl ApiServer {
             }
             _ => false,
         };
-        if has_lost_data && state.has(Feature::SiteDeliveries) {
+        if has_lost_data {
             replica
                 .propose(&request.subject, &request.source, Vec::new(), DeliveryChange::Reverted.command(uid))
                 .await?;
@@ -176,20 +175,17 @@ impl ApiServer {
     ) -> Result<(), ApiError> {
         self.compare_site_history(request, &header, &mut report).await?;
         let replica = &self.context.replica;
-        let has_deliveries = replica.state().has(Feature::SiteDeliveries);
         KnownSite::of(&replica.state(), &header.cluster).forget_outdated_comparisons(&mut report);
         let reported = (report.facts.take(), report.apis.take());
         let facts = Json(self.context.backend.complete_facts(&header.cluster, reported).await?);
         let mut details = prepare_statuses(&mut report, replica.time_of_day());
-        let snapshot = report.snapshot.take().filter(|_| has_deliveries).map(String::into_bytes);
+        let snapshot = report.snapshot.take().map(String::into_bytes);
         let digest = snapshot.as_deref().map(Digest::of);
         details.extend(digest.zip(snapshot));
         let _leases = self.context.backend.store_details(details).await?;
-        if has_deliveries {
-            let syncs = std::mem::take(&mut report.user_syncs).into_iter().collect();
-            let listed = DeliveryChange::Listed { report: header.clone(), snapshot: digest, syncs };
-            replica.propose(&request.subject, &request.source, Vec::new(), listed.command(&header.cluster)).await?;
-        }
+        let syncs = std::mem::take(&mut report.user_syncs).into_iter().collect();
+        let listed = DeliveryChange::Listed { report: header.clone(), snapshot: digest, syncs };
+        replica.propose(&request.subject, &request.source, Vec::new(), listed.command(&header.cluster)).await?;
         let SiteReport { applications, created_at, recipient, inventory, export, actions, .. } = report;
         let mut parts = 0_u32;
         for statuses in split_statuses(applications) {
@@ -197,13 +193,11 @@ impl ApiServer {
             self.propose_for_site(request, command).await?;
             parts += 1;
         }
-        if has_deliveries {
-            let export = export.map(|order| (order.epoch, order.sequence));
-            let mut commands = replica.state().site_action_commands(&header, &actions);
-            commands.push(DeliveryChange::Imported { report: header.clone(), export }.command(&header.cluster));
-            for command in commands {
-                replica.propose(&request.subject, &request.source, Vec::new(), command).await?;
-            }
+        let export = export.map(|order| (order.epoch, order.sequence));
+        let mut commands = replica.state().site_action_commands(&header, &actions);
+        commands.push(DeliveryChange::Imported { report: header.clone(), export }.command(&header.cluster));
+        for command in commands {
+            replica.propose(&request.subject, &request.source, Vec::new(), command).await?;
         }
         let command = AirGapCommand::Reported { report: header, parts, created_at, recipient, facts, inventory };
         self.propose_for_site(request, command).await

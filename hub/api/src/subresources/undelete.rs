@@ -10,7 +10,6 @@ use windlass_hub_core::{
     Command, ObjectKey, Precondition, Rejection, State,
     command::{ENVELOPE_OBJECTS_MAX, Undeletion},
     deletions::DeletionCommand,
-    feature::Feature,
     state::WithdrawnRecord,
 };
 use windlass_hub_state::replica::CommandError;
@@ -156,7 +155,7 @@ fn deletion_state(state: &State, application: &NamespacedName, record: &Withdraw
 }
 
 fn is_unsent(state: &State, application: &NamespacedName) -> bool {
-    state.has(Feature::DeletionRecords) && state.cancel_refusal(application).is_none()
+    state.cancel_refusal(application).is_none()
 }
 
 fn item(application: &NamespacedName, state: &str) -> Value {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use windlass_hub_core::{
-    Command, ObjectKey, STATE_VERSION,
+    Command, ObjectKey,
     command::{PlannedChange, TargetChange},
 };
 use windlass_model::{
@@ -216,7 +216,6 @@ pub(super) async fn deploy(hub: &Hub, name: &str, finalizers: &[&str], cluster: 
 async fn undelete_restores_the_finalizers_after_any_two_delete_requests() {
     const OTHER: &str = "example.io/hold";
     let hub = Hub::start().await;
-    hub.replica.propose("hub", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
     let cluster = hub.create(CLUSTERS, &json!({"metadata": {"name": "disconnected"}, "spec": {}})).await;
     let (kubernetes, argo) = (APPLICATIONS, "/api/v1/applications");
     let requests = [

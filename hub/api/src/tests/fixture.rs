@@ -19,7 +19,7 @@ use windlass_decide::{
 };
 use windlass_engine::sync::ManagedObject;
 use windlass_formats::time::Millis;
-use windlass_hub_core::{Command, ObjectKey};
+use windlass_hub_core::{Command, ObjectKey, STATE_VERSION};
 use windlass_hub_state::{fitness::Fitness, live::LiveState, replica::Replica, sealing::Sealer};
 use windlass_model::ids::{Digest, NamespacedName};
 use windlass_protocol::ask::{AskError, AskFailure};
@@ -182,6 +182,7 @@ async fn initialize(replica: &Replica, sealer: &Sealer) {
     let (cluster_id, trust_domain) = ("c".to_owned(), "fleet.example".to_owned());
     let bootstrap = Command::Bootstrap { cluster_id, trust_domain, uids };
     replica.propose("init", "", Vec::new(), bootstrap).await.unwrap();
+    replica.propose("init", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
     let accounts = [(ADMIN_ACCOUNT, "admin-token"), ("guest", "guest-token")];
     let write = new_accounts(sealer, "argocd", replica.new_uid().unwrap(), &accounts).unwrap();
     replica.propose("init", "", Vec::new(), Command::Write { writes: vec![write] }).await.unwrap();

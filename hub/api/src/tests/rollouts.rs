@@ -7,7 +7,7 @@ use http::{Request, header};
 use serde_json::{Value, json};
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
-    Command, STATE_VERSION,
+    Command,
     rollouts::{RolloutObject, TransitionPart},
 };
 use windlass_model::{
@@ -50,7 +50,6 @@ impl Hub {
     /// Starts a hub on which a rollout of two Applications waits for an approval.
     async fn with_rollout() -> Self {
         let hub = Self::start().await;
-        hub.replica.propose("hub", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
         let mut writes = vec![Write::Rollout(ID, Arc::new(waiting()))];
         for name in ["east", "west"] {
             hub.create(APPLICATIONS, &application(name)).await;

@@ -9,7 +9,6 @@ use http::{Request, header};
 use ring::hmac;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
-use windlass_hub_core::{Command, STATE_VERSION};
 use windlass_model::resource::Kind;
 
 use super::fixture::{Hub, TIMEOUT, TestResponse, read};
@@ -116,7 +115,6 @@ async fn a_password_needs_an_enabled_account_that_may_log_in() {
 #[tokio::test]
 async fn the_audit_log_records_token_ids_and_uses_of_revoked_tokens() {
     let hub = hub().await;
-    hub.replica.propose("hub", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
     let tokens = "/apis/windlass.io/v1alpha1/accounts/ci/tokens";
     let nightly = token(hub.post(tokens, &json!({"id": "nightly"})).await);
     assert_eq!(hub.delete(&format!("{tokens}/nightly"), &json!({})).await.code, 200);
@@ -320,20 +318,15 @@ fn signed(key: &[u8], claims: &Value) -> String {
     format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature))
 }
 
-async fn upgrade_and_add_role(hub: &Hub) {
-    hub.replica.propose("hub", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
+async fn add_role(hub: &Hub) {
     let roles = json!({"spec": {"roles": [{"name": "ci"}]}});
     assert_eq!(hub.merge(&format!("{PROJECTS}/default"), &roles).await.code, 200);
 }
 
 #[tokio::test]
-async fn tokens_become_jwts_after_an_upgrade_and_earlier_tokens_stay_valid() {
+async fn tokens_are_jwts_whose_claims_cannot_be_edited() {
     let hub = hub().await;
-    let old =
-        [token(hub.post("/api/v1/account/ci/token", &json!({})).await), token(log_in(&hub, "alice", PASSWORD).await)];
-    assert!(old[0].starts_with("wlt_") && old[1].starts_with("wls_"));
-    upgrade_and_add_role(&hub).await;
-    assert_eq!([whose(&hub, &old[0]).await, whose(&hub, &old[1]).await], ["ci", "alice"]);
+    add_role(&hub).await;
 
     let body = json!({"id": "one", "expiresIn": 3600});
     let role = token(hub.post("/api/v1/projects/default/roles/ci/token", &body).await);
@@ -364,7 +357,7 @@ async fn tokens_become_jwts_after_an_upgrade_and_earlier_tokens_stay_valid() {
 #[tokio::test]
 async fn an_imported_token_needs_the_imported_key_and_a_listed_id() {
     let hub = hub().await;
-    upgrade_and_add_role(&hub).await;
+    add_role(&hub).await;
     let items = json!([{"id": "one", "issuedAt": 5}, {"id": "7", "issuedAt": 7}, {"id": "past", "issuedAt": 5, "expiresAt": 6}]);
     let body = json!({"signingKey": STANDARD.encode("key"), "items": items});
     for holder in ["/apis/windlass.io/v1alpha1/accounts/ci".to_owned(), format!("{PROJECTS}/default/roles/ci")] {
@@ -399,7 +392,7 @@ async fn an_imported_token_needs_the_imported_key_and_a_listed_id() {
 #[tokio::test]
 async fn a_repeated_import_revokes_tokens_and_restores_none() {
     let hub = hub().await;
-    upgrade_and_add_role(&hub).await;
+    add_role(&hub).await;
     let import = async |ids: &[&str]| {
         let items: Vec<Value> = ids.iter().map(|id| json!({"id": id, "issuedAt": 5})).collect();
         let body = json!({"signingKey": STANDARD.encode("key"), "items": items, "complete": true});

@@ -15,7 +15,7 @@ mod visibility;
 use axum::body::Body;
 use http::{Request, header};
 use serde_json::{Value, json};
-use windlass_hub_core::{Command, STATE_VERSION};
+use windlass_hub_core::Command;
 
 use super::{fixture::*, watches::Lines};
 
@@ -31,7 +31,6 @@ const OWNER: &[&str] = &["*, *, shop/*", "namespaces, *, shop", "projects, *, sh
 impl Hub {
     async fn shared(lines: &[&str]) -> Self {
         let hub = Self::start().await;
-        hub.replica.propose("hub", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
         for tenant in ["shop", "bank"] {
             let named = |spec: Value| json!({"metadata": {"name": tenant}, "spec": spec});
             hub.create("/api/v1/namespaces", &named(json!({}))).await;

@@ -3,7 +3,7 @@
 use http::header;
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_hub_core::{Command, ObjectKey, STATE_VERSION, command::Write};
+use windlass_hub_core::{Command, ObjectKey, command::Write};
 use windlass_model::resource::Kind;
 
 use super::fixture::*;
@@ -124,27 +124,11 @@ async fn existing_errors_do_not_block_other_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn chart_signatures_are_refused_while_an_older_hub_could_lead() {
-    const PROJECTS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/appprojects";
-    let hub = Hub::start().await;
-    let annotations = json!({"windlass.io/chart-signatures": "[{repos: [h], unsigned: true}]"});
-    let project = json!({"metadata": {"name": "shop", "annotations": annotations}, "spec": {}});
-    let refused = hub.post(PROJECTS, &project).await;
-    assert!(refused.failure().contains("upgrade all hubs first"), "{}", refused.failure());
-    assert_eq!(hub.get("/version").await.body["enforcesChartSignatures"], false);
-    hub.replica.propose("hub", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
-    hub.create(PROJECTS, &project).await;
-    assert_eq!(hub.get("/version").await.body["enforcesChartSignatures"], true);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn skipping_argo_cd_is_refused_while_an_older_hub_could_lead() {
+async fn the_hub_announces_the_guards_that_clients_look_for() {
     const MAPS: &str = "/api/v1/namespaces/argocd/configmaps";
     let hub = Hub::start().await;
     let settings = json!({"metadata": {"name": "argocd-cm"}, "data": {"windlass.skipArgoCDComponents": "true"}});
-    let refused = hub.post(MAPS, &settings).await;
-    assert!(refused.failure().contains("upgrade all hubs first"), "{}", refused.failure());
-    hub.replica.propose("hub", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
+    assert_eq!(hub.get("/version").await.body["enforcesChartSignatures"], true);
     hub.create(MAPS, &settings).await;
     let namespace = hub.get("/api/v1/namespaces/argocd").await;
     assert_eq!(namespace.body["metadata"]["annotations"]["windlass.io/guarded-writes"], "1");

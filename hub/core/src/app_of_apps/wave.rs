@@ -5,15 +5,12 @@
 
 use windlass_formats::time::Millis;
 use windlass_model::{
-    ids::{Digest, NamespacedName},
+    ids::Digest,
     status::{OperationPhase, SyncStatus},
 };
 use windlass_protocol::message::{AssignmentReceipt, Operation, OperationReport};
 
-use crate::{
-    feature::Feature,
-    state::{AssignmentRecord, State},
-};
+use crate::state::AssignmentRecord;
 
 /// The prefix of the sync option that marks a wave whose bundle the agent may have applied before. Its value is the finish time
 /// of the agent's last operation at the release, which identifies that operation without comparing clocks.
@@ -42,16 +39,6 @@ pub enum WaveState<'a> {
 fn after_option(part: Option<&AssignmentRecord>) -> String {
     let finished_at = part.and_then(|part| part.receipt.as_ref()?.operation.as_ref()?.finished_at);
     format!("{REPEATED_AFTER_OPTION}{}", finished_at.unwrap_or_default().0)
-}
-
-impl State {
-    /// Returns whether a parent's agent may deploy a wave even if the sync is terminated. Before state version 8, a part has
-    /// no operations.
-    #[must_use]
-    pub fn has_unstoppable_wave(&self, application: &NamespacedName) -> bool {
-        let part = self.parent(application).and_then(|record| record.part.as_ref());
-        !self.has(Feature::ParentSettings) && part.is_some_and(|part| part.may_deploy_wave(part.wave_state(false)))
-    }
 }
 
 impl AssignmentRecord {

@@ -1,12 +1,12 @@
 //! The records of gated Rollouts, and the queries that read them.
 
 mod baseline_health;
-mod blocked_commits;
 mod candidates;
 mod checks;
 mod decisions;
 mod gates;
 mod joining;
+mod newest;
 mod quarantine;
 mod waits;
 
@@ -14,7 +14,6 @@ use windlass_model::ids::NamespacedName;
 
 pub(super) use self::candidates::UnchangedMemberEffect;
 pub use self::{
-    blocked_commits::BlockedCommit,
     candidates::Startable,
     checks::{CheckProgress, CheckedRecord},
     gates::{DECISIONS_MAX, DecisionRecord, GatesRecord, OpenMember, Stage, Stall},

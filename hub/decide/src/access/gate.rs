@@ -12,7 +12,6 @@ use windlass_hub_core::{
         is_hub_setting, is_trusted, tracker,
     },
     command::Part,
-    feature::Feature,
     fleet_tokens::FleetEnrolment,
     state::{ObjectKey, ObjectRecord, State},
 };
@@ -216,7 +215,7 @@ pub fn check_manifest(
         if is_cycle && !is_trusted(state, ours) && crate::projects::is_tenant(state, ours) {
             return Err(WriteDenied::TenantCycle(key.name.clone()));
         }
-        if is_cycle && !(state.has(Feature::ParentSettings) && is_trusted(state, ours)) {
+        if is_cycle && !is_trusted(state, ours) {
             return Err(WriteDenied::Itself { application: key.name.clone(), ours: ours.to_owned() });
         }
         // An ApplicationSet does not add a level: its Applications are as deep as direct children.

@@ -3,12 +3,9 @@
 use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_hub_core::{
-    app_of_apps::{
-        BOUND_KINDS, PARENT_ANNOTATION, PARENT_PROJECT_ANNOTATION, bound_parent, is_hub_setting, is_revoked, tracker,
-    },
+    app_of_apps::{BOUND_KINDS, PARENT_ANNOTATION, PARENT_PROJECT_ANNOTATION, bound_parent, is_hub_setting, tracker},
     changes::{self, FieldChange},
     command::Part,
-    feature::Feature,
     gating::named_by,
     state::{ObjectKey, State},
 };
@@ -101,12 +98,7 @@ fn creator(state: &State, key: &ObjectKey, object: &Value) -> Option<String> {
     let tracker = tracker(state.control_namespace(), object)?;
     let project = state.object(&ObjectKey::application(&tracker))?.project();
     let is_setting = key.kind != Kind::RolloutPolicy && is_hub_setting(&key.name.name);
-    let is_owner = if state.has(Feature::BoundParents) {
-        !is_setting && bound_parent(state, object).is_some_and(|(bound, _)| bound == tracker)
-    } else {
-        // The upgrade has not converted the tracking annotations yet.
-        !is_setting || !is_revoked(state, project)
-    };
+    let is_owner = !is_setting && bound_parent(state, object).is_some_and(|(bound, _)| bound == tracker);
     (is_owner && (key.kind != Kind::Secret || !settings::uses_hub_identity(object))).then(|| project.to_owned())
 }
 

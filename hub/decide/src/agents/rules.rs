@@ -247,7 +247,7 @@ impl CommonRules {
             let said = rules.applications.entry(name.to_string()).or_default();
             said.uid.clone_from(&record.uid);
             let (operation, was_sick_before) =
-                (receipt.operation.clone(), rollouts::has_no_attributed_failure(state, name, record));
+                (receipt.operation.clone(), rollouts::has_no_attributed_failure(state, name));
             // A newer release of the same manifests has another destination, which the agent has not applied yet.
             let is_moved =
                 receipt.ordinal != record.ordinal && receipt.applied == record.released.as_ref().map(|it| it.digest);

@@ -171,7 +171,6 @@ impl PlanBuilder {
     fn warn_if_hidden(&mut self, state: &State, policies: &PolicyIndex, id: &ScopeId, member: &NamespacedName) -> bool {
         let obstacle = match policies.policy_for(state, member) {
             Err(wait) => wording::translate(&wait.why).into_owned(),
-            Ok(_) if state.has_legacy_rollouts() => "its steps are shown once all hubs are upgraded".to_owned(),
             Ok(_) if state.ledger().scope(id).and_then(Scope::pause).is_some() => {
                 "a user has paused its rollouts".to_owned()
             }

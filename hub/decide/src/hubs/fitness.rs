@@ -56,10 +56,10 @@ pub enum MemberFacts {
     Reachable {
         /// The number of log entries that the hub had not applied, if [`LogHistory`] found it lagging.
         lag: Option<u64>,
-        /// The difference between the system clocks of the two hubs. An older hub does not report its clock.
-        clock_difference: Option<Millis>,
-        /// The hub's own findings. An older hub has none.
-        report: Option<FitnessReport>,
+        /// The difference between the system clocks of the two hubs.
+        clock_difference: Millis,
+        /// The hub's own findings.
+        report: FitnessReport,
     },
 }
 
@@ -98,7 +98,7 @@ impl HubFacts {
                 MemberFacts::Unreachable => problems.push(Problem::Unreachable.on(*node)),
                 MemberFacts::Reachable { lag, report, .. } => {
                     problems.extend(lag.map(|entries| Problem::Lagging { entries }.on(*node)));
-                    problems.extend(report.iter().flat_map(|report| report.problems.iter().cloned()));
+                    problems.extend(report.problems.iter().cloned());
                 }
             }
         }
@@ -127,8 +127,8 @@ impl HubFacts {
         self.members.iter().map(|(node, member)| {
             let suitability = match member {
                 MemberFacts::Reachable { lag: Some(_), .. } => Suitability::Unfit,
-                MemberFacts::Reachable { report: Some(report), .. } => report.suitability,
-                MemberFacts::Reachable { report: None, .. } | MemberFacts::Unreachable => Suitability::Unknown,
+                MemberFacts::Reachable { report, .. } => report.suitability,
+                MemberFacts::Unreachable => Suitability::Unknown,
             };
             (*node, suitability)
         })
@@ -159,7 +159,7 @@ impl HubFacts {
     /// A clock is trusted if most of the known clocks agree with it. Of two clocks that differ, neither is.
     fn clock_problem(&self) -> Option<Problem> {
         let differences = self.members.values().filter_map(|member| match member {
-            MemberFacts::Reachable { clock_difference, .. } => *clock_difference,
+            MemberFacts::Reachable { clock_difference, .. } => Some(*clock_difference),
             MemberFacts::Unreachable => None,
         });
         let (far, near): (Vec<Millis>, Vec<Millis>) = differences.partition(|apart| *apart > CLOCKS_DIFFER_MAX);

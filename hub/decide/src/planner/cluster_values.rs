@@ -9,7 +9,6 @@ use std::{
 };
 
 use windlass_hub_core::{
-    feature::Feature,
     state::{AssignmentRecord, ObjectKey, ObjectRecord, State},
     status::cluster_values::of_bundle,
 };
@@ -27,7 +26,7 @@ const KEYS_MAX: usize = 64;
 /// The Clusters that publish values, by UID. Their values are parsed only for the Applications that use them.
 #[derive(Debug)]
 pub(super) struct ValueSources {
-    clusters: Option<BTreeMap<String, Arc<ObjectRecord>>>,
+    clusters: BTreeMap<String, Arc<ObjectRecord>>,
     /// The UIDs of those that are air-gapped.
     air_gapped: BTreeSet<String>,
 }
@@ -38,7 +37,7 @@ impl ValueSources {
         let clusters = clusters.map(|(_, record)| (record.uid.clone(), Arc::clone(record)));
         let clusters: BTreeMap<String, Arc<ObjectRecord>> = clusters.collect();
         let air_gapped = clusters.keys().filter(|uid| state.is_air_gapped(uid)).cloned().collect();
-        Self { clusters: state.has(Feature::ClusterValues).then_some(clusters), air_gapped }
+        Self { clusters, air_gapped }
     }
 
     pub(super) fn is_air_gapped(&self, cluster: Option<&String>) -> bool {
@@ -48,8 +47,7 @@ impl ValueSources {
     /// Returns the values of a cluster that the sources refer to, or `None` if they refer to none.
     pub(super) fn select(&self, sources: &[ApplicationSource], cluster: Option<&String>) -> Option<PublishedValues> {
         let keys = Some(keys(sources)).filter(|keys| !keys.is_empty())?;
-        let Some(clusters) = &self.clusters else { return Some(PublishedValues::unavailable(ValueProblem::OldHubs)) };
-        Some(match cluster.and_then(|uid| clusters.get(uid)) {
+        Some(match cluster.and_then(|uid| self.clusters.get(uid)) {
             Some(cluster) => cluster.published_values().only(&keys),
             None => PublishedValues::unavailable(ValueProblem::NotEnabled),
         })

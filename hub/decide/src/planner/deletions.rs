@@ -8,7 +8,6 @@ use windlass_hub_core::{
     cluster_modes::observe::ObservedCluster,
     command::ENVELOPE_OBJECTS_MAX,
     deletions::{CancelRefusal, DeletionCommand, WantedDeletion},
-    feature::Feature,
 };
 use windlass_model::{
     ids::NamespacedName,
@@ -25,9 +24,6 @@ pub fn record_wanted(
     wanted: impl Iterator<Item = ObjectKey>,
     is_kept: impl Fn(&ObjectKey) -> bool,
 ) -> Vec<Command> {
-    if !state.has(Feature::DeletionRecords) {
-        return Vec::new();
-    }
     let is_any_observed =
         LazyCell::new(|| state.clusters().any(|(uid, _)| ObservedCluster::with_uid(state, uid).is_some()));
     let may_reach_observed = |key: &ObjectKey| match state.assignment(&key.name) {
@@ -55,7 +51,7 @@ pub fn record_wanted(
 
 /// Returns the `DeletionNotSent` condition of an Application whose deletion waits for a session or an export.
 pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<Condition> {
-    if !state.has(Feature::DeletionRecords) || !state.is_deletion_due(application) {
+    if !state.is_deletion_due(application) {
         return None;
     }
     let next_step = match state.cancel_refusal(application) {

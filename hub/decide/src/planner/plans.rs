@@ -6,14 +6,12 @@ use std::collections::BTreeMap;
 use windlass_hub_core::{
     apply::{PLAN_PARTS_MAX, ROLLOUT_MEMBERS_MAX},
     command::{Command, ENVELOPE_BYTES_MAX, PlannedChange, TargetChange},
-    feature::Feature,
     gating::PolicyIndex,
     state::{ObjectKey, ObjectRecord, Owner, State},
 };
 use windlass_model::{
     ids::NamespacedName,
     resource::{Kind, RolloutCause},
-    windows::Calendar,
 };
 
 /// The limits for splitting a plan into Raft log entries.
@@ -123,14 +121,14 @@ impl Plans {
 struct Owners {
     /// The ApplicationSets, keyed by UID.
     sets: BTreeMap<String, ObjectKey>,
-    /// The rollout policies in effect. It is empty until every hub supports policies.
+    /// The rollout policies in effect.
     governed: PolicyIndex,
 }
 
 impl Owners {
     fn of(state: &State) -> Self {
         let sets = state.objects(Kind::ApplicationSet, None);
-        let governed = if state.has(Feature::Policies) { PolicyIndex::of(state) } else { PolicyIndex::default() };
+        let governed = PolicyIndex::of(state);
         Self { sets: sets.map(|(key, record)| (record.uid.clone(), key.clone())).collect(), governed }
     }
 
@@ -179,13 +177,11 @@ pub fn groups(
     groups
 }
 
-/// Returns the next command that continues an activated plan or a running Rollout, even one that an earlier leader
-/// started. Returns `None` if there is nothing to do now.
+/// Returns the next command that continues an activated plan, even one that an earlier leader started.
 #[must_use]
-pub fn proceed(state: &State, calendar: &dyn Calendar) -> Option<Command> {
+pub fn proceed(state: &State) -> Option<Command> {
     let mut begun = state.plans().filter_map(|(uid, record)| Some((uid, record.next?)));
-    let part = begun.next().map(|(uid, part)| Command::Proceed { plan: uid.clone(), part });
-    part.or_else(|| crate::rollouts::legacy::proceed(state, calendar))
+    begun.next().map(|(uid, part)| Command::Proceed { plan: uid.clone(), part })
 }
 
 /// Estimates the encoded size of a change in bytes.

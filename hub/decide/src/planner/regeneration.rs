@@ -105,9 +105,7 @@ fn safeguard_inputs(state: &State, set: &Value) -> String {
     let annotation = |name: &str| json::text(set, &["metadata", "annotations", name]).to_owned();
     let withheld = annotation(WITHHELD_ANNOTATION);
     let hour = if withheld.is_empty() { 0 } else { state.meta().now.as_secs() / 3_600 };
-    // A paused rollout blocks even approved moves, so resuming it must trigger another run.
-    let paused: Vec<_> = state.paused().take_while(|_| !withheld.is_empty()).map(|(name, _)| name).collect();
-    format!("{:?} {withheld} {} {hour} {paused:?}", SafeguardSettings::of(state, set), annotation(APPROVED_ANNOTATION))
+    format!("{:?} {withheld} {} {hour}", SafeguardSettings::of(state, set), annotation(APPROVED_ANNOTATION))
 }
 
 /// Returns the inputs of the [`RemovalGate`] for an ApplicationSet that is not up to date, and may be waiting for it.

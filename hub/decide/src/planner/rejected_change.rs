@@ -41,8 +41,7 @@ impl RejectedChange {
         let applies = (released.revision == target.revision || earlier.any(is_released))
             && render.change().policy.automated.is_some()
             && render.cluster() == Some(&record.cluster)
-            && !state.is_tracked(application)
-            && !state.has_legacy_rollouts();
+            && !state.is_tracked(application);
         applies.then(|| Self {
             application: application.clone(),
             good: released.digest,

@@ -13,7 +13,6 @@ use std::{
 use windlass_hub_core::{
     app_of_apps,
     cluster_modes::observe::ObservedCluster,
-    feature::Feature,
     gating::{PolicyIndex, named_by},
     state::{AssignmentRecord, ObjectKey, ObjectRecord, State},
 };
@@ -101,7 +100,7 @@ impl<'a> RemovalGate<'a> {
     #[must_use]
     pub fn is_gated(&self, application: &NamespacedName) -> bool {
         let (state, key) = (self.state, ObjectKey::application(application));
-        let Some(record) = state.object(&key).filter(|_| state.has(Feature::LedgerExtensions)) else { return false };
+        let Some(record) = state.object(&key) else { return false };
         // An Application loses its assignment with its cluster, and a deletion in observe mode keeps all resources.
         let is_deployed = state.assignment(application).is_some_and(|it| it.uid == record.uid && has_resources(it));
         if !is_deployed || ObservedCluster::of_application(state, application).is_some() {

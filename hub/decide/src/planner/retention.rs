@@ -23,9 +23,6 @@ pub const OWNERLESS_MAX: usize = 100;
 /// after `led_since`, so that an upgrade by itself deletes nothing.
 #[must_use]
 pub fn excess_rollouts(state: &State, led_since: Millis) -> Vec<CollectionStep> {
-    if state.has_legacy_rollouts() {
-        return Vec::new();
-    }
     let mut namespaces: BTreeMap<&str, Vec<(Millis, &NamespacedName)>> = BTreeMap::new();
     for (name, rollout) in state.rollouts().filter(|(_, it)| it.phase.is_final() && is_ownerless(state, &it.spec)) {
         namespaces.entry(&name.namespace).or_default().push((rollout.created_at, name));

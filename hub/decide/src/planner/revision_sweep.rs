@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_hub_core::{
     command::{Command, ENVELOPE_OBJECTS_MAX},
-    feature::Feature,
     state::{ObjectRecord, RevisionAdvance, State},
 };
 use windlass_model::ids::NamespacedName;
@@ -47,9 +46,6 @@ impl RevisionSweep {
         newest: impl Fn(&NamespacedName, &ObjectRecord) -> Option<String>,
     ) -> Option<Command> {
         if self.next.is_none() && self.started_at.replace(changes) == Some(changes) {
-            return None;
-        }
-        if !state.has(Feature::FollowedRevisions) {
             return None;
         }
         let first = self.next.take().unwrap_or_else(|| NamespacedName::new("", ""));

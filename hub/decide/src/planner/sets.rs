@@ -25,7 +25,6 @@ use windlass_generate::{GenerateError, GeneratedApplication, GeneratorRun};
 use windlass_hub_core::{
     command::{Command, ENVELOPE_OBJECTS_MAX, Part, Undeletion, Withdrawal, Write},
     deletion_safeguard,
-    feature::Feature,
     state::{ObjectKey, ObjectRecord, State},
 };
 use windlass_model::{
@@ -347,10 +346,7 @@ fn can_be_adopted(
     content: &ApplicationBuilder<'_>,
     wanted: &GeneratedApplication,
 ) -> bool {
-    state.has(Feature::MovesBetweenSets)
-        && record.deleting
-        && state.may_set_cancel(&key.name)
-        && keeps_placement(record, content, wanted)
+    record.deleting && state.may_set_cancel(&key.name) && keeps_placement(record, content, wanted)
 }
 
 fn keeps_placement(record: &ObjectRecord, content: &ApplicationBuilder<'_>, wanted: &GeneratedApplication) -> bool {

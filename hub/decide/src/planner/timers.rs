@@ -13,8 +13,7 @@ use crate::projects::windows;
 #[must_use]
 pub fn awaits_time(state: &State) -> bool {
     let is_active = |scope: &Scope| !scope.requests().is_empty() || scope.rollouts().any(|(_, it)| !it.is_finished());
-    state.has_legacy_rollouts()
-        || state.ledger().scopes().any(|(_, scope)| is_active(scope))
+    state.ledger().scopes().any(|(_, scope)| is_active(scope))
         || state.freezes().next().is_some()
         || state.holds().next().is_some()
         || state.deletions().next().is_some()

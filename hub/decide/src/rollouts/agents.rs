@@ -2,11 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use windlass_hub_core::{
-    legacy,
-    rollouts::skips_job_checks,
-    state::{AssignmentRecord, State},
-};
+use windlass_hub_core::{rollouts::skips_job_checks, state::State};
 use windlass_model::{
     ids::NamespacedName,
     job_checks::{JobOutcome, run_id},
@@ -25,10 +21,6 @@ pub(crate) fn add_agent_rules(
     application: &NamespacedName,
     rules: &mut ApplicationRules,
 ) {
-    if state.has_legacy_rollouts() {
-        rules.rollback_target = legacy::rollback_target(state, cluster, application);
-        return;
-    }
     let runs_it = state.on_agent(application).is_some_and(|record| record.cluster == cluster)
         || state.assignment(application).is_some_and(|record| record.cluster == cluster);
     if let Some((_, scope, track)) = state.ledger().track(application).filter(|_| runs_it) {
@@ -69,12 +61,7 @@ pub(crate) fn site_rules(state: &State, application: &NamespacedName) -> SiteRul
 }
 
 /// Returns whether the agent's last report attributes none of an Application's health problems to its current bundle.
-pub(crate) fn has_no_attributed_failure(
-    state: &State,
-    application: &NamespacedName,
-    record: &AssignmentRecord,
-) -> bool {
+pub(crate) fn has_no_attributed_failure(state: &State, application: &NamespacedName) -> bool {
     let release = super::fleet::observation(state, application).and_then(|observation| observation.release.as_ref());
     release.is_some_and(|release| release.health == HealthStatus::Healthy)
-        || state.has_no_attributed_failure(application, record)
 }

@@ -13,7 +13,6 @@ use serde_json::Value;
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     command::Command,
-    feature::Feature,
     state::{ObjectKey, Owner, State},
 };
 use windlass_model::{
@@ -132,9 +131,6 @@ impl Controller {
         new_uid: &dyn Fn() -> String,
     ) -> Work {
         let mut work = Work::default();
-        if state.has_legacy_rollouts() {
-            return work;
-        }
         self.applications.update(state);
         self.memory.removals.read(state, renders);
         let has_windows = state.objects(Kind::AppProject, None).any(|(_, project)| windows::has_any(project));
@@ -165,18 +161,14 @@ impl Controller {
             fleet.image_gate = &image_gate;
             fleet.image_records = &image_records;
             let selection = fleet.selection_hash(self.applications.selection_hash, &members);
-            // Earlier state versions cannot store the gates.
-            fleet.are_gates_recorded =
-                self.recorded_gates.contains(&selection) || !state.has(Feature::LedgerExtensions);
+            fleet.are_gates_recorded = self.recorded_gates.contains(&selection);
             let Decided { transition, comparisons, joins } = decide(&scope, &fleet);
             if lacks_images.get() {
                 // The extent of a quarantine depends on them, and the next pass has them.
                 is_joining = true;
                 continue;
             }
-            if state.has(Feature::LedgerExtensions)
-                && (fleet.are_gates_recorded || (transition.is_none() && comparisons.is_empty()))
-            {
+            if fleet.are_gates_recorded || (transition.is_none() && comparisons.is_empty()) {
                 recorded_gates.insert(selection);
             }
             let awaits_values = |name: &NamespacedName| windlass_rollout::Fleet::awaits_values(&fleet, name);
@@ -184,10 +176,6 @@ impl Controller {
             work.comparisons.extend(comparisons);
             work.questions.extend(fleet.questions.take());
             work.joins.extend(self.join_work((id, &scope), joins));
-            let transition = match transition {
-                Some(transition) if !state.has(Feature::LedgerExtensions) => transition.positional(&scope),
-                other => other,
-            };
             let is_outdated = || !images.changed.is_empty() || !objects::outdated_phases(state, id, &scope).is_empty();
             let transition = transition.or_else(|| is_outdated().then(|| Transition::empty(&scope)));
             work.commands.extend(transition.map(|it| objects::commands(hub, id, &scope, it, &images.changed)));

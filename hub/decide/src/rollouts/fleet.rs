@@ -12,7 +12,6 @@ use windlass_hub_core::rollouts::{MIGRATED_INPUTS_END, NOT_COMPARED, Observation
 use windlass_hub_core::{
     app_of_apps,
     dependencies::{self, Dependant},
-    feature::Feature,
     gating::{Opening, PolicyIndex},
     state::{AssignmentRecord, ObjectKey, ObjectRecord, Owner, State, TriedOutcome, awaits_consent, has_sync_failed},
 };
@@ -131,7 +130,7 @@ impl<'a> HubFleet<'a> {
                 };
                 facts.guards = GuardedRelease { state, name, object, release: Release::Rollout(&inputs) }.guards();
                 facts.is_assigned = true;
-                facts.render = Render::Done(hub.storable(version));
+                facts.render = Render::Done(version);
             } else if facts.render == Render::Pending {
                 facts.render = state.newest_version(name).map_or(Render::Failed, Render::Done);
             }
@@ -266,7 +265,7 @@ impl<'a> Surroundings<'a> {
         let state = self.state;
         let render = match self.renders.render(name, object) {
             Render::Done(version) if self.is_oversized(name, &version, track) => Render::Failed,
-            Render::Done(version) => with_migrated_inputs(Render::Done(self.storable(version)), track),
+            render @ Render::Done(_) => with_migrated_inputs(render, track),
             other => other,
         };
         // After a pause has ended, the assignment is outdated until the planner has stored a result again.
@@ -294,13 +293,8 @@ impl<'a> Surroundings<'a> {
     /// Returns whether a render has new sync rules that do not fit into the Application's record.
     fn is_oversized(&self, name: &NamespacedName, version: &Version, track: Option<&Track>) -> bool {
         let is_recorded = track.and_then(|track| track.target.as_ref()?.rules()) == version.rules();
-        let rules = version.rules().filter(|_| !is_recorded && self.state.has(Feature::ReleaseSpecs));
+        let rules = version.rules().filter(|_| !is_recorded);
         rules.is_some_and(|rules| rule_limits::exceeded_by(self.state, name, rules).is_some())
-    }
-
-    /// Returns a rendered version without the parts that the current state version cannot store.
-    fn storable(&self, version: Arc<Version>) -> Arc<Version> {
-        if self.state.has(Feature::ReleaseSpecs) { version } else { Arc::new(version.with_spec(None)) }
     }
 
     fn link(&self, cluster: &str) -> Link {
@@ -322,7 +316,7 @@ fn recordable_rules(
     name: &NamespacedName,
     choose: impl FnOnce(&AssignmentRecord) -> AssignmentPolicy,
 ) -> Option<SyncRules> {
-    let object = state.object(&ObjectKey::application(name)).filter(|_| state.has(Feature::ReleaseSpecs))?;
+    let object = state.object(&ObjectKey::application(name))?;
     let record = state.assignment(name).filter(|record| record.uid == object.uid)?;
     let rules = SyncRules::of(&choose(record), object.depends_on());
     rule_limits::exceeded_by(state, name, &rules).is_none().then_some(rules)
@@ -615,10 +609,7 @@ impl Fleet for HubFleet<'_> {
 
     fn joined(&self, rollout: RolloutId, application: &NamespacedName) -> Option<JoinRender> {
         let uid = self.applications.get(application)?.uid.clone();
-        Some(match self.hub.memory.joins.get(&(uid, rollout))?.clone() {
-            JoinRender::Done(version) => JoinRender::Done(self.hub.storable(version)),
-            other => other,
-        })
+        self.hub.memory.joins.get(&(uid, rollout)).cloned()
     }
 
     fn dependencies(&self, application: &NamespacedName) -> &[NamespacedName] {

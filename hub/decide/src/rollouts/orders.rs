@@ -8,7 +8,6 @@ use std::{
 use serde_json::Value;
 use windlass_hub_core::{
     dependencies::Dependant,
-    feature::Feature,
     gating::{Policy, named_by},
     state::{ObjectKey, State},
 };
@@ -43,8 +42,7 @@ struct ProjectOrder<'a> {
 impl<'a> Orders<'a> {
     pub(super) fn of(state: &State, scopes: &ScopeMembers<'a>) -> Self {
         let mut projects: BTreeMap<&'a str, ProjectOrder<'a>> = BTreeMap::new();
-        // The order needs records that earlier state versions cannot store.
-        for (id, members) in scopes.iter().filter(|_| scopes.len() > 1 && state.has(Feature::LedgerExtensions)) {
+        for (id, members) in scopes.iter().filter(|_| scopes.len() > 1) {
             for &(name, entry) in members.iter().filter(|(_, entry)| entry.owner.is_some()) {
                 projects.entry(entry.object.project()).or_default().scopes.entry(*id).or_default().push((name, entry));
             }

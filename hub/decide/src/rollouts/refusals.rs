@@ -1,6 +1,5 @@
 //! The messages for actions that a gated rollout refuses.
 
-use windlass_hub_core::feature::Feature;
 use windlass_model::resource::{DECISION_ANNOTATION, Decision};
 use windlass_rollout::{Action, HISTORY_MAX, Refusal};
 
@@ -15,12 +14,6 @@ impl RolloutView<'_> {
     pub fn action(&self, text: &str) -> Result<Action, String> {
         let name = self.name;
         match (Action::parse_for(text, self.rollout), Action::step_in(text)) {
-            (_, Some(_)) if !self.state.has(Feature::StepRollbacks) => Err(format!(
-                "cannot roll back a step of rollout {name} until all hubs are upgraded; roll back the whole rollout instead"
-            )),
-            (Some(Action::Verify), _) if !self.state.has(Feature::JobChecks) => {
-                Err(format!("cannot verify rollout {name} until all hubs are upgraded"))
-            }
             (Some(action), _) => Ok(action),
             (None, Some(step)) => Err(format!("cannot roll back rollout {name}: it has no step {step:?}")),
             (None, None) => {

@@ -5,7 +5,6 @@
 
 use windlass_hub_core::{
     command::TargetChange,
-    feature::Feature,
     state::{ObjectKey, State},
 };
 use windlass_model::ids::NamespacedName;
@@ -22,7 +21,7 @@ pub(super) fn exceeded_by(state: &State, name: &NamespacedName, rules: &SyncRule
 /// Returns the message that refuses a planned change, if its Application is gated and its rules are too large.
 pub(crate) fn oversized_rules_message(state: &State, change: &TargetChange) -> Option<String> {
     let name = &change.application;
-    if change.cluster.is_none() || !state.has(Feature::ReleaseSpecs) || !state.is_tracked(name) {
+    if change.cluster.is_none() || !state.is_tracked(name) {
         return None;
     }
     let rules = SyncRules::of(&change.policy, state.object(&ObjectKey::application(name))?.depends_on());

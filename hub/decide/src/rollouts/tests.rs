@@ -22,6 +22,7 @@ mod losses;
 mod neighbours;
 mod order;
 mod placement;
+mod policies;
 mod removals;
 mod rollbacks;
 mod scopes;
@@ -43,7 +44,7 @@ use windlass_model::{
     status::HealthStatus::{Degraded, Healthy},
 };
 
-pub(crate) use self::site::{APPROVAL, CANARY, Site, app, run_new_leader};
+pub(crate) use self::site::{APPROVAL, CANARY, Site, app};
 use crate::tests::apply::bundle;
 
 fn site(policy: &str) -> Site {

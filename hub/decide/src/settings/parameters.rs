@@ -4,7 +4,7 @@
 
 use serde_json::Value;
 use windlass_formats::{json, time::Millis};
-use windlass_hub_core::{feature::Feature, state::State};
+use windlass_hub_core::state::State;
 use windlass_model::resource::{ApplicationsSync, Kind};
 
 use crate::projects::matches_namespace;
@@ -40,7 +40,6 @@ impl Parameters {
     #[must_use]
     pub fn of(state: &State) -> Self {
         let record = state.object(&state.control_key(Kind::ConfigMap, PARAMETERS_CONFIG_MAP));
-        let record = record.filter(|_| state.has(Feature::ArgoSettings));
         Self::parse(state.control_namespace(), &record.map(|record| record.value()).unwrap_or_default())
     }
 

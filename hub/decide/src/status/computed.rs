@@ -2,7 +2,6 @@
 
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{
-    State,
     state::{ObjectKey, QuarantineRecord},
     status::cluster_values::{has_deployed, of_bundle},
     status_inputs::StatusInputs,
@@ -52,24 +51,15 @@ impl Findings {
 pub trait ComputedConditions {
     #[must_use]
     fn findings(&self, now: Millis) -> Findings;
-
-    /// Returns the same findings without the explanation that is too slow for a whole fleet.
-    #[must_use]
-    fn brief_findings(&self, now: Millis) -> Findings;
 }
 
 impl ComputedConditions for StatusInputs<'_> {
     fn findings(&self, now: Millis) -> Findings {
-        compute(self, now, State::why_waiting)
-    }
-
-    fn brief_findings(&self, now: Millis) -> Findings {
-        compute(self, now, |_, _| String::new())
+        compute(self, now)
     }
 }
 
-/// `why_waiting` explains a waiting commit that no rollout tracks, which can read all ApplicationSets.
-fn compute(inputs: &StatusInputs<'_>, now: Millis, why_waiting: fn(&State, &NamespacedName) -> String) -> Findings {
+fn compute(inputs: &StatusInputs<'_>, now: Millis) -> Findings {
     let mut found = Findings::default();
     if let (Some(since), Some(silence), Some(cluster)) =
         (inputs.unreachable_since, inputs.unreachable_message(), inputs.cluster)
@@ -81,10 +71,7 @@ fn compute(inputs: &StatusInputs<'_>, now: Millis, why_waiting: fn(&State, &Name
     let Some((state, application)) = inputs.stored else { return found };
     let is_stored = || state.object(&ObjectKey::application(application)).is_some_and(|it| keeps_rejected_change(it));
     if let Some(held) = inputs.quarantine.filter(|_| !is_stored()) {
-        let is_legacy = state.has_legacy_rollouts();
-        let message = held.legacy_message(inputs.may_retry).filter(|_| is_legacy);
-        let message = message.unwrap_or_else(|| rollback_message(inputs, held, is_legacy));
-        let mut blocker = Blocker::new(Reason::Quarantined, message).since(Some(held.at));
+        let mut blocker = Blocker::new(Reason::Quarantined, rollback_message(inputs, held)).since(Some(held.at));
         if is_value_rollback(inputs) {
             blocker = blocker.with_remedy(FIX_VALUES);
         } else if hotfix_revision(inputs).is_some() {
@@ -102,7 +89,7 @@ fn compute(inputs: &StatusInputs<'_>, now: Millis, why_waiting: fn(&State, &Name
             let why = if inputs.track.is_some() {
                 "waits for its rollout to begin".to_owned()
             } else {
-                why_waiting(state, application)
+                format!("waits for a manual sync: run `windlass app sync {application}`")
             };
             found.block(Blocker::new(Reason::RolloutStep, format!("commit {} {why}", target.revision)));
         }
@@ -125,7 +112,7 @@ fn compute(inputs: &StatusInputs<'_>, now: Millis, why_waiting: fn(&State, &Name
 }
 
 /// Returns the message of the `Quarantined` condition after a user's rollback.
-fn rollback_message(inputs: &StatusInputs<'_>, held: &QuarantineRecord, is_legacy: bool) -> String {
+fn rollback_message(inputs: &StatusInputs<'_>, held: &QuarantineRecord) -> String {
     let QuarantineRecord { revision, by, .. } = held;
     if has_rollback_failed(inputs) {
         return format!(
@@ -148,7 +135,7 @@ fn rollback_message(inputs: &StatusInputs<'_>, held: &QuarantineRecord, is_legac
         );
     }
     let target = inputs.assignment.and_then(|record| record.target.as_ref());
-    if let Some(newer) = target.map(|it| &it.revision).filter(|newer| !is_legacy && *newer != revision) {
+    if let Some(newer) = target.map(|it| &it.revision).filter(|newer| *newer != revision) {
         return format!(
             "Revision {revision} was rolled back by {by}. Revision {newer} may still contain its changes and \
              will not be synced automatically, because new cluster values do not end a rollback. Push a commit \

@@ -6,12 +6,7 @@
 mod members;
 
 use serde::Serialize;
-use windlass_formats::time::Millis;
-use windlass_hub_core::gating::duration;
-use windlass_hub_core::{
-    gating::StepRules,
-    state::{MemberState, RolloutRecord, State, TriedOutcome, Wait},
-};
+use windlass_hub_core::state::{MemberState, RolloutRecord, State, TriedOutcome, Wait};
 use windlass_model::{
     ids::NamespacedName,
     resource::{Decision, Kind, RolloutMember, RolloutPhase, RolloutStep, WaitingFor},
@@ -21,11 +16,7 @@ use windlass_model::{
 pub use windlass_model::resource::{CheckState, MemberProgress, StepState};
 
 pub(crate) use self::members::{MemberExplainer, reported_message};
-use crate::{
-    projects::windows,
-    rollouts::{self, legacy},
-    status::wording,
-};
+use crate::{projects::windows, rollouts, status::wording};
 
 /// The maximum number of members in an explanation. Those that need attention come first.
 pub(crate) const MEMBERS_MAX: usize = 1_000;
@@ -158,16 +149,15 @@ pub fn explain(state: &State, name: &NamespacedName, moment: Moment<'_>) -> Opti
     if let Some(view) = rollouts::RolloutView::find(state, name) {
         return Some(rollouts::explain(&view, members));
     }
-    let explainer = Explainer { state, rollout: state.rollout(name)?, members };
-    Some(legacy::explain(explainer, name).unwrap_or_else(|| explainer.explain_ungated()))
+    Some(Explainer { state, rollout: state.rollout(name)?, members }.explain_ungated())
 }
 
-/// A view of one Rollout, with the explanations that do not depend on gates.
+/// A view of one Rollout without gates.
 #[derive(Clone, Copy)]
-pub(crate) struct Explainer<'a> {
-    pub(crate) state: &'a State,
-    pub(crate) rollout: &'a RolloutRecord,
-    pub(crate) members: MemberExplainer<'a>,
+struct Explainer<'a> {
+    state: &'a State,
+    rollout: &'a RolloutRecord,
+    members: MemberExplainer<'a>,
 }
 
 impl Explainer<'_> {
@@ -195,7 +185,7 @@ impl Explainer<'_> {
     }
 
     /// Returns the overall message of a Rollout without gates.
-    pub(crate) fn ungated(&self) -> Wait {
+    fn ungated(&self) -> Wait {
         let left = self.rollout.members().count().saturating_sub(self.rollout.done.len());
         match self.rollout.phase {
             RolloutPhase::Progressing => Wait::new(format!(
@@ -217,7 +207,7 @@ impl Explainer<'_> {
 
     /// Extends the message if a newer commit cannot be rendered for some members, and also returns that commit. Such a
     /// commit starts no Rollout for them, so a user would otherwise wait forever.
-    pub(crate) fn with_unreadable(&self, wait: Wait) -> (Wait, Option<String>) {
+    fn with_unreadable(&self, wait: Wait) -> (Wait, Option<String>) {
         let unreadable = |member: &&RolloutMember| {
             let tried = self.state.tried(&member.application).filter(|tried| tried.outcome == TriedOutcome::Failed);
             let uid = self.state.assignment(&member.application).map(|record| &record.uid);
@@ -273,27 +263,4 @@ impl Explainer<'_> {
             wait,
         }
     }
-}
-
-/// Returns a summary of a step's gates, using the field names of a RolloutPolicy.
-pub(crate) fn gates_of(rules: &StepRules) -> String {
-    let mut gates = Vec::new();
-    if rules.approval {
-        gates.push("approval".to_owned());
-    }
-    if let Some(window) = &rules.window {
-        let zone = if window.time_zone.is_empty() { "UTC" } else { &window.time_zone };
-        gates.push(format!("window {} for {} {zone}", window.schedule, window.duration));
-    }
-    if let Some(most) = rules.max_update {
-        gates.push(format!("maxUpdate {most}"));
-    }
-    if rules.soak > Millis(0) {
-        gates.push(format!("soak {}", duration(rules.soak)));
-    }
-    if !rules.checks.is_empty() {
-        let names: Vec<&str> = rules.checks.iter().map(|check| check.question.name.as_str()).collect();
-        gates.push(format!("checks {}", names.join(" ")));
-    }
-    gates.join(", ")
 }

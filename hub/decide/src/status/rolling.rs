@@ -9,7 +9,7 @@ use windlass_generate::ApplicationSetCondition;
 use windlass_hub_core::{
     gating::{PolicyIndex, Rolling},
     rollouts::ScopeId,
-    state::{AssignmentRecord, ObjectKey, ObjectRecord, Owner, RolloutRecord, State, Wait},
+    state::{AssignmentRecord, ObjectKey, ObjectRecord, Owner, State, Wait},
 };
 use windlass_model::{
     ids::NamespacedName,
@@ -62,7 +62,7 @@ impl Progress {
 }
 
 impl<'a> RollingView<'a> {
-    /// Builds the view. Returns `None` if the ApplicationSet does not use RollingSync or the hubs are not all upgraded.
+    /// Builds the view. Returns `None` if the ApplicationSet does not use RollingSync.
     #[must_use]
     pub fn of(state: &'a State, key: &ObjectKey, set: &ObjectRecord) -> Option<Self> {
         if !Rolling::governs(state, set) {
@@ -87,16 +87,9 @@ impl<'a> RollingView<'a> {
             None => (rolling.as_ref().err().map(ToString::to_string), None),
         };
         let written_at = written_at(state, set, policy.as_ref());
-        let is_own = |rollout: &RolloutRecord| {
-            rollout.spec.owner == key.name && rollout.spec.owner_kind == Kind::ApplicationSet.info().name
-        };
-        let legacy = state.gated().filter(|(_, _, rollout)| is_own(rollout));
-        let legacy =
-            legacy.map(|(name, gates, it)| (name, gates.rule(it.step).map_or("", |rules| rules.name.as_str())));
         let scope = state.ledger().scope(&ScopeId::from(&Owner::from(key.clone())));
         let unfinished = scope.into_iter().flat_map(|scope| scope.rollouts()).filter(|(_, it)| !it.is_finished());
-        let running =
-            legacy.chain(unfinished.filter_map(|(_, it)| Some((it.name.as_ref()?, it.step_name())))).collect();
+        let running = unfinished.filter_map(|(_, it)| Some((it.name.as_ref()?, it.step_name()))).collect();
         Some(Self { state, rolling: rolling.ok().flatten(), problem, written_at, running, behind })
     }
 
@@ -127,9 +120,8 @@ impl<'a> RollingView<'a> {
         let (target, released) = (digest(&record.target), digest(&record.released));
         let standing = self.state.status_inputs(name, &record.uid);
         if target != released || self.state.ledger().track(name).is_some_and(|(_, _, track)| track.is_moving()) {
-            let has = |rollout: &NamespacedName| match self.state.ledger().find(rollout) {
-                Some((_, scope, id)) => scope.member(id, name).is_some(),
-                None => self.state.rollout(rollout).is_some_and(|rollout| rollout.has(name)),
+            let has = |rollout: &NamespacedName| {
+                self.state.ledger().find(rollout).is_some_and(|(_, scope, id)| scope.member(id, name).is_some())
             };
             let rollout = self.running.iter().rfind(|(rollout, _)| has(rollout));
             let message = match (standing.rolled_back_revision(), &self.problem, rollout) {

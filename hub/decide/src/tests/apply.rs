@@ -42,7 +42,7 @@ use windlass_protocol::message::{
     Assignment, AssignmentPolicy, AssignmentReceipt, Automated, BundleRef, Cascade, Operation, OperationReport, Receipt,
 };
 
-use crate::{agents::desired, projects::windows::tests::Hours};
+use crate::agents::desired;
 
 pub(crate) const CLUSTER: &str = "cluster-uid";
 
@@ -55,9 +55,6 @@ pub(crate) struct Hub {
     pub(crate) effects: Vec<Effect>,
     /// The wall-clock time of the proposing hub.
     pub(crate) clock: Millis,
-    /// The situation whose suggested commands were tried last; see `tests::legacy::suggested_commands`.
-    pub(crate) tried: String,
-    pub(crate) seen: StateRevision,
 }
 
 impl Hub {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 use windlass_formats::time::Millis;
-use windlass_hub_core::{Command, snapshot};
+use windlass_hub_core::{Command, STATE_VERSION, snapshot};
 use windlass_model::{
     ids::Digest,
     resource::Kind,
@@ -26,10 +26,10 @@ impl Site {
     /// Raises the state version, and checks what must be true of every migration before the new leader runs.
     fn upgrade(&mut self) {
         let old = self.copy();
-        self.hub.apply(Command::RaiseVersion { version: 7 }).unwrap();
+        self.hub.apply(Command::RaiseVersion { version: STATE_VERSION }).unwrap();
         let (before, state) = (old.state(), self.state());
         let mut other = old.copy();
-        other.hub.apply(Command::RaiseVersion { version: 7 }).unwrap();
+        other.hub.apply(Command::RaiseVersion { version: STATE_VERSION }).unwrap();
         assert_eq!(snapshot::hash(other.state()), snapshot::hash(state), "every hub computes the same state");
         let legacy = state.internals();
         assert!(legacy.gates.is_empty() && legacy.candidates.is_empty() && legacy.checked.is_empty());
@@ -37,7 +37,11 @@ impl Site {
             assert!(state.rollout(name).is_none() && RolloutView::find(state, name).is_some(), "{name}");
             assert_eq!(self.object(name)["metadata"]["uid"], old.object(name)["metadata"]["uid"]);
         }
-        assert!(state.assignments().all(|(_, it)| it.rollout.as_ref().is_none_or(|name| before.gates(name).is_none())));
+        assert!(
+            state
+                .assignments()
+                .all(|(_, it)| it.rollout.as_ref().is_none_or(|name| !before.internals().gates.contains_key(name)))
+        );
         assert!(state.internals().quarantined.values().all(|held| held.rollout().is_none()));
         let kept: BTreeSet<Digest> = before.bundles().collect();
         assert!(
@@ -45,7 +49,7 @@ impl Site {
             "the state names a bundle that hubs have deleted"
         );
         for (name, _) in before.assignments() {
-            assert_eq!(self.rules(&name.name).rollback_target, old.rules(&name.name).rollback_target, "{name}");
+            assert_eq!(self.rules(&name.name).rollback_target, before.unconverted_rollback_target(name), "{name}");
         }
         self.restart_from_snapshot();
     }

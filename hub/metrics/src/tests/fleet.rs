@@ -177,7 +177,7 @@ impl Fleet {
         }
         commands.extend(plans.finish());
         commands.into_iter().for_each(|command| self.apply(command));
-        while let Some(command) = planner::proceed(&self.state, &NoCalendar) {
+        while let Some(command) = planner::proceed(&self.state) {
             self.apply(command);
         }
         self.proceed();

@@ -24,7 +24,6 @@ use super::{
     Planner,
     data_moves::removed_kinds,
     groups::GROUP,
-    proposals,
     tracked_refs::{Polled, snapshot},
     turns::lock,
 };
@@ -65,7 +64,6 @@ impl Planner {
         unplanned.extend(self.background.backlog.applications().cloned());
         if wanted.is_empty() {
             self.record_children(&unplanned).await;
-            proposals::release(&self.replica, &self.renderer, &unplanned).await;
             if !self.background.backlog.is_empty() {
                 // The waiting Applications must be found behind their references again.
                 self.follow(repositories).await;
@@ -110,7 +108,6 @@ impl Planner {
             }
             self.record_children(&unplanned).await;
             self.publish();
-            proposals::release(&self.replica, &self.renderer, &unplanned).await;
         }
         self.restrict_unfinished(&applications).await;
         self.follow(repositories).await;

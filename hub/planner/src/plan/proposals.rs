@@ -1,7 +1,7 @@
 //! Proposes the Application changes of a planning pass. They are staged in the Raft log while other Applications are
 //! still rendering, and activated at the end.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use tokio::task::JoinSet;
 use windlass_decide::planner::{self, PlanLimits, Plans, SourceResolution};
@@ -10,7 +10,7 @@ use windlass_hub_core::{
     command::{ENVELOPE_OBJECTS_MAX, TargetChange},
     state::{Rerendered, TriedRecord},
 };
-use windlass_hub_state::{calendar::CronCalendar, replica::Replica};
+use windlass_hub_state::replica::Replica;
 use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::RolloutCause,
@@ -140,11 +140,7 @@ impl Proposals {
 pub(super) async fn note_tried(replica: &Replica, tried: Vec<(NamespacedName, TriedRecord)>) -> bool {
     let mut taken = true;
     for part in tried.chunks(ENVELOPE_OBJECTS_MAX) {
-        let command = Command::Tried { tried: part.to_vec() };
-        // Skip the command until all hubs have been upgraded to a version that supports it.
-        if command.since_version() <= replica.state().meta().version {
-            taken &= propose(replica, "plan", command).await;
-        }
+        taken &= propose(replica, "plan", Command::Tried { tried: part.to_vec() }).await;
     }
     taken
 }
@@ -152,32 +148,12 @@ pub(super) async fn note_tried(replica: &Replica, tried: Vec<(NamespacedName, Tr
 /// Executes the remaining parts of all activated plans, including those of a previous leader. Returns whether all are
 /// complete.
 pub(super) async fn execute_plans(replica: &Replica) -> bool {
-    while let Some(command) = planner::proceed(&replica.state(), &CronCalendar) {
+    while let Some(command) = planner::proceed(&replica.state()) {
         if !propose(replica, "plan", command).await {
             return false;
         }
     }
     true
-}
-
-/// Starts the Rollouts that are ready, except for owners that have an Application in `unplanned`.
-pub(super) async fn release(replica: &Replica, renderer: &Renderer, unplanned: &BTreeSet<NamespacedName>) {
-    let name = |owner: &ObjectKey| rollout_name(replica, owner);
-    loop {
-        // Use one snapshot for both steps, so that no Rollout starts before it has been compared with a quarantined
-        // bundle.
-        let state = replica.state();
-        let comparisons = planner::comparisons(&state);
-        let next = if comparisons.is_empty() {
-            planner::begin(&state, unplanned, name)
-        } else {
-            Some(renderer.compare(comparisons).await)
-        };
-        let Some(command) = next else { return };
-        if !propose(replica, "plan", command).await || !execute_plans(replica).await {
-            return;
-        }
-    }
 }
 
 async fn secure(renderer: &Renderer, leases: &[BlobLease]) -> bool {

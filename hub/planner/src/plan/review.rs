@@ -109,7 +109,6 @@ impl Planner {
         self.reviews.slice_began = Instant::now();
         if self.reviews.round.number() != number {
             self.reviews.round_began = Instant::now();
-            self.unrendered.clear();
         }
         let mut jobs = Vec::new();
         for name in names {

@@ -169,10 +169,6 @@ impl Background {
         *lock(&self.waited)
     }
 
-    pub(super) fn has_other_revisions(&self) -> bool {
-        !lock(&self.other_revisions).is_empty()
-    }
-
     /// Returns whether an Application must wait for the unfinished work of its project or ApplicationSet.
     pub(super) fn defers(&self, state: &State, name: &NamespacedName) -> bool {
         if self.busy.is_empty() && self.unfinished_sets.is_empty() {

@@ -218,7 +218,7 @@ impl Evaluator {
         evaluation: &Evaluation,
         outbox: &mut Outbox,
     ) {
-        if !self.records_incidents || inputs.state.object(key).is_none_or(|current| current.uid != record.uid) {
+        if inputs.state.object(key).is_none_or(|current| current.uid != record.uid) {
             return;
         }
         let subject = Subject::Object(key.clone());

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use windlass_hub_core::{
     ObjectKey,
-    feature::Feature,
     notifications::{Destination, IncidentRecord, MessageHeader, Subject},
 };
 use windlass_model::resource::Kind;
@@ -57,7 +56,7 @@ impl Evaluator {
     /// Checks as many incidents as fit into the batch. All triggers must have been evaluated for the current state.
     pub(super) fn check_incidents(&mut self, inputs: &Inputs, outbox: &mut Outbox) {
         let is_periodic = self.incidents_checked_at.is_none_or(|at| inputs.now.since(at) >= CHECK_PERIOD);
-        if is_periodic && self.due_incidents.is_empty() && inputs.state.has(Feature::Incidents) {
+        if is_periodic && self.due_incidents.is_empty() {
             self.incidents_checked_at = Some(inputs.now);
             self.inherit_incidents(inputs, outbox);
             self.due_incidents.extend(outbox.records().incidents().map(|((subject, _), _)| subject.clone()));

@@ -13,7 +13,7 @@ use windlass_decide::{
 };
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
-    Command, Effect, Envelope, ObjectKey, ObjectRecord, State,
+    Command, Effect, Envelope, ObjectKey, ObjectRecord, STATE_VERSION, State,
     command::{HubAnnouncement, Part, Write},
     notifications::{NOTIFICATION_WARNING, NotificationWrite},
 };
@@ -97,6 +97,10 @@ fn settings(subscriptions: &[&str]) -> Value {
 }
 
 impl Hub {
+    fn new() -> Self {
+        Self::at_version(STATE_VERSION)
+    }
+
     fn at_version(version: u32) -> Self {
         let (mut hub, uids) = (Self::default(), ["1", "2", "3"].map(str::to_owned).to_vec());
         hub.apply(Command::Bootstrap { cluster_id: "c".to_owned(), trust_domain: "t".to_owned(), uids });
@@ -178,7 +182,7 @@ impl Hub {
 proptest! {
     #[test]
     fn each_rising_edge_is_queued_once_whenever_the_leader_changes(steps in prop::collection::vec((0..7_u8, 0..2_usize), 1..40)) {
-        let mut hub = Hub::at_version(7);
+        let mut hub = Hub::new();
         hub.configure("argocd", settings(&["red"]));
         hub.queued();
         let (mut is_red, mut expected) = ([false; 2], Vec::new());
@@ -200,7 +204,7 @@ proptest! {
 
 #[test]
 fn nothing_is_written_without_a_subscription() {
-    let mut hub = Hub::at_version(7);
+    let mut hub = Hub::new();
     hub.configure("argocd", settings(&[]));
     hub.queued();
     hub.paint("shop", "red");
@@ -220,7 +224,7 @@ fn an_upgrade_announces_only_what_happens_after_it() {
     for (name, color) in [("old", "red"), ("touched", "red"), ("new", "green")] {
         hub.paint(name, color);
     }
-    hub.apply(Command::RaiseVersion { version: 7 });
+    hub.apply(Command::RaiseVersion { version: STATE_VERSION });
     hub.paint("new", "red");
     hub.put_application(("argocd", "touched"), Part::Main, json!({"metadata": {"labels": {"color": "red", "a": "b"}}}));
     assert_eq!(hub.queued(), ["red Application argocd/new"]);
@@ -231,7 +235,7 @@ fn an_upgrade_announces_only_what_happens_after_it() {
 
 #[test]
 fn changes_that_are_no_longer_buffered_are_replaced_by_the_current_state() {
-    let mut hub = Hub::at_version(7);
+    let mut hub = Hub::new();
     hub.configure("argocd", settings(&["red"]));
     hub.queued();
     (0..1_200).for_each(|number| hub.paint(&format!("a{number}"), "red"));
@@ -241,7 +245,7 @@ fn changes_that_are_no_longer_buffered_are_replaced_by_the_current_state() {
 
 #[test]
 fn a_sync_that_is_reported_only_when_it_has_finished_fires_again() {
-    let mut hub = Hub::at_version(7);
+    let mut hub = Hub::new();
     hub.configure("argocd", settings(&["synced"]));
     hub.paint("shop", "green");
     hub.queued();
@@ -255,7 +259,7 @@ fn a_sync_that_is_reported_only_when_it_has_finished_fires_again() {
 
 #[test]
 fn a_new_application_is_not_announced_as_unknown_and_its_removal_is_announced() {
-    let mut hub = Hub::at_version(7);
+    let mut hub = Hub::new();
     hub.configure("argocd", settings(&["on-sync-status-unknown", "on-deleted"]));
     hub.queued();
     hub.paint("shop", "green");
@@ -270,7 +274,7 @@ fn a_new_application_is_not_announced_as_unknown_and_its_removal_is_announced() 
 fn a_freeze_is_announced_once_its_agents_have_had_time_to_confirm_it() {
     use windlass_hub_core::freeze::{Freeze, FreezeCommand};
 
-    let mut hub = Hub::at_version(8);
+    let mut hub = Hub::new();
     hub.configure("argocd", settings(&["on-freeze-started"]));
     hub.queued();
     hub.apply(FreezeCommand::begin("f1".to_owned(), Freeze { reason: "sale".to_owned(), ..Freeze::default() }).into());
@@ -288,7 +292,7 @@ fn a_freeze_is_announced_once_its_agents_have_had_time_to_confirm_it() {
 
 #[test]
 fn a_failed_backup_and_its_recovery_are_each_announced_once() {
-    let mut hub = Hub::at_version(7);
+    let mut hub = Hub::new();
     hub.configure("argocd", settings(&["on-backup-failed"]));
     for error in ["", "the disk is full", "the disk is still full", "", ""] {
         hub.put(backup_key(&State::default()), Part::Main, json!({"data": {"lastError": error}}));
@@ -300,7 +304,7 @@ fn a_failed_backup_and_its_recovery_are_each_announced_once() {
 
 #[test]
 fn a_tenant_has_its_own_services_only_with_self_service() {
-    let mut hub = Hub::at_version(7);
+    let mut hub = Hub::new();
     hub.put(ObjectKey::new(Kind::Namespace, "", "team"), Part::Main, json!({}));
     hub.configure("team", settings(&[]));
     let metadata = json!({"labels": {"color": "red"}, "annotations": {format!("{SUBSCRIBE}.red.hook"): ""}});
@@ -322,7 +326,7 @@ fn a_tenant_has_its_own_services_only_with_self_service() {
 
 #[test]
 fn an_event_without_room_in_the_queue_stays_unannounced_for_that_destination_only() {
-    let mut hub = Hub::at_version(7);
+    let mut hub = Hub::new();
     let mut settings = settings(&[]);
     let recipients: Vec<String> = (0..50).map(|number| format!("hook:{number}")).chain(["other".to_owned()]).collect();
     settings["data"]["subscriptions"] = json!(json!([{"recipients": recipients, "triggers": ["red"]}]).to_string());
@@ -347,14 +351,13 @@ fn a_stopped_rollout_needs_a_decision() {
 }
 
 #[test]
-fn a_lasting_problem_is_announced_once_and_only_when_all_hubs_can_store_it() {
+fn a_lasting_problem_is_announced_once() {
     let both = ["on-hub-problem Hub 1 (DiskSpace)", "on-hub-problem-resolved Hub 1 (DiskSpace)"];
-    for (version, seconds_full, expected) in [(8, 100, &both[..]), (8, 20, &[]), (7, 100, &[])] {
-        let mut hub = Hub::at_version(5);
+    for (seconds_full, expected) in [(100, &both[..]), (20, &[])] {
+        let mut hub = Hub::new();
         let (name, address, software) = <(String, String, String)>::default();
-        let record = HubAnnouncement { name, address, agents: Vec::new(), software, state_version: version };
+        let record = HubAnnouncement { name, address, agents: Vec::new(), software, state_version: STATE_VERSION };
         hub.apply(Command::AnnounceHub { node: 1, store: [1; 16], key: Digest::of(b"key"), hub: record });
-        hub.apply(Command::RaiseVersion { version });
         hub.configure("argocd", settings(&["on-hub-problem"]));
         let mut watch = HubWatch::new(Millis::from_secs(30));
         for second in 0..130 {
@@ -367,13 +370,13 @@ fn a_lasting_problem_is_announced_once_and_only_when_all_hubs_can_store_it() {
             hub.incidents = watch.incidents();
             hub.queued();
         }
-        assert_eq!(hub.queued(), expected, "version {version}, full for {seconds_full} s");
+        assert_eq!(hub.queued(), expected, "full for {seconds_full} s");
     }
 }
 
 #[test]
 fn the_triggers_of_a_namespace_have_a_total_and_postpone_only_themselves() {
-    let mut hub = Hub::at_version(7);
+    let mut hub = Hub::new();
     let parameters = json!({"data": {"notificationscontroller.selfservice.enabled": "true"}});
     hub.put(ObjectKey::new(Kind::ConfigMap, "argocd", "argocd-cmd-params-cm"), Part::Main, parameters);
     hub.put(ObjectKey::new(Kind::Namespace, "", "team"), Part::Main, json!({}));
@@ -405,7 +408,7 @@ fn the_triggers_of_a_namespace_have_a_total_and_postpone_only_themselves() {
 
 #[test]
 fn a_project_that_floods_a_central_service_leaves_room_for_another() {
-    let mut hub = Hub::at_version(7);
+    let mut hub = Hub::new();
     hub.put(ObjectKey::new(Kind::AppProject, "argocd", "bank"), Part::Main, json!({"spec": {}}));
     let mut settings = settings(&[]);
     let recipients: Vec<String> = (0..50).map(|number| format!("hook:{number}")).collect();
@@ -420,7 +423,7 @@ fn a_project_that_floods_a_central_service_leaves_room_for_another() {
 
 #[test]
 fn applications_of_the_same_name_have_their_own_commit_status() {
-    let mut hub = Hub::at_version(8);
+    let mut hub = Hub::new();
     let data = json!({
         "service.github": "{appID: 1, installationID: 2, privateKey: first}",
         "subscriptions": "[{recipients: [github], triggers: [on-health-degraded]}]",
@@ -448,7 +451,7 @@ fn applications_of_the_same_name_have_their_own_commit_status() {
 
 #[test]
 fn a_templated_project_is_the_one_that_all_applications_share() {
-    let (mut hub, key) = (Hub::at_version(8), ObjectKey::new(Kind::ApplicationSet, "argocd", "shop"));
+    let (mut hub, key) = (Hub::new(), ObjectKey::new(Kind::ApplicationSet, "argocd", "shop"));
     hub.put(key.clone(), Part::Main, json!({"spec": {"template": {"spec": {"project": "{{project}}"}}}}));
     let set = hub.state.object(&key).unwrap().value();
     let owner =
@@ -463,7 +466,7 @@ fn a_templated_project_is_the_one_that_all_applications_share() {
 
 #[test]
 fn commit_statuses_are_repeated_once_after_an_upgrade_and_leave_room_for_new_ones() {
-    let mut hub = Hub::at_version(8);
+    let mut hub = Hub::new();
     let data = json!({
         "service.github": "{appID: 1, installationID: 2, privateKey: first}",
         "subscriptions": "[{recipients: [github], triggers: [on-health-degraded]}]",

@@ -1,38 +1,18 @@
 //! Sends new details together with the request to store them, which saves the other hub a fetch.
 //!
-//! Pushing is only an optimization. After any failure, the round continues with the request that every version knows.
+//! Pushing is only an optimization. After any failure, the round continues with a request to fetch the details.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tokio::time::Instant;
 use windlass_model::ids::Digest;
-use windlass_raft::{LinkError, NodeId, peers::TRANSFER_TIME_MAX};
+use windlass_raft::{NodeId, peers::TRANSFER_TIME_MAX};
 
 use super::{
     BundleError, Bundles,
     group::Group,
     wire::{PUSH_BYTES_MAX, PeerBlobRequest, PeerBlobResponse, PushedBlob},
 };
-
-/// How long nothing is pushed to a hub that has refused a push, as a hub of an older version does.
-const REFUSAL_MEMORY: Duration = Duration::from_secs(60);
-
-/// The hubs that have recently refused a push, with the time.
-#[derive(Debug, Default)]
-pub(super) struct PushRefusals(Mutex<BTreeMap<NodeId, Instant>>);
-
-impl PushRefusals {
-    fn recent(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
-        let mut refusals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        refusals.retain(|_, time| time.elapsed() < REFUSAL_MEMORY);
-        refusals
-    }
-}
 
 /// Returns the request that pushes as many of `details` as fit, or `None` if there is nothing to push.
 pub(super) fn push_request(digests: &[Digest], details: BTreeMap<Digest, Bytes>) -> Option<PeerBlobRequest> {
@@ -49,15 +29,7 @@ pub(super) fn push_request(digests: &[Digest], details: BTreeMap<Digest, Bytes>)
 impl Bundles {
     /// Returns whether `node` has stored everything that a push lists.
     pub(super) async fn push_to(&self, group: &Group, node: NodeId, request: &PeerBlobRequest) -> bool {
-        let has_refused = self.shared.push_refusals.recent().contains_key(&node);
-        if has_refused {
-            return false;
-        }
-        let response = self.send_request(group, node, request, TRANSFER_TIME_MAX).await;
-        if matches!(response, Err(LinkError::Refused(_))) {
-            self.shared.push_refusals.recent().insert(node, Instant::now());
-        }
-        matches!(response, Ok(PeerBlobResponse::Held))
+        matches!(self.send_request(group, node, request, TRANSFER_TIME_MAX).await, Ok(PeerBlobResponse::Held))
     }
 
     /// Stores and caches the pushed details that match their digests.

@@ -12,7 +12,7 @@ pub(super) enum PeerBlobRequest {
     Get { digests: Vec<Digest>, offset: u64 },
     /// Requests the number of blobs that the receiver's state references but its disk lacks.
     Complete,
-    /// Does the same as `Hold`, and brings the content of some of the blobs. Older hubs cannot decode it.
+    /// Does the same as `Hold`, and brings the content of some of the blobs.
     Push { digests: Vec<Digest>, details: Vec<PushedBlob> },
 }
 

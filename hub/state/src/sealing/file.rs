@@ -20,18 +20,15 @@ pub enum KeyFileProblem {
     Unusable { cause: Option<String>, key: KeyId },
     /// The file lacks the key that encrypts new data.
     LacksCurrentKey(KeyId),
-    /// The file lacks the previous key, which the hub's disk still needs. Only older Windlass versions need it there.
-    LacksDiskKey(KeyId),
 }
 
 impl KeyFileProblem {
-    /// Checks that a key file with the keys `held` contains both the `current` key and the key `disk` that encrypts the
-    /// hub's disk. Returns the problem if it does not.
-    pub fn find(held: &[KeyId], current: KeyId, disk: Option<KeyId>) -> Option<Self> {
+    /// Returns the problem of a key file with the keys `held`, unless it contains the `current` key.
+    pub fn find(held: &[KeyId], current: KeyId) -> Option<Self> {
         if held.is_empty() {
             Some(Self::Unusable { cause: None, key: current })
         } else if held.contains(&current) {
-            disk.filter(|disk| !held.contains(disk)).map(Self::LacksDiskKey)
+            None
         } else {
             Some(Self::LacksCurrentKey(current))
         }
@@ -49,14 +46,6 @@ impl fmt::Display for KeyFileProblem {
             Self::LacksCurrentKey(key) => {
                 write!(f, "lacks the key {key}, which encrypts all data")?;
                 key
-            }
-            Self::LacksDiskKey(key) => {
-                return write!(
-                    f,
-                    "lacks the previous key {key}, which the hub's disk still needs for decryption. Do not stop the \
-                     hub until it has re-encrypted its disk (`windlass hub operator-key` shows when), or put that key \
-                     back"
-                );
             }
         };
         write!(
@@ -88,7 +77,7 @@ impl Sealer {
         let keys = self.keys();
         match keys.file_error() {
             Some(cause) => Some(KeyFileProblem::Unusable { cause: Some(cause.to_owned()), key: current }),
-            None => KeyFileProblem::find(&keys.in_file(), current, None),
+            None => KeyFileProblem::find(&keys.in_file(), current),
         }
     }
 

@@ -85,8 +85,6 @@ pub fn begin(
 
 /// Returns the result of [`begin`] with the root of `previous` and its cross-signed certificates appended to `cross`, so
 /// that an air-gapped site can verify an export after it has missed several rotations.
-///
-/// Hubs before state version 7 would present all of these certificates in TLS handshakes, and be refused.
 #[must_use]
 pub fn with_earlier_roots(begun: TrustRecord, previous: &TrustRecord) -> TrustRecord {
     let all = format!("{}{}{}", begun.cross, previous.roots, previous.cross);

@@ -8,17 +8,9 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use ring::hmac;
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_hub_core::State;
 
 /// The `iss` claim of the tokens of local accounts and project roles.
 pub(crate) const ISSUER: &str = "argocd";
-/// The first state version in which every hub accepts JWTs.
-const SINCE_VERSION: u32 = 7;
-
-/// Returns whether tokens may be issued as JWTs. During an upgrade, a hub of the earlier version would reject them.
-pub(crate) fn is_enabled(state: &State) -> bool {
-    state.meta().version >= SINCE_VERSION
-}
 
 /// The claims of a token that the hub issues. Times are Unix seconds.
 pub(super) struct Claims<'a> {

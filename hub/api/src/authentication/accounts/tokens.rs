@@ -5,10 +5,7 @@
 //! The token's holder is stored with the hash in the [`Vault`], never in an AppProject. Editing an AppProject therefore
 //! cannot create a token or move one to another role.
 
-use base64::{
-    Engine as _,
-    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
-};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use windlass_decide::access::{Identity, Origin};
@@ -20,7 +17,7 @@ use windlass_hub_core::{
 use windlass_model::resource::Kind;
 
 use super::{
-    jwt::{self, Claims, Jwt},
+    jwt::{Claims, Jwt},
     settings::Settings,
     vault::{Author, Vault, VaultError, short_digest},
 };
@@ -142,21 +139,11 @@ impl Tokens {
     }
 
     /// Adds a new token and returns it in plain text. Only its hash is stored, so it cannot be retrieved again.
-    pub(crate) fn issue(
-        &mut self,
-        state: &State,
-        id: String,
-        now: u64,
-        expires_at: Option<u64>,
-        random: [u8; 32],
-    ) -> String {
+    pub(crate) fn issue(&mut self, id: String, now: u64, expires_at: Option<u64>, random: [u8; 32]) -> String {
         let place = format!("{PREFIX}{}", self.holder.digest());
-        let text = if jwt::is_enabled(state) {
-            // The key is discarded, which makes the signature the token's secret part.
-            Claims { subject: &self.holder.subject_claim(), id: &id, issued_at: now, expires_at }.sign(&place, &random)
-        } else {
-            format!("{place}_{}", URL_SAFE_NO_PAD.encode(random))
-        };
+        // The key is discarded, which makes the signature the token's secret part.
+        let text =
+            Claims { subject: &self.holder.subject_claim(), id: &id, issued_at: now, expires_at }.sign(&place, &random);
         self.tokens.push(Token { id, issued_at: now, expires_at, hash: TokenHash::of(&text).hash, signing_key: None });
         text
     }
@@ -230,5 +217,18 @@ impl TokenHash {
         let token = tokens.iter().find(|token| blake3::Hash::from_hex(&token.hash).is_ok_and(|kept| kept == hash))?;
         let is_good = token.is_valid(vault.now()) && holder.may_use_tokens(state, settings);
         is_good.then(|| (holder.identity(), token.expires_at))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_opaque_token_refers_to_the_record_that_was_stored_for_it() {
+        let place = Holder::Account("ci".to_owned()).digest();
+        let text = format!("wlt_{place}_a-secret_with-underscores");
+        let found = TokenHash::of(&text);
+        assert_eq!((found.place, found.hash), (Some(place), blake3::hash(text.as_bytes()).to_string()));
     }
 }

@@ -13,7 +13,7 @@ use crate::{
 impl GatesRecord {
     /// Returns the status report with only the health problems that this Rollout is responsible for. During a rollback,
     /// resources that were already unhealthy are ignored.
-    pub fn without_preexisting_failures<'a>(
+    pub(crate) fn without_preexisting_failures<'a>(
         &self,
         application: &NamespacedName,
         receipt: &'a AssignmentReceipt,
@@ -49,13 +49,5 @@ impl State {
     ) -> bool {
         let gates = record.rollout.as_ref().and_then(|name| self.gates(name));
         gates.is_some_and(|gates| gates.stage == Stage::Succeeded && gates.has_only_preexisting_failures(application))
-    }
-
-    /// Returns whether the agent's last report attributes none of an Application's health problems to its current
-    /// bundle.
-    pub fn has_no_attributed_failure(&self, application: &NamespacedName, record: &AssignmentRecord) -> bool {
-        let gates = record.rollout.as_ref().and_then(|name| self.gates(name));
-        let release = gates.and_then(|gates| gates.excused.get(application));
-        release.is_some_and(|release| release.health == HealthStatus::Healthy)
     }
 }

@@ -1,21 +1,21 @@
 //! Decides which waiting Applications can start a Rollout, and explains why the remaining ones cannot.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
 use windlass_formats::time::Millis;
 use windlass_model::{
     application_status::ApplicationStatus,
     ids::{Digest, NamespacedName},
-    resource::{Decision, Kind},
+    resource::Kind,
     status::HealthStatus,
 };
 
 use super::quarantine::BY_ROLLOUT;
 use crate::{
     applications::is_skipped,
-    gating::{PolicyIndex, Rolling},
+    gating::Rolling,
     legacy::{GatesRecord, Stage},
-    state::{MemberState, ObjectKey, ObjectRecord, Owner, QuarantineRecord, RolloutRecord, State, TriedOutcome, Wait},
+    state::{MemberState, ObjectKey, ObjectRecord, Owner, QuarantineRecord, RolloutRecord, State, TriedOutcome},
 };
 
 /// The content of the next Rollout that an owner could start.
@@ -29,8 +29,7 @@ pub struct Startable {
 
 impl Startable {
     /// Returns a hash of the Applications and their targets, which `apply` uses to detect an outdated proposal.
-    #[must_use]
-    pub fn digest(&self, state: &State) -> Digest {
+    pub(crate) fn digest(&self, state: &State) -> Digest {
         let mut text = Vec::new();
         for application in &self.applications {
             let target = state.assignment(application).and_then(|record| record.target.as_ref());
@@ -44,7 +43,7 @@ impl Startable {
 
 impl State {
     /// Returns the Applications whose target is waiting for a Rollout, each with the owner of that future Rollout.
-    pub fn candidates(&self) -> impl Iterator<Item = (&NamespacedName, &Owner)> {
+    pub(crate) fn candidates(&self) -> impl Iterator<Item = (&NamespacedName, &Owner)> {
         self.legacy.candidates.iter().map(|(name, owner)| (name, &**owner))
     }
 
@@ -52,8 +51,7 @@ impl State {
     ///
     /// A Rollout that is making progress must finish first. One that is waiting for a user is superseded, so that a fix
     /// does not have to wait for approval of the broken change.
-    #[must_use]
-    pub fn startable(&self, owner: &Owner) -> Startable {
+    pub(crate) fn startable(&self, owner: &Owner) -> Startable {
         // An owner that is being deleted starts no Rollouts.
         if self.object(&owner.key).is_none_or(|record| record.deleting || self.goes_with_its_set(&owner.key, record)) {
             return Startable::default();
@@ -176,118 +174,6 @@ impl State {
             sets.any(|(_, set)| set.uid == *uid)
         };
         key.kind == Kind::Application && !record.owners.is_empty() && !record.owners.iter().any(is_there)
-    }
-
-    /// Returns why an Application's target has not been deployed yet. The text continues a sentence that starts with
-    /// "commit X".
-    #[must_use]
-    pub fn why_waiting(&self, application: &NamespacedName) -> String {
-        let known = self.gated().find(|(_, _, rollout)| rollout.has(application)).map(|(name, ..)| name);
-        if !self.legacy.candidates.contains_key(application) {
-            let Some(name) = known else {
-                return format!("waits for a manual sync: run `windlass app sync {application}`");
-            };
-            return format!("waits for its step in rollout {name}{}", self.hint(name, application));
-        }
-        let governed = PolicyIndex::of(self);
-        let owner = governed.of_application(self, application).map(|(owner, _)| owner);
-        let rolling = owner.as_ref().and_then(|owner| self.rolling(&owner.key));
-        if !self.has_step(rolling.as_ref(), application) {
-            return format!(
-                "is not deployed automatically, because no step of spec.strategy.rollingSync matches the \
-                 Application: run `windlass app sync {application}` to deploy it"
-            );
-        }
-        let condemned = owner.map(|owner| self.rolled_back_bundles(&owner)).unwrap_or_default();
-        if let Some(held @ QuarantineRecord { revision, is_left_out, repeats, .. }) =
-            self.matching_quarantine(&condemned, application)
-        {
-            let what =
-                if *is_left_out { "a user aborted the rollout of" } else { "other Applications were rolled back from" };
-            let rollout = held.rollout().filter(|name| self.refusal(name, Decision::Retry).is_none());
-            let way = match rollout {
-                Some(name) => format!("windlass rollout retry {name}"),
-                None => format!("windlass app sync {application}"),
-            };
-            let failed = match repeats {
-                Some(failed) => format!("{}, and this commit still contains the same changes", failed.revision),
-                None => revision.clone(),
-            };
-            return format!(
-                "is blocked: {what} commit {failed}. Push a commit that changes the manifests, or run `{way}`"
-            );
-        }
-        if let Some(obstacle) = self.obstacle(&governed, application) {
-            return format!("is blocked: {obstacle}");
-        }
-        let is_follower = |owner: &Arc<Owner>| self.followers(owner, &[application]).contains(application);
-        if self.legacy.candidates.get(application).is_some_and(is_follower) {
-            return "waits until the other Applications of the ApplicationSet that use the same source path are \
-                 healthy at this commit"
-                .to_owned();
-        }
-        match (known, self.ahead_of(application)) {
-            (Some(name), _) => format!("waits for rollout {name} to finish"),
-            (None, Some(name)) => {
-                format!(
-                    "waits for rollout {name} to finish, because other Applications in that rollout also need \
-                     this commit"
-                )
-            }
-            (None, None) => "waits for its rollout to begin".to_owned(),
-        }
-    }
-
-    /// Returns why no Rollout can start for an Application, if the cause is its project, its policy, or a pause on a
-    /// finished Rollout.
-    pub(super) fn obstacle(&self, governed: &PolicyIndex, application: &NamespacedName) -> Option<Wait> {
-        let owner = self.legacy.candidates.get(application);
-        if let Some((name, gates)) =
-            owner.and_then(|owner| self.pause_of(owner)).filter(|(_, gates)| gates.is_finished())
-        {
-            let wait = Wait::new(format!("{} has paused its rollouts", gates.paused_by));
-            return Some(wait.offer(self, name, Decision::Resume, ""));
-        }
-        let project = owner.map(|owner| &owner.key).filter(|key| key.kind == Kind::AppProject);
-        match project.filter(|key| self.object(key).is_none_or(|object| object.deleting)) {
-            Some(project) => Some(Wait::new(format!("{project} is not there"))),
-            None => governed.policy_for(self, application).err(),
-        }
-    }
-
-    /// Returns the running Rollout that contains other Applications which are waiting for the same commit as this one.
-    fn ahead_of(&self, application: &NamespacedName) -> Option<&NamespacedName> {
-        let revision = self.revision(application);
-        let waits =
-            |other: &NamespacedName| self.legacy.candidates.contains_key(other) && self.revision(other) == revision;
-        let is_ahead = |gates: &GatesRecord, rollout: &RolloutRecord| {
-            let mut members = rollout.spec.steps.iter().flat_map(|step| &step.members);
-            !gates.gives_way_to(rollout, revision) && members.any(|member| waits(&member.application))
-        };
-        self.gated().find(|(_, gates, rollout)| is_ahead(gates, rollout)).map(|(name, ..)| name)
-    }
-
-    /// Returns the end of the message for an Application that is waiting for its step, with the command that unblocks
-    /// or explains it.
-    fn hint(&self, name: &NamespacedName, application: &NamespacedName) -> String {
-        let (Some(gates), Some(rollout)) = (self.gates(name), self.rollout(name)) else { return String::new() };
-        let step = rollout.step_of(application);
-        let rules = step.filter(|step| *step == rollout.step).and_then(|step| gates.rule(step));
-        match (gates.stage, rules) {
-            _ if !gates.paused_by.is_empty() => {
-                format!(", which {} has paused: run `windlass rollout resume {name}`", gates.paused_by)
-            }
-            (Stage::Approval, Some(_)) => {
-                format!(", which waits for an approval: run `windlass rollout approve {name}`")
-            }
-            (Stage::Releasing, Some(rules)) if rules.max_update == Some(0) => {
-                format!(
-                    ", which does not update Applications automatically (maxUpdate: 0): run `windlass app sync \
-                     {application}`"
-                )
-            }
-            _ => format!(": run `windlass rollout explain {name}` for details"),
-        }
     }
 
     /// Returns the RollingSync steps of an ApplicationSet, if it has any and they are valid.

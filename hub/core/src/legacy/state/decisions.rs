@@ -14,8 +14,7 @@ use crate::{
 
 impl State {
     /// Returns why a Rollout rejects a decision at this moment, or `None` if it accepts it.
-    #[must_use]
-    pub fn refusal(&self, name: &NamespacedName, decision: Decision) -> Option<String> {
+    pub(crate) fn refusal(&self, name: &NamespacedName, decision: Decision) -> Option<String> {
         let Some((gates, rollout)) = self.gates(name).zip(self.rollout(name)) else {
             return Some("it follows no policy, so it has no gates".to_owned());
         };
@@ -77,7 +76,7 @@ impl State {
 
     /// Returns whether a decision is accepted and would have its intended effect. A rollback of a first install is
     /// accepted but only halts it.
-    pub fn is_effective(&self, name: &NamespacedName, decision: Decision) -> bool {
+    pub(crate) fn is_effective(&self, name: &NamespacedName, decision: Decision) -> bool {
         let has_past = || self.rollout(name).is_some_and(|rollout| !rollout.is_first_install());
         self.refusal(name, decision).is_none() && (decision != Decision::Rollback || has_past())
     }
@@ -117,7 +116,7 @@ impl State {
 
     /// Returns the members that `skip` would leave out: those that are updated but not verified, failed, unreachable,
     /// deleted, or waiting for a manual sync or a check. A member may appear more than once.
-    pub fn stuck<'a>(
+    pub(crate) fn stuck<'a>(
         &'a self,
         name: &'a NamespacedName,
         gates: &'a GatesRecord,
@@ -155,8 +154,7 @@ impl State {
 
 impl Wait {
     /// Adds the `windlass rollout` command for a decision, if the decision would currently have its intended effect.
-    #[must_use]
-    pub fn offer(self, state: &State, name: &NamespacedName, decision: Decision, effect: &'static str) -> Self {
+    pub(crate) fn offer(self, state: &State, name: &NamespacedName, decision: Decision, effect: &'static str) -> Self {
         if !state.is_effective(name, decision) {
             return self;
         }

@@ -122,20 +122,17 @@ const DEGRADED_MAX: Millis = Millis::from_secs(30);
 
 impl OpenMember {
     /// Returns the `state.now` at which the member fails for being Degraded, if it is Degraded.
-    #[must_use]
-    pub fn fails_at(&self) -> Option<Millis> {
+    pub(crate) fn fails_at(&self) -> Option<Millis> {
         self.degraded.map(|since| since.plus(DEGRADED_MAX))
     }
 
     /// Returns the record of a member that was updated at `since`.
-    #[must_use]
-    pub const fn since(since: Millis) -> Self {
+    pub(crate) const fn since(since: Millis) -> Self {
         Self { since, degraded: None, closed_until: None }
     }
 
     /// Returns the `state.now` at which the member's deadline for becoming healthy expires.
-    #[must_use]
-    pub fn deadline_at(&self, deadline: Millis, meta: &Meta) -> Millis {
+    pub(crate) fn deadline_at(&self, deadline: Millis, meta: &Meta) -> Millis {
         let opened = |until: Millis| Millis(meta.now.plus(until).0.saturating_sub(meta.wall.0));
         self.closed_until.map_or(self.since, |until| self.since.max(opened(until))).plus(deadline)
     }
@@ -143,14 +140,14 @@ impl OpenMember {
 
 impl GatesRecord {
     /// Stores the failure message of a member, unless the limit on stored messages is reached.
-    pub fn note_failure(&mut self, application: &NamespacedName, words: String) {
+    pub(crate) fn note_failure(&mut self, application: &NamespacedName, words: String) {
         if self.failed.size() < FAILED_MAX || self.failed.contains_key(application) {
             self.failed.insert_mut(application.clone(), words);
         }
     }
 
     /// Ends a pause, and extends the soak and the deadlines by its length.
-    pub fn resume(&mut self, now: Millis) {
+    pub(crate) fn resume(&mut self, now: Millis) {
         let pause = now.since(self.paused_at);
         self.paused_by.clear();
         self.calm_since = self.calm_since.plus(pause);
@@ -160,20 +157,17 @@ impl GatesRecord {
     }
 
     /// Returns whether the Rollout has finished.
-    #[must_use]
-    pub const fn is_finished(&self) -> bool {
+    pub(crate) const fn is_finished(&self) -> bool {
         matches!(self.stage, Stage::Succeeded | Stage::RolledBack | Stage::Superseded | Stage::Aborted)
     }
 
     /// Returns whether a rollback is in progress or has failed. In these stages, members are verified at their previous
     /// revision.
-    #[must_use]
-    pub const fn is_rolling_back(&self) -> bool {
+    pub(crate) const fn is_rolling_back(&self) -> bool {
         matches!(self.stage, Stage::Returning | Stage::Stranded)
     }
 
-    #[must_use]
-    pub const fn phase(&self) -> RolloutPhase {
+    pub(crate) const fn phase(&self) -> RolloutPhase {
         match self.stage {
             Stage::Succeeded => RolloutPhase::Succeeded,
             Stage::RolledBack => RolloutPhase::RolledBack,
@@ -187,32 +181,27 @@ impl GatesRecord {
 
     /// Returns the stage in which a step starts. Approval comes before the window, so a step can be approved in
     /// advance.
-    #[must_use]
-    pub const fn first_stage(rules: &StepRules) -> Stage {
+    pub(crate) const fn first_stage(rules: &StepRules) -> Stage {
         if rules.approval { Stage::Approval } else { Self::after_approval(rules) }
     }
 
-    #[must_use]
-    pub const fn after_approval(rules: &StepRules) -> Stage {
+    pub(crate) const fn after_approval(rules: &StepRules) -> Stage {
         if rules.window.is_some() { Stage::Window } else { Stage::Releasing }
     }
 
     /// Returns whether the leader must calculate when the current step's window opens.
-    #[must_use]
-    pub fn needs_calendar(&self, now: Millis) -> bool {
+    pub(crate) fn needs_calendar(&self, now: Millis) -> bool {
         let is_known = self.opening.as_ref().is_some_and(|opening| now < opening.until);
         self.stage == Stage::Window && self.paused_by.is_empty() && !is_known
     }
 
     /// Returns the rules of the step with this index.
-    #[must_use]
-    pub fn rule(&self, step: usize) -> Option<&StepRules> {
+    pub(crate) fn rule(&self, step: usize) -> Option<&StepRules> {
         self.rules.get(step)
     }
 
     /// Returns how many members may be updated or rolled back now.
-    #[must_use]
-    pub fn available_slots(&self, rollout: &RolloutRecord) -> usize {
+    pub(crate) fn available_slots(&self, rollout: &RolloutRecord) -> usize {
         if !self.paused_by.is_empty() {
             return 0;
         }
@@ -245,8 +234,7 @@ impl GatesRecord {
 
     /// Returns whether a newer Rollout may supersede this one, because this one is not paused and will update no
     /// further Application on its own for now.
-    #[must_use]
-    pub fn may_be_replaced(&self, rollout: &RolloutRecord) -> bool {
+    pub(crate) fn may_be_replaced(&self, rollout: &RolloutRecord) -> bool {
         self.paused_by.is_empty()
             && match self.stage {
                 Stage::Releasing => {
@@ -270,8 +258,7 @@ impl GatesRecord {
 impl GatesRecord {
     /// Returns whether a Rollout of `revision` may supersede this one. With plain RollingSync steps, a different commit
     /// does so at once, as in Argo CD, because it may be the fix.
-    #[must_use]
-    pub fn gives_way_to(&self, rollout: &RolloutRecord, revision: Option<&str>) -> bool {
+    pub(crate) fn gives_way_to(&self, rollout: &RolloutRecord, revision: Option<&str>) -> bool {
         let is_other = revision.is_some_and(|revision| revision != rollout.spec.revision);
         let is_argos = self.rule(rollout.step).is_some_and(|rules| rules.failure == FailureAction::Wait);
         let is_on_way = self.stage == Stage::Releasing && self.paused_by.is_empty();
@@ -280,8 +267,7 @@ impl GatesRecord {
 
     /// Returns whether the Rollout has failed or was aborted and is no longer progressing. The commands that its
     /// message suggests can then change without an update to the Rollout.
-    #[must_use]
-    pub const fn is_at_rest(&self) -> bool {
+    pub(crate) const fn is_at_rest(&self) -> bool {
         matches!(self.stage, Stage::Halted | Stage::Unhealthy | Stage::Stranded | Stage::RolledBack | Stage::Aborted)
     }
 }
@@ -293,13 +279,12 @@ fn size(spec: &RolloutSpec) -> usize {
 
 impl State {
     /// Returns the progress of a gated Rollout, or `None` if the Rollout has no gates.
-    #[must_use]
-    pub fn gates(&self, rollout: &NamespacedName) -> Option<&GatesRecord> {
+    pub(crate) fn gates(&self, rollout: &NamespacedName) -> Option<&GatesRecord> {
         self.legacy.gates.get(rollout).map(|record| &**record)
     }
 
     /// Returns the paused Rollouts. A pause on a finished Rollout keeps the next one from starting.
-    pub fn paused(&self) -> impl Iterator<Item = (&NamespacedName, &GatesRecord)> {
+    pub(crate) fn paused(&self) -> impl Iterator<Item = (&NamespacedName, &GatesRecord)> {
         self.legacy.gates.iter().filter(|(_, gates)| !gates.paused_by.is_empty()).map(|(name, gates)| (name, &**gates))
     }
 
@@ -309,7 +294,7 @@ impl State {
     }
 
     /// Returns the gated Rollouts that have not finished.
-    pub fn gated(&self) -> impl Iterator<Item = (&NamespacedName, &GatesRecord, &RolloutRecord)> {
+    pub(crate) fn gated(&self) -> impl Iterator<Item = (&NamespacedName, &GatesRecord, &RolloutRecord)> {
         let known = self.legacy.gates.iter().filter(|(_, gates)| !gates.is_finished());
         known.filter_map(|(name, gates)| Some((name, &**gates, &**self.rollouts.get(name)?)))
     }
@@ -317,8 +302,7 @@ impl State {
 
 impl Owner {
     /// Returns whether a Rollout belongs to this owner.
-    #[must_use]
-    pub fn has(&self, gates: Option<&GatesRecord>, rollout: &RolloutRecord) -> bool {
+    pub(crate) fn has(&self, gates: Option<&GatesRecord>, rollout: &RolloutRecord) -> bool {
         let (spec, kind) = (&rollout.spec, self.key.kind.info().name);
         let repository = gates.map(|gates| gates.repository.as_str()).unwrap_or_default();
         spec.owner == self.key.name && spec.owner_kind == kind && repository == self.repository

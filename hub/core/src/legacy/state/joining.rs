@@ -49,7 +49,7 @@ struct CompletedRollouts<'a> {
 impl State {
     /// Returns those of `applications` that have nothing deployed and can get a commit which their ApplicationSet has
     /// already verified.
-    pub fn newcomers<'a>(&self, applications: impl Iterator<Item = &'a NamespacedName>) -> Vec<NewApplication> {
+    pub(crate) fn newcomers<'a>(&self, applications: impl Iterator<Item = &'a NamespacedName>) -> Vec<NewApplication> {
         let has_nothing = |name: &&NamespacedName| {
             self.assignment(name).is_some_and(|record| {
                 record.released.is_none() && record.target.is_some() && record.cluster != app_of_apps::CLUSTER

@@ -14,14 +14,12 @@ pub(super) const BY_ROLLOUT: &str = "rollout ";
 impl QuarantineRecord {
     /// Returns the bundle that a Rollout rolled back, if that is the cause of the quarantine. `candidate` is the
     /// quarantined bundle.
-    #[must_use]
-    pub fn failed<'a>(&'a self, candidate: &'a BundleRef) -> Option<&'a BundleRef> {
+    pub(crate) fn failed<'a>(&'a self, candidate: &'a BundleRef) -> Option<&'a BundleRef> {
         (self.rollout().is_some() && !self.is_left_out).then(|| self.repeats.as_ref().unwrap_or(candidate))
     }
 
     /// Returns whether a Rollout rolled back exactly this bundle.
-    #[must_use]
-    pub fn is_failure(&self) -> bool {
+    pub(crate) fn is_failure(&self) -> bool {
         self.by.starts_with(BY_ROLLOUT) && !self.is_left_out && self.repeats.is_none()
     }
 
@@ -31,41 +29,12 @@ impl QuarantineRecord {
         let (namespace, name) = self.by.strip_prefix(BY_ROLLOUT)?.split_once('/')?;
         Some(NamespacedName::new(namespace, name))
     }
-
-    /// Returns the message of the `Quarantined` condition, or `None` if a user created the record.
-    pub fn legacy_message(&self, may_retry: bool) -> Option<String> {
-        let Self { revision, by, is_left_out, repeats, .. } = self;
-        let name = by.strip_prefix(BY_ROLLOUT)?;
-        let what = if let Some(BundleRef { revision: failed, .. }) = repeats {
-            format!(
-                "Revision {revision} will not be synced automatically: it still has every change of revision \
-                 {failed}, which was rolled back by {by}"
-            )
-        } else if *is_left_out {
-            format!(
-                "Revision {revision} will not be synced automatically: {by} ended before it reached this \
-                 Application"
-            )
-        } else {
-            format!("Revision {revision} was rolled back by {by} and will not be synced automatically")
-        };
-        let fix = if *is_left_out { "changes the manifests" } else { "fixes the failed change" };
-        let sync = if *is_left_out { "sync manually" } else { "sync manually with --override" };
-        let retry = if may_retry { format!(" or run `windlass rollout retry {name}`") } else { String::new() };
-        Some(format!("{what}. Push a commit that {fix}. To deploy this revision anyway, {sync}{retry}"))
-    }
 }
 
 impl State {
     /// Returns the quarantine record of a bundle, including a partial one that does not block it.
     pub(in crate::legacy) fn objection(&self, owner: &ObjectKey, candidate: &Digest) -> Option<&QuarantineRecord> {
         self.quarantined.get(&(owner.clone(), *candidate)).map(|record| &**record)
-    }
-
-    /// Returns the bundles that have yet to be compared with an earlier failed change.
-    pub fn uncompared(&self) -> impl Iterator<Item = (&NamespacedName, Digest, &QuarantineRecord)> {
-        let open = self.quarantined.iter().filter(|(_, held)| held.is_uncompared);
-        open.map(|((owner, candidate), held)| (&owner.name, *candidate, &**held))
     }
 
     /// Returns whether an Application's target contains part of a change that was rolled back.

@@ -17,8 +17,7 @@ use crate::{
 impl State {
     /// Returns what a gated Rollout is doing or waiting for, or an empty message for a Rollout without gates. It
     /// suggests only commands that would currently have the described effect.
-    #[must_use]
-    pub fn wait(&self, name: &NamespacedName) -> Wait {
+    pub(crate) fn wait(&self, name: &NamespacedName) -> Wait {
         let Some((gates, rollout)) = self.gates(name).zip(self.rollout(name)) else { return Wait::default() };
         let paused = |why: &str| {
             Wait::new(format!("paused by {}{why}", gates.paused_by)).offer(self, name, Decision::Resume, "")
@@ -97,7 +96,7 @@ impl State {
     }
 
     /// Returns whether an unreachable member may still run the change, because it has not reported its rollback.
-    pub fn may_have_change(&self, rollout: &RolloutRecord, member: &RolloutMember) -> bool {
+    pub(crate) fn may_have_change(&self, rollout: &RolloutRecord, member: &RolloutMember) -> bool {
         let is_unsure = |record: &AssignmentRecord| {
             record.receipt.as_ref().is_some_and(|it| it.ordinal != record.ordinal || it.applied == Some(member.digest))
         };
@@ -106,7 +105,7 @@ impl State {
     }
 
     /// Returns whether a user has manually synced the change to a member although the Rollout was rolled back.
-    pub fn is_overridden(&self, name: &NamespacedName, member: &RolloutMember) -> bool {
+    pub(crate) fn is_overridden(&self, name: &NamespacedName, member: &RolloutMember) -> bool {
         let is_back = self.gates(name).is_some_and(|gates| matches!(gates.stage, Stage::RolledBack | Stage::Stranded));
         let is_its = |digest: Option<Digest>| digest == Some(member.digest);
         let brought = |other: &NamespacedName| {
@@ -123,7 +122,7 @@ impl State {
     }
 
     /// Returns the commit that a member still runs from an earlier Rollout which was superseded before it completed.
-    pub fn unproven_commit(&self, member: &RolloutMember) -> Option<&str> {
+    pub(crate) fn unproven_commit(&self, member: &RolloutMember) -> Option<&str> {
         let record = self.assignment(&member.application)?;
         let (released, good) = record.released.as_ref().zip(record.last_good.as_ref())?;
         let is_left = self.gates(record.rollout.as_ref()?)?.stage == Stage::Superseded;
@@ -191,8 +190,7 @@ impl GatesRecord {
     }
 
     /// Returns the wall-clock time at which the current step's soak ends, unless it is interrupted.
-    #[must_use]
-    pub fn soaks_until(&self, soak: Millis, meta: &Meta) -> Millis {
+    pub(crate) fn soaks_until(&self, soak: Millis, meta: &Meta) -> Millis {
         meta.wall.plus(self.calm_since.plus(soak).since(meta.now))
     }
 

@@ -25,7 +25,7 @@ pub enum Suitability {
     Fit,
     /// The hub has a problem that causes a hand-over.
     Unfit,
-    /// The hub is unreachable, is not serving, or is too old to report its problems.
+    /// The hub is unreachable or is not serving.
     #[serde(other)]
     Unknown,
 }

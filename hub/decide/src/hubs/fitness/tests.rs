@@ -19,7 +19,7 @@ fn healthy(node: u64) -> HubFacts {
 }
 
 fn member(facts: &HubFacts, clock_difference: Millis) -> MemberFacts {
-    MemberFacts::Reachable { lag: None, clock_difference: Some(clock_difference), report: Some(facts.report()) }
+    MemberFacts::Reachable { lag: None, clock_difference, report: facts.report() }
 }
 
 fn listed(facts: &HubFacts) -> Vec<(ProblemReason, u64)> {
@@ -56,9 +56,9 @@ fn each_fault_is_listed_by_every_hub_and_only_some_make_a_hub_unfit() {
 }
 
 #[test]
-fn hubs_that_report_nothing_are_assessed_from_outside_and_never_take_over() {
-    let older = |lag| MemberFacts::Reachable { lag, clock_difference: None, report: None };
-    let members = [(2, older(None)), (3, older(Some(5_000))), (4, MemberFacts::Unreachable)].into();
+fn lagging_and_unreachable_hubs_are_assessed_from_outside_and_never_take_over() {
+    let lagging = MemberFacts::Reachable { lag: Some(5_000), clock_difference: Millis(0), report: healthy(3).report() };
+    let members = [(3, lagging), (4, MemberFacts::Unreachable)].into();
     let facts = HubFacts { members, key_files: vec![(4, "is missing".to_owned())], ..healthy(1) };
     let expected = [(ProblemReason::OperatorKeyFile, 4), (ProblemReason::Lagging, 3), (ProblemReason::Unreachable, 4)];
     assert_eq!(listed(&facts), expected);

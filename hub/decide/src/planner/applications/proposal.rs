@@ -4,7 +4,6 @@ use windlass_formats::json;
 use windlass_hub_core::{
     applications::has_no_status,
     command::{PlannedChange, TargetChange},
-    feature::Feature,
     state::{ObjectKey, ObjectRecord, State},
     status::{agent_features, planned_conditions, verified_bundles},
 };
@@ -49,7 +48,7 @@ pub fn change_to_propose(state: &State, record: &ObjectRecord, mut change: Targe
     projects::verification::widen_refusal_of_known_revision(state, &mut change);
     keep_failed_verification(state, record, &mut change);
     keep_waiting(record, &mut change);
-    encode_comparison_errors(state, &mut change.conditions);
+    encode_comparison_errors(&mut change.conditions);
     if state.is_tracked(&change.application) {
         windlass_hub_core::rollouts::keep_placement(state, &mut change);
     }
@@ -110,13 +109,12 @@ fn keep_failed_verification(state: &State, record: &ObjectRecord, change: &mut T
     }
 }
 
-/// Gives each comparison error the type that the state version expects: the code of its reason, or `ComparisonError`.
-fn encode_comparison_errors(state: &State, all: &mut [Condition]) {
+/// Gives each comparison error the code of its reason as its type.
+fn encode_comparison_errors(all: &mut [Condition]) {
     for condition in all {
         let other = (condition.kind == conditions::COMPARISON_ERROR).then_some(ComparisonReason::SourceFailure);
         if let Some(reason) = ComparisonReason::from_code(&condition.kind).or(other) {
-            let kind = if state.has(Feature::ComparisonReasons) { reason.code() } else { conditions::COMPARISON_ERROR };
-            kind.clone_into(&mut condition.kind);
+            reason.code().clone_into(&mut condition.kind);
         }
     }
 }

@@ -11,7 +11,6 @@ use std::{
 
 use windlass_hub_core::{
     applications::is_skipped,
-    feature::Feature,
     gating::{PolicyIndex, named_by},
     state::{ObjectKey, ObjectRecord, State},
 };
@@ -128,7 +127,7 @@ fn shared_selection_hash(state: &State, context: &[Arc<ObjectRecord>]) -> u64 {
 /// Returns whether the rules see an Application. While its deletion can be cancelled, it counts as paused, so that it
 /// keeps its history, its quarantines and its place in rollouts.
 fn is_present(state: &State, name: &NamespacedName, object: &ObjectRecord) -> bool {
-    !object.deleting || (state.has(Feature::DeletionRecords) && state.is_tracked(name) && state.is_cancellable(name))
+    !object.deleting || (state.is_tracked(name) && state.is_cancellable(name))
 }
 
 /// Returns the scope of an Application whose project or ApplicationSet was deleted. Deleting them must not release the

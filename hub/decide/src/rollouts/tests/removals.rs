@@ -126,8 +126,8 @@ impl Site {
 }
 
 /// Returns a site whose deletion budget is no obstacle.
-fn unlimited(version: u32) -> Site {
-    let mut site = Site::new(version, APPROVAL);
+fn unlimited() -> Site {
+    let mut site = site(APPROVAL);
     site.edit(Kind::ApplicationSet, "fleet", |set| {
         set["metadata"]["annotations"]["windlass.io/deletion-budget"] = json!("unlimited");
     });
@@ -138,7 +138,7 @@ const WITHOUT_D: [&str; 3] = ["a", "b", "c"];
 
 #[test]
 fn a_tenant_that_is_removed_during_a_pause_stays_until_its_step_is_approved() {
-    let mut site = unlimited(STATE_VERSION);
+    let mut site = unlimited();
     site.commit("v2");
     site.work(20);
     site.decide("approve");
@@ -217,7 +217,7 @@ fn a_released_deletion_beyond_the_budget_names_the_approval_that_it_needs() {
 
 #[test]
 fn an_application_has_a_blocker_until_its_agent_reports_its_deletion() {
-    let mut site = unlimited(STATE_VERSION);
+    let mut site = unlimited();
     site.edit(Kind::Application, "d", |it| it["metadata"]["finalizers"] = json!([RESOURCES_FINALIZER]));
     let key = ObjectKey::application(&app("d"));
     site.hub.apply(Command::Write { writes: vec![Write::Delete { key: key.clone() }] }).unwrap();
@@ -229,7 +229,7 @@ fn an_application_has_a_blocker_until_its_agent_reports_its_deletion() {
 
 #[test]
 fn the_prune_of_a_set_names_the_approval_of_its_applications() {
-    let mut site = unlimited(STATE_VERSION);
+    let mut site = unlimited();
     site.generate(&WITHOUT_D);
     let approval = |site: &Site, dependents| RemovalGate::new(site.state()).approval(&fleet(), dependents);
     assert_eq!(approval(&site, Dependents::Deleted), None);
@@ -240,7 +240,7 @@ fn the_prune_of_a_set_names_the_approval_of_its_applications() {
 
 #[test]
 fn an_application_that_git_brings_back_is_left_as_it_was() {
-    let mut site = unlimited(STATE_VERSION);
+    let mut site = unlimited();
     let before = site.state().assignment(&app("d")).cloned();
     site.generate(&WITHOUT_D);
     site.generate(&["a", "b", "c", "d"]);
@@ -250,7 +250,7 @@ fn an_application_that_git_brings_back_is_left_as_it_was() {
 
 #[test]
 fn a_new_leader_keeps_a_deletion_until_it_has_run_the_generators() {
-    let mut site = unlimited(STATE_VERSION);
+    let mut site = unlimited();
     site.generate(&WITHOUT_D);
     let (mut site, rollout) = (site.copy(), site.newest());
     site.renders = crate::planner::Renders::default();
@@ -261,7 +261,7 @@ fn a_new_leader_keeps_a_deletion_until_it_has_run_the_generators() {
 #[test]
 fn a_deletion_stays_with_its_rollout_when_the_policy_is_removed() {
     for (stop, release) in [(None, "approve"), (Some("abort"), "retry")] {
-        let mut site = unlimited(STATE_VERSION);
+        let mut site = unlimited();
         site.generate(&WITHOUT_D);
         if let Some(decision) = stop {
             site.decide(decision);
@@ -281,7 +281,7 @@ fn a_deletion_stays_with_its_rollout_when_the_policy_is_removed() {
 #[test]
 fn a_deletion_names_the_commit_with_which_a_parent_changed_the_application_set() {
     for has_new_spec in [true, false] {
-        let mut site = unlimited(STATE_VERSION);
+        let mut site = unlimited();
         site.add_parent(&[]);
         site.generate(&["a", "b", "c", "d"]);
         let renders = site.renders.clone();
@@ -303,7 +303,7 @@ fn a_deletion_names_the_commit_with_which_a_parent_changed_the_application_set()
 
 #[test]
 fn an_adopted_application_does_not_bring_its_deletion_to_the_new_owner() {
-    let mut site = unlimited(STATE_VERSION);
+    let mut site = unlimited();
     site.generate(&WITHOUT_D);
     let other = json!({
         "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet",
@@ -329,19 +329,19 @@ fn a_released_deletion_still_needs_the_budget() {
 
 #[test]
 fn some_deletions_need_no_rollout() {
-    let mut annotated = unlimited(STATE_VERSION);
+    let mut annotated = unlimited();
     annotated.edit(Kind::RolloutPolicy, "careful", |policy| {
         policy["metadata"]["annotations"] = json!({GATE_DELETIONS_ANNOTATION: "false"});
     });
-    let mut without_cluster = unlimited(STATE_VERSION);
+    let mut without_cluster = unlimited();
     let key = ObjectKey::new(Kind::Cluster, "", "d");
     without_cluster.hub.apply(Command::Write { writes: vec![Write::Delete { key }] }).unwrap();
-    let mut rolling = unlimited(STATE_VERSION);
+    let mut rolling = unlimited();
     rolling.edit(Kind::ApplicationSet, "fleet", |set| {
         set["metadata"]["annotations"] = json!({"windlass.io/deletion-budget": "unlimited"});
         set["spec"]["strategy"] = json!({"type": "RollingSync", "rollingSync": {"steps": [{"matchExpressions": []}]}});
     });
-    for (index, mut site) in [annotated, without_cluster, rolling, unlimited(7)].into_iter().enumerate() {
+    for (index, mut site) in [annotated, without_cluster, rolling].into_iter().enumerate() {
         site.generate(&WITHOUT_D);
         assert!(!site.is_living("d"), "case {index}");
     }

@@ -108,12 +108,12 @@ fn rolling_sync_reports_its_steps_and_rolls_nothing_back() {
 
 #[test]
 fn state_version_6_rejects_min_ready_like_an_unknown_field() {
-    let condition = |version, field: &str| {
-        let mut site = Site::new(version, &format!(r#"{{"steps": [{{"{field}": "5s"}}]}}"#));
-        site.commit("v2");
-        site.condition("a", "RolloutPending").replace(field, "FIELD")
+    let error = |version, field: &str| {
+        let site = Site::new(version, &format!(r#"{{"steps": [{{"{field}": "5s"}}]}}"#));
+        let policy = windlass_hub_core::gating::PolicyIndex::of(site.state()).policy_for(site.state(), &app("a")).err();
+        policy.map(|wait| wait.why.replace(field, "FIELD")).unwrap_or_default()
     };
-    assert!(condition(6, "minReady").contains("FIELD"));
-    assert_eq!(condition(6, "minReady"), condition(6, "minRaedy"));
-    assert_eq!(condition(STATE_VERSION, "minReady"), "");
+    assert!(error(6, "minReady").contains("FIELD"));
+    assert_eq!(error(6, "minReady"), error(6, "minRaedy"));
+    assert_eq!(error(STATE_VERSION, "minReady"), "");
 }

@@ -1,4 +1,5 @@
-//! A hub with a planner, a rollout controller and one cluster for each Application. It works at every state version.
+//! A hub with a planner, a rollout controller and one cluster for each Application. At state versions 5 and 6, it only
+//! builds the states that a raise converts.
 //!
 //! A bundle's content such as `bad+2` lists the versions of its objects. It is unhealthy if the first one is `bad`.
 //! Commas separate the fields of one object. A last object such as `@x` comes from the cluster value `x` instead of a file.
@@ -12,7 +13,7 @@ use windlass_formats::time::Millis;
 use windlass_generate::GeneratorRun;
 use windlass_hub_core::{
     Command, ObjectKey, State,
-    command::{Part, ReachabilityChange, SessionChange, TargetChange, Write},
+    command::{Part, ReachabilityChange, Repetition, SessionChange, TargetChange, Write},
     rollouts::JoinRender,
 };
 use windlass_model::{
@@ -58,21 +59,6 @@ pub(crate) struct Site {
 
 pub(crate) fn app(name: &str) -> NamespacedName {
     NamespacedName::new("argocd", name)
-}
-
-/// Runs the controller of a new leader that has rendered every Application's current target.
-pub(crate) fn run_new_leader(hub: &mut Hub) {
-    let mut site = Site::around(std::mem::take(hub));
-    for (name, record) in site.hub.state.assignments() {
-        let Some(target) = record.target.clone() else { continue };
-        let content = target.revision.trim_start_matches("commit-of-").to_owned();
-        let change = change(&name.name, &record.uid, &content, record.policy.automated.is_some());
-        site.git.insert(name.name.clone(), TargetChange { cluster: Some(record.cluster.clone()), ..change });
-        site.contents.insert(target.digest, content);
-    }
-    site.record_renders();
-    site.run();
-    *hub = site.hub;
 }
 
 impl Site {
@@ -305,6 +291,9 @@ impl Site {
     /// Runs one pass of the controller, without doing its work.
     pub(crate) fn pass(&mut self) -> Work {
         let new_uid = || format!("uid-{}", self.uids.replace(self.uids.get() + 1));
+        if self.state().has_unconverted_rollouts() {
+            return Work::default();
+        }
         self.controller.pass(&self.hub.state, &self.renders, &Hours, &new_uid)
     }
 
@@ -349,15 +338,21 @@ impl Site {
     }
 
     fn planner_command(&self) -> Option<Command> {
-        let answer = |comparison: planner::Comparison| {
-            let contents: Vec<_> = comparison.bundles.iter().map(|bundle| self.resources(*bundle)).collect();
-            comparison.answer(&contents.iter().map(Vec::as_slice).collect::<Vec<_>>())
+        let compare = |deployed: Option<Digest>, failed, new| {
+            let [deployed, failed, new] =
+                [deployed, Some(failed), Some(new)].map(|it| it.map(|it| self.resources(it)).unwrap_or_default());
+            let changed = (0..deployed.len().max(failed.len())).filter(|it| deployed.get(*it) != failed.get(*it));
+            let (kept, fixed): (Vec<_>, Vec<_>) = changed.partition(|it| new.get(*it) == failed.get(*it));
+            match (kept.is_empty(), fixed.is_empty()) {
+                (true, _) => Repetition::Nothing,
+                (false, false) => Repetition::Part,
+                (false, true) => Repetition::All,
+            }
         };
-        let compared: Vec<_> = planner::comparisons(self.state()).into_iter().map(answer).collect();
-        let name = format!("r{:06}", self.hub.requests);
-        planner::proceed(self.state(), &Hours)
-            .or_else(|| (!compared.is_empty()).then_some(Command::Compared { compared }))
-            .or_else(|| planner::begin(self.state(), &Default::default(), |_| (app(&name), name.clone())))
+        let (state, name) = (self.state(), app(&format!("r{:06}", self.hub.requests)));
+        let earlier =
+            || state.has_unconverted_rollouts().then(|| state.next_unconverted_command(&name, &Hours, compare));
+        planner::proceed(state).or_else(|| earlier().flatten())
     }
 
     pub(crate) fn tick(&mut self) {

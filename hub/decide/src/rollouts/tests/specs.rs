@@ -234,7 +234,7 @@ fn a_removed_dependency_applies_until_the_edit_is_released() {
 
 #[test]
 fn the_upgrade_changes_no_assignment_and_rollouts_continue() {
-    let mut old = Site::new(7, APPROVAL);
+    let mut old = Site::new(6, APPROVAL);
     old.commit("v2");
     old.work(100);
     old.set_prune(false);
@@ -315,7 +315,7 @@ fn a_sync_that_is_shown_at_a_later_commit_keeps_the_sources_of_its_version() {
 #[test]
 fn a_rollback_does_not_deploy_a_source_edit_that_was_waiting_at_the_upgrade() {
     for is_synced_before_upgrade in [true, false] {
-        let mut site = Site::new(7, APPROVAL);
+        let mut site = Site::new(6, APPROVAL);
         let upgrade = |site: &mut Site| {
             site.hub.apply(Command::RaiseVersion { version: STATE_VERSION }).unwrap();
             site.plan();
@@ -365,11 +365,9 @@ fn a_rollback_does_not_deploy_a_replaced_edit_from_state_version_6() {
     site.commit("v2+side");
     site.set_values("b", "side: 3");
     site.commit("v2+other");
-    for version in 7..=STATE_VERSION {
-        site.hub.apply(Command::RaiseVersion { version }).unwrap();
-        site.plan();
-        site.run();
-    }
+    site.hub.apply(Command::RaiseVersion { version: STATE_VERSION }).unwrap();
+    site.plan();
+    site.run();
     let entry = site.last_deployment("b");
     assert_eq!((site.content("b"), &entry["source"]["helm"]["values"]), ("v2", &json!("side: 2")));
     let edited = BundleRef { revision: bundle("v2").revision, ..bundle("v2+side") };
@@ -454,7 +452,6 @@ fn under_a_policy_only_a_user_confirms_a_deletion() {
         assert!(is_confirmed(&mut site, "user:admin", 2));
         assert!(is_confirmed(&mut site, owner, 2));
         assert!(is_confirmed(&mut Site::without_policy(STATE_VERSION), owner, 1));
-        assert!(is_confirmed(&mut Site::new(7, APPROVAL), owner, 1));
     }
 }
 

@@ -8,7 +8,6 @@ use serde_json::{Map, Value, json};
 use windlass_formats::json;
 use windlass_hub_core::{
     app_of_apps::{MIRRORED_NAMES_SETTING, trusted_in},
-    feature::Feature,
     names::is_subdomain,
     state::State,
 };
@@ -23,8 +22,7 @@ const PART_OF_LABEL: &str = "app.kubernetes.io/part-of";
 /// Returns the names that `argocd-cm` lists, without those of the hub's own data.
 #[must_use]
 pub fn listed_names(state: &State) -> BTreeSet<String> {
-    let listed = state.argo_setting(MIRRORED_NAMES_SETTING).filter(|_| state.has(Feature::ParentSettings));
-    let listed = listed.unwrap_or_default();
+    let listed = state.argo_setting(MIRRORED_NAMES_SETTING).unwrap_or_default();
     let names = trusted_in(&listed).into_iter().filter(|name| is_subdomain(name) && !name.starts_with(RESERVED_PREFIX));
     names.take(NAMED_SECRETS_MAX).map(str::to_owned).collect()
 }

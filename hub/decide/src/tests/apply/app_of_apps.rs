@@ -123,16 +123,13 @@ fn a_termination_reaches_the_agent_and_no_update_undoes_it() {
 }
 
 #[test]
-fn a_termination_needs_state_version_8_and_a_later_report_of_the_agent() {
+fn a_termination_of_a_wave_from_state_version_7_needs_a_later_report_of_the_agent() {
     let (mut hub, name) = (assigned_in(Hub::at_version(7)), NamespacedName::new("argocd", "all"));
     let policy = Box::new(AssignmentPolicy { automated: Some(Automated::default()), ..AssignmentPolicy::default() });
     let (application, uid, cluster) = (name.clone(), "u".to_owned(), CLUSTER.to_owned());
-    assert!(!hub.state.has_unstoppable_wave(&name));
     let incarnation = Incarnation(1);
     hub.apply(Command::AssignPart { application, uid, incarnation, cluster, bundle: bundle("wave"), policy }).unwrap();
-    assert!(hub.state.has_unstoppable_wave(&name));
     hub.apply(Command::RaiseVersion { version: windlass_hub_core::STATE_VERSION }).unwrap();
-    assert!(!hub.state.has_unstoppable_wave(&name));
 
     hub.receipt(1, "all", "earlier", HealthStatus::Healthy).unwrap();
     let part = |hub: &Hub| hub.state.on_agent(&name).unwrap().clone();

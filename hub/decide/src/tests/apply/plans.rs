@@ -91,7 +91,7 @@ fn a_plan_in_parts_is_one_rollout() {
     // Another hub continues from a snapshot.
     hub.state = reread(&hub);
     let mut proceeded = 0;
-    while let Some(command) = planner::proceed(&hub.state, &Hours) {
+    while let Some(command) = planner::proceed(&hub.state) {
         hub.apply(command).unwrap();
         proceeded += 1;
         assert_eq!(released(&hub, "v1"), 1 + 2 * proceeded);
@@ -121,7 +121,7 @@ fn applications_that_changed_since_planning_are_skipped() {
     let write = Write::Replace { key, part: Part::Main, body: value.to_string(), sealed: None };
     hub.apply(Command::Write { writes: vec![write] }).unwrap();
     hub.delete("d");
-    while let Some(command) = planner::proceed(&hub.state, &Hours) {
+    while let Some(command) = planner::proceed(&hub.state) {
         hub.apply(command).unwrap();
     }
     assert_eq!(released(&hub, "v1"), 5);
@@ -184,7 +184,7 @@ fn plans_that_lost_their_planner_make_room_for_others() {
     }
     assert!(hub.state.plans().count() <= 100);
     assert!(hub.state.staged("lost-000", 0).is_none() && hub.state.staged("lost-249", 0).is_some());
-    while let Some(command) = planner::proceed(&hub.state, &Hours) {
+    while let Some(command) = planner::proceed(&hub.state) {
         hub.apply(command).unwrap();
     }
     assert_eq!(released(&hub, "v1"), 7, "an activated plan is never discarded");

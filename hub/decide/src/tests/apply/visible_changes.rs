@@ -104,7 +104,7 @@ fn shown(state: &State, key: &ObjectKey, record: &ObjectRecord) -> Value {
             value["isPaused"] = json!(PausedCluster::of_application(state, &key.name).is_some());
         }
         Kind::ApplicationSet => crate::status::application_set(&mut value, state, key, record),
-        Kind::Rollout => crate::status::rollout(&mut value, state, &key.name, None),
+        Kind::Rollout => crate::status::rollout(&mut value, state, &key.name),
         _ => {}
     }
     value

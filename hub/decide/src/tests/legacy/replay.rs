@@ -4,6 +4,7 @@
 
 use std::{fs, path::PathBuf};
 
+use windlass_hub_core::{Envelope, snapshot};
 use windlass_protocol::codec;
 
 use super::*;
@@ -14,7 +15,7 @@ const BYTES_MAX: usize = 256 << 20;
 /// The progress of one replay.
 #[derive(Default)]
 struct Replay {
-    hub: Hub,
+    state: State,
     /// Every state so far, by its number.
     states: Vec<State>,
     /// The number of the current state.
@@ -22,9 +23,6 @@ struct Replay {
     case: String,
     /// The last command and its result.
     last: Option<(Command, Result<Reply, Rejection>)>,
-    /// The lines of all views so far.
-    views: Vec<String>,
-    has_heading: bool,
 }
 
 /// Removes a length-prefixed field from the start of `bytes`.
@@ -35,71 +33,43 @@ fn take_field<'a>(bytes: &mut &'a [u8]) -> &'a [u8] {
     field
 }
 
-fn split_time(payload: &[u8]) -> (Millis, &str) {
-    let (time, rest) = payload.split_first_chunk().unwrap();
-    (Millis(u64::from_le_bytes(*time)), std::str::from_utf8(rest).unwrap())
-}
-
 impl Replay {
     fn run(&mut self, tag: u8, mut payload: &[u8]) {
         match tag {
             b'C' => {
-                (self.case, self.has_heading) = (String::from_utf8(payload.to_vec()).unwrap(), false);
+                self.case = String::from_utf8(payload.to_vec()).unwrap();
                 self.resume(0);
             }
             b'G' => self.resume(u32::from_le_bytes(payload.try_into().unwrap()) as usize),
             b'S' => {
                 let records = std::iter::from_fn(|| (!payload.is_empty()).then(|| take_field(&mut payload)));
-                self.hub.state = snapshot::read(records).unwrap();
+                self.state = snapshot::read(records).unwrap();
                 self.number_state();
             }
-            b'A' | b'P' => self.apply(codec::from_bytes(payload, BYTES_MAX).unwrap(), tag == b'P'),
+            b'A' | b'P' => self.apply(codec::from_bytes(payload, BYTES_MAX).unwrap()),
             b'R' => {
                 let recorded = codec::from_bytes(payload, BYTES_MAX).unwrap();
                 assert_eq!(self.last.as_ref().unwrap().1, recorded, "the result differs: {self}");
             }
-            b'H' => assert!(snapshot::hash(&self.hub.state).0.starts_with(payload), "the state hash differs: {self}"),
-            b'I' => assert_eq!(self.hub.next_command("unexpected"), None, "the leader is not idle: {self}"),
-            b'O' => {
-                let (state, requests) = (self.hub.state.clone(), self.hub.state.meta().applied);
-                Hub { state, requests: requests + 1_000, clock: split_time(payload).0, ..Hub::default() }.try_offers();
-            }
-            b'V' => self.add_view(split_time(payload)),
+            b'H' => assert!(snapshot::hash(&self.state).0.starts_with(payload), "the state hash differs: {self}"),
+            b'I' | b'O' | b'V' => {}
             _ => panic!("unknown record {tag}: {self}"),
         }
     }
 
     fn resume(&mut self, number: usize) {
-        (self.hub.state, self.current, self.last) = (self.states[number].clone(), number, None);
+        (self.state, self.current, self.last) = (self.states[number].clone(), number, None);
     }
 
     fn number_state(&mut self) {
         self.current = self.states.len();
-        self.states.push(self.hub.state.clone());
+        self.states.push(self.state.clone());
     }
 
-    fn apply(&mut self, envelope: Envelope, is_from_leader: bool) {
-        if is_from_leader {
-            let name = if let Command::Begin { rollout, .. } = &envelope.command { &rollout.name } else { "" };
-            let proposed = self.hub.next_command(name);
-            assert_eq!(proposed.as_ref(), Some(&envelope.command), "the leader proposes another command: {self}");
-        }
-        let applied = self.hub.state.apply(&envelope);
-        (self.hub.effects, self.last) = (applied.effects, Some((envelope.command, applied.result)));
+    fn apply(&mut self, envelope: Envelope) {
+        let result = self.state.apply(&envelope).result;
+        self.last = Some((envelope.command, result));
         self.number_state();
-        if is_from_leader {
-            self.hub.assert_rollout_events_are_complete();
-        }
-    }
-
-    fn add_view(&mut self, (now, query): (Millis, &str)) {
-        if !std::mem::replace(&mut self.has_heading, true) {
-            self.views.push(format!("== {}", self.case));
-        }
-        self.views.push(format!("{query} (state {})", self.current));
-        self.views.extend(
-            views::view(&self.hub.state, now, query).iter().map(|line| format!("  {line}").trim_end().to_owned()),
-        );
     }
 }
 
@@ -124,35 +94,23 @@ fn path(name: &str) -> PathBuf {
     PathBuf::from(package).join("../../tests/data/legacy").join(name)
 }
 
-/// Replays a log, and returns the number of its states and the lines of its views.
-fn replay(name: &str) -> (usize, Vec<String>) {
+/// Replays a log, and returns its states.
+fn replay(name: &str) -> Vec<State> {
     let log = windlass_compression::decompress(&fs::read(path(name)).unwrap(), BYTES_MAX).unwrap();
     let (mut replay, mut rest) = (Replay::default(), log.as_slice());
     replay.number_state();
     while let Some(tag) = rest.split_off_first() {
         replay.run(*tag, take_field(&mut rest));
     }
-    (replay.states.len(), std::mem::take(&mut replay.views))
+    std::mem::take(&mut replay.states)
 }
 
 #[test]
 fn rollouts_of_four_applications_replay_as_recorded() {
-    let (states, views) = replay("rollouts.log.zst");
-    assert_eq!(states, 14_852);
-    if std::env::var_os("WINDLASS_UPDATE_DOCS").is_some() {
-        fs::write(path("rollouts.txt"), views.join("\n") + "\n").unwrap();
-    }
-    let recorded = fs::read_to_string(path("rollouts.txt")).unwrap();
-    for ((found, expected), number) in views.iter().zip(recorded.lines()).zip(1..) {
-        assert_eq!(
-            found, expected,
-            "line {number} of rollouts.txt; if the change is intended, set WINDLASS_UPDATE_DOCS=1"
-        );
-    }
-    assert_eq!(views.len(), recorded.lines().count());
+    assert_eq!(replay("rollouts.log.zst").len(), 14_852);
 }
 
 #[test]
 fn rollouts_to_many_clusters_replay_as_recorded() {
-    assert_eq!(replay("many-clusters.log.zst").0, 2_586);
+    assert_eq!(replay("many-clusters.log.zst").len(), 2_586);
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, panic::AssertUnwindSafe};
 
-use windlass_hub_core::{ObjectKey, State, legacy::Stage};
+use windlass_hub_core::{ObjectKey, State};
 use windlass_model::{ids::NamespacedName, resource::Decision};
 use windlass_rollout::Action;
 use windlass_test_support::{Random, short_or_long};
@@ -144,10 +144,16 @@ fn blocked(state: &State) -> Releases {
     let is_quarantined =
         |digest| NAMES.iter().any(|it| state.quarantine(&ObjectKey::application(&app(it)), digest).is_some());
     let targets = state.assignments().filter_map(|(name, record)| Some((name, &record.target.as_ref()?.digest)));
-    let held = targets.filter(|(_, digest)| state.paused().next().is_some() || is_quarantined(digest));
+    let held = targets.filter(|(_, digest)| {
+        state.internals().gates.values().any(|it| !it.paused_by.is_empty()) || is_quarantined(digest)
+    });
     let mut blocked: Releases = held.map(|(name, digest)| (name.clone(), *digest)).collect();
-    for (_, gates, rollout) in state.gated() {
-        if !gates.paused_by.is_empty() || matches!(gates.stage, Stage::Approval | Stage::Halted) {
+    for (name, gates) in state.internals().gates {
+        let stage = format!("{:?}", gates.stage);
+        let is_stopped = stage == "Approval" || stage == "Halted";
+        let is_unfinished = ["Succeeded", "RolledBack", "Superseded", "Aborted"].iter().all(|it| stage != *it);
+        if is_stopped || (is_unfinished && !gates.paused_by.is_empty()) {
+            let rollout = state.rollout(name).unwrap();
             blocked.extend(rollout.members().map(|member| (member.application.clone(), member.digest)));
         }
     }
@@ -156,8 +162,9 @@ fn blocked(state: &State) -> Releases {
 
 /// Returns the content of each Application whose agent keeps data because a rollback is possible.
 fn protected(site: &Site) -> BTreeMap<&'static str, String> {
-    let is_protected =
-        |name: &&str| site.rules(name).rollback_target.is_some_and(|it| it != bundle(site.content(name)).digest);
+    let is_protected = |name: &&str| {
+        site.state().unconverted_rollback_target(&app(name)).is_some_and(|it| it != bundle(site.content(name)).digest)
+    };
     NAMES.into_iter().filter(is_protected).map(|name| (name, site.content(name).to_owned())).collect()
 }
 
@@ -179,7 +186,7 @@ fn releases(site: &mut Site) -> Releases {
 fn give_approvals(site: &mut Site) {
     let state = site.state().clone();
     for decision in [Decision::Resume, Decision::Approve] {
-        let old = state.internals().gates.keys().filter(|name| state.refusal(name, decision).is_none());
+        let old = state.internals().gates.keys().filter(|name| state.unconverted_refusal(name, decision).is_none());
         let new = RolloutView::all(&state).filter(|view| view.refusal(Action::Decide(decision)).is_none());
         for name in old.chain(new.map(|view| view.name)) {
             site.annotate(name, decision.as_str()).unwrap();

@@ -146,10 +146,10 @@ struct World {
 }
 
 impl World {
-    fn at_version(version: u32) -> Self {
+    fn new() -> Self {
         let (pacer, repetitions, services) = Default::default();
         let mut world = Self {
-            hub: Hub::at_version(version),
+            hub: Hub::new(),
             pacer,
             repetitions,
             services,
@@ -203,6 +203,19 @@ impl World {
         if self.hub.state.object(&key).is_some() {
             self.hub.apply(Command::Write { writes: vec![Write::Delete { key }] });
         }
+    }
+
+    /// Leaves the open incidents as state version 7 has stored them, to a new leader.
+    fn store_incidents_as_threads(&mut self) {
+        let records = self.hub.state.notifications().clone();
+        let mut writes = Vec::new();
+        for ((subject, to), record) in records.incidents() {
+            writes.push(NotificationWrite::incident(subject.clone(), to.clone(), None));
+            let thread = record.identity.clone().map(|value| ThreadRecord { value, used_at: record.since });
+            writes.push(NotificationWrite::Thread(to.clone(), format!("{:?}/{}", to.recipient, record.key), thread));
+        }
+        self.hub.apply(Command::Notifications { serial: records.progress().serial, writes });
+        self.change_leader();
     }
 
     fn change_leader(&mut self) {
@@ -361,10 +374,10 @@ proptest! {
         before_upgrade in any::<[bool; 3]>(),
         events in prop::collection::vec(event(), 1..30),
     ) {
-        let (mut world, mut problems) = (World::at_version(7), before_upgrade);
+        let (mut world, mut problems) = (World::new(), before_upgrade);
         problems.iter().enumerate().for_each(|(index, lasts)| world.set_problem(index, *lasts));
         world.work(3, 1);
-        world.hub.apply(Command::RaiseVersion { version: 8 });
+        world.store_incidents_as_threads();
         events.iter().for_each(|event| world.cause(event, &mut problems));
         world.subscribe(true);
         world.settle(6);
@@ -376,7 +389,7 @@ proptest! {
 
 #[test]
 fn an_alert_is_repeated_only_to_a_subscriber_and_is_resolved_without_one() {
-    let mut world = World::at_version(8);
+    let mut world = World::new();
     world.set_problem(0, true);
     world.run(true);
     world.services.alerts.clear();
@@ -396,9 +409,10 @@ fn an_alert_is_repeated_only_to_a_subscriber_and_is_resolved_without_one() {
 #[test]
 fn an_upgrade_sends_no_new_alert_and_resolves_the_old_ones() {
     for (age_seconds, is_firing) in [(60, true), (100_000, false)] {
-        let mut world = World::at_version(7);
+        let mut world = World::new();
         world.set_problem(BACKUP, true);
         world.run(true);
+        world.store_incidents_as_threads();
         // The previous Windlass version has sent the alert without the installation.
         let labels =
             json!({"alertname": "backup-failed", "incident": "backup-failed", "severity": "error"}).to_string();
@@ -410,7 +424,6 @@ fn an_upgrade_sends_no_new_alert_and_resolves_the_old_ones() {
         let firing: BTreeSet<String> = is_firing.then_some(labels).into_iter().collect();
         world.services.alerts.clone_from(&firing);
 
-        world.hub.apply(Command::RaiseVersion { version: 8 });
         world.work(3, age_seconds);
         assert_eq!((&world.services.alerts, world.hub.state.notifications().deliveries().count()), (&firing, 2));
         world.set_problem(BACKUP, false);
@@ -421,7 +434,7 @@ fn an_upgrade_sends_no_new_alert_and_resolves_the_old_ones() {
 
 #[test]
 fn deleting_the_status_of_the_backups_ends_their_incident() {
-    let mut world = World::at_version(8);
+    let mut world = World::new();
     for _ in 0..2 {
         world.set_problem(BACKUP, true);
         world.work(1, 60);
@@ -434,7 +447,7 @@ fn deleting_the_status_of_the_backups_ends_their_incident() {
 
 #[test]
 fn an_unacknowledged_alert_keeps_its_identity() {
-    let mut world = World::at_version(8);
+    let mut world = World::new();
     world.set_problem(0, true);
     world.run(false);
     world.installation = Some("other".to_owned());
@@ -449,7 +462,7 @@ fn an_unacknowledged_alert_keeps_its_identity() {
 #[test]
 fn an_incident_follows_a_renamed_recipient_and_is_reported_after_a_removal() {
     for (recipients, is_removed) in [("platform: key", false), ("platform: other", true)] {
-        let mut world = World::at_version(8);
+        let mut world = World::new();
         world.set_problem(0, true);
         world.run(true);
         world.recipients = recipients;
@@ -466,7 +479,7 @@ fn an_incident_follows_a_renamed_recipient_and_is_reported_after_a_removal() {
 
 #[test]
 fn a_new_key_gets_the_open_incident_and_the_old_one_is_reported() {
-    let mut world = World::at_version(8);
+    let mut world = World::new();
     world.set_problem(0, true);
     world.run(true);
     world.recipients = "ops: other";
@@ -483,7 +496,7 @@ fn a_new_key_gets_the_open_incident_and_the_old_one_is_reported() {
 
 #[test]
 fn the_end_of_an_earlier_alert_is_repeated_during_the_next_outage() {
-    let mut world = World::at_version(8);
+    let mut world = World::new();
     world.set_problem(0, true);
     world.run(true);
     let earlier = json!({"incident": "argocd/a0", "project": "earlier"}).to_string();
@@ -502,8 +515,8 @@ fn the_end_of_an_earlier_alert_is_repeated_during_the_next_outage() {
 #[test]
 fn a_subscription_to_the_recovery_opens_the_incident_of_a_lasting_outage() {
     let redefined = "[{when: \"app.status.health.status == 'Degraded'\", send: [app-health-degraded]}]";
-    for (version, name) in [(7, "trigger.other"), (8, "trigger.other"), (8, "trigger.on-health-degraded")] {
-        let mut world = World::at_version(version);
+    for name in ["trigger.other", "trigger.on-health-degraded"] {
+        let mut world = World::new();
         let subscribe = |world: &mut World, triggers: &str| {
             let mut data = json!({
                 "service.pagerdutyv2": "{apiURL: 'https://pages.test', serviceKeys: {ops: key}}",
@@ -517,9 +530,6 @@ fn a_subscription_to_the_recovery_opens_the_incident_of_a_lasting_outage() {
         world.set_problem(0, true);
         world.work(2, 1);
         assert_eq!((world.services.pages.len(), world.open()[0]), (1, [0, 0]));
-        if version == 7 {
-            world.hub.apply(Command::RaiseVersion { version: 8 });
-        }
         subscribe(&mut world, "on-health-degraded, on-health-recovered");
         world.work(3, 700);
         assert_eq!((world.open()[0], world.hub.state.notifications().deliveries().count()), ([0, 1], 2));

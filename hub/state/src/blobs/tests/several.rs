@@ -26,7 +26,7 @@ struct Net {
     /// The time that the transfer of each response with content takes.
     transfer_time: Mutex<Duration>,
     /// The nodes of a version that cannot decode a push.
-    older: Mutex<BTreeSet<NodeId>>,
+    refuses_pushes: Mutex<BTreeSet<NodeId>>,
 }
 
 struct Member {
@@ -64,7 +64,7 @@ impl BlobGroup for Member {
                 _ => "push",
             };
             *self.net.asked.lock().unwrap().entry(kind).or_default() += 1;
-            if kind == "push" && self.net.older.lock().unwrap().contains(&node) {
+            if kind == "push" && self.net.refuses_pushes.lock().unwrap().contains(&node) {
                 return Err(LinkError::Refused("cannot decode".into()));
             }
             let transfer_time = *self.net.transfer_time.lock().unwrap();

@@ -23,7 +23,7 @@ fn resource(kind: Kind, name: &str) -> ResourceKey {
 
 /// Returns a site with a second ApplicationSet that follows the same policy.
 fn two_sets() -> Site {
-    let mut site = unlimited(STATE_VERSION);
+    let mut site = unlimited();
     let set = json!({
         "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet",
         "metadata": {"name": "other"}, "spec": {"generators": [], "template": {}},
@@ -172,7 +172,7 @@ fn a_pruned_set_hands_its_applications_to_a_set_and_to_a_parent() {
 
 #[test]
 fn a_set_keeps_a_dropped_application_until_its_new_parent_has_synced() {
-    let mut site = unlimited(STATE_VERSION);
+    let mut site = unlimited();
     site.add_root("root", &[]);
     // The deletion of the canary has no gate that could delay it.
     site.set_children("root", &["a"]);
@@ -203,7 +203,7 @@ fn a_parent_takes_over_an_application_in_its_undelete_period() {
 #[test]
 fn a_pruned_child_is_deleted_only_if_no_other_parent_may_take_it_over() {
     for (project, is_moving) in [("default", true), ("tenant", false)] {
-        let mut site = unlimited(STATE_VERSION);
+        let mut site = unlimited();
         site.edit(Kind::Application, "d", |it| it["metadata"]["ownerReferences"] = json!([]));
         site.follow(Kind::Application, "d", Some("careful"));
         site.add_root("root", &[]);
@@ -222,7 +222,7 @@ fn a_pruned_child_is_deleted_only_if_no_other_parent_may_take_it_over() {
 
 #[test]
 fn no_deletion_is_released_before_the_parents_are_rendered() {
-    let mut site = unlimited(STATE_VERSION);
+    let mut site = unlimited();
     site.add_root("root", &[]);
     site.generate(&["b", "c", "d"]);
     site.generate(&["b", "c", "d"]);

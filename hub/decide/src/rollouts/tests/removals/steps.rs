@@ -56,7 +56,7 @@ impl Site {
 
 #[test]
 fn a_deletion_waits_for_a_step_that_the_application_had_between_two_rollouts() {
-    let mut site = unlimited(STATE_VERSION);
+    let mut site = unlimited();
     site.set_policy(policy("prod", ""));
     site.relabel("d", "canary");
     site.complete_rollout("v2");
@@ -68,7 +68,7 @@ fn a_deletion_waits_for_a_step_that_the_application_had_between_two_rollouts() {
 
 #[test]
 fn a_deletion_waits_for_the_gates_that_a_second_policy_had_added() {
-    let mut site = unlimited(STATE_VERSION);
+    let mut site = unlimited();
     site.set_policy(json!({"steps": [{"name": "all"}]}));
     site.complete_rollout("v2");
     site.create_policy("own", &policy("prod", "").to_string());
@@ -81,7 +81,7 @@ fn a_deletion_waits_for_the_gates_that_a_second_policy_had_added() {
 fn a_deletion_needs_an_approval_exactly_if_its_step_needed_one_since_the_last_rollout() {
     let mut results = std::collections::BTreeSet::new();
     for seed in 0..short_or_long(24, 400) {
-        let (mut random, mut site) = (Random::new(seed), unlimited(STATE_VERSION));
+        let (mut random, mut site) = (Random::new(seed), unlimited());
         let (mut ring, mut gated, mut was_gated) = ("prod", "prod", true);
         site.set_policy(policy(gated, ""));
         for number in 0..=random.below(8) {

@@ -15,7 +15,7 @@ const ALERT: &str = "\"t-1/incidents-unwatched\"";
 impl World {
     /// Returns hubs whose PagerDuty service can list its incidents.
     fn with_token() -> Self {
-        let mut world = Self { token: "read-only", ..Self::at_version(8) };
+        let mut world = Self { token: "read-only", ..Self::new() };
         world.subscribe(true);
         world
     }
@@ -80,7 +80,7 @@ proptest! {
         (lost, later) in (events(), events()),
         at_end in any::<[Option<bool>; 3]>(),
     ) {
-        let mut world = if has_token { World::with_token() } else { World::at_version(8) };
+        let mut world = if has_token { World::with_token() } else { World::new() };
         world.subscribe(is_subscribed);
         for (index, lasts) in in_backup.into_iter().enumerate() {
             lasts.into_iter().for_each(|lasts| world.set_problem(index, lasts));
@@ -109,7 +109,7 @@ proptest! {
 
 #[test]
 fn a_restore_resolves_the_incidents_of_the_lost_history() {
-    let mut world = World::at_version(8);
+    let mut world = World::new();
     (0..=BACKUP).for_each(|index| world.set_problem(index, false));
     world.run(true);
     let backup = world.hub.state.clone();
@@ -125,7 +125,7 @@ fn a_restore_resolves_the_incidents_of_the_lost_history() {
 
 #[test]
 fn a_restore_opens_the_incidents_that_the_lost_history_has_resolved() {
-    let mut world = World::at_version(8);
+    let mut world = World::new();
     world.set_problem(0, true);
     world.run(true);
     let backup = world.hub.state.clone();
@@ -140,7 +140,7 @@ fn a_restore_opens_the_incidents_that_the_lost_history_has_resolved() {
 
 #[test]
 fn a_restore_opens_the_incident_of_a_restored_freeze_again() {
-    let mut world = World::at_version(8);
+    let mut world = World::new();
     world.freeze();
     assert_eq!(world.services.pages.len(), 1);
 
@@ -198,7 +198,7 @@ fn the_incident_of_a_lost_application_stays_open_while_it_can_return() {
 
 #[test]
 fn an_application_that_returns_late_gets_one_guess() {
-    let mut world = World::at_version(8);
+    let mut world = World::new();
     let backup = world.hub.state.clone();
     world.set_problem(0, true);
     world.work(2, 1);
@@ -218,7 +218,7 @@ fn an_application_that_returns_late_gets_one_guess() {
 
 #[test]
 fn a_service_that_cannot_list_is_reported_until_it_can() {
-    let mut world = World::at_version(8);
+    let mut world = World::new();
     let backup = world.hub.state.clone();
     world.set_problem(0, true);
     world.work(2, 1);
@@ -264,7 +264,7 @@ fn a_lost_recipient_is_reported_and_searched_when_it_returns() {
 
 #[test]
 fn the_service_of_a_tenant_learns_nothing_about_other_namespaces() {
-    let mut world = World::at_version(8);
+    let mut world = World::new();
     world.hub.put(ObjectKey::new(Kind::Namespace, "", "team"), Part::Main, json!({}));
     let parameters = json!({"data": {"notificationscontroller.selfservice.enabled": "true"}});
     world.hub.put(ObjectKey::new(Kind::ConfigMap, "argocd", "argocd-cmd-params-cm"), Part::Main, parameters);
@@ -316,7 +316,7 @@ fn only_an_agent_of_the_backup_lets_renamed_hubs_search_under_their_earlier_name
 
 #[test]
 fn a_guess_opens_no_incident_after_a_new_key() {
-    let mut world = World::at_version(8);
+    let mut world = World::new();
     world.hub.put_application(("argocd", "a0"), Part::Main, json!({"metadata": {"labels": {"health": "Missing"}}}));
     world.restore(world.hub.state.clone());
     world.settle(4);
@@ -329,7 +329,7 @@ fn a_guess_opens_no_incident_after_a_new_key() {
 
 #[test]
 fn a_guess_does_not_suppress_an_outage_whose_trigger_has_already_sent() {
-    let mut world = World::at_version(8);
+    let mut world = World::new();
     let trigger =
         "[{when: \"app.status.health.status == 'Degraded'\", oncePer: app.metadata.name, send: [app-health-degraded]}]";
     world.entries = json!({"trigger.on-health-degraded": trigger});

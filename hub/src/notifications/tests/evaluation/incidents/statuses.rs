@@ -74,7 +74,7 @@ proptest! {
         steps in prop::collection::vec(((0..3_u8, any::<bool>()), event()), 0..12),
         names in [(0..3_u8, any::<bool>()), (0..3_u8, any::<bool>())],
     ) {
-        let mut world = World::at_version(8);
+        let mut world = World::new();
         let neighbour = json!({"context": NEIGHBOUR, "state": "failure", "description": "[neighbour] down"});
         world.services.github = Github { history: Vec::from_iter(has_neighbour.then_some(neighbour)), returns_no_statuses };
         for (name, event) in steps {
@@ -104,7 +104,7 @@ proptest! {
 
 #[test]
 fn a_failure_whose_response_was_lost_ends_after_a_rename_and_that_of_another_application_stays() {
-    let mut world = World::at_version(8);
+    let mut world = World::new();
     world.send_statuses((0, true));
     world.set_problem(1, true);
     world.run(true);
@@ -119,7 +119,7 @@ fn a_failure_whose_response_was_lost_ends_after_a_rename_and_that_of_another_app
 #[test]
 fn restored_hubs_end_the_failure_of_an_earlier_name_unless_they_are_a_copy() {
     for is_successor in [false, true] {
-        let mut world = World::at_version(8);
+        let mut world = World::new();
         world.add_agent();
         world.send_statuses((0, true));
         world.set_problem(0, true);
@@ -138,7 +138,7 @@ fn restored_hubs_end_the_failure_of_an_earlier_name_unless_they_are_a_copy() {
 
 #[test]
 fn the_failure_of_an_installation_that_has_taken_the_earlier_name_stays() {
-    let mut world = World::at_version(8);
+    let mut world = World::new();
     world.send_statuses((0, true));
     world.set_problem(0, true);
     world.run(true);

@@ -51,14 +51,14 @@ async fn a_detail_is_replicated_again_only_after_a_while_or_for_other_voters() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_hub_fetches_the_details() {
+async fn a_hub_that_refuses_a_push_fetches_the_details() {
     let fleet = Fleet::new(&[1, 2]);
-    fleet.net.older.lock().unwrap().insert(2);
+    fleet.net.refuses_pushes.lock().unwrap().insert(2);
     for number in 0..3 {
         drop(put(&fleet.at(1), number).await.unwrap());
         assert!(is_stored(&fleet, 2, number));
     }
-    assert_eq!((fleet.asked("push"), fleet.asked("hold")), (1, 3));
+    assert_eq!((fleet.asked("push"), fleet.asked("hold")), (3, 3));
 }
 
 #[tokio::test(start_paused = true)]
