@@ -399,7 +399,7 @@ declare namespace Api {
     message?: string;
     /** The message without its suggested commands. Only a rollout with a number has it. */
     why?: string;
-    /** The position among the rollouts of one owner and repository. Absent without steps, and until all hubs are upgraded. */
+    /** The position among the rollouts of one owner and repository. Absent without steps. */
     number?: number;
     repository?: string;
     /** The reason why the current step has not completed, such as `Approval`. Absent during a rollback. */
@@ -767,8 +767,8 @@ declare namespace Api {
     hubs: Hub[];
     /** The problems that every view shows as banners. */
     problems: HubProblem[];
-    /** Every problem. An older hub does not send the field. */
-    allProblems?: HubProblem[];
+    /** Every problem. */
+    allProblems: HubProblem[];
   }
 
   /** A freeze, with the Applications and agents that the user can see. */

@@ -79,16 +79,18 @@ test("the matrix shows the version of each application in each region, and only 
   await expectTexts(".matrix th", ["Application", "berlin", "dublin", "ohio", "services", "shop"]);
 });
 
-test("the fleet shows the version of each agent, and filters and groups by it", async () => {
+test("the fleet shows the version of each agent, marks a too old one, and filters and groups by version", async () => {
   const path = `${WINDLASS_API}/clusters/ohio`;
   const { agentVersion } = (await fleet.api("GET", path)).status.facts;
   await fleet.api("PATCH", `${path}/status`, { status: { facts: { agentVersion: "0.0.9" } } });
   await admin.open("/clusters");
-  await expectTexts("a.cell", [/^berlin .* agent \d/, /^dublin .* agent \d/, /^ohio .* agent 0\.0\.9$/]);
+  await expectTexts("a.cell", [/^berlin .* agent \d/, /^dublin .* agent \d/, /^ohio .*Agent too old · agent 0\.0\.9$/]);
   await admin.choose("Group by", "(agent version)");
   await expectTexts(".groups h2", ["0.0.9", agentVersion]);
   await admin.choose("Agent version", "0.0.9");
   await expectTexts("a.cell", [/^ohio/]);
+  await admin.open("/clusters/ohio");
+  await admin.waitForText("upgrade it to 0.4.0 or newer in its cluster");
   await fleet.api("PATCH", `${path}/status`, { status: { facts: { agentVersion } } });
 });
 
@@ -165,14 +167,14 @@ test("a filter accepts several values, which survive a reload", async () => {
 
 test("a failed inventory is reported, and the other lists stay live", async () => {
   const isInventory = (url) => url.searchParams.get("includeObject") === "Inventory";
-  let isOlderHub = true;
-  const refusal = { status: 400, json: { message: "unrecognized includeObject value" } };
-  await admin.page.route(isInventory, (route) => (isOlderHub ? route.fulfill(refusal) : route.fallback()));
+  let isFailing = true;
+  const refusal = { status: 500, json: { message: "the inventory is unreadable" } };
+  await admin.page.route(isInventory, (route) => (isFailing ? route.fulfill(refusal) : route.fallback()));
   await admin.open("/applications?search=storefront");
   await admin.waitForText("Repositories, paths and images cannot be searched");
   await fleet.api("DELETE", `${ARGO}/applications/zz-storefront`);
   await expectNames([]);
-  isOlderHub = false;
+  isFailing = false;
   await expectNames(["shop-berlin", "shop-dublin", "shop-ohio", "zone"]);
 });
 

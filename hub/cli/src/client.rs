@@ -7,6 +7,7 @@ mod error;
 mod failover;
 mod members;
 mod session;
+mod version_skew;
 
 use std::{
     sync::{Arc, PoisonError, RwLock},
@@ -34,6 +35,7 @@ pub(crate) use self::{
 use self::{
     failover::{FailoverOutcome, HubConnection, HubFailover},
     members::{MEMBERS_HEADER, ReportedMembers},
+    version_skew::VERSION_PATH,
 };
 use crate::args::Global;
 
@@ -133,8 +135,7 @@ impl Client {
     /// Returns the hub's control namespace. Only the first call sends a request.
     pub(crate) async fn control_namespace(&self) -> Result<&str, ApiError> {
         let fetch = async {
-            let version = Box::pin(self.find("/version")).await?.unwrap_or_default();
-            // A hub that does not report the namespace cannot have another one than the default.
+            let version = Box::pin(self.get(VERSION_PATH)).await?;
             let name = version.get("controlNamespace").and_then(Value::as_str).unwrap_or(CONTROL_NAMESPACE);
             Ok::<_, ApiError>(name.to_owned())
         };
@@ -143,11 +144,8 @@ impl Client {
 
     /// Returns the tenant whose namespace and project are the user's defaults, if the hub names one.
     pub(crate) async fn tenant(&self) -> Result<Option<String>, ApiError> {
-        match Box::pin(self.get("/api/v1/session/userinfo")).await {
-            Ok(info) => Ok(info.get("tenant").and_then(Value::as_str).map(str::to_owned)),
-            Err(ApiError::NotFound { .. } | ApiError::UnknownPath { .. }) => Ok(None),
-            Err(error) => Err(error),
-        }
+        let info = Box::pin(self.get("/api/v1/session/userinfo")).await?;
+        Ok(info.get("tenant").and_then(Value::as_str).map(str::to_owned))
     }
 
     /// Returns the project of a flag or, if that is empty, the user's tenant. It is empty without either.
@@ -220,7 +218,7 @@ impl Client {
         }
         let body = self.with_timeout(Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect()).await?;
         let bytes = body.map(|body| body.to_bytes()).unwrap_or_default();
-        Err(ApiError::status(&server, path, status.as_u16(), &bytes))
+        Err(self.with_versions(ApiError::status(&server, path, status.as_u16(), &bytes)).await)
     }
 
     /// Runs `work` and fails if it takes longer than the request timeout.
@@ -341,7 +339,10 @@ impl Client {
         if is_write && result.as_ref().is_err_and(ApiError::is_unconfirmed) {
             print_warning("the server may have applied the request: check the result before you repeat the command");
         }
-        result
+        match result {
+            Ok(value) => Ok(value),
+            Err(error) => Err(self.with_versions(error).await),
+        }
     }
 
     async fn exchange(&self, request: Request<Body>) -> Result<Value, ApiError> {

@@ -9,6 +9,7 @@
 //! | decision | file |
 //! |---|---|
 //! | in which clusters `cluster add` installs an agent | `command/cluster/install/plan.rs` |
+//! | whether hubs and agents can follow an upgrade | `command/hub/upgrade.rs` |
 //! | which hub the CLI uses | `client/failover.rs`, among the members that it has learned (`client/members.rs`) |
 //!
 //! The rules of `migrate` and `admin import` are in [`windlass_migrate`].

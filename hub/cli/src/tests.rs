@@ -13,6 +13,7 @@ mod operations;
 mod pipelines;
 mod render;
 mod rollouts;
+mod versions;
 
 use std::{
     io::{self, Write},

@@ -156,9 +156,8 @@ export async function follow() {
       if (currentWatch?.signal.reason === RESTART) continue;
     } catch (error) {
       connectionError = error instanceof api.ApiError ? error.message : "The connection to the hub was lost.";
-      // A hub restored from a backup may never reach the requested resource version, so fetch the lists again. An older hub has no
-      // inventory.
-      if ([400, 410, 504].some((code) => api.hasCode(error, code))) resetLists();
+      // A hub restored from a backup may never reach the requested resource version, so fetch the lists again.
+      if ([410, 504].some((code) => api.hasCode(error, code))) resetLists();
       redraw();
     }
     if (Date.now() - startedAt > PAUSE_MAX_MS) pause = PAUSE_MS;
@@ -241,8 +240,6 @@ async function watch(lists) {
         if (event.type === "HUB") [hubProblems, heldProblem] = [event.object.problems, event.object.held];
         else lists[event.watch].applyEvent(event.type, event.object);
       }
-      // A hub of an older version reports no problems.
-      hubProblems ??= [];
       redrawSoon();
       // If every list is forbidden, no event would announce newly granted permissions, so request the lists again.
       if (lists.length === 0) return;

@@ -186,8 +186,8 @@ export function appOf({ cells }) {
     health,
     sync,
     revisions,
-    // An older hub sends no wait, so the deployed revision is unknown unless the Application is synced.
-    deployed: wait?.deployedRevisions ?? (sync === "Synced" ? revisions : []),
+    // Only a synced Application has no wait.
+    deployed: wait?.deployedRevisions ?? revisions,
     partial: wait?.partialRevisions,
     blockers: typeof cell === "string" ? blockersOf(cell) : (wait?.blockers.map(labelled) ?? NO_BLOCKERS),
     // The hub's own API is a cluster without a name.
@@ -216,6 +216,19 @@ export function phaseOf({ object: { status } }) {
   return status?.silentSince && status.phase !== "Revoked" ? "Unreachable" : (status?.phase ?? "Pending");
 }
 
+/** The oldest agent version that the hub sends changes to. */
+const OLDEST_AGENT = "0.4.0";
+const VERSION_ORDER = new Intl.Collator("en", { numeric: true });
+
+/** Returns the problem of an agent that is too old, with the next step. @param {Api.ClusterStatus | undefined} status */
+export function tooOldProblem(status) {
+  const version = status?.facts?.agentVersion;
+  if (!version || ["Pending", "Revoked"].includes(status.phase ?? "Pending")) return undefined;
+  if (VERSION_ORDER.compare(version, OLDEST_AGENT) >= 0) return undefined;
+  const where = status.airGap ? "with a drive" : "in its cluster";
+  return `the agent is too old, and gets no changes: upgrade it to ${OLDEST_AGENT} or newer ${where}`;
+}
+
 /**
  * Returns the problems and the download that a cluster's agent reports, worst first. `windlass cluster list` shows the same problems.
  * @param {ClusterRow} cluster @returns {{tone: Tone, message: string}[]}
@@ -225,6 +238,8 @@ export function agentProblems({ object: { status } }) {
   const isConnected = status?.phase === "Connected";
   /** @type {{tone: Tone, message: string}[]} */
   const found = [];
+  const tooOld = tooOldProblem(status);
+  if (tooOld) found.push({ tone: "bad", message: tooOld });
   if (diskError && ["Connected", "Disconnected", "Scheduled"].includes(status?.phase ?? ""))
     found.push({ tone: "bad", message: `the agent cannot save the desired state to disk: ${diskError}` });
   if (status?.message) found.push({ tone: "unknown", message: status.message });

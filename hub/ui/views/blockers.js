@@ -11,7 +11,6 @@ import { offerOf, remedyButtons } from "./remedies.js";
 const TITLES = {
   AgentPending: "No agent has joined the cluster yet",
   AgentTooOld: "The agent must be upgraded",
-  AgentVersionWarning: "The agent's version lacks a safety feature",
   ComparisonFailed: "The desired state cannot be compared with the cluster",
   InvalidSpec: "The spec is invalid or not permitted by the project",
   StatusOutdated: "The status is from the last contact with the site",

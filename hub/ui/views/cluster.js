@@ -5,7 +5,7 @@ import { deleteButton, editButton } from "../lib/editor.js";
 import * as live from "../lib/live.js";
 import { button, facts, heading, labels, notFound, notice, renderResult, section, status, tags, time } from "../lib/parts.js";
 import { may } from "../lib/rights.js";
-import { agentProblems, asArray, phaseOf } from "../lib/status.js";
+import { agentProblems, asArray, phaseOf, tooOldProblem } from "../lib/status.js";
 import { define, View } from "../lib/view.js";
 import { appTable } from "./application-table.js";
 import { rejoin } from "./join.js";
@@ -26,6 +26,8 @@ class Cluster extends View {
     if (!found) return notFound(live.clusters, this.props.name);
     const phase = phaseOf(found);
     const airGap = found.object.status?.airGap;
+    // A too old agent is refused, so the advice about its connection would mislead.
+    const advice = !tooOldProblem(found.object.status) && ADVICE[phase];
     const isStale = live.isStale();
     const lastSeenNow = isStale ? "unknown (the data is stale)" : "now";
     const apps = live.applications.all.filter((app) => app.cluster === found.name);
@@ -40,7 +42,7 @@ class Cluster extends View {
         deleteButton("clusters", found, effect),
       ),
       airGapNotice(found),
-      (!airGap || phase === "Revoked") && ADVICE[phase] && notice("unknown", "No agent is connected", ADVICE[phase]),
+      advice && (!airGap || phase === "Revoked") && notice("unknown", "No agent is connected", advice),
       agentProblems(found).map(({ tone, message }) =>
         notice(tone, tone === "busy" ? "A download is in progress" : "This cluster needs attention", message),
       ),

@@ -22,7 +22,7 @@ import {
 } from "../lib/parts.js";
 import { rooted } from "../lib/root.js";
 import { widespreadFailures } from "../lib/services.js";
-import { agentProblems, isOpen, phaseOf, TONE_TITLES, TONES, toneOf, worst, worstFirst } from "../lib/status.js";
+import { agentProblems, isOpen, phaseOf, TONE_TITLES, TONES, toneOf, tooOldProblem, worst, worstFirst } from "../lib/status.js";
 import { memo } from "../lib/view.js";
 import { count, filterBySearch, labelPairs, number } from "../lib/words.js";
 import { appTable } from "./application-table.js";
@@ -66,6 +66,7 @@ class ClusterCell {
     this.name = cluster.name;
     this.labels = cluster.labels;
     this.agentVersion = cluster.object.status?.facts?.agentVersion ?? "";
+    this.isTooOld = Boolean(tooOldProblem(cluster.object.status));
     this.apps = apps;
     this.phase = phaseOf(cluster);
     this.isStale = isStale;
@@ -89,6 +90,7 @@ class ClusterCell {
   get state() {
     const { phase, tone, apps } = this;
     if (this.isStale) return `${phase} (stale)`;
+    if (this.isTooOld) return "Agent too old";
     if (toneOf(phase) !== "good") return phase;
     if (this.problem && this.problem.tone === tone) return this.problem.message;
     if (tone === "good" && phase !== "Connected") return phase;

@@ -196,12 +196,8 @@ function selectionOf(resource) {
  * @param {ObjectName} app @param {LogSelection} selection @param {AbortSignal} signal @param {(lines: LogLine[]) => unknown} receive
  */
 async function readLog(app, { query, from, until }, signal, receive) {
-  const [, not, text] = /^(!?)(.*)$/s.exec(String(query.search).toLowerCase()) ?? [];
-  // During an upgrade, the request can reach an older hub, which ignores `search`.
-  /** @param {string} content */
-  const isFound = (content) => !text || plainText(content).toLowerCase().includes(text) !== Boolean(not);
   /** @param {LogLine} line */
-  const isSelected = ({ time, content }) => !(Date.parse(time) < from || Date.parse(time) > until) && isFound(content);
+  const isSelected = ({ time }) => !(Date.parse(time) < from || Date.parse(time) > until);
   for await (const entries of await api.logs(app, query, signal)) {
     const lines = entries.filter(({ last, error }) => !last && !error).map(lineOf);
     receive(lines.filter(isSelected));

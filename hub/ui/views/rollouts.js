@@ -56,10 +56,8 @@ function progress({ object }) {
  * @param {RolloutRow} rollout
  */
 function message({ object }) {
-  const { message: text = "", why, number: position, manual = 0 } = object.status ?? {};
-  // Until all hubs are upgraded, a rollout has no number and no `why`, and only its message shows where the commands start.
-  const reason = position === undefined ? text.replace(/[:;,] (run )?`?windlass .*/, "") : (why ?? text);
-  return formatMessage(reason) || (manual > 0 && "Automated sync is off. See the status of each Application.");
+  const { message: text = "", why, manual = 0 } = object.status ?? {};
+  return formatMessage(why ?? text) || (manual > 0 && "Automated sync is off. See the status of each Application.");
 }
 
 /** @param {RolloutRow[]} rows @param {string} [none] */

@@ -2,14 +2,14 @@
 
 import { h } from "../lib/dom.js";
 import { link, notice, section, status, table, time } from "../lib/parts.js";
-import { phaseOf } from "../lib/status.js";
+import { phaseOf, tooOldProblem } from "../lib/status.js";
 import { count, number } from "../lib/words.js";
 
 /** @param {ClusterRow} cluster */
 const airGapOf = (cluster) => cluster.object.status?.airGap;
 
 /**
- * Returns the next step of a site's round trip. `windlass airgap status` shows the same steps.
+ * Returns the next step of a site's round trip. `windlass airgap status` shows the same steps, and an upgrade in its message.
  * @param {ClusterRow} cluster @returns {{label: string, tone: Tone, command?: string}}
  */
 function nextStep(cluster) {
@@ -17,6 +17,12 @@ function nextStep(cluster) {
   const importCommand = `windlass airgap import ${cluster.name}.report`;
   if (phase === "Revoked") return { label: phase, tone: "unknown" };
   if (phase === "Pending") return { label: "Awaits enrolment", tone: "idle", command: importCommand };
+  if (tooOldProblem(cluster.object.status))
+    return {
+      label: "Needs an upgrade",
+      tone: "bad",
+      command: `windlass airgap export --cluster ${cluster.name} --agent-binary FILE -o DIR`,
+    };
   if (airGap?.needsExport)
     return { label: "Needs an export", tone: "warn", command: `windlass airgap export --cluster ${cluster.name} -o DIR` };
   if (airGap?.awaitsReport) return { label: "Awaits a report", tone: "busy", command: importCommand };

@@ -112,11 +112,7 @@ impl<'a> ApplicationStatus<'a> {
     /// Returns the entries of `status.blockers`, which the hub adds when it serves an Application.
     #[must_use]
     pub fn blockers(self) -> Vec<Blocker> {
-        let mut blockers: Vec<Blocker> =
-            self.0.get("blockers").items().iter().filter_map(|blocker| Blocker::deserialize(blocker).ok()).collect();
-        // An older hub serves only commands.
-        crate::status::blocker::advise(&mut blockers);
-        blockers
+        self.0.get("blockers").items().iter().filter_map(|blocker| Blocker::deserialize(blocker).ok()).collect()
     }
 
     /// Returns the time up to which history entries may name another source than the one that they deployed.

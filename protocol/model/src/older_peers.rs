@@ -198,9 +198,6 @@ pub fn is_undone_without_hub(message: &str) -> bool {
 pub enum OperationFailure<'a> {
     /// The dry run that precedes a sync has failed, so the sync has not changed the cluster.
     DryRun,
-    /// An app-of-apps parent may not write an object on the hub, and a project annotation could allow it. Newer hubs also
-    /// report [`conditions::WRITE_DENIED_WARNING`].
-    HubWriteDenied,
     /// The project does not permit this resource.
     NotPermitted(&'a NotPermitted),
 }
@@ -210,9 +207,6 @@ impl OperationFailure<'_> {
     pub(crate) fn is_in(self, message: &str) -> bool {
         match self {
             Self::DryRun => message.contains(DRY_RUN),
-            Self::HubWriteDenied => {
-                ["windlass.io/hub-objects", "windlass.io/child-projects"].iter().any(|it| message.contains(it))
-            }
             Self::NotPermitted(error) => message.contains(&error.to_string()),
         }
     }
@@ -307,15 +301,6 @@ pub(crate) fn names_rollout(message: &str, rollout: &str) -> bool {
     message.split([' ', ':', ',']).any(|word| word == rollout)
 }
 
-/// Removes the suggested commands from the message of a Rollout that has no `status.why`. The oldest hubs do not put
-/// the commands in backticks.
-#[must_use]
-pub fn without_commands(message: &str) -> &str {
-    let starts =
-        [": windlass ", ": `windlass ", ": run `windlass "].into_iter().filter_map(|start| message.find(start));
-    starts.min().and_then(|end| message.get(..end)).unwrap_or(message)
-}
-
 /// Reads the message of a `PruneSkipped` result from an agent that sends no `skipReason`.
 #[must_use]
 pub fn prune_skip_reason(message: &str) -> PruneSkipReason {
@@ -365,11 +350,10 @@ mod tests {
     #[test]
     fn an_operation_can_fail_for_several_reasons() {
         let denied = NotPermitted::Namespace { namespace: "n".to_owned(), project: "p".to_owned() };
-        let failures =
-            [OperationFailure::DryRun, OperationFailure::HubWriteDenied, OperationFailure::NotPermitted(&denied)];
+        let failures = [OperationFailure::DryRun, OperationFailure::NotPermitted(&denied)];
         for (message, expected) in [
-            ("failed to apply (dry run), reason: list it in windlass.io/hub-objects", [true, true, false]),
-            ("failed to apply, reason: namespace n is not permitted in project 'p'", [false, false, true]),
+            ("failed to apply (dry run), reason: the field is unknown", [true, false]),
+            ("failed to apply, reason: namespace n is not permitted in project 'p'", [false, true]),
         ] {
             assert_eq!(failures.map(|failure| failure.is_in(message)), expected, "{message}");
         }

@@ -4,6 +4,7 @@ use std::error::Error;
 
 use serde_json::Value;
 use windlass_formats::json;
+use windlass_model::version::ProductVersion;
 
 /// The reason why a request to the hub failed.
 #[derive(Debug, thiserror::Error)]
@@ -34,12 +35,9 @@ pub(crate) enum ApiError {
     /// The requested object does not exist.
     #[error("{message}")]
     NotFound { message: String },
-    /// The hub does not serve the requested API path.
-    #[error(
-        "{server} does not serve the API path {path}: check that it is a Windlass hub and that it is not older \
-         than this CLI"
-    )]
-    UnknownPath { server: String, path: String },
+    /// The server does not serve the requested API path. `hub` is its version, if it is known to be a hub.
+    #[error("{server} does not serve the API path {path}: {}", super::version_skew::advice(*.hub))]
+    UnknownPath { server: String, path: String, hub: Option<ProductVersion> },
     /// Any other error status from the hub.
     #[error("{message}")]
     Refused {
@@ -89,7 +87,7 @@ impl ApiError {
             401 => Self::Unauthorized { server, message },
             403 => Self::Forbidden { message },
             404 if is_api_error && !message.contains(NO_SUCH_PATH) => Self::NotFound { message },
-            404 => Self::UnknownPath { server, path: path.to_owned() },
+            404 => Self::UnknownPath { server, path: path.to_owned(), hub: None },
             _ => Self::Refused { code, reason, message },
         }
     }

@@ -129,10 +129,7 @@ pub(crate) async fn run(client: &Client, command: Account, output: &mut Output) 
 }
 
 async fn list_accounts(client: &Client, options: ListAccounts, output: &mut Output) -> Result<()> {
-    let accounts = match client.get(ACCOUNTS_PATH).await {
-        Err(ApiError::UnknownPath { .. }) => list_legacy_accounts(client).await?,
-        list => view::items(&list?, &["items"]).cloned().collect(),
-    };
+    let accounts = view::items(&client.get(ACCOUNTS_PATH).await?, &["items"]).cloned().collect();
     let columns = Columns { narrow: &["NAME", "ENABLED", "CAPABILITIES"], wide: &[] };
     let name = |account: &Value| json::text(account, &["name"]).to_owned();
     let row = |account: &Value| vec![name(account), enabled(account), capabilities(account)];
@@ -280,22 +277,8 @@ async fn store_primary_token_hash(client: &Client, account: &str, hash: Option<&
         .await
 }
 
-async fn find(client: &Client, name: &str) -> Result<Option<Value>> {
-    match client.find(&at(name, "")).await {
-        Err(ApiError::UnknownPath { .. }) => {
-            Ok(list_legacy_accounts(client).await?.into_iter().find(|it| json::text(it, &["name"]) == name))
-        }
-        found => Ok(found?),
-    }
-}
-
-/// Lists the accounts of an older hub that has no accounts API. Such a hub has only primary tokens.
-async fn list_legacy_accounts(client: &Client) -> Result<Vec<Value>> {
-    let secret = client.get(&client.control_path(Kind::Secret, Some(ACCOUNTS)).await?).await?;
-    let names = json::at(&secret, &["data"]).and_then(Value::as_object).into_iter().flatten().map(|(name, _)| name);
-    Ok(names
-        .map(|name| json!({"name": name, "enabled": true, "capabilities": ["apiKey"], "tokens": [{"id": name}]}))
-        .collect())
+async fn find(client: &Client, name: &str) -> Result<Option<Value>, ApiError> {
+    client.find(&at(name, "")).await
 }
 
 /// Returns whether the account has a primary token, which is the only kind of token without an issue time.

@@ -20,7 +20,7 @@ use windlass_model::{
 
 use crate::{
     args::Global,
-    client::{ApiError, Client},
+    client::Client,
     failure::Failure,
     output::{Document, Output, Table},
 };
@@ -239,13 +239,9 @@ async fn fetch(client: &Client, address: &str) -> Result<Vec<Link>> {
     }
 }
 
-/// Returns the decisions about the rollouts of one ApplicationSet, Application or project. An older hub without this
-/// API returns none.
+/// Returns the decisions about the rollouts of one ApplicationSet, Application or project.
 pub(super) async fn decisions_of_owner(client: &Client, owner: &str) -> Result<Vec<Link>> {
-    match fetch(client, &format!("{DECISIONS}owner={owner}&")).await {
-        Err(error) if error.downcast_ref::<ApiError>().is_some_and(ApiError::is_not_found) => Ok(Vec::new()),
-        other => other,
-    }
+    fetch(client, &format!("{DECISIONS}owner={owner}&")).await
 }
 
 fn parse_since(text: &str) -> Result<Millis, &'static str> {

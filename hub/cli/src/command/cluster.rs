@@ -8,6 +8,7 @@ mod install;
 pub(crate) mod join;
 pub(crate) mod recipients;
 mod set;
+pub(crate) mod too_old;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -103,9 +104,6 @@ pub(crate) async fn run(client: &Client, command: Cluster, output: &mut Output) 
         Cluster::List(List { options, filter }) => {
             let mut clusters = options.fetch(client, Kind::Cluster).await?;
             clusters.retain(|cluster| filter.matches(ClusterRef::new(cluster)));
-            if let Some(note) = filter.note(clusters.iter().map(ClusterRef::new)) {
-                output.print_message(note);
-            }
             clusters.sort_by_cached_key(list::plain_name);
             let columns = Columns {
                 narrow: &["SERVER", "NAME", "VERSION", "STATUS", "MESSAGE", "PROJECT", "AGENT"],
@@ -148,14 +146,9 @@ fn row(cluster: ClusterRef<'_>, request: Option<&str>) -> Vec<String> {
     ]
 }
 
-/// Returns the transport of the agent's connection, or an empty string without one. Agents that report no transport
-/// support only QUIC.
+/// Returns the transport of the agent's connection, or an empty string without one.
 fn transport(status: ClusterStatusRef<'_>) -> &str {
-    match status.facts().transport() {
-        _ if status.phase() != ClusterPhase::Connected => "",
-        "" => "QUIC",
-        reported => reported,
-    }
+    if status.phase() == ClusterPhase::Connected { status.facts().transport() } else { "" }
 }
 
 async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Result<()> {
@@ -168,6 +161,7 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
     output.field("Name", metadata.name())?;
     output.field("Status", &shown_phase(cluster))?;
     output.field("Since", status.last_transition_time().unwrap_or_default())?;
+    too_old::show(cluster, output)?;
     if ClusterMode::of_cluster(&object) == ClusterMode::Observe {
         output.field("Mode", ClusterMode::Observe.as_str())?;
     }
@@ -242,7 +236,7 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
     Ok(())
 }
 
-/// Returns the column MESSAGE: a pause, a local hold, any problem of the agent, and the request of a new agent.
+/// Returns the column MESSAGE: a too old agent, a pause, a local hold, any problem of the agent, and the request of a new agent.
 fn message(cluster: ClusterRef<'_>, request: Option<&str>) -> String {
     let object = cluster.as_json();
     let pause = windlass_model::application::is_skipped(object).then(|| "paused by skip-reconcile".to_owned());
@@ -254,7 +248,8 @@ fn message(cluster: ClusterRef<'_>, request: Option<&str>) -> String {
     let site = cluster.status().air_gap();
     let delay = if site.needs_export() || site.awaits_report() { " (may not have reached the site)" } else { "" };
     let stops = mode.into_iter().chain(pause).map(|stop| stop + delay);
-    stops.chain(hold).chain(schedule).chain(problem).chain(request.map(str::to_owned)).collect::<Vec<_>>().join("; ")
+    let notes = too_old::note(cluster).into_iter().chain(stops).chain(hold).chain(schedule).chain(problem);
+    notes.chain(request.map(str::to_owned)).collect::<Vec<_>>().join("; ")
 }
 
 fn agent_problem(cluster: ClusterRef<'_>) -> String {

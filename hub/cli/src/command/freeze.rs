@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use windlass_formats::{json, percent};
 
 use crate::{
-    client::{ApiError, Client},
+    client::Client,
     command::list::{self, Columns},
     failure::Failure,
     output::{Document, ListFormat, Output},
@@ -79,7 +79,7 @@ pub(crate) async fn run(client: &Client, options: Freeze, output: &mut Output) -
     }
     let [reason, selector, project] = [reason, selector, project].map(Option::unwrap_or_default);
     let request = json!({"reason": reason, "selector": selector, "project": project, "until": until});
-    let freeze = await_agents(client, client.create(FREEZES_PATH, &request).await.map_err(explain)?).await;
+    let freeze = await_agents(client, client.create(FREEZES_PATH, &request).await?).await;
     if application_count(&freeze) == 0 {
         output.print_message("Warning: no Application matches the freeze yet");
     }
@@ -133,8 +133,8 @@ pub(crate) async fn unfreeze(client: &Client, options: Unfreeze, output: &mut Ou
     last.map_or(Ok(()), Err)
 }
 
-/// Warns that the sync of a parent only edits its frozen children. A failed request is ignored, because an older hub has
-/// no freezes.
+/// Warns that the sync of a parent only edits its frozen children. A failed request is ignored, because the sync does not
+/// depend on the warning.
 pub(crate) async fn warn_of_frozen_children(client: &Client, parent: &Value, output: &mut Output) {
     let resources = view::items(parent, &["status", "resources"]);
     let children = resources.filter(|it| json::text(it, &["group"]) == "argoproj.io");
@@ -165,15 +165,7 @@ pub(crate) async fn warn_of_frozen_children(client: &Client, parent: &Value, out
 }
 
 async fn fetch(client: &Client) -> Result<Vec<Value>> {
-    Ok(view::items(&client.get(FREEZES_PATH).await.map_err(explain)?, &["items"]).cloned().collect())
-}
-
-/// Adds the other possible cause to a Not Found error, because an older hub does not have the endpoint.
-fn explain(error: ApiError) -> anyhow::Error {
-    match error.is_not_found() {
-        true => anyhow::Error::from(error).context("the project does not exist, or the hub is too old for freezes"),
-        false => error.into(),
-    }
+    Ok(view::items(&client.get(FREEZES_PATH).await?, &["items"]).cloned().collect())
 }
 
 /// Returns a new freeze once its connected agents have had a moment to confirm it. The freeze is in effect at the hub, so

@@ -2,6 +2,7 @@
 
 mod members;
 mod problems;
+mod upgrade;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -9,6 +10,7 @@ use serde_json::{Value, json};
 use windlass_formats::json;
 
 pub(crate) use self::members::{other_hubs, update_kubeconfig};
+use self::upgrade::{HubUpgrade, OldAgent};
 use crate::{
     client::Client,
     failure::Failure,
@@ -22,6 +24,9 @@ pub(crate) enum Hub {
     ///
     /// Exits with 1 if the hubs have no leader or no majority, or if an operator key file or the API's certificate is
     /// unusable. Other problems are warnings, unless you pass --strict.
+    ///
+    /// While a hub is older than this CLI, the command also checks the upgrade to the CLI's version. Each hub and each
+    /// agent that is too old for it is a problem. Air-gapped sites, and agents after the upgrade, are only warnings.
     Status(Status),
     /// List the hubs in the hub cluster
     Members(Members),
@@ -118,6 +123,9 @@ pub(crate) struct Status {
     /// Exit with 1 if any hub has any problem, such as being down, lagging or low on disk space
     #[arg(long)]
     strict: bool,
+    /// Only warn about agents that the upgraded hubs will refuse, or whose versions you may not read
+    #[arg(long, requires = "strict")]
+    allow_old_agents: bool,
     /// Print the status as JSON or YAML
     #[arg(short, long, value_enum)]
     output: Option<Document>,
@@ -166,15 +174,23 @@ pub(crate) async fn run(client: &Client, command: Hub, output: &mut Output) -> R
 }
 
 async fn status(client: &Client, options: &Status, output: &mut Output) -> Result<()> {
-    let object = client.get(STATUS).await?;
-    let empty = Value::Null;
-    let status = object.get("status").unwrap_or(&empty);
+    let mut object = client.get(STATUS).await?;
+    let has_leader = json::at(&object, &["status", "leader"]).is_some_and(|leader| !leader.is_null());
+    let progress = HubUpgrade::of(&object);
+    // The list of a large fleet is expensive, and without a leader it may be outdated.
+    let mut agents = Ok(Vec::new());
+    if has_leader && (options.strict || progress != HubUpgrade::Finished) {
+        agents = Box::pin(upgrade::list_old_agents(client, progress)).await;
+        if let Ok(agents) = &agents {
+            json::set(&mut object, &["status", "tooOldAgents"], agents.iter().map(OldAgent::to_json).collect());
+        }
+    }
     match options.output {
         Some(format) => output.document(format, &object)?,
-        None => print(client, status, output)?,
+        None => print(client, object.get("status").unwrap_or(&Value::Null), output)?,
     }
-    problems::check(&object, options.strict, output)?;
-    if status.get("leader").is_none_or(Value::is_null) {
+    problems::check(&object, upgrade::evaluate(progress, &agents, options.allow_old_agents), options.strict, output)?;
+    if !has_leader {
         return Err(Failure::new(
             "the hubs have no leader: writes are blocked until a majority of the voting hubs is running",
         )

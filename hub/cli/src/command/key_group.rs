@@ -21,10 +21,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use windlass_encryption::{Keyring, Recipient, encrypt_armored};
 use windlass_formats::json;
-use windlass_hub_core::{
-    feature::Feature,
-    key_groups::{HOLDER_PREFIX, ROTATION_DUE},
-};
+use windlass_hub_core::key_groups::{HOLDER_PREFIX, ROTATION_DUE};
 use windlass_model::{
     ids::Epoch,
     manifest,
@@ -37,7 +34,7 @@ use windlass_sops::{GROUP_FINGERPRINTS, fingerprint};
 
 use self::{
     audience::Audience,
-    entitlement::{HubEpoch, generation, holder, holder_key, is_unconfirmed, roster},
+    entitlement::{generation, holder, holder_key, is_unconfirmed, roster},
     key_file::GroupKeys,
     verification::{MemberConfirmation, VerifiedGroups, Voucher},
 };
@@ -206,12 +203,10 @@ pub(crate) async fn run(client: &Client, command: KeyGroupCommand, output: &mut 
 }
 
 /// Returns the hub's epoch, which each restore increases.
-async fn epoch(client: &Client) -> Result<HubEpoch> {
+async fn epoch(client: &Client) -> Result<Epoch> {
     let status = client.get(super::hub::STATUS).await?;
-    let number = |field: &str| json::at(&status, &["status", field]).and_then(Value::as_u64);
-    let version = number("stateVersion").and_then(|it| u32::try_from(it).ok()).unwrap_or_default();
-    let epoch = Epoch(number("epoch").context("the hub's status has no epoch")?);
-    Ok(HubEpoch { epoch, has_empty_entries: !Feature::BoundKeyGroups.is_in(version) })
+    let epoch = json::at(&status, &["status", "epoch"]).and_then(Value::as_u64);
+    Ok(Epoch(epoch.context("the hub's status has no epoch")?))
 }
 
 async fn add_members(client: &Client, group: &GroupWithKeys, members: &[Value], output: &mut Output) -> Result<()> {
@@ -450,7 +445,7 @@ async fn remove(
     let (name, record) = (&group.name, group.find(client).await?);
     let mut members = selected(client, clusters).await?;
     let has_key = |key: String| record.as_ref().is_some_and(|it| json::at(it, &["data", key.as_str()]).is_some());
-    // The CLI of 0.2.0 marks a removal that it asks the user to repeat.
+    // A ConfigMap that 0.2.0 wrote can mark a removal that the user has to repeat.
     let is_repeated = |cluster: &Value| has_key(format!("removed.{}", manifest::name(cluster)));
     // A member could hide from its removal by taking the annotation off for a while.
     members

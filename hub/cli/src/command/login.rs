@@ -160,7 +160,7 @@ pub(crate) async fn run(global: &Global, options: Login, output: &mut Output) ->
             None => entered.client.control_namespace().await?.to_owned(),
         };
     }
-    let hubs = super::hub::other_hubs(&entered.client).await.unwrap_or_default();
+    let hubs = super::hub::other_hubs(&entered.client).unwrap_or_default();
     // Re-read the kubeconfig: an interactive login can take minutes, and the file may have changed.
     let mut config = kubeconfig::read(&target)?.unwrap_or_default();
     kubeconfig::upsert(&mut config, &session, current);

@@ -23,7 +23,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use windlass_decide::projects;
 use windlass_model::{
-    chart_signatures, manifest,
+    manifest,
     repository_settings::SecretType,
     resource::{Kind, is_tenant},
     views::ClusterRef,
@@ -185,13 +185,6 @@ async fn list_projects(client: &Client, options: ListOptions, output: &mut Outpu
 async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Result<()> {
     let (namespace, name) = client.project(&options.name).await?;
     let project = client.get(&path(Kind::AppProject, Some(&namespace), Some(&name))).await?;
-    if manifest::annotation(&project, chart_signatures::ANNOTATION).is_some() {
-        let version = Box::pin(client.find("/version")).await?.unwrap_or_default();
-        if version.get(chart_signatures::ENFORCED_FIELD).and_then(Value::as_bool) != Some(true) {
-            let warning = "Warning: the chart signatures of this project are not enforced until every hub is upgraded";
-            output.print_message(warning);
-        }
-    }
     match options.output {
         Some(format) => output.document(format, &project),
         None => {

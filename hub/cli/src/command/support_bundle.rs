@@ -78,9 +78,6 @@ impl Collector<'_> {
                 self.bundle.add_text("hub-settings.txt", json::text(&diagnostics, &["status", "settings"]));
                 self.bundle.add_text("metrics.txt", json::text(&diagnostics, &["status", "metrics"]));
             }
-            Err(error) if error.is_not_found() => {
-                self.bundle.note_missing("hub-settings.txt and metrics.txt", "the hub is too old to provide them");
-            }
             Err(error) => self.bundle.note_missing("hub-settings.txt and metrics.txt", error),
         }
     }

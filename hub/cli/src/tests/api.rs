@@ -26,6 +26,12 @@ use windlass_formats::json;
 
 pub(super) const TOKEN: &str = "good-token";
 
+/// The member that every response lists. Nothing listens there.
+pub(super) const OTHER_HUB: &str = "127.0.0.1:1";
+/// A path that the fake hub does not serve.
+pub(super) const UNKNOWN_PATH: &str = "/apis/windlass.io/v1alpha1/unknown";
+const ACCOUNTS: &str = "/apis/windlass.io/v1alpha1/accounts";
+
 /// A function that simulates the hub's reaction to a patch by modifying the patched object.
 pub(super) type Reaction = fn(&mut Value);
 
@@ -107,6 +113,11 @@ impl Hub {
         requests.iter().filter(|line| !line.starts_with("GET ")).cloned().collect()
     }
 
+    /// Returns the number of requests for the hub's version.
+    pub(super) fn version_requests(&self) -> usize {
+        self.store.requests.lock().unwrap().iter().filter(|line| *line == "GET /version").count()
+    }
+
     /// Waits until a client has started a watch.
     pub(super) async fn watched(&self) {
         let mut revision = self.store.revision.subscribe();
@@ -162,6 +173,7 @@ async fn handle_request(
 ) -> Response<Body> {
     let is_behind = store.is_behind.load(Ordering::SeqCst);
     let mut response = respond(store, method, uri, headers, body);
+    response.headers_mut().insert("windlass-hubs", HeaderValue::from_static(OTHER_HUB));
     if is_behind {
         response.headers_mut().insert("windlass-read", HeaderValue::from_static("follower"));
     }
@@ -177,15 +189,12 @@ fn respond(store: Arc<Store>, method: Method, uri: Uri, headers: HeaderMap, body
         return status(StatusCode::UNAUTHORIZED, "Unauthorized", "the token is unknown");
     }
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
-    if path == "/version" {
-        return reply(&json!({"gitVersion": "v9.9.9"}));
+    if let Some(response) = fixed_route(&store, &path) {
+        return response;
     }
     match method {
         Method::GET if query.contains("watch=true") || query.contains("watch=1") => watch_objects(store, path),
-        // Behave like an older hub that has no accounts API.
-        Method::GET if path.starts_with("/apis/windlass.io/v1alpha1/accounts") => {
-            status(StatusCode::NOT_FOUND, "NotFound", "the server could not find the requested resource")
-        }
+        Method::GET if path.starts_with(ACCOUNTS) => accounts(&store, &path),
         Method::GET if is_collection(&path) => list(&store, &path, query),
         Method::GET if path.ends_with("/syncwindows") => {
             let name = path.trim_start_matches("/api/v1/projects/").trim_end_matches("/syncwindows");
@@ -238,6 +247,32 @@ fn respond(store: Arc<Store>, method: Method, uri: Uri, headers: HeaderMap, body
         }
         Method::DELETE => found(store.remove(&path), &path),
         _ => status(StatusCode::METHOD_NOT_ALLOWED, "MethodNotAllowed", "not allowed"),
+    }
+}
+
+/// Serves the paths that need no stored object. A test can replace their responses.
+fn fixed_route(store: &Store, path: &str) -> Option<Response<Body>> {
+    let default = match path {
+        "/version" => json!({"gitVersion": "v9.9.9"}),
+        "/api/v1/session/userinfo" => json!({}),
+        "/apis/windlass.io/v1alpha1/rolloutdecisions" => json!({"items": []}),
+        UNKNOWN_PATH => {
+            return Some(status(StatusCode::NOT_FOUND, "NotFound", "the server could not find the requested resource"));
+        }
+        _ => return None,
+    };
+    Some(reply(store.objects.lock().unwrap().get(path).unwrap_or(&default)))
+}
+
+/// Serves the accounts that have a primary token.
+fn accounts(store: &Store, path: &str) -> Response<Body> {
+    let secret = store.objects.lock().unwrap().get("/api/v1/namespaces/argocd/secrets/windlass-accounts").cloned();
+    let names = secret.iter().filter_map(|it| it["data"].as_object()).flat_map(|data| data.keys());
+    let mut all =
+        names.map(|name| json!({"name": name, "enabled": true, "capabilities": ["apiKey"], "tokens": [{"id": name}]}));
+    match path.strip_prefix(ACCOUNTS).and_then(|rest| rest.strip_prefix('/')) {
+        Some(name) => found(all.find(|account| account["name"] == name), path),
+        None => reply(&json!({"items": all.collect::<Vec<_>>()})),
     }
 }
 

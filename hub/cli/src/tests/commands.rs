@@ -424,26 +424,6 @@ async fn hub_status_without_a_leader_is_a_failure() {
 }
 
 #[tokio::test]
-async fn strict_hub_status_fails_on_every_problem_even_with_older_hubs() {
-    let hub = hub(idle, &[]).await;
-    let up = |node: u64, applied: u64| json!({"node": node, "up": true, "applied": applied});
-    let full = json!([{"reason": "DiskSpace", "node": 2, "message": "hub 2: the disk is full"}]);
-    for (mut status, words) in [
-        (json!({"hubs": [up(1, 9), up(2, 9)], "allProblems": []}), None),
-        (json!({"hubs": [up(1, 9), up(2, 9)], "allProblems": full}), Some("hub 2: the disk is full")),
-        (json!({"hubs": [up(1, 9), up(2, 8)]}), None),
-        (json!({"hubs": [up(1, 9), {"node": 2, "up": false}]}), Some("hub 2: the hub does not respond")),
-        (json!({"hubs": [up(1, 5_009), up(2, 9)]}), Some("hub 2: the hub is 5000 log entries behind")),
-    ] {
-        status["leader"] = json!(1);
-        hub.put("/apis/windlass.io/v1alpha1/hubstatus", json!({"status": status}));
-        let (plain, strict) = (run(&hub, "hub status").await, run(&hub, "hub status --strict").await);
-        assert_eq!((plain.code, strict.code), (0, words.is_some().into()), "{strict:?}");
-        assert!(words.is_none_or(|words| plain.stderr.contains(words) && strict.error.contains(words)), "{plain:?}");
-    }
-}
-
-#[tokio::test]
 async fn appset_create_changes_only_with_upsert() {
     let hub = hub(idle, &[]).await;
     let folder = tempfile::tempdir().unwrap();

@@ -422,8 +422,6 @@ async fn the_cluster_list_shows_and_filters_agent_versions_and_hub_addresses() {
     ] {
         assert_eq!(good(&hub, &format!("cluster list -o name {flags}")).await, names, "{flags}");
     }
-    let noted = run(&hub, "cluster list --missing-hub-address new:7443").await;
-    assert!(noted.stderr.contains("1 of these clusters"), "{noted:?}");
     for flags in ["--agent-version newest", "--missing-hub-address new", "--missing-hub-address https://new:7443"] {
         let line = format!("windlass cluster list {flags}");
         let parsed = <crate::args::Arguments as clap::Parser>::try_parse_from(line.split(' '));
@@ -445,15 +443,17 @@ async fn the_cluster_list_shows_a_clock_skew() {
 #[tokio::test]
 async fn commands_fail_over_to_another_hub() {
     let (one, two) = (hub().await, hub().await);
-    let agents = |hub: &Hub| json!({"agents": [hub.url]});
-    one.put("/apis/windlass.io/v1alpha1/hubstatus", json!({"status": {"hubs": [agents(&one), agents(&two)]}}));
     let folder = tempfile::tempdir().unwrap();
-    let config = format!("--kubeconfig={}", folder.path().join("config").display());
+    let file = folder.path().join("config");
+    let config = format!("--kubeconfig={}", file.display());
     let on = |line: &str| {
         let words = std::iter::once("windlass").chain(line.split_whitespace()).map(str::to_owned);
         run_words(words.chain([config.clone()]).collect())
     };
     assert_eq!(on(&format!("login {} --token {TOKEN}", one.url)).await.code, 0);
+    // The login has stored the other hub with an HTTPS URL, which a fake hub does not serve.
+    let stored = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, stored.replace(&format!("https://{}", super::api::OTHER_HUB), &two.url)).unwrap();
     assert_eq!(on("proj create p").await.code, 0);
     assert!(one.object(&format!("{PROJECTS}/p")).is_some());
     let url = one.url.clone();

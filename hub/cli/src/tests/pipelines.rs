@@ -186,9 +186,12 @@ async fn explain_recommends_one_action() {
     let hub = hub(&[UNDONE]).await;
     let rollout = json!({"why": "cause", "ways": [{"command": "first"}, {"command": "second"}]});
     for (mut status, expected) in [
-        (json!({"needsFix": true}), "Recommended: fix or revert the commit\nOther options:\n    first\n    second\n"),
-        (json!({"waitingFor": "Decision"}), "Recommended: first\nOther options:\n    second\n"),
-        (json!({"waitingFor": "Soak", "phase": "Progressing"}), "No action is needed. Optional: first\n"),
+        (
+            json!({"fix": "fix or revert the commit"}),
+            "Recommended: fix or revert the commit\nOther options:\n    first\n    second\n",
+        ),
+        (json!({"automatic": false}), "Recommended: first\nOther options:\n    second\n"),
+        (json!({"automatic": true}), "No action is needed. Optional: first\n"),
     ] {
         status["rollout"] = rollout.clone();
         explain(&hub, 1, status);

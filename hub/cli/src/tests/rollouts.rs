@@ -51,7 +51,7 @@ fn explanation(phase: &str) -> Value {
 
 async fn hub() -> Hub {
     let hub = Hub::start(|_| ()).await;
-    let message = "went back to what ran before: step canary failed: windlass rollout retry argocd/r1 tries it again";
+    let message = "went back to what ran before: step canary failed";
     let old = json!({
         "phase": "RolledBack", "message": message, "finishedAt": "2026-01-01T01:00:00Z",
         "decisions": [{"decision": "approve", "by": "ann", "at": "2026-01-01T00:30:00Z"}],

@@ -118,7 +118,7 @@ mod tests {
                 result("kept", "Synced", "Sync", "Succeeded", "configured"),
                 result("old", "Pruned", "Sync", "Succeeded", "pruned"),
                 hook("check", "Sync", "Running", "created"),
-                result("of-older-agent", "", "Sync", "Failed", "exit 1"),
+                result("without-status", "", "Sync", "Failed", "exit 1"),
                 result("notify", "", "PostSync", "", ""),
             ]}},
         }});
@@ -132,7 +132,7 @@ mod tests {
                 ["kept", "Synced", "Healthy", "", "configured"],
                 ["old", "Pruned", "", "", "pruned"],
                 ["check", "Running", "", "Sync", "Back-off pulling image \"chekc:1\""],
-                ["of-older-agent", "Failed", "", "", "exit 1"],
+                ["without-status", "Failed", "", "", "exit 1"],
             ]
         );
     }

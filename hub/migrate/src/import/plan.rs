@@ -135,12 +135,15 @@ impl ImportPlan {
         found
     }
 
-    /// Returns the step after which the hub's `argocd-cm` makes Applications skip Argo CD's components, with its effect.
-    pub fn step_that_skips_argo_cd(&self, hub: &HubObjects) -> Option<(&ImportStep, Outcome)> {
+    /// Returns the step after which the hub's `argocd-cm` makes Applications skip Argo CD's components.
+    pub fn step_that_skips_argo_cd(&self, hub: &HubObjects) -> Option<&ImportStep> {
         let id = shown_name(Kind::ConfigMap, &hub.control_namespace, SETTINGS_CONFIG_MAP);
         let (step, effect) = self.steps.iter().find(|(step, _)| step.id == id)?;
-        let outcome = *effect.as_ref().ok()?;
-        is_skipped_in(&self.rules.merge(step, hub.objects.get(&id)).object).then_some((step, outcome))
+        if effect.is_ok() && is_skipped_in(&self.rules.merge(step, hub.objects.get(&id)).object) {
+            Some(step)
+        } else {
+            None
+        }
     }
 
     /// Returns a cut-over cluster that an ApplicationSet in `namespace` would deploy to, or whose Application it would adopt.

@@ -434,8 +434,8 @@ fn only_an_import_that_leaves_the_setting_on_needs_current_hubs() {
     let mut fake = FakeHub::new(Vec::new());
     let before = fake.hub.clone();
     let plan = fake.import(objects(&Entries::new()), false);
-    let found = plan.step_that_skips_argo_cd(&before).map(|(step, outcome)| (step.id.as_str(), outcome));
-    assert_eq!(found, Some((SETTINGS, Outcome::Created)));
+    let found = plan.step_that_skips_argo_cd(&before).map(|step| step.id.as_str());
+    assert_eq!(found, Some(SETTINGS));
     fake.store(objects(&Entries::new()));
     let before = fake.hub.clone();
     assert!(fake.import(objects(&Entries::new()), false).step_that_skips_argo_cd(&before).is_none());

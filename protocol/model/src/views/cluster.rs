@@ -7,10 +7,11 @@ use crate::{
         AGENT_VERSION_FACT, API_SERVER_ERROR, DISK_ERROR, HUB_ADDRESSES_FACT, KUBERNETES_VERSION_FACT, LEASE_WARNING,
         TRANSPORT_FACT, WRITES_BLOCKED,
     },
+    version::ProductVersion,
 };
 
 view! {
-    /// A Cluster of any state version.
+    /// A Cluster.
     pub struct ClusterRef<'a> {
         metadata: MetadataRef<'a> = "metadata",
         spec: ClusterSpecRef<'a> = "spec",
@@ -24,6 +25,19 @@ impl<'a> ClusterRef<'a> {
     pub fn phase(self) -> OpenEnum<'a, ClusterPhase> {
         let phase = self.status().phase();
         if phase.is_missing() { OpenEnum::parse(ClusterPhase::Pending.as_str()) } else { phase }
+    }
+
+    /// Returns whether an agent has enrolled, and has not been revoked.
+    #[must_use]
+    pub fn has_agent(self) -> bool {
+        self.phase() != ClusterPhase::Pending && self.phase() != ClusterPhase::Revoked
+    }
+
+    /// Returns the version that the agent last reported, if hubs of this build send such an agent no assignments.
+    #[must_use]
+    pub fn too_old_agent(self) -> Option<ProductVersion> {
+        let version: ProductVersion = self.status().facts().agent_version().parse().ok()?;
+        if self.has_agent() && version < ProductVersion::OLDEST_PEER { Some(version) } else { None }
     }
 }
 
@@ -87,9 +101,9 @@ view! {
     pub struct FactsRef<'a> {
         kubernetes_version: &'a str = KUBERNETES_VERSION_FACT,
         agent_version: &'a str = AGENT_VERSION_FACT,
-        /// Returns the hub addresses that the agent knows, or `None` if the agent is too old to report them.
-        hub_addresses: Option<Vec<&'a str>> = HUB_ADDRESSES_FACT,
-        /// Returns the transport of the connection. Agents that report none support only QUIC.
+        /// Returns the hub addresses that the agent knows.
+        hub_addresses: Vec<&'a str> = HUB_ADDRESSES_FACT,
+        /// Returns the transport of the connection.
         transport: &'a str = TRANSPORT_FACT,
         api_server_error: &'a str = API_SERVER_ERROR,
         disk_error: &'a str = DISK_ERROR,

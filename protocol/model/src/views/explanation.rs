@@ -12,20 +12,17 @@ view! {
         phase: OpenEnum<'a, RolloutPhase> = "phase",
         /// Returns the activity or wait of the rollout as a whole.
         wait: WaitRef<'a> = "rollout",
-        waiting_for: OpenEnum<'a, WaitingFor> = "waitingFor",
         /// Returns a newer commit for which no rollout can start, for example because of an invalid RolloutPolicy.
         blocked_commit: Option<&'a str> = "held",
-        /// Returns whether a newer change is about to start a rollout, or `None` below state version 7.
+        /// Returns whether a newer change is about to start a rollout, or `None` for a Rollout without steps.
         is_newer_starting: Option<bool> = "newerStarting",
-        /// Returns whether the next step is to fix or revert the change, or `None` below state version 7.
-        needs_fix: Option<bool> = "needsFix",
-        /// Returns the advice that goes with [`Self::needs_fix`].
+        /// Returns the advice to fix or revert the change, if that is the next step.
         fix: Option<&'a str> = "fix",
-        /// Returns whether the rollout continues without a user, or `None` below state version 8.
-        is_automatic: Option<bool> = "automatic",
+        /// Returns whether neither the rollout nor a newer commit needs a user's help.
+        is_automatic: bool = "automatic",
         /// Returns the recommended action, if it is not the first suggested command.
         advice: Option<&'a str> = "advice",
-        /// Returns the number of Applications that are rolling back or rolled back, or `None` below state version 7.
+        /// Returns the number of Applications that are rolling back or rolled back, or `None` for a Rollout without steps.
         undone: Option<u64> = "undone",
         steps: Vec<StepReportRef<'a>> = "steps",
         members: Vec<MemberReportRef<'a>> = "members",

@@ -15,7 +15,7 @@ view! {
 }
 
 impl<'a> RollbackRef<'a> {
-    /// Returns the field of a whole RolloutExplanation object. An older hub does not set it.
+    /// Returns the field of a whole RolloutExplanation object. A Rollout without steps has none.
     #[must_use]
     pub fn of(explanation: &'a serde_json::Value) -> Option<Self> {
         explanation.get("status")?.get("rollback").map(Self::new)

@@ -6,7 +6,7 @@ use super::{MetadataRef, OpenEnum, view};
 use crate::resource::{RolloutCause, RolloutPhase, WaitingFor};
 
 view! {
-    /// A Rollout of any state version.
+    /// A Rollout.
     pub struct RolloutRef<'a> {
         metadata: MetadataRef<'a> = "metadata",
         spec: RolloutSpecRef<'a> = "spec",
@@ -88,8 +88,7 @@ view! {
     pub struct RolloutStatusRef<'a> {
         /// Returns the phase, which is missing immediately after the Rollout is created.
         phase: OpenEnum<'a, RolloutPhase> = "phase",
-        /// Returns the position among the rollouts of one owner and repository. A Rollout without steps has none, and
-        /// neither has any Rollout below state version 7.
+        /// Returns the position among the rollouts of one owner and repository. A Rollout without steps has none.
         number: Option<u64> = "number",
         repository: &'a str = "repository",
         /// Returns the one-based position of the current step.

@@ -1,4 +1,4 @@
-//! Tests of the views against the schemas, and against the objects of older and newer hubs.
+//! Tests of the views against the schemas, and against objects with missing or unknown fields.
 
 use serde_json::json;
 

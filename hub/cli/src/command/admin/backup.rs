@@ -290,7 +290,6 @@ async fn list(client: &Client, options: &ListBackups, output: &mut Output) -> Re
     if !text("retentionError").is_empty() {
         output.print_message(format!("Warning: old backups were not deleted: {}", text("retentionError")));
     }
-    // Older hubs record an incomplete backup as a success.
     if !text("lastMissing").is_empty() {
         return Err(Failure::new("the last scheduled backup is incomplete").into());
     }

@@ -16,8 +16,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
-use windlass_decide::agents::rules::argo_cd::SkipObstacle;
-use windlass_hub_core::{app_of_apps::SKIP_ARGO_CD_SETTING, feature::Feature};
+use windlass_hub_core::app_of_apps::SKIP_ARGO_CD_SETTING;
 use windlass_migrate::{
     export::is_accounts,
     findings::{self, Support},
@@ -36,10 +35,7 @@ use self::tokens::{ImportedTokens, TokenImport};
 use crate::{
     args::Global,
     client::{Client, Query, path},
-    command::{
-        hub::STATUS,
-        migrate::{self, live::ArgoCdFlags},
-    },
+    command::migrate::{self, live::ArgoCdFlags},
     failure::Failure,
     output::{Output, clean},
 };
@@ -192,18 +188,8 @@ async fn check_plan(client: &Client, options: &Import, plan: &ImportPlan, hub: &
         );
         return Err(Failure::new(message).into());
     }
-    let Some((step, outcome)) = plan.step_that_skips_argo_cd(hub) else { return Ok(()) };
+    let Some(step) = plan.step_that_skips_argo_cd(hub) else { return Ok(()) };
     let refusal = || format!("nothing was imported, because the import needs {SKIP_ARGO_CD_SETTING}");
-    // An older hub accepts the setting, and ignores it.
-    let status = match client.get(STATUS).await {
-        // This user's import does not write the setting.
-        Err(error) if error.is_forbidden() && outcome == Outcome::Unchanged => return Ok(()),
-        status => status.with_context(refusal)?,
-    };
-    let version = status.pointer("/status/stateVersion").and_then(Value::as_u64).and_then(|it| u32::try_from(it).ok());
-    if !version.is_some_and(|version| Feature::ParentSettings.is_in(version)) {
-        return Err(Failure::new(format!("{}: {}", refusal(), SkipObstacle::OlderHub)).into());
-    }
     objects::put(client, &plan.rules, step, true).await.map(drop).with_context(refusal)
 }
 
@@ -324,7 +310,7 @@ impl Importer<'_> {
         let (settings, applications) = plan.steps.split_at(first.unwrap_or(plan.steps.len()));
         // Without a record, the next import would take an interrupted one for that of an earlier Windlass version.
         self.save_record(output).await?;
-        let skipping = plan.step_that_skips_argo_cd(self.hub).map(|(step, _)| &step.id);
+        let skipping = plan.step_that_skips_argo_cd(self.hub).map(|step| &step.id);
         for (step, effect) in settings {
             let known = self.failures.len();
             self.write(step, effect, output).await?;

@@ -71,7 +71,7 @@ async fn import(client: &Client, file: &Path, options: &Import) -> Result<String
     );
     let path = format!("{}/report", client::path(Kind::Cluster, None, Some(&cluster)));
     let mut request = json!({"report": text, "replaceAgent": options.replace_agent});
-    // Hubs that know no kits refuse the field.
+    // The key approves the enrolment of an agent that a kit has installed.
     if report.kit.is_some() && options.key.is_some() {
         json::set(&mut request, &["key"], json!(key));
     }

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde_json::{Value, json};
@@ -71,8 +71,13 @@ pub(crate) struct RevokeKit {
 pub(super) async fn create(client: &Client, options: CreateKit, output: &mut Output) -> Result<()> {
     let (cluster, keys) = (&options.cluster, KitKeys::generate()?);
     let binary = warnings::read_agent(&options.agent_binary, &options.images.platforms)?;
-    let registry = serves_default_mirror(&binary).then(|| options.listen_registry.unwrap_or(REGISTRY_DEFAULT));
-    let settings = registry.map(|address| built_in_settings(address, false, &keys.registry_password()));
+    ensure!(
+        serves_default_mirror(&binary),
+        "cannot use {}: it is too old for a kit; use the windlass-agent of this Windlass version",
+        options.agent_binary.display()
+    );
+    let registry = options.listen_registry.unwrap_or(REGISTRY_DEFAULT);
+    let settings = built_in_settings(registry, false, &keys.registry_password());
     let (id, recipient) = (keys.id()?, keys.age_key()?.recipient().to_string());
     let request = |is_dry_run: bool| json!({"id": id, "recipient": recipient, "replaceAgent": options.replace_agent, "dryRun": is_dry_run});
     let (endpoint, refused) = (kit_path(cluster), || format!("cannot create a kit for cluster '{cluster}'"));
@@ -104,16 +109,8 @@ pub(super) async fn create(client: &Client, options: CreateKit, output: &mut Out
     output.line(format!("Kit:        {}", id.short()))?;
     output.line(format!("Checksum:   {checksum}"))?;
     output.line(format!("Passphrase: {}", passphrase.expose()))?;
-    match settings {
-        Some(settings) => {
-            let when = "Configure the nodes before `install`, unless the site already has an agent or a registry.";
-            format!("\n{when}\n{settings}\n").lines().try_for_each(|line| output.line(line))?;
-        }
-        None => output.print_message(
-            "warning: the agent's binary is too old to take the registry's address and password from a kit; pass \
-             --listen-registry to `install`, which prints the nodes' settings",
-        ),
-    }
+    let when = "Configure the nodes before `install`, unless the site already has an agent or a registry.";
+    format!("\n{when}\n{settings}\n").lines().try_for_each(|line| output.line(line))?;
     output.print_message(format!(
         "Wrote the kit to {}. Send the lines above separately from the drive; the passphrase is not \
          stored anywhere. At the site, run as root in that directory:",
@@ -130,7 +127,7 @@ pub(super) async fn create(client: &Client, options: CreateKit, output: &mut Out
 async fn write(
     client: &Client,
     options: &CreateKit,
-    (keys, binary, registry): (KitKeys, Vec<u8>, Option<SocketAddr>),
+    (keys, binary, registry): (KitKeys, Vec<u8>, SocketAddr),
     root_pin: String,
     output: &mut Output,
 ) -> Result<(String, Passphrase)> {
@@ -152,7 +149,7 @@ async fn write(
         keys,
         binary: Digest::of(&binary),
         unit: Digest::of(UNIT.as_bytes()),
-        registry,
+        registry: Some(registry),
     };
     let passphrase = Passphrase::from_random(random);
     Ok((Kit { secrets, binary, unit: UNIT.to_owned() }.write(directory, &passphrase)?, passphrase))

@@ -16,6 +16,7 @@ use windlass_model::{
 use crate::{
     client::{Client, Query},
     command::{
+        cluster::too_old,
         list::{self, Columns},
         now,
     },
@@ -77,9 +78,14 @@ fn row(cluster: ClusterRef<'_>, now: Millis) -> Vec<String> {
     let stopped = if was_stopped { "the agent was not running, so the last report has older statuses" } else { "" };
     let facts = cluster.status().facts().as_json();
     let problems = problems::of_facts(facts, now).join("; ");
-    // Agents report the expiry from version 0.3 on.
-    let lacks_expiry = ["0.1.", "0.2."].iter().any(|it| json::text(facts, &["agentVersion"]).starts_with(it));
+    let too_old = too_old::note(cluster).unwrap_or_default();
+    // An empty cell means that the credential never expires, but a too old agent may not report the expiry.
+    let expiry = match json::text(facts, &[CREDENTIAL_EXPIRY_FACT]) {
+        "" if cluster.too_old_agent().is_some() => "unknown",
+        expiry => expiry,
+    };
     let messages = [
+        too_old.as_str(),
         problems.as_str(),
         air_gap.transit_warning(),
         hold.as_str(),
@@ -96,7 +102,7 @@ fn row(cluster: ClusterRef<'_>, now: Millis) -> Vec<String> {
         messages.into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join("; "),
         air_gap.report_deadline().to_owned(),
         view::labels(cluster.metadata().labels()),
-        if lacks_expiry { "unknown" } else { json::text(facts, &[CREDENTIAL_EXPIRY_FACT]) }.to_owned(),
+        expiry.to_owned(),
     ]
 }
 
@@ -120,11 +126,16 @@ mod tests {
     }
 
     #[test]
-    fn an_older_agent_is_not_shown_with_a_credential_that_never_expires() {
+    fn a_too_old_agent_is_not_shown_with_a_credential_that_never_expires() {
         let expiry = |version: &str| {
-            row(ClusterRef::new(&json!({"status": {"facts": {"agentVersion": version}}})), Millis(0)).pop().unwrap()
+            row(
+                ClusterRef::new(&json!({"status": {"phase": "AirGapped", "facts": {"agentVersion": version}}})),
+                Millis(0),
+            )
+            .pop()
+            .unwrap()
         };
-        assert_eq!([expiry("0.2.0"), expiry("0.3.0")], ["unknown", ""]);
+        assert_eq!([expiry("0.2.0"), expiry("0.4.0")], ["unknown", ""]);
     }
 
     #[test]

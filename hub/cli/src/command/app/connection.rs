@@ -41,7 +41,7 @@ pub(super) fn is_missing(app: &Value) -> bool {
 
 /// Returns a hint for each Missing Application whose cluster's agent is not connected.
 ///
-/// The status alone is not enough: it does not show a recent disconnection, and older hubs do not report `AgentPending`.
+/// The status alone is not enough: it does not show a recent disconnection.
 pub(super) async fn missing_agent_hints(client: &Client, mut apps: Vec<&Value>) -> Vec<String> {
     apps.retain(|app| is_missing(app));
     agent_hints(client, apps).await

@@ -167,8 +167,6 @@ pub(super) async fn check(client: &Client, app: &Value) -> Result<()> {
     let refused = match client.create(&format!("{}/manifests", super::app_path(&super::key(app))), app).await {
         Ok(_) => return Ok(()),
         Err(ApiError::Refused { code: 422, message, .. }) => message,
-        // A hub that does not support this check reports the problem later, as a condition.
-        Err(ApiError::Refused { code: 405, .. }) => return Ok(()),
         Err(error) => return Err(error.into()),
     };
     Err(Failure::new(format!("application spec is invalid: {refused}. Use --validate=false to save it anyway")).into())

@@ -7,7 +7,7 @@ use http_body_util::BodyExt as _;
 use serde_json::Value;
 use windlass_formats::{
     json,
-    log_text::{self, LogFilter, LogPiece, Matching},
+    log_text::{self, LogPiece},
     percent,
     time::Millis,
 };
@@ -137,7 +137,7 @@ impl Logs {
         pairs.collect::<Vec<_>>().join("&")
     }
 
-    /// Prints one entry of the log stream if it passes the filters. Returns `true` if the entry marks the end of the
+    /// Prints one entry of the log stream unless it is after --until-time. Returns `true` if the entry marks the end of the
     /// stream.
     fn print(&self, line: &[u8], output: &mut Output) -> Result<bool> {
         if line.iter().all(u8::is_ascii_whitespace) {
@@ -154,11 +154,6 @@ impl Logs {
         }
         let (time, content) = (json::text(entry, &["timeStampStr"]), json::text(entry, &["content"]));
         if self.until_time.as_deref().is_some_and(|until| !time.is_empty() && seconds(time) > seconds(until)) {
-            return Ok(false);
-        }
-        // Older hubs ignore `search`.
-        let search = self.filter.as_deref().filter(|_| !self.match_case).unwrap_or_default();
-        if !LogFilter::new(search, Matching::Visible).passes(content) {
             return Ok(false);
         }
         let mut text = String::new();
@@ -235,10 +230,9 @@ mod tests {
             entry("2026-01-01T00:00:03Z", "after the end"),
         ];
         assert_eq!(printed(&Logs::default(), &entries), "Started\tup\nan ERROR \n");
-        let options = Logs { filter: Some("error".to_owned()), prefix: true, ..Logs::default() };
-        assert!(printed(&options, &entries).starts_with("[web-1] an ERROR"));
-        let options = Logs { filter: Some("!error".to_owned()), timestamps: true, ..Logs::default() };
-        assert_eq!(printed(&options, &entries), "2026-01-01T00:00:01.5Z Started\tup\n");
+        assert!(printed(&Logs { prefix: true, ..Logs::default() }, &entries).starts_with("[web-1] Started"));
+        let options = Logs { timestamps: true, ..Logs::default() };
+        assert!(printed(&options, &entries).starts_with("2026-01-01T00:00:01.5Z Started\tup\n"));
         let options = Logs { until_time: Some("2026-01-01T00:00:01Z".to_owned()), ..Logs::default() };
         assert_eq!(printed(&options, &entries), "Started\tup\n");
     }

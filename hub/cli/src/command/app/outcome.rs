@@ -173,7 +173,7 @@ fn check_results<'a>(
             problems.push(format!("{name}: {failure}"));
         } else if let Some(again) = again
             && view::sync_status(app) != "Synced"
-            // Another Application's problem fails no pipeline, also with an agent that reports OutOfSync for it.
+            // Another Application's problem fails no pipeline.
             && skipped_prunes(app).any(|(_, it)| !matches!(it, PruneSkipReason::MayHaveMoved | PruneSkipReason::Protected))
         {
             problems.extend(pending_prune_message(app, again).map(|left| format!("{name}: {left}")));

@@ -138,9 +138,10 @@ mod tests {
     }
 
     #[test]
-    fn the_command_of_an_older_hub_is_shown_as_an_override() {
-        let blocker = Blocker::new(Reason::Quarantined, "failed").ended_by("windlass app sync shop --override");
-        let (_, line) = obstacles(&serde_json::json!({"status": {"blockers": [blocker]}})).remove(0);
+    fn an_override_is_shown_after_the_remedy() {
+        let mut blockers = [Blocker::new(Reason::Quarantined, "failed").ended_by("windlass app sync shop --override")];
+        windlass_model::status::blocker::advise(&mut blockers);
+        let (_, line) = obstacles(&serde_json::json!({"status": {"blockers": blockers}})).remove(0);
         let expected = "Quarantined: failed (next step: fix or revert the commit; to override: `windlass app sync shop --override`, which ";
         assert!(line.starts_with(expected), "{line}");
     }

@@ -205,13 +205,13 @@ async fn show_enrolment_by_file(client: &Client, name: &str, verb: &str, output:
 /// Creates the Cluster or, with `--upsert`, updates the specified fields. Returns the verb to print.
 async fn store(client: &Client, name: &str, fields: &ClusterFields) -> Result<&'static str> {
     match client.create(&path(Kind::Cluster, None, None), &fields.object(name)).await {
-        Ok(stored) => confirm_mode(fields.observe, &stored).map(|()| "added"),
+        Ok(_) => Ok("added"),
         Err(error) if error.is_already_exists() && fields.upsert => {
             let patch = fields.patch();
             if patch == json!({}) {
                 return Ok("unchanged");
             }
-            confirm_mode(fields.observe, &client.patch(&path(Kind::Cluster, None, Some(name)), &patch).await?)?;
+            client.patch(&path(Kind::Cluster, None, Some(name)), &patch).await?;
             Ok("updated")
         }
         Err(error) if error.is_already_exists() => {
@@ -223,15 +223,6 @@ async fn store(client: &Client, name: &str, fields: &ClusterFields) -> Result<&'
         }
         Err(error) => Err(error.into()),
     }
-}
-
-/// Fails if observe mode was requested and the stored Cluster lacks it. An older hub drops the field with only a warning.
-pub(super) fn confirm_mode(observes: bool, stored: &Value) -> Result<()> {
-    if observes && ClusterMode::of_cluster(stored) != ClusterMode::Observe {
-        let message = "the cluster is not in observe mode, because this hub does not support the mode: upgrade the hub";
-        return Err(Failure::new(message).into());
-    }
-    Ok(())
 }
 
 pub(crate) fn pair(text: &str) -> Result<(String, String), String> {

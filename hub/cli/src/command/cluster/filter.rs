@@ -23,17 +23,6 @@ impl AgentFilter {
         self.agent_version.as_ref().is_none_or(has_version)
             && self.missing_hub_address.as_ref().is_none_or(|address| may_lack(cluster, address))
     }
-
-    /// Returns a note if some of the listed agents are only too old to report their addresses.
-    pub(super) fn note<'a>(&self, listed: impl Iterator<Item = ClusterRef<'a>>) -> Option<String> {
-        self.missing_hub_address.as_ref()?;
-        let count = listed.filter(|cluster| cluster.status().facts().hub_addresses().is_none()).count();
-        (count > 0).then(|| {
-            format!(
-                "The agents of {count} of these clusters do not report their hub addresses. Upgrade them to find out."
-            )
-        })
-    }
 }
 
 /// Returns whether a cluster's agent connects to hubs, and is not known to have `address`.
@@ -43,7 +32,7 @@ fn may_lack(cluster: ClusterRef<'_>, address: &str) -> bool {
     match cluster.phase().known() {
         Some(Pending | Revoked | AirGapped) => false,
         Some(Connected | Disconnected | Scheduled) | None => {
-            let known = cluster.status().facts().hub_addresses().unwrap_or_default();
+            let known = cluster.status().facts().hub_addresses();
             !known.iter().any(|known| known.eq_ignore_ascii_case(address))
         }
     }

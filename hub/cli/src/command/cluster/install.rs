@@ -34,7 +34,7 @@ use self::{
     target::{TargetCluster, TargetFacts},
 };
 use super::{
-    add::{ClusterFields, TokenOptions, confirm_mode},
+    add::{ClusterFields, TokenOptions},
     join::Join,
 };
 use crate::{
@@ -265,7 +265,6 @@ impl Installer<'_> {
         // The permissions come first, so that a user who may not install the agent leaves no Cluster behind.
         target.apply_permissions(name, &self.token.image, mode).await?;
         let cluster = self.bind_cluster(name, &facts.kube_system_uid).await?;
-        confirm_mode(self.fields.observe, &cluster)?;
         let uid = ClusterRef::new(&cluster).metadata().uid();
         let mut token = match token {
             Some(token) => token,

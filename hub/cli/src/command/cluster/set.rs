@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_model::resource::{ClusterMode, Kind};
 
-use super::add::{confirm_mode, pair};
+use super::add::pair;
 use crate::{
     client::{Client, path},
     failure::Failure,
@@ -87,10 +87,6 @@ pub(super) async fn run(client: &Client, options: &Set, output: &mut Output) -> 
     if patch == json!({}) {
         return Err(Failure::usage("nothing to change: pass at least one flag, such as --label KEY=VALUE").into());
     }
-    let stored = client.patch(&path(Kind::Cluster, None, Some(&options.cluster)), &patch).await?;
-    confirm_mode(options.observe == Some(true), &stored)?;
-    if options.publish_values == Some(true) && !windlass_model::cluster_values::is_publishing(&stored) {
-        return Err(Failure::new("the hub ignored --publish-values: upgrade all hubs first").into());
-    }
+    client.patch(&path(Kind::Cluster, None, Some(&options.cluster)), &patch).await?;
     output.line(format!("Cluster '{}' updated.", options.cluster))
 }

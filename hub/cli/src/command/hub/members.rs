@@ -1,16 +1,13 @@
 //! `windlass hub update-kubeconfig`, which stores the current members of the hub cluster in a kubeconfig context.
 
 use anyhow::{Context as _, Result, ensure};
-use serde_json::Value;
 
-use super::STATUS;
 use crate::{
     args::Global,
-    client::{ApiError, Client, server_url},
+    client::Client,
     failure::Failure,
     kubeconfig::{self, Files},
     output::Output,
-    view,
 };
 
 /// Points the context at the hub that responds, and lists the other members in it.
@@ -27,7 +24,10 @@ pub(crate) async fn update_kubeconfig(global: &Global, output: &mut Output) -> R
     let client = Client::new(&Global { context: Some(name.clone()), ..global.clone() }).await?;
     // Every authenticated response lists the members.
     client.get("/apis/windlass.io/v1alpha1").await?;
-    let (server, others) = (client.server(), other_hubs(&client).await?);
+    let server = client.server();
+    let others = other_hubs(&client).with_context(|| {
+        format!("the response of {server} has no list of hubs: check that no proxy removes the header windlass-hubs")
+    })?;
     kubeconfig::set_members(&mut config, &name, &server, &others).with_context(|| {
         format!("{} has no cluster entry for context {name:?}: pass --kubeconfig", target.display())
     })?;
@@ -37,18 +37,7 @@ pub(crate) async fn update_kubeconfig(global: &Global, output: &mut Output) -> R
     output.field("Other Hubs", &if others.is_empty() { "none".to_owned() } else { others.join(", ") })
 }
 
-/// Returns the URLs of the other hubs, for failover. Older hubs list them only in their status, for administrators.
-pub(crate) async fn other_hubs(client: &Client) -> Result<Vec<String>, ApiError> {
-    let members = match client.members() {
-        Some(members) => members,
-        None => listed_in_status(&client.get(STATUS).await?),
-    };
-    Ok(members.into_iter().filter(|url| *url != client.server()).collect())
-}
-
-fn listed_in_status(status: &Value) -> Vec<String> {
-    // Without `api`, a hub serves its API on the address that agents use, over TCP instead of UDP.
-    let lists = view::items(status, &["status", "hubs"]).filter_map(|hub| hub.get("api").or_else(|| hub.get("agents")));
-    let addresses = lists.filter_map(Value::as_array).flatten();
-    addresses.filter_map(|address| server_url(address.as_str()?).ok()).collect()
+/// Returns the URLs of the other hubs, for failover, if a response has listed them.
+pub(crate) fn other_hubs(client: &Client) -> Option<Vec<String>> {
+    Some(client.members()?.into_iter().filter(|url| *url != client.server()).collect())
 }

@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 use serde_json::Value;
-use windlass_decide::hubs::fitness::{LAG_ENTRIES_MAX, Problem};
 use windlass_formats::json;
 
+use super::upgrade::UpgradeFindings;
 use crate::{failure::Failure, output::Output, view};
 
 /// Returns the messages of the problems that always make a command fail.
@@ -18,13 +18,11 @@ pub(super) fn require_none<'a>(problems: impl Iterator<Item = &'a str>) -> Resul
 }
 
 /// Fails on the critical problems of a hub status. The other problems are warnings, unless `is_strict`.
-pub(super) fn check(object: &Value, is_strict: bool, output: &mut Output) -> Result<()> {
-    let mut others: Vec<String> = if json::at(object, &["status", "allProblems"]).is_some() {
-        messages(object, &["status", "allProblems"]).map(str::to_owned).collect()
-    } else {
-        member_problems(object)
-    };
+pub(super) fn check(object: &Value, upgrade: UpgradeFindings, is_strict: bool, output: &mut Output) -> Result<()> {
+    let mut others: Vec<String> = messages(object, &["status", "allProblems"]).map(str::to_owned).collect();
     others.retain(|message| critical(object).all(|it| it != message));
+    others.extend(upgrade.problems);
+    upgrade.warnings.iter().for_each(|message| output.print_message(format!("Warning: {message}")));
     if !is_strict {
         others.drain(..).for_each(|message| output.print_message(format!("Warning: {message}")));
     }
@@ -33,22 +31,4 @@ pub(super) fn check(object: &Value, is_strict: bool, output: &mut Output) -> Res
 
 fn messages<'a>(object: &'a Value, path: &'static [&'static str]) -> impl Iterator<Item = &'a str> {
     view::items(object, path).map(|problem| json::text(problem, &["message"]))
-}
-
-/// Returns the problems that follow from the list of members. An older hub does not report them, and an upgrade starts
-/// with such hubs.
-fn member_problems(object: &Value) -> Vec<String> {
-    let hubs = || view::items(object, &["status", "hubs"]);
-    let number = |hub: &Value, field: &str| hub.get(field).and_then(Value::as_u64).unwrap_or_default();
-    let newest = hubs().map(|hub| number(hub, "applied")).max().unwrap_or_default();
-    let problem = |hub: &Value| {
-        let entries = newest.saturating_sub(number(hub, "applied"));
-        let problem = if hub.get("up") == Some(&Value::Bool(true)) {
-            (entries > LAG_ENTRIES_MAX).then_some(Problem::Lagging { entries })?
-        } else {
-            Problem::Unreachable
-        };
-        Some(problem.on(number(hub, "node")).message)
-    };
-    hubs().filter_map(problem).collect()
 }

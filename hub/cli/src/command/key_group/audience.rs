@@ -29,10 +29,10 @@ pub(super) struct Audience {
 
 impl Audience {
     pub(super) async fn of(client: &Client, group: &GroupName, keys: &GroupKeys) -> Result<Self> {
-        let (record, hub) = (group.find(client).await?, epoch(client).await?);
+        let (record, epoch) = (group.find(client).await?, epoch(client).await?);
         let mut audience = Self::default();
         for (cluster, membership) in group.members(client).await? {
-            if is_entitled(keys, (record.as_ref(), hub), &cluster, &membership)
+            if is_entitled(keys, (record.as_ref(), epoch), &cluster, &membership)
                 && !has_pending_kit(client, &cluster).await?
             {
                 audience.entitled.push((cluster, membership));
@@ -40,8 +40,8 @@ impl Audience {
             }
             audience.skipped.push(manifest::name(&cluster).to_owned());
             let Some(record) = &record else { continue };
-            audience.kept.extend(kept_entry(keys, (record, hub), &cluster, &membership));
-            if is_unconfirmed(record, &cluster, hub) {
+            audience.kept.extend(kept_entry(keys, (record, epoch), &cluster, &membership));
+            if is_unconfirmed(record, &cluster, epoch) {
                 audience.unconfirmed.push(manifest::name(&cluster).to_owned());
             }
         }
@@ -67,7 +67,7 @@ async fn has_pending_kit(client: &Client, cluster: &Value) -> Result<bool> {
     match client.get(&kit_path(manifest::name(cluster))).await {
         Ok(kit) => Ok(json::at(&kit, &["status", "hasAgent"]) == Some(&Value::Bool(false))),
         Err(error) if error.is_transient() => Err(error.into()),
-        // The Cluster has had no kit, the hub predates kits, or the user may not export for it.
+        // The Cluster has had no kit, or the user may not export for it.
         Err(_) => Ok(false),
     }
 }

@@ -5,7 +5,7 @@ use windlass_airgap::report::{KEY_GROUPS_FACT, key_group_tag};
 use windlass_formats::json;
 use windlass_model::{sops::GroupMembership, views::ClusterRef};
 
-/// Returns the key groups in the last report of an air-gapped site. An agent of the previous version reports none.
+/// Returns the key groups in the last report of an air-gapped site. A site that awaits its upgrade may report none.
 fn reported_groups(cluster: &Value) -> Option<&Value> {
     json::at(cluster, &["status", "facts", KEY_GROUPS_FACT])
 }

@@ -15,14 +15,6 @@ use windlass_sops::fingerprint;
 
 use super::key_file::{GroupKeys, Roster};
 
-/// The state of the hub that decides which entries are valid.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct HubEpoch {
-    pub(super) epoch: Epoch,
-    /// Whether the hubs have yet to complete the empty entries of an earlier release.
-    pub(super) has_empty_entries: bool,
-}
-
 /// Returns the number of keys according to a group's ConfigMap.
 pub(super) fn generation(record: &Value) -> usize {
     json::text(record, &["data", "generation"]).parse().unwrap_or_default()
@@ -37,8 +29,8 @@ pub(super) fn roster(clusters: &[Value]) -> Roster {
 }
 
 /// Returns the entry of a member in the group's ConfigMap. It does not match a later Cluster with the same name.
-pub(super) fn holder(cluster: &Value, hub: HubEpoch) -> (String, Value) {
-    let identity = holder_entry(json::text(cluster, &["metadata", "uid"]), &cluster_key(cluster), hub.epoch);
+pub(super) fn holder(cluster: &Value, epoch: Epoch) -> (String, Value) {
+    let identity = holder_entry(json::text(cluster, &["metadata", "uid"]), &cluster_key(cluster), epoch);
     (holder_key(cluster), identity.into())
 }
 
@@ -47,39 +39,36 @@ pub(super) fn holder_key(cluster: &Value) -> String {
 }
 
 /// Returns whether a group's ConfigMap has an entry for a cluster that was not made in this epoch.
-pub(super) fn is_unconfirmed(record: &Value, cluster: &Value, hub: HubEpoch) -> bool {
+pub(super) fn is_unconfirmed(record: &Value, cluster: &Value, epoch: Epoch) -> bool {
     let entry = json::at(record, &["data", holder_key(cluster).as_str()]).and_then(Value::as_str);
-    let is_current =
-        |entry: &str| entry.ends_with(&format!(" {}", hub.epoch.0)) || (hub.has_empty_entries && entry.is_empty());
-    entry.is_some_and(|entry| !is_current(entry))
+    entry.is_some_and(|entry| !entry.ends_with(&format!(" {}", epoch.0)))
 }
 
 /// Returns whether a cluster may receive the newest of `keys`. `record` is the group's ConfigMap, if the hub has one.
 pub(super) fn is_entitled(
     keys: &GroupKeys,
-    (record, hub): (Option<&Value>, HubEpoch),
+    (record, epoch): (Option<&Value>, Epoch),
     cluster: &Value,
     membership: &GroupMembership,
 ) -> bool {
-    let (name, (entry, identity)) = (manifest::name(cluster), holder(cluster, hub));
+    let (name, (entry, identity)) = (manifest::name(cluster), holder(cluster, epoch));
     let Some(record) = record else { return false };
     keys.has_admitted(membership, name, ClusterRef::new(cluster).status().recipient())
         && membership.generation >= generation(record)
         && !keys.removed.contains(name)
-        && json::at(record, &["data", entry.as_str()])
-            .is_some_and(|it| *it == identity || (hub.has_empty_entries && it == ""))
+        && json::at(record, &["data", entry.as_str()]) == Some(&identity)
         && (generation(record) == keys.generation() || keys.roster.get(name) == Some(&cluster_key(cluster)))
 }
 
 /// Returns the entry of a member that a rotation skips, unless it may have been removed. Dropping it would take its keys.
 pub(super) fn kept_entry(
     keys: &GroupKeys,
-    (record, hub): (&Value, HubEpoch),
+    (record, epoch): (&Value, Epoch),
     cluster: &Value,
     membership: &GroupMembership,
 ) -> Option<(String, Value)> {
     let field = holder_key(cluster);
-    let entry = holder_entry(json::text(cluster, &["metadata", "uid"]), &membership.cluster_key, hub.epoch);
+    let entry = holder_entry(json::text(cluster, &["metadata", "uid"]), &membership.cluster_key, epoch);
     let is_member = json::text(record, &["data", field.as_str()]) == entry.as_str()
         && generation(record) == keys.generation()
         && !keys.removed.contains(manifest::name(cluster));
@@ -95,12 +84,8 @@ mod tests {
 
     use super::*;
 
-    const fn at(epoch: u64) -> HubEpoch {
-        HubEpoch { epoch: Epoch(epoch), has_empty_entries: false }
-    }
-
     fn record(generation: usize, holders: &[Value]) -> Value {
-        let mut data: serde_json::Map<String, Value> = holders.iter().map(|it| holder(it, at(1))).collect();
+        let mut data: serde_json::Map<String, Value> = holders.iter().map(|it| holder(it, Epoch(1))).collect();
         data.insert("generation".to_owned(), generation.to_string().into());
         json!({"kind": "ConfigMap", "metadata": {"name": "windlass-key-group-a"}, "data": data})
     }
@@ -117,7 +102,7 @@ mod tests {
         // Both Clusters keep their first annotation, as after an edit or a restore of the hub.
         let entitled = |keys: &GroupKeys, record: Option<&Value>| {
             let keys = GroupKeys::parse(&keys.text()).unwrap();
-            [0, 1].map(|index| is_entitled(&keys, (record, at(1)), &both[index], &annotations[index]))
+            [0, 1].map(|index| is_entitled(&keys, (record, Epoch(1)), &both[index], &annotations[index]))
         };
         let (first, mut reused) = (record(1, &both), both.clone());
         reused[1]["metadata"]["uid"] = json!("earlier");
@@ -125,8 +110,8 @@ mod tests {
         assert_eq!(entitled(&keys, Some(&record(1, &both[..1]))), [true, false], "removed on the hub");
         assert_eq!(entitled(&keys, Some(&record(1, &reused))), [true, false], "a reused name");
         assert_eq!(entitled(&keys, None), [false; 2], "the hub has lost the group");
-        assert!(!is_entitled(&keys, (Some(&first), at(2)), &both[1], &annotations[1]), "a restored hub");
-        assert_eq!([1, 2].map(|epoch| is_unconfirmed(&first, &both[1], at(epoch))), [false, true]);
+        assert!(!is_entitled(&keys, (Some(&first), Epoch(2)), &both[1], &annotations[1]), "a restored hub");
+        assert_eq!([1, 2].map(|epoch| is_unconfirmed(&first, &both[1], Epoch(epoch))), [false, true]);
         for (live, expected) in [(Some(record(1, &both[..1])), [true, false]), (None, [false; 2])] {
             let mut imported = first.clone();
             keep_membership(Kind::ConfigMap, &mut imported, live.as_ref());
@@ -137,7 +122,7 @@ mod tests {
         assert!(!GroupMembership::of_cluster(&imported).is_empty());
         keep_membership(Kind::Cluster, &mut imported, Some(&both[1]));
         assert!(GroupMembership::of_cluster(&imported).is_empty(), "an import has restored the keys");
-        let is_kept = |keys: &GroupKeys| kept_entry(keys, (&first, at(1)), &both[1], &annotations[1]).is_some();
+        let is_kept = |keys: &GroupKeys| kept_entry(keys, (&first, Epoch(1)), &both[1], &annotations[1]).is_some();
         assert!(is_kept(&keys));
         keys.removed.insert("lost".to_owned());
         assert_eq!(entitled(&keys, Some(&first)), [true, false], "removed in the key file");

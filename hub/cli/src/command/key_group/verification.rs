@@ -69,10 +69,10 @@ impl VerifiedGroups {
         Ok(Self(client.get(&format!("{STATUS}?keyGroups=true")).await?))
     }
 
-    /// Returns whether the hub accepts keys for a group without a confirmation. A hub that reports no list accepts all.
+    /// Returns whether the hub accepts keys for a group without a confirmation.
     pub(super) fn include(&self, group: &str) -> bool {
         let groups = json::at(&self.0, &["status", "verifiedKeyGroups"]).and_then(Value::as_array);
-        groups.is_none_or(|groups| groups.iter().any(|it| it.as_str() == Some(group)))
+        groups.is_some_and(|groups| groups.iter().any(|it| it.as_str() == Some(group)))
     }
 }
 

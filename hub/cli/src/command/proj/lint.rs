@@ -181,13 +181,11 @@ fn denials(admission: &Admission, app: &Value, has_clusters: bool) -> Result<BTr
     let (mut denials, permitted) = (result.denials, result.permitted.unwrap_or_default());
     // An unregistered cluster violates no rule of the project.
     denials.retain(|denial| denial.rule != ProjectRule::Cluster);
-    // A missing namespace with `CreateNamespace=true` shows only in a sync's error message. So does a forbidden write to a
-    // hub of the previous release.
+    // A missing namespace with `CreateNamespace=true` shows only in a sync's error message.
     let last = ApplicationStatus::of(app).operation_state();
     let namespace = permitted.check("", "Namespace", Scope::Cluster, "");
     let denied = ApplicationStatus::of(app).conditions().find(|it| it.kind() == conditions::WRITE_DENIED_WARNING);
-    let is_refused = namespace.is_err_and(|error| last.reports(OperationFailure::NotPermitted(&error)))
-        || (denied.is_none() && last.reports(OperationFailure::HubWriteDenied));
+    let is_refused = namespace.is_err_and(|error| last.reports(OperationFailure::NotPermitted(&error)));
     let refused =
         is_refused.then(|| last.message().to_owned()).into_iter().chain(denied.map(|it| it.message().to_owned()));
     if !has_clusters {

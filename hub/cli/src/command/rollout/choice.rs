@@ -1,6 +1,6 @@
 //! Chooses the rollout that a command applies to. An owner can have several unfinished rollouts at once.
 //!
-//! Rollouts without `status.number` come from an older hub or have no steps. At most one of those has steps remaining.
+//! Rollouts without `status.number` have no steps.
 
 use serde_json::Value;
 use windlass_decide::rollouts::images::ImageNotes;

@@ -9,7 +9,7 @@ use windlass_formats::json;
 use windlass_model::{
     application,
     application_status::ApplicationStatus,
-    resource::{Kind, MemberProgress, ROLLOUT_POLICY_ANNOTATION, RolloutCause, RolloutPhase, StepState},
+    resource::{Kind, MemberProgress, ROLLOUT_POLICY_ANNOTATION, RolloutCause, StepState},
     status::conditions,
     views::{ExplanationRef, MemberReportRef, RolloutRef, StepReportRef, SuggestedCommandRef},
 };
@@ -133,17 +133,14 @@ pub(crate) fn lines(rollout: RolloutRef<'_>, explanation: ExplanationRef<'_>, mo
 
 /// Returns one recommended action, followed by the other commands that the hub suggests.
 fn actions(explanation: ExplanationRef<'_>) -> Vec<String> {
-    // An older hub reports neither `needsFix` nor `fix`.
-    let needs_fix = explanation.needs_fix().unwrap_or_else(|| explanation.phase() == RolloutPhase::RolledBack);
-    let fix = needs_fix.then(|| explanation.fix().unwrap_or("fix or revert the commit"));
     let mut actions = explanation
         .advice()
-        .or(fix)
+        .or_else(|| explanation.fix())
         .map(clean)
         .into_iter()
         .chain(explanation.wait().commands().into_iter().map(command_line));
     let Some(first) = actions.next() else { return Vec::new() };
-    let is_optional = labels::continues_automatically(explanation);
+    let is_optional = explanation.is_automatic();
     let mut lines =
         vec![format!("{}: {first}", if is_optional { "No action is needed. Optional" } else { "Recommended" })];
     let others: Vec<String> = actions.map(|action| format!("    {action}")).collect();

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
-use windlass_model::{older_peers::without_commands, views::RolloutRef};
+use windlass_model::views::RolloutRef;
 
 use super::{choice::is_numbered, of_name, owner_and_applications};
 use crate::{
@@ -95,7 +95,7 @@ pub(super) async fn run(client: &Client, options: History, output: &mut Output) 
     Ok(())
 }
 
-/// Returns the time at which a Rollout finished, or its creation time if an older hub did not record that.
+/// Returns the time at which a Rollout finished, or its creation time if the stored Rollout lacks that time.
 fn finish_time(rollout: RolloutRef<'_>) -> String {
     let finished = rollout.status().finished_at();
     let created = rollout.metadata().creation_timestamp();
@@ -109,32 +109,18 @@ fn deciders(rollout: RolloutRef<'_>) -> String {
     decisions.collect::<Vec<_>>().join(", ")
 }
 
-/// Returns a rollout's message without the suggested commands, which no longer apply.
+/// Returns why a rollout has ended. The message of a rollout with steps also has commands, which a finished one does not need.
 fn reason(rollout: RolloutRef<'_>) -> &str {
-    if is_numbered(rollout) {
-        return rollout.status().why();
-    }
-    without_commands(rollout.status().message())
+    if is_numbered(rollout) { rollout.status().why() } else { rollout.status().message() }
 }
 
 #[cfg(test)]
 mod tests {
-    use windlass_decide::status::wording::translate;
-
     use super::*;
 
     #[test]
     fn a_typed_reason_is_shown_whole() {
         let why = "the hook failed: windlass is not installed";
         assert_eq!(reason(RolloutRef::new(&json!({"status": {"number": 1, "why": why, "message": "other"}}))), why);
-    }
-
-    #[test]
-    fn suggested_commands_are_omitted_from_stored_and_translated_messages() {
-        for command in ["retry argocd/shop-1 tries it again", "approve argocd/shop-1"] {
-            let stored = format!("step canary: windlass rollout {command}");
-            assert_eq!(without_commands(&stored), "step canary");
-            assert_eq!(without_commands(&translate(&stored)), "step canary");
-        }
     }
 }

@@ -3,7 +3,7 @@
 use windlass_hub_core::app_of_apps;
 use windlass_model::{
     resource::{CheckState, MemberProgress, RolloutPhase, WaitingFor},
-    views::{ExplanationRef, MemberReportRef, OpenEnum, RolloutRef},
+    views::{MemberReportRef, OpenEnum, RolloutRef},
 };
 
 /// Returns the display name of an Application's state.
@@ -65,13 +65,6 @@ pub(super) fn ends_automatically(phase: OpenEnum<'_, RolloutPhase>, waiting_for:
                 | (RolloutPhase::Pending, WaitingFor::Rollout)
         )
     )
-}
-
-/// Returns whether neither a rollout nor a newer commit needs a user's help.
-pub(super) fn continues_automatically(explanation: ExplanationRef<'_>) -> bool {
-    explanation.is_automatic().unwrap_or_else(|| {
-        ends_automatically(explanation.phase(), explanation.waiting_for()) && explanation.blocked_commit().is_none()
-    })
 }
 
 #[cfg(test)]

@@ -74,8 +74,8 @@ pub(super) async fn run(client: &Client, options: Rollback, output: &mut Output)
 fn return_to<'a>(target: RolloutRef<'a>, all: &'a Candidates) -> Result<Request<'a>, Failure> {
     if !is_numbered(target) {
         return Err(Failure::new(format!(
-            "cannot roll back to rollout {}: that rollout had no RolloutPolicy or steps, or it ran on a hub version \
-             that does not support --to. Revert the later commits in Git instead",
+            "cannot roll back to rollout {}: that rollout had no RolloutPolicy or steps. \
+             Revert the later commits in Git instead",
             target.qualified_name()
         )));
     }
@@ -105,7 +105,7 @@ async fn running_in<'a>(client: &Client, all: &'a Candidates, (name, step): (&st
 
 fn unsupported(flag: &str, rollout: RolloutRef<'_>) -> Failure {
     Failure::new(format!(
-        "cannot use {flag} for rollout {}: it has no RolloutPolicy or steps, or the hub must be upgraded first",
+        "cannot use {flag} for rollout {}: it has no RolloutPolicy or steps",
         rollout.qualified_name()
     ))
 }

@@ -213,8 +213,8 @@ async fn page(client: &Client, rollout: RolloutRef<'_>, output: &mut Output) -> 
         output.field("Not verified", "")?;
         exceptions.iter().try_for_each(|name| output.line(format!("- {}", clean(name))))?;
     }
-    // An older hub has no explanation endpoint, so the STATE column stays empty.
-    let document = explain::fetch(client, rollout).await.unwrap_or_default();
+    // Without an explanation, the STATE column stays empty.
+    let document = explain::find(client, rollout).await?.unwrap_or_default();
     let explanation = ExplanationRef::of(&document);
     explain::warn_unverified_steps(explanation, output);
     if let Some(pipeline) = pipeline(explanation) {

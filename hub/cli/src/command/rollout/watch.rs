@@ -15,7 +15,7 @@ use windlass_model::{
     views::{ExplanationRef, RolloutRef},
 };
 
-use super::{candidates, candidates_or_fail, choice::is_numbered, explain, labels, no_rollout, owner_and_applications};
+use super::{candidates, candidates_or_fail, choice::is_numbered, explain, no_rollout, owner_and_applications};
 use crate::{
     client::{ApiError, Client, path},
     command::now,
@@ -203,8 +203,8 @@ fn is_newer_starting(explanation: ExplanationRef<'_>, applications: &[Value]) ->
     explanation.is_newer_starting().unwrap_or_else(|| applications.iter().any(is_rollout_due))
 }
 
-/// Returns whether an older hub, which does not report `newerStarting`, is about to start a rollout for an Application.
-/// This excludes unreachable Applications and those that need a manual sync.
+/// Returns whether a rollout is about to start for an Application, for a Rollout without steps, which has no
+/// `newerStarting`. This excludes unreachable Applications and those that need a manual sync.
 fn is_rollout_due(app: &Value) -> bool {
     let is_due = |condition: ConditionView<'_>| {
         condition.kind() == conditions::ROLLOUT_PENDING && condition.cause() != Some(ConditionCause::ManualSync)
@@ -311,7 +311,7 @@ fn line(name: &str, explanation: ExplanationRef<'_>) -> String {
 
 /// Returns the reason why a rollout is waiting, followed by the commands that resolve it.
 fn why(explanation: ExplanationRef<'_>) -> String {
-    let commands = explanation.wait().commands().into_iter().filter(|_| !labels::continues_automatically(explanation));
+    let commands = explanation.wait().commands().into_iter().filter(|_| !explanation.is_automatic());
     let commands = commands.map(|suggested| match (suggested.command(), suggested.effect()) {
         (command, "") => format!("run `{command}`"),
         (command, effect) => format!("`{command}` {effect}"),

@@ -37,7 +37,7 @@ pub(super) const OTHER_OBJECTS: [ObjectFile; 4] = [
         fields: "metadata.labels spec.project spec.airGapped spec.namespaces status.phase status.lastTransitionTime \
             status.hub status.assignments status.generation status.acknowledgedGeneration status.schedule \
             status.scheduleError status.orphaned status.airGap status.facts.agentVersion status.facts.kubernetesVersion \
-            status.facts.platform status.facts.transport status.facts.hubAddresses status.facts.missingFeatures \
+            status.facts.platform status.facts.transport status.facts.hubAddresses \
             status.facts.apiServerError status.facts.diskError status.facts.writesBlocked status.facts.leaseWarning \
             status.facts.clockSkewSeconds status.facts.localHold status.facts.download",
     },

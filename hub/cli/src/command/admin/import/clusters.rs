@@ -51,13 +51,9 @@ pub(super) async fn prepare(client: &Client, plan: &ImportPlan) -> Result<Vec<St
             continue;
         }
         let patch = json!({"spec": {"mode": ClusterMode::Observe}});
-        // A hub that does not know the field drops it.
-        let problem = match client.patch(&path(Kind::Cluster, None, Some(name)), &patch).await {
-            Ok(cluster) if ClusterMode::of_cluster(&cluster) == ClusterMode::Observe => continue,
-            Ok(_) => "the hub did not store the mode; upgrade it".to_owned(),
-            Err(error) => error.to_string(),
-        };
-        failures.push(format!("cannot put the Cluster {name} into observe mode: {problem}"));
+        if let Err(error) = client.patch(&path(Kind::Cluster, None, Some(name)), &patch).await {
+            failures.push(format!("cannot put the Cluster {name} into observe mode: {error}"));
+        }
     }
     Ok(failures)
 }

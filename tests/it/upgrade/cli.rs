@@ -1,0 +1,46 @@
+//! Tests the commands that the upgrade guide runs with the new CLI against a released hub.
+
+use std::fs;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+use windlass_model::version::ProductVersion;
+use windlass_tests::scenario;
+
+use super::released_hub;
+use crate::fleet::Hub;
+
+#[test]
+fn the_new_cli_checks_a_released_hub_for_too_old_agents() -> Result<()> {
+    let Some(released) = released_hub() else { return Ok(()) };
+    scenario(async {
+        let hub = Hub::start_program(released).await?;
+        hub.add_cluster("east", "https://east.example.com").await?;
+        let backup = hub.kubeconfig.with_file_name("before.windlass-backup").display().to_string();
+        for line in
+            [&["hub", "status", "--strict"][..], &["hub", "members", "-o", "wide"], &["admin", "backup", &backup]]
+        {
+            let (code, output) = hub.windlass(line).await?;
+            ensure!(code == 0, "{line:?}: {output}");
+        }
+
+        // No agent of that version is available, so the test writes the status that the hub would store for one.
+        let status = json!({"status": {"phase": "Disconnected", "facts": {"agentVersion": "0.3.0"}}}).to_string();
+        hub.kubectl.run(&["patch", "cluster", "east", "--subresource=status", "--type=merge", "-p", &status]).await?;
+        let (code, output) = hub.windlass(&["hub", "status", "--strict", "-o", "json"]).await?;
+        let expected = json!([{"cluster": "east", "version": "0.3.0", "airGapped": false}]);
+        ensure!(code == 1 && serde_json::from_str::<Value>(&output)?["status"]["tooOldAgents"] == expected, "{output}");
+        ensure!(hub.windlass(&["hub", "status", "--strict", "--allow-old-agents"]).await?.0 == 0);
+        let (_, listed) = hub.windlass(&["cluster", "list", "--agent-version=<0.4.0"]).await?;
+        ensure!(listed.contains("agent 0.3.0 is too old"), "{listed}");
+        Ok(())
+    })
+}
+
+#[test]
+fn the_web_ui_has_the_oldest_version_of_the_hub() -> Result<()> {
+    let source = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../hub/ui/lib/status.js"))?;
+    let line = source.lines().find(|line| line.starts_with("const OLDEST_AGENT")).context("no OLDEST_AGENT")?;
+    ensure!(line.contains(&format!("\"{}\"", ProductVersion::OLDEST_PEER)), "{line}");
+    Ok(())
+}
