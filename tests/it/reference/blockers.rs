@@ -127,7 +127,7 @@ fn guide(reason: Reason) -> Option<&'static str> {
         Reason::AgentTooOld => "../how-to/upgrade.md#older-agents",
         Reason::Throttled => "limits.md#shares-of-projects",
         Reason::RenderingChanged => "../how-to/upgrade.md#applications-that-render-differently",
-        Reason::UnappliedEdits => "../how-to/upgrade.md#deploy-edits-that-never-arrived",
+        Reason::UnappliedEdits => "../CHANGELOG.md#deploy-edits-that-never-arrived",
         Reason::DeletionBlocked => "sync.md#deleting-an-application",
         Reason::DeletionPending => "rollouts.md#deleted-applications",
         Reason::DataSwap | Reason::LargePrune | Reason::DeletionNotSent => "../how-to/deletion-safeguard.md",
