@@ -15,7 +15,7 @@
 mod deltas;
 mod frames;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use windlass_engine::{DeletionProgress, StatusView};
 use windlass_formats::time::Millis;
@@ -24,12 +24,8 @@ use windlass_model::{
     status::{HealthStatus, SyncStatus},
 };
 use windlass_protocol::{
-    checks::CHECKS_CAPABILITY,
     clock::ClockOffset,
-    message::{
-        AssignmentReceipt, CHUNK_BYTES, COMPRESSED_MESSAGES_CAPABILITY, RECEIPT_MESSAGE_MAX, RELEASE_HEALTH_CAPABILITY,
-        Receipt, ReceiptUpload,
-    },
+    message::{AssignmentReceipt, CHUNK_BYTES, RECEIPT_MESSAGE_MAX, Receipt, ReceiptUpload},
 };
 
 use self::deltas::SentDetails;
@@ -126,28 +122,11 @@ enum ReportedDeletion {
     Orphaned,
 }
 
-/// One connection's position in the report queue, and the report types that its hub supports.
+/// One connection's position in the report queue.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cursor {
     sent: Option<ReceiptSeq>,
     has_started: bool,
-    /// Whether the hub supports the results of rollout checks.
-    takes_checks: bool,
-    takes_release_health: bool,
-    pub(crate) takes_compression: bool,
-}
-
-impl Cursor {
-    /// Creates a cursor at the start of the queue. `knows` returns whether the hub supports a capability.
-    pub fn new(knows: impl Fn(&str) -> bool) -> Self {
-        Self {
-            sent: None,
-            has_started: false,
-            takes_checks: knows(CHECKS_CAPABILITY),
-            takes_release_health: knows(RELEASE_HEALTH_CAPABILITY),
-            takes_compression: knows(COMPRESSED_MESSAGES_CAPABILITY),
-        }
-    }
 }
 
 impl Reporter {
@@ -345,22 +324,14 @@ impl Reporter {
         let from = cursor.sent.map_or(ReceiptSeq::ZERO, ReceiptSeq::next);
         let mut uploads = Vec::new();
         let mut receipts = Vec::new();
-        let (mut sent, mut bytes) = (BTreeSet::new(), 0_usize);
-        let takes_checks = cursor.takes_checks;
-        let is_known = |waiting: &QueuedReport| takes_checks || !matches!(waiting.receipt, Receipt::Checked { .. });
-        for (seq, waiting) in self.waiting.range(from..).filter(|(_, waiting)| is_known(waiting)).take(BATCH) {
+        let mut bytes = 0_usize;
+        for (seq, waiting) in self.waiting.range(from..).take(BATCH) {
             if let (Some((digest, content)), Some(report)) = (&waiting.detail, waiting.receipt.assignment()) {
-                if cursor.takes_compression {
-                    let detail = (*digest, content.as_slice());
-                    uploads.extend(self.sent_details.encode(&report.application, *seq, detail, is_transient(report)));
-                } else if sent.insert(*digest) {
-                    self.sent_details.forget(&report.application);
-                    uploads.extend(chunks(*digest, content));
-                }
+                let detail = (*digest, content.as_slice());
+                uploads.extend(self.sent_details.encode(&report.application, *seq, detail, is_transient(report)));
                 bytes = bytes.saturating_add(content.len());
             }
-            let receipt = waiting.receipt.clone();
-            receipts.push((*seq, if cursor.takes_release_health { receipt } else { receipt.without_release_health() }));
+            receipts.push((*seq, waiting.receipt.clone()));
             cursor.sent = Some(*seq);
             if bytes >= BATCH_DETAILS {
                 break;

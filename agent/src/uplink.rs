@@ -24,7 +24,10 @@ use tokio::{
 };
 use windlass_engine::writer::Role;
 use windlass_model::ids::Incarnation;
-use windlass_protocol::message::{Dismissal, GoAway, Retry};
+use windlass_protocol::{
+    handshake::AGENT_SOFTWARE,
+    message::{Dismissal, GoAway},
+};
 use windlass_transport::{
     backoff::ReconnectBackoff,
     endpoint::{ClientTls, Closed, Connection, DialError, Dialer},
@@ -45,9 +48,6 @@ use crate::{
     term::Term,
     writer::SharedWriter,
 };
-
-/// The name and version that the agent reports to the hub.
-pub(crate) const SOFTWARE: &str = concat!("windlass-agent/", env!("CARGO_PKG_VERSION"));
 
 /// The agent's connection to the hubs, with the state that persists between sessions.
 #[derive(Debug)]
@@ -72,8 +72,6 @@ pub(crate) struct Uplink {
     revocation: Option<Revocation>,
     /// The most recently read cluster facts, such as the Kubernetes version.
     facts: Option<serde_json::Value>,
-    /// The APIs that were last sent to a hub that does not support API reports.
-    apis_for_older_hub: Option<windlass_model::cluster_apis::ApiList>,
     /// The public age key, once it has been read.
     recipient: Option<String>,
     metrics: Arc<UplinkMetrics>,
@@ -87,8 +85,8 @@ enum SessionEnd {
     Dismissed(Dismissal),
     /// The hub requested that the agent connect to another hub.
     Away(GoAway),
-    /// The hub rejected the agent with a text message.
-    Refused { reason: String, retry: Retry },
+    /// The hub refused the session, for a reason that does not concern the agent's identity.
+    Refused(String),
     /// The checkpoint lacks a blob, so the agent must reconnect and fetch the full desired state.
     Repair,
     /// The connection or the protocol failed. `connected` is true if the hub had already accepted the session.
@@ -140,7 +138,6 @@ impl Uplink {
             has_proven_key: false,
             revocation: None,
             facts: None,
-            apis_for_older_hub: None,
             recipient: None,
             metrics: Arc::default(),
             access: watch::Sender::default(),
@@ -288,17 +285,7 @@ impl Uplink {
     ) -> NextAttempt {
         match ended {
             SessionEnd::Dismissed(dismissal) => self.handle_dismissal(dialer, hub, record, dismissal).await,
-            SessionEnd::Refused { reason, retry: Retry::Never } => {
-                // An older hub gives no typed reason. It renews the certificate of a superseded agent, but not of a revoked one.
-                self.writer.update(|writer, _| writer.handle_refused());
-                tracing::warn!(hub, reason, "the hub rejected this agent");
-                if std::mem::take(&mut self.has_proven_key) {
-                    self.handle_superseded(hub, record).await;
-                    return NextAttempt::Wait;
-                }
-                self.renew_certificate(dialer, hub, record).await
-            }
-            SessionEnd::Refused { reason, retry: Retry::Later } => {
+            SessionEnd::Refused(reason) => {
                 tracing::warn!(hub, reason, "the hub cannot accept this agent now; retrying");
                 NextAttempt::Wait
             }

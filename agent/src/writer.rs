@@ -92,7 +92,6 @@ impl SharedWriter {
 fn describe(block: WriteBlock) -> String {
     let reason = match block {
         WriteBlock::NotActive => "this process is not the active agent".to_owned(),
-        WriteBlock::Refused => "a hub has refused the agent's identity".to_owned(),
         WriteBlock::LeaseUnconfirmed | WriteBlock::NotRecorded => "this agent cannot renew its Lease".to_owned(),
         WriteBlock::Behind { checkpoint, lease } => format!(
             "the desired state on this agent's disk (epoch {}, generation {}) is older than the state that the \

@@ -14,6 +14,7 @@ mod registry;
 mod review;
 pub(crate) mod rules;
 mod session;
+mod too_old;
 mod watch;
 
 use std::{
@@ -42,6 +43,7 @@ pub use self::{
 use self::{
     outbox::{Outbox, RaftCommandLog},
     rules::RulesCache,
+    too_old::TooOldLog,
 };
 use crate::older_agents::encrypted_bundles::EncryptedBundles;
 
@@ -69,6 +71,7 @@ pub struct Gateway {
     fitness: Fitness,
     outbox: Arc<Outbox>,
     rules: Arc<RulesCache>,
+    too_old: Arc<TooOldLog>,
     /// Whether this hub has been without a leader for too long. No agents are admitted while it is set.
     cut_off: Arc<AtomicBool>,
 }
@@ -98,6 +101,7 @@ impl Gateway {
             fitness,
             outbox,
             rules: Arc::default(),
+            too_old: Arc::default(),
             cut_off: Arc::default(),
         }
     }
@@ -160,9 +164,12 @@ impl Gateway {
                         Err(error) if session::is_probe(&error) => {
                             tracing::debug!(cluster = name, %remote, "told a standby agent whether it may become active");
                         }
-                        Err(error) => {
-                            tracing::info!(cluster = name, %remote, error = format!("{error:#}"), "agent session ended");
-                        }
+                        Err(error) => match error.downcast_ref() {
+                            Some(too_old) => self.too_old.record(name, too_old),
+                            None => {
+                                tracing::info!(cluster = name, %remote, error = format!("{error:#}"), "agent session ended");
+                            }
+                        },
                     }
                     connection.close(CLOSE_SESSION, "the session ended");
                 }

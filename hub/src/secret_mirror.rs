@@ -27,10 +27,7 @@ use windlass_hub_core::{
 };
 use windlass_hub_state::{replica::Replica, sealing::Sealer, wake};
 use windlass_model::resource::Kind;
-use windlass_protocol::{
-    agent_feature::AgentFeature,
-    ask::{AGENT_RESPONSE_BYTES_MAX, AskRequest, AskScope},
-};
+use windlass_protocol::ask::{AGENT_RESPONSE_BYTES_MAX, AskRequest, AskScope};
 
 use crate::gateway::AgentRequests;
 
@@ -105,11 +102,9 @@ impl SecretMirror {
 
     async fn request(&self, source: &MirrorSource, request: AskRequest) -> anyhow::Result<Vec<Value>> {
         let key = ObjectKey::new(Kind::Cluster, "", source.cluster.as_str());
-        let cluster = self.replica.state().object(&key).map(|record| (record.uid.clone(), record.value()));
-        let (uid, cluster) =
-            cluster.context("the Cluster is not registered; check windlass.mirrorSecrets in argocd-cm")?;
-        ensure!(!AgentFeature::SecretMirror.is_missing_in(&cluster), "its agent is too old; upgrade the agent");
-        let request = ScopedRequest { request, scope: AskScope::default(), must_be_enforced: false };
+        let cluster = self.replica.state().object(&key).map(|record| record.uid.clone());
+        let uid = cluster.context("the Cluster is not registered; check windlass.mirrorSecrets in argocd-cm")?;
+        let request = ScopedRequest { request, scope: AskScope::default() };
         let (mut parts, mut text) = (self.agents.ask(&uid, request).await?, Vec::new());
         while let Some(part) = parts.next().await {
             text.extend_from_slice(&part?);

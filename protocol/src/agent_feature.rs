@@ -1,20 +1,7 @@
 //! Agent features that some Applications depend on, and how a hub detects which of them an agent lacks.
 
 use serde_json::Value;
-use windlass_model::{job_checks, resource::OBSERVE_CAPABILITY, secret_references, sops::FILES_FIELD};
-
-use crate::{
-    ask::{MIRROR_CAPABILITY, SCOPE_CAPABILITY},
-    checks::COMPLETE_RESULTS_CAPABILITY,
-    clock::TIME_CAPABILITY,
-    dependencies::DEPENDENCIES_CAPABILITY,
-    message::{
-        CLUSTER_VALUES_CAPABILITY, DISMISSAL_CAPABILITY, Hello, JOB_CHECKS_CAPABILITY, SECRET_REFERENCES_CAPABILITY,
-        WAVE_OPERATIONS_CAPABILITY,
-    },
-    rules::{ARGO_CD_COMPONENTS_CAPABILITY, CONFIRM_CONNECTION_CAPABILITY, SYNC_TIMEOUT_CAPABILITY},
-    session,
-};
+use windlass_model::{job_checks, secret_references, sops::FILES_FIELD};
 
 /// The key in `status.facts` of a Cluster that lists the features that its agent lacks. The hub sets it, not the agent.
 pub const MISSING_FEATURES_FACT: &str = "missingFeatures";
@@ -100,40 +87,14 @@ impl AgentFeature {
             Self::Dependencies => "dependencies",
             Self::Sops => "sops",
             Self::UserRollbacks => "user-rollbacks",
-            Self::WaveOperations => WAVE_OPERATIONS_CAPABILITY,
-            Self::ArgoCdComponents => ARGO_CD_COMPONENTS_CAPABILITY,
-            Self::JobChecks => JOB_CHECKS_CAPABILITY,
-            Self::ClusterValues => CLUSTER_VALUES_CAPABILITY,
-            Self::SecretReferences => SECRET_REFERENCES_CAPABILITY,
-            Self::ConfirmConnection => CONFIRM_CONNECTION_CAPABILITY,
-            Self::SyncTimeout => SYNC_TIMEOUT_CAPABILITY,
+            Self::WaveOperations => "wave-operations",
+            Self::ArgoCdComponents => "argo-cd-components",
+            Self::JobChecks => "job-checks",
+            Self::ClusterValues => "cluster-values",
+            Self::SecretReferences => "secret-references",
+            Self::ConfirmConnection => "confirm-connection",
+            Self::SyncTimeout => "sync-timeout",
         }
-    }
-
-    /// Returns the features that an agent lacks, based on the capabilities in its hello.
-    #[must_use]
-    pub fn missing_from(hello: &Hello) -> Vec<Self> {
-        let offers = |capability: &str| hello.capabilities.iter().any(|name| name == capability);
-        let is_offered = |feature: Self| match feature {
-            Self::ApplicationRules => session::supports_rules(hello),
-            Self::CompleteCheckResults => offers(COMPLETE_RESULTS_CAPABILITY),
-            Self::ScopedRequests => offers(SCOPE_CAPABILITY),
-            Self::SingleWriter => offers(DISMISSAL_CAPABILITY),
-            Self::HubTime => offers(TIME_CAPABILITY),
-            Self::ObserveMode => offers(OBSERVE_CAPABILITY),
-            Self::SecretMirror => offers(MIRROR_CAPABILITY),
-            Self::Dependencies => offers(DEPENDENCIES_CAPABILITY),
-            Self::Sops => offers(windlass_model::sops::CAPABILITY),
-            Self::UserRollbacks => offers(crate::rules::USER_ROLLBACK_CAPABILITY),
-            Self::WaveOperations => offers(WAVE_OPERATIONS_CAPABILITY),
-            Self::ArgoCdComponents => offers(ARGO_CD_COMPONENTS_CAPABILITY),
-            Self::JobChecks => offers(JOB_CHECKS_CAPABILITY),
-            Self::ClusterValues => offers(CLUSTER_VALUES_CAPABILITY),
-            Self::SecretReferences => offers(SECRET_REFERENCES_CAPABILITY),
-            Self::ConfirmConnection => offers(CONFIRM_CONNECTION_CAPABILITY),
-            Self::SyncTimeout => offers(SYNC_TIMEOUT_CAPABILITY),
-        };
-        Self::ALL.into_iter().filter(|feature| !is_offered(*feature)).collect()
     }
 
     /// Returns the features that these manifests use.
@@ -201,18 +162,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::{handshake, rules::RulesDocument};
-
-    #[test]
-    fn the_hello_of_each_version_shows_its_missing_features() {
-        let mut hello = handshake::hello("agent");
-        hello.capabilities.push(session::rules_capability(&RulesDocument::default()));
-        assert_eq!(AgentFeature::missing_from(&hello), []);
-        hello.capabilities.retain(|name| name != COMPLETE_RESULTS_CAPABILITY);
-        assert_eq!(AgentFeature::missing_from(&hello), [AgentFeature::CompleteCheckResults]);
-        hello.capabilities = vec!["ask".to_owned()];
-        assert_eq!(AgentFeature::missing_from(&hello), AgentFeature::ALL);
-    }
 
     #[test]
     fn manifests_and_reports_show_a_missing_secret_reference_feature() {

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! hub                                       agent
-//!   AskRequest::Scope --------------------->  only with SCOPE_CAPABILITY: the project's limits for the next frame
+//!   AskRequest::Scope --------------------->  the project's limits for the next frame
 //!   AskRequest ---------------------------->  the agent checks that the resource belongs to the Application
 //!   <------------------------------ Accepted  within ANSWER_SECONDS, or Failed
 //!   <---------------------- Part, Part, ...   at most CREDIT_PARTS unread parts
@@ -12,10 +12,9 @@
 //! ```
 //!
 //! The parts of a response form one byte stream of newline-terminated JSON lines. Depending on the request, each line
-//! is a [`LogLine`], an Event, a [`LiveObject`], an [`ActionOffer`] or a [`TreeNode`]. A hub sends requests only to
-//! agents that offer [`CAPABILITY`]. Credit-based flow control pauses a response whose reader is slow before it fills
-//! the QUIC connection window, so status reports are never delayed. Closing either half of the stream cancels the
-//! request.
+//! is a [`LogLine`], an Event, a [`LiveObject`], an [`ActionOffer`] or a [`TreeNode`]. Credit-based flow control pauses
+//! a response whose reader is slow before it fills the QUIC connection window, so status reports are never delayed.
+//! Closing either half of the stream cancels the request.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -23,23 +22,11 @@ use windlass_model::{ids::NamespacedName, manifest::ResourceKey, permitted::Perm
 
 use crate::{
     codec::as_bytes,
-    terminal::{TERMINAL_CAPABILITY, TERMINAL_SECONDS, TerminalId, TerminalInput, TerminalRequest},
+    terminal::{TERMINAL_SECONDS, TerminalId, TerminalInput, TerminalRequest},
 };
 
-/// The handshake capability of hubs and agents that support on-demand requests.
-pub const CAPABILITY: &str = "ask";
-/// The handshake capability of agents that accept [`AskRequest::Scope`] and enforce its limits.
-pub const SCOPE_CAPABILITY: &str = "ask-scope";
-/// The handshake capability of agents that accept [`AskRequest::MirroredSecrets`].
-pub const MIRROR_CAPABILITY: &str = "ask-mirror";
-/// The handshake capability of agents that accept [`AskRequest::NamedSecrets`].
-pub const NAMED_SECRETS_CAPABILITY: &str = "ask-named-secrets";
 /// The maximum number of Secrets that the mirror copies by name.
 pub const NAMED_SECRETS_MAX: usize = 100;
-/// The handshake capability of agents that accept [`AskRequest::SearchLogs`].
-pub const SEARCH_CAPABILITY: &str = "ask-search";
-/// The handshake capability of agents that accept [`AskRequest::Predict`].
-pub const PREDICT_CAPABILITY: &str = "ask-predict";
 /// The maximum number of concurrent requests to one agent. It is also the number of QUIC streams that a hub may open.
 pub const CONCURRENT_REQUESTS_MAX: usize = 16;
 /// The maximum number of concurrent requests to one agent that follow a log or run a terminal.
@@ -94,10 +81,10 @@ pub enum AskRequest {
     Tree { of: RequestedApplication },
     /// Patches or deletes a live resource on behalf of a user. The response has no lines.
     Change { of: RequestedApplication, object: ResourceKey, change: ObjectChange, subject: String },
-    /// The limits for the request in the next frame. Only for agents with [`SCOPE_CAPABILITY`].
+    /// The limits for the request in the next frame.
     Scope { of: RequestedApplication, scope: AskScope },
     /// Requests the repository and cluster Secrets of a namespace, with their values. The response consists of core/v1
-    /// Secrets. Only the hub itself sends this request, and only to agents with [`MIRROR_CAPABILITY`].
+    /// Secrets. Only the hub itself sends this request.
     MirroredSecrets { namespace: String },
     /// Like [`Self::Logs`], but the filter ignores case and escape sequences.
     SearchLogs { of: RequestedApplication, query: LogQuery },
@@ -357,26 +344,6 @@ impl AskRequest {
     #[must_use]
     pub const fn follow_seconds(&self) -> u64 {
         if matches!(self, Self::Terminal { .. }) { TERMINAL_SECONDS } else { FOLLOW_SECONDS }
-    }
-
-    /// Returns the handshake capability that an agent must offer to get this request.
-    #[must_use]
-    pub const fn capability(&self) -> &'static str {
-        match self {
-            Self::Logs { .. }
-            | Self::Events { .. }
-            | Self::Live { .. }
-            | Self::Actions { .. }
-            | Self::Act { .. }
-            | Self::Tree { .. }
-            | Self::Change { .. } => CAPABILITY,
-            Self::Scope { .. } => SCOPE_CAPABILITY,
-            Self::MirroredSecrets { .. } => MIRROR_CAPABILITY,
-            Self::NamedSecrets { .. } => NAMED_SECRETS_CAPABILITY,
-            Self::SearchLogs { .. } => SEARCH_CAPABILITY,
-            Self::Predict { .. } => PREDICT_CAPABILITY,
-            Self::Terminal { .. } | Self::TerminalInput { .. } => TERMINAL_CAPABILITY,
-        }
     }
 
     /// Returns a short name of the request type, for logging.

@@ -8,8 +8,6 @@ use windlass_model::manifest;
 
 /// The Cluster annotation with the maximum rate in each direction, in bits per second.
 pub const BANDWIDTH_ANNOTATION: &str = "windlass.io/bandwidth";
-/// The handshake capability of peers that support [`HubControl::Bandwidth`](crate::message::HubControl::Bandwidth).
-pub const BANDWIDTH_CAPABILITY: &str = "bandwidth";
 
 /// The lowest rate in bits per second. At this rate, one packet takes more than a second.
 const BITS_MIN: u64 = 8_000;

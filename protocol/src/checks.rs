@@ -15,10 +15,6 @@ use windlass_model::{
     manifest::ResourceKey,
 };
 
-/// The handshake capability of hubs that accept [`Receipt::Checked`](crate::message::Receipt::Checked).
-pub const CHECKS_CAPABILITY: &str = "checks";
-/// The capability of an agent that rejects partial query results and NaN series.
-pub const COMPLETE_RESULTS_CAPABILITY: &str = "complete-check-results";
 /// The interval at which an agent repeats each check.
 pub const CHECK_INTERVAL: Millis = Millis::from_secs(15);
 /// The maximum number of characters of an error message or value in a check result, so that it fits into a status

@@ -2,9 +2,6 @@
 
 use windlass_formats::time::Millis;
 
-/// The handshake capability of peers that support [`HubControl::Time`](crate::message::HubControl::Time).
-pub const TIME_CAPABILITY: &str = "time";
-
 /// The key in a Cluster's `status.facts` for the seconds by which the agent's clock is ahead of the hub's (negative if
 /// behind). It is present only if the skew exceeds [`SKEW_TOLERATED`].
 pub const CLOCK_SKEW: &str = "clockSkewSeconds";

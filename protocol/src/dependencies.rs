@@ -14,8 +14,6 @@ use windlass_model::ids::{Digest, NamespacedName};
 pub const DEPENDS_ON_ANNOTATION: &str = "windlass.io/depends-on";
 /// The AppProject annotation that lists the projects whose Applications may depend on this project's Applications.
 pub const ALLOW_DEPENDANTS_ANNOTATION: &str = "windlass.io/allow-dependants";
-/// The handshake capability of agents that obey [`DependencyRules`].
-pub const DEPENDENCIES_CAPABILITY: &str = "dependencies";
 
 /// The number of entries that the hub had applied when something happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -9,8 +9,8 @@
 //! | enrolment | agent, without a certificate | [`EnrolRequest`] | [`EnrolReply`] |
 //! | on-demand request | hub | [`crate::ask::AskReply`] | [`crate::ask::AskRequest`], [`crate::ask::AskControl`] |
 //!
-//! Never remove, reorder or change a variant. Add a new variant behind a handshake capability instead. Manifests are
-//! sent as opaque bytes. `protocol/tests/golden.rs` pins the encoding.
+//! Never remove, reorder or change a variant. Append a variant, and send it only to peers whose version knows it.
+//! Manifests are sent as opaque bytes. `protocol/tests/golden.rs` pins the encoding.
 
 mod compression;
 mod dismissal;
@@ -33,20 +33,20 @@ use windlass_model::{
 };
 
 pub use self::{
-    compression::{COMPRESSED_MESSAGES_CAPABILITY, DetailBase},
-    dismissal::{DISMISSAL_CAPABILITY, Dismissal, Occupancy},
+    compression::DetailBase,
+    dismissal::{Dismissal, Occupancy},
     download::{
-        ATTACHED_CAPABILITY, AttachedBlob, BlobEncoding, BlobPart, ContentChecksum, DOWNLOAD_CAPABILITY, DOWNLOAD_FACT,
-        DeltaBase, DownloadProgress, FETCH_BYTES_MAX, FetchRequest, ResumeOffset, WantedBlob,
+        AttachedBlob, BlobEncoding, BlobPart, ContentChecksum, DOWNLOAD_FACT, DeltaBase, DownloadProgress,
+        FETCH_BYTES_MAX, FetchRequest, ResumeOffset, WantedBlob,
     },
-    receipt::{AssignmentReceipt, OperationReport, RELEASE_HEALTH_CAPABILITY, Receipt, ReleaseHealth},
+    receipt::{AssignmentReceipt, OperationReport, Receipt, ReleaseHealth},
 };
 
 /// The newest protocol version that this build supports.
 pub const PROTOCOL_VERSION: u16 = 1;
 /// The oldest protocol version that this build supports.
 pub const PROTOCOL_VERSION_MIN: u16 = 1;
-/// The maximum content size in bytes of one [`BlobReply::Chunk`] or [`ReceiptUpload::Detail`]. It bounds the time for
+/// The maximum content size in bytes of one [`BlobPart`] or [`ReceiptUpload::Detail`]. It bounds the time for
 /// which a large blob delays others.
 pub const CHUNK_BYTES: usize = 256 * 1024;
 /// The maximum number of digests in one [`BlobRequest`], which keeps the request well below the frame limit.
@@ -93,9 +93,9 @@ pub struct Hello {
     pub version_min: u16,
     /// The newest protocol version that the sender supports.
     pub version_max: u16,
-    /// The optional features that the sender supports. The receiver ignores unknown ones.
+    /// The names that peers of 0.4.0 look for, and the agent's `trust=`, `rules=` and `history=`.
     pub capabilities: Vec<String>,
-    /// The name and version of the sender's binary, for display.
+    /// The name and version of the sender's binary, such as `windlass-agent/0.4.0`.
     pub software: String,
 }
 
@@ -103,6 +103,7 @@ pub struct Hello {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AgentControl {
     /// The first frame. If two agent processes share an identity, the one with the higher incarnation wins.
+    /// [`Incarnation::ZERO`] marks a probe, which requests [`Dismissal::Standby`] and never displaces the active agent.
     Hello { hello: Hello, incarnation: Incarnation },
     /// Acknowledges the desired state on the agent's disk and requests any later changes.
     Have { epoch: Epoch, generation: Generation },
@@ -111,14 +112,12 @@ pub enum AgentControl {
     Facts { facts: Json },
     /// Requests a new certificate for the key in this DER-encoded signing request.
     Renew { signing_request: Vec<u8> },
-    /// Another message of this type, compressed against the earlier ones on this stream. Only for peers with
-    /// [`COMPRESSED_MESSAGES_CAPABILITY`].
+    /// Another message of this type, compressed against the earlier ones on this stream.
     Compressed {
         #[serde(with = "crate::codec::as_bytes")]
         frame: Vec<u8>,
     },
-    /// Requests the changes after a delta that is still being downloaded, without acknowledging it. Only for hubs with
-    /// [`DOWNLOAD_CAPABILITY`].
+    /// Requests the changes after a delta that is still being downloaded, without acknowledging it.
     Received { epoch: Epoch, generation: Generation },
     /// Acknowledges the desired state on the agent's disk, after [`Self::Received`] has requested the later changes.
     Stored { epoch: Epoch, generation: Generation },
@@ -145,8 +144,7 @@ pub enum HubControl {
     Trust { roots: String, hubs: Vec<String> },
     /// Tells the agent to compare an Application with the live state now. `hard` also clears the API discovery cache.
     Refresh { application: NamespacedName, hard: bool },
-    /// A part, of at most [`CHUNK_BYTES`], of the cluster's rules document ([`crate::rules`]). It is sent only to
-    /// agents whose hello includes the digest of their current rules.
+    /// A part, of at most [`CHUNK_BYTES`], of the cluster's rules document ([`crate::rules`]).
     Rules {
         digest: Digest,
         offset: u64,
@@ -154,31 +152,24 @@ pub enum HubControl {
         #[serde(with = "crate::codec::as_bytes")]
         content: Vec<u8>,
     },
-    /// The hub's wall-clock time, sent after its hello and then periodically. Only for agents with
-    /// [`TIME_CAPABILITY`](crate::clock::TIME_CAPABILITY).
+    /// The hub's wall-clock time, sent after its hello and then periodically.
     Time { now: Millis },
-    /// Refuses or closes the session with a typed reason. It is always the last frame. Only for agents with
-    /// [`DISMISSAL_CAPABILITY`].
+    /// Refuses or closes the session with a typed reason. It is always the last frame.
     Dismissed(Dismissal),
-    /// Another message of this type, compressed against the earlier ones on this stream. Only for peers with
-    /// [`COMPRESSED_MESSAGES_CAPABILITY`].
+    /// Another message of this type, compressed against the earlier ones on this stream.
     Compressed {
         #[serde(with = "crate::codec::as_bytes")]
         frame: Vec<u8>,
     },
-    /// Sets or removes the limit for the rate at which the agent sends in this session. Only for agents with
-    /// [`BANDWIDTH_CAPABILITY`](crate::bandwidth::BANDWIDTH_CAPABILITY).
+    /// Sets or removes the limit for the rate at which the agent sends in this session.
     Bandwidth(Option<crate::bandwidth::Bandwidth>),
-    /// The mark of the generation in the next delta. Only for agents whose hello has a
-    /// [`HistoryClaim`](history::HistoryClaim).
+    /// The mark of the generation in the next delta.
     Mark(history::HistoryMark),
-    /// Requests the releases in the agent's checkpoint. Only for agents whose hello has such a claim.
+    /// Requests the releases in the agent's checkpoint.
     ListReleases,
-    /// Requests the actions of users at a formerly air-gapped site that follow the one with this identifier. Only for
-    /// agents with [`SITE_ACTIONS_CAPABILITY`](crate::site_status::SITE_ACTIONS_CAPABILITY).
+    /// Requests the actions of users at a formerly air-gapped site that follow the one with this identifier.
     ListSiteActions { after: Option<u64> },
     /// Small blobs that the next delta probably needs. The agent uses those that it would request, and drops the others.
-    /// Only for agents with [`ATTACHED_CAPABILITY`].
     Attached(Vec<AttachedBlob>),
 }
 
@@ -373,21 +364,6 @@ pub struct Operation {
     pub initiated_by: String,
 }
 
-/// The capability of agents that accept an assignment together with its tombstone. An agent that lost its disk needs
-/// both to finish the deletion; an older agent would redeploy the Application instead.
-pub const ENDED_CAPABILITY: &str = "ended";
-
-/// The capability of an agent that obeys [`windlass_model::resource::FROM_WAVE_OPTION`].
-pub const WAVE_OPERATIONS_CAPABILITY: &str = "wave-operations";
-/// The capability of an agent that runs Jobs as rollout checks.
-pub const JOB_CHECKS_CAPABILITY: &str = "job-checks";
-/// The capability of an agent that publishes the values of its cluster.
-pub const CLUSTER_VALUES_CAPABILITY: &str = "cluster-values";
-/// The capability of an agent that resolves references to keys of the cluster's Secrets.
-pub const SECRET_REFERENCES_CAPABILITY: &str = "secret-references";
-/// The capability of peers that exchange an [`ApiReport`](windlass_model::cluster_apis::ApiReport) with the facts.
-pub const ALL_APIS_CAPABILITY: &str = "all-apis";
-
 /// An explicit instruction to delete an Application from a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tombstone {
@@ -445,16 +421,16 @@ pub enum Cascade {
 /// A message from agent to hub on the blob stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlobRequest {
-    /// Requests up to [`WANT_MAX`] blobs by digest. The agent's assignments must reference them.
+    /// Reserved. No supported agent sends it.
     Want { digests: Vec<Digest> },
-    /// Requests compressed blobs, or ranges of them. Only for hubs with [`DOWNLOAD_CAPABILITY`].
+    /// Requests up to [`WANT_MAX`] compressed blobs, or ranges of them. The agent's assignments must reference them.
     Fetch(FetchRequest),
 }
 
 /// A message from hub to agent on the blob stream. Blobs arrive in the order in which they were requested.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlobReply {
-    /// A part of a blob, of at most [`CHUNK_BYTES`]. The blob is complete when `offset + content.len()` equals `total`.
+    /// Reserved. No supported hub sends it.
     Chunk {
         digest: Digest,
         offset: u64,
@@ -483,14 +459,12 @@ pub enum ReceiptUpload {
         #[serde(with = "crate::codec::as_bytes")]
         content: Vec<u8>,
     },
-    /// Another message of this type, compressed against the earlier ones on this stream. Only for peers with
-    /// [`COMPRESSED_MESSAGES_CAPABILITY`].
+    /// Another message of this type, compressed against the earlier ones on this stream.
     Compressed {
         #[serde(with = "crate::codec::as_bytes")]
         frame: Vec<u8>,
     },
-    /// A whole [`Detail`] blob as one zstd frame, compressed against `base`. Only for hubs with
-    /// [`COMPRESSED_MESSAGES_CAPABILITY`].
+    /// A whole [`Detail`] blob as one zstd frame, compressed against `base`.
     CompressedDetail {
         base: Option<DetailBase>,
         #[serde(with = "crate::codec::as_bytes")]

@@ -42,18 +42,6 @@ pub const RULES_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// An Application has only one of the two, so that 1,000 Applications fit into a document.
 pub const ORIGIN_TEXT_BYTES_MAX: usize = 70;
 
-/// The capability of an agent that obeys [`ApplicationRules::user_rollback`].
-pub const USER_ROLLBACK_CAPABILITY: &str = "user-rollbacks";
-
-/// The capability of an agent that obeys [`ClusterRules::argo_cd_namespace`].
-pub const ARGO_CD_COMPONENTS_CAPABILITY: &str = "argo-cd-components";
-
-/// The capability of an agent that obeys [`ApplicationRules::confirmation`].
-pub const CONFIRM_CONNECTION_CAPABILITY: &str = "confirm-connection";
-
-/// The capability of an agent that obeys [`ClusterRules::sync_timeout`].
-pub const SYNC_TIMEOUT_CAPABILITY: &str = "sync-timeout";
-
 /// The key in `status.facts` of a Cluster whose agent obeys [`ApplicationRules::freeze`]. It is not a capability, because
 /// the agent of an air-gapped cluster sends no hello.
 pub const FREEZE_FACT: &str = "supportsFreeze";

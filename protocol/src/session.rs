@@ -10,25 +10,15 @@
 //!   <------------------------------ Time(now)            at once, then periodically
 //!   Have(epoch, generation) ------------->
 //!   <------------------------------ Rules(parts)         only if they differ from the agent's
-//!   <------------------------- Desired(delta, parts)     one delta in flight; the next after the next Have
-//!   Want(digests) ----------------------->  only what the assignments reference
-//!   <---------------------------- Chunk*
-//!   [checkpoint on disk]
-//!   Have(epoch, generation) ------------->  the acknowledgement
-//!   Receipts(seq..) --------------------->  commit
-//!   <---------------------- Committed(seq)
-//! ```
-//!
-//! If both sides have [`DOWNLOAD_CAPABILITY`](crate::message::DOWNLOAD_CAPABILITY), a download takes this form instead:
-//!
-//! ```text
-//!   <------------------------- Attached(blobs)        optional; if they suffice, only `Have` follows
-//!   <------------------------- Desired(delta, parts)
+//!   <------------------------- Attached(blobs)           optional; if they suffice, only `Have` follows
+//!   <------------------------- Desired(delta, parts)     one delta in flight
 //!   Received(epoch, generation) --------->  the next delta may follow at once
-//!   Fetch(blobs, byte limit) ------------>  repeated, the most urgent blobs first
+//!   Fetch(blobs, byte limit) ------------>  repeated, the most urgent blobs first; only what the assignments reference
 //!   <----------------------- Part*, End
 //!   [checkpoint of each complete Application]
 //!   Stored(epoch, generation) ----------->  the acknowledgement, once all are complete
+//!   Receipts(seq..) --------------------->  commit
+//!   <---------------------- Committed(seq)
 //! ```
 
 mod agent;
@@ -51,8 +41,7 @@ use crate::{handshake::IncompatibleVersions, message::Hello, rules::RulesDocumen
 /// The prefix of the capability in which an agent sends the digest of its trusted roots and hub addresses, so that the
 /// hub need not resend them.
 const TRUST_CAPABILITY: &str = "trust=";
-/// The prefix of the capability in which an agent sends the digest of its rules document. An agent without it does not
-/// support rules.
+/// The prefix of the capability in which an agent sends the digest of its rules document.
 const RULES_CAPABILITY: &str = "rules=";
 
 /// Returns the digest of a set of root certificates (PEM) and hub addresses.
@@ -66,21 +55,16 @@ pub fn trust_digest(roots: &str, hubs: &[String]) -> Digest {
     Digest::of(text.as_bytes())
 }
 
-/// Returns the capability string that announces the agent's current roots and hub addresses. Older hubs ignore it.
+/// Returns the capability string that announces the agent's current roots and hub addresses.
 #[must_use]
 pub fn trust_capability(roots: &str, hubs: &[String]) -> String {
     format!("{TRUST_CAPABILITY}{}", trust_digest(roots, hubs))
 }
 
-/// Returns the capability string that announces the agent's current rules document. Older hubs ignore it.
+/// Returns the capability string that announces the agent's current rules document.
 #[must_use]
 pub fn rules_capability(rules: &RulesDocument) -> String {
     format!("{RULES_CAPABILITY}{}", rules.digest)
-}
-
-/// Returns whether an agent's hello shows that it supports rules documents.
-pub(crate) fn supports_rules(hello: &Hello) -> bool {
-    announced_digest(hello, RULES_CAPABILITY).is_some()
 }
 
 /// Returns the digest in the capability that starts with `prefix`, if the hello has one.
@@ -88,9 +72,9 @@ fn announced_digest(hello: &Hello, prefix: &str) -> Option<Digest> {
     hello.capabilities.iter().find_map(|capability| capability.strip_prefix(prefix)?.parse().ok())
 }
 
-/// The error for a message that the caller handles itself if it has offered the capability.
-const NOT_NEGOTIATED: SessionError =
-    SessionError::Unexpected { message: "message", phase: "its capability has not been negotiated" };
+/// The error for a message that is reserved, or that the caller must handle or unpack itself.
+const UNSUPPORTED: SessionError =
+    SessionError::Unexpected { message: "message", phase: "no such message is supported" };
 
 /// A protocol violation by the peer. The connection is closed with this error as the reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -102,7 +86,7 @@ pub enum SessionError {
         /// The session state in which the message arrived.
         phase: &'static str,
     },
-    /// The peers have no protocol version in common.
+    /// The peer is too old, or the peers have no protocol version in common.
     #[error(transparent)]
     Incompatible(#[from] IncompatibleVersions),
     /// Received content does not match its digest.

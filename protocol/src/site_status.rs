@@ -26,8 +26,6 @@ pub const SITE_RESULTS_MAX: usize = 12;
 pub const SITE_ACTIONS_MAX: usize = 1_000;
 /// The maximum number of actions in one message or log entry.
 pub const PART_ACTIONS_MAX: usize = 100;
-/// The capability of an agent that lists its site's actions in a session.
-pub const SITE_ACTIONS_CAPABILITY: &str = "site-actions";
 
 const LAYER_PREFIX: &str = "sha256:";
 

@@ -14,8 +14,6 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use windlass_model::manifest::ResourceKey;
 
-/// The handshake capability of agents that understand terminal requests, whether or not they allow them.
-pub const TERMINAL_CAPABILITY: &str = "ask-terminal";
 /// The maximum number of open terminals per cluster. They share the slots of followed logs, and leave half of them free.
 pub const TERMINALS_MAX: usize = 4;
 /// The maximum duration of a terminal in seconds: one working day.

@@ -2,7 +2,6 @@
 
 mod argocd;
 mod mirror;
-mod older_agent;
 mod same_answers;
 
 use std::collections::BTreeSet;

@@ -84,6 +84,7 @@ mod story;
 mod support_bundle;
 mod tcp_fallback;
 mod tidy;
+mod too_old_agents;
 mod traffic;
 mod trigger_conditions;
 mod trust_store;

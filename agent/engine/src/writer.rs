@@ -54,8 +54,6 @@ pub enum Role {
 pub enum WriteBlock {
     /// The role is not [`Role::Active`].
     NotActive,
-    /// A hub refused this process without a typed reason, and no hub has admitted it since.
-    Refused,
     /// The Lease could not be acquired or renewed in time.
     LeaseUnconfirmed,
     /// The Lease does not yet record the desired-state version that the write is based on.
@@ -96,7 +94,6 @@ pub struct Writer {
     /// The string that names the Lease. It stays the same when the Cluster is removed and added again.
     lease_scope: String,
     admission: Admission,
-    is_refused: bool,
     deferral: Option<Deferral>,
     lease: LeaseState,
     sighting: Option<ObservedRenewal>,
@@ -138,7 +135,6 @@ impl Writer {
             other_cluster: None,
             lease_scope: String::new(),
             admission: Admission::Pending,
-            is_refused: false,
             deferral: None,
             sighting: None,
             denied_since: None,
@@ -179,9 +175,6 @@ impl Writer {
     pub fn permit(&self, decided_at: CheckpointVersion, now: Millis) -> Result<Option<Millis>, WriteBlock> {
         if self.role() != Role::Active {
             return Err(WriteBlock::NotActive);
-        }
-        if self.is_refused {
-            return Err(WriteBlock::Refused);
         }
         let until = match self.lease {
             LeaseState::Held { until } if now < until => Some(until),
@@ -272,17 +265,11 @@ impl Writer {
     /// Records that a hub accepted this process's session.
     pub fn handle_admitted(&mut self) {
         self.has_reached_hub = true;
-        self.is_refused = false;
         self.vacant_since = None;
         if self.admission != Admission::Revoked {
             self.admission = Admission::Admitted;
         }
         self.evaluate_trial();
-    }
-
-    /// Records that a hub permanently refused this process, for a reason that is not known yet.
-    pub const fn handle_refused(&mut self) {
-        self.is_refused = true;
     }
 
     /// Records that the agent's identity was revoked or its Cluster was removed.
@@ -304,17 +291,16 @@ impl Writer {
         self.must_discard = true;
     }
 
-    /// Records a hub's report on whether another agent is connected. `occupancy` is `None` if the hub is too old to
-    /// report it.
-    pub fn handle_probed(&mut self, occupancy: Option<Occupancy>, now: Millis) {
+    /// Records a hub's report on whether another agent is connected.
+    pub fn handle_probed(&mut self, occupancy: Occupancy, now: Millis) {
         self.has_reached_hub = true;
-        let is_vacant = occupancy == Some(Occupancy::Vacant) && now >= self.trusts_vacancy_at;
+        let is_vacant = occupancy == Occupancy::Vacant && now >= self.trusts_vacancy_at;
         self.vacant_since = is_vacant.then(|| self.vacant_since.unwrap_or(now));
         self.observe_occupancy(occupancy, is_vacant);
         let could_write = self.holds_lease(now) || self.lease == LeaseState::Denied;
         let is_free = match self.deferral {
-            Some(Deferral::LeaseUnknown) => matches!(occupancy, None | Some(Occupancy::Vacant)),
-            Some(Deferral::Displaced) => is_vacant || (occupancy == Some(Occupancy::Blocked) && could_write),
+            Some(Deferral::LeaseUnknown) => occupancy == Occupancy::Vacant,
+            Some(Deferral::Displaced) => is_vacant || (occupancy == Occupancy::Blocked && could_write),
             None => false,
         };
         if is_free && self.lease != LeaseState::Foreign {

@@ -89,8 +89,7 @@ async fn each_check_result_is_reported_once_per_application() {
         vec![question("prometheus", "rate(a[5m])", ""), question("shop", "", "/ok"), question("mimir", "a", "")];
     shared.wanted.send_replace(requested_checks(&rules(&["a", "b"], questions)));
     shared.reports.notified().await;
-    assert!(shared.reporter().next_upload(&mut Cursor::new(|_| false)).is_none(), "an older hub cannot read them");
-    let uploads = shared.reporter().next_upload(&mut Cursor::new(|_| true)).unwrap();
+    let uploads = shared.reporter().next_upload(&mut Cursor::default()).unwrap();
     let [ReceiptUpload::Receipts { receipts }] = uploads.as_slice() else { panic!("{uploads:?}") };
     let told = receipts.iter().map(|(_, receipt)| match receipt {
         Receipt::Checked { application, ordinal: Ordinal(7), check, answer, .. } => {

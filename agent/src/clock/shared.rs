@@ -5,10 +5,7 @@ use serde_json::Value;
 use tokio::{sync::watch, time::Instant};
 use windlass_engine::sync::TimeOfDay;
 use windlass_formats::{json, time::Millis};
-use windlass_protocol::{
-    clock::{CLOCK_SKEW, ClockOffset, SKEW_TOLERATED, TIME_CAPABILITY},
-    handshake::NegotiatedProtocol,
-};
+use windlass_protocol::clock::{CLOCK_SKEW, ClockOffset, SKEW_TOLERATED};
 
 use super::{
     Clock,
@@ -87,14 +84,6 @@ pub(crate) struct SessionTime {
 impl SessionTime {
     pub(crate) fn new(time: &SharedTime) -> Self {
         Self { time: time.clone(), reported_skew: None }
-    }
-
-    /// Records that the hub has accepted the session. Stops waiting for the hub's time if the hub is too old to send
-    /// it.
-    pub(crate) fn connected(&self, agreed: &NegotiatedProtocol) {
-        if !agreed.has_capability(TIME_CAPABILITY) {
-            self.time.source.send_modify(TimeSource::stop_waiting);
-        }
     }
 
     /// Records the time that the hub sent.

@@ -67,11 +67,6 @@ impl TimeSource {
         }
     }
 
-    /// Stops waiting for a hub's time, because the hub is too old to send it.
-    pub(super) const fn stop_waiting(&mut self) {
-        self.waits_until = None;
-    }
-
     pub(super) const fn end_session(&mut self) {
         self.in_session = None;
     }
@@ -162,8 +157,5 @@ mod tests {
         assert!(!is_provisional(&source, 101));
         source.restart_wait(Millis::from_secs(200));
         assert!(!is_provisional(&source, 200), "the hub's time is known");
-        let mut source = TimeSource::new(Millis(0));
-        source.stop_waiting();
-        assert!(!is_provisional(&source, 1));
     }
 }

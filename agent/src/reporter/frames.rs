@@ -6,17 +6,11 @@ use windlass_protocol::{
     message::ReceiptUpload,
 };
 
-/// Returns the frames of `uploads`, one after the other. They are compressed if there is a history.
-pub fn encode_frames(
-    uploads: Vec<ReceiptUpload>,
-    mut history: Option<&mut MessageHistory>,
-) -> Result<Vec<u8>, CodecError> {
+/// Returns the compressed frames of `uploads`, one after the other.
+pub fn encode_frames(uploads: Vec<ReceiptUpload>, history: &mut MessageHistory) -> Result<Vec<u8>, CodecError> {
     let mut frames = Vec::new();
-    for mut upload in uploads {
-        if let Some(history) = &mut history {
-            upload = history.pack(upload);
-        }
-        frames.extend(codec::encode(&upload, MAX_FRAME)?);
+    for upload in uploads {
+        frames.extend(codec::encode(&history.pack(upload), MAX_FRAME)?);
     }
     Ok(frames)
 }

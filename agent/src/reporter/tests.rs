@@ -178,7 +178,7 @@ fn an_empty_status_does_not_delay_the_first_useful_detail() {
 
 fn details(reporter: &mut Reporter) -> usize {
     let uploads = reporter.next_upload(&mut Cursor::default()).unwrap_or_default();
-    uploads.iter().filter(|upload| matches!(upload, ReceiptUpload::Detail { .. })).count()
+    uploads.iter().filter(|upload| matches!(upload, ReceiptUpload::CompressedDetail { .. })).count()
 }
 
 fn with_operation(text: &str, phase: Option<OperationPhase>, retries: u32) -> StatusView {

@@ -18,10 +18,10 @@ use windlass_model::{
     cluster_apis::ApiReport,
     ids::Digest,
     site::LOCAL_HOLD,
-    status::{API_SERVER_ERROR, API_VERSIONS_FACT, DISK_ERROR, HealthStatus, SyncStatus, WRITES_BLOCKED},
+    status::{API_SERVER_ERROR, DISK_ERROR, HealthStatus, SyncStatus, WRITES_BLOCKED},
 };
 use windlass_protocol::{
-    message::{RECEIPT_BYTES_MAX, Receipt, facts_fit},
+    message::{RECEIPT_BYTES_MAX, Receipt},
     site_status::{SITE_ACTIONS_MAX, SiteInventory},
 };
 
@@ -112,9 +112,6 @@ pub(crate) async fn write(
         report.applications.iter_mut().for_each(|status| mark_unobserved(&mut status.current, error));
     }
     Box::pin(add_contents(&mut report, site)).await?;
-    if !facts_fit(&report.facts) {
-        json::remove(&mut report.facts, &[API_VERSIONS_FACT]);
-    }
     Ok(SignedReport { text: report.sign(&key)?, summary: report.summary(&fingerprint) })
 }
 
@@ -158,13 +155,8 @@ async fn add_contents(report: &mut SiteReport, site: &Site) -> anyhow::Result<()
     Ok(())
 }
 
-/// Returns the cluster's facts, with the list of APIs that a hub without support for [`SiteReport::apis`] reads.
 async fn read_cluster_facts(site: &Site) -> Option<Value> {
-    let mut facts = timeout(FACTS_DEADLINE, read_facts(site.running.as_ref()?.port.as_ref())).await.ok()?.ok()?;
-    if let Some(apis) = served_apis(site) {
-        json::set(&mut facts, &[API_VERSIONS_FACT], json!(apis.for_older_hub()));
-    }
-    Some(facts)
+    timeout(FACTS_DEADLINE, read_facts(site.running.as_ref()?.port.as_ref())).await.ok()?.ok()
 }
 
 fn served_apis(site: &Site) -> Option<ApiReport> {
@@ -174,9 +166,7 @@ fn served_apis(site: &Site) -> Option<ApiReport> {
 
 /// Adds the facts that a connected agent sends about itself.
 async fn with_agent_facts(site: &Site, outage: Option<&str>, mut facts: Value) -> anyhow::Result<Value> {
-    json::set(&mut facts, &["agentVersion"], env!("CARGO_PKG_VERSION").into());
-    json::set(&mut facts, &[windlass_protocol::rules::FREEZE_FACT], true.into());
-    json::set(&mut facts, &[windlass_protocol::agent_feature::VERIFIED_RELEASES_FACT], true.into());
+    windlass_protocol::handshake::add_version_facts(&mut facts);
     json::set(&mut facts, &[FORMATS_FACT], json!([FORMAT_VERSION]));
     site.identity.add_kit_keys(&mut facts);
     if site.running.is_some() {

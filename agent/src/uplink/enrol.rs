@@ -14,7 +14,7 @@ use windlass_transport::{
     identity::RootPin,
 };
 
-use super::{SOFTWARE, Uplink, renew::is_untrusted};
+use super::{AGENT_SOFTWARE, Uplink, renew::is_untrusted};
 use crate::{
     cluster::{ClusterError, Freshness},
     config::Token,
@@ -112,7 +112,7 @@ impl Uplink {
     }
 
     fn enrolment_request(&self, token: &Token, signing_request: Vec<u8>) -> anyhow::Result<EnrolRequest> {
-        let (secret, software) = (token.reveal().to_owned(), SOFTWARE.to_owned());
+        let (secret, software) = (token.reveal().to_owned(), AGENT_SOFTWARE.to_owned());
         if !token.is_fleet_token() {
             return Ok(EnrolRequest::V1 { token: secret, signing_request, software });
         }

@@ -12,7 +12,7 @@ use windlass_transport::{
     identity::TrustBundle,
 };
 
-use super::{SOFTWARE, Uplink, enrol::exchange};
+use super::{AGENT_SOFTWARE, Uplink, enrol::exchange};
 use crate::identity::IdentityRecord;
 
 /// The result of a certificate renewal request.
@@ -54,7 +54,7 @@ impl Uplink {
         let request = EnrolRequest::Renew {
             cluster_uid: enrolled.cluster_uid.clone(),
             signing_request: record.key()?.signing_request()?,
-            software: SOFTWARE.to_owned(),
+            software: AGENT_SOFTWARE.to_owned(),
         };
         let tls = match record.identity()? {
             Some((identity, bundle)) => ClientTls { identity: None, ..ClientTls::enrolled(bundle, identity) },

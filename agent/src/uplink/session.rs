@@ -26,7 +26,7 @@ use windlass_model::{
 use windlass_protocol::{
     handshake,
     history::{HistoryClaim, HistoryMark, RunningReport},
-    message::{ALL_APIS_CAPABILITY, AgentControl, BlobReply, DOWNLOAD_FACT, HubControl, ReceiptReply, StreamOpen},
+    message::{AgentControl, BlobReply, DOWNLOAD_FACT, HubControl, ReceiptReply, StreamOpen},
     rules::RulesDocument,
     session::{AgentAction, AgentSession, DesiredChange, rules_capability, trust_capability},
 };
@@ -36,7 +36,9 @@ use windlass_transport::{
 };
 
 use self::{apis::SentApis, download::ProgressReport};
-use super::{HELLO_DEADLINE, SOFTWARE, SessionEnd, Uplink, is_disk_failure, renew::RenewalTerms, uploads::Uploads};
+use super::{
+    AGENT_SOFTWARE, HELLO_DEADLINE, SessionEnd, Uplink, is_disk_failure, renew::RenewalTerms, uploads::Uploads,
+};
 use crate::{
     ask::RequestHandler,
     checkpoint::{Checkpoint, CheckpointError, Position},
@@ -45,7 +47,6 @@ use crate::{
     cluster_values::{self, ValuesFollower},
     executor::Command,
     identity::IdentityRecord,
-    reporter::Cursor,
 };
 
 /// The interval for checking whether the certificate is due for renewal. It is polled instead of using one long timer,
@@ -74,12 +75,11 @@ struct Session<'a> {
     uploads: Option<Uploads>,
     /// The history of the control messages from the hub.
     received: MessageHistory,
-    /// The history of the control messages to the hub, if the hub supports compression.
-    sent: Option<MessageHistory>,
+    /// The history of the control messages to the hub.
+    sent: MessageHistory,
     /// The cluster facts that were last sent in this session, and the time at which they were sent.
     sent_facts: Option<(serde_json::Value, Instant)>,
-    /// The state of API reports, if the hub supports them.
-    sent_apis: Option<SentApis>,
+    sent_apis: SentApis,
     connected: bool,
     /// Keeps the session in the metrics, from the moment that the hub accepts it.
     counted: Option<GaugeGuard<0>>,
@@ -123,7 +123,7 @@ pub(super) async fn run(
         Err(error) => return SessionEnd::Failed { error, connected: false },
     };
     let Position { epoch, generation } = uplink.position;
-    let mut hello = handshake::hello_for_slow_links(SOFTWARE);
+    let mut hello = handshake::hello(AGENT_SOFTWARE);
     if let Some(enrolled) = &record.enrolled {
         hello.capabilities.push(trust_capability(&enrolled.roots, &enrolled.hubs));
     }
@@ -148,9 +148,9 @@ pub(super) async fn run(
         receipts: Some(receipts.0),
         uploads: None,
         received: MessageHistory::default(),
-        sent: None,
+        sent: MessageHistory::default(),
         sent_facts: None,
-        sent_apis: None,
+        sent_apis: SentApis::default(),
         connected: false,
         counted: None,
         connection: connection.clone(),
@@ -176,7 +176,7 @@ async fn last_frame(control: &mut FrameReceiver) -> Option<SessionEnd> {
     loop {
         match control.recv::<HubControl>().await.ok()?? {
             HubControl::Dismissed(dismissal) => return Some(SessionEnd::Dismissed(dismissal)),
-            HubControl::Refused { reason, retry } => return Some(SessionEnd::Refused { reason, retry }),
+            HubControl::Refused { reason, .. } => return Some(SessionEnd::Refused(reason)),
             _ => {}
         }
     }
@@ -346,15 +346,10 @@ impl Session<'_> {
         while let Some(action) = self.machine.poll() {
             match action {
                 AgentAction::Control(message) => self.control.send(&message).await?,
-                AgentAction::Blobs(request) => self.blobs.send(&request).await?,
                 AgentAction::Connected { hub, agreed } => {
-                    let cursor = Cursor::new(|capability| agreed.has_capability(capability));
-                    tracing::info!(hub = self.hub, node = hub, version = agreed.version, "connected to the hub");
+                    tracing::info!(hub = self.hub, node = hub, version = %agreed.peer, "connected to the hub");
                     self.connected = true;
-                    self.sent = cursor.takes_compression.then(MessageHistory::default);
-                    self.sent_apis = agreed.has_capability(ALL_APIS_CAPABILITY).then(SentApis::default);
                     self.counted = Some(self.uplink.metrics.open_session());
-                    self.time.connected(&agreed);
                     self.uplink.has_proven_key = false;
                     self.uplink.writer.update(|writer, _| writer.handle_admitted());
                     let Uplink { port, commands, shared, config, .. } = &self.uplink;
@@ -362,7 +357,7 @@ impl Session<'_> {
                         RequestHandler::new(Arc::clone(port), commands.clone(), Arc::clone(shared), config.allow_exec);
                     self.answers = Some(AbortOnDropHandle::new(tokio::spawn(answers.serve(self.connection.clone()))));
                     if let Some(sender) = self.receipts.take() {
-                        self.uploads = Some(Uploads::start(sender, Arc::clone(&self.uplink.shared), cursor));
+                        self.uploads = Some(Uploads::start(sender, Arc::clone(&self.uplink.shared)));
                     }
                 }
                 AgentAction::Load(digest) => self.load_index(digest).await?,
@@ -407,7 +402,7 @@ impl Session<'_> {
                 }
                 AgentAction::Leave(reason) => return Ok(Some(SessionEnd::Away(reason))),
                 AgentAction::Dismissed(dismissal) => return Ok(Some(SessionEnd::Dismissed(dismissal))),
-                AgentAction::Refused { reason, retry } => return Ok(Some(SessionEnd::Refused { reason, retry })),
+                AgentAction::Refused { reason, .. } => return Ok(Some(SessionEnd::Refused(reason))),
             }
         }
         Ok(None)
@@ -488,10 +483,8 @@ impl Session<'_> {
     async fn send_facts(&mut self) -> anyhow::Result<()> {
         let Some(mut facts) = self.uplink.facts.clone() else { return Ok(()) };
         json::set(&mut facts, &[TRANSPORT_FACT], self.connection.transport().to_string().into());
-        json::set(&mut facts, &[windlass_model::status::AGENT_VERSION_FACT], env!("CARGO_PKG_VERSION").into());
+        handshake::add_version_facts(&mut facts);
         json::set(&mut facts, &[windlass_model::status::HUB_ADDRESSES_FACT], self.uplink.hubs(self.record).into());
-        json::set(&mut facts, &[windlass_protocol::rules::FREEZE_FACT], true.into());
-        json::set(&mut facts, &[windlass_protocol::agent_feature::VERIFIED_RELEASES_FACT], true.into());
         // Send the list even if it is empty, because its presence shows that this agent supports checks.
         let endpoints: Vec<&str> = self.uplink.config.endpoints.keys().map(String::as_str).collect();
         json::set(&mut facts, &["endpoints"], endpoints.into());
@@ -521,11 +514,7 @@ impl Session<'_> {
                 json::set(&mut facts, &["trust", "issuedBelow"], root.to_string().into());
             }
         }
-        self.add_apis_for_older_hub(&mut facts);
-        // The key is long, so only hubs that receive compressed messages get it.
-        if self.sent.is_some() {
-            self.uplink.add_recipient(&mut facts).await;
-        }
+        self.uplink.add_recipient(&mut facts).await;
         cluster_values::add_to_facts(self.follower.values.borrow().as_ref(), &mut facts);
         let is_sent = self.sent_facts.as_ref().is_some_and(|(sent, at)| *sent == facts && at.elapsed() < FACTS_REPEAT);
         if is_sent && !self.are_apis_due() {
@@ -533,11 +522,7 @@ impl Session<'_> {
         }
         self.sent_facts = Some((facts.clone(), Instant::now()));
         self.add_api_report(&mut facts);
-        let mut message = AgentControl::Facts { facts: Json(facts) };
-        if let Some(history) = &mut self.sent {
-            message = history.pack(message);
-        }
-        self.control.send(&message).await?;
+        self.control.send(&self.sent.pack(AgentControl::Facts { facts: Json(facts) })).await?;
         Ok(())
     }
 

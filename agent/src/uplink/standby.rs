@@ -9,7 +9,7 @@ use windlass_engine::writer::Role;
 use windlass_model::ids::Incarnation;
 use windlass_protocol::{
     handshake,
-    message::{AgentControl, Dismissal, HubControl, Occupancy, Retry, StreamOpen},
+    message::{AgentControl, Dismissal, HubControl, StreamOpen},
 };
 use windlass_transport::{
     endpoint::{CloseCode, Dialer},
@@ -17,7 +17,7 @@ use windlass_transport::{
 };
 
 use super::{
-    HELLO_DEADLINE, LATER_ATTEMPT, SOFTWARE, Uplink, connect,
+    AGENT_SOFTWARE, HELLO_DEADLINE, LATER_ATTEMPT, Uplink, connect,
     renew::{RenewalResult, is_expired, is_untrusted},
     round::round,
     session::open,
@@ -128,21 +128,11 @@ impl Uplink {
             Ok(HubControl::Dismissed(Dismissal::Standby { newest, occupancy })) => {
                 self.newest = newest;
                 self.reinstate(record).await;
-                self.writer.update(|writer, now| writer.handle_probed(Some(occupancy), now));
+                self.writer.update(|writer, now| writer.handle_probed(occupancy, now));
             }
             Ok(HubControl::Dismissed(Dismissal::Revoked)) => self.revoke(Revocation::Revoked),
             Ok(HubControl::Dismissed(Dismissal::Removed)) => self.revoke(Revocation::Removed),
-            // An older hub admits a probe only if the cluster has never had a session.
-            Ok(HubControl::Hello { .. }) => {
-                self.writer.update(|writer, now| writer.handle_probed(Some(Occupancy::Vacant), now));
-            }
-            Ok(HubControl::Refused { retry: Retry::Never, .. }) if self.writer.role() == Role::Stopped => {
-                self.prove_key(dialer, hub, record).await?;
-            }
-            Ok(HubControl::Refused { retry: Retry::Never, .. }) => {
-                self.writer.update(|writer, now| writer.handle_probed(None, now));
-            }
-            Ok(HubControl::Refused { reason, retry: Retry::Later }) => anyhow::bail!("{reason}"),
+            Ok(HubControl::Refused { reason, .. }) => anyhow::bail!("{reason}"),
             Ok(_) => anyhow::bail!(
                 "the hub sent an unexpected response when the standby agent asked whether it may become active"
             ),
@@ -183,7 +173,7 @@ async fn probe(dialer: &Dialer, hub: &str, record: &IdentityRecord) -> anyhow::R
     let (mut send, mut receive) = open(&connection, StreamOpen::Control).await?;
     // A hub reads the hello only after all streams of a session are open.
     let _streams = (open(&connection, StreamOpen::Blobs).await?, open(&connection, StreamOpen::Receipts).await?);
-    send.send(&AgentControl::Hello { hello: handshake::hello(SOFTWARE), incarnation: Incarnation::ZERO }).await?;
+    send.send(&AgentControl::Hello { hello: handshake::hello(AGENT_SOFTWARE), incarnation: Incarnation::ZERO }).await?;
     let response = receive.recv_within::<HubControl>(connection.scaled_timeout(HELLO_DEADLINE)).await?;
     connection.close(CloseCode::DONE, "done");
     response.context("the hub closed the control stream of the agent's connection")

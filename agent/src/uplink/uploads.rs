@@ -22,11 +22,11 @@ pub(super) struct Uploads {
 }
 
 impl Uploads {
-    pub(super) fn start(sender: FrameSender, shared: Arc<ExecutorShared>, beginning: Cursor) -> Self {
+    pub(super) fn start(sender: FrameSender, shared: Arc<ExecutorShared>) -> Self {
         let again = Arc::new(Notify::new());
         let restart = Arc::clone(&again);
         let task = tokio::spawn(async move {
-            if let Err(error) = send_reports(sender, &shared, beginning, &restart).await {
+            if let Err(error) = send_reports(sender, &shared, &restart).await {
                 tracing::debug!(%error, "cannot send status reports to the hub");
             }
         });
@@ -39,26 +39,21 @@ impl Uploads {
     }
 }
 
-async fn send_reports(
-    mut sender: FrameSender,
-    shared: &ExecutorShared,
-    beginning: Cursor,
-    restart: &Notify,
-) -> Result<(), StreamError> {
-    let mut cursor = beginning;
-    let mut history = beginning.takes_compression.then(MessageHistory::default);
+async fn send_reports(mut sender: FrameSender, shared: &ExecutorShared, restart: &Notify) -> Result<(), StreamError> {
+    let mut cursor = Cursor::default();
+    let mut history = MessageHistory::default();
     loop {
         let uploads = shared.reporter().next_stamped_upload(&mut cursor, shared.time.clock().now());
         if let Some(uploads) = uploads {
             // One write lets a report share a packet with its detailed status.
-            sender.send_frame(encode_frames(uploads, history.as_mut())?.into()).await?;
+            sender.send_frame(encode_frames(uploads, &mut history)?.into()).await?;
             continue;
         }
         tokio::select! {
             () = shared.reports.notified() => {}
             () = restart.notified() => {
                 sleep(BUSY_WAIT).await;
-                cursor = beginning;
+                cursor = Cursor::default();
             }
         }
     }

@@ -198,10 +198,23 @@ mod tests {
     use super::*;
     use crate::cluster::EmbeddedCluster;
 
-    fn active() -> GatedCluster {
+    fn permitted() -> Writer {
         let mut writer = Writer::new(None, None);
         writer.handle_identity("uid", "east");
-        GatedCluster::new(Arc::new(EmbeddedCluster::new(0)), SharedWriter::new(writer))
+        writer
+    }
+
+    /// Returns an active writer that cannot reach its Lease.
+    fn unconfirmed() -> Writer {
+        let mut writer = Writer::new(Some("pod".to_owned()), None);
+        writer.handle_identity("uid", "east");
+        writer.handle_lease_unreachable();
+        writer.handle_probed(windlass_protocol::message::Occupancy::Vacant, Default::default());
+        writer
+    }
+
+    fn active() -> GatedCluster {
+        GatedCluster::new(Arc::new(EmbeddedCluster::new(0)), SharedWriter::new(permitted()))
     }
 
     #[tokio::test]
@@ -222,14 +235,14 @@ mod tests {
         let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "one", "namespace": "default"}});
         let (tenant, options) = (gate.acting_as("tenant"), DeleteOptions::default());
 
-        gate.writer.update(|writer, _| writer.handle_refused());
+        gate.writer.update(|writer, _| *writer = unconfirmed());
         let mut write = tenant.write(&target, Write::Apply(&map), WriteOptions::default());
         assert!(poll!(&mut write).is_pending());
         assert_eq!(gate.get(&target).await, Ok(None));
-        gate.writer.update(|writer, _| writer.handle_admitted());
+        gate.writer.update(|writer, _| *writer = permitted());
         write.await.unwrap();
 
-        gate.writer.update(|writer, _| writer.handle_refused());
+        gate.writer.update(|writer, _| *writer = unconfirmed());
         assert!(poll!(tenant.delete(&target, &options)).is_pending());
         assert!(gate.get(&target).await.unwrap().is_some());
     }

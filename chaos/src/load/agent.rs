@@ -21,8 +21,6 @@ use self::{cluster::LightCluster, session::SessionEnd};
 use super::agent_pool::{AgentStatistics, DialPacer};
 use crate::cluster::agent::Join;
 
-/// The software version that the agent reports to hubs.
-const SOFTWARE: &str = "windlass-chaos/load";
 /// The handshake timeout in the first round of attempts, while there are other hubs to try.
 const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(40);
@@ -36,6 +34,7 @@ pub(super) struct LightAgent {
     enrolled: AgentEnrolment,
     hubs: Vec<String>,
     position: (Epoch, Generation),
+    mark: Option<windlass_protocol::history::HistoryMark>,
     cluster: LightCluster,
     /// The agent's index, under which its sessions are recorded.
     index: u64,
@@ -53,7 +52,7 @@ impl LightAgent {
         let request = EnrolRequest::V1 {
             token: join.token.clone(),
             signing_request: key.signing_request()?,
-            software: SOFTWARE.to_owned(),
+            software: windlass_protocol::handshake::AGENT_SOFTWARE.to_owned(),
         };
         let mut random = Random::new(index);
         let hub = hubs.get(pick(&mut random, hubs.len())).context("no hub address was given")?;
@@ -69,7 +68,7 @@ impl LightAgent {
         let EnrolReply::Accepted(enrolled) = reply else { bail!("the hub refused the enrolment: {reply:?}") };
         let (position, cluster) = ((Epoch::ZERO, Generation::ZERO), LightCluster::new());
         let tls = ClientTls::enrolled(TrustBundle::from_pem(&enrolled.roots)?, Identity::new(&enrolled.chain, key)?);
-        Ok(Self { tls, enrolled, hubs, position, cluster, index, random })
+        Ok(Self { tls, enrolled, hubs, position, mark: None, cluster, index, random })
     }
 
     /// Keeps a session with one of the hubs until the future is dropped. It reconnects by the rules of a real agent.

@@ -9,16 +9,13 @@ use windlass_model::{
 };
 use windlass_protocol::{
     handshake,
-    message::{
-        AgentControl, AssignmentReceipt, BlobRequest, FACTS_BYTES_MAX, RECEIPT_BYTES_MAX, Receipt, ReceiptUpload,
-        WANT_MAX,
-    },
+    message::{AgentControl, AssignmentReceipt, FACTS_BYTES_MAX, RECEIPT_BYTES_MAX, Receipt, ReceiptUpload, WANT_MAX},
 };
 
 use super::{
     World,
     event::{Event, Stream},
-    gateway::encode,
+    gateway::{encode, fetch_request},
 };
 use crate::Trouble;
 
@@ -71,18 +68,22 @@ impl World {
             uid: uid.to_owned(),
         };
         match dice {
-            0 => control(&AgentControl::Hello { hello: handshake::hello("bad"), incarnation: Incarnation(far.0) }),
+            0 => control(&AgentControl::Hello {
+                hello: handshake::hello(handshake::AGENT_SOFTWARE),
+                incarnation: Incarnation(far.0),
+            }),
             1 => control(&AgentControl::Have { epoch: Epoch(far.0), generation: Generation(far.0) }),
             2 => control(&AgentControl::Facts { facts: Json("x".repeat(FACTS_BYTES_MAX * 2).into()) }),
             3 => (Stream::AgentControl, random.bytes16().repeat(100)),
             4 => {
-                let digests = (0..=WANT_MAX).map(|number| Digest::of(&number.to_le_bytes())).collect();
-                (Stream::AgentBlobs, encode(&BlobRequest::Want { digests }))
+                let digests = (0..=WANT_MAX).map(|number| (Digest::of(&number.to_le_bytes()), None));
+                (Stream::AgentBlobs, encode(&fetch_request(digests, u64::MAX)))
             }
             5 => {
                 // Request other clusters' bundles, which the hub must report as unavailable.
-                let digests = state.assignments().filter_map(|(_, record)| Some(record.target.as_ref()?.digest));
-                (Stream::AgentBlobs, encode(&BlobRequest::Want { digests: digests.take(WANT_MAX).collect() }))
+                let digests =
+                    state.assignments().filter_map(|(_, record)| Some((record.target.as_ref()?.digest, None)));
+                (Stream::AgentBlobs, encode(&fetch_request(digests.take(WANT_MAX), u64::MAX)))
             }
             6 => upload((0..TOO_MANY).map(|_| ended(&nobody, "nobody")).collect()),
             7 => upload(vec![ended(&nobody, &"x".repeat(RECEIPT_BYTES_MAX))]),

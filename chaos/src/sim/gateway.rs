@@ -18,7 +18,8 @@ use windlass_protocol::{
     codec, handshake,
     history::HistoryClaim,
     message::{
-        AssignmentReceipt, BlobReply, BundleIndex, CHUNK_BYTES, GoAway, HubControl, Receipt, ReceiptReply, Retry,
+        AssignmentReceipt, BlobEncoding, BlobReply, BlobRequest, BundleIndex, Dismissal, FetchRequest, GoAway,
+        HubControl, Receipt, ReceiptReply, ResumeOffset, Retry, WantedBlob,
     },
     session::{BLOB_BYTES_MAX, HubAction, HubSession},
 };
@@ -67,6 +68,15 @@ pub(crate) fn encode<T: Serialize>(message: &T) -> Vec<u8> {
     codec::to_bytes(message, FRAME_BYTES_MAX).unwrap_or_default()
 }
 
+/// Returns the request for these blobs, without bases for deltas.
+pub(crate) fn fetch_request(
+    blobs: impl Iterator<Item = (Digest, Option<ResumeOffset>)>,
+    bytes_max: u64,
+) -> BlobRequest {
+    let blobs = blobs.map(|(digest, resume)| WantedBlob { digest, base: None, resume }).collect();
+    BlobRequest::Fetch(FetchRequest { blobs, bytes_max })
+}
+
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     codec::from_bytes(bytes, FRAME_BYTES_MAX).map_err(|error| error.to_string())
 }
@@ -82,7 +92,8 @@ impl World {
     ) -> Option<u64> {
         let node = self.hubs.get(&hub).filter(|node| node.up)?;
         let generation = node.state.cluster(&cluster).map(|record| record.generation).unwrap_or_default();
-        let session = HubSession::new(handshake::hello("hub"), hub, node.state.meta().epoch, generation);
+        let session =
+            HubSession::new(handshake::hello(handshake::HUB_SOFTWARE), hub, node.state.meta().epoch, generation);
         self.next_link += 1;
         let link = Link {
             hub,
@@ -248,10 +259,10 @@ impl World {
                         link.session.handle_delta(parts);
                     }
                 }
-                HubAction::Serve(digests) => self.serve(id, hub, &cluster, digests),
+                HubAction::Fetch(request) => self.serve(id, hub, &cluster, &request),
                 HubAction::Commit(receipts) => self.commit(id, receipts),
                 HubAction::Facts(facts) => self.session_change(hub, SessionChange::Facts { cluster, facts }),
-                HubAction::Fetch(_) | HubAction::StoreDetail { .. } | HubAction::Renew(_) => {}
+                HubAction::StoreDetail { .. } | HubAction::Renew(_) => {}
             }
         }
     }
@@ -281,39 +292,44 @@ impl World {
                 self.session_change(hub, SessionChange::Connected { cluster, incarnation, serial });
             }
             Err(refusal) => {
-                // `Retry::Never` is final for the agent, so it requires a linearizable read. A lagging replica may not
+                // A dismissal is final for the agent, so it requires a linearizable read. A lagging replica may not
                 // know a certificate that another hub issued.
                 let is_behind = node.applied < self.log.len() && self.plant != Some(Plant::RefusesFromMemory);
-                let retry = if is_behind { Retry::Later } else { refusal.retry() };
-                let message = HubControl::Refused { reason: refusal.to_string(), retry };
+                let newest =
+                    node.state.cluster(&cluster).map(|record| record.incarnation).filter(|it| *it > incarnation);
+                let message = match newest {
+                    _ if is_behind => HubControl::Refused { reason: refusal.to_string(), retry: Retry::Later },
+                    Some(newest) => HubControl::Dismissed(Dismissal::Superseded { newest }),
+                    None => HubControl::Dismissed(Dismissal::Revoked),
+                };
                 self.send(id, Stream::HubControl, encode(&message));
             }
         }
     }
 
     /// Sends the requested blobs, but only those that the cluster's assignments reference.
-    fn serve(&mut self, id: u64, hub: u64, cluster: &str, digests: Vec<Digest>) {
+    fn serve(&mut self, id: u64, hub: u64, cluster: &str, request: &FetchRequest) {
         let Some(node) = self.hubs.get(&hub) else { return };
         let mut allowed: Vec<Digest> = Vec::new();
-        for (_, record) in node.state.assignments_of(cluster) {
+        for (_, record) in node.state.assignments_of(cluster).chain(node.state.endings_of(cluster)) {
             for bundle in record.bundles() {
                 allowed.push(bundle.digest);
                 allowed.extend(self.resources(bundle.digest).into_iter().map(|resource| resource.digest));
             }
         }
-        for digest in digests {
+        let mut room = request.bytes_max;
+        for wanted in &request.blobs {
+            let digest = wanted.digest;
             let content = self.blobs.get(&digest).filter(|_| allowed.contains(&digest)).map(Arc::clone);
             let Some(content) = content else {
                 self.send(id, Stream::HubBlobs, encode(&BlobReply::Unavailable { digest }));
                 continue;
             };
-            let (total, mut offset) = (content.len() as u64, 0);
-            for chunk in content.chunks(CHUNK_BYTES) {
-                let reply = BlobReply::Chunk { digest, offset, total, content: chunk.to_vec() };
-                offset += chunk.len() as u64;
-                self.send(id, Stream::HubBlobs, encode(&reply));
+            for part in wanted.parts(BlobEncoding::new(&content, None), &content, &mut room) {
+                self.send(id, Stream::HubBlobs, encode(&BlobReply::Part(part)));
             }
         }
+        self.send(id, Stream::HubBlobs, encode(&BlobReply::End));
     }
 
     /// Returns the resources of a rendered bundle.

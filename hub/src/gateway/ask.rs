@@ -18,10 +18,7 @@ use windlass_hub_core::{ObjectKey, State};
 use windlass_hub_state::replica::Replica;
 use windlass_model::resource::{ClusterPhase, Kind};
 use windlass_protocol::{
-    ask::{
-        AskControl, AskError, AskFailure, AskReply, AskRequest, AskScope, FIRST_RESPONSE_SECONDS, PART_BYTES,
-        SCOPE_CAPABILITY, STALL_SECONDS,
-    },
+    ask::{AskControl, AskError, AskFailure, AskReply, AskRequest, FIRST_RESPONSE_SECONDS, PART_BYTES, STALL_SECONDS},
     codec,
 };
 use windlass_raft::{LinkError, peers::PeerStream};
@@ -44,23 +41,25 @@ const FOLLOW_GRACE: Duration = Duration::from_secs(60);
 const FORWARD_BYTES_MAX: usize = 1 << 20;
 /// The maximum size of one response frame that is forwarded between hubs.
 const REPLY_BYTES_MAX: usize = PART_BYTES + 64 * 1024;
-/// The first state version at which every hub can decode [`Forward::V2`].
-const SCOPED_FORWARD_VERSION: u32 = 7;
 
 /// A client for sending requests to the agent of one session. Clones share the concurrency limits.
 #[derive(Clone, Debug)]
 pub(super) struct AgentClient {
     connection: Connection,
-    /// The capabilities that the hub and the agent have agreed on.
-    capabilities: Arc<[String]>,
     slots: RequestSlots,
 }
 
 /// A request for an agent, forwarded to the hub that the agent is connected to.
 #[derive(Debug, Serialize, Deserialize)]
 enum Forward {
-    V1 { cluster: String, request: Box<AskRequest> },
-    V2 { cluster: String, request: Box<ScopedRequest> },
+    /// Reserved. No supported hub sends it.
+    V1,
+    V2 {
+        cluster: String,
+        request: Box<ScopedRequest>,
+        /// Always true. A hub of 0.4.0 then refuses the request if its agent would ignore the scope.
+        must_be_enforced: bool,
+    },
 }
 
 /// Routes requests to an agent, whichever hub it is connected to. Cheap to clone.
@@ -82,33 +81,8 @@ struct ResponseReader {
 }
 
 impl AgentClient {
-    pub(super) fn new(connection: Connection, capabilities: &[String]) -> Self {
-        Self { connection, capabilities: capabilities.into(), slots: RequestSlots::new() }
-    }
-
-    fn offers(&self, capability: &str) -> bool {
-        self.capabilities.iter().any(|name| name == capability)
-    }
-
-    /// Sends a request with its scope. An agent that does not enforce scopes gets only requests whose result the hub can filter.
-    async fn ask_scoped(
-        self,
-        cluster: &str,
-        by: &Requester,
-        scoped: ScopedRequest,
-    ) -> Result<AgentResponseStream, AskError> {
-        let ScopedRequest { request, scope, must_be_enforced } = scoped;
-        if must_be_enforced && !self.offers(SCOPE_CAPABILITY) {
-            let project = &scope.permitted.project;
-            let limit = if scope.user.is_some() { "service account" } else { "permitted kinds and namespaces" };
-            let message = format!(
-                "the agent of cluster {cluster} is too old to restrict this request to the {limit} of project \
-                     {project}: upgrade the agent"
-            );
-            return Err(AskError::new(AskFailure::TooOld, message));
-        }
-        let scope = self.offers(SCOPE_CAPABILITY).then_some(scope);
-        self.ask(cluster, by, request, scope).await
+    pub(super) fn new(connection: Connection) -> Self {
+        Self { connection, slots: RequestSlots::new() }
     }
 
     /// Sends a request, and returns the response stream once the agent has accepted it.
@@ -116,20 +90,14 @@ impl AgentClient {
         self,
         cluster: &str,
         by: &Requester,
-        request: AskRequest,
-        scope: Option<AskScope>,
+        ScopedRequest { request, scope }: ScopedRequest,
     ) -> Result<AgentResponseStream, AskError> {
-        if !self.offers(request.capability()) {
-            let message =
-                format!("the agent of cluster {cluster} is too old to support this request: upgrade the agent");
-            return Err(AskError::new(AskFailure::TooOld, message));
-        }
         let (follows, permits) = (request.follows(), self.slots.acquire(cluster, by, &request)?);
         let opening = async {
             let (mut control, mut replies) = self.connection.open_bi().await?;
             // On a slow link, status reports and desired state take priority.
             control.set_priority(-1);
-            if let Some((scope, of)) = scope.zip(request.of()) {
+            if let Some(of) = request.of() {
                 control.send(&AskRequest::Scope { of: of.clone(), scope }).await?;
             }
             control.send(&request).await?;
@@ -213,18 +181,14 @@ impl AgentRequests {
         let name = state.cluster(cluster).map_or(cluster, |record| record.name.as_str());
         if let Some(asker) = self.registry.agent_client(cluster) {
             let by = Requester::of(&state, cluster, &request.request);
-            return asker.ask_scoped(name, &by, request).await;
+            return asker.ask(name, &by, request).await;
         }
         let node = self.replica.raft().identity().node;
         let holder = state.cluster(cluster).and_then(|record| record.session).filter(|holder| *holder != node);
         match (holder, self.replica.peers()) {
             (Some(holder), Some(peers)) => {
-                // An older hub refuses V2, so a request that must be enforced never reaches the agent without its scope.
-                let forward = if request.must_be_enforced || state.meta().version >= SCOPED_FORWARD_VERSION {
-                    Forward::V2 { cluster: cluster.to_owned(), request: Box::new(request) }
-                } else {
-                    Forward::V1 { cluster: cluster.to_owned(), request: Box::new(request.request) }
-                };
+                let forward =
+                    Forward::V2 { cluster: cluster.to_owned(), request: Box::new(request), must_be_enforced: true };
                 let bytes = codec::to_bytes(&forward, FORWARD_BYTES_MAX)
                     .map_err(|error| AskError::new(AskFailure::Invalid, error.to_string()))?;
                 let opening = peers.stream(holder, bytes.into(), ANSWER_DEADLINE + Duration::from_secs(2));
@@ -244,17 +208,16 @@ impl AgentRequests {
         let forward: Forward = codec::from_bytes(&request, FORWARD_BYTES_MAX).map_err(|error| {
             format!("cannot decode the agent request forwarded by another hub ({error}); upgrade the older hub")
         })?;
-        let state = self.replica.state();
-        let (Forward::V1 { cluster, .. } | Forward::V2 { cluster, .. }) = &forward;
-        let name = state.cluster(cluster).map_or(cluster, |record| &record.name).clone();
-        let by = match &forward {
-            Forward::V1 { request, .. } => Requester::of(&state, cluster, request),
-            Forward::V2 { request, .. } => Requester::of(&state, cluster, &request.request),
+        let Forward::V2 { cluster, request, .. } = forward else {
+            return Err(
+                "another hub has forwarded an agent request without its project's limits; upgrade that hub".to_owned()
+            );
         };
-        let answer = match (self.registry.agent_client(cluster).ok_or_else(|| unreachable(&state, cluster)), forward) {
-            (Err(error), _) => Err(error),
-            (Ok(asker), Forward::V1 { request, .. }) => asker.ask(&name, &by, *request, None).await,
-            (Ok(asker), Forward::V2 { request, .. }) => asker.ask_scoped(&name, &by, *request).await,
+        let state = self.replica.state();
+        let name = state.cluster(&cluster).map_or(&cluster, |record| &record.name);
+        let answer = match self.registry.agent_client(&cluster) {
+            Some(agent) => agent.ask(name, &Requester::of(&state, &cluster, &request.request), *request).await,
+            None => Err(unreachable(&state, &cluster)),
         };
         let frame = |reply: AskReply| Bytes::from(codec::to_bytes(&reply, REPLY_BYTES_MAX).unwrap_or_default());
         let failed = |AskError { reason, message }| AskReply::Failed { reason, message };

@@ -17,7 +17,10 @@ use windlass_hub_core::{
 };
 use windlass_hub_state::replica::CommandError;
 use windlass_model::{ids::Digest, resource::Kind};
-use windlass_protocol::message::{AgentEnrolment, EnrolReply, EnrolRequest, Retry, StreamOpen};
+use windlass_protocol::{
+    handshake::{self, PeerRole, PeerTooOld},
+    message::{AgentEnrolment, EnrolReply, EnrolRequest, Retry, StreamOpen},
+};
 use windlass_transport::{endpoint::Connection, identity::SubjectKey};
 
 use super::{CLOSE_TIMEOUT, Gateway};
@@ -47,6 +50,32 @@ async fn exchange(gateway: &Gateway, connection: &Connection) -> anyhow::Result<
         .await?
         .context("the agent closed the stream before sending its enrolment request")?;
     let source = connection.remote_address().to_string();
+    let reply = match check_version(&request) {
+        Ok(()) => respond(gateway, source, request).await?,
+        Err(too_old) => {
+            gateway.too_old.record(&source, &too_old);
+            // After a permanent refusal, an enrolled agent would never use the token, even once it is upgraded.
+            EnrolReply::Refused { reason: too_old.to_string(), retry: Retry::Later }
+        }
+    };
+    sender.send(&reply).await?;
+    sender.finish().await?;
+    // Wait for the reply to be delivered before the connection is closed.
+    let _ = tokio::time::timeout(connection.scaled_timeout(CLOSE_TIMEOUT), sender.delivered()).await;
+    Ok(())
+}
+
+/// Refuses to enrol an agent that could open no session. It may renew its certificate, which it needs after its upgrade.
+fn check_version(request: &EnrolRequest) -> Result<(), PeerTooOld> {
+    match request {
+        EnrolRequest::V1 { software, .. } | EnrolRequest::Fleet { software, .. } => {
+            handshake::peer_version(PeerRole::Agent, software).map(drop)
+        }
+        EnrolRequest::Renew { .. } => Ok(()),
+    }
+}
+
+async fn respond(gateway: &Gateway, source: String, request: EnrolRequest) -> anyhow::Result<EnrolReply> {
     let has_fleet_token = matches!(request, EnrolRequest::Fleet { .. });
     let (reply, software) = match request {
         EnrolRequest::V1 { token, signing_request, software } => {
@@ -86,11 +115,7 @@ async fn exchange(gateway: &Gateway, connection: &Connection) -> anyhow::Result<
             tracing::warn!(remote = source, reason, "rejected an agent's enrolment or certificate renewal");
         }
     }
-    sender.send(&reply).await?;
-    sender.finish().await?;
-    // Wait for the reply to be delivered before the connection is closed.
-    let _ = tokio::time::timeout(connection.scaled_timeout(CLOSE_TIMEOUT), sender.delivered()).await;
-    Ok(())
+    Ok(reply)
 }
 
 /// Proposes `command` for the key in a certificate signing request, and issues a certificate if the command is

@@ -31,16 +31,13 @@ use windlass_decide::{
     },
     planner,
 };
-use windlass_hub_core::{Command, State, command::ReceiptBatch, feature::Feature};
+use windlass_hub_core::{Command, State, command::ReceiptBatch};
 use windlass_hub_state::blobs::BundleError;
 use windlass_model::ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, ReceiptSeq};
 use windlass_protocol::{
     handshake,
     history::HistoryClaim,
-    message::{
-        ATTACHED_CAPABILITY, AgentControl, BlobRequest, COMPRESSED_MESSAGES_CAPABILITY, DISMISSAL_CAPABILITY,
-        ENDED_CAPABILITY, GoAway, HubControl, Receipt, ReceiptUpload, StreamOpen,
-    },
+    message::{AgentControl, BlobRequest, GoAway, HubControl, Receipt, ReceiptUpload, StreamOpen},
     session::{HubAction, HubSession},
 };
 use windlass_store::blobs::BlobLease;
@@ -107,20 +104,13 @@ struct Session {
     machine: HubSession,
     incarnation: Incarnation,
     admitted: bool,
-    /// Whether the agent understands typed reasons for the end of a session.
-    takes_dismissals: bool,
     connection: Connection,
-    /// The agreed capabilities, which determine the on-demand requests that the agent can get.
-    capabilities: Vec<String>,
-    /// Whether the agent accepts a deleted Application's last assignment together with its tombstone.
-    takes_ended: bool,
     /// The blob with the cluster's APIs in the facts that this session has last queued.
     queued_apis: Option<Digest>,
-    /// The history in the agent's hello. Agents of an earlier Windlass version present none.
-    claim: Option<HistoryClaim>,
+    /// The history in the agent's hello.
+    claim: HistoryClaim,
     /// Whether the next delta is the full state, because the agent has shown no history to compare.
     needs_full_state: bool,
-    is_history_compared: bool,
     /// The number of parts that the agent's list of releases may still have.
     awaited_reports: usize,
     /// The number of parts that the list of its site's actions may still have.
@@ -132,8 +122,7 @@ struct Session {
     /// Leases that protect status detail blobs from garbage collection until the reports that reference them are
     /// committed.
     details: VecDeque<BlobLease>,
-    /// The state of message compression, if the agent supports it.
-    histories: Option<Histories>,
+    histories: Histories,
     /// The time at which the agent's certificate expires and the session must end. A renewal in this session extends
     /// it.
     expiry: Instant,
@@ -175,21 +164,17 @@ pub(super) async fn serve(
         source: connection.remote_address().to_string(),
         incarnation: Incarnation::ZERO,
         admitted: false,
-        takes_dismissals: false,
         connection: connection.clone(),
-        capabilities: Vec::new(),
-        takes_ended: false,
         queued_apis: None,
-        claim: None,
+        claim: HistoryClaim::default(),
         needs_full_state: false,
-        is_history_compared: false,
         awaited_reports: 0,
         awaited_actions: 0,
         waiting: None,
         reports: ReportQueue::new(),
         blobs: BlobStream::new(blobs),
         details: VecDeque::new(),
-        histories: None,
+        histories: Histories::default(),
         expiry: Instant::now() + left,
         acknowledged: None,
         restrictions: SignatureRestrictions::default(),
@@ -217,8 +202,7 @@ pub(super) async fn serve(
 fn machine(gateway: &Gateway, cluster: &str) -> HubSession {
     let state = gateway.replica.state();
     let generation = state.cluster(cluster).map(|record| record.generation).unwrap_or_default();
-    let hello = handshake::hello_for_slow_links(concat!("windlass-hub/", env!("CARGO_PKG_VERSION")));
-    HubSession::new(hello, gateway.node, state.meta().epoch, generation)
+    HubSession::new(handshake::hello(handshake::HUB_SOFTWARE), gateway.node, state.meta().epoch, generation)
 }
 
 async fn open(connection: &Connection) -> anyhow::Result<(Streams, FrameSender)> {
@@ -392,7 +376,7 @@ impl Session {
         match answer {
             OutboxResult::Admitted(CommitOutcome::Committed) => {
                 self.admitted = true;
-                self.registration.set_agent_client(AgentClient::new(self.connection.clone(), &self.capabilities));
+                self.registration.set_agent_client(AgentClient::new(self.connection.clone()));
                 self.registration.admitted(self.incarnation);
                 self.machine.handle_admitted();
                 self.send_time();
@@ -426,28 +410,14 @@ impl Session {
             match action {
                 HubAction::Control(message) => streams.control.send(&self.pack(message)).await?,
                 HubAction::ReceiptReply(reply) => streams.receipts.send(&reply).await?,
-                HubAction::Admit { incarnation, agreed } => {
-                    self.capabilities.clone_from(&agreed.capabilities);
-                    self.takes_ended = agreed.has_capability(ENDED_CAPABILITY);
-                    self.takes_dismissals = agreed.has_capability(DISMISSAL_CAPABILITY);
-                    self.histories = agreed.has_capability(COMPRESSED_MESSAGES_CAPABILITY).then(Histories::default);
-                    Box::pin(self.admit(incarnation)).await?;
-                }
+                HubAction::Admit { incarnation, .. } => Box::pin(self.admit(incarnation)).await?,
                 HubAction::Acknowledged { epoch, generation } => {
-                    if !self.is_history_compared {
-                        Box::pin(self.compare_history(HistoryClaim::new((epoch, generation), None))).await?;
-                    }
                     self.gateway.outbox.acknowledged(&self.cluster, epoch, generation);
                     self.acknowledged = Some((epoch, generation));
                     self.update_restrictions();
                 }
                 HubAction::Delta { epoch, generation } => Box::pin(self.send_delta(epoch, generation)).await,
-                HubAction::Serve(digests) => {
-                    self.blobs.serve(&self.gateway, &self.cluster, BlobRequest::Want { digests })
-                }
-                HubAction::Fetch(request) => {
-                    self.blobs.serve(&self.gateway, &self.cluster, BlobRequest::Fetch(request))
-                }
+                HubAction::Fetch(request) => self.blobs.serve(&self.gateway, &self.cluster, request),
                 HubAction::Commit(receipts) => {
                     self.reports.push_reports(receipts);
                     self.commit_ready();
@@ -479,11 +449,10 @@ impl Session {
         } else {
             self.send_rules(&state);
         }
-        let delta = if self.takes_ended { desired::delta_with_deletions } else { desired::delta };
         let from = if std::mem::take(&mut self.needs_full_state) { Generation::ZERO } else { generation };
-        let mut parts = delta(&state, &self.cluster, epoch, from);
+        let mut parts = desired::delta_with_deletions(&state, &self.cluster, epoch, from);
         let newest = parts.last().map(|part| (part.epoch, part.to));
-        let missing = self.machine.missing_features().to_vec();
+        let missing = [];
         let mut others = self.gateway.encrypted.applications(&self.gateway.bundles, &missing, &parts).await;
         self.awaiting_values = planner::awaiting_agent_values(&state, &self.cluster);
         others.extend(self.awaiting_values.iter().cloned());
@@ -492,14 +461,12 @@ impl Session {
         {
             self.machine.handle_withheld(epoch, generation);
         }
-        if let Some(mark) = state.history_mark(&self.cluster).filter(|_| self.claim.is_some()) {
+        if let Some(mark) = state.history_mark(&self.cluster) {
             self.machine.send_control(HubControl::Mark(mark));
         }
-        if self.capabilities.iter().any(|name| name == ATTACHED_CAPABILITY) {
-            let attached = blobs::attached::for_delta(&self.gateway, &state, &parts);
-            if !attached.is_empty() {
-                self.machine.send_control(HubControl::Attached(attached));
-            }
+        let attached = blobs::attached::for_delta(&self.gateway, &state, &parts);
+        if !attached.is_empty() {
+            self.machine.send_control(HubControl::Attached(attached));
         }
         self.machine.handle_delta(parts);
     }
@@ -523,16 +490,8 @@ impl Session {
         if self.waiting.is_some() {
             return;
         }
-        let mut receipts = self.reports.take_ready(|ready| fitting(ready).min(report_batches::lossless_prefix(ready)));
+        let receipts = self.reports.take_ready(|ready| fitting(ready).min(report_batches::lossless_prefix(ready)));
         let Some(up_to) = receipts.iter().map(|(seq, _)| *seq).max() else { return };
-        if !self.gateway.replica.state().has(Feature::CheckAnswers) {
-            // The check was requested before a restore lowered the state version. Older hubs could not decode its
-            // result.
-            receipts.retain(|(_, receipt)| !matches!(receipt, Receipt::Checked { .. }));
-        }
-        if !self.gateway.replica.state().has(Feature::Policies) {
-            receipts = receipts.into_iter().map(|(seq, receipt)| (seq, receipt.without_release_health())).collect();
-        }
         let batch = ReceiptBatch {
             cluster: self.cluster.clone(),
             incarnation: self.incarnation,

@@ -8,8 +8,6 @@ use windlass_formats::json;
 
 use crate::manifest;
 
-/// The capability of an agent that decrypts SOPS files.
-pub const CAPABILITY: &str = "sops";
 /// The common start of the AppProject annotations below, for searching without parsing.
 pub const ANNOTATION_PREFIX: &str = "windlass.io/sops-";
 /// The AppProject annotation that lists the keys with which any file may be decrypted.

@@ -1,12 +1,7 @@
-//! The capability and types for compressed messages. The crate `windlass-compression` does the compressing.
+//! The types for compressed messages. The crate `windlass-compression` does the compressing.
 
 use serde::{Deserialize, Serialize};
 use windlass_model::ids::Digest;
-
-/// The handshake capability for the `Compressed` variants and for
-/// [`ReceiptUpload::CompressedDetail`](super::ReceiptUpload::CompressedDetail). The session state machines never see
-/// these messages, so only a caller that unpacks them may offer it.
-pub const COMPRESSED_MESSAGES_CAPABILITY: &str = "zstd-messages";
 
 /// The key that separates [`DetailBase::proof`] from other digests. It is not secret.
 const PROOF_KEY: &[u8; 32] = b"windlass: base of a status delta";

@@ -3,13 +3,6 @@
 use serde::{Deserialize, Serialize};
 use windlass_model::ids::Incarnation;
 
-/// The handshake capability of peers that support [`Dismissal`].
-///
-/// Between such peers, a hello with [`Incarnation::ZERO`] is a probe: it requests [`Dismissal::Standby`] and never
-/// displaces the active agent. A hub without the capability refuses a probe as an outdated incarnation, which displaces
-/// no agent either.
-pub const DISMISSAL_CAPABILITY: &str = "dismissal";
-
 /// The reason why a hub refused or closed an agent's session. It determines how the agent reacts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Dismissal {

@@ -6,10 +6,6 @@
 use serde::{Deserialize, Serialize};
 use windlass_model::ids::Digest;
 
-/// The capability for [`FetchRequest`], and for receiving further deltas during a download.
-pub const DOWNLOAD_CAPABILITY: &str = "fetch";
-/// The capability for [`HubControl::Attached`](super::HubControl::Attached).
-pub const ATTACHED_CAPABILITY: &str = "attached";
 /// The key of the [`DownloadProgress`] in a Cluster's `status.facts`.
 pub const DOWNLOAD_FACT: &str = "download";
 /// The maximum number of content bytes in the response to one [`FetchRequest`].

@@ -13,8 +13,7 @@ use crate::{
     message::{Assignment, Hello},
 };
 
-/// The prefix of the capability that contains an agent's [`HistoryClaim`]. Only an agent with it gets marks and requests
-/// for its releases.
+/// The prefix of the capability that contains an agent's [`HistoryClaim`].
 const CLAIM_CAPABILITY: &str = "history=";
 /// The maximum number of generations whose tags a hub keeps for one cluster.
 const ENTRIES_MAX: usize = 128;
@@ -56,13 +55,13 @@ impl HistoryClaim {
         Self { epoch, generation, mark: mark.filter(|mark| mark.epoch == epoch), export: 0 }
     }
 
-    /// Returns the claim in an agent's hello, or `None` for an agent of an earlier Windlass version.
+    /// Returns the claim in an agent's hello, if it has a valid one.
     #[must_use]
     pub fn of(hello: &Hello) -> Option<Self> {
         hello.capabilities.iter().find_map(|it| serde_json::from_str(it.strip_prefix(CLAIM_CAPABILITY)?).ok())
     }
 
-    /// Returns the capability string that announces the claim. Older hubs ignore it.
+    /// Returns the capability string that announces the claim.
     #[must_use]
     pub fn capability(&self) -> String {
         // Serializing numbers cannot fail.

@@ -11,9 +11,6 @@ use windlass_model::{
 use super::RECEIPT_BYTES_MAX;
 use crate::{checks::CheckResult, codec};
 
-/// The handshake capability of hubs that accept [`Receipt::V2`].
-pub const RELEASE_HEALTH_CAPABILITY: &str = "release-health";
-
 /// An agent's status report for one Application. Its encoded size is at most [`RECEIPT_BYTES_MAX`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(
@@ -29,11 +26,9 @@ pub enum Receipt {
     Orphaned { application: NamespacedName, uid: String },
     /// The agent failed to delete the Application, for the reason in `message`.
     EndFailed { application: NamespacedName, uid: String, message: String },
-    /// The result of a rollout check for the release `ordinal`. Only for hubs with
-    /// [`CHECKS_CAPABILITY`](crate::checks::CHECKS_CAPABILITY).
+    /// The result of a rollout check for the release `ordinal`.
     Checked { application: NamespacedName, uid: String, ordinal: Ordinal, check: String, answer: CheckResult },
-    /// The status of an Application whose health in a rollout differs from its own health. Only for hubs with
-    /// [`RELEASE_HEALTH_CAPABILITY`].
+    /// The status of an Application whose health in a rollout differs from its own health.
     V2(AssignmentReceipt, ReleaseHealth),
 }
 
@@ -56,15 +51,6 @@ impl Receipt {
         match self {
             Self::V1(receipt) | Self::V2(receipt, _) => Some(receipt),
             Self::Ended { .. } | Self::Orphaned { .. } | Self::EndFailed { .. } | Self::Checked { .. } => None,
-        }
-    }
-
-    /// Converts a `V2` report to `V1`, for a hub that does not support [`ReleaseHealth`].
-    #[must_use]
-    pub fn without_release_health(self) -> Self {
-        match self {
-            Self::V2(receipt, _) => Self::V1(receipt),
-            other => other,
         }
     }
 

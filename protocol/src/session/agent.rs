@@ -16,10 +16,10 @@ use super::{
     transfer::{TransferAction, Transfers},
 };
 use crate::{
-    handshake::{self, NegotiatedProtocol},
+    handshake::{self, NegotiatedProtocol, PeerRole},
     message::{
-        AgentControl, Assignment, AttachedBlob, BlobRequest, DOWNLOAD_CAPABILITY, Delta, Dismissal, GoAway, Hello,
-        HubControl, ReceiptReply, Retry, Tombstone,
+        AgentControl, Assignment, AttachedBlob, Delta, Dismissal, GoAway, Hello, HubControl, ReceiptReply, Retry,
+        Tombstone,
     },
     rules::{RULES_BYTES_MAX, RulesDocument},
 };
@@ -38,15 +38,12 @@ pub(super) const UNREQUESTED_BLOB: SessionError =
 pub enum AgentAction {
     /// Send this message on the control stream.
     Control(AgentControl),
-    /// Send this request on the blob stream.
-    Blobs(BlobRequest),
-    /// Perform this step of a resumable transfer. It occurs only if the agent's hello has [`DOWNLOAD_CAPABILITY`].
+    /// Perform this step of a resumable transfer.
     Transfer(TransferAction),
     /// The hub has admitted this agent.
     Connected {
         /// The node ID of the hub.
         hub: u64,
-        /// The negotiated protocol version and capabilities.
         agreed: NegotiatedProtocol,
     },
     /// Read this blob from disk and pass it to [`AgentSession::handle_loaded`].
@@ -135,8 +132,6 @@ pub struct AgentSession {
     newest: (Epoch, Generation),
     /// Whether the changes after `received` have been requested.
     has_requested_delta: bool,
-    /// Whether both sides have [`DOWNLOAD_CAPABILITY`].
-    is_resumable: bool,
     is_all_or_nothing: bool,
     /// Whether part of a received delta has not been passed to a checkpoint yet.
     is_downloading: bool,
@@ -158,9 +153,6 @@ pub struct AgentSession {
     has_unsaved_blobs: bool,
     /// Whether the waiting Applications or their known resources have changed since the caller was last told.
     is_protection_outdated: bool,
-    /// The blobs that were requested from an older hub and have not arrived.
-    requested: BTreeSet<Digest>,
-    assembly: Assembly,
     /// The rules document that is being received.
     rules: Assembly,
     retry_at: Option<Millis>,
@@ -181,7 +173,6 @@ impl AgentSession {
             received: (epoch, generation),
             newest: (epoch, generation),
             has_requested_delta: false,
-            is_resumable: false,
             is_all_or_nothing: false,
             is_downloading: false,
             downloads: Downloads::default(),
@@ -195,8 +186,6 @@ impl AgentSession {
             saved_at: Millis::default(),
             has_unsaved_blobs: false,
             is_protection_outdated: false,
-            requested: BTreeSet::new(),
-            assembly: Assembly::default(),
             rules: Assembly::default(),
             retry_at: None,
             now: Millis::default(),
@@ -252,9 +241,8 @@ impl AgentSession {
                     phase: "waiting for the hub's handshake message",
                 });
             };
-            let agreed = handshake::negotiate_protocol(&self.hello, &hello)?;
+            let agreed = handshake::negotiate_protocol(&self.hello, &hello, PeerRole::Hub)?;
             self.phase = Phase::Ready;
-            self.is_resumable = agreed.has_capability(DOWNLOAD_CAPABILITY);
             self.actions.push_back(AgentAction::Connected { hub, agreed });
             self.request_delta();
             return Ok(());
@@ -284,16 +272,15 @@ impl AgentSession {
                 Ok(())
             }
             HubControl::Rules { digest, offset, total, content } => self.handle_rules(digest, offset, total, content),
-            HubControl::Attached(blobs) if self.is_resumable => {
+            HubControl::Attached(blobs) => {
                 self.attached = blobs;
                 Ok(())
             }
             HubControl::Compressed { .. }
-            | HubControl::Attached(_)
             | HubControl::Bandwidth(_)
             | HubControl::Mark(_)
             | HubControl::ListReleases
-            | HubControl::ListSiteActions { .. } => Err(super::NOT_NEGOTIATED),
+            | HubControl::ListSiteActions { .. } => Err(super::UNSUPPORTED),
             HubControl::Time { now } => {
                 self.actions.push_back(AgentAction::Time(now));
                 Ok(())
@@ -316,12 +303,6 @@ impl AgentSession {
     }
 
     fn handle_delta(&mut self, delta: Delta) -> Result<(), SessionError> {
-        if !self.is_resumable && (self.is_downloading || self.checkpointing.is_some()) {
-            return Err(SessionError::Unexpected {
-                message: "delta",
-                phase: "the manifests of the previous update are still being fetched",
-            });
-        }
         let whole = match self.parts.take() {
             None => delta,
             Some(mut whole) => {

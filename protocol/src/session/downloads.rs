@@ -134,13 +134,6 @@ impl Downloads {
         new
     }
 
-    /// Drops all waiting changes.
-    pub(super) fn abandon(&mut self) {
-        self.applications.clear();
-        self.known = None;
-        self.remove_unneeded();
-    }
-
     /// Drops the bundles and blobs that no waiting Application needs, and returns the needed bundles.
     fn remove_unneeded(&mut self) -> BTreeSet<Digest> {
         let needed: BTreeSet<Digest> = self.applications.values().flat_map(|it| it.bundles.iter().copied()).collect();

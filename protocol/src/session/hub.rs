@@ -7,10 +7,8 @@ use windlass_model::ids::{Digest, Epoch, Generation, Incarnation, NamespacedName
 
 use super::{SessionError, assembly::Assembly};
 use crate::{
-    agent_feature::AgentFeature,
-    bandwidth::{BANDWIDTH_CAPABILITY, Bandwidth},
-    clock::TIME_CAPABILITY,
-    handshake::{self, NegotiatedProtocol},
+    bandwidth::Bandwidth,
+    handshake::{self, NegotiatedProtocol, PeerRole},
     message::{
         AgentControl, BlobRequest, CHUNK_BYTES, Delta, FetchRequest, GoAway, Hello, HubControl, RECEIPT_BYTES_MAX,
         Receipt, ReceiptReply, ReceiptUpload, WANT_MAX,
@@ -33,7 +31,6 @@ pub enum HubAction {
     Admit {
         /// The incarnation number of the agent process.
         incarnation: Incarnation,
-        /// The negotiated protocol version and capabilities.
         agreed: NegotiatedProtocol,
     },
     /// Record that the agent has this epoch and generation on disk.
@@ -45,8 +42,6 @@ pub enum HubAction {
         /// The generation on the agent's disk.
         generation: Generation,
     },
-    /// Send these blobs in order on the blob stream, but only those that the agent's assignments reference.
-    Serve(Vec<Digest>),
     /// Respond to this request on the blob stream, but only with blobs that the agent's assignments reference.
     Fetch(FetchRequest),
     /// Propose these status reports to Raft, then call [`HubSession::handle_committed`].
@@ -87,16 +82,11 @@ pub struct HubSession {
     detail: Assembly,
     /// The digest of the roots and hub addresses that the agent is known to have.
     trust: Option<Digest>,
-    /// The digest of the rules that the agent is known to have, or `None` if it does not support rules.
+    /// The digest of the rules that the agent is known to have.
     rules: Option<Digest>,
-    missing_features: Vec<AgentFeature>,
-    /// The latest (epoch, generation) that was sent incompletely because the agent lacks a feature. The agent cannot
-    /// acknowledge it, so it is not computed again.
+    /// The latest (epoch, generation) that was sent incompletely because the agent cannot run some of it. The agent
+    /// cannot acknowledge it, so it is not computed again.
     withheld_from: Option<(Epoch, Generation)>,
-    /// Whether the agent supports [`HubControl::Time`].
-    takes_time: bool,
-    /// Whether the agent supports [`HubControl::Bandwidth`].
-    takes_bandwidth: bool,
     /// The rate limit that the agent has received in this session.
     bandwidth: Option<Bandwidth>,
     actions: VecDeque<HubAction>,
@@ -118,10 +108,7 @@ impl HubSession {
             detail: Assembly::new(),
             trust: None,
             rules: None,
-            missing_features: Vec::new(),
             withheld_from: None,
-            takes_time: false,
-            takes_bandwidth: false,
             bandwidth: None,
             actions: VecDeque::new(),
         }
@@ -139,12 +126,9 @@ impl HubSession {
     pub fn handle_control(&mut self, message: AgentControl) -> Result<(), SessionError> {
         match (self.phase, message) {
             (Phase::AwaitHello, AgentControl::Hello { hello, incarnation }) => {
-                let agreed = handshake::negotiate_protocol(&self.hello, &hello)?;
+                let agreed = handshake::negotiate_protocol(&self.hello, &hello, PeerRole::Agent)?;
                 self.trust = super::announced_digest(&hello, super::TRUST_CAPABILITY);
                 self.rules = super::announced_digest(&hello, super::RULES_CAPABILITY);
-                self.missing_features = AgentFeature::missing_from(&hello);
-                self.takes_time = agreed.has_capability(TIME_CAPABILITY);
-                self.takes_bandwidth = agreed.has_capability(BANDWIDTH_CAPABILITY);
                 self.phase = Phase::Admitting;
                 self.actions.push_back(HubAction::Admit { incarnation, agreed });
                 Ok(())
@@ -173,15 +157,14 @@ impl HubSession {
                 self.actions.push_back(HubAction::Acknowledged { epoch, generation });
                 Ok(())
             }
-            (Phase::Ready, AgentControl::Facts { mut facts }) => {
-                AgentFeature::record_missing(&self.missing_features, &mut facts.0);
+            (Phase::Ready, AgentControl::Facts { facts }) => {
                 self.actions.push_back(HubAction::Facts(facts));
                 Ok(())
             }
             (
                 Phase::Ready,
                 AgentControl::Compressed { .. } | AgentControl::Releases(_) | AgentControl::SiteActions(_),
-            ) => Err(super::NOT_NEGOTIATED),
+            ) => Err(super::UNSUPPORTED),
             (Phase::Ready, AgentControl::Renew { signing_request }) => {
                 self.actions.push_back(HubAction::Renew(signing_request));
                 Ok(())
@@ -223,7 +206,7 @@ impl HubSession {
     /// Sends the rules document, unless the agent already has it. Call this before sending the delta from the same
     /// state, so that the agent never acts against a rule. Ignored before admission.
     pub fn handle_rules(&mut self, rules: &RulesDocument) {
-        if self.phase != Phase::Ready || self.rules.is_none_or(|known| known == rules.digest) {
+        if self.phase != Phase::Ready || self.rules == Some(rules.digest) {
             return;
         }
         self.rules = Some(rules.digest);
@@ -236,16 +219,16 @@ impl HubSession {
         }
     }
 
-    /// Sends the hub's wall-clock time if the agent supports it. Ignored before admission.
+    /// Sends the hub's wall-clock time. Ignored before admission.
     pub fn handle_time(&mut self, now: Millis) {
-        if self.phase == Phase::Ready && self.takes_time {
+        if self.phase == Phase::Ready {
             self.actions.push_back(HubAction::Control(HubControl::Time { now }));
         }
     }
 
-    /// Sends the rate limit if it has changed and the agent supports it. Ignored before admission.
+    /// Sends the rate limit if it has changed. Ignored before admission.
     pub fn handle_bandwidth(&mut self, limit: Option<Bandwidth>) {
-        if self.phase == Phase::Ready && self.takes_bandwidth && self.bandwidth != limit {
+        if self.phase == Phase::Ready && self.bandwidth != limit {
             self.bandwidth = limit;
             self.actions.push_back(HubAction::Control(HubControl::Bandwidth(limit)));
         }
@@ -259,7 +242,7 @@ impl HubSession {
         }
     }
 
-    /// Sends a message whose capability the caller has checked, after those that are queued. Ignored before admission.
+    /// Sends a message after those that are queued. Ignored before admission.
     pub fn send_control(&mut self, message: HubControl) {
         if self.phase == Phase::Ready {
             self.actions.push_back(HubAction::Control(message));
@@ -281,18 +264,12 @@ impl HubSession {
         self.actions.extend(parts.into_iter().map(|part| HubAction::Control(HubControl::Desired(part))));
     }
 
-    /// Returns the features that the agent lacks.
-    #[must_use]
-    pub fn missing_features(&self) -> &[AgentFeature] {
-        &self.missing_features
-    }
-
-    /// Records that the delta in flight omits some changes of this generation, because the agent lacks a feature.
+    /// Records that the delta in flight omits some changes of this generation, because the agent cannot run them.
     pub const fn handle_withheld(&mut self, epoch: Epoch, generation: Generation) {
         self.withheld_from = Some((epoch, generation));
     }
 
-    /// Requests a new delta if the last one omitted changes, because they may no longer need the missing feature.
+    /// Requests a new delta if the last one omitted changes, because the agent may be able to run them now.
     pub fn reconsider_withheld(&mut self) {
         if self.withheld_from.take().is_some() {
             self.advance();
@@ -305,15 +282,12 @@ impl HubSession {
     /// Fails before admission, or if the request has too many digests.
     pub fn handle_blob_request(&mut self, request: BlobRequest) -> Result<(), SessionError> {
         self.admitted("blob request")?;
-        let (count, action) = match request {
-            BlobRequest::Want { digests } => (digests.len(), HubAction::Serve(digests)),
-            BlobRequest::Fetch(request) => (request.blobs.len(), HubAction::Fetch(request)),
-        };
-        if count > WANT_MAX {
-            let (size, limit) = (count as u64, WANT_MAX as u64);
+        let BlobRequest::Fetch(request) = request else { return Err(super::UNSUPPORTED) };
+        if request.blobs.len() > WANT_MAX {
+            let (size, limit) = (request.blobs.len() as u64, WANT_MAX as u64);
             return Err(SessionError::TooLarge { what: "blob request", size, limit });
         }
-        self.actions.push_back(action);
+        self.actions.push_back(HubAction::Fetch(request));
         Ok(())
     }
 
@@ -336,7 +310,7 @@ impl HubSession {
                 self.actions.push_back(HubAction::Commit(receipts));
             }
             ReceiptUpload::Compressed { .. } | ReceiptUpload::CompressedDetail { .. } => {
-                return Err(super::NOT_NEGOTIATED);
+                return Err(super::UNSUPPORTED);
             }
             ReceiptUpload::Detail { digest, offset, total, content } => {
                 if let Some((digest, content)) = self.detail.add(digest, offset, total, content)? {

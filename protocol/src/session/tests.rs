@@ -12,7 +12,12 @@ use windlass_model::{
 };
 
 use super::*;
-use crate::{codec, handshake, message::*, rules::ClusterRules};
+use crate::{
+    codec,
+    handshake::{self, AGENT_SOFTWARE, HUB_SOFTWARE, IncompatibleVersions},
+    message::*,
+    rules::ClusterRules,
+};
 
 fn over_the_wire<T: Serialize + DeserializeOwned>(value: &T) -> T {
     codec::from_bytes(&codec::to_bytes(value, 1 << 20).unwrap(), 1 << 20).unwrap()
@@ -45,9 +50,14 @@ fn drive(agent: &mut AgentSession, disk: &mut Disk, hub: &mut HubSession, state:
             idle = false;
             match action {
                 AgentAction::Control(message) => hub.handle_control(over_the_wire(&message))?,
-                AgentAction::Blobs(request) => {
+                AgentAction::Transfer(TransferAction::Fetch { blobs, bytes_max }) => {
                     disk.requests += 1;
+                    let blobs = blobs.iter().map(|it| WantedBlob { digest: it.digest, base: None, resume: it.resume });
+                    let request = BlobRequest::Fetch(FetchRequest { blobs: blobs.collect(), bytes_max });
                     hub.handle_blob_request(over_the_wire(&request))?;
+                }
+                AgentAction::Transfer(TransferAction::Decode { digest, frame, .. }) => {
+                    agent.handle_decoded(digest, Some(frame))?
                 }
                 AgentAction::Load(digest) => agent.handle_loaded(digest, disk.blobs.get(&digest).map(Vec::as_slice))?,
                 AgentAction::Lookup(digests) => {
@@ -78,11 +88,9 @@ fn drive(agent: &mut AgentSession, disk: &mut Disk, hub: &mut HubSession, state:
                 HubAction::Admit { .. } => hub.handle_admitted(),
                 HubAction::Acknowledged { epoch, generation } => state.acknowledged = Some((epoch, generation)),
                 HubAction::Delta { .. } => hub.handle_delta(state.delta.clone()),
-                HubAction::Serve(digests) => {
-                    for digest in digests {
-                        for reply in replies(digest, state.blobs.get(&digest)) {
-                            agent.handle_blob(over_the_wire(&reply))?;
-                        }
+                HubAction::Fetch(request) => {
+                    for reply in replies(&request, &state.blobs) {
+                        agent.handle_blob(over_the_wire(&reply))?;
                     }
                 }
                 HubAction::Commit(receipts) => {
@@ -93,7 +101,7 @@ fn drive(agent: &mut AgentSession, disk: &mut Disk, hub: &mut HubSession, state:
                 HubAction::StoreDetail { digest, .. } => {
                     state.details.insert(digest);
                 }
-                HubAction::Fetch(_) | HubAction::Facts(_) | HubAction::Renew(_) => {}
+                HubAction::Facts(_) | HubAction::Renew(_) => {}
             }
         }
         if idle {
@@ -103,12 +111,19 @@ fn drive(agent: &mut AgentSession, disk: &mut Disk, hub: &mut HubSession, state:
     panic!("the session never becomes idle");
 }
 
-fn replies(digest: Digest, content: Option<&Vec<u8>>) -> Vec<BlobReply> {
-    let Some(content) = content else { return vec![BlobReply::Unavailable { digest }] };
-    let total = content.len() as u64;
-    // Small chunks, so that assembly is exercised.
-    let chunks = content.chunks(16).enumerate();
-    chunks.map(|(n, part)| BlobReply::Chunk { digest, offset: n as u64 * 16, total, content: part.to_vec() }).collect()
+/// Returns the response to a request, with uncompressed frames.
+fn replies(request: &FetchRequest, blobs: &BTreeMap<Digest, Vec<u8>>) -> Vec<BlobReply> {
+    let (mut replies, mut room) = (Vec::new(), request.bytes_max);
+    for wanted in &request.blobs {
+        match blobs.get(&wanted.digest) {
+            Some(frame) => replies.extend(
+                wanted.parts(BlobEncoding::new(frame, None), frame, &mut room).into_iter().map(BlobReply::Part),
+            ),
+            None => replies.push(BlobReply::Unavailable { digest: wanted.digest }),
+        }
+    }
+    replies.push(BlobReply::End);
+    replies
 }
 
 fn bundle(hub: &mut Hub, manifests: &[&str]) -> BundleRef {
@@ -142,8 +157,8 @@ fn assignment(name: &str, target: &BundleRef) -> Assignment {
 }
 
 fn pair(generation: u64) -> (AgentSession, HubSession) {
-    let agent = AgentSession::new(handshake::hello("agent"), Incarnation(1), Epoch::ZERO, Generation::ZERO);
-    (agent, HubSession::new(handshake::hello("hub"), 1, Epoch(1), Generation(generation)))
+    let agent = AgentSession::new(handshake::hello(AGENT_SOFTWARE), Incarnation(1), Epoch::ZERO, Generation::ZERO);
+    (agent, HubSession::new(handshake::hello(HUB_SOFTWARE), 1, Epoch(1), Generation(generation)))
 }
 
 fn full(to: u64, assignments: Vec<Assignment>) -> Delta {
@@ -155,7 +170,7 @@ fn full(to: u64, assignments: Vec<Assignment>) -> Delta {
 fn a_delta_is_fetched_checkpointed_and_acknowledged() {
     let (mut agent, mut hub) = pair(3);
     let (mut disk, mut state) = (Disk::default(), Hub::default());
-    let target = bundle(&mut state, &["a long manifest that needs several chunks", "b"]);
+    let target = bundle(&mut state, &["a", "b"]);
     state.delta = vec![full(3, vec![assignment("web", &target)])];
     drive(&mut agent, &mut disk, &mut hub, &mut state).unwrap();
     assert_eq!(state.acknowledged, Some((Epoch(1), Generation(3))));
@@ -164,7 +179,7 @@ fn a_delta_is_fetched_checkpointed_and_acknowledged() {
 
     // A change that shares all content but one manifest costs the new index and that manifest only.
     let before = disk.blobs.len();
-    let changed = bundle(&mut state, &["a long manifest that needs several chunks", "c"]);
+    let changed = bundle(&mut state, &["a", "c"]);
     let mut delta = full(4, vec![assignment("web", &changed)]);
     (delta.from, delta.known) = (Generation(3), None);
     state.delta = vec![delta];
@@ -246,26 +261,14 @@ fn unavailable_content_waits_and_asks_again() {
 }
 
 #[test]
-fn late_content_of_an_abandoned_delta_is_ignored() {
-    let (mut agent, mut hub) = pair(0);
-    let (mut disk, mut state) = (Disk::default(), Hub::default());
-    drive(&mut agent, &mut disk, &mut hub, &mut state).unwrap();
-    let target = bundle(&mut state, &["a", "b"]);
-    let whole = |content: &[u8], digest| {
-        let total = content.len() as u64;
-        BlobReply::Chunk { digest, offset: 0, total, content: content.to_vec() }
-    };
-    let delta = full(1, vec![assignment("web", &target)]);
-    agent.handle_control(HubControl::Desired(delta)).unwrap();
-    agent.handle_loaded(target.digest, None).unwrap();
-    agent.handle_blob(whole(&state.blobs[&target.digest], target.digest)).unwrap();
-    let (a, b) = (Digest::of(b"a"), Digest::of(b"b"));
-    agent.handle_missing(vec![a, b]);
-    agent.handle_blob(BlobReply::Unavailable { digest: a }).unwrap();
-    // The rest of the first response arrives after the agent has requested a new delta.
-    agent.handle_timeout(agent.poll_timeout().unwrap());
-    agent.handle_blob(whole(b"b", b)).unwrap();
-    assert!(agent.handle_blob(whole(b"b", b)).is_err(), "nothing else was asked for");
+fn a_peer_that_is_too_old_gets_no_session() {
+    let is_refused = |result| matches!(result, Err(SessionError::Incompatible(IncompatibleVersions::TooOld(_))));
+    let ((mut agent, mut hub), hello) = (pair(1), handshake::hello("windlass/0.3.0"));
+    assert!(is_refused(hub.handle_control(AgentControl::Hello { hello: hello.clone(), incarnation: Incarnation(1) })));
+    assert_eq!(hub.poll(), None);
+    assert!(matches!(agent.poll(), Some(AgentAction::Control(AgentControl::Hello { .. }))));
+    assert!(is_refused(agent.handle_control(HubControl::Hello { hello, hub: 1, epoch: Epoch(1) })));
+    assert_eq!(agent.poll(), None);
 }
 
 #[test]
@@ -299,7 +302,7 @@ fn receipts_are_acknowledged_after_commit() {
 fn nothing_is_taken_before_admission() {
     let (_, mut hub) = pair(0);
     assert!(hub.handle_receipts(ReceiptUpload::Receipts { receipts: vec![] }).is_err());
-    assert!(hub.handle_blob_request(BlobRequest::Want { digests: vec![] }).is_err());
+    assert!(hub.handle_blob_request(BlobRequest::Fetch(FetchRequest { blobs: vec![], bytes_max: 1 })).is_err());
     assert!(hub.handle_control(AgentControl::Have { epoch: Epoch(1), generation: Generation(1) }).is_err());
 }
 
@@ -313,7 +316,7 @@ fn announced_sizes_are_limited() {
 
 /// Connects `agent` to a hub that has `rules`, and returns the kinds of update that the agent receives, in order.
 fn told(agent: &mut AgentSession, rules: &RulesDocument) -> Vec<&'static str> {
-    let mut hub = HubSession::new(handshake::hello("hub"), 1, Epoch(1), Generation(1));
+    let mut hub = HubSession::new(handshake::hello(HUB_SOFTWARE), 1, Epoch(1), Generation(1));
     let mut order = Vec::new();
     loop {
         let mut idle = true;
@@ -352,7 +355,8 @@ fn told(agent: &mut AgentSession, rules: &RulesDocument) -> Vec<&'static str> {
 #[test]
 fn withheld_work_is_not_offered_again_until_something_changes() {
     let mut hub = pair(3).1;
-    hub.handle_control(AgentControl::Hello { hello: handshake::hello("agent"), incarnation: Incarnation(1) }).unwrap();
+    hub.handle_control(AgentControl::Hello { hello: handshake::hello(AGENT_SOFTWARE), incarnation: Incarnation(1) })
+        .unwrap();
     hub.handle_admitted();
     let acknowledge = |hub: &mut HubSession| {
         hub.handle_control(AgentControl::Have { epoch: Epoch(1), generation: Generation(1) }).unwrap();
@@ -378,7 +382,7 @@ fn rules_arrive_before_the_desired_state() {
     let settings = BTreeMap::from([("resource.exclusions".to_owned(), "x".repeat(3 * CHUNK_BYTES))]);
     let rules = ClusterRules { settings, ..ClusterRules::default() }.document().unwrap();
     let agent = |capability: Option<String>| {
-        let mut hello = handshake::hello("agent");
+        let mut hello = handshake::hello(AGENT_SOFTWARE);
         hello.capabilities.extend(capability);
         AgentSession::new(hello, Incarnation(1), Epoch::ZERO, Generation::ZERO)
     };
@@ -386,7 +390,7 @@ fn rules_arrive_before_the_desired_state() {
     assert_eq!(told(&mut new, &rules), ["rules", "desired state"]);
     let mut back = agent(Some(rules_capability(&rules)));
     assert_eq!(told(&mut back, &rules), ["desired state"], "the agent already has these rules");
-    assert_eq!(told(&mut agent(None), &rules), ["desired state"], "an older agent does not know the message");
+    assert_eq!(told(&mut agent(None), &rules), ["rules", "desired state"]);
 }
 
 #[test]
@@ -399,7 +403,7 @@ fn rules_that_are_too_large_or_other_than_announced_end_the_session() {
     };
     let ready = || {
         let mut agent = pair(0).0;
-        let hello = HubControl::Hello { hello: handshake::hello("hub"), hub: 1, epoch: Epoch(1) };
+        let hello = HubControl::Hello { hello: handshake::hello(HUB_SOFTWARE), hub: 1, epoch: Epoch(1) };
         agent.handle_control(hello).unwrap();
         agent
     };
@@ -410,23 +414,15 @@ fn rules_that_are_too_large_or_other_than_announced_end_the_session() {
 }
 
 #[test]
-fn the_time_goes_only_to_admitted_agents_that_know_the_message() {
-    use windlass_formats::time::Millis;
-
-    use crate::{clock::TIME_CAPABILITY, message::AgentControl};
-
-    for knows in [true, false] {
-        let mut hello = handshake::hello("agent");
-        hello.capabilities.retain(|name| knows || name != TIME_CAPABILITY);
-        let mut hub = pair(0).1;
-        hub.handle_control(AgentControl::Hello { hello, incarnation: Incarnation(1) }).unwrap();
-        hub.handle_time(Millis(1));
-        hub.handle_admitted();
-        hub.handle_time(Millis(2));
-        let times = std::iter::from_fn(|| hub.poll()).filter_map(|action| match action {
-            HubAction::Control(HubControl::Time { now }) => Some(now),
-            _ => None,
-        });
-        assert_eq!(times.collect::<Vec<_>>(), Vec::from_iter(knows.then_some(Millis(2))));
-    }
+fn the_time_goes_only_to_admitted_agents() {
+    let (hello, mut hub) = (handshake::hello(AGENT_SOFTWARE), pair(0).1);
+    hub.handle_control(AgentControl::Hello { hello, incarnation: Incarnation(1) }).unwrap();
+    hub.handle_time(Millis(1));
+    hub.handle_admitted();
+    hub.handle_time(Millis(2));
+    let times = std::iter::from_fn(|| hub.poll()).filter_map(|action| match action {
+        HubAction::Control(HubControl::Time { now }) => Some(now),
+        _ => None,
+    });
+    assert_eq!(times.collect::<Vec<_>>(), [Millis(2)]);
 }

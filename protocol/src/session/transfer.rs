@@ -1,4 +1,4 @@
-//! Requests blobs in ranges and joins the ranges, for hubs with [`DOWNLOAD_CAPABILITY`](crate::message::DOWNLOAD_CAPABILITY).
+//! Requests blobs in ranges and joins the ranges.
 //!
 //! The agent requests only about as many bytes as the link delivers in [`WINDOW_TIME`]. An urgent blob therefore waits
 //! behind little other data, however large the other blobs are. The window grows only with the bytes that the current

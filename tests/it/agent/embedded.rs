@@ -75,6 +75,28 @@ fn an_agent_killed_between_checkpoint_and_apply_resumes_without_a_hub() -> Resul
 }
 
 #[test]
+fn an_agent_takes_nothing_from_a_hub_that_is_too_old_and_keeps_healing() -> Result<()> {
+    scenario(async {
+        let (folder, cluster) = (Workdir::new("agent-old-hub")?, EmbeddedCluster::new(7));
+        let world = FakeHubState::new()?;
+        let hub = FakeHub::start(&world)?;
+        let first = world.assign("shop", &[config_map("one", "a")], automated());
+        let agent = hub.start_agent(folder.path(), &cluster);
+        world.receipt("shop", "the first sync", |receipt| receipt.applied == Some(first.digest)).await?;
+        agent.stop().await?;
+
+        world.set_software("windlass-hub/0.3.0");
+        world.assign("shop", &[config_map("one", "b")], automated());
+        let (before, agent) = (world.admissions(), hub.start_agent(folder.path(), &cluster));
+        wait_until(WAIT_DEADLINE, "a second attempt", async || Ok((world.admissions() > before + 1).then_some(())))
+            .await?;
+        cluster.with(|cluster| cluster.patch(&key_of("one"), &json!({"data": {"key": "x"}}), "kubectl"))?;
+        has_value(&cluster, "one", "a").await?;
+        agent.stop().await
+    })
+}
+
+#[test]
 fn an_unreachable_api_server_is_reported_and_retried() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("agent-away")?;

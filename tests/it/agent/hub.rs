@@ -14,6 +14,7 @@ use anyhow::{Context as _, Result, bail};
 use serde_json::Value;
 use tokio::{sync::watch, task::JoinSet, time::timeout};
 use windlass_agent::{Config, cluster::EmbeddedCluster};
+use windlass_compression::{MessageHistory, compress, decompress_delta};
 use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{Digest, Epoch, Generation, NamespacedName, Ordinal},
@@ -22,9 +23,9 @@ use windlass_model::{
 use windlass_protocol::{
     codec, handshake,
     message::{
-        AgentControl, AgentEnrolment, Assignment, AssignmentPolicy, AssignmentReceipt, BlobReply, BlobRequest,
-        BundleIndex, BundleRef, CHUNK_BYTES, Delta, Detail, EnrolReply, EnrolRequest, Receipt, ReceiptUpload,
-        ResourceRef, Retry, StreamOpen, Tombstone,
+        AgentControl, AgentEnrolment, Assignment, AssignmentPolicy, AssignmentReceipt, BlobEncoding, BlobReply,
+        BlobRequest, BundleIndex, BundleRef, Delta, Detail, EnrolReply, EnrolRequest, FetchRequest, Receipt,
+        ReceiptUpload, ResourceRef, Retry, StreamOpen, Tombstone,
     },
     rules::RulesDocument,
     session::{BLOB_BYTES_MAX, HubAction, HubSession},
@@ -76,6 +77,10 @@ struct State {
     receipts: Vec<Receipt>,
     details: BTreeMap<Digest, Vec<u8>>,
     facts: Option<Value>,
+    /// The `software` of a hub of another version.
+    software: Option<&'static str>,
+    /// The number of sessions that the hub has admitted.
+    admissions: usize,
     /// The hub time and the cluster rules to send when an agent connects.
     schedule: Option<(Millis, RulesDocument)>,
 }
@@ -158,6 +163,14 @@ impl FakeHubState {
     /// Waits until the agent reports the numeric cluster fact `name`, and returns its value.
     pub(super) async fn numeric_fact(&self, name: &str) -> Result<i64> {
         self.wait(name, |state| state.facts.as_ref()?.get(name)?.as_i64()).await
+    }
+
+    pub(super) fn set_software(&self, software: &'static str) {
+        self.state().software = Some(software);
+    }
+
+    pub(super) fn admissions(&self) -> usize {
+        self.state().admissions
     }
 
     pub(super) fn served(&self) -> usize {
@@ -345,9 +358,11 @@ async fn session(world: &FakeHubState, connection: &Connection) -> Result<()> {
     let (mut control, mut from_control) = accept(connection, StreamOpen::Control).await?;
     let (mut blobs, mut from_blobs) = accept(connection, StreamOpen::Blobs).await?;
     let (mut receipts, mut from_receipts) = accept(connection, StreamOpen::Receipts).await?;
+    let (mut control_history, mut receipt_history) = (MessageHistory::default(), MessageHistory::default());
     let mut changed = world.changed.subscribe();
     let generation = Generation(world.state().generation);
-    let mut machine = HubSession::new(handshake::hello("fake hub"), 1, Epoch(1), generation);
+    let software = world.state().software.unwrap_or(handshake::HUB_SOFTWARE);
+    let mut machine = HubSession::new(handshake::hello(software), 1, Epoch(1), generation);
     loop {
         while let Some(action) = machine.poll() {
             match action {
@@ -362,12 +377,9 @@ async fn session(world: &FakeHubState, connection: &Connection) -> Result<()> {
                     let delta = delta(&world.state(), generation);
                     machine.handle_delta(vec![delta]);
                 }
-                HubAction::Serve(digests) => {
-                    for digest in digests {
-                        let content = world.state().blobs.get(&digest).cloned();
-                        serve(&mut blobs, digest, content).await?;
-                        world.state().served += 1;
-                    }
+                HubAction::Fetch(request) => {
+                    let replies = respond(&mut world.state(), &request)?;
+                    blobs.send_all(&replies).await?;
                 }
                 HubAction::Commit(new) => {
                     let last = new.last().map(|(seq, _)| *seq);
@@ -385,12 +397,12 @@ async fn session(world: &FakeHubState, connection: &Connection) -> Result<()> {
                     world.state().facts = Some(facts.0);
                     world.raise();
                 }
-                HubAction::Fetch(_) | HubAction::Renew(_) => {}
+                HubAction::Renew(_) => {}
             }
         }
         tokio::select! {
             frame = from_control.recv::<AgentControl>() => match frame? {
-                Some(frame) => machine.handle_control(frame)?,
+                Some(frame) => machine.handle_control(control_history.unpack(frame)?)?,
                 None => return Ok(()),
             },
             frame = from_blobs.recv::<BlobRequest>() => match frame? {
@@ -398,7 +410,10 @@ async fn session(world: &FakeHubState, connection: &Connection) -> Result<()> {
                 None => return Ok(()),
             },
             frame = from_receipts.recv::<ReceiptUpload>() => match frame? {
-                Some(frame) => machine.handle_receipts(frame)?,
+                Some(frame) => {
+                    let upload = expand_detail(&world.state(), receipt_history.unpack(frame)?)?;
+                    machine.handle_receipts(upload)?;
+                }
                 None => return Ok(()),
             },
             _ = changed.changed() => {
@@ -411,24 +426,37 @@ async fn session(world: &FakeHubState, connection: &Connection) -> Result<()> {
 
 fn admit(world: &FakeHubState, machine: &mut HubSession) {
     machine.handle_admitted();
+    world.state().admissions += 1;
     if let Some((now, rules)) = &world.state().schedule {
         machine.handle_time(*now);
         machine.handle_rules(rules);
     }
 }
 
-async fn serve(blobs: &mut FrameSender, digest: Digest, content: Option<Vec<u8>>) -> Result<()> {
-    let Some(content) = content else {
-        blobs.send(&BlobReply::Unavailable { digest }).await?;
-        return Ok(());
-    };
-    let total = u64::try_from(content.len())?;
-    let mut offset = 0;
-    for chunk in content.chunks(CHUNK_BYTES) {
-        blobs.send(&BlobReply::Chunk { digest, offset, total, content: chunk.to_vec() }).await?;
-        offset += u64::try_from(chunk.len())?;
+fn respond(state: &mut State, request: &FetchRequest) -> Result<Vec<BlobReply>> {
+    let (mut replies, mut room) = (Vec::new(), request.bytes_max);
+    for wanted in &request.blobs {
+        state.served += 1;
+        let Some(content) = state.blobs.get(&wanted.digest) else {
+            replies.push(BlobReply::Unavailable { digest: wanted.digest });
+            continue;
+        };
+        let frame = compress(content)?;
+        replies
+            .extend(wanted.parts(BlobEncoding::new(&frame, None), &frame, &mut room).into_iter().map(BlobReply::Part));
     }
-    Ok(())
+    replies.push(BlobReply::End);
+    Ok(replies)
+}
+
+fn expand_detail(state: &State, upload: ReceiptUpload) -> Result<ReceiptUpload> {
+    let ReceiptUpload::CompressedDetail { base, frame } = upload else { return Ok(upload) };
+    let earlier = match base {
+        Some(base) => state.details.get(&base.digest).context("the base of a detail is unknown")?.as_slice(),
+        None => &[],
+    };
+    let content = decompress_delta(earlier, &frame, BLOB_BYTES_MAX)?;
+    Ok(ReceiptUpload::Detail { digest: Digest::of(&content), offset: 0, total: content.len().try_into()?, content })
 }
 
 fn delta(state: &State, have: Generation) -> Delta {

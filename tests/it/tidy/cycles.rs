@@ -35,7 +35,6 @@ pub(super) const EXCEPTIONS: &[(&str, &str)] = &[
     ("protocol/model/src", "secrets sops"),
     ("protocol/model/src", "application application_status older_peers resource site status"),
     ("protocol/sops/src", "decrypt emit error file metadata parse reference tree"),
-    ("protocol/src", "agent_feature session"),
     ("protocol/transport/src", "endpoint stream"),
     ("tests/compare", "clusters observer repository"),
 ];

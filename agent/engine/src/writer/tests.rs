@@ -188,7 +188,7 @@ impl World {
         (0..PROCESSES).filter(|index| self.permit(*index).is_ok()).collect()
     }
 
-    fn probe(&mut self, index: usize, occupancy: Option<Occupancy>) {
+    fn probe(&mut self, index: usize, occupancy: Occupancy) {
         let now = self.clock(index);
         self.writer(index).handle_probed(occupancy, now);
     }
@@ -225,8 +225,8 @@ impl World {
             12..=16 => self.now += millis,
             17 | 18 => self.generation += 1,
             19..=22 => self.fetch(index),
-            23 => self.probe(index, Some(Occupancy::Vacant)),
-            24 => self.probe(index, Some(Occupancy::Blocked)),
+            23 => self.probe(index, Occupancy::Vacant),
+            24 => self.probe(index, Occupancy::Blocked),
             25 => self.supersede(index),
             26 => self.restart(index),
             27 => self.discard(index),
@@ -281,7 +281,7 @@ proptest! {
         // When the faults end and only one process is left, that process writes again.
         for _ in 0..30 {
             world.now += 1_000;
-            world.probe(0, Some(Occupancy::Vacant));
+            world.probe(0, Occupancy::Vacant);
             world.activate(0);
             world.check_invariants();
         }
@@ -353,7 +353,7 @@ fn a_holder_without_a_hub_hands_over_to_a_standby_that_reaches_one() {
         seconds += 1;
         world.now += 1_000;
         world.renew(0);
-        world.probe(1, Some(Occupancy::Vacant));
+        world.probe(1, Occupancy::Vacant);
         world.activate(1);
     }
     assert!(seconds > 10, "a short interruption of the session causes no handover");
@@ -373,15 +373,13 @@ fn a_superseded_process_waits_until_a_hub_reports_the_other_gone() {
         world.supersede(0);
         assert!(world.writer(0).must_discard());
         world.discard(0);
-        for occupancy in [Some(Occupancy::Active), None] {
-            world.probe(0, occupancy);
-            assert_eq!(world.writer(0).role(), Role::Standby);
-        }
+        world.probe(0, Occupancy::Active);
+        assert_eq!(world.writer(0).role(), Role::Standby);
         world.writer(0).handle_hubs_unreachable(Millis(0));
-        world.probe(0, Some(Occupancy::Vacant));
+        world.probe(0, Occupancy::Vacant);
         assert_eq!(world.writer(0).role(), Role::Standby, "the other process may be reconnecting");
         world.now += RECONNECT_GRACE.0;
-        world.probe(0, Some(Occupancy::Vacant));
+        world.probe(0, Occupancy::Vacant);
         assert_eq!(world.writer(0).role(), Role::Active);
     }
 }
@@ -400,7 +398,7 @@ fn an_expired_lease_that_cannot_be_updated_interrupts_the_agent_only_once() {
         world.writer(0).handle_lease_denied(now);
         assert_eq!(world.writer(0).must_discard(), is_first);
         world.discard(0);
-        world.probe(0, Some(Occupancy::Vacant));
+        world.probe(0, Occupancy::Vacant);
         world.fetch(0);
         assert_eq!(world.writers(), [0]);
     }
@@ -432,22 +430,11 @@ fn a_process_without_an_api_server_displaces_no_other() {
     let mut world = World::new();
     world.writer(0).handle_lease_unreachable();
     for occupancy in [Occupancy::Active, Occupancy::Blocked] {
-        world.probe(0, Some(occupancy));
+        world.probe(0, occupancy);
         assert_eq!(world.writer(0).role(), Role::Standby);
     }
-    world.probe(0, Some(Occupancy::Vacant));
+    world.probe(0, Occupancy::Vacant);
     assert_eq!(world.permit(0), Err(WriteBlock::LeaseUnconfirmed));
-}
-
-#[test]
-fn a_refusal_without_a_reason_blocks_writes_until_an_admission() {
-    let mut world = World::new();
-    world.activate(0);
-    world.writer(0).handle_refused();
-    world.renew(0);
-    assert_eq!(world.permit(0), Err(WriteBlock::Refused));
-    world.fetch(0);
-    assert_eq!(world.writers(), [0]);
 }
 
 #[test]
@@ -487,7 +474,7 @@ fn the_agent_of_a_removed_cluster_never_writes_after_its_replacement() {
         world.now += LEASE_DURATION.0;
         world.renew(1);
         assert!(world.writers().is_empty(), "no hub has accepted the new identity yet");
-        world.probe(1, Some(Occupancy::Vacant));
+        world.probe(1, Occupancy::Vacant);
         world.activate(1);
         assert_eq!(world.writers(), [1]);
 

@@ -87,13 +87,13 @@ impl Writer {
         trial.is_passed |= is_replica && found.has_passed_trial;
     }
 
-    /// Records a hub's report on whether another agent is connected. An older hub reports nothing, so waiting is futile.
-    pub(super) fn observe_occupancy(&mut self, occupancy: Option<Occupancy>, is_vacant: bool) {
+    /// Records a hub's report on whether another agent is connected.
+    pub(super) fn observe_occupancy(&mut self, occupancy: Occupancy, is_vacant: bool) {
         let Some(trial) = self.trial.as_mut().filter(|trial| trial.unleased != UnleasedAgent::Absent) else { return };
         trial.unleased = match occupancy {
-            Some(Occupancy::Active | Occupancy::Blocked) => UnleasedAgent::Connected,
-            Some(Occupancy::Vacant) if !is_vacant => UnleasedAgent::Possible,
-            Some(Occupancy::Vacant) | None => UnleasedAgent::Absent,
+            Occupancy::Active | Occupancy::Blocked => UnleasedAgent::Connected,
+            Occupancy::Vacant if !is_vacant => UnleasedAgent::Possible,
+            Occupancy::Vacant => UnleasedAgent::Absent,
         };
     }
 

@@ -32,8 +32,7 @@ impl Session<'_> {
     pub(super) async fn resume_download(&mut self) -> anyhow::Result<()> {
         let mut start = self.uplink.checkpoint.run(Checkpoint::download_start).await?;
         let permit = self.uplink.writer.read(|writer, now| writer.permit(Default::default(), now));
-        start.is_all_or_nothing =
-            matches!(permit, Err(WriteBlock::Behind { .. } | WriteBlock::LeaseUnconfirmed | WriteBlock::Refused));
+        start.is_all_or_nothing = matches!(permit, Err(WriteBlock::Behind { .. } | WriteBlock::LeaseUnconfirmed));
         self.machine.resume_download(start);
         Ok(())
     }

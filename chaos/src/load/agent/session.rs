@@ -11,6 +11,7 @@ use windlass_formats::{json::Json, time::Millis};
 use windlass_model::ids::Incarnation;
 use windlass_protocol::{
     handshake,
+    history::HistoryClaim,
     message::{AgentControl, BlobReply, BlobRequest, FetchRequest, HubControl, ReceiptReply, StreamOpen},
     session::{AgentAction, AgentSession, TransferAction, rules_capability, trust_capability},
 };
@@ -19,7 +20,7 @@ use windlass_transport::{
     stream::{FrameReceiver, FrameSender},
 };
 
-use super::{HELLO_TIMEOUT, LightAgent, SOFTWARE};
+use super::{HELLO_TIMEOUT, LightAgent};
 use crate::load::agent_pool::AgentStatistics;
 
 /// The way in which an established session ended.
@@ -55,9 +56,10 @@ pub(super) async fn run(
         send.send(&kind).await?;
         anyhow::Ok((send, receive))
     };
-    let mut hello = handshake::hello_for_slow_links(SOFTWARE);
+    let mut hello = handshake::hello(handshake::AGENT_SOFTWARE);
     hello.capabilities.push(trust_capability(&agent.enrolled.roots, &agent.enrolled.hubs));
     hello.capabilities.push(rules_capability(&agent.cluster.rules));
+    hello.capabilities.push(HistoryClaim::new(agent.position, agent.mark).capability());
     let (index, (epoch, generation)) = (agent.index, agent.position);
     let mut session = Session {
         agent,
@@ -86,10 +88,12 @@ pub(super) async fn run(
 fn facts() -> Value {
     let kinds = json!(["FirstResourceKind", "SecondResourceKind", "ThirdResourceKind"]);
     let versions: Value = (0..30).map(|group| (format!("group-{group}.example.com/v1"), kinds.clone())).collect();
-    json!({
-        "agentVersion": env!("CARGO_PKG_VERSION"), "apiVersions": versions, "endpoints": [],
+    let mut facts = json!({
+        "apiVersions": versions, "endpoints": [],
         "kubernetesVersion": "v1.36.0", "platform": "linux/amd64", "transport": "QUIC",
-    })
+    });
+    handshake::add_version_facts(&mut facts);
+    facts
 }
 
 fn wall_clock() -> Millis {
@@ -116,22 +120,23 @@ impl Session<'_> {
         let timer = self.machine.poll_timeout().into_iter().chain(self.agent.cluster.next_report()).min();
         let delay = Duration::from_millis(timer.unwrap_or_default().since(wall_clock()).0);
         tokio::select! {
-            frame = self.control.1.recv::<HubControl>() => {
-                self.machine.handle_timeout(wall_clock());
-                match self.received.unpack(frame?.context("the hub closed the control stream")?)? {
-                    HubControl::Bandwidth(_) => {}
-                    message => self.machine.handle_control(message)?,
+                    frame = self.control.1.recv::<HubControl>() => {
+                        self.machine.handle_timeout(wall_clock());
+                        match self.received.unpack(frame?.context("the hub closed the control stream")?)? {
+                            HubControl::Bandwidth(_) => {}
+        HubControl::Mark(mark) => self.agent.mark = self.agent.mark.max(Some(mark)),
+                            message => self.machine.handle_control(message)?,
+                        }
+                    }
+                    frame = self.blobs.1.recv::<BlobReply>() => {
+                        self.machine.handle_timeout(wall_clock());
+                        self.machine.handle_blob(frame?.context("the hub closed the blob stream")?)?;
+                    }
+                    frame = self.reports.1.recv::<ReceiptReply>() => {
+                        self.machine.handle_receipt_reply(&frame?.context("the hub closed the status report stream")?);
+                    }
+                    () = sleep(delay), if timer.is_some() => self.machine.handle_timeout(wall_clock()),
                 }
-            }
-            frame = self.blobs.1.recv::<BlobReply>() => {
-                self.machine.handle_timeout(wall_clock());
-                self.machine.handle_blob(frame?.context("the hub closed the blob stream")?)?;
-            }
-            frame = self.reports.1.recv::<ReceiptReply>() => {
-                self.machine.handle_receipt_reply(&frame?.context("the hub closed the status report stream")?);
-            }
-            () = sleep(delay), if timer.is_some() => self.machine.handle_timeout(wall_clock()),
-        }
         Ok(())
     }
 
@@ -140,7 +145,7 @@ impl Session<'_> {
         let (cluster, now) = (&mut self.agent.cluster, wall_clock());
         cluster.queue_due_reports(now);
         while let Some(uploads) = cluster.reporter.next_stamped_upload(cursor, now) {
-            self.reports.0.send_frame(encode_frames(uploads, Some(&mut self.sent_reports))?.into()).await?;
+            self.reports.0.send_frame(encode_frames(uploads, &mut self.sent_reports)?.into()).await?;
         }
         Ok(())
     }
@@ -149,9 +154,8 @@ impl Session<'_> {
         let cluster = &mut self.agent.cluster;
         match action {
             AgentAction::Control(message) => self.control.0.send(&message).await?,
-            AgentAction::Blobs(request) => self.blobs.0.send(&request).await?,
-            AgentAction::Connected { agreed, .. } => {
-                self.cursor = Some(Cursor::new(|capability| agreed.has_capability(capability)));
+            AgentAction::Connected { .. } => {
+                self.cursor = Some(Cursor::default());
                 self.control.0.send(&AgentControl::Facts { facts: Json(facts()) }).await?;
             }
             AgentAction::Load(digest) => self.machine.handle_loaded(digest, cluster.blob(digest))?,

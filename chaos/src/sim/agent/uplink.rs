@@ -9,8 +9,8 @@ use windlass_model::ids::{Incarnation, NamespacedName, ReceiptSeq};
 use windlass_protocol::{
     handshake,
     history::{HistoryClaim, HistoryMark},
-    message::{HubControl, ReceiptReply, ReceiptUpload, Retry},
-    session::{AgentAction, AgentSession, DesiredChange, rules_capability},
+    message::{HubControl, ReceiptReply, ReceiptUpload},
+    session::{AgentAction, AgentSession, DesiredChange, DownloadStart, TransferAction, rules_capability},
 };
 
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
     sim::{
         World,
         event::{Event, Frame, Stream},
-        gateway::{decode, encode},
+        gateway::{decode, encode, fetch_request},
         hub::Waiter,
     },
 };
@@ -107,10 +107,12 @@ impl World {
             return;
         };
         self.time.note(format_args!("agent {name} connects to hub {} on link {link}", hub.unwrap_or_default()));
-        let mut hello = handshake::hello("agent");
+        let mut hello = handshake::hello(handshake::AGENT_SOFTWARE);
         hello.capabilities.push(rules);
         hello.capabilities.extend(self.has_restores().then(|| claim.capability()));
-        let session = AgentSession::new(hello, incarnation, position.0, position.1);
+        let mut session = AgentSession::new(hello, incarnation, position.0, position.1);
+        // The simulated disk stores only whole changes.
+        session.resume_download(DownloadStart { is_all_or_nothing: true, ..DownloadStart::default() });
         let uplink = Uplink { link, session, connected: false, cursor: ReceiptSeq::ZERO, mark: None };
         if let Some(process) = self.agents.get_mut(name).and_then(|agent| agent.process(incarnation)) {
             process.uplink = Some(uplink);
@@ -181,7 +183,16 @@ impl World {
             let Some(action) = uplink.session.poll() else { return };
             match action {
                 AgentAction::Control(message) => self.send(link, Stream::AgentControl, encode(&message)),
-                AgentAction::Blobs(request) => self.send(link, Stream::AgentBlobs, encode(&request)),
+                AgentAction::Transfer(TransferAction::Fetch { blobs, bytes_max }) => {
+                    let request = fetch_request(blobs.iter().map(|blob| (blob.digest, blob.resume)), bytes_max);
+                    self.send(link, Stream::AgentBlobs, encode(&request));
+                }
+                // Simulated frames are not compressed.
+                AgentAction::Transfer(TransferAction::Decode { digest, frame, .. }) => {
+                    if let Err(error) = uplink.session.handle_decoded(digest, Some(frame)) {
+                        return self.refuse(format!("link {link}: agent {name} rejected a blob from the hub: {error}"));
+                    }
+                }
                 AgentAction::Connected { .. } => uplink.connected = true,
                 AgentAction::Load(digest) => {
                     let content = agent.disk.blob(digest).cloned();
@@ -206,16 +217,20 @@ impl World {
                     }
                 }
                 AgentAction::Busy => uplink.cursor = ReceiptSeq::ZERO,
-                AgentAction::Leave(_) | AgentAction::Dismissed(_) => {
+                AgentAction::Leave(_) => {
                     self.break_link(link);
                     return;
                 }
-                AgentAction::Refused { reason, retry } => {
+                AgentAction::Refused { reason, .. } => {
+                    self.time.note(format_args!("agent {name} is refused: {reason}"));
+                    return self.break_link(link);
+                }
+                AgentAction::Dismissed(dismissal) => {
                     // Ignore a refusal of an identity that has since been replaced.
                     let identity = agent.identity.as_ref().map(|(serial, uid)| (uid, serial));
                     let of_link = self.links.get(&link).map(|link| (&link.cluster, &link.serial));
-                    process.refused = retry == Retry::Never && identity == of_link;
-                    self.time.note(format_args!("agent {name} is refused: {reason}"));
+                    process.refused = identity == of_link;
+                    self.time.note(format_args!("agent {name} is dismissed: {dismissal:?}"));
                     self.break_link(link);
                     return;
                 }
@@ -229,7 +244,9 @@ impl World {
     }
 
     /// Writes a desired-state change to disk, passes it to the reconcilers, and only then acknowledges it to the hub.
-    fn checkpoint(&mut self, name: &str, change: DesiredChange) {
+    fn checkpoint(&mut self, name: &str, mut change: DesiredChange) {
+        // The simulated agent finishes a deletion from its tombstone alone, without the hooks of the last assignment.
+        change.assignments.retain(|_, assignment| !change.tombstones.iter().any(|it| it.uid == assignment.uid));
         let plant = self.plant;
         let Some(agent) = self.agents.get_mut(name) else { return };
         let uid = agent.cluster_uid().unwrap_or_default().to_owned();

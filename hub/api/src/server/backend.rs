@@ -311,9 +311,6 @@ impl fmt::Debug for BackupStream {
 pub struct ScopedRequest {
     pub request: AskRequest,
     pub scope: AskScope,
-    /// Whether the request must fail if the agent does not enforce `scope`. It is set when the hub cannot filter the
-    /// result itself.
-    pub must_be_enforced: bool,
 }
 
 /// An agent's response as a stream of chunks, which ends after an error. Dropping the stream cancels the request.

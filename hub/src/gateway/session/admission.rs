@@ -4,10 +4,15 @@
 
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use windlass_decide::status::wording;
 use windlass_model::ids::Incarnation;
-use windlass_protocol::message::{Dismissal, HubControl, Occupancy, Retry};
+use windlass_protocol::{
+    handshake::IncompatibleVersions,
+    history::HistoryClaim,
+    message::{AgentControl, Dismissal, Hello, HubControl, Occupancy, Retry},
+    session::SessionError,
+};
 
 use super::{OutboxResult, Session};
 use crate::gateway::outbox::Admission;
@@ -20,29 +25,66 @@ const BARRIER: Duration = Duration::from_secs(2);
 #[error("{reason}")]
 struct Refusal {
     reason: String,
-    retry: Retry,
-    /// The typed reason, which is sent to agents that support it.
+    /// The typed reason, if it concerns the agent's identity or role. Without one, the agent retries later.
     dismissal: Option<Dismissal>,
 }
 
 impl Session {
+    /// Passes the agent's hello to the state machine, which requests the admission.
+    pub(super) async fn receive_hello(&mut self, hello: Hello, incarnation: Incarnation) -> anyhow::Result<()> {
+        let claim = HistoryClaim::of(&hello);
+        match self.machine.handle_control(AgentControl::Hello { hello, incarnation }) {
+            Err(SessionError::Incompatible(IncompatibleVersions::TooOld(too_old))) => {
+                self.incarnation = incarnation;
+                self.dismiss_replaced().await?;
+                self.record_refused_version(&too_old).await;
+                return Err(too_old.into());
+            }
+            result => result?,
+        }
+        if incarnation != Incarnation::ZERO {
+            self.claim = claim.context("protocol error: the agent's hello has no history")?;
+        }
+        Ok(())
+    }
+
+    /// Dismisses a too old agent that is revoked, or that another process has superseded with a session. A refusal would
+    /// let it go on writing to the cluster.
+    async fn dismiss_replaced(&mut self) -> anyhow::Result<()> {
+        if self.replacement().is_none() {
+            return Ok(());
+        }
+        self.catch_up().await?;
+        match self.replacement() {
+            None => Ok(()),
+            dismissal => Err(Refusal { reason: "the hub no longer accepts this agent".to_owned(), dismissal }.into()),
+        }
+    }
+
+    fn replacement(&self) -> Option<Dismissal> {
+        let state = self.gateway.replica.state();
+        let has_session = state.cluster(&self.cluster).is_some_and(|record| record.session.is_some());
+        match state.dismissal(&self.cluster, &self.key, self.incarnation) {
+            Some(Dismissal::Superseded { .. }) if !has_session || self.incarnation == Incarnation::ZERO => None,
+            dismissal => dismissal,
+        }
+    }
+
     pub(super) async fn admit(&mut self, incarnation: Incarnation) -> anyhow::Result<()> {
         if self.gateway.is_cut_off() {
             return Err(refused("this hub has lost contact with the leader hub"));
         }
-        if self.takes_dismissals && incarnation == Incarnation::ZERO {
+        if incarnation == Incarnation::ZERO {
             let dismissal = Some(self.probe().await?);
-            return Err(Refusal { reason: "probe of a standby".to_owned(), retry: Retry::Later, dismissal }.into());
+            return Err(Refusal { reason: "probe of a standby".to_owned(), dismissal }.into());
         }
         self.incarnation = incarnation;
         self.admissible().await?;
         if self.gateway.fitness.redirects(&self.cluster) {
             return Err(refused("this hub has a problem, and another hub has none: see `windlass hub status`"));
         }
-        if let Some(claim) = self.claim {
-            // This comes first, because the admission sends the deletions that are due.
-            Box::pin(self.compare_history(claim)).await?;
-        }
+        // This comes first, because the admission sends the deletions that are due.
+        Box::pin(self.compare_history()).await?;
         let (outbox, cluster) = (self.gateway.outbox.clone(), self.cluster.clone());
         let admission = Admission { cluster, incarnation, serial: self.serial, key: self.key };
         self.waiting = Some(Box::pin(async move { OutboxResult::Admitted(outbox.connected(admission).await) }));
@@ -65,7 +107,7 @@ impl Session {
             let dismissal = state.dismissal(&self.cluster, &self.key, self.incarnation);
             let dismissal = Some(dismissal.unwrap_or(Dismissal::OutdatedCertificate));
             let reason = wording::translate(&refusal.to_string()).into_owned();
-            Refusal { reason, retry: refusal.retry(), dismissal }.into()
+            Refusal { reason, dismissal }.into()
         })
     }
 
@@ -117,14 +159,11 @@ impl Session {
             // The local state already includes this session's admission, so any dismissal in it is newer and can be
             // trusted.
             let dismissal = self.gateway.replica.state().dismissal(&self.cluster, &self.key, self.incarnation);
-            return dismissal.filter(|_| self.takes_dismissals).map(HubControl::Dismissed);
+            return dismissal.map(HubControl::Dismissed);
         }
         Some(match error.downcast_ref::<Refusal>() {
-            Some(Refusal { dismissal: Some(dismissal), .. }) if self.takes_dismissals => {
-                HubControl::Dismissed(*dismissal)
-            }
-            Some(refusal) => HubControl::Refused { reason: refusal.reason.clone(), retry: refusal.retry },
-            None => HubControl::Refused { reason: error.to_string(), retry: Retry::Later },
+            Some(Refusal { dismissal: Some(dismissal), .. }) => HubControl::Dismissed(*dismissal),
+            _ => HubControl::Refused { reason: error.to_string(), retry: Retry::Later },
         })
     }
 }
@@ -136,5 +175,5 @@ pub(in crate::gateway) fn is_probe(error: &anyhow::Error) -> bool {
 
 /// Returns a temporary rejection, after which the agent tries another hub or retries later.
 pub(super) fn refused(reason: &str) -> anyhow::Error {
-    Refusal { reason: reason.to_owned(), retry: Retry::Later, dismissal: None }.into()
+    Refusal { reason: reason.to_owned(), dismissal: None }.into()
 }

@@ -3,12 +3,11 @@
 pub(super) mod attached;
 mod fetch;
 
-use std::{collections::VecDeque, sync::Arc};
+use std::collections::VecDeque;
 
 use anyhow::Context as _;
 use tokio_util::task::AbortOnDropHandle;
-use windlass_model::ids::Digest;
-use windlass_protocol::message::{BlobReply, BlobRequest, CHUNK_BYTES};
+use windlass_protocol::message::FetchRequest;
 use windlass_transport::stream::FrameSender;
 
 use self::fetch::EncodingCache;
@@ -21,7 +20,7 @@ const WAITING_MAX: usize = 8;
 pub(super) struct BlobStream {
     idle: Option<(FrameSender, EncodingCache)>,
     sending: Option<AbortOnDropHandle<anyhow::Result<(FrameSender, EncodingCache)>>>,
-    waiting: VecDeque<(Gateway, String, BlobRequest)>,
+    waiting: VecDeque<(Gateway, String, FetchRequest)>,
 }
 
 impl BlobStream {
@@ -37,7 +36,7 @@ impl BlobStream {
         self.waiting.len() < WAITING_MAX
     }
 
-    pub(super) fn serve(&mut self, gateway: &Gateway, cluster: &str, request: BlobRequest) {
+    pub(super) fn serve(&mut self, gateway: &Gateway, cluster: &str, request: FetchRequest) {
         self.waiting.push_back((gateway.clone(), cluster.to_owned(), request));
         self.next();
     }
@@ -66,38 +65,10 @@ impl BlobStream {
 async fn send(
     gateway: Gateway,
     cluster: String,
-    request: BlobRequest,
+    request: FetchRequest,
     (mut sender, mut cache): (FrameSender, EncodingCache),
 ) -> anyhow::Result<(FrameSender, EncodingCache)> {
-    match request {
-        BlobRequest::Want { digests } => {
-            let state = gateway.replica.state();
-            for (digest, content) in gateway.bundles.serve(state, cluster, digests).await? {
-                match content {
-                    None => sender.send(&BlobReply::Unavailable { digest }).await?,
-                    Some(content) => send_blob(&mut sender, digest, &content).await?,
-                }
-            }
-        }
-        BlobRequest::Fetch(request) => {
-            let replies = fetch::respond(&gateway, cluster, request, &mut cache).await?;
-            sender.send_all(&replies).await?;
-        }
-    }
+    let replies = fetch::respond(&gateway, cluster, request, &mut cache).await?;
+    sender.send_all(&replies).await?;
     Ok((sender, cache))
-}
-
-async fn send_blob(sender: &mut FrameSender, digest: Digest, content: &Arc<Vec<u8>>) -> anyhow::Result<()> {
-    let total = content.len() as u64;
-    let mut offset = 0;
-    let mut chunks = content.chunks(CHUNK_BYTES);
-    loop {
-        // An empty blob is one empty chunk.
-        let part = chunks.next().unwrap_or_default();
-        sender.send(&BlobReply::Chunk { digest, offset, total, content: part.to_vec() }).await?;
-        offset += part.len() as u64;
-        if offset >= total {
-            return Ok(());
-        }
-    }
 }

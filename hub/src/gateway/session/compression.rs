@@ -5,7 +5,6 @@ use anyhow::{Context as _, ensure};
 use windlass_compression::{MessageHistory, decompress_delta};
 use windlass_model::ids::Digest;
 use windlass_protocol::{
-    history::HistoryClaim,
     message::{AgentControl, DetailBase, HubControl, ReceiptUpload},
     session::BLOB_BYTES_MAX,
 };
@@ -16,7 +15,7 @@ use super::Session;
 /// handover to a blocking thread.
 const SMALL_DETAIL_BYTES: usize = 32 << 10;
 
-/// The histories of a session whose agent supports compressed messages.
+/// The compression histories of the streams of a session.
 #[derive(Debug, Default)]
 pub(super) struct Histories {
     to_control: MessageHistory,
@@ -27,30 +26,26 @@ pub(super) struct Histories {
 impl Session {
     /// Returns the message to send instead of `message`.
     pub(super) fn pack(&mut self, message: HubControl) -> HubControl {
-        match &mut self.histories {
-            Some(histories) => histories.to_control.pack(message),
-            None => message,
-        }
+        self.histories.to_control.pack(message)
     }
 
     /// Passes a message of the control stream to the state machine.
     pub(super) async fn receive_control(&mut self, mut message: AgentControl) -> anyhow::Result<()> {
-        if let Some(histories) = self.histories.as_mut().filter(|_| self.admitted) {
-            message = histories.from_control.unpack(message)?;
+        if self.admitted {
+            message = self.histories.from_control.unpack(message)?;
         }
         match message {
-            AgentControl::Releases(report) => return Box::pin(self.store_releases(report)).await,
-            AgentControl::SiteActions(actions) => return Box::pin(self.audit_site_actions(actions)).await,
-            AgentControl::Hello { ref hello, .. } => self.claim = HistoryClaim::of(hello),
-            _ => {}
+            AgentControl::Releases(report) => Box::pin(self.store_releases(report)).await,
+            AgentControl::SiteActions(actions) => Box::pin(self.audit_site_actions(actions)).await,
+            AgentControl::Hello { hello, incarnation } => Box::pin(self.receive_hello(hello, incarnation)).await,
+            message => Ok(self.machine.handle_control(message)?),
         }
-        Ok(self.machine.handle_control(message)?)
     }
 
     /// Passes a message of the status report stream to the state machine.
     pub(super) async fn receive_upload(&mut self, mut upload: ReceiptUpload) -> anyhow::Result<()> {
-        if let Some(histories) = self.histories.as_mut().filter(|_| self.admitted) {
-            upload = histories.from_receipts.unpack(upload)?;
+        if self.admitted {
+            upload = self.histories.from_receipts.unpack(upload)?;
             if let ReceiptUpload::CompressedDetail { base, frame } = upload {
                 upload = self.expand_detail(base, frame).await?;
             }

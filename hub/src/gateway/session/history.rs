@@ -1,13 +1,10 @@
 //! Compares an agent's history with the hub's, and records the releases of an agent whose Applications are held.
 //!
-//! Invariant: an agent that presents its history gets no rules and no desired state before that comparison.
+//! Invariant: an agent gets no rules and no desired state before that comparison.
 
 use anyhow::Context as _;
 use windlass_hub_core::holds::HoldCommand;
-use windlass_protocol::{
-    history::{HistoryClaim, RunningReport},
-    message::HubControl,
-};
+use windlass_protocol::{history::RunningReport, message::HubControl};
 
 use super::Session;
 
@@ -16,8 +13,8 @@ const REPORTS_MAX: usize = 350;
 
 impl Session {
     /// Holds the cluster's Applications if its agent has a desired state that the hubs have no record of.
-    pub(super) async fn compare_history(&mut self, claim: HistoryClaim) -> anyhow::Result<()> {
-        self.is_history_compared = true;
+    pub(super) async fn compare_history(&mut self) -> anyhow::Result<()> {
+        let claim = self.claim;
         if self.gateway.replica.state().knows_history(&self.cluster, &claim) {
             return Ok(());
         }
@@ -34,10 +31,10 @@ impl Session {
         self.propose_hold(HoldCommand::Diverged { cluster: self.cluster.clone(), claim }).await
     }
 
-    /// Sends the full state to an agent without a mark, such as one of an earlier Windlass version. After a reverted data
+    /// Sends the full state to an agent without a mark, such as one that was just upgraded. After a reverted data
     /// directory, its generation may name another state than the hub's, and a delta would then skip changes.
     pub(super) fn distrust_unmarked_history(&mut self) {
-        if self.gateway.replica.state().needs_full_state(&self.cluster, self.claim.as_ref()) {
+        if self.gateway.replica.state().needs_full_state(&self.cluster, Some(&self.claim)) {
             self.needs_full_state = true;
             self.machine.request_delta();
         }
@@ -46,7 +43,7 @@ impl Session {
     /// Requests the agent's releases if the hub needs them. An agent of a later epoch would ignore any result.
     pub(super) fn request_releases(&mut self) {
         let state = self.gateway.replica.state();
-        let can_list = self.awaited_reports == 0 && self.claim.is_some_and(|claim| claim.epoch <= state.meta().epoch);
+        let can_list = self.awaited_reports == 0 && self.claim.epoch <= state.meta().epoch;
         if can_list && state.awaits_releases(&self.cluster) {
             self.awaited_reports = REPORTS_MAX;
             self.machine.send_control(HubControl::ListReleases);

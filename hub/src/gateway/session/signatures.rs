@@ -43,7 +43,7 @@ impl Session {
             Some(_) => Generation::ZERO,
             None => state.cluster(&self.cluster).map_or(Generation::ZERO, |record| record.acknowledged),
         };
-        let (missing, delivery) = (self.machine.missing_features(), AssignmentDelivery::Session(stored));
+        let (missing, delivery) = (&[], AssignmentDelivery::Session(stored));
         SignatureRestrictions::of(state, &self.cluster, missing, delivery)
     }
 }

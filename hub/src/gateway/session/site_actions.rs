@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use windlass_hub_core::air_gap::DeliveryChange;
 use windlass_protocol::{
     message::HubControl,
-    site_status::{PART_ACTIONS_MAX, SITE_ACTIONS_CAPABILITY, SITE_ACTIONS_MAX, SiteAction},
+    site_status::{PART_ACTIONS_MAX, SITE_ACTIONS_MAX, SiteAction},
 };
 
 use super::Session;
@@ -13,8 +13,7 @@ impl Session {
     /// Requests the actions after the last audited one, if the cluster is or was air-gapped.
     pub(super) fn request_site_actions(&mut self) {
         let state = self.gateway.replica.state();
-        let can_list = self.capabilities.iter().any(|name| name == SITE_ACTIONS_CAPABILITY);
-        if let Some(delivery) = state.site_delivery(&self.cluster).filter(|_| can_list) {
+        if let Some(delivery) = state.site_delivery(&self.cluster) {
             self.awaited_actions = SITE_ACTIONS_MAX.div_ceil(PART_ACTIONS_MAX);
             self.machine.send_control(HubControl::ListSiteActions { after: delivery.last_audited() });
         }

@@ -49,8 +49,6 @@ pub struct ClusterSpec {
     pub publish_values: bool,
 }
 
-/// The handshake capability of agents that obey [`ClusterMode::Observe`].
-pub const OBSERVE_CAPABILITY: &str = "observe";
 /// The key in a Cluster's `status.facts` that is `true` while its agent obeys [`ClusterMode::Observe`].
 pub const OBSERVING_FACT: &str = "observing";
 

@@ -1,22 +1,16 @@
 //! Fetches the blobs of received deltas, and decides when to checkpoint.
 //!
-//! With a hub that has [`DOWNLOAD_CAPABILITY`](crate::message::DOWNLOAD_CAPABILITY), further deltas arrive during a
-//! download, and each Application is checkpointed when its own blobs are on disk. With an older hub, a delta is
-//! checkpointed as a whole.
+//! Further deltas arrive during a download, and each Application is checkpointed when its own blobs are on disk.
 //!
 //! Invariant: the agent acknowledges a generation only after every assignment up to that generation is checkpointed.
-
-use std::collections::BTreeSet;
 
 use windlass_formats::time::Millis;
 use windlass_model::ids::{Digest, Epoch, Generation};
 
-use super::{AgentAction, AgentSession, UNAVAILABLE_WAIT, UNREQUESTED_BLOB};
+use super::{AgentAction, AgentSession, UNAVAILABLE_WAIT};
 use crate::{
-    message::{
-        AgentControl, Assignment, AttachedBlob, BlobPart, BlobReply, BlobRequest, Delta, DownloadProgress, WANT_MAX,
-    },
-    session::{SessionError, TransferAction},
+    message::{AgentControl, Assignment, AttachedBlob, BlobPart, BlobReply, Delta, DownloadProgress},
+    session::{SessionError, TransferAction, UNSUPPORTED},
 };
 
 /// The interval at which a long download is checkpointed, so that a restart keeps the blobs that have arrived.
@@ -110,14 +104,7 @@ impl AgentSession {
     /// Fails if the blob was not requested, is too large, or does not match its digest.
     pub fn handle_blob(&mut self, reply: BlobReply) -> Result<(), SessionError> {
         match reply {
-            BlobReply::Chunk { digest, offset, total, content } => {
-                if !self.requested.contains(&digest) {
-                    return Err(UNREQUESTED_BLOB);
-                }
-                let Some((digest, content)) = self.assembly.add(digest, offset, total, content)? else { return Ok(()) };
-                self.requested.remove(&digest);
-                self.store(digest, content)?;
-            }
+            BlobReply::Chunk { .. } => return Err(UNSUPPORTED),
             BlobReply::Unavailable { digest } => self.handle_unavailable(digest)?,
             BlobReply::Part(part) => return self.handle_part(part),
             BlobReply::End => self.transfers.handle_end(self.now)?,
@@ -142,22 +129,10 @@ impl AgentSession {
 
     /// Handles a blob that the hub cannot send, usually because its desired state has changed again.
     fn handle_unavailable(&mut self, digest: Digest) -> Result<(), SessionError> {
-        if self.is_resumable {
-            self.transfers.handle_reply(digest, 0)?;
-        } else if !self.requested.remove(&digest) {
-            return Err(UNREQUESTED_BLOB);
-        }
-        if !self.downloads.is_missing(digest) {
-            return Ok(());
-        }
-        let retry_at = self.now.plus(UNAVAILABLE_WAIT);
-        if self.is_resumable {
+        self.transfers.handle_reply(digest, 0)?;
+        if self.downloads.is_missing(digest) {
             self.unavailable.insert(digest);
-            self.fetch_again_at.get_or_insert(retry_at);
-        } else {
-            // An older hub sends no delta during a download, so start again from the state on disk.
-            self.downloads.abandon();
-            (self.is_downloading, self.received, self.retry_at) = (false, self.have, Some(retry_at));
+            self.fetch_again_at.get_or_insert_with(|| self.now.plus(UNAVAILABLE_WAIT));
         }
         Ok(())
     }
@@ -183,8 +158,7 @@ impl AgentSession {
     /// Requests the most urgent blobs, and checkpoints the Applications that have all of theirs.
     pub(super) fn advance(&mut self) {
         let is_busy = self.checkpointing.is_some() || self.disk_requests > 0;
-        let is_receiving = !self.requested.is_empty() || self.transfers.is_awaiting_batch();
-        if !self.is_downloading || is_busy || is_receiving {
+        if !self.is_downloading || is_busy || self.transfers.is_awaiting_batch() {
             return;
         }
         self.downloads.refresh();
@@ -200,9 +174,6 @@ impl AgentSession {
             return self.actions.push_back(AgentAction::Transfer(TransferAction::Decode { digest, encoding, frame }));
         }
         self.request_blobs();
-        if !self.is_resumable {
-            return;
-        }
         if !self.has_requested_delta {
             self.request_delta();
         }
@@ -222,18 +193,10 @@ impl AgentSession {
 
     fn request_blobs(&mut self) {
         let mut missing = self.downloads.missing_blobs();
-        if self.is_resumable {
-            missing.retain(|blob| !self.unavailable.contains(&blob.digest));
-            while let Some(request) = self.transfers.next_request(&missing, self.now) {
-                self.actions.push_back(AgentAction::Transfer(request));
-            }
-            return;
+        missing.retain(|blob| !self.unavailable.contains(&blob.digest));
+        while let Some(request) = self.transfers.next_request(&missing, self.now) {
+            self.actions.push_back(AgentAction::Transfer(request));
         }
-        let mut seen = BTreeSet::new();
-        let distinct = missing.iter().map(|blob| blob.digest).filter(|digest| seen.insert(*digest));
-        let digests: Vec<Digest> = distinct.take(WANT_MAX).collect();
-        self.requested.extend(digests.iter().copied());
-        self.actions.push_back(AgentAction::Blobs(BlobRequest::Want { digests }));
     }
 
     fn checkpoint(&mut self) {
@@ -262,7 +225,7 @@ impl AgentSession {
     pub(super) fn request_delta(&mut self) {
         self.has_requested_delta = true;
         let (epoch, generation) = self.received;
-        self.actions.push_back(AgentAction::Control(if self.received == self.have || !self.is_resumable {
+        self.actions.push_back(AgentAction::Control(if self.received == self.have {
             AgentControl::Have { epoch: self.have.0, generation: self.have.1 }
         } else {
             AgentControl::Received { epoch, generation }

@@ -40,7 +40,7 @@ struct Link {
 }
 
 fn sessions(position: Generation, current: usize) -> (AgentSession, HubSession) {
-    let hello = handshake::hello_for_slow_links("test");
+    let hello = handshake::hello(handshake::AGENT_SOFTWARE);
     let agent = AgentSession::new(hello.clone(), Incarnation(1), Epoch(1), position);
     (agent, HubSession::new(hello, 1, Epoch(1), Generation(current as u64)))
 }

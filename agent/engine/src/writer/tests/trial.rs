@@ -10,7 +10,7 @@ const NEW: usize = 2;
 /// Returns a world in which `OLD` is active, and the other processes have not run yet.
 fn running(replica: &'static str) -> World {
     let mut world = World::with_templates([Some("old"), Some(replica), Some("new")]);
-    world.probe(OLD, Some(Occupancy::Vacant));
+    world.probe(OLD, Occupancy::Vacant);
     world.activate(OLD);
     assert!(world.writers() == [OLD] && world.writer(OLD).is_ready());
     world
@@ -22,7 +22,7 @@ fn run(world: &mut World, seconds: u64, processes: &[usize], working: &[usize]) 
         world.now += 1_000;
         for &index in processes {
             let has_session = world.writers().iter().any(|writer| working.contains(writer));
-            world.probe(index, Some(if has_session { Occupancy::Active } else { Occupancy::Vacant }));
+            world.probe(index, if has_session { Occupancy::Active } else { Occupancy::Vacant });
             if working.contains(&index) {
                 world.activate(index)
             } else {
@@ -82,7 +82,7 @@ fn a_pod_that_crashed_after_its_trial_is_not_ready_as_a_standby() {
     world.restart(NEW);
     world.renew(NEW);
     run(&mut world, 20, &[OLD], &[OLD]);
-    world.probe(NEW, Some(Occupancy::Active));
+    world.probe(NEW, Occupancy::Active);
     world.renew(NEW);
     assert!(world.writers() == [OLD] && !world.writer(NEW).is_ready());
 }
@@ -115,13 +115,13 @@ fn the_replacement_of_an_agent_without_a_lease_is_ready_and_waits_for_its_end() 
     let mut world = World::with_templates([Some("new"); PROCESSES]);
     world.activate(NEW);
     assert!(world.lease.is_none() && !world.writer(NEW).is_ready());
-    world.probe(NEW, Some(Occupancy::Active));
+    world.probe(NEW, Occupancy::Active);
     world.activate(NEW);
     assert!(world.lease.is_none() && world.writer(NEW).is_ready());
 
     let now = world.clock(NEW);
     world.writer(NEW).handle_hubs_unreachable(now);
-    world.probe(NEW, Some(Occupancy::Vacant));
+    world.probe(NEW, Occupancy::Vacant);
     world.activate(NEW);
     assert!(world.lease.is_none(), "the old agent may be reconnecting");
     world.now += RECONNECT_GRACE.0;

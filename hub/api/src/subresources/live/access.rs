@@ -89,7 +89,7 @@ impl TerminalLink {
     ) -> Result<(), AskError> {
         let of = RequestedApplication { application: self.application.clone(), uid: self.placement.uid.clone() };
         let request = AskRequest::TerminalInput { of, id, inputs };
-        let request = ScopedRequest { request, scope: AskScope::default(), must_be_enforced: false };
+        let request = ScopedRequest { request, scope: AskScope::default() };
         backend.ask_agent(&self.placement.cluster, request).await.map(drop)
     }
 }
@@ -142,7 +142,6 @@ impl ApiServer {
         let reported = self.reported_objects(detail).await?;
         let scope = placement.access.check(&request, &reported);
         let scope = scope.map_err(|denied| failure(AskError::new(AskFailure::Forbidden, denied.to_string())))?;
-        let must_be_enforced = placement.access.needs_enforcing_agent(&request, &reported);
         let (cluster, asking) = (&placement.cluster, request.name());
         tracing::info!(
             subject = api_request.subject,
@@ -153,7 +152,7 @@ impl ApiServer {
             %object,
             "sending a request to the agent"
         );
-        let sent = self.context.backend.ask_agent(cluster, ScopedRequest { request, scope, must_be_enforced }).await;
+        let sent = self.context.backend.ask_agent(cluster, ScopedRequest { request, scope }).await;
         let parts = sent.map_err(|mut error| {
             if secrets::is_secret_key(object) {
                 error.message = secrets::redact(&error.message, &[]);

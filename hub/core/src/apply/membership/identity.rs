@@ -7,7 +7,7 @@ use windlass_model::{
     resource::Kind,
     status::RECIPIENT,
 };
-use windlass_protocol::message::{FACTS_BYTES_MAX, Retry};
+use windlass_protocol::message::FACTS_BYTES_MAX;
 
 use crate::{
     apply::{Transaction, not_found},
@@ -42,14 +42,6 @@ pub enum NotAdmitted {
         ours: Incarnation,
         newest: Incarnation,
     },
-}
-
-impl NotAdmitted {
-    /// Returns whether the agent should retry. Retrying fixes neither cause.
-    #[must_use]
-    pub const fn retry(&self) -> Retry {
-        Retry::Never
-    }
 }
 
 impl State {

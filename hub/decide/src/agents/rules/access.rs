@@ -28,7 +28,6 @@ pub struct ProjectAccess {
     /// The kinds and namespaces that may be read or changed.
     pub permitted: Permitted,
     acts_as: Option<SyncIdentity>,
-    has_custom_actions: bool,
     /// The reason why no resource may be changed, if the cluster is in observe mode.
     observe_mode: Option<String>,
 }
@@ -66,9 +65,8 @@ impl ProjectAccess {
         }
         let acts_as =
             accounts::is_on(state).then(|| accounts::of(state, application, &cluster_aliases(state, cluster)));
-        let has_custom_actions = has_custom_actions(state);
         let observe_mode = ObservedCluster::with_uid(state, cluster).map(|cluster| cluster.message());
-        Self { permitted, acts_as, has_custom_actions, observe_mode }
+        Self { permitted, acts_as, observe_mode }
     }
 
     /// Checks the objects that a request names, and returns the scope within which the agent has to answer.
@@ -109,42 +107,6 @@ impl ProjectAccess {
         Ok(AskScope { permitted: self.permitted.clone(), user })
     }
 
-    /// Returns whether the request needs an agent that enforces project scopes, because the hub cannot filter its
-    /// result.
-    #[must_use]
-    pub fn needs_enforcing_agent(&self, request: &AskRequest, reported: &[ResourceKey]) -> bool {
-        let permitted = &self.permitted;
-        let cannot_be_filtered = match request {
-            // A log line names its Pod, but not the namespace or the owner of the Pod.
-            AskRequest::Logs { query, .. } | AskRequest::SearchLogs { query, .. } => {
-                let fits = |wanted: &str, actual: &str| wanted.is_empty() || wanted == actual;
-                let is_selected = |key: &&ResourceKey| {
-                    fits(&query.object.kind, &key.kind)
-                        && (key.namespace.is_empty() || fits(&query.object.namespace, &key.namespace))
-                };
-                reported.iter().filter(is_selected).any(|key| permitted.check_key(key).is_err())
-            }
-            // The hub does not see the objects that an action creates.
-            AskRequest::Act { object, .. } => {
-                let limits_kinds = permitted.namespace_allow.is_some() || !permitted.namespace_deny.is_empty();
-                (self.has_custom_actions && limits_kinds)
-                    || (object.kind == "CronJob" && !permitted.permits_kind("batch", "Job", Scope::Namespaced))
-            }
-            AskRequest::Events { .. }
-            | AskRequest::Live { .. }
-            | AskRequest::Predict { .. }
-            | AskRequest::Actions { .. }
-            | AskRequest::Tree { .. }
-            | AskRequest::Change { .. }
-            | AskRequest::Scope { .. }
-            | AskRequest::Terminal { .. }
-            | AskRequest::TerminalInput { .. }
-            | AskRequest::NamedSecrets { .. }
-            | AskRequest::MirroredSecrets { .. } => false,
-        };
-        cannot_be_filtered || self.acts_as.is_some()
-    }
-
     /// Checks the fields that are set. Requests for logs and Events may omit the group, the kind and the namespace.
     fn check_object(&self, object: &ResourceKey, reported: &[ResourceKey]) -> Result<(), NotPermitted> {
         let has_kind = |key: &&ResourceKey| key.kind == object.kind;
@@ -176,15 +138,6 @@ impl ProjectAccess {
 #[must_use]
 pub fn is_impersonation_enabled(state: &State) -> bool {
     accounts::is_on(state)
-}
-
-/// Returns whether a resource customization in `argocd-cm` has the script of an action.
-fn has_custom_actions(state: &State) -> bool {
-    let settings = state.object(&settings_key(state)).map(|record| record.value()).unwrap_or_default();
-    let mut data = settings.get("data").and_then(Value::as_object).into_iter().flatten();
-    data.any(|(key, yaml)| {
-        key.starts_with("resource.customizations") && yaml.as_str().is_some_and(|yaml| yaml.contains("action.lua"))
-    })
 }
 
 /// Returns the annotations of Secrets whose values are masked.

@@ -13,7 +13,7 @@ fn access() -> ProjectAccess {
     let namespace_deny = vec![KindPattern { group: "batch".into(), kind: "Job".into() }];
     let permitted =
         Permitted { project: "shop".into(), namespaces: vec!["shop".into()], namespace_deny, ..Permitted::default() };
-    ProjectAccess { permitted, acts_as: None, has_custom_actions: false, observe_mode: None }
+    ProjectAccess { permitted, acts_as: None, observe_mode: None }
 }
 
 fn assignment() -> RequestedApplication {
@@ -71,23 +71,11 @@ fn logs_need_the_kind_pod() {
 }
 
 #[test]
-fn impersonation_needs_an_account_and_an_enforcing_agent() {
+fn impersonation_needs_an_account() {
     let impersonating = ProjectAccess { acts_as: Some(SyncIdentity::User("deployer".into())), ..access() };
     let without_account = ProjectAccess { acts_as: Some(SyncIdentity::Nobody("none".into())), ..access() };
     for request in requests(&key("apps", "Deployment", "shop")) {
-        assert!(!access().needs_enforcing_agent(&request, &[]));
-        assert!(impersonating.needs_enforcing_agent(&request, &[]));
         assert_eq!(impersonating.check(&request, &[]).unwrap().user.as_deref(), Some("deployer"));
         assert_eq!(without_account.check(&request, &[]), Err(AccessDenied::NoServiceAccount("none".into())));
     }
-}
-
-#[test]
-fn results_that_the_hub_cannot_filter_need_an_enforcing_agent() {
-    let reported = [key("apps", "Deployment", "shop"), key("apps", "Deployment", "bank")];
-    assert!(access().needs_enforcing_agent(&logs(key("", "", "")), &reported));
-    assert!(!access().needs_enforcing_agent(&logs(key("", "", "shop")), &reported));
-    assert!(access().needs_enforcing_agent(&act(key("batch", "CronJob", "shop")), &[]));
-    let scripted = ProjectAccess { has_custom_actions: true, ..access() };
-    assert!(scripted.needs_enforcing_agent(&act(key("apps", "Deployment", "shop")), &[]));
 }
