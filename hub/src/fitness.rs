@@ -1,9 +1,10 @@
 //! Measures this hub, probes the other hubs, and hands over the leadership and the agents while this hub is unfit.
+//! During an upgrade, it also hands over the leadership to a hub that can plan.
 
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio_util::sync::CancellationToken;
-use windlass_decide::hubs::fitness::{AgentHandover, Handover, LocalFacts, ProblemReason};
+use windlass_decide::hubs::fitness::{AgentHandover, Handover, LocalFacts, ProblemReason, UpgradeHandover};
 use windlass_formats::time::Millis;
 use windlass_hub_state::{fitness::Fitness, membership::yield_leadership, replica::Replica, sealing::Sealer, wake};
 use windlass_protocol::message::GoAway;
@@ -68,6 +69,7 @@ impl FitnessMonitor {
             () = measuring => {}
             () = probing => {}
             () = self.hand_over() => {}
+            () = self.hand_over_during_upgrade() => {}
         }
     }
 
@@ -109,6 +111,23 @@ impl FitnessMonitor {
                 Err(reason) => tracing::warn!(reason, "this hub has a problem, but remains the leader; will retry"),
             }
         }
+    }
+
+    /// Leaves the leadership to a hub that is not upgraded, because this hub plans nothing yet. Never returns.
+    async fn hand_over_during_upgrade(&self) {
+        let NodeBackend { replica, fitness, .. } = &*self.backend;
+        let mut handover = UpgradeHandover::default();
+        while !replica.state().is_upgraded() {
+            let leader = replica.raft().status().borrow().leader;
+            if let Some(successor) = handover.decide(fitness.uptime(), &fitness.facts(), leader) {
+                match yield_leadership(replica, Some(successor)).await {
+                    Ok(()) => tracing::info!(successor, "transferred the leadership to a hub that is not upgraded yet"),
+                    Err(reason) => tracing::warn!(reason, "this hub plans nothing until every hub is upgraded"),
+                }
+            }
+            wake::pause(replica, PERIOD).await;
+        }
+        std::future::pending().await
     }
 }
 

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, os::unix::fs::DirBuilderExt as _, path::PathBuf
 use anyhow::{Context as _, bail};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use windlass_hub_api::accounts::{ADMIN_ACCOUNT, AdminPassword, AdminToken, new_accounts};
-use windlass_hub_core::Command;
+use windlass_hub_core::{Command, STATE_VERSION};
 use windlass_hub_state::{
     live::LiveState,
     replica::Replica,
@@ -110,15 +110,13 @@ async fn bootstrap_raft(
     let (cluster_id, trust_domain) = (identity.cluster.to_string(), trust_domain.to_owned());
     let bootstrap = Command::Bootstrap { cluster_id, trust_domain, uids };
     replica.propose("hub", "init", Vec::new(), bootstrap).await?;
+    // `Bootstrap` is replayed from old logs, so it always starts at the oldest state version.
+    replica.propose("hub", "init", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await?;
     let namespace = config.control_namespace.as_str();
     if namespace != windlass_model::resource::CONTROL_NAMESPACE {
         let uids = [replica.new_uid()?, replica.new_uid()?];
-        let raise = Command::RaiseVersion { version: windlass_hub_core::STATE_VERSION };
-        for command in [raise, Command::SetControlNamespace { name: namespace.to_owned(), uids }] {
-            replica.propose("hub", "init", Vec::new(), command).await?;
-        }
-        // The raise has started a snapshot, which must not outlive this function.
-        raft.save_snapshot().await;
+        let command = Command::SetControlNamespace { name: namespace.to_owned(), uids };
+        replica.propose("hub", "init", Vec::new(), command).await?;
     }
     let record = Trust::founding_record(&config.trust())?;
     replica.propose("hub", "init", Vec::new(), Command::SetTrust { trust: record }).await?;
@@ -136,6 +134,8 @@ async fn bootstrap_raft(
     }
     writes.push(windlass_decide::settings::enable_cascade_by_default());
     replica.propose("hub", "init", Vec::new(), Command::Write { writes }).await?;
+    // The raise has started a snapshot, which must not outlive this function.
+    raft.save_snapshot().await;
     raft.shutdown().await;
     Ok(())
 }

@@ -3,6 +3,7 @@
 mod api_runtime;
 pub(crate) mod priority;
 mod sockets;
+mod stages;
 
 use std::{io::ErrorKind, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
@@ -17,6 +18,7 @@ use windlass_hub_planner::{
     previews::Previews,
     providers::{CurrentState, Providers},
     rendering::{EnvironmentBuilder, RenderCacheCopier, RenderCacheFile, Renderer},
+    write_events,
 };
 use windlass_hub_state::{
     blobs::{BundleLimits, Bundles, Hubs},
@@ -40,7 +42,7 @@ use windlass_store::{
 };
 use windlass_transport::{clock::system_time, https::ApiListener, identity::RootPin, secret_files};
 
-use self::{api_runtime::ApiRuntime, sockets::Sockets};
+use self::{api_runtime::ApiRuntime, sockets::Sockets, stages::Stage};
 use crate::{
     airgap_export::{Exporter, describe_sites},
     api_backend::{self, NodeBackend},
@@ -136,9 +138,8 @@ impl Node {
             replica: replica.clone(),
         };
         tasks.spawn(monitor.run(shutdown.clone()));
-        tasks.spawn(keep_keys(keeper, shutdown.clone()));
+        Stage::serving(&replica, &tasks, &shutdown).spawn(keep_keys(keeper, shutdown.clone()));
         tasks.spawn(follow_trust_bundle(Arc::clone(&trust), sealer, replica.clone(), listeners, shutdown.clone()));
-        members::raise_first_version(&replica, &bundles).await;
         parts.spawn(config, sockets, &api_runtime, &tasks, &shutdown)?;
         let peers_address = peers.local_address()?;
         let mut hub = announcement(config, Some(node), hubs.clone());
@@ -339,48 +340,51 @@ impl Components {
             agents: sockets.agents.control(),
         };
         metrics::spawn(config, measured, tasks, shutdown)?;
-        tasks.spawn(self.gateway.run(sockets.agents, shutdown.clone()));
-        tasks.spawn(self.planner.rollout_loop().run(shutdown.clone()));
-        tasks.spawn(self.planner.repair_renderer(self.bundles.clone()).run(shutdown.clone()));
+        let serving = Stage::serving(&self.replica, tasks, shutdown);
+        let planning = Stage::planning(&self.replica, tasks, shutdown);
+        serving.spawn_gateway(self.gateway, sockets.agents);
+        planning.spawn(self.planner.rollout_loop().run(shutdown.clone()));
+        planning.spawn(self.planner.repair_renderer(self.bundles.clone()).run(shutdown.clone()));
         let copier = RenderCacheCopier::new(self.backend.renderer.clone());
-        tasks.spawn(copier.follow(self.replica.clone(), shutdown.clone()));
+        planning.spawn(copier.follow(self.replica.clone(), shutdown.clone()));
         let deployed = self.planner.deployed_bundles();
-        tasks.spawn(deployed.clone().record(self.replica.clone(), config.data.clone(), shutdown.clone()));
+        serving.spawn(deployed.clone().record(self.replica.clone(), config.data.clone(), shutdown.clone()));
         let renders = RenderCacheFile::new(self.backend.renderer.clone(), config.data.join("git/render-cache"));
-        tasks.spawn(renders.keep_during(Box::pin(self.planner.run(shutdown.clone()))));
-        tasks.spawn(windlass_hub_planner::resolve_dependencies(self.replica.clone(), shutdown.clone()));
-        tasks.spawn(windlass_hub_planner::tick(self.replica.clone(), shutdown.clone()));
-        tasks.spawn(describe_sites(self.replica.clone(), Arc::clone(&self.backend.trust), shutdown.clone()));
-        tasks.spawn(authors::resolve(self.replica.clone(), Arc::clone(&self.sealer), shutdown.clone()));
-        tasks.spawn(publish_clock(self.replica.clone(), shutdown.clone()));
+        tasks.spawn(renders.keep_during(Box::pin(planning.delay(self.planner.run(shutdown.clone())))));
+        planning.spawn(windlass_hub_planner::resolve_dependencies(self.replica.clone(), shutdown.clone()));
+        serving.spawn(windlass_hub_planner::tick(self.replica.clone(), shutdown.clone()));
+        planning.spawn(describe_sites(self.replica.clone(), Arc::clone(&self.backend.trust), shutdown.clone()));
+        serving.spawn(authors::resolve(self.replica.clone(), Arc::clone(&self.sealer), shutdown.clone()));
+        serving.spawn(publish_clock(self.replica.clone(), shutdown.clone()));
         tasks.spawn(confirm_majority(self.replica.clone(), shutdown.clone()));
         tasks.spawn(watch_elections(self.replica.clone(), config.heartbeat, shutdown.clone()));
-        tasks.spawn(windlass_hub_planner::monitor_agents(self.replica.clone(), config.agent_silence, shutdown.clone()));
-        tasks.spawn(windlass_hub_planner::collect_owned(self.replica.clone(), shutdown.clone()));
-        tasks.spawn(windlass_hub_planner::write_events(
+        serving.spawn(windlass_hub_planner::monitor_agents(
             self.replica.clone(),
-            Some(self.bundles.clone()),
+            config.agent_silence,
             shutdown.clone(),
         ));
+        planning.spawn(windlass_hub_planner::collect_owned(self.replica.clone(), shutdown.clone()));
+        serving.spawn(write_events(self.replica.clone(), Some(self.bundles.clone()), shutdown.clone()));
         tasks.spawn(windlass_hub_planner::repair_blobs(self.bundles.clone(), shutdown.clone()));
-        tasks.spawn(collect_garbage(self.replica.clone(), self.bundles, deployed, shutdown.clone()));
-        tasks.spawn(windlass_hub_api::accounts::sweep(
+        serving.spawn(collect_garbage(self.replica.clone(), self.bundles, deployed, shutdown.clone()));
+        serving.spawn(windlass_hub_api::accounts::sweep(
             self.replica.clone(),
             Arc::clone(&self.sealer),
             shutdown.clone(),
         ));
         let (backend, addresses) = (Arc::clone(&self.backend), config.addresses.clone());
-        tasks.spawn(Notifier::new(backend, addresses, config.agent_silence, self.notifications).run(shutdown.clone()));
+        serving
+            .spawn(Notifier::new(backend, addresses, config.agent_silence, self.notifications).run(shutdown.clone()));
         if let Some(backups) = self.backups {
-            tasks.spawn(backups.run(shutdown.clone()));
+            serving.spawn(backups.run(shutdown.clone()));
         }
         let agents = AgentRequests::new(self.replica.clone(), Arc::clone(&self.backend.registry));
         let mirror = SecretMirror { replica: self.replica.clone(), sealer: Arc::clone(&self.sealer), agents };
-        tasks.spawn(mirror.run(shutdown.clone()));
+        serving.spawn(mirror.run(shutdown.clone()));
         let (router, proxies) = (server.router(), TrustedProxies::new(&config.api.trusted_proxies));
         for listener in sockets.http.map(ApiListener::Plain).into_iter().chain([ApiListener::Tls(sockets.https)]) {
-            let serving = windlass_hub_api::serve(listener, router.clone(), proxies.clone(), shutdown.clone());
-            tasks.spawn_on(serving, api_runtime.handle());
+            let requests = windlass_hub_api::serve(listener, router.clone(), proxies.clone(), shutdown.clone());
+            tasks.spawn_on(requests, api_runtime.handle());
         }
         if let Some(certificate) = sockets.certificate {
             tasks.spawn(certificate.run(self.replica.clone(), shutdown.clone()));
@@ -391,7 +395,7 @@ impl Components {
             sealer: Arc::clone(&self.sealer),
             api: Arc::new(api()),
         };
-        tasks.spawn(sync_parents(port, shutdown.clone()));
+        planning.spawn(sync_parents(port, shutdown.clone()));
         Ok(())
     }
 }

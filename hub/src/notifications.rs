@@ -129,7 +129,7 @@ impl Notifier {
 
     async fn lead(&self) {
         // The previous leader's last batch must be applied, or its deliveries would be repeated.
-        while self.replica.read_barrier().await.is_err() || !self.replica.state().can_serve() {
+        while self.replica.read_barrier().await.is_err() {
             sleep(IDLE_PERIOD).await;
         }
         let (start, mut revisions) = (Instant::now(), self.replica.live().revision());

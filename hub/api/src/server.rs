@@ -14,3 +14,4 @@ pub(crate) mod response;
 pub(crate) mod route;
 pub(crate) mod serve;
 pub(crate) mod slots;
+mod upgrade;

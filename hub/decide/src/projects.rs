@@ -41,6 +41,7 @@ pub use self::plugins::{PLAN_PLUGINS_ANNOTATION, PLUGINS_ANNOTATION, PermittedPl
 pub(crate) use self::private_clusters::is_private_project;
 pub use self::private_clusters::{PrivateClusters, deletion_refusal, has_opted_in, has_private_clusters, is_excluded};
 pub use self::repository::is_source_permitted;
+pub use self::set_projects::REFRESH_ANNOTATION as SET_REFRESH_ANNOTATION;
 pub use windlass_model::chart_signatures::key_id;
 
 /// A project rule that an Application violates. Individual resources are checked by [`Permitted::check`].

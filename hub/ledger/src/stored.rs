@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use windlass_model::ids::NamespacedName;
 
 use crate::{
-    Deploy, IgnoreRule, Member, MemberExtension, Recipe, Rollout, RolloutExtension, RolloutId, Scope, ScopeHeader,
-    Track, TrackExtension, Version, VersionExtension, Write,
+    Deploy, IgnoreRule, Member, MemberExtension, Recipe, Rollout, RolloutExtension, RolloutId, ScopeHeader, Track,
+    TrackExtension, Version, VersionExtension, Write,
 };
 
 /// A [`Write`] as it is stored. Only append variants.
@@ -195,17 +195,6 @@ impl Write {
             Self::Member(id, name, member) => Self::Member(id, name, extend_member(member, Extensions::empty())),
             Self::Header(_) | Self::Consumed(_) | Self::RemoveTrack(_) | Self::RemoveRollout(_) | Self::Recipe(..) => {
                 self
-            }
-        }
-    }
-
-    pub fn is_stored_in(&self, scope: &Scope) -> bool {
-        match self {
-            Self::Track(name, track, deploy) => deploy.is_none() && scope.track(name) == Some(track),
-            Self::Rollout(id, rollout) => scope.rollout(*id) == Some(rollout),
-            Self::Member(id, name, member) => scope.member(*id, name) == Some(member),
-            Self::Header(_) | Self::Consumed(_) | Self::RemoveTrack(_) | Self::RemoveRollout(_) | Self::Recipe(..) => {
-                false
             }
         }
     }

@@ -48,6 +48,7 @@ use windlass_transport::{
     identity::{Identity as Certificate, IdentityError, Subject, TrustBundle},
 };
 
+pub use self::hello::is_supported_peer;
 pub use self::join::{JoinCallError, join_call};
 pub use self::limits::{BULK_CALLS_MAX, FORWARDED_PROPOSALS_MAX, HANDLER_TIMEOUT, TRANSFER_TIME_MAX};
 pub use self::link::{PeerStatus, PeerStream};

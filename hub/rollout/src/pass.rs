@@ -97,15 +97,6 @@ impl Transition {
         let (writes, events, kept_changes) = Default::default();
         Self { serial: scope.serial(), writes, events, kept_changes, scope: scope.clone() }
     }
-
-    /// Returns the part of the transition that state version 7 can store, if any. Rollouts then continue while the
-    /// hubs are upgraded one by one.
-    #[must_use]
-    pub fn positional(self, before: &Scope) -> Option<Self> {
-        let writes = self.writes.into_iter().map(Write::positional).filter(|write| !write.is_stored_in(before));
-        let writes: Vec<Write> = writes.collect();
-        (!writes.is_empty()).then_some(Self { writes, ..self })
-    }
 }
 
 /// A decision for the audit log.

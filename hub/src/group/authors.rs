@@ -8,11 +8,7 @@ use windlass_hub_core::{
     Command, ObjectRecord, State,
     app_of_apps::{AUTHOR_ANNOTATION, Author},
 };
-use windlass_hub_state::{
-    replica::Replica,
-    sealing::Sealer,
-    wake::{Input, Wakeup},
-};
+use windlass_hub_state::{replica::Replica, sealing::Sealer, wake::Wakeup};
 use windlass_model::resource::Kind;
 
 /// The pause after a failed write.
@@ -24,13 +20,7 @@ const BATCH: usize = 32;
 pub(crate) async fn resolve(replica: Replica, sealer: Arc<Sealer>, shutdown: CancellationToken) {
     let mut wakeup = Wakeup::new(&replica);
     let work = async {
-        loop {
-            wakeup.until(|leadership| leadership.is_leader).await;
-            if replica.state().can_serve() {
-                break;
-            }
-            wakeup.wait(Input::Changes, None).await;
-        }
+        wakeup.until(|leadership| leadership.is_leader).await;
         // The limits are derived only once, so that a revocation during the retries does not change them.
         let all = resolve_older_authors(&replica.state(), &|record: &ObjectRecord| {
             let mut secret = record.value();

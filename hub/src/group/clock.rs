@@ -21,7 +21,7 @@ pub async fn publish_clock(replica: Replica, shutdown: CancellationToken) {
             return;
         }
         let (state, now) = (replica.state(), system_time());
-        if !state.can_serve() || state.is_clock_current(node, now) {
+        if state.is_clock_current(node, now) {
             continue;
         }
         let told = tokio::select! {

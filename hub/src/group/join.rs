@@ -10,14 +10,14 @@ use windlass_decide::status::wording;
 use windlass_formats::hex;
 use windlass_hub_core::{Command, command::HubAnnouncement};
 use windlass_hub_state::{
-    membership::{parse_token, token_hash},
+    membership::{SOFTWARE, parse_token, token_hash},
     peer_requests::{JoinRequest, JoinResponse, decode, encode},
     replica::{CommandError, Replica},
     sealing::{Sealer, names},
     trust::{SigningRoot, Trust, operator_key},
 };
-use windlass_model::ids::Digest;
-use windlass_raft::peers::join_call;
+use windlass_model::{ids::Digest, version::ProductVersion};
+use windlass_raft::peers::{is_supported_peer, join_call};
 use windlass_store::{Identity, Store, StoreId, StoreOptions};
 use windlass_transport::{
     endpoint::{Closed, DialError},
@@ -55,6 +55,14 @@ impl JoinHandler {
 
     async fn admit(&self, replica: &Replica, remote: SocketAddr, request: JoinRequest) -> JoinResponse {
         let JoinRequest::V1 { token, signing_request, store, hub, operator_key } = request;
+        if !is_supported_peer(&hub.software) {
+            return refused(format!(
+                "the joining hub runs {:.64}, but this hub runs {SOFTWARE}, which needs hubs of version {} or later: \
+                 replace the binary of the joining hub, and join again with the same token",
+                hub.software.replace(char::is_control, ""),
+                ProductVersion::OLDEST_PEER
+            ));
+        }
         let ours = match self.sealer.key_id() {
             Ok(ours) => ours.to_string(),
             Err(error) => return JoinResponse::Refused { reason: error.to_string(), later: true },

@@ -185,7 +185,7 @@ impl KeyKeeper {
         let is_known = state.held_keys(node) == Some(&keys) || state.hub(node).is_none_or(|hub| hub.removed);
         let command = Command::ReportKeys { node, keys };
         let has_leader = self.replica.raft().status().borrow().leader.is_some();
-        if is_known || !has_leader || !state.can_serve() {
+        if is_known || !has_leader {
             return Ok(());
         }
         if let Err(error) = self.replica.propose("hub", "keys", Vec::new(), command).await {

@@ -18,8 +18,6 @@ use windlass_raft::{Peer, Status};
 
 /// The shortest interval between two checks, and the interval at which a learner's progress is checked.
 const PERIOD: Duration = Duration::from_millis(250);
-/// The longest time for which a new hub delays its API to raise the state version.
-const FIRST_RAISE_MAX: Duration = Duration::from_secs(5);
 
 /// One change that brings Raft's membership or the state version in line with the hubs in the state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,24 +43,6 @@ impl std::fmt::Display for MembershipChange {
             Self::Relocate(node, peer) => write!(f, "update hub {node} to {} at {}", peer.name, peer.address),
             Self::Promote(node) => write!(f, "promote hub {node} to voter"),
         }
-    }
-}
-
-/// Raises the state version of a hub that has just been initialized. Call this before the API serves requests, which would
-/// otherwise meet the rules of the oldest version.
-pub async fn raise_first_version(replica: &Replica, bundles: &Bundles) {
-    // A joining hub has no state yet, and gets the version from its leader.
-    if replica.state().hubs().next().is_none() || replica.state().next_version().is_none() {
-        return;
-    }
-    let raise = async {
-        let has_leader = replica.raft().leadership().wait_for(|it| it.leader.is_some()).await.is_ok();
-        if has_leader && replica.is_leader() && replica.read_barrier().await.is_ok() {
-            reconcile(replica, bundles).await;
-        }
-    };
-    if tokio::time::timeout(FIRST_RAISE_MAX, raise).await.is_err() {
-        tracing::debug!("serving requests before the data format version is raised");
     }
 }
 

@@ -30,6 +30,7 @@ use crate::{
 #[allow(dead_code, reason = "shared with the tests of another crate")]
 #[path = "../../planner/src/providers/tests/fake_provider.rs"]
 mod fake_provider;
+mod upgrade;
 #[path = "../../source/src/tests/work.rs"]
 mod work;
 
@@ -111,19 +112,16 @@ fn applications(state: &State) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hub_takes_a_snapshot_after_raising_the_state_version_and_when_it_stops() {
+async fn a_new_hub_has_the_current_state_version_and_takes_a_snapshot_when_it_stops() {
     let (config, folder) = initialize().await;
-    let snapshots = || std::fs::read_dir(config.data.join("snapshots")).unwrap().count();
-    assert_eq!(snapshots(), 0);
     let hub = Hub { node: Node::start(&config).await.unwrap(), _folder: folder };
-    assert_eq!(hub.node.replica.state().meta().version, windlass_hub_core::STATE_VERSION, "the API is already serving");
-    let mut status = hub.node.replica.raft().status();
-    assert!(soon(async { status.wait_for(|status| status.snapshot.is_some()).await.is_ok() }).await);
-    assert_eq!(snapshots(), 1);
+    assert!(hub.node.replica.state().is_upgraded());
+    let raft = hub.node.replica.raft().clone();
+    let first = raft.status().borrow().snapshot;
     let metadata = json!({"name": "note", "namespace": "argocd"});
     hub.create(Kind::ConfigMap, json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata})).await;
     hub.node.stop().await;
-    assert_eq!(snapshots(), 2);
+    assert!(raft.status().borrow().snapshot > first);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,8 +9,8 @@ use std::{
 use futures::future::join_all;
 use tokio::time::Instant;
 use windlass_decide::hubs::fitness::{
-    FitnessReport, HandoverView, HubFacts, HubProblem, LocalFacts, LogHistory, MemberFacts, RedirectedAgents,
-    Suitability,
+    FitnessReport, HandoverView, HubFacts, HubProblem, LocalFacts, LogHistory, MemberFacts, PendingUpgrade,
+    RedirectedAgents, Suitability,
 };
 use windlass_formats::time::Millis;
 use windlass_hub_core::{State, state::apart};
@@ -39,6 +39,8 @@ struct Observations {
     log: LogHistory,
     /// The result of the newest probe of each other hub, and the time at which that probe started.
     members: BTreeMap<u64, (Instant, MemberFacts)>,
+    /// The time of the first measurement since this hub became the leader.
+    leading_since: Option<Millis>,
     is_redirecting: bool,
     redirected: RedirectedAgents,
 }
@@ -69,7 +71,9 @@ impl Fitness {
         let (node, majority, applied) = (raft.identity().node, raft.majority(), self.applied());
         let can_serve = majority == Majority::Confirmed && self.sealer.key_id().is_ok();
         let key_files = self.key_files(&state, node);
+        let (voters, is_leader) = (raft.status().borrow().voters.keys().copied().collect(), self.replica.is_leader());
         let observations = self.observations();
+        let led_for = observations.leading_since.map(|since| self.uptime().since(since)).unwrap_or_default();
         let member = |(node, _)| Some((node, observations.members.get(&node)?.1.clone()));
         HubFacts {
             node,
@@ -79,6 +83,7 @@ impl Fitness {
             lag: observations.log.lag(self.uptime(), applied),
             key_files,
             members: state.hubs().filter_map(member).collect(),
+            upgrade: PendingUpgrade::of(&state, voters, is_leader.then_some(led_for)),
         }
     }
 
@@ -103,9 +108,10 @@ impl Fitness {
 
     /// Stores a new measurement of this hub.
     pub fn record(&self, local: LocalFacts) {
-        let applied = self.applied();
+        let (applied, is_leader) = (self.applied(), self.replica.is_leader());
         let mut observations = self.observations();
         observations.local = local;
+        observations.leading_since = is_leader.then(|| observations.leading_since.unwrap_or_else(|| self.uptime()));
         observations.log.record(self.uptime(), applied);
     }
 

@@ -52,8 +52,7 @@ pub async fn status_of(replica: &Replica, node: u64) -> Option<MemberStatus> {
     }
 }
 
-/// Queries the addresses at which users reach the hub `node`. Returns `None` if the request fails, which it does for a
-/// hub that is too old to have separate addresses for users.
+/// Queries the addresses at which users reach the hub `node`. Returns `None` if the request fails.
 pub async fn api_addresses_of(replica: &Replica, node: u64) -> Option<Vec<String>> {
     match send_request(replica.peers()?, node, &PeerRequest::ApiAddresses, STATUS_TIME_MAX).await {
         Ok(PeerResponse::ApiAddresses(addresses)) => Some(addresses),

@@ -20,6 +20,7 @@ const PROBLEM_TITLES = {
   Lagging: "A hub is behind the others",
   Unreachable: "A hub does not respond",
   CertificateExpiring: "A certificate must be renewed",
+  UpgradePending: "The upgrade of the hubs is unfinished",
   BackupOverdue: "The scheduled backup is overdue",
 };
 

@@ -129,7 +129,8 @@ pub(crate) fn check(
         return Err(ApiError::invalid(key, &errors));
     }
     // `kubectl --validate=false` turns off schema checks, not the warnings about settings.
-    let ineffective = ineffective_settings(request, (state, context), key, value, old);
+    let mut ineffective = ineffective_settings(request, (state, context), key, value, old);
+    ineffective.extend(context.check_planning(key, value, old)?);
     if policy == FieldValidation::Ignore {
         return Ok(ineffective);
     }

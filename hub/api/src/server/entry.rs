@@ -26,6 +26,7 @@ use super::{
     route::{PublicRoute, ResourceTarget, Review, Route, TargetPart},
     serve::Remote,
     slots::{ANONYMOUS_NETWORKS_MIN, RequestSlot},
+    upgrade,
 };
 use crate::{
     administration::directory::{HUBS_HEADER, HubDirectory},
@@ -207,6 +208,9 @@ impl ApiServer {
             Majority::Lost => Some(Problem::MAJORITY_LOST),
             Majority::Pending => {
                 Some("this hub has just started, and has not been in contact with a majority of the voting hubs yet")
+            }
+            Majority::Confirmed if upgrade::is_ending_upgrade(&self.context.replica.state(), status.node) => {
+                Some("this hub is raising the version of the hubs' replicated state")
             }
             Majority::Confirmed => self
                 .context
@@ -407,6 +411,9 @@ fn without_sub_path(sub_path: &SubPath, uri: &Uri) -> Option<Uri> {
 pub(crate) async fn respond(api: Arc<ApiServer>, request: Request<Body>) -> Response<Body> {
     let started = Instant::now();
     let (parts, body) = request.into_parts();
+    if let Err(error) = api.context.require_migrated(parts.uri.path()) {
+        return error.response();
+    }
     if let Some(file) = crate::web::file(&parts, &api) {
         return file;
     }

@@ -24,7 +24,6 @@ async fn responses_match_argo_cd() {
     let (app, apps) = ("/api/v1/applications/web", "/api/v1/applications");
     for (method, path, body, code, pointer, expected) in [
         ("POST", "/api/v1/session", login("wrong"), 401, "/error", json!("Invalid username or password")),
-        ("POST", "/api/v1/session", login("admin-token"), 200, "/token", json!("admin-token")),
         ("GET", "/api/v1/session/userinfo", Value::Null, 200, "/username", json!("admin")),
         ("GET", "/api/version", Value::Null, 200, "/Compiler", json!("rustc")),
         ("GET", apps, Value::Null, 200, "/items", json!([])),

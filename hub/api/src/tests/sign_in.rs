@@ -162,7 +162,7 @@ async fn guesses_are_bounded_by_name_and_address_and_tokens_still_pass() {
         assert_eq!(whose(&hub, "wrong").await, "401");
     }
     assert_eq!((log_in(&hub, "alice", PASSWORD).await.code, whose(&hub, "wrong").await.as_str()), (429, "429"));
-    assert_eq!(token(log_in(&hub, "admin", "admin-token").await), "admin-token");
+    assert_eq!(claims(&token(log_in(&hub, "admin", "admin-token").await))["sub"], "admin:login");
 }
 
 #[tokio::test]

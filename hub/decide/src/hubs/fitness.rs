@@ -11,17 +11,19 @@ mod lag;
 mod problem;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
-use windlass_hub_core::state::CLOCKS_DIFFER_MAX;
+use windlass_hub_core::{STATE_VERSION, state::CLOCKS_DIFFER_MAX};
 
 pub use self::{
     handover::{AgentHandover, Handover, HandoverDecision, HandoverView, RedirectedAgents, Suitability},
     lag::{LAG_ENTRIES_MAX, LogHistory},
     problem::{HubProblem, Problem, ProblemReason},
+    upgrade::{PendingUpgrade, UpgradeHandover},
 };
 
 /// The disk space that a hub needs in addition to the reserve of the Raft log. With less, ordinary fetches fail.
@@ -69,6 +71,9 @@ pub struct FitnessReport {
     pub problems: Vec<HubProblem>,
     /// The sender's own assessment, which also covers problems that the receiver does not know.
     pub suitability: Suitability,
+    /// The newest state version that the sender supports. It is zero for Windlass 0.4.0.
+    #[serde(default)]
+    pub state_version: u32,
 }
 
 /// Everything that one hub knows about the fitness of itself and the other hubs.
@@ -85,6 +90,7 @@ pub struct HubFacts {
     pub key_files: Vec<(u64, String)>,
     /// The other hubs. A hub has no entry until its first request has ended.
     pub members: BTreeMap<u64, MemberFacts>,
+    pub upgrade: Option<PendingUpgrade>,
 }
 
 impl HubFacts {
@@ -119,7 +125,7 @@ impl HubFacts {
         } else {
             Suitability::Unknown
         };
-        FitnessReport { problems, suitability }
+        FitnessReport { problems, suitability, state_version: STATE_VERSION }
     }
 
     /// Returns the suitability of each other hub.
@@ -152,6 +158,7 @@ impl HubFacts {
                 .map(|(certificate, life)| Problem::CertificateExpiring { certificate, life }),
             local.backup_overdue_since.map(|due| Problem::BackupOverdue { due }),
             (local.held > 0).then_some(Problem::HeldApplications { count: local.held }),
+            self.upgrade_problem(),
         ];
         problems.into_iter().flatten()
     }

@@ -183,9 +183,9 @@ fn settings_of_the_hub_need_permission() {
         ("allowed", "argocd-tls-certs-cm", false),
         ("top", "argocd-new", false),
         ("top", "argocd-by-hand", false),
-        // Before state version 8, an object that the project already manages stays writable by its other Applications.
-        ("top", "argocd-gpg-keys-cm", true),
-        ("sibling", "argocd-gpg-keys-cm", true),
+        // A tracking annotation grants no access to a setting.
+        ("top", "argocd-gpg-keys-cm", false),
+        ("sibling", "argocd-gpg-keys-cm", false),
         ("allowed", "argocd-gpg-keys-cm", false),
     ] {
         let result = check(&state, parent, &map(name, ""));

@@ -255,8 +255,8 @@ fn the_upgrade_converts_existing_access_once() {
     let settings = tracked(config_map("argocd-notifications-cm", &json!({})));
     let mut hub = Hub::with_root(7, &[shop(), repository.clone(), settings.clone()]);
     for _ in 0..2 {
-        assert!(hub.root_may_write(&repository) && hub.root_may_write(&settings));
         hub.apply(Command::RaiseVersion { version: STATE_VERSION }).unwrap();
+        assert!(hub.root_may_write(&repository) && hub.root_may_write(&settings));
     }
     let granted = hub.stored_version(&shop()).unwrap();
     assert_eq!(manifest::annotation(&granted, KEPT_SETTINGS), Some("argocd-notifications-cm"));
@@ -267,8 +267,8 @@ fn the_upgrade_converts_existing_access_once() {
     let revoked = config_map("argocd-cm", &json!({app_of_apps::UNTRUSTED_PROJECTS: "shop"}));
     let mut hub = Hub::with_root(7, &[shop(), settings.clone(), revoked]);
     for _ in 0..2 {
-        assert!(!hub.root_may_write(&settings));
         hub.apply(Command::RaiseVersion { version: STATE_VERSION }).unwrap();
+        assert!(!hub.root_may_write(&settings));
     }
 }
 

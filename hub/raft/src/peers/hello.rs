@@ -4,6 +4,7 @@
 //! wiped must not rejoin under its old node ID, because it has forgotten votes and entries that it acknowledged.
 
 use serde::{Deserialize, Serialize};
+use windlass_model::version::ProductVersion;
 use windlass_store::{Identity, StoreId};
 
 use super::service::PeerMembership;
@@ -99,9 +100,22 @@ impl Hello {
                  another hub, possibly a removed one, is impersonating the node"
             )),
             PeerMembership::Removed => Err(removed(*node)),
+            PeerMembership::Known(_) | PeerMembership::Unknown if !is_supported_peer(&software) => Err(format!(
+                "node {node} runs {software}, but node {} runs {own_software}, which needs hubs of version {} or \
+                 later; stop all hubs, replace all their binaries, and start them again. In Kubernetes, delete all \
+                 Pods of the upgraded StatefulSet",
+                own.node,
+                ProductVersion::OLDEST_PEER
+            )),
             PeerMembership::Known(_) | PeerMembership::Unknown => Ok(AcceptedPeer { software }),
         }
     }
+}
+
+/// Returns whether a hub that runs `software`, such as `windlass-hub/0.4.0`, can be a member together with this one.
+#[must_use]
+pub fn is_supported_peer(software: &str) -> bool {
+    software.parse::<ProductVersion>().is_ok_and(|version| version >= ProductVersion::OLDEST_PEER)
 }
 
 /// Returns the message that is sent to a node that has been removed from the hub cluster.
@@ -122,16 +136,25 @@ mod tests {
     }
 
     fn refusal(their: &Hello, certified: NodeId, expected: PeerMembership) -> String {
-        their.check(&identity(1, 1, 1), "windlass-hub 2", certified, expected).unwrap_err()
+        their.check(&identity(1, 1, 1), "windlass-hub/0.5.0", certified, expected).unwrap_err()
+    }
+
+    #[test]
+    fn a_hub_that_is_too_old_or_names_no_version_is_refused_with_the_next_step() {
+        for software in ["windlass-hub/0.3.9", "windlass-hub"] {
+            let message = refusal(&Hello::new(&identity(1, 2, 2), software), 2, PeerMembership::Unknown);
+            let versions = format!("node 2 runs {software}, but node 1 runs windlass-hub/0.5.0");
+            assert!(message.starts_with(&versions) && message.contains("stop all hubs"), "{message}");
+        }
     }
 
     #[test]
     fn every_mismatch_has_a_distinct_message() {
         let known = PeerMembership::Known(StoreId::from_bytes([2; 16]));
-        let sound = Hello::new(&identity(1, 2, 2), "windlass-hub 1");
+        let sound = Hello::new(&identity(1, 2, 2), "windlass-hub/0.4.0");
         let own = identity(1, 1, 1);
         for expected in [known, PeerMembership::Unknown] {
-            assert_eq!(sound.check(&own, "x", 2, expected).unwrap().software, "windlass-hub 1");
+            assert_eq!(sound.check(&own, "x", 2, expected).unwrap().software, "windlass-hub/0.4.0");
         }
         let cases = [
             (refusal(&Hello::new(&identity(9, 2, 2), "s"), 2, known), "hub cluster 0909"),

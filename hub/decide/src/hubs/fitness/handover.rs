@@ -65,11 +65,17 @@ pub struct Handover {
     unfit_since: Option<Millis>,
     /// The time at which each other voter was last unfit.
     last_unfit: BTreeMap<u64, Millis>,
+    transfers: LeadershipTransfers,
+    agents: AgentHandover,
+    next_agent_handover: Millis,
+}
+
+/// The schedule of one hub's attempts to transfer its leadership.
+#[derive(Debug, Default)]
+pub(super) struct LeadershipTransfers {
     /// The last attempt to transfer the leadership, while this hub still leads.
     attempt: Option<TransferAttempt>,
     next_transfer: Millis,
-    agents: AgentHandover,
-    next_agent_handover: Millis,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -92,7 +98,7 @@ impl Handover {
         };
         let targets: Vec<u64> =
             view.voters.iter().filter(|(node, it)| is_target(node, **it)).map(|(node, _)| *node).collect();
-        let successor = self.choose_successor(now, view.is_leader, &targets);
+        let successor = self.transfers.choose_successor(now, view.is_leader, &targets, COOL_DOWN);
         self.agents = match self.agents {
             _ if targets.is_empty() => AgentHandover::Serve,
             AgentHandover::Start | AgentHandover::Continue => AgentHandover::Continue,
@@ -104,11 +110,20 @@ impl Handover {
         };
         HandoverDecision { successor, agents: self.agents }
     }
+}
 
-    fn choose_successor(&mut self, now: Millis, is_leader: bool, targets: &[u64]) -> Option<u64> {
+impl LeadershipTransfers {
+    /// Returns the target of the attempt that is due. None is due for `cool_down` after a transfer.
+    pub(super) fn choose_successor(
+        &mut self,
+        now: Millis,
+        is_leader: bool,
+        targets: &[u64],
+        cool_down: Millis,
+    ) -> Option<u64> {
         if !is_leader {
             if let Some(attempt) = self.attempt.take() {
-                self.next_transfer = attempt.at.plus(COOL_DOWN);
+                self.next_transfer = attempt.at.plus(cool_down);
             }
             return None;
         }

@@ -2,6 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
+use windlass_model::version::ProductVersion;
+
+const MIGRATION_CAUSE: &str = "the hubs serve no users or agents until they have migrated the data of an earlier \
+    Windlass version. The migration";
+const PAUSE_CAUSE: &str = "new deployments, syncs and refreshes are paused until every hub is upgraded, and agents only \
+    self-heal. The upgrade";
 
 /// A problem that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +38,14 @@ pub enum Problem {
     HeldApplications {
         count: usize,
     },
+    /// The state is too old to be served, and its migration waits for these hubs.
+    MigrationPending {
+        hubs: Vec<String>,
+    },
+    /// An upgraded hub is the leader, and plans nothing until these hubs are upgraded.
+    PlanningPaused {
+        hubs: Vec<String>,
+    },
 }
 
 /// The type of a problem. The names are public, in the API, the metrics and notifications.
@@ -48,6 +62,7 @@ pub enum ProblemReason {
     CertificateExpiring,
     BackupOverdue,
     HeldApplications,
+    UpgradePending,
     /// A problem that only a newer hub knows.
     #[serde(other)]
     Other,
@@ -141,13 +156,23 @@ impl Problem {
                      a restore. They get no changes. Run `windlass recovery review`, then `windlass recovery resume`"
                 ),
             ),
+            Self::MigrationPending { hubs } => (ProblemReason::UpgradePending, awaited_upgrade(MIGRATION_CAUSE, &hubs)),
+            Self::PlanningPaused { hubs } => (ProblemReason::UpgradePending, awaited_upgrade(PAUSE_CAUSE, &hubs)),
         }
     }
 }
 
+fn awaited_upgrade(cause: &str, hubs: &[String]) -> String {
+    format!(
+        "{cause} waits for {}. Start each with Windlass {}, or remove it with `windlass hub remove` if it is lost for good",
+        hubs.join(", "),
+        ProductVersion::CURRENT
+    )
+}
+
 impl ProblemReason {
     /// Every reason.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::MajorityLost,
         Self::OperatorKeyFile,
         Self::TlsCertificate,
@@ -159,6 +184,7 @@ impl ProblemReason {
         Self::CertificateExpiring,
         Self::BackupOverdue,
         Self::HeldApplications,
+        Self::UpgradePending,
         Self::Other,
     ];
 
@@ -177,7 +203,7 @@ impl ProblemReason {
     /// Returns whether the problem belongs to the whole hub cluster. It is listed once, however many hubs find it.
     #[must_use]
     pub const fn is_cluster_wide(self) -> bool {
-        matches!(self, Self::BackupOverdue | Self::HeldApplications)
+        matches!(self, Self::BackupOverdue | Self::HeldApplications | Self::UpgradePending)
     }
 }
 

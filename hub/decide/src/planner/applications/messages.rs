@@ -1,6 +1,6 @@
 //! Builds an Application's conditions, with messages of a limited length.
 
-use windlass_model::status::{ComparisonReason, Condition, conditions};
+use windlass_model::status::{Condition, conditions};
 
 /// The maximum length of a condition message. It is enough for files and line numbers, and keeps log entries small.
 const CONDITION_CHARS_MAX: usize = 4_000;
@@ -13,10 +13,8 @@ pub(super) fn invalid(message: String) -> Condition {
 
 /// Returns a condition. A long message loses its middle, because its start names the object and its end the remedy.
 pub(super) fn condition(kind: &str, message: String) -> Condition {
-    let Some((cut, _)) = message.char_indices().nth(CONDITION_CHARS_MAX) else { return Condition::new(kind, message) };
-    // Below state version 8, only the final ellipsis shows that a failed verification may have lost its phrase.
-    if kind == ComparisonReason::UnverifiedSignature.code() {
-        return Condition::new(kind, format!("{}…", message.get(..cut).unwrap_or_default()));
+    if message.chars().count() <= CONDITION_CHARS_MAX {
+        return Condition::new(kind, message);
     }
     let start: String = message.chars().take(CONDITION_CHARS_MAX - CONDITION_END_CHARS).collect();
     let end: String = message.chars().skip(message.chars().count() - CONDITION_END_CHARS).collect();

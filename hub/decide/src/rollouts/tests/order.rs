@@ -39,11 +39,11 @@ struct Project {
 
 impl Project {
     fn per_environment() -> Self {
-        Self::new(STATE_VERSION, SET_PER_ENVIRONMENT, POLICY)
+        Self::new(SET_PER_ENVIRONMENT, POLICY)
     }
 
-    fn new(version: u32, layout: Layout, policy: &str) -> Self {
-        let mut site = Site::without_policy(version);
+    fn new(layout: Layout, policy: &str) -> Self {
+        let mut site = Site::without_policy(STATE_VERSION);
         let object = |kind: &str, name: &str, spec| json!({"apiVersion": "argoproj.io/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
         let project = object("AppProject", "shop", json!({"sourceRepos": ["*"]}));
         site.hub.create(Kind::AppProject, "argocd", "shop", "shop", project).unwrap();
@@ -382,13 +382,6 @@ fn promote_and_emergency_bypass_the_order() {
 }
 
 #[test]
-fn state_version_7_does_not_order_sets() {
-    let mut project = Project::new(7, SET_PER_ENVIRONMENT, POLICY);
-    project.commit(["v2"; 4]);
-    assert_eq!(project.site.runs(), "v2 v2 v2 v2");
-}
-
-#[test]
 fn a_waiting_step_gains_the_gates_of_an_edited_policy_and_loses_none() {
     let mut project = Project::per_environment();
     project.commit(["v2"; 4]);
@@ -484,7 +477,7 @@ fn a_plan_includes_an_application_that_a_user_has_synced_or_rolled_back() {
 
 #[test]
 fn a_plan_names_the_steps_that_test_nothing() {
-    let project = Project::new(STATE_VERSION, [("live", 0), ("live", 2), ("live", 2), ("live", 2)], POLICY);
+    let project = Project::new([("live", 0), ("live", 2), ("live", 2), ("live", 2)], POLICY);
     let plan = plan(&project, ["", "p2", "", ""]);
     assert_eq!(plan.rollouts[0].unaffected_steps, ["staging"]);
     let warnings: Vec<&str> = plan.problems.iter().map(|problem| problem.message.as_str()).collect();
@@ -568,7 +561,7 @@ fn random_layouts_deploy_commits_in_order_and_converge() {
     for seed in 0..short_or_long(8, 200) {
         let mut random = Random::new(seed);
         let layout = NAMES.map(|_| (*random.pick(&["test", "live", "other", ""]), random.below(3)));
-        let project = Project::new(STATE_VERSION, layout, POLICY);
+        let project = Project::new(layout, POLICY);
         let mut run = Observed { project, layout, commits: Default::default(), healthy: [0; 4], seed };
         for _ in 0..30 {
             match random.below(10) {
@@ -626,7 +619,7 @@ fn production_waits_for_a_staging_that_was_already_unrenderable() {
 #[test]
 fn a_move_to_another_set_completes_no_change() {
     for is_paused in [false, true] {
-        let mut project = Project::new(STATE_VERSION, ONE_SET, POLICY);
+        let mut project = Project::new(ONE_SET, POLICY);
         project.commit(["v2"; 4]);
         assert_eq!(project.runs_after(5), "v2 v1 v1 v1");
         if is_paused {
@@ -645,7 +638,7 @@ fn a_move_to_another_set_completes_no_change() {
 #[test]
 fn a_move_to_another_set_lifts_no_quarantine() {
     for content in ["v2", "bad"] {
-        let mut project = Project::new(STATE_VERSION, ONE_SET, POLICY);
+        let mut project = Project::new(ONE_SET, POLICY);
         project.commit([content; 4]);
         project.site.work(100);
         if content == "v2" {
@@ -665,7 +658,7 @@ fn a_move_to_another_set_lifts_no_quarantine() {
 #[test]
 fn a_set_that_has_tested_its_own_change_does_not_stop_for_the_failure_of_another() {
     for (production, expected) in [("ui2", "v1 v1 ui2 ui2"), ("untested", "v1 v1 ui2 v1")] {
-        let mut project = Project::new(STATE_VERSION, [("test", 0), ("test", 2), ("live", 0), ("live", 2)], POLICY);
+        let mut project = Project::new([("test", 0), ("test", 2), ("live", 0), ("live", 2)], POLICY);
         project.commit(["bad", "bad", "ui2", production]);
         assert_eq!(project.runs_after(150), expected);
     }
@@ -673,7 +666,7 @@ fn a_set_that_has_tested_its_own_change_does_not_stop_for_the_failure_of_another
 
 #[test]
 fn production_does_not_wait_for_a_staging_tenant_whose_own_change_has_failed() {
-    let mut project = Project::new(STATE_VERSION, [("test", 0), ("test", 0), ("live", 2), ("live", 2)], POLICY);
+    let mut project = Project::new([("test", 0), ("test", 0), ("live", 2), ("live", 2)], POLICY);
     project.commit(["bad", "", "", ""]);
     project.site.work(100);
     project.commit(["bad+2", "v1+2", "v1+2", "v1+2"]);

@@ -89,7 +89,7 @@ fn the_estimated_reach_of_a_policy_matches_the_rollout() {
         r#"{"maxUpdate": 1}"#,
         r#"{"maxUpdate": 2, "maxFailures": 1}"#,
         r#"{"maxUpdate": 1, "soak": "60s"}"#,
-        CANARY,
+        r#"{"steps": [{"take": 1, "soak": "60s"}, {}]}"#,
         r#"{"steps": [{"take": 1}, {"take": 1, "soak": "60s"}, {}]}"#,
         r#"{"steps": [{"take": 1}, {"take": 1}, {"approval": true}]}"#,
         r#"{"steps": [{"take": 2, "maxUpdate": 1}, {"maxUpdate": 1}]}"#,

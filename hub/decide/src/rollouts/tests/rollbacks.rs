@@ -1,7 +1,6 @@
 //! Tests of users' rollbacks: of one step, during a sync window, and against later commits.
 
 use serde_json::{Value, json};
-use windlass_hub_core::STATE_VERSION;
 use windlass_model::{ids::NamespacedName, resource::Kind, windows::Moment};
 
 use super::{APPROVAL, CANARY, Site, scopes::project_site, site};
@@ -84,17 +83,6 @@ fn a_rollback_of_a_step_undoes_the_rollout_that_it_runs_as_previewed() {
     site.decide("approve");
     site.work(200);
     assert_eq!(site.runs(), "v3 v3 v3 v3");
-}
-
-#[test]
-fn a_step_cannot_be_rolled_back_while_hubs_are_being_upgraded() {
-    let mut site = Site::new(STATE_VERSION - 1, CANARY);
-    let rollout = site.roll_out("v2");
-    assert!(RolloutView::find(site.state(), &rollout).unwrap().action("rollback-step=fleet").is_err());
-    assert!(site.annotate(&rollout, "rollback-step=fleet").is_err());
-    site.decide("rollback");
-    site.work(100);
-    assert_eq!((site.runs().as_str(), site.rules("a").user_rollback), ("v1 v1 v1 v1", None));
 }
 
 #[test]

@@ -324,14 +324,13 @@ fn a_rollback_does_not_deploy_a_source_edit_that_was_waiting_at_the_upgrade() {
         site.set_values("b", "side: 1");
         site.commit("v2");
         site.work(100);
-        let approved = site.newest();
+        site.decide("approve");
         site.set_values("b", "side: 2");
         site.commit("v2+side");
         if !is_synced_before_upgrade {
             upgrade(&mut site);
         }
         site.hub.clock = site.hub.clock.plus(Millis::from_secs(5));
-        site.decide_about(&approved, "approve");
         site.work(300);
         if is_synced_before_upgrade {
             upgrade(&mut site);

@@ -142,13 +142,27 @@ fn fields(application: &Value) -> Vec<&str> {
     application["status"]["conditions"][0].as_object().unwrap().keys().map(String::as_str).collect()
 }
 
+/// Stores a failed verification in the form of the hub's state version, and raises that version.
+fn fail_and_upgrade(hub: &mut Hub, message: &str) {
+    if hub.state.meta().version < WITH_REASONS {
+        let cut = message.get(..4_000).filter(|start| start.len() < message.len()).map(|start| format!("{start}…"));
+        let conditions = vec![Condition::new(COMPARISON_ERROR, cut.as_deref().unwrap_or(message))];
+        let change = TargetChange { conditions, ..failed(hub, "") };
+        store(hub, change);
+    } else {
+        plan(hub, unverified, message);
+    }
+    assert!(updates_agent(hub));
+    hub.apply(Command::RaiseVersion { version: windlass_hub_core::STATE_VERSION }).unwrap();
+}
+
 #[test]
-fn a_failed_verification_blocks_the_agent_at_every_state_version() {
+fn a_failed_verification_of_any_state_version_blocks_the_agent() {
     for version in STATE_VERSION_MIN..=WITH_REASONS {
         let mut hub = hub(version);
         assert!(!is_blocked(&hub));
-        plan(&mut hub, unverified, UNSIGNED);
-        assert!(is_blocked(&hub) && updates_agent(&hub), "version {version}");
+        fail_and_upgrade(&mut hub, UNSIGNED);
+        assert!(is_blocked(&hub), "version {version}");
         // The project no longer requires signatures, so any other result lifts the block.
         plan(&mut hub, failed, "app path does not exist");
         assert!(!is_blocked(&hub) && updates_agent(&hub), "version {version}");
@@ -157,26 +171,24 @@ fn a_failed_verification_blocks_the_agent_at_every_state_version() {
 
 #[test]
 fn only_a_verified_revision_lifts_the_block_while_signatures_are_required() {
-    for version in STATE_VERSION_MIN..=WITH_REASONS {
-        let mut hub = hub_with_keys(version, &[json!({"keyID": "4AEE18F83AFDEB23"})]);
-        let first = verified(&hub, "v1");
-        store(&mut hub, first);
-        plan(&mut hub, failed, "connection refused");
-        assert!(!is_blocked(&hub), "version {version}");
-        plan(&mut hub, unverified, UNSIGNED);
-        for message in ["connection refused", "app path does not exist"] {
-            plan(&mut hub, failed, message);
-            assert!(is_blocked(&hub), "version {version}: {message}");
-            let conditions = hub.object("shop").unwrap()["status"]["conditions"].take();
-            let messages: Vec<_> = conditions.as_array().unwrap().iter().map(|it| it["message"].clone()).collect();
-            assert_eq!(messages, [message, UNSIGNED]);
-        }
-        plan(&mut hub, refused, "the project has no room");
-        assert!(is_blocked(&hub), "version {version}");
-        let proposed = to_propose(&hub, verified(&hub, "v2")).unwrap();
-        store(&mut hub, proposed);
-        assert!(!is_blocked(&hub), "version {version}");
+    let mut hub = hub_with_keys(windlass_hub_core::STATE_VERSION, &[json!({"keyID": "4AEE18F83AFDEB23"})]);
+    let first = verified(&hub, "v1");
+    store(&mut hub, first);
+    plan(&mut hub, failed, "connection refused");
+    assert!(!is_blocked(&hub));
+    plan(&mut hub, unverified, UNSIGNED);
+    for message in ["connection refused", "app path does not exist"] {
+        plan(&mut hub, failed, message);
+        assert!(is_blocked(&hub), "{message}");
+        let conditions = hub.object("shop").unwrap()["status"]["conditions"].take();
+        let messages: Vec<_> = conditions.as_array().unwrap().iter().map(|it| it["message"].clone()).collect();
+        assert_eq!(messages, [message, UNSIGNED]);
     }
+    plan(&mut hub, refused, "the project has no room");
+    assert!(is_blocked(&hub));
+    let proposed = to_propose(&hub, verified(&hub, "v2")).unwrap();
+    store(&mut hub, proposed);
+    assert!(!is_blocked(&hub));
 }
 
 #[test]
@@ -275,17 +287,15 @@ fn chart_rules_from_an_older_hub_are_shown_as_not_enforced_until_its_release_is_
 }
 
 #[test]
-fn the_reason_is_stored_from_its_state_version_and_is_shown_as_a_condition_type() {
-    for version in [WITH_REASONS - 1, WITH_REASONS] {
-        let mut hub = hub(version);
-        plan(&mut hub, unverified, UNSIGNED);
-        let mut application = hub.object("shop").unwrap();
-        assert_eq!(application["status"]["conditions"][0]["type"], COMPARISON_ERROR);
-        assert_eq!(fields(&application).contains(&"reason"), version == WITH_REASONS);
-        status::add_computed_conditions(&mut application, &hub.state.status_inputs(&app("shop"), "shop"), Millis(0));
-        assert!(!application["status"]["conditions"].to_string().contains("reason"), "{application}");
-        assert!(shown_block(&hub).contains(UNSIGNED), "{application}");
-    }
+fn the_reason_is_stored_and_is_shown_as_a_condition_type() {
+    let mut hub = hub(WITH_REASONS);
+    plan(&mut hub, unverified, UNSIGNED);
+    let mut application = hub.object("shop").unwrap();
+    assert_eq!(application["status"]["conditions"][0]["type"], COMPARISON_ERROR);
+    assert!(fields(&application).contains(&"reason"));
+    status::add_computed_conditions(&mut application, &hub.state.status_inputs(&app("shop"), "shop"), Millis(0));
+    assert!(!application["status"]["conditions"].to_string().contains("reason"), "{application}");
+    assert!(shown_block(&hub).contains(UNSIGNED), "{application}");
 }
 
 #[test]
@@ -314,7 +324,10 @@ fn the_text_of_a_chart_or_url_cannot_fake_a_failed_verification() {
     }
     // Without a stored reason, only the start of the message tells a repository's error from a chart's.
     let mut hub = hub(WITH_REASONS - 1);
-    plan(&mut hub, failed, &format!("execution error at (shop/templates/a.yaml:1:3): {UNSIGNED}"));
+    let message = format!("execution error at (shop/templates/a.yaml:1:3): {UNSIGNED}");
+    let change = TargetChange { conditions: vec![Condition::new(COMPARISON_ERROR, message)], ..failed(&hub, "") };
+    store(&mut hub, change);
+    hub.apply(Command::RaiseVersion { version: WITH_REASONS }).unwrap();
     assert!(!is_blocked(&hub));
 }
 
@@ -325,7 +338,7 @@ fn the_text_of_a_url_cannot_hide_a_failed_verification() {
     for version in [WITH_REASONS - 1, WITH_REASONS] {
         for url in [long.as_str(), "git@git:a; the hub goes on trying", r#"git@git:","reason":"SourceFailure"#] {
             let mut hub = hub(version);
-            plan(&mut hub, unverified, &UNSIGNED.replace("https://git/shop", url));
+            fail_and_upgrade(&mut hub, &UNSIGNED.replace("https://git/shop", url));
             assert!(is_blocked(&hub), "version {version}: {url}");
         }
     }

@@ -114,3 +114,33 @@ fn rollouts_of_four_applications_replay_as_recorded() {
 fn rollouts_to_many_clusters_replay_as_recorded() {
     assert_eq!(replay("many-clusters.log.zst").len(), 2_586);
 }
+
+/// Raises a copy of a state to each of `versions`, and describes the result without the counters of applied commands.
+fn raised(state: &State, versions: impl Iterator<Item = u32>) -> Vec<String> {
+    let meta = state.meta();
+    let mut hub = Hub { state: state.clone(), requests: u64::MAX / 2, clock: meta.wall, ..Hub::default() };
+    versions.for_each(|version| drop(hub.apply_alone(Command::RaiseVersion { version }).unwrap()));
+    let (state, mut lines) = (&hub.state, Vec::new());
+    for (_, record) in windlass_model::resource::KINDS.iter().flat_map(|info| state.objects(info.kind, None)) {
+        let mut object = record.value();
+        object["metadata"]["resourceVersion"].take();
+        lines.push(object.to_string());
+    }
+    lines.extend(state.assignments().map(|(name, record)| format!("{name} {:?}", record.assignment(name))));
+    lines.extend(state.ledger().scopes().map(|(id, scope)| format!("{id:?} {:?}", scope.tracks().collect::<Vec<_>>())));
+    for (_, scope) in state.ledger().scopes() {
+        lines.extend(scope.rollouts().map(|(id, it)| format!("{it:?} {:?}", scope.members(id).collect::<Vec<_>>())));
+    }
+    lines.extend(state.internals().quarantined.iter().map(|entry| format!("{entry:?}")));
+    lines.extend(state.internals().renderings.iter().map(|entry| format!("{entry:?}")));
+    lines
+}
+
+#[test]
+fn one_raise_to_the_current_version_equals_a_raise_to_each_version() {
+    let states = replay("many-clusters.log.zst");
+    for (number, state) in states.iter().enumerate().skip(20).step_by(100) {
+        let steps = state.meta().version + 1..=STATE_VERSION;
+        assert_eq!(raised(state, [STATE_VERSION].into_iter()), raised(state, steps), "state {number}");
+    }
+}

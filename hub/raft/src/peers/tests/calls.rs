@@ -40,7 +40,7 @@ async fn requests_of_every_kind_are_answered() {
     let refused = soon(link.call(vec![7; PEER_FRAME_BYTES_MAX + 1].into(), PATIENCE)).await.unwrap_err();
     assert!(refused.to_string().contains("peers.frame_bytes"), "{refused}");
     let status = one.status();
-    assert!(status[0].connected && status[0].software.as_deref() == Some("windlass-hub test"), "{status:?}");
+    assert!(status[0].connected && status[0].software.as_deref() == Some("windlass-hub/0.4.0"), "{status:?}");
     soon(one.shutdown()).await;
     soon(two.shutdown()).await;
 }

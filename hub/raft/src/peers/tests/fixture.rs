@@ -110,7 +110,7 @@ impl World {
         PeersConfig {
             listen: loopback(),
             identity,
-            software: "windlass-hub test".into(),
+            software: "windlass-hub/0.4.0".into(),
             tls: self.tls(identity.node),
             expectations: Arc::new(move |node, _| {
                 expected.lock().unwrap().get(&node).copied().unwrap_or_else(|| PeerMembership::Known(store_of(node)))

@@ -42,7 +42,7 @@ async fn an_unauthenticated_client_cannot_act_as_a_peer() {
     let stranger = soon(dialer.dial(&address, &tls)).await.unwrap();
     // On an unauthenticated connection, the hub treats a peer handshake as a join request.
     let (mut send, mut receive) = soon(stranger.open_bi()).await.unwrap();
-    soon(send.send(&crate::peers::hello::Hello::new(&identity(2), "x"))).await.unwrap();
+    soon(send.send(&crate::peers::hello::Hello::new(&identity(2), "windlass-hub/0.4.0"))).await.unwrap();
     assert!(soon(receive.recv_payload()).await.unwrap().unwrap().starts_with(b"welcome "));
     assert!(matches!(soon(stranger.closed()).await, Closed::Peer { .. }));
     assert_eq!(*echo.inside.borrow(), 0);

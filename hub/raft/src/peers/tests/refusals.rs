@@ -92,7 +92,7 @@ async fn a_node_with_the_certificate_of_another_is_refused() {
     let (one, _) = world.echo(1);
     let connection = dial(&one, &ClientTls::enrolled(world.bundle(), world.hub(2))).await;
     let (mut send, mut receive) = soon(connection.open_bi()).await.unwrap();
-    soon(send.send(&Hello::new(&identity(3), "x"))).await.unwrap();
+    soon(send.send(&Hello::new(&identity(3), "windlass-hub/0.4.0"))).await.unwrap();
     let reply: HelloReply = soon(receive.recv()).await.unwrap().unwrap();
     let HelloReply::Refused(message) = reply else { panic!("the handshake was accepted") };
     assert!(message.contains("as node 3") && message.contains("issued to node 2"), "{message}");
@@ -109,7 +109,7 @@ async fn a_node_with_the_certificate_of_another_is_refused() {
         let connection = listener.accept().await.unwrap();
         let (mut send, mut receive) = connection.accept_bi().await.unwrap();
         let _: Option<Hello> = receive.recv().await.unwrap();
-        send.send(&HelloReply::Welcome(Hello::new(&identity(3), "x"))).await.unwrap();
+        send.send(&HelloReply::Welcome(Hello::new(&identity(3), "windlass-hub/0.4.0"))).await.unwrap();
         connection.closed().await
     };
     let call = one.service(2, Bytes::from_static(b"x"), PATIENCE);
