@@ -8,14 +8,17 @@ use windlass_model::version::ProductVersion;
 use windlass_tests::scenario;
 
 use super::released_hub;
-use crate::fleet::Hub;
+use crate::fleet::{AgentOptions, FleetBuilder, same};
 
 #[test]
 fn the_new_cli_checks_a_released_hub_for_too_old_agents() -> Result<()> {
     let Some(released) = released_hub() else { return Ok(()) };
     scenario(async {
-        let hub = Hub::start_program(released).await?;
-        hub.add_cluster("east", "https://east.example.com").await?;
+        let options =
+            AgentOptions { binary: Some(released.with_file_name("windlass-agent")), ..AgentOptions::default() };
+        let mut fleet = FleetBuilder::new().hub_program(released).start_fleet(["east"], options).await?;
+        let hub = &fleet.hub;
+        hub.look.until("clusters", "", "east", |it| same(it, "/status/facts/agentVersion", "0.4.0")).await?;
         let backup = hub.kubeconfig.with_file_name("before.windlass-backup").display().to_string();
         for line in
             [&["hub", "status", "--strict"][..], &["hub", "members", "-o", "wide"], &["admin", "backup", &backup]]
@@ -24,8 +27,9 @@ fn the_new_cli_checks_a_released_hub_for_too_old_agents() -> Result<()> {
             ensure!(code == 0, "{line:?}: {output}");
         }
 
-        // No agent of that version is available, so the test writes the status that the hub would store for one.
-        let status = json!({"status": {"phase": "Disconnected", "facts": {"agentVersion": "0.3.0"}}}).to_string();
+        // No binary of an older agent is available, so the test replaces the version that a stopped agent has reported.
+        fleet.sites.clear();
+        let status = json!({"status": {"facts": {"agentVersion": "0.3.0"}}}).to_string();
         hub.kubectl.run(&["patch", "cluster", "east", "--subresource=status", "--type=merge", "-p", &status]).await?;
         let (code, output) = hub.windlass(&["hub", "status", "--strict", "-o", "json"]).await?;
         let expected = json!([{"cluster": "east", "version": "0.3.0", "airGapped": false}]);
