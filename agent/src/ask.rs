@@ -32,6 +32,7 @@ use windlass_protocol::ask::{
     AskControl, AskError, AskFailure, AskReply, AskRequest, AskScope, CONCURRENT_REQUESTS_MAX, CREDIT_PARTS,
     FIRST_RESPONSE_SECONDS, RequestedApplication,
 };
+use windlass_protocol::codec::Layout;
 use windlass_transport::{
     endpoint::Connection,
     stream::{FrameReceiver, FrameSender},
@@ -84,9 +85,10 @@ impl RequestHandler {
     }
 
     /// Handles the hub's requests on a connection until it closes.
-    pub(crate) async fn serve(self, connection: Connection) {
+    pub(crate) async fn serve(self, connection: Connection, layout: Layout) {
         let mut streams = JoinSet::new();
-        while let Ok((send, receive)) = connection.accept_bi().await {
+        while let Ok((mut send, receive)) = connection.accept_bi().await {
+            send.set_layout(layout);
             while streams.try_join_next().is_some() {}
             let is_full = streams.len() >= CONCURRENT_REQUESTS_MAX;
             streams.spawn(self.clone().stream(send, receive, is_full));

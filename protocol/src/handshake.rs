@@ -7,7 +7,10 @@ use serde_json::Value;
 use windlass_formats::json;
 use windlass_model::{status::AGENT_VERSION_FACT, version::ProductVersion};
 
-use crate::message::{Hello, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN};
+use crate::{
+    codec::Layout,
+    message::{Hello, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN},
+};
 
 /// The name and version that an agent of this build reports.
 pub const AGENT_SOFTWARE: &str = concat!("windlass-agent/", env!("CARGO_PKG_VERSION"));
@@ -85,6 +88,14 @@ pub struct NegotiatedProtocol {
     pub version: u16,
     /// The Windlass version of the other side.
     pub peer: ProductVersion,
+}
+
+impl NegotiatedProtocol {
+    /// Returns the layout of the messages after the handshake. The blob stream carries only content, and stays positional.
+    #[must_use]
+    pub const fn layout(self) -> Layout {
+        if self.version >= 2 { Layout::Named } else { Layout::Positional }
+    }
 }
 
 /// The error for a peer before [`ProductVersion::OLDEST_PEER`], or one that names no version.

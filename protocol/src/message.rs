@@ -1,5 +1,5 @@
-//! The messages between agent and hub. They are append-only enums, sent as bincode frames on independent ordered
-//! streams.
+//! The messages between agent and hub. They are enums, sent as frames on independent ordered streams. A message can gain
+//! [a field](windlass_formats::added), which an older peer ignores.
 //!
 //! | stream | opened by | agent to hub | hub to agent |
 //! |---|---|---|---|
@@ -42,8 +42,8 @@ pub use self::{
     receipt::{AssignmentReceipt, OperationReport, Receipt, ReleaseHealth},
 };
 
-/// The newest protocol version that this build supports.
-pub const PROTOCOL_VERSION: u16 = 1;
+/// The newest protocol version that this build supports. From version 2, messages have named fields.
+pub const PROTOCOL_VERSION: u16 = 2;
 /// The oldest protocol version that this build supports.
 pub const PROTOCOL_VERSION_MIN: u16 = 1;
 /// The maximum content size in bytes of one [`BlobPart`] or [`ReceiptUpload::Detail`]. It bounds the time for

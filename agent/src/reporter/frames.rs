@@ -2,7 +2,7 @@
 
 use windlass_compression::MessageHistory;
 use windlass_protocol::{
-    codec::{self, CodecError, MAX_FRAME},
+    codec::{CodecError, MAX_FRAME},
     message::ReceiptUpload,
 };
 
@@ -10,7 +10,7 @@ use windlass_protocol::{
 pub fn encode_frames(uploads: Vec<ReceiptUpload>, history: &mut MessageHistory) -> Result<Vec<u8>, CodecError> {
     let mut frames = Vec::new();
     for upload in uploads {
-        frames.extend(codec::encode(&history.pack(upload), MAX_FRAME)?);
+        frames.extend(history.layout().encode_frame(&history.pack(upload), MAX_FRAME)?);
     }
     Ok(frames)
 }

@@ -349,15 +349,19 @@ impl Session<'_> {
                 AgentAction::Connected { hub, agreed } => {
                     tracing::info!(hub = self.hub, node = hub, version = %agreed.peer, "connected to the hub");
                     self.connected = true;
+                    let layout = agreed.layout();
+                    self.control.set_layout(layout);
+                    self.sent = MessageHistory::new(layout);
                     self.counted = Some(self.uplink.metrics.open_session());
                     self.uplink.has_proven_key = false;
                     self.uplink.writer.update(|writer, _| writer.handle_admitted());
                     let Uplink { port, commands, shared, config, .. } = &self.uplink;
                     let answers =
                         RequestHandler::new(Arc::clone(port), commands.clone(), Arc::clone(shared), config.allow_exec);
-                    self.answers = Some(AbortOnDropHandle::new(tokio::spawn(answers.serve(self.connection.clone()))));
+                    let answers = answers.serve(self.connection.clone(), layout);
+                    self.answers = Some(AbortOnDropHandle::new(tokio::spawn(answers)));
                     if let Some(sender) = self.receipts.take() {
-                        self.uploads = Some(Uploads::start(sender, Arc::clone(&self.uplink.shared)));
+                        self.uploads = Some(Uploads::start(sender, layout, Arc::clone(&self.uplink.shared)));
                     }
                 }
                 AgentAction::Load(digest) => self.load_index(digest).await?,

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::Notify, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 use windlass_compression::MessageHistory;
+use windlass_protocol::codec::Layout;
 use windlass_transport::stream::{FrameSender, StreamError};
 
 use crate::{
@@ -22,11 +23,11 @@ pub(super) struct Uploads {
 }
 
 impl Uploads {
-    pub(super) fn start(sender: FrameSender, shared: Arc<ExecutorShared>) -> Self {
+    pub(super) fn start(sender: FrameSender, layout: Layout, shared: Arc<ExecutorShared>) -> Self {
         let again = Arc::new(Notify::new());
         let restart = Arc::clone(&again);
         let task = tokio::spawn(async move {
-            if let Err(error) = send_reports(sender, &shared, &restart).await {
+            if let Err(error) = send_reports(sender, layout, &shared, &restart).await {
                 tracing::debug!(%error, "cannot send status reports to the hub");
             }
         });
@@ -39,9 +40,14 @@ impl Uploads {
     }
 }
 
-async fn send_reports(mut sender: FrameSender, shared: &ExecutorShared, restart: &Notify) -> Result<(), StreamError> {
+async fn send_reports(
+    mut sender: FrameSender,
+    layout: Layout,
+    shared: &ExecutorShared,
+    restart: &Notify,
+) -> Result<(), StreamError> {
     let mut cursor = Cursor::default();
-    let mut history = MessageHistory::default();
+    let mut history = MessageHistory::new(layout);
     loop {
         let uploads = shared.reporter().next_stamped_upload(&mut cursor, shared.time.clock().now());
         if let Some(uploads) = uploads {

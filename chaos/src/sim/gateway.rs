@@ -65,7 +65,7 @@ pub(crate) struct Link {
 pub(crate) fn encode<T: Serialize>(message: &T) -> Vec<u8> {
     // Simulated messages stay far below the limit. If encoding failed anyway, the receiver would reject the empty
     // frame.
-    codec::to_bytes(message, FRAME_BYTES_MAX).unwrap_or_default()
+    codec::Layout::Named.encode(message, FRAME_BYTES_MAX).unwrap_or_default()
 }
 
 /// Returns the request for these blobs, without bases for deltas.
@@ -78,7 +78,7 @@ pub(crate) fn fetch_request(
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    codec::from_bytes(bytes, FRAME_BYTES_MAX).map_err(|error| error.to_string())
+    codec::decode_payload(bytes).map_err(|error| error.to_string())
 }
 
 impl World {

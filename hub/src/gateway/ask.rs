@@ -19,7 +19,7 @@ use windlass_hub_state::replica::Replica;
 use windlass_model::resource::{ClusterPhase, Kind};
 use windlass_protocol::{
     ask::{AskControl, AskError, AskFailure, AskReply, AskRequest, FIRST_RESPONSE_SECONDS, PART_BYTES, STALL_SECONDS},
-    codec,
+    codec::{self, Layout},
 };
 use windlass_raft::{LinkError, peers::PeerStream};
 use windlass_transport::{
@@ -46,6 +46,7 @@ const REPLY_BYTES_MAX: usize = PART_BYTES + 64 * 1024;
 #[derive(Clone, Debug)]
 pub(super) struct AgentClient {
     connection: Connection,
+    layout: Layout,
     slots: RequestSlots,
 }
 
@@ -81,8 +82,8 @@ struct ResponseReader {
 }
 
 impl AgentClient {
-    pub(super) fn new(connection: Connection) -> Self {
-        Self { connection, slots: RequestSlots::new() }
+    pub(super) fn new(connection: Connection, layout: Layout) -> Self {
+        Self { connection, layout, slots: RequestSlots::new() }
     }
 
     /// Sends a request, and returns the response stream once the agent has accepted it.
@@ -97,6 +98,7 @@ impl AgentClient {
             let (mut control, mut replies) = self.connection.open_bi().await?;
             // On a slow link, status reports and desired state take priority.
             control.set_priority(-1);
+            control.set_layout(self.layout);
             if let Some(of) = request.of() {
                 control.send(&AskRequest::Scope { of: of.clone(), scope }).await?;
             }
@@ -189,7 +191,11 @@ impl AgentRequests {
             (Some(holder), Some(peers)) => {
                 let forward =
                     Forward::V2 { cluster: cluster.to_owned(), request: Box::new(request), must_be_enforced: true };
-                let bytes = codec::to_bytes(&forward, FORWARD_BYTES_MAX)
+                let bytes = self
+                    .replica
+                    .state()
+                    .layout()
+                    .encode(&forward, FORWARD_BYTES_MAX)
                     .map_err(|error| AskError::new(AskFailure::Invalid, error.to_string()))?;
                 let opening = peers.stream(holder, bytes.into(), ANSWER_DEADLINE + Duration::from_secs(2));
                 let stream = opening.await.map_err(|error| lost(name, holder, &error))?;
@@ -205,7 +211,8 @@ impl AgentRequests {
     /// # Errors
     /// Returns a message for the other hub if the request cannot be decoded.
     pub async fn serve_peer(&self, request: Bytes) -> Result<BoxStream<'static, Bytes>, String> {
-        let forward: Forward = codec::from_bytes(&request, FORWARD_BYTES_MAX).map_err(|error| {
+        let layout = Layout::of(&request);
+        let forward: Forward = layout.decode(&request).map_err(|error| {
             format!("cannot decode the agent request forwarded by another hub ({error}); upgrade the older hub")
         })?;
         let Forward::V2 { cluster, request, .. } = forward else {
@@ -219,7 +226,7 @@ impl AgentRequests {
             Some(agent) => agent.ask(name, &Requester::of(&state, &cluster, &request.request), *request).await,
             None => Err(unreachable(&state, &cluster)),
         };
-        let frame = |reply: AskReply| Bytes::from(codec::to_bytes(&reply, REPLY_BYTES_MAX).unwrap_or_default());
+        let frame = move |reply: AskReply| Bytes::from(layout.encode(&reply, REPLY_BYTES_MAX).unwrap_or_default());
         let failed = |AskError { reason, message }| AskReply::Failed { reason, message };
         Ok(match answer {
             Err(error) => futures::stream::iter([frame(failed(error))]).boxed(),
@@ -266,7 +273,7 @@ async fn pass_on(mut stream: PeerStream, name: String, holder: u64) -> Result<Ag
 
 async fn reply(stream: &mut PeerStream, name: &str, holder: u64) -> Result<AskReply, AskError> {
     match stream.next().await {
-        Ok(Some(frame)) => codec::from_bytes(&frame, REPLY_BYTES_MAX).map_err(|error| broken(name, &error.to_string())),
+        Ok(Some(frame)) => codec::decode_payload(&frame).map_err(|error| broken(name, &error.to_string())),
         Ok(None) => {
             Err(broken(name, "the connection to the agent's hub was interrupted before the response was complete"))
         }

@@ -35,6 +35,7 @@ use windlass_hub_core::{Command, State, command::ReceiptBatch};
 use windlass_hub_state::blobs::BundleError;
 use windlass_model::ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, ReceiptSeq};
 use windlass_protocol::{
+    codec::Layout,
     handshake,
     history::HistoryClaim,
     message::{AgentControl, BlobRequest, GoAway, HubControl, Receipt, ReceiptUpload, StreamOpen},
@@ -105,6 +106,7 @@ struct Session {
     incarnation: Incarnation,
     admitted: bool,
     connection: Connection,
+    layout: Layout,
     /// The blob with the cluster's APIs in the facts that this session has last queued.
     queued_apis: Option<Digest>,
     /// The history in the agent's hello.
@@ -165,6 +167,7 @@ pub(super) async fn serve(
         incarnation: Incarnation::ZERO,
         admitted: false,
         connection: connection.clone(),
+        layout: Layout::Positional,
         queued_apis: None,
         claim: HistoryClaim::default(),
         needs_full_state: false,
@@ -376,7 +379,7 @@ impl Session {
         match answer {
             OutboxResult::Admitted(CommitOutcome::Committed) => {
                 self.admitted = true;
-                self.registration.set_agent_client(AgentClient::new(self.connection.clone()));
+                self.registration.set_agent_client(AgentClient::new(self.connection.clone(), self.layout));
                 self.registration.admitted(self.incarnation);
                 self.machine.handle_admitted();
                 self.send_time();
@@ -410,7 +413,10 @@ impl Session {
             match action {
                 HubAction::Control(message) => streams.control.send(&self.pack(message)).await?,
                 HubAction::ReceiptReply(reply) => streams.receipts.send(&reply).await?,
-                HubAction::Admit { incarnation, .. } => Box::pin(self.admit(incarnation)).await?,
+                HubAction::Admit { incarnation, agreed } => {
+                    self.set_layout(streams, agreed.layout());
+                    Box::pin(self.admit(incarnation)).await?;
+                }
                 HubAction::Acknowledged { epoch, generation } => {
                     self.gateway.outbox.acknowledged(&self.cluster, epoch, generation);
                     self.acknowledged = Some((epoch, generation));

@@ -8,7 +8,7 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 use windlass_protocol::{
-    codec::{self, CodecError, MAX_FRAME},
+    codec::{self, CodecError, Layout, MAX_FRAME},
     message::{AgentControl, HubControl, ReceiptUpload},
 };
 
@@ -17,7 +17,7 @@ use crate::{CompressionError, compress_delta_quickly, decompress_delta};
 /// The size of the history in bytes, which is part of the protocol. A hub keeps up to three histories per agent.
 const HISTORY_BYTES: usize = 1536;
 /// The maximum size of a compressed message. It leaves room in a frame for the variant's tag and length.
-const PACKED_BYTES_MAX: usize = MAX_FRAME - 16;
+const PACKED_BYTES_MAX: usize = MAX_FRAME - 64;
 
 /// A message type with a variant that contains another message of the type in compressed form.
 pub trait Compressible: Serialize + DeserializeOwned {
@@ -42,15 +42,27 @@ pub enum UnpackError {
 #[derive(Debug, Default)]
 pub struct MessageHistory {
     recent: Vec<u8>,
+    layout: Layout,
 }
 
 impl MessageHistory {
+    /// Returns the history of a sender that encodes its messages in this layout. A receiver reads both layouts.
+    #[must_use]
+    pub const fn new(layout: Layout) -> Self {
+        Self { recent: Vec::new(), layout }
+    }
+
+    #[must_use]
+    pub const fn layout(&self) -> Layout {
+        self.layout
+    }
+
     /// Returns the message to send instead of `message`. A message that cannot be compressed is returned unchanged.
     pub fn pack<M: Compressible>(&mut self, message: M) -> M {
         if !message.benefits_from_compression() {
             return message;
         }
-        let Ok(encoded) = codec::to_bytes(&message, MAX_FRAME) else { return message };
+        let Ok(encoded) = self.layout.encode(&message, MAX_FRAME) else { return message };
         match compress_delta_quickly(&self.recent, &encoded) {
             Ok(frame) if frame.len() <= PACKED_BYTES_MAX => {
                 self.remember(&encoded);

@@ -154,7 +154,9 @@ impl Session<'_> {
         let cluster = &mut self.agent.cluster;
         match action {
             AgentAction::Control(message) => self.control.0.send(&message).await?,
-            AgentAction::Connected { .. } => {
+            AgentAction::Connected { agreed, .. } => {
+                self.control.0.set_layout(agreed.layout());
+                self.sent_reports = MessageHistory::new(agreed.layout());
                 self.cursor = Some(Cursor::default());
                 self.control.0.send(&AgentControl::Facts { facts: Json(facts()) }).await?;
             }

@@ -5,11 +5,12 @@ use anyhow::{Context as _, ensure};
 use windlass_compression::{MessageHistory, decompress_delta};
 use windlass_model::ids::Digest;
 use windlass_protocol::{
+    codec::Layout,
     message::{AgentControl, DetailBase, HubControl, ReceiptUpload},
     session::BLOB_BYTES_MAX,
 };
 
-use super::Session;
+use super::{Session, Streams};
 
 /// The maximum size of a per-resource status that the session's own task decompresses. That takes less time than a
 /// handover to a blocking thread.
@@ -24,6 +25,14 @@ pub(super) struct Histories {
 }
 
 impl Session {
+    /// Sets the layout of the messages to the agent.
+    pub(super) fn set_layout(&mut self, streams: &mut Streams, layout: Layout) {
+        self.layout = layout;
+        self.histories.to_control = MessageHistory::new(layout);
+        streams.control.set_layout(layout);
+        streams.receipts.set_layout(layout);
+    }
+
     /// Returns the message to send instead of `message`.
     pub(super) fn pack(&mut self, message: HubControl) -> HubControl {
         self.histories.to_control.pack(message)
