@@ -24,11 +24,11 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use windlass_engine::{Packed, ResumePoint, writer::stamp::CheckpointStamp};
 use windlass_model::ids::{Digest, Epoch, Generation, NamespacedName};
 use windlass_protocol::{
-    codec,
+    codec::{self, Layout},
     history::HistoryMark,
     message::{Assignment, BundleIndex, ResourceRef, Tombstone},
     rules::{ClusterRules, RulesDocument},
@@ -532,11 +532,11 @@ impl Checkpoint {
         self.inner.store.commit(batch)
     }
 
-    fn read_record<T: serde::de::DeserializeOwned>(&self, key: &str) -> Result<Option<T>, CheckpointError> {
+    fn read_record<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, CheckpointError> {
         self.inner.store.read(key)?.map(|bytes| decode(key, &bytes)).transpose()
     }
 
-    fn scan<T: serde::de::DeserializeOwned>(&self, prefix: &str) -> Result<Vec<ScannedRecord<T>>, CheckpointError> {
+    fn scan<T: DeserializeOwned>(&self, prefix: &str) -> Result<Vec<ScannedRecord<T>>, CheckpointError> {
         let records = self.inner.store.scan(prefix)?.into_iter();
         Ok(records
             .map(|ScannedRecord { key, record }| {
@@ -630,15 +630,15 @@ fn resume_key(application: &NamespacedName, uid: &str) -> String {
     format!("resume/{}/{}/{uid}", application.namespace, application.name)
 }
 
-fn encode<T: Serialize>(record: &T) -> Result<Vec<u8>, CheckpointError> {
-    codec::to_bytes(record, RECORD_BYTES_MAX).map_err(|error| CheckpointError::Damaged {
-        record: "a new checkpoint record".to_owned(),
-        reason: error.to_string(),
+/// Encodes a record. An upgrade that fails restarts the earlier binary, so that must be able to read it if possible.
+fn encode<T: Serialize + DeserializeOwned>(record: &T) -> Result<Vec<u8>, CheckpointError> {
+    Layout::oldest_for(record).and_then(|layout| layout.encode(record, RECORD_BYTES_MAX)).map_err(|error| {
+        CheckpointError::Damaged { record: "a new checkpoint record".to_owned(), reason: error.to_string() }
     })
 }
 
-fn decode<T: serde::de::DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<T, CheckpointError> {
-    codec::from_bytes(bytes, RECORD_BYTES_MAX)
+fn decode<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<T, CheckpointError> {
+    codec::decode_payload(bytes)
         .map_err(|error| CheckpointError::Damaged { record: key.to_owned(), reason: error.to_string() })
 }
 

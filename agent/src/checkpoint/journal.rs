@@ -30,7 +30,7 @@ impl Checkpoint {
         self.read_or_default(JOURNAL)
     }
 
-    pub(crate) fn encode_journal(journal: &impl Serialize) -> Result<Vec<u8>, CheckpointError> {
+    pub(crate) fn encode_journal<T: Serialize + DeserializeOwned>(journal: &T) -> Result<Vec<u8>, CheckpointError> {
         encode(journal)
     }
 
@@ -59,7 +59,7 @@ impl Checkpoint {
     }
 
     pub(crate) fn save_site_actions(&self, actions: &[SiteAction]) -> Result<(), CheckpointError> {
-        self.commit(&[(ACTIONS.to_owned(), Some(encode(&actions)?))])
+        self.commit(&[(ACTIONS.to_owned(), Some(encode(&actions.to_vec())?))])
     }
 
     /// Returns the Applications to which the last import deployed, or `None` if it did not record them.
@@ -70,7 +70,7 @@ impl Checkpoint {
     }
 
     pub(crate) fn save_deployed(&self, order: ExportOrder, names: &[NamespacedName]) -> Result<(), CheckpointError> {
-        self.commit(&[(DEPLOYED.to_owned(), Some(encode(&Some((order, names)))?))])
+        self.commit(&[(DEPLOYED.to_owned(), Some(encode(&Some((order, names.to_vec())))?))])
     }
 
     pub(crate) fn stored_assignment(&self, name: &NamespacedName) -> Result<Option<Assignment>, CheckpointError> {

@@ -32,6 +32,13 @@ impl Layout {
         if bytes.first() == Some(&NAMED_TAG) { Self::Named } else { Self::Positional }
     }
 
+    /// Returns the layout that Windlass 0.4.0 can read too, unless it would lose an added field of `value`.
+    pub fn oldest_for<T: Serialize + DeserializeOwned>(value: &T) -> Result<Self, CodecError> {
+        let kept: T = Self::Positional.decode(&Self::Positional.encode(value, usize::MAX)?)?;
+        let is_whole = Self::Named.encode(&kept, usize::MAX)? == Self::Named.encode(value, usize::MAX)?;
+        Ok(if is_whole { Self::Positional } else { Self::Named })
+    }
+
     /// Encodes a value of at most `limit` bytes. The result has spare capacity.
     pub fn encode<T: Serialize + ?Sized>(self, value: &T, limit: usize) -> Result<Vec<u8>, CodecError> {
         match self {
@@ -140,6 +147,8 @@ mod tests {
             assert_eq!(decode_payload::<Extended>(&new).unwrap(), extended(kept));
             assert_eq!(decode_payload::<Released>(&new).unwrap(), released);
         }
+        assert_eq!(Layout::oldest_for(&extended(None)), Ok(Layout::Positional));
+        assert_eq!(Layout::oldest_for(&extended(Some("frozen"))), Ok(Layout::Named));
     }
 
     #[test]
