@@ -3,16 +3,23 @@
 use std::{
     fs,
     path::Path,
-    process::Command,
+    process::{Command, Stdio},
     time::{SystemTime, UNIX_EPOCH},
 };
 
 use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 use windlass_source::{Chart, Credentials, Repository, SourceConfig, SourceError, Sources, TlsOptions};
-use windlass_tests::{OciRegistry, TlsIdentity, WAIT_DEADLINE, Workdir, scenario, wait_until};
+use windlass_tests::{
+    OciRegistry, TlsIdentity, WAIT_DEADLINE, Workdir, require_programs, scenario, wait_until, workspace_root,
+};
 use windlass_transport::identity::{HubNames, IssuingAuthority, KeyMaterial, TrustDomain, TrustDomainName, Validity};
 
-use crate::{backup::run, fleet::group};
+use crate::{
+    backup::run,
+    fleet::{Fleet, automated, group, same},
+};
 
 /// Returns a packaged chart named `web` with the given version.
 fn archive(folder: &Path, version: &str) -> Result<Vec<u8>> {
@@ -185,5 +192,49 @@ fn charts_and_their_dependencies_render_through_the_cli() -> Result<()> {
         windlass(&format!("apply -f {}", settings.display()))?.expect_success()?;
         windlass(&format!("{} {source}", create("kustomized")))?.expect_success()?;
         has("kustomized", "x-web-1.2.0").await
+    })
+}
+
+#[test]
+fn an_added_ca_covers_the_token_service_and_a_registry_serves_provenance() -> Result<()> {
+    scenario(async {
+        let (fleet, folder) = (Fleet::start(["east"]).await?, Workdir::new("charts")?);
+        require_programs(&["python3"])?;
+        let (own, recording) = (certified()?, workspace_root().join("hub/source/src/tests/data/signed_charts.json"));
+        let mut registry = tokio::process::Command::new("python3");
+        registry.arg(workspace_root().join("tests/tools/tokenregistry.py"));
+        registry.arg(folder.write("identity", own.certificate + &own.key)?).arg(&recording);
+        let mut registry = registry.stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
+        let ports = BufReader::new(registry.stdout.take().context("a pipe")?).lines().next_line().await?;
+        let (public, protected) = ports.as_deref().and_then(|it| it.split_once(' ')).context("two ports")?;
+        let recorded: Value = serde_json::from_slice(&fs::read(recording)?)?;
+        let key = folder.write("key", recorded["keys"]["pgp"].as_str().context("a key")?)?;
+        for command in [
+            format!("cert add-tls 127.0.0.1 --from {}", folder.write("root", own.root)?.display()),
+            format!("gpg add --from {}", key.display()),
+        ] {
+            let (code, printed) = fleet.hub.windlass(&command.split(' ').collect::<Vec<_>>()).await?;
+            ensure!(code == 0, "{command}: {printed}");
+        }
+        let rules = json!([{"repos": ["*"], "provenanceKeys": ["9596343EEBFEA9EE"]}]).to_string();
+        let project = json!({
+            "apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject",
+            "metadata": {"name": "signed", "namespace": "argocd", "annotations": {"windlass.io/chart-signatures": rules}},
+            "spec": {
+                "sourceRepos": ["*"], "destinations": [{"server": "*", "namespace": "*"}],
+                "clusterResourceWhitelist": [{"group": "*", "kind": "*"}],
+            },
+        });
+        fleet.hub.apply(&project).await?;
+        let unused = fleet.repository("unused")?;
+        for (name, port, project) in [("token", protected, "default"), ("provenance", public, "signed")] {
+            let mut application = fleet.application(name, &unused, ".", automated(true, true))?;
+            application["spec"]["project"] = json!(project);
+            application["spec"]["source"] =
+                json!({"repoURL": format!("127.0.0.1:{port}/charts"), "chart": "web", "targetRevision": "1.0.0"});
+            fleet.hub.apply(&application).await?;
+            fleet.hub.until(name, |it| same(it, "/status/sync/status", "Synced")).await?;
+        }
+        Ok(())
     })
 }

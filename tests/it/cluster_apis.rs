@@ -1,23 +1,16 @@
 //! Tests that charts see the APIs of a real cluster: all of them, soon after a change, and never an incomplete list.
 
-use std::process::Command;
-
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use windlass_model::status::conditions::RENDERING_CHANGED;
-use windlass_tests::{ControlPlane, GitRepo, Process, WAIT_DEADLINE, scenario, wait_until};
+use windlass_tests::{ControlPlane, GitRepo, WAIT_DEADLINE, scenario, wait_until};
 
-use crate::{
-    fleet::{AgentOptions, Fleet, Hub, agent_program, automated, same},
-    upgrade::hub_of_0_2,
-};
+use crate::fleet::{Fleet, Hub, automated, same};
 
 /// The ConfigMaps of the chart, each with the API that it depends on.
-const CONDITIONAL: [(&str, &str); 4] = [
+const CONDITIONAL: [(&str, &str); 3] = [
     ("built-in", "policy/v1/PodDisruptionBudget"),
     ("early", "early.example.com/v1/Widget"),
     ("late", "late.example.com/v1/Widget"),
-    ("last", "last.example.com/v1/Widget"),
 ];
 
 fn definition(group: &str, kind: &str, versions: usize) -> Value {
@@ -115,33 +108,6 @@ fn charts_follow_the_apis_that_others_install_and_remove() -> Result<()> {
         deploys(&fleet, &["always", "built-in", "early"]).await?;
         let known = known_apis(&fleet.hub, "east").await?;
         ensure!(known.iter().filter(|name| name.starts_with("cloud.example.com/")).count() == 20 * 13, "{known:?}");
-        Ok(())
-    })
-}
-
-#[test]
-fn kinds_that_only_the_upgraded_agent_reports_wait_for_a_sync() -> Result<()> {
-    let Some(released) = hub_of_0_2() else { return Ok(()) };
-    let options = AgentOptions { binary: Some(released.with_file_name("windlass-agent")), ..AgentOptions::default() };
-    scenario(async {
-        let mut fleet = Fleet::start_with(["east"], options).await?;
-        let _repository = deploy_chart(&fleet).await?;
-        deploys(&fleet, &["always", "built-in"]).await?;
-        let site = &mut fleet.sites[0];
-        install_many_kinds(&site.plane).await?;
-        site.agent.terminate().await?;
-        let mut command = Command::new(agent_program()?);
-        command.arg("--data").arg(site.directory().join("data")).arg("--kubeconfig").arg(site.plane.kubeconfig());
-        site.agent = Process::start("upgraded-agent", site.directory(), command)?;
-        let is_held = |application: &Value| application["status"]["conditions"].to_string().contains(RENDERING_CHANGED);
-        fleet.hub.until("shop", |it| is_held(it).then_some(()).ok_or_else(|| anyhow::anyhow!("no condition"))).await?;
-        deploys(&fleet, &["always", "built-in"]).await?;
-
-        let (code, _) = fleet.hub.windlass(&["app", "sync", "shop"]).await?;
-        ensure!(code == 0, "the sync exits with {code}");
-        deploys(&fleet, &["always", "built-in", "early"]).await?;
-        install(&fleet.first()?.plane, vec![definition("last", "Widget", 1)]).await?;
-        ensure!(!is_held(&deploys(&fleet, &["always", "built-in", "early", "last"]).await?), "the condition remains");
         Ok(())
     })
 }

@@ -68,7 +68,6 @@ mod reference;
 mod released;
 mod replicas;
 mod repositories;
-mod rerendering;
 mod rings;
 mod rollbacks;
 mod rollouts;

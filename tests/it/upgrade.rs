@@ -32,7 +32,7 @@ pub(crate) fn released_hub() -> Option<PathBuf> {
     skip::peer("WINDLASS_RELEASED_HUB")
 }
 
-/// As [`released_hub`], for the tests that need the faults or the renderer of Windlass 0.2.
+/// As [`released_hub`], for the tests that need the faults of Windlass 0.2.
 pub(crate) fn hub_of_0_2() -> Option<PathBuf> {
     skip::peer("WINDLASS_0_2_HUB")
 }

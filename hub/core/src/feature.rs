@@ -158,6 +158,8 @@ pub enum Feature {
     WatchedComputedStatuses,
     /// Log entries and snapshot records have named fields.
     NamedFields,
+    /// An upgrade also marks the Applications without a target, and a mark lasts until the cluster's agent is upgraded.
+    WiderRenderingChecks,
 }
 
 impl Feature {
@@ -243,7 +245,7 @@ impl Feature {
             | Self::ParentSettings
             | Self::PluginRemotes
             | Self::StepRollbacks => 8,
-            Self::NamedFields => 9,
+            Self::NamedFields | Self::WiderRenderingChecks => 9,
         }
     }
 }

@@ -37,7 +37,7 @@
 //! | which Argo CD settings and REST parameters get a warning | `settings.rs`, `hub/api/src/argo/routes.rs` |
 //! | which signatures a commit needs | `projects/integrity.rs`, enforced for all rendering and generation by `hub/state/src/repositories/reader.rs` |
 //! | what a manual sync or refresh does | `planner/operations.rs` |
-//! | whether only an upgrade changed the manifests | `planner/rerendering.rs` and `planner/rerendering/upgrade.rs`; `hub/render/src/corrections.rs` lists the changes |
+//! | whether only an upgrade changed the manifests | `planner/rerendering.rs` |
 //! | which inputs may render missing manifests again | `planner/lost_bundles.rs` |
 //! | whether a fleet token may ask for an existing Cluster | `agents/replacements.rs` |
 //! | which status reports may share a log entry | `agents/report_batches.rs` |

@@ -66,7 +66,7 @@ pub use self::{
     application_index::ApplicationIndex,
     applications::{
         Applications, PreparedApplication, RenderableApplication, RenderedSources, allows_unresolved_secrets,
-        build_options, change_to_propose, initial_skipped_status, rollback_denial, unrecordable_feature, with_sources,
+        build_options, change_to_propose, initial_skipped_status, rollback_denial, with_sources,
     },
     cluster_cache::ClusterCache,
     cluster_values::{awaiting_agent_values, awaiting_site_values},
@@ -79,10 +79,7 @@ pub use self::{
     reachability::ReachabilityMonitor,
     rejected_change::{RejectedChange, keeps_rejected_change},
     renders::{ApplicationRender, Renders, SetOutcome, SetRender},
-    rerendering::{
-        OutdatedTarget, rollback_version,
-        upgrade::{LastRender, UpgradeCheck, UpgradeDecision},
-    },
+    rerendering::{NewestRender, OutdatedTarget, StoredRender, StoredRevision, UpgradeEffect},
     revision_sweep::RevisionSweep,
     routes::{ApplicationRoutes, Rerouted},
     tried::{SourceResolution, refreshed_revision, tried},

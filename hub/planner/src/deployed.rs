@@ -16,7 +16,10 @@ use windlass_hub_state::{
     replica::Replica,
     wake::{Input, Wakeup},
 };
-use windlass_model::{ids::Digest, resource::ApplicationOperation};
+use windlass_model::{
+    ids::{Digest, NamespacedName},
+    resource::ApplicationOperation,
+};
 use windlass_protocol::message::BundleRef;
 use windlass_store::disk;
 
@@ -75,6 +78,16 @@ impl DeployedBundles {
             }
         };
         shutdown.run_until_cancelled(changes).await;
+    }
+
+    /// Rejects a rollback that is known to apply other manifests than an earlier Windlass version has deployed.
+    pub(crate) fn check_rendering(
+        &self,
+        application: (&State, &NamespacedName, &ObjectRecord),
+        asked: &ApplicationOperation,
+        bundle: &BundleRef,
+    ) -> Result<(), String> {
+        self.log().changed_rendering_message(application, asked, bundle).map_or(Ok(()), Err)
     }
 
     /// Returns the bundle that a rollback restores, once a majority of the hubs has it. `None` means that the request must

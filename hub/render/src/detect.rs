@@ -5,7 +5,6 @@ use windlass_formats::yaml;
 use windlass_model::resource::{ApplicationSource, DirectorySource, KustomizeSource};
 
 use crate::{
-    corrections::Correction,
     environment::{EnvironmentReads, RecordedEnvironment},
     error::{Problem, ProblemKind},
     kustomize::file::FILE_NAMES,
@@ -65,8 +64,7 @@ pub(crate) fn source_type(
         (None, _) => {}
     }
     let mut markers: Vec<_> = FILE_NAMES.iter().map(|name| (*name, SourceType::Kustomize)).collect();
-    let chart_position = if reader.corrections.has(Correction::KustomizationBeforeChart) { markers.len() } else { 0 };
-    markers.insert(chart_position, ("Chart.yaml", SourceType::Helm));
+    markers.push(("Chart.yaml", SourceType::Helm));
     for (name, source_type) in markers {
         if reader.file(&path::join(root, name)?)?.is_some() {
             return Ok(source_type);
@@ -80,7 +78,7 @@ pub(crate) fn source_type(
 /// Argo CD 3.4 removes them from `spec.source` only. In `spec.sources` an empty block still selects the tool.
 pub(crate) fn normalized(source: &ApplicationSource, environment: &RecordedEnvironment<'_>) -> ApplicationSource {
     let mut source = source.clone();
-    if environment.corrections.has(Correction::EmptyToolBlocks) && !environment.is_listed_source {
+    if !environment.is_listed_source {
         source.directory.take_if(|directory| is_empty_directory(directory));
         source.helm.take_if(|helm| is_empty_helm(&helm.0));
         source.kustomize.take_if(|kustomize| is_empty_kustomize(kustomize));

@@ -13,7 +13,6 @@ use windlass_model::{
 };
 
 use crate::{
-    corrections::{Correction, Corrections},
     encoding::{self, Content},
     environment::RecordedEnvironment,
     error::{Problem, ProblemKind, RenderError},
@@ -227,12 +226,11 @@ fn names_kind(content: &[u8]) -> bool {
 
 fn documents(reader: &mut Reader<'_>, file: &str, content: &[u8], manifests: &mut Vec<Value>) -> Result<(), Problem> {
     // Argo CD reads a file line by line, which adds a newline to an unterminated last line.
-    let lacks_line_break = reader.corrections.has(Correction::FinalLineBreak) && !content.ends_with(b"\n");
-    let ended = lacks_line_break.then(|| [content, b"\n"].concat());
+    let ended = (!content.ends_with(b"\n")).then(|| [content, b"\n"].concat());
     for document in parse(file, ended.as_deref().unwrap_or(content))? {
         let warnings = document.warnings.iter().map(|warning| format!("{file}:{}: {}", warning.line, warning.message));
         reader.warnings.extend(warnings);
-        if !is_dropped_list(&document.value, reader.corrections) {
+        if !is_dropped_list(&document.value) {
             flatten(document.value, file, document.line, manifests)?;
         }
     }
@@ -240,9 +238,8 @@ fn documents(reader: &mut Reader<'_>, file: &str, content: &[u8], manifests: &mu
 }
 
 /// Returns whether a document is a list with `items: null`, which a template prints when it loops over nothing.
-pub(crate) fn is_dropped_list(value: &Value, corrections: Corrections) -> bool {
-    corrections.has(Correction::NullLists)
-        && value.get("items").is_some_and(Value::is_null)
+pub(crate) fn is_dropped_list(value: &Value) -> bool {
+    value.get("items").is_some_and(Value::is_null)
         && value.get("kind").is_some()
         && ["spec", "status"].iter().all(|field| value.get(field).is_none())
 }

@@ -18,7 +18,7 @@ pub(crate) use self::{
     recorded::RecordedEnvironment,
     stand_ins::{check_choices, check_structure},
 };
-use crate::{corrections::Corrections, helm::Randomness, sops::SopsOptions};
+use crate::{helm::Randomness, sops::SopsOptions};
 
 /// The Application details, destination cluster details and hub settings that affect rendering.
 #[derive(Debug, Clone, Default)]
@@ -48,8 +48,6 @@ pub struct BuildEnvironment {
     pub references: BTreeMap<String, Option<String>>,
     /// The Jsonnet evaluator. If it is `None`, Jsonnet files are rejected.
     pub jsonnet: Option<&'static dyn Evaluator>,
-    /// The rendering changes that are enabled. A hub derives them from its state version.
-    pub corrections: Corrections,
     /// Whether the source is an entry of `spec.sources`, where Argo CD keeps empty `helm`, `kustomize` and `directory`
     /// blocks.
     pub is_listed_source: bool,

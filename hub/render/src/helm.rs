@@ -51,14 +51,13 @@ pub use self::{
     warnings::HelmWarnings,
 };
 use self::{
-    capabilities::{Capabilities, HelmDefaults, KubeVersion},
+    capabilities::{Capabilities, KUBERNETES_VERSION, KubeVersion},
     chart::Chart,
     metadata::record,
     set::ValueSyntax,
     values::Null,
 };
 use crate::{
-    corrections::Corrections,
     environment::ApiQueries,
     error::{Problem, ProblemKind, RenderError},
     limits::Limits,
@@ -171,12 +170,12 @@ pub fn helm_template(
     options: &HelmOptions,
     limits: &Limits,
 ) -> Result<Vec<ChartDocument>, RenderError> {
-    let given = merge_user_values(values, read, Corrections::default()).map_err(failed)?;
+    let given = merge_user_values(values, read).map_err(failed)?;
     let chart = match chart {
         ChartLocation::Directory(tree, root) => Chart::in_directory(&mut Reader::new(tree, limits), root)?,
         ChartLocation::Archive(archive) => Chart::packed(archive).map_err(failed)?,
     };
-    Ok(template(chart, &given, options, limits, Corrections::default())?.documents)
+    Ok(template(chart, &given, options, limits)?.documents)
 }
 
 /// Returns the output of `helm template` for the chart in `root` with the given values files.
@@ -189,11 +188,9 @@ pub(crate) fn inflate(
     for (name, content) in &files {
         reader.encrypted.record_helm_values(&Input::File(name.clone()), content);
     }
-    let given = merge_user_values(
-        &HelmValues { files, ..HelmValues::default() },
-        &|name| Err(format!("file not found: {name}")),
-        reader.corrections,
-    );
+    let given = merge_user_values(&HelmValues { files, ..HelmValues::default() }, &|name| {
+        Err(format!("file not found: {name}"))
+    });
     let (given, chart) = (given.map_err(failed)?, Chart::in_directory(reader, root)?);
     documents_within(reader, chart, &given, options).map(|documents| helm_text(&documents))
 }
@@ -207,7 +204,7 @@ fn documents_within(
 ) -> Result<Vec<ChartDocument>, Problem> {
     reader.has_charts = true;
     let RenderedChart { documents, steps, has_used_chance, api_queries } =
-        template(chart, given, options, reader.limits, reader.corrections)?;
+        template(chart, given, options, reader.limits)?;
     reader.has_used_chance |= has_used_chance;
     reader.api_queries.merge(&api_queries);
     reader.charge_steps(steps)?;
@@ -275,11 +272,10 @@ fn failed(message: impl Into<String>) -> Problem {
 }
 
 /// Merges all values files and `--set` arguments into one map, in Helm's order of precedence.
-fn merge_user_values(given: &HelmValues, read: &ReadFile<'_>, corrections: Corrections) -> Result<Map, String> {
+fn merge_user_values(given: &HelmValues, read: &ReadFile<'_>) -> Result<Map, String> {
     let mut all = values::empty();
     for (name, content) in &given.files {
-        let file =
-            values::read_file(content, corrections).map_err(|error| format!("failed to parse {name}: {error}"))?;
+        let file = values::read_file(content).map_err(|error| format!("failed to parse {name}: {error}"))?;
         all = values::merged(&all, &file);
     }
     for argument in &given.json {
@@ -315,16 +311,9 @@ struct RenderedChart {
     api_queries: ApiQueries,
 }
 
-fn template(
-    mut chart: Chart,
-    given: &Map,
-    options: &HelmOptions,
-    limits: &Limits,
-    corrections: Corrections,
-) -> Result<RenderedChart, Problem> {
-    let defaults = HelmDefaults::of(corrections);
+fn template(mut chart: Chart, given: &Map, options: &HelmOptions, limits: &Limits) -> Result<RenderedChart, Problem> {
     let version = match options.kube_version.as_str() {
-        "" => defaults.kubernetes_version,
+        "" => KUBERNETES_VERSION,
         named => named,
     };
     let version =
@@ -353,14 +342,14 @@ fn template(
             schema::check(chart, &values).map_err(failed)?;
         }
         check_cluster(chart, &version)?;
-        let capabilities = Capabilities::new(defaults, &version, &options.api_versions, Rc::clone(&queries));
+        let capabilities = Capabilities::new(&version, &options.api_versions, Rc::clone(&queries));
         let top = record([
             ("Release", release(options)),
             ("Capabilities", Value::Object(Rc::new(capabilities))),
             ("Values", Value::Map(values)),
         ]);
         let Value::Map(top) = top else { return Ok(Vec::new()) };
-        let printed = engine::parse(chart, &top, corrections, options.skip_failures)?.run(session)?;
+        let printed = engine::parse(chart, &top, options.skip_failures)?.run(session)?;
         steps.set(steps.get().saturating_add(session.steps()));
         has_used_chance.set(has_used_chance.get() || session.has_used_circumstances());
         documents(chart, &printed, options)

@@ -57,7 +57,6 @@ use self::{
     resource_map::ResourceMap,
 };
 use crate::{
-    corrections::{Correction, Corrections},
     error::{Problem, RenderError},
     helm::Randomness,
     limits::Limits,
@@ -65,10 +64,8 @@ use crate::{
     tree::Tree,
 };
 
-/// Returns the Kustomize version whose output is reproduced. It appears in the `managedByLabel` value.
-fn version(corrections: Corrections) -> &'static str {
-    if corrections.has(Correction::Kustomize583) { "v5.8.3" } else { "v5.8.1" }
-}
+/// The Kustomize version whose output is reproduced. It appears in the `managedByLabel` value.
+const VERSION: &str = "v5.8.3";
 
 /// The supported flags of `kustomize build`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -170,7 +167,6 @@ pub(crate) fn build_adjusted(
     }
     let metadata = |option: &str| kustomization.build_metadata.iter().any(|known| known == option);
     let finish = Finish {
-        corrections: build.reader.corrections,
         managed_by: flags.managed_by_label || metadata("managedByLabel"),
         origins: metadata("originAnnotations"),
         transformations: metadata("transformerAnnotations"),
@@ -179,7 +175,6 @@ pub(crate) fn build_adjusted(
 }
 
 struct Finish {
-    corrections: Corrections,
     managed_by: bool,
     origins: bool,
     transformations: bool,
@@ -190,7 +185,7 @@ impl Finish {
         let mut values = Vec::with_capacity(map.list.len());
         for mut resource in map.list {
             self.annotate(&mut resource)?;
-            let value = json_value::of(resource.node, self.corrections)
+            let value = json_value::of(resource.node)
                 .map_err(|error| Problem::object(format!("{}: {}", resource.id, error.kind)).at_line(error.line))?;
             values.push(value);
         }
@@ -201,7 +196,7 @@ impl Finish {
     /// values to strings.
     fn annotate(&self, resource: &mut Resource) -> Result<(), Problem> {
         if self.managed_by {
-            let label = Node::string(format!("kustomize-{}", version(self.corrections)));
+            let label = Node::string(format!("kustomize-{VERSION}"));
             let metadata = fields::child_mapping(&mut resource.node, "metadata")?;
             let labels = fields::child_mapping(metadata, "labels")?;
             if labels.is_null() {

@@ -9,7 +9,6 @@
 //! - [`kustomize_build`] and [`helm_template`] reproduce `kustomize build` and `helm template` byte for byte.
 
 mod build_options;
-mod corrections;
 mod dependencies;
 mod detect;
 mod directory;
@@ -35,7 +34,6 @@ mod tree;
 pub use windlass_template::go::TimeAndSeed;
 
 pub use crate::{
-    corrections::Corrections,
     dependencies::{ChartDependency, ChartOrigin},
     detect::SourceType,
     directory::{contains_manifests, list_items, parse_yaml_manifests},

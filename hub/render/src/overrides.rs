@@ -10,7 +10,6 @@ use windlass_model::resource::{
 };
 
 use crate::{
-    corrections::Correction,
     environment::RecordedEnvironment,
     error::Problem,
     kustomize::{
@@ -59,10 +58,8 @@ pub(crate) fn apply(
         kustomization.namespace.clone_from(&overrides.namespace);
     }
     kustomization.patches.extend(overrides.patches.iter().map(patch));
-    let takes_literally =
-        overrides.ignore_missing_components && environment.corrections.has(Correction::LiteralComponents);
     for pattern in &overrides.components {
-        if takes_literally && (pattern.contains(WILD) || GitDirectory::parse(pattern).is_some()) {
+        if overrides.ignore_missing_components && (pattern.contains(WILD) || GitDirectory::parse(pattern).is_some()) {
             reader.warnings.push(format!(
                 "kustomize.components: '{pattern}' is skipped: with ignoreMissingComponents, a component must be a path in the repository"
             ));

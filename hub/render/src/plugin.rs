@@ -76,7 +76,6 @@ struct Parameter {
 pub fn plugin_call(request: &Request<'_>) -> Result<Option<PluginCall>, RenderError> {
     let (mut reader, environment) =
         (Reader::new(request.tree, request.limits), &RecordedEnvironment::new(request.environment));
-    reader.corrections = environment.corrections;
     let directory = path::join("", request.source.path.trim_matches('/'))
         .map_err(|problem| problem.in_field("spec.source.path"))?;
     check_root(&mut reader, &directory)?;
@@ -150,7 +149,7 @@ fn variable_name(name: &str) -> String {
 }
 
 /// Reads the documents that a plugin returned. Errors never quote a document, which may contain a secret.
-pub(crate) fn manifests(reader: &Reader<'_>, output: &[String]) -> Result<Vec<Value>, RenderError> {
+pub(crate) fn manifests(output: &[String]) -> Result<Vec<Value>, RenderError> {
     let mut manifests = Vec::new();
     for (number, text) in (1_u32..).zip(output) {
         let documents = match serde_json::from_str::<Value>(text) {
@@ -162,7 +161,7 @@ pub(crate) fn manifests(reader: &Reader<'_>, output: &[String]) -> Result<Vec<Va
                 parsed.into_iter().map(|document| document.value).collect()
             }
         };
-        for document in documents.into_iter().filter(|it| !directory::is_dropped_list(it, reader.corrections)) {
+        for document in documents.into_iter().filter(|it| !directory::is_dropped_list(it)) {
             directory::flatten(document, OUTPUT, number, &mut manifests)?;
         }
     }

@@ -13,7 +13,6 @@ use std::{
 use windlass_formats::yaml::{self, Dialect, DuplicateKeys, Node};
 
 use crate::{
-    corrections::Corrections,
     environment::ApiQueries,
     error::{Problem, ProblemKind},
     limits::Limits,
@@ -38,8 +37,6 @@ pub struct ReadUsage {
 pub(crate) struct Reader<'t> {
     tree: &'t dyn Tree,
     pub(crate) limits: &'t Limits,
-    /// The enabled rendering changes: all of them, unless rendering for an earlier state version.
-    pub(crate) corrections: Corrections,
     /// Every path that was looked up. Missing paths are included, because creating one can change the output.
     read: BTreeSet<String>,
     pub(crate) warnings: Vec<String>,
@@ -73,7 +70,6 @@ impl<'t> Reader<'t> {
         Self {
             tree,
             limits,
-            corrections: Corrections::default(),
             read: BTreeSet::new(),
             warnings: Vec::new(),
             unreadable: Vec::new(),

@@ -86,7 +86,6 @@ pub fn render(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
 pub(crate) fn render_source(request: &Request<'_>, has_stand_ins: bool) -> Result<RenderedSource, RenderError> {
     let environment = &RecordedEnvironment::new(request.environment);
     let mut reader = Reader::new(request.tree, request.limits);
-    reader.corrections = environment.corrections;
     reader.has_stand_ins = has_stand_ins;
     reader.sops = SopsFiles::new(environment);
     let root = path::join("", request.source.path.trim_matches('/'))
@@ -98,13 +97,13 @@ pub(crate) fn render_source(request: &Request<'_>, has_stand_ins: bool) -> Resul
         Some(_) => SourceType::Plugin,
         None => detect::source_type(&mut reader, &root, &source)?,
     };
-    environment.cluster_values.check(&source, source_type, environment.corrections)?;
+    environment.cluster_values.check(&source, source_type)?;
     let manifests = match source_type {
         SourceType::Directory => directory::render(&mut reader, &root, &source, environment),
         SourceType::Kustomize => kustomize(&mut reader, &root, &source, environment),
         SourceType::Helm => helm::source::render(&mut reader, &root, &source, environment),
         SourceType::Plugin => match environment.plugin_output {
-            Some(output) => crate::plugin::manifests(&reader, output),
+            Some(output) => crate::plugin::manifests(output),
             None => {
                 return Err(Problem::new(ProblemKind::NeedsPlugin, NO_PLUGINS).in_field("spec.source.plugin").into());
             }

@@ -15,7 +15,6 @@ use windlass_model::{
 use windlass_sops::{CIPHERTEXT_START, DataKeys, FileError, ResourceError, SopsError, SopsFile};
 
 use crate::{
-    corrections::Correction,
     environment::RecordedEnvironment,
     error::{Problem, ProblemKind, RenderError},
     reader::Reader,
@@ -52,12 +51,15 @@ pub(crate) struct SopsFiles {
     files: BTreeMap<String, SopsFile>,
     /// The decrypted Helm values, which no message may quote.
     decrypted: Vec<String>,
-    /// Whether [`Correction::SopsYamlSyntax`] applies.
-    has_yaml_syntax: bool,
 }
 
 fn refusal(error: impl ToString) -> Problem {
     Problem::new(ProblemKind::UnresolvedSecret, error.to_string())
+}
+
+/// Parses a file of manifests or Helm values.
+fn parse_input(path: &str, text: &str) -> Result<SopsFile, SopsError> {
+    SopsFile::parse(path, text).map(SopsFile::into_yaml_input)
 }
 
 /// Returns the text of a file that has an encrypted value.
@@ -79,14 +81,8 @@ fn has_encrypted_value(value: &Value) -> bool {
 
 impl SopsFiles {
     pub(crate) fn new(environment: &RecordedEnvironment<'_>) -> Self {
-        let is_enabled = environment.corrections.has(Correction::Sops) && !environment.allows_unresolved_secrets;
-        let has_yaml_syntax = environment.corrections.has(Correction::SopsYamlSyntax);
-        Self { options: is_enabled.then(|| environment.sops.clone()), has_yaml_syntax, ..Self::default() }
-    }
-
-    /// Parses a file of manifests or Helm values.
-    fn parse_input(&self, path: &str, text: &str) -> Result<SopsFile, SopsError> {
-        SopsFile::parse(path, text).map(|file| if self.has_yaml_syntax { file.into_yaml_input() } else { file })
+        let is_enabled = !environment.allows_unresolved_secrets;
+        Self { options: is_enabled.then(|| environment.sops.clone()), ..Self::default() }
     }
 
     pub(crate) const fn is_enabled(&self) -> bool {
@@ -132,7 +128,7 @@ impl SopsFiles {
                 return Err(refusal(ResourceError::Field(field.to_owned())).in_file(path));
             }
         }
-        let file = self.parse_input(path, text).map_err(|error| refusal(error).in_file(path))?;
+        let file = parse_input(path, text).map_err(|error| refusal(error).in_file(path))?;
         let replaced = file.with_references();
         self.add(&file);
         Ok(Some(replaced))
@@ -170,7 +166,7 @@ impl SopsFiles {
     ) -> Result<Arc<[u8]>, Problem> {
         let (Some(options), Some(text)) = (&self.options, encrypted_text(&content)) else { return Ok(content) };
         let here = |error: SopsError| refusal(error).in_file(path);
-        let file = self.parse_input(path, text).map_err(here)?;
+        let file = parse_input(path, text).map_err(here)?;
         match &options.helm {
             HelmSecrets::Refuse => Ok(content),
             HelmSecrets::Placeholders => Ok(file.with_placeholders().into()),

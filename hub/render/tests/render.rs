@@ -1,6 +1,6 @@
 //! Tests the rendering of Application sources through the public API.
 
-mod corrections;
+mod compatibility;
 mod secrets;
 
 use std::sync::Arc;

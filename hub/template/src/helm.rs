@@ -29,11 +29,12 @@ pub const FAILURE_MARKERS: [&str; 2] = ["HELM_ERR_START", "HELM_ERR_END"];
 /// The text that Go prints for an absent value. Helm removes it from the output.
 const NO_VALUE: &[u8] = b"<no value>";
 
-/// Returns the functions of chart templates, except for those of [`add_duration_functions`].
+/// Returns the functions of chart templates.
 #[must_use]
 pub fn functions() -> Functions {
     let mut functions = sprig::functions();
     sprig::add(&mut functions, TABLE);
+    sprig::add(&mut functions, duration::TABLE);
     functions
 }
 
@@ -45,11 +46,6 @@ pub fn lenient_functions() -> Functions {
     let mut functions = functions();
     sprig::add(&mut functions, LENIENT);
     functions
-}
-
-/// Adds the functions that are new in Helm 4.3, such as `durationSeconds`.
-pub fn add_duration_functions(functions: &mut Functions) {
-    sprig::add(functions, duration::TABLE);
 }
 
 const TABLE: &[Entry] = &[

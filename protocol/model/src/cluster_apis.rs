@@ -22,8 +22,8 @@ pub const REPORT_FACT: &str = "apiReport";
 /// The key in a Cluster's `status.facts` for the digest of the blob with its [`KnownApis`]. The list in the facts may then
 /// be abbreviated.
 pub const BLOB_FACT: &str = "apiVersionsDigest";
-/// The key in a Cluster's `status.facts` for [`KnownApis::is_followed`].
-const FOLLOWED_FACT: &str = "followsApis";
+/// The key in a Cluster's `status.facts` that is set once every new API is a change in the cluster, and not the effect of an upgrade.
+pub const FOLLOWED_FACT: &str = "followsApis";
 /// The error for a blob that no reachable hub has.
 pub const UNREADABLE_APIS: &str = "cannot read the list of the cluster's APIs, because no reachable hub has it. Start the other \
      hubs, restart the cluster's agent, or import a new report of an air-gapped site";
@@ -91,7 +91,8 @@ impl ApiReport {
 #[serde(rename_all = "camelCase")]
 pub struct KnownApis {
     served: ApiList,
-    /// The names that the cluster may have served all along, but that only an upgraded agent has reported.
+    /// The names that the cluster may have served all along, but that only an upgraded agent has reported. A leader of
+    /// 0.4.0 needs them while the hubs are being upgraded.
     revealed: BTreeSet<String>,
     /// Whether every later addition is a change in the cluster, and not the effect of an upgrade.
     is_followed: bool,
@@ -121,12 +122,6 @@ impl KnownApis {
     #[must_use]
     pub fn names(&self) -> Vec<String> {
         names(&self.served).collect()
-    }
-
-    /// Returns [`Self::names`] without those that only an upgrade has revealed.
-    #[must_use]
-    pub fn names_before_upgrade(&self) -> Vec<String> {
-        names(&self.served).filter(|name| !self.revealed.contains(name)).collect()
     }
 
     /// Merges an agent's report. `has_deployed` is whether any Application was synced to the cluster.

@@ -35,7 +35,6 @@ pub mod older_peers;
 pub mod orphans;
 pub mod permitted;
 pub mod postponed;
-pub mod renderer;
 pub mod repository_settings;
 pub mod repository_url;
 pub mod resource;

@@ -4,7 +4,6 @@
 //! field. The phrases therefore cannot be reworded.
 
 use crate::{
-    ids::Digest,
     manifest::ResourceKey,
     permitted::NotPermitted,
     status::{
@@ -124,21 +123,6 @@ pub fn with_deleted_application(message: &str, application: &dyn std::fmt::Displ
 #[must_use]
 pub fn is_shortened(message: &str) -> bool {
     message.contains('…')
-}
-
-/// The start of the condition `RenderingChanged` for a source that the earlier Windlass version could not reach.
-pub const NEWLY_REACHABLE: &str = "since the upgrade, Windlass can fetch this source, because it uses your added CA";
-
-/// Returns whether a `RenderingChanged` condition has the cause [`NEWLY_REACHABLE`]. Only its message is stored.
-#[must_use]
-pub fn is_newly_reachable(condition: &Condition) -> bool {
-    condition.message.starts_with(NEWLY_REACHABLE)
-}
-
-/// Returns whether a `RenderingChanged` condition keeps back this bundle. Only its message is stored.
-#[must_use]
-pub fn keeps_back(condition: &Condition, bundle: &Digest) -> bool {
-    condition.message.contains(&bundle.to_string())
 }
 
 /// A reason for the end of an operation that its phase does not show.

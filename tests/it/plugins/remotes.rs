@@ -3,23 +3,18 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use serde_json::{Value, json};
-use windlass_model::status::conditions::RENDERING_CHANGED;
+use serde_json::json;
 use windlass_tests::scenario;
 
 use super::{Sidecars, named, script};
-use crate::{
-    fleet::{AgentOptions, Fleet, automated, same},
-    upgrade::older_hub::OlderHub,
-};
+use crate::fleet::{AgentOptions, Fleet, Hub, automated, same};
 
 #[test]
-fn each_version_of_a_remote_base_runs_the_plugin_once_and_an_upgrade_deploys_none() -> Result<()> {
+fn each_version_of_a_remote_base_runs_the_plugin_once() -> Result<()> {
     scenario(async {
         let Some(sidecars) = Sidecars::start().await? else { return Ok(()) };
         let section = format!("[plugins]\nsocket_directory = {:?}\n", sidecars.home.path());
-        let older = OlderHub::new()?;
-        let hub = older.start_peer_at(7, &section);
+        let hub = Hub::start_with(|config, _| Ok(fs::write(config, fs::read_to_string(config)? + &section)?));
         let mut fleet = Fleet::start_around(hub, ["east"], AgentOptions::default()).await?;
         let (shared, repository) = (fleet.repository("shared")?, fleet.repository("shop")?);
         let publish = |name: &str| {
@@ -40,36 +35,13 @@ fn each_version_of_a_remote_base_runs_the_plugin_once_and_an_upgrade_deploys_non
         fleet.hub.apply(&application).await?;
         fleet.hub.until("web", |it| same(it, "/status/sync/status", "Synced")).await?;
 
-        let is_unknown = |it: &Value| {
-            ensure!(it["status"]["conditions"].to_string().contains("since the plugin ran"), "no condition");
-            same(it, "/status/sync/status", "Unknown")
-        };
-        publish("refreshed")?;
-        fleet.hub.restart().await?;
-        fleet.hub.until("web", is_unknown).await?;
-        fleet.hub.windlass(&["app", "get", "web", "--hard-refresh"]).await?;
-        fleet.first()?.look.until_gone("configmaps", "web", "first").await?;
-        fleet.hub.until("web", |it| same(it, "/status/sync/status", "Synced")).await?;
-
         publish("second")?;
         fleet.hub.restart().await?;
-        fleet.hub.until("web", is_unknown).await?;
-        older.remove(&fleet.hub).await?;
-        let is_held = |it: &Value| {
-            ensure!(it["status"]["conditions"].to_string().contains(RENDERING_CHANGED), "no condition");
-            ensure!(it["status"]["resources"].to_string().contains("second"), "not compared");
-            same(it, "/status/sync/status", "OutOfSync")
-        };
-        fleet.hub.until("web", is_held).await?;
-        ensure!(fleet.first()?.look.find("configmaps", "web", "second").await?.is_none(), "the upgrade has deployed");
-
-        publish("third")?;
-        fleet.hub.restart().await?;
-        fleet.first()?.look.until_gone("configmaps", "web", "refreshed").await?;
-        fleet.first()?.look.until("configmaps", "web", "third", |_| Ok(())).await?;
+        fleet.first()?.look.until_gone("configmaps", "web", "first").await?;
+        fleet.first()?.look.until("configmaps", "web", "second", |_| Ok(())).await?;
         fleet.hub.restart().await?;
         ensure!(fleet.hub.windlass(&["app", "get", "web", "--refresh"]).await?.0 == 0, "the refresh has failed");
-        ensure!(runs() == 4, "the plugin has run {} times", runs());
+        ensure!(runs() == 2, "the plugin has run {} times", runs());
         Ok(())
     })
 }

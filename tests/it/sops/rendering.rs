@@ -7,7 +7,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_model::{manifest, sops::SopsPolicy};
-use windlass_render::{BuildEnvironment, Corrections, HelmSecrets, Limits, MemoryTree, Request, SopsOptions, render};
+use windlass_render::{BuildEnvironment, HelmSecrets, Limits, MemoryTree, Request, SopsOptions, render};
 use windlass_sops::{FileError, Resolver, ResourceError, SopsError};
 
 use super::{ALICE, BOB, MARKER, Sops, secret};
@@ -120,8 +120,6 @@ fn the_hub_refuses_files_that_no_agent_may_decrypt() -> Result<()> {
     for length in start..end {
         refused(text.get(..length).context("ASCII")?, &permitting, "").with_context(|| format!("{length} bytes"))?;
     }
-    let earlier = BuildEnvironment { corrections: Corrections::at(6), ..permitting.clone() };
-    refusal(&[("app/db.yaml", &text)], &source, &earlier, &["SOPS ciphertext"])?;
     let copying = "resources: [db.yaml]\nreplacements: [{source: {kind: Secret, fieldPath: stringData.password}, targets: \
                    [{select: {kind: Secret}, fieldPaths: [metadata.labels.a], options: {create: true}}]}]";
     let files = [("app/db.yaml", text.as_str()), ("app/kustomization.yaml", copying)];

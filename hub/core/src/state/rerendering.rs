@@ -1,15 +1,24 @@
 //! Targets that an earlier Windlass version rendered, and targets that only an upgrade has changed.
 //!
-//! An upgrade alone never redeploys or prunes. When the state version rises, every target is recorded as outdated. The planner renders
+//! An upgrade alone never redeploys or prunes. When the state version rises, every Application is recorded as outdated. The planner renders
 //! each Application again and reports the result (`windlass_decide::planner::OutdatedTarget`). If only the upgrade changed the manifests, they
 //! become the target, so that the Application shows the difference, but they are not released. A manual sync releases them, and so does
 //! any change to them, since the hold applies to one digest.
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
-use windlass_model::ids::{Digest, NamespacedName};
+use windlass_model::{
+    cluster_apis::FOLLOWED_FACT,
+    ids::{Digest, NamespacedName},
+    resource::Kind,
+    status::AGENT_VERSION_FACT,
+    version::ProductVersion,
+};
 
-use super::State;
+use super::{ObjectKey, State};
+
+/// The oldest agent that hubs of state version 9 accept. `State::apply` uses it, so it does not follow later releases.
+const OLDEST_AGENT: ProductVersion = ProductVersion::new(0, 4, 0);
 
 /// The record of an Application whose target was rendered by an earlier version, or was changed only by an upgrade.
 /// Other Applications have none.
@@ -35,9 +44,27 @@ pub struct Rerendered {
 }
 
 impl State {
-    /// Returns the state version that was in effect at a time of day, if an upgrade has ended it since.
-    pub fn earlier_version_at(&self, time: Millis) -> Option<u32> {
-        self.version_ends.iter().find(|(_, end)| time <= ***end).map(|(version, _)| *version)
+    /// Returns whether the state version has risen since a time of day.
+    pub fn has_upgraded_since(&self, time: Millis) -> bool {
+        self.version_ends.values().any(|end| time <= **end)
+    }
+
+    /// Returns whether the Cluster with this UID has a refused agent, or one that has yet to report all APIs after its
+    /// upgrade. That report can change the manifests of charts, so the Cluster's targets stay outdated until then.
+    pub fn awaits_agent_upgrade(&self, cluster: &str) -> bool {
+        let key = self.cluster(cluster).map(|record| ObjectKey::new(Kind::Cluster, "", record.name.as_str()));
+        let Some(object) = key.and_then(|key| self.object(&key)) else { return false };
+        let facts = object.raw_facts();
+        let version =
+            facts.get(AGENT_VERSION_FACT).and_then(|it| serde_json::from_str::<ProductVersion>(it.get()).ok());
+        version.is_some_and(|version| version < OLDEST_AGENT || !facts.contains_key(FOLLOWED_FACT))
+    }
+
+    /// Returns whether other manifests than an Application's target are about to become its deferred target. The record
+    /// names only them, so it does not show whether the present target is deferred too.
+    pub fn expects_deferred_target(&self, application: &NamespacedName, record: &super::AssignmentRecord) -> bool {
+        let held = self.rendering(application, &record.uid).filter(|it| it.version < self.meta.version);
+        held.and_then(|it| it.held).is_some_and(|held| record.target.as_ref().is_none_or(|it| it.digest != held))
     }
 
     pub fn rendering(&self, application: &NamespacedName, uid: &str) -> Option<&RenderingRecord> {

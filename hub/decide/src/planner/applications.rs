@@ -20,7 +20,6 @@ use windlass_hub_core::{
     app_of_apps::{self, Routing},
     applications::{has_no_status, source_parameters},
     command::TargetChange,
-    feature::Feature,
     gating::Rolling,
     operations::retry,
     state::{ObjectKey, ObjectRecord, State},
@@ -28,7 +27,6 @@ use windlass_hub_core::{
 use windlass_model::{
     ids::{Digest, NamespacedName},
     permitted::Permitted,
-    renderer::RendererVersion,
     resource::{
         self, ALLOW_UNRESOLVED_SECRETS_ANNOTATION, AppProjectSpec, ApplicationSpec, Destination, Kind,
         SETTINGS_CONFIG_MAP, SyncOperation, parse,
@@ -36,6 +34,7 @@ use windlass_model::{
     status::{Condition, conditions},
 };
 use windlass_protocol::message::{AssignmentPolicy, Automated, tracking_name};
+use windlass_rollout::Sources;
 
 use self::{
     messages::{condition, invalid},
@@ -43,19 +42,15 @@ use self::{
 };
 pub use self::{
     proposal::change_to_propose,
-    renderable::{RenderableApplication, RenderedSources, rollback_denial, unrecordable_feature},
+    renderable::{RenderableApplication, RenderedSources, rollback_denial},
 };
 use super::{
     Admission, AdmissionResult,
     cluster_values::{self, ValueSources},
     receivers::Reach,
-    rerendering::upgrade::renderer_version,
     routes::ApplicationRoutes,
 };
-use crate::{
-    agents::rules::older_agents::has_agent_before_04,
-    projects::{self, SourceRules, verification::Requirement},
-};
+use crate::projects::{self, SourceRules, verification::Requirement};
 
 /// The length from which a destination namespace is refused. No valid name comes close.
 const NAMESPACE_BYTES_MAX: usize = 253;
@@ -79,11 +74,6 @@ pub struct Applications {
     /// The UIDs of the ApplicationSets that use RollingSync.
     rolling: BTreeSet<String>,
     build_options: Arc<str>,
-    /// The state version.
-    version: u32,
-    renderer: RendererVersion,
-    /// The UIDs of the Clusters whose agents are from before 0.4.0.
-    older_agents: BTreeSet<String>,
     control_namespace: String,
     values: ValueSources,
 }
@@ -117,7 +107,6 @@ impl Applications {
         let requirement = |name: &String| Some((name.clone(), Requirement::named(state, name).digest()?));
         let requirements = admission.projects.keys().filter_map(requirement).collect();
         let build_options = build_options(state).into();
-        let older_agents = state.objects(Kind::Cluster, None).filter(|(_, record)| has_agent_before_04(record));
         Self {
             admission,
             names: uids.iter().map(|(name, uid)| (uid.clone(), name.clone())).collect(),
@@ -130,9 +119,6 @@ impl Applications {
             by_hub,
             rolling,
             build_options,
-            version: state.meta().version,
-            renderer: renderer_version(state),
-            older_agents: older_agents.map(|(_, record)| record.uid.clone()).collect(),
             control_namespace: state.control_namespace().to_owned(),
             values: ValueSources::of(state),
         }
@@ -147,15 +133,6 @@ impl Applications {
     /// Keeps renders from being recorded as verified, because they use other OpenPGP keys than the state has.
     pub fn record_no_verifications(&mut self) {
         self.requirements.clear();
-    }
-
-    /// Returns the newest renderer version whose manifests the agent of the Cluster with this UID can apply.
-    fn renderer_for(&self, cluster: Option<&String>) -> RendererVersion {
-        if cluster.is_some_and(|uid| self.older_agents.contains(uid)) {
-            self.renderer.min(RendererVersion::FOR_AGENTS_BEFORE_04)
-        } else {
-            self.renderer
-        }
     }
 
     /// Checks an Application's spec, project and destination before its sources are fetched.
@@ -176,11 +153,6 @@ impl Applications {
         let shares = destination.is_in_cluster();
         let project_name = spec.project_name();
         let sources = spec.all_sources().to_vec();
-        if sources.len() > 1 && !Feature::SeveralSources.is_in(self.version) {
-            problems.push(invalid(
-                "spec.sources: multiple sources are not supported until every hub is upgraded".to_owned(),
-            ));
-        }
         problems.extend(cluster_values::excess_message(&sources).map(invalid));
         let (Some(permitted), true) = (permitted, problems.is_empty()) else {
             return blocked(change, problems);
@@ -206,9 +178,6 @@ impl Applications {
             project,
             build_options,
             rules,
-            state_version: self.version,
-            renderer: self.renderer_for(change.cluster.as_ref()),
-            hub_version: self.version,
             has_listed_sources: !spec.sources.is_empty(),
             allows_unresolved_secrets: allows_unresolved_secrets(record),
             is_preview: false,
@@ -221,6 +190,20 @@ impl Applications {
             render.by_hub();
         }
         PreparedApplication::Render(Box::new(render))
+    }
+
+    /// Checks an Application with sources that it has had earlier. Returns `None` if they cannot be rendered.
+    pub(super) fn prepare_with(
+        &self,
+        name: &NamespacedName,
+        record: &ObjectRecord,
+        sources: &Sources,
+    ) -> Option<Box<RenderableApplication>> {
+        let sync: SyncOperation = serde_json::from_value(sources.to_value()).ok()?;
+        match self.prepare(name, with_sources(record, &sync).as_ref().unwrap_or(record)) {
+            PreparedApplication::Render(render) => Some(render),
+            PreparedApplication::Blocked(_) => None,
+        }
     }
 
     fn routes(&self, project: &str, namespace: &str, has_agent: bool) -> ApplicationRoutes {

@@ -15,16 +15,15 @@ use windlass_hub_core::{
     state::{HeadId, ObjectKey, ObjectRecord, State},
 };
 use windlass_model::{
-    cluster_apis::BLOB_FACT,
+    cluster_apis::{BLOB_FACT, FOLLOWED_FACT},
     cluster_values::PublishedValues,
     ids::{Digest, StateRevision},
     resource::{Kind, PRIVATE_CLUSTERS_ANNOTATION, TENANT_CLUSTERS_ANNOTATION},
-    status::{API_VERSIONS_FACT, KUBERNETES_VERSION_FACT},
+    status::{AGENT_VERSION_FACT, API_VERSIONS_FACT, KUBERNETES_VERSION_FACT},
 };
 
 use super::{Applications, build_options};
 use crate::{
-    agents::rules::older_agents::has_agent_before_04,
     projects::{ClusterLimit, GlobalProjects, verification::Requirement},
     settings::parameters::Parameters,
 };
@@ -58,7 +57,6 @@ struct Cluster {
     is_paused: bool,
     /// The revision of the object, and the hash of its version and APIs.
     capabilities: (StateRevision, u64),
-    has_older_agent: bool,
 }
 
 impl ClusterCache {
@@ -109,8 +107,8 @@ impl ClusterCache {
         let views = same.is_none_or(|known| known.view != view);
         let destinations = same.is_none_or(|known| place(&known.view) != place(&view) || known.is_paused != is_paused);
         let destinations = destinations || same.is_some_and(|known| known.limit != limit);
-        let (head, uid, has_older_agent) = (record.head_id(), record.uid.clone(), has_agent_before_04(record));
-        let cluster = Cluster { head, uid, view, limit, is_paused, capabilities, has_older_agent };
+        let (head, uid) = (record.head_id(), record.uid.clone());
+        let cluster = Cluster { head, uid, view, limit, is_paused, capabilities };
         self.clusters.insert(name.to_owned(), cluster);
         self.count(views, destinations);
     }
@@ -118,7 +116,8 @@ impl ClusterCache {
     fn note_capabilities(&mut self, name: &str, record: &ObjectRecord) -> (StateRevision, u64) {
         let hash = || {
             let (facts, mut hasher) = (record.raw_facts(), DefaultHasher::new());
-            let keys = [KUBERNETES_VERSION_FACT, API_VERSIONS_FACT, BLOB_FACT];
+            // The last two can end the wait of an outdated target for the upgrade of its agent.
+            let keys = [KUBERNETES_VERSION_FACT, API_VERSIONS_FACT, BLOB_FACT, AGENT_VERSION_FACT, FOLLOWED_FACT];
             keys.map(|key| facts.get(key).map(|value| value.get())).hash(&mut hasher);
             (record.revision, hasher.finish())
         };
@@ -127,11 +126,6 @@ impl ClusterCache {
             let (_, earlier) = std::mem::replace(&mut known.capabilities, hash());
             if earlier != known.capabilities.1 {
                 self.changed_capabilities.insert(record.uid.clone());
-            }
-            let has_older_agent = has_agent_before_04(record);
-            if std::mem::replace(&mut known.has_older_agent, has_older_agent) != has_older_agent {
-                // The next render for this cluster uses another version. The context stays, so that the fleet is not planned again.
-                self.applications = None;
             }
         }
         known.capabilities
@@ -182,8 +176,7 @@ impl ClusterCache {
         credentials: Digest,
         read: impl FnOnce(&State) -> Applications,
     ) -> (Arc<Applications>, Digest) {
-        let versions =
-            (self.destinations_version, state.meta().version, super::rerendering::upgrade::renderer_version(state));
+        let versions = (self.destinations_version, state.meta().version);
         let mut text = format!("{versions:?}\n{}\n", build_options(state));
         for (key, record) in state.objects(Kind::AppProject, None) {
             // Labels select global projects, and do not change the generation.

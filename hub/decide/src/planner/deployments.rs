@@ -12,13 +12,16 @@ use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, state::AssignmentRecord, status::verified_bundles};
 use windlass_model::{
     application_status::ApplicationStatus,
-    ids::Digest,
+    ids::{Digest, NamespacedName},
     resource::{AppProjectSpec, ApplicationOperation, Kind},
     status::OperationPhase,
 };
 use windlass_protocol::message::BundleRef;
 
-use super::{RenderableApplication, rerendering::restored_entry};
+use super::{
+    RenderableApplication,
+    rerendering::{predates_upgrade, restored_entry},
+};
 
 /// The number of deployments that are kept for each Application. It is the default length of the history.
 const DEPLOYMENTS_MAX: usize = 10;
@@ -113,6 +116,34 @@ impl DeploymentLog {
         let is_verified = !render.rules.requires_signatures()
             || render.requirement.is_some_and(|rules| verified_bundles::contains(status, rules, digest));
         (is_as_deployed && is_verified).then(|| BundleRef::new(digest, json::text(entry, &["revision"]).to_owned()))
+    }
+
+    /// Returns the message that rejects a rollback which had to be rendered again, if an earlier Windlass version is known
+    /// to have deployed other manifests than `bundle`.
+    #[must_use]
+    pub fn changed_rendering_message(
+        &self,
+        (state, name, record): (&State, &NamespacedName, &ObjectRecord),
+        asked: &ApplicationOperation,
+        bundle: &BundleRef,
+    ) -> Option<String> {
+        let (application, assignment) = (record.value(), state.assignment(name)?);
+        let entry = restored_entry(&application, asked).filter(|entry| predates_upgrade(state, entry))?;
+        let (uid, _) = source_repos(state, record.project());
+        let lists = self.source_repos.get(record.project())?.iter();
+        let deployments: Vec<Digest> =
+            lists.map(|it| fingerprint(entry, assignment, project_digest(uid, it))).collect();
+        let (_, deployed) =
+            self.applications.get(&record.uid)?.bundles.iter().find(|it| deployments.contains(&it.0))?;
+        if *deployed == bundle.digest {
+            return None;
+        }
+        let (id, revision) = (entry.get("id")?, &bundle.revision);
+        Some(format!(
+            "cannot roll back to history ID {id}: it must be rendered again, and since the Windlass upgrade, revision \
+             {revision} gives other manifests than it deployed. Review them with `windlass app diff {name} --revision \
+             {revision}`, then run `windlass app sync {name} --revision {revision}`"
+        ))
     }
 }
 

@@ -115,12 +115,12 @@ impl RenderableJoin {
     /// Returns the reasons if the manifests cannot be deployed to the destination.
     pub fn finish(self, rendered: RenderedSources, files: &[Input]) -> Result<JoinRender, String> {
         let (sources, values) = (self.render.sources.clone(), self.render.cluster_values.clone());
-        let (features, state_version) = (rendered.features.clone(), self.render.state_version);
+        let features = rendered.features.clone();
         let requirement = self.render.requirement;
         let change = self.render.finish(Ok(rendered));
         let mut result = ApplicationRender::of(&self.record, &change, &sources, files)
             .with_values(&change.application, values.as_ref())
-            .with_features(&features, state_version);
+            .with_features(&features);
         result.set_spec_inputs(&self.spec_inputs);
         // This version never becomes the Application's target, so its status records no verification of it.
         if let Some(version) = result.version.as_mut() {

@@ -8,17 +8,16 @@ use std::{
 };
 
 use serde_json::Value;
-use windlass_formats::{json, time::Millis};
+use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, State};
 use windlass_model::{
     ids::{Digest, NamespacedName},
-    resource::SyncOperation,
     sources,
 };
 use windlass_protocol::message::BundleRef;
 use windlass_rollout::{Record, Sources, Version, Write};
 
-use super::{Applications, PreparedApplication, RenderableApplication, with_sources};
+use super::{Applications, RenderableApplication};
 
 /// The maximum number of Applications that a message names.
 const NAMED_MAX: usize = 5;
@@ -112,31 +111,13 @@ impl LostBundle {
                 distinct.push(sources);
             }
         }
-        let prepare = |sources: &Sources| {
-            let sync: SyncOperation = serde_json::from_value(sources.to_value()).ok()?;
-            match applications.prepare(&self.application, with_sources(record, &sync).as_ref().unwrap_or(record)) {
-                PreparedApplication::Render(render) => Some(*render),
-                PreparedApplication::Blocked(_) => None,
-            }
-        };
-        let mut candidates: Vec<_> = distinct.iter().take(SOURCES_MAX).filter_map(prepare).collect();
-        // The bundle may be older than an upgrade that corrected the rendering.
-        for current in candidates.clone() {
-            candidates.extend(current.renderer.earlier().map(|renderer| current.with_renderer(renderer)));
-        }
-        if let Some(version) = state.earlier_version_at(Millis(0)) {
-            let mut earlier = candidates.clone();
-            for render in &mut earlier {
-                render.state_version = version;
-            }
-            candidates.append(&mut earlier);
-        }
-        candidates
+        let prepare = |sources| applications.prepare_with(&self.application, record, sources).map(|render| *render);
+        distinct.iter().take(SOURCES_MAX).filter_map(prepare).collect()
     }
 }
 
 /// Returns the revision of a history entry in the form that a bundle has.
-fn revision_of(entry: &Value) -> String {
+pub(super) fn revision_of(entry: &Value) -> String {
     match entry.get("revisions").and_then(Value::as_array).filter(|listed| !listed.is_empty()) {
         Some(listed) => sources::join(listed.iter().filter_map(Value::as_str)),
         None => json::text(entry, &["revision"]).to_owned(),

@@ -74,12 +74,6 @@ impl Renders {
         self.applications.get(name).is_some_and(|known| known.is_unstored)
     }
 
-    /// Returns whether a user's sync is about to deploy an Application's last render.
-    #[must_use]
-    pub fn awaits_sync(&self, name: &NamespacedName) -> bool {
-        self.applications.get(name).is_some_and(|known| known.awaits_sync)
-    }
-
     /// Returns the commits at which an Application was last planned.
     #[must_use]
     pub fn revisions(&self, name: &NamespacedName) -> Arc<[PinnedRevision]> {

@@ -27,8 +27,11 @@ use windlass_protocol::{
 
 pub use super::restored_release::restore_release;
 use super::{
-    Applications, PreparedApplication, RenderableApplication, keeps_rejected_change, references::RefSnapshot,
-    rerendering::restored_entry, restored_release::parse_sources, rollback_version, with_sources,
+    Applications, PreparedApplication, RenderableApplication, keeps_rejected_change,
+    references::RefSnapshot,
+    rerendering::{predates_upgrade, restored_entry},
+    restored_release::parse_sources,
+    with_sources,
 };
 use crate::{
     projects::windows,
@@ -154,10 +157,10 @@ pub fn refresh_polls(state: &State, name: &NamespacedName, record: &ObjectRecord
 /// A manual sync whose sources have passed the project checks.
 #[derive(Debug)]
 pub struct RequestedSync {
-    /// The Application with the sources and the rendering rules that the sync uses.
+    /// The Application with the sources that the sync uses.
     pub render: Box<RenderableApplication>,
     pub sync: SyncOperation,
-    /// Whether the sources, the cluster values and the rendering rules are those that the planner uses.
+    /// Whether the sources, the cluster values and the Windlass version are those that the planner uses.
     is_as_planned: bool,
 }
 
@@ -198,15 +201,15 @@ impl RequestedSync {
         if let Some(spec) = application.get("spec").filter(|_| restored_entry(&application, asked).is_some()) {
             renew_signatures(&mut render.sources, &parse_sources(spec));
         }
-        let earlier_version = rollback_version(state, &application, asked);
-        render.state_version = earlier_version.unwrap_or(render.state_version);
+        // The target can have the revision of such an entry, and other manifests.
+        let is_before_upgrade = restored_entry(&application, asked).is_some_and(|entry| predates_upgrade(state, entry));
         let entry = restored_entry(&application, asked).filter(|_| render.cluster_values.is_some());
         let values = entry.zip(render.cluster()).and_then(|(entry, cluster)| of_entry(&application, entry, cluster));
         let values = values.filter(|values| Some(values) != render.cluster_values.as_ref());
         // A partial sync uses deferred manifests, but does not make them the target.
         let is_partial =
             (sync.dry_run || !sync.resources.is_empty()) && takes_deferred_manifests(state, (name, record), &sync);
-        let is_as_planned = other.is_none() && earlier_version.is_none() && values.is_none() && !is_partial;
+        let is_as_planned = other.is_none() && !is_before_upgrade && values.is_none() && !is_partial;
         if values.is_some() {
             render.cluster_values = values;
         }
@@ -279,17 +282,15 @@ impl RequestedSync {
     }
 }
 
-/// Returns whether the newest manifests are not the target, after an upgrade or a rollback, and this sync may use them.
+/// Returns whether the newest manifests are not the target, after a rollback, and this sync may use them.
 #[must_use]
 pub fn takes_deferred_manifests(
     state: &State,
     (name, record): (&NamespacedName, &ObjectRecord),
     sync: &SyncOperation,
 ) -> bool {
-    if !keeps_rejected_change(record) {
-        return record.status_flags().has_changed_rendering;
-    }
-    GuardedRelease { state, name, object: record, release: Release::Deferred(sync) }.permit_sync(sync.dry_run).is_ok()
+    let guarded = GuardedRelease { state, name, object: record, release: Release::Deferred(sync) };
+    keeps_rejected_change(record) && guarded.permit_sync(sync.dry_run).is_ok()
 }
 
 /// Returns whether a sync ends the wait of the resources that are permitted by name. It must not also accept a change that

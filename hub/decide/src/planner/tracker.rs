@@ -31,7 +31,7 @@ pub use self::{
     review::{ReviewFinding, ReviewRound},
 };
 use super::{
-    ApplicationRender, Applications, LastRender, Renders,
+    ApplicationRender, Applications, Renders,
     references::{RefSnapshot, SourceTypes},
     requests,
 };
@@ -291,12 +291,6 @@ impl<S: SourceTypes> Tracker<S> {
             seen.is_invalidated = true;
         }
         self.retry([name.clone()]);
-    }
-
-    /// Returns what this leader knows of its last render of an Application.
-    #[must_use]
-    pub fn last_render(&self, name: &NamespacedName) -> LastRender {
-        self.planned.get(name).map(|seen| seen.last_render).unwrap_or_default()
     }
 
     /// Makes the next pass plan these Applications again.

@@ -273,7 +273,9 @@ impl<'a> Surroundings<'a> {
         if object.deleting {
             // The planner skips the Application, as it does a paused one.
             Render::Failed
-        } else if let Some(record) = record.filter(|record| state.is_target_deferred(name, record)) {
+        } else if let Some(record) =
+            record.filter(|it| state.is_target_deferred(name, it) || state.expects_deferred_target(name, it))
+        {
             let target = record.target.as_ref().map(|bundle| bundle.digest);
             let is_changed = is_unstored && !matches!(&render, Render::Done(it) if Some(it.bundle.digest) == target);
             // Manifests that only an upgrade has changed are not a change.

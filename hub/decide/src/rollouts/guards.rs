@@ -225,12 +225,10 @@ impl GuardedRelease<'_> {
             Release::Rollout(inputs) if inputs.is_planned => {
                 inputs.target.is_some_and(|target| is_rolled_back(&target.bundle.digest))
             }
-            Release::Rollout(inputs) => {
+            Release::Rollout(_) => {
                 let stored = state.assignment(name).and_then(|record| record.target.as_ref());
                 // A rollout must not overtake a user's request that decides about the target.
-                stored.is_some_and(|target| is_rolled_back(&target.digest))
-                    || has_rollback_request(object)
-                    || inputs.renders.awaits_sync(name)
+                stored.is_some_and(|target| is_rolled_back(&target.digest)) || has_rollback_request(object)
             }
             Release::Deferred(sync) => keeps_rejected_change(object) && !has_option(sync, OVERRIDE_OPTION),
             Release::Resolved(operation, ..) => quarantine_rejection(state, name, operation).is_some(),

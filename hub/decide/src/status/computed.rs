@@ -226,7 +226,7 @@ fn age_condition(inputs: &StatusInputs<'_>, now: Millis) -> Option<Condition> {
 
 fn rendering_changed(application: &NamespacedName, revision: &str) -> Blocker {
     let message = format!(
-        "since the upgrade, Windlass renders commit {revision} differently, to match Argo CD. The new manifests are not deployed \
+        "since the upgrade, Windlass renders commit {revision} differently. The new manifests are not deployed \
          automatically: review them with `windlass app diff {application}`, then run `windlass app sync {application}` or commit a \
          change to them"
     );

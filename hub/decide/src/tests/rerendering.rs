@@ -1,17 +1,19 @@
 //! Tests that manifests which only an upgrade has changed become the target, but are deployed only by a manual sync or
 //! another change.
 
-use serde_json::{Value, json};
+use serde_json::json;
 use windlass_formats::time::Millis;
 use windlass_hub_core::{Command, STATE_VERSION, state::Rerendered};
 use windlass_model::{
     resource::Kind,
-    status::conditions::{RENDERING_CHANGED, ROLLOUT_PENDING},
+    status::{
+        Condition,
+        conditions::{RENDERING_CHANGED, ROLLOUT_PENDING},
+    },
 };
 use windlass_protocol::message::Operation;
 
 use crate::{
-    planner,
     rollouts::tests::{CANARY, Site, app},
     tests::apply::bundle,
 };
@@ -58,22 +60,13 @@ fn without_policy(automated: bool) -> Site {
 }
 
 #[test]
-fn a_rollback_renders_with_the_rules_of_its_deployment() {
+fn the_time_of_an_upgrade_is_stored() {
     let mut site = without_policy(true);
     let before = site.hub.clock;
     site.raise_version();
     site.restart_from_snapshot();
-    let entry = |id: u64, at: Millis| json!({"id": id, "revision": "c1", "deployedAt": at.rfc3339()});
-    let application = json!({"status": {"history": [entry(0, before), entry(1, site.hub.clock.plus(Millis(1_000)))]}});
-    let version = |operation: Value| {
-        planner::rollback_version(site.state(), &application, &serde_json::from_value(operation).unwrap())
-    };
-    let sync = json!({"revision": "c1", "source": {"repoURL": "https://git.example.com/shop.git"}});
-    let to = |id: &str| json!({"sync": sync, "info": [{"name": "windlass.io/history-id", "value": id}]});
-    assert_eq!(version(to("0")), Some(STATE_VERSION - 1));
-    assert_eq!(version(to("1")), None);
-    assert_eq!(version(json!({"sync": sync})), None, "the newest deployment of the revision");
-    assert_eq!(version(json!({"sync": {"revision": "c1"}})), None, "a sync is not a rollback");
+    assert!(site.state().has_upgraded_since(before));
+    assert!(!site.state().has_upgraded_since(site.hub.clock.plus(Millis(1_000))));
 }
 
 #[test]
@@ -150,4 +143,53 @@ fn records_exist_only_between_the_upgrade_and_the_next_rendering() {
     site.report_rerendered(Some("v2"));
     site.commit("v2");
     assert_eq!(site.runs(), "v2 v2 v2 v2", "a late report does not block the commit");
+}
+
+#[test]
+fn a_target_stays_outdated_until_its_upgraded_agent_has_reported_all_apis() {
+    let mut site = without_policy(true);
+    site.report_facts("a", json!({"agentVersion": "0.3.0", "followsApis": true}));
+    site.report_facts("b", json!({"agentVersion": "0.4.0"}));
+    site.report_facts("c", json!({"agentVersion": "0.4.0", "followsApis": true}));
+    let outdated = |site: &Site| -> String {
+        let is_outdated =
+            |name: &&str| site.state().rendering(&app(name), name).is_some_and(|it| it.version < STATE_VERSION);
+        NAMES.into_iter().filter(is_outdated).collect()
+    };
+    site.upgrade_to("corrected");
+    assert_eq!((outdated(&site).as_str(), site.held_applications().as_str()), ("ab", "abcd"));
+    assert_eq!(site.sync("b"), None);
+    site.report_rerendered(Some("revealed"));
+    site.commit("revealed");
+    assert_eq!((site.runs().as_str(), site.held_applications().as_str()), ("v1 corrected revealed revealed", "ab"));
+}
+
+#[test]
+fn a_rollout_does_not_take_a_deferred_target_that_another_one_is_about_to_replace() {
+    let mut site = Site::new(STATE_VERSION, CANARY);
+    NAMES.into_iter().for_each(|name| site.report_facts(name, json!({"agentVersion": "0.4.0"})));
+    site.upgrade_to("corrected");
+    site.report_rerendered(Some("corrected-twice"));
+    site.wait(100);
+    assert_eq!(site.runs(), "v1 v1 v1 v1");
+}
+
+#[test]
+fn manifests_that_only_a_condition_has_kept_back_keep_waiting() {
+    let mut site = without_policy(true);
+    let message = format!("review them, or commit a change to them (bundle {})", bundle("corrected").digest);
+    site.git.get_mut("a").unwrap().conditions = vec![Condition::new(RENDERING_CHANGED, message)];
+    site.plan();
+    site.git.get_mut("a").unwrap().conditions.clear();
+    site.raise_version();
+    site.commit("corrected");
+    assert_eq!((site.runs().as_str(), site.held_applications().as_str()), ("v1 corrected corrected corrected", "a"));
+}
+
+#[test]
+fn an_application_without_a_target_is_checked_too() {
+    let mut site = without_policy(true);
+    site.add("e");
+    site.raise_version();
+    assert!(site.state().rendering(&app("e"), "e").is_some());
 }

@@ -212,26 +212,3 @@ fn a_recipe_renders_a_new_cluster_with_the_earlier_spec_and_the_planners_inputs(
     assert_eq!(join.render.sources[0].path, "web");
     assert_eq!(join.finish(rendered("c1"), &[inputs::file(URL, "web", Some("c1"))]), Ok(JoinRender::Done(planned)));
 }
-
-#[test]
-fn claim_templates_stay_labelled_until_the_agent_is_upgraded() {
-    use windlass_model::renderer::RendererVersion;
-
-    let (mut fleet, mut cache) = (Fleet::new(), windlass_decide::planner::ClusterCache::default());
-    let cluster = ObjectKey::new(Kind::Cluster, "", "a");
-    for (agent, expected) in [("0.3.0", RendererVersion::Kustomize583Helm43), ("0.4.0", RendererVersion::CURRENT)] {
-        let mut value = fleet.hub.value(&cluster);
-        json::set(&mut value, &["status", "facts", "agentVersion"], json!(agent));
-        let write = Write::Replace { key: cluster.clone(), part: Part::Status, body: value.to_string(), sealed: None };
-        fleet.hub.apply(Command::Write { writes: vec![write] });
-        let state = &fleet.hub.state;
-        cache.refresh(state);
-        let (applications, _) = cache.applications(state, Digest::of(b""), Applications::new);
-        let renderer = |name: NamespacedName| {
-            let prepared = applications.prepare(&name, state.object(&ObjectKey::application(&name)).unwrap());
-            let PreparedApplication::Render(render) = prepared else { panic!("{prepared:?}") };
-            render.renderer
-        };
-        assert_eq!([name("a"), name("b")].map(renderer), [expected, RendererVersion::CURRENT], "{agent}");
-    }
-}

@@ -1,12 +1,14 @@
 //! Renders the Applications that may have changed, and proposes their new manifests.
 
+mod rerendering;
+
 use std::sync::{Arc, Mutex};
 
 use tokio::time::Instant;
 use windlass_decide::{
     planner::{
         self, Applications, OutdatedTarget, PreparedApplication, RejectedChange, RenderableApplication,
-        SourceResolution, UpgradeCheck, UpgradeDecision,
+        SourceResolution, UpgradeEffect,
         references::{RefSnapshot, ResolvedSources},
         tracker::{PlanOutcome, PlannedSource, RenderAttempt},
     },
@@ -20,6 +22,7 @@ use windlass_protocol::message::BundleRef;
 use windlass_source::{CommitId, RefState, Repository, SourceError, Sources};
 use windlass_store::blobs::BlobLease;
 
+use self::rerendering::Unfinished;
 use super::{
     Planner,
     data_moves::removed_kinds,
@@ -27,7 +30,7 @@ use super::{
     tracked_refs::{Polled, snapshot},
     turns::lock,
 };
-use crate::rendering::{self, NotRendered, OpenedSource, Purpose, RemovedKinds, Renderer, Rendering, SourceRef};
+use crate::rendering::{self, OpenedSource, Purpose, RemovedKinds, Renderer, Rendering, SourceRef};
 
 pub(super) struct PlanResult {
     pub(super) outcome: PlanOutcome<Polled>,
@@ -159,7 +162,7 @@ impl Planner {
         record: &Arc<ObjectRecord>,
         repositories: &Arc<Repositories>,
     ) -> Job {
-        let mut render = match applications.prepare(name, record) {
+        let render = match applications.prepare(name, record) {
             PreparedApplication::Blocked(change) => {
                 let (record, found) = (Arc::clone(record), SourceResolution::Nothing);
                 return Job::known(PlanOutcome::unrendered(record, *change, found, Vec::new()));
@@ -193,14 +196,10 @@ impl Planner {
         };
         let deployed = self.replica.state().assignment(name).and_then(|known| known.target.clone());
         let (sources, repositories) = (self.sources.clone(), Arc::clone(repositories));
-        let mut outdated = OutdatedTarget::of(&self.replica.state(), &render);
-        if let Some(outdated) = outdated.take_if(|_| self.tracker.is_paused(name)) {
-            // Nothing is stored that could hold back manifests which only an upgrade has changed.
-            render.state_version = outdated.state_version();
-        }
-        let (last, is_accepted) = (self.tracker.last_render(name), self.waiting.accepts_deferred(name));
+        let is_accepted = self.waiting.accepts_deferred(name);
         Job::Render(Box::new(RenderJob {
-            upgrade: UpgradeCheck::new(&self.replica.state(), (&record, &render), last, is_accepted),
+            outdated: OutdatedTarget::of(&self.replica.state(), applications, &record, &render).map(Box::new),
+            is_paused: self.tracker.is_paused(name),
             rejected: RejectedChange::of(&self.replica.state(), &render).filter(|_| !is_accepted).map(Box::new),
             record,
             render,
@@ -208,7 +207,6 @@ impl Planner {
             repositories,
             commits,
             deployed,
-            outdated,
             errors,
             places,
             admission: Arc::clone(self.admission()),
@@ -234,8 +232,9 @@ pub(super) struct RenderJob {
     commits: Vec<CommitId>,
     /// The Application's current target manifests.
     deployed: Option<BundleRef>,
-    outdated: Option<OutdatedTarget>,
-    upgrade: UpgradeCheck,
+    outdated: Option<Box<OutdatedTarget>>,
+    /// Whether the result is only for rollouts, and is not stored.
+    is_paused: bool,
     rejected: Option<Box<RejectedChange>>,
     /// The errors of sources whose last poll failed and that use their last good commit.
     errors: Vec<String>,
@@ -257,52 +256,68 @@ impl Job {
 }
 
 impl RenderJob {
-    async fn run(mut self, renderer: &Renderer) -> PlanResult {
-        let reader = self.repositories.reader(&self.sources, &self.render.rules).up_to(self.render.renderer);
+    async fn run(self, renderer: &Renderer) -> PlanResult {
+        let reader = self.repositories.reader(&self.sources, &self.render.rules);
         let named = SourceRef::followed(&self.render, &self.repositories);
         let opened = match OpenedSource::all(&reader, &named, self.commits.clone()).await {
             Ok(opened) => opened,
             Err(error @ SourceError::Unverified { .. }) => {
-                return self.finish(RenderAttempt::Unverified(error.to_string()));
+                return self.fail(RenderAttempt::Unverified(error.to_string()), renderer).await;
             }
             Err(error) => return self.finish(RenderAttempt::Unreadable(error.to_string())),
         };
-        let rendered = match renderer.try_render(&self.render, &opened, &self.repositories, Purpose::Target).await {
-            Ok(Some(rendering)) => self.select_version(rendering, &opened, renderer).await,
-            Ok(None) => {
-                let outcome = PlanOutcome::pending(self.render.application().clone(), Arc::clone(&self.record));
-                return PlanResult::unrendered(outcome);
-            }
-            Err(refused) => Err(refused),
-        };
-        let rendering = match rendered {
-            Ok(rendering) => rendering,
+        let rendering = match renderer.try_render(&self.render, &opened, &self.repositories, Purpose::Target).await {
+            Ok(Some(rendering)) => rendering,
+            Ok(None) => return self.pending(),
             Err(refused) if refused.is_unverified => {
-                return self.finish(RenderAttempt::Unverified(refused.problems.join("; ")));
+                return self.fail(RenderAttempt::Unverified(refused.problems.join("; ")), renderer).await;
             }
             Err(refused) => {
                 let is_transient = refused.is_transient || reader.is_incomplete();
-                return self.finish(RenderAttempt::Failed { problems: refused.problems, is_transient });
+                let attempt = RenderAttempt::Failed { problems: refused.problems, is_transient };
+                if is_transient || refused.is_interrupted {
+                    return self.finish(attempt);
+                }
+                return self.fail(attempt, renderer).await;
             }
         };
         if let Some(problem) = self.damaged(&rendering.unreadable).await {
-            return self.finish(RenderAttempt::Failed { problems: vec![problem], is_transient: false });
+            return self.fail(RenderAttempt::Failed { problems: vec![problem], is_transient: false }, renderer).await;
         }
         if let Some(condition) = self.kept_rejection(&rendering.observed.bundle, renderer).await {
-            return self.finish(RenderAttempt::Deferred(condition));
+            return self.fail(RenderAttempt::Deferred(condition), renderer).await;
         }
         let (application, bundle) =
             ((self.render.application(), &*self.render.project), rendering.observed.bundle.digest);
         let admitted = lock(&self.admission).admit_bundle(renderer.stored_content(), application, bundle);
         if let Err(refusal) = admitted {
-            let result =
-                self.finish(RenderAttempt::Failed { problems: vec![refusal.to_string()], is_transient: false });
-            return PlanResult { awaited_room: Some(refusal.room()), ..result };
+            let attempt = RenderAttempt::Failed { problems: vec![refusal.to_string()], is_transient: false };
+            return PlanResult { awaited_room: Some(refusal.room()), ..self.fail(attempt, renderer).await };
         }
+        self.accept(rendering, renderer).await
+    }
+
+    /// Returns the result for manifests that have passed every check but that of an upgrade.
+    async fn accept(self, rendering: Rendering, renderer: &Renderer) -> PlanResult {
         renderer.note_reads(&self.record, &rendering);
-        let rerendered = self.compare_versions(&rendering, &opened, renderer).await;
-        let deployed = self.deployed.as_ref().map(|bundle| bundle.digest);
-        let removed = removed_kinds(renderer, deployed, rendering.observed.bundle.digest).await;
+        let (bundle, mut rerendered) = (rendering.observed.bundle.digest, None);
+        if let Some(outdated) = &self.outdated {
+            let target = if self.render.lacks_agent_for(&rendering.observed) { None } else { Some(bundle) };
+            // Boxed, since it is rare and would otherwise enlarge the future of every Application.
+            match Box::pin(self.upgrade_effect(outdated, target, renderer)).await {
+                // Nothing is stored that would keep a rollout from releasing these manifests after the pause.
+                Ok(UpgradeEffect::Changed(_)) if self.is_paused => {
+                    return self.finish(RenderAttempt::Failed { problems: Vec::new(), is_transient: false });
+                }
+                Ok(_) if self.is_paused => {}
+                Ok(effect) => rerendered = outdated.report(effect),
+                Err(Unfinished::Pending) => return self.pending(),
+                Err(Unfinished::Transient(problem)) => {
+                    return self.finish(RenderAttempt::Failed { problems: vec![problem], is_transient: true });
+                }
+            }
+        }
+        let removed = removed_kinds(renderer, self.deployed.as_ref().map(|bundle| bundle.digest), bundle).await;
         let read = rendering.read.as_ref().map(|read| read.paths().collect());
         let attempt = RenderAttempt::Rendered { observed: rendering.observed, read, files: &rendering.inputs };
         let mut outcome = self.finish(attempt).outcome;
@@ -313,71 +328,24 @@ impl RenderJob {
         PlanResult { outcome, lease: rendering.lease, rerendered, removed, awaited_room: None }
     }
 
+    /// Returns the result for a lasting failure. It can end the check of an upgrade, so that a user's fix does not wait.
+    async fn fail(self, attempt: RenderAttempt<'_>, renderer: &Renderer) -> PlanResult {
+        let mut rerendered = None;
+        if let Some(outdated) = self.outdated.as_ref().filter(|_| !self.is_paused)
+            && let Ok(effect) = Box::pin(self.upgrade_effect(outdated, None, renderer)).await
+        {
+            rerendered = outdated.report(effect);
+        }
+        PlanResult { rerendered, ..self.finish(attempt) }
+    }
+
+    fn pending(self) -> PlanResult {
+        PlanResult::unrendered(PlanOutcome::pending(self.render.application().clone(), self.record))
+    }
+
     fn finish(self, attempt: RenderAttempt<'_>) -> PlanResult {
         let at = (self.places, rendering::revision(&self.commits));
-        let mut outcome = PlanOutcome::of_attempt(self.record, *self.render, at, self.errors, attempt);
-        outcome.set_upgrade_check(self.upgrade);
-        PlanResult::unrendered(outcome)
-    }
-
-    /// Returns `rendering`, or the result of an earlier renderer version if only the upgrade has changed the manifests.
-    async fn select_version(
-        &mut self,
-        rendering: Rendering,
-        opened: &[OpenedSource],
-        renderer: &Renderer,
-    ) -> Result<Rendering, NotRendered> {
-        let (rendered, mut earlier) = (&rendering.observed.bundle, Vec::new());
-        let digests = |earlier: &[Option<Rendering>]| -> Vec<_> {
-            earlier.iter().map(|it| Some(it.as_ref()?.observed.bundle.digest)).collect()
-        };
-        for version in self.upgrade.versions_to_compare(rendered, &rendering.inputs) {
-            if UpgradeCheck::is_unaffected(rendered, &digests(&earlier)) {
-                break;
-            }
-            // Boxed, since it is rare and would otherwise enlarge the future of every Application.
-            let render = Box::new(self.render.with_renderer(version));
-            if render.rules.charts.is_some() {
-                let reader = self.repositories.reader(&self.sources, &render.rules).up_to(version);
-                let named = SourceRef::followed(&render, &self.repositories);
-                if Box::pin(OpenedSource::all(&reader, &named, self.commits.clone())).await.is_err() {
-                    earlier.push(None);
-                    continue;
-                }
-            }
-            match Box::pin(renderer.render(&render, opened, &self.repositories)).await {
-                Err(refused) if refused.is_transient || refused.is_interrupted => return Err(refused),
-                result => earlier.push(result.ok()),
-            }
-        }
-        let kept = match self.upgrade.decide(rendered, &digests(&earlier)) {
-            UpgradeDecision::Proceed => return Ok(rendering),
-            UpgradeDecision::KeepEarlier(index) => earlier.into_iter().nth(index).flatten(),
-            UpgradeDecision::KeepUnrendered => None,
-        };
-        // The waiting manifests may depend on other inputs than the kept ones.
-        kept.map(|kept| Rendering { read: None, is_volatile: true, ..kept }).ok_or_else(|| Vec::new().into())
-    }
-
-    /// Renders the same commits with the behaviour of the Windlass version that rendered the current target, to find
-    /// out whether the upgrade alone changed the manifests.
-    async fn compare_versions(
-        &self,
-        rendering: &Rendering,
-        opened: &[OpenedSource],
-        renderer: &Renderer,
-    ) -> Option<Rerendered> {
-        let outdated = self.outdated.clone()?;
-        let (rendered, mut earlier) = (&rendering.observed.bundle, None);
-        let is_comparable = rendering.remotes.is_empty() || !outdated.ignored_remote_inputs(rendered);
-        if let Some(state_version) = outdated.version_to_compare(rendered).filter(|_| is_comparable) {
-            let mut render = self.render.clone();
-            render.state_version = state_version;
-            // Boxed, since it is rare and would otherwise enlarge the future of every Application.
-            let rendering = Box::pin(renderer.render(&render, opened, &self.repositories)).await;
-            earlier = rendering.ok().map(|rendering| rendering.observed.bundle.digest);
-        }
-        Some(outdated.decide(rendered, earlier))
+        PlanResult::unrendered(PlanOutcome::of_attempt(self.record, *self.render, at, self.errors, attempt))
     }
 
     /// Returns the condition of manifests that keep a part of a change that a user has rolled back.

@@ -275,9 +275,6 @@ impl Planner {
             return Ok(Vec::new());
         };
         let needed = AgentFeature::needed_by(&manifests);
-        if let Some(problem) = planner::unrecordable_feature(&needed, state.meta().version) {
-            return Err(format!("cannot sync: {problem}"));
-        }
         agent_features::add_to_operation(operation, &needed, state.meta().version);
         Ok(needed)
     }
@@ -358,11 +355,9 @@ impl Planner {
                 }
                 let found = self.other_bundle((record, asked), render, (&named, since), repositories).await?;
                 let Some(bundle) = found else { return later() };
-                if sync.resources.is_empty() && is_rollback(&record.value(), &serde_json::json!(sync)) {
-                    let manifests = self.renderer.manifests(&bundle.digest).await.unwrap_or_default();
-                    planner::rollback_denial(render, &manifests).map_or(Ok(()), Err)?;
-                }
-                begin(Some(bundle.clone()), None)?.with_values(&requested, &status, bundle.digest)
+                let resolved = begin(Some(bundle.clone()), None)?;
+                self.check_rollback((record, asked), render, &bundle, &resolved).await?;
+                resolved.with_values(&requested, &status, bundle.digest)
             }
             SyncSource::Newest => {
                 let Some(commits) = self.planned_commits(application, record, &own, since).await? else {
@@ -375,6 +370,31 @@ impl Planner {
                 let Some(()) = self.still_signed(render, &newest, repositories).await? else { return later() };
                 begin(requested.partial_bundle(&status, record)?, Some(commits))
             }
+        }
+    }
+
+    /// Rejects a rollback whose `bundle` the project denies, or that is not the one that an earlier Windlass version deployed.
+    async fn check_rollback(
+        &self,
+        (record, asked): (&ObjectRecord, &ApplicationOperation),
+        render: &RenderableApplication,
+        bundle: &BundleRef,
+        resolved: &ResolvedOperation,
+    ) -> Result<(), String> {
+        let Some(sync) = asked.sync.as_ref().filter(|sync| is_rollback(&record.value(), &serde_json::json!(sync)))
+        else {
+            return Ok(());
+        };
+        if sync.resources.is_empty() {
+            let manifests = self.renderer.manifests(&bundle.digest).await.unwrap_or_default();
+            planner::rollback_denial(render, &manifests).map_or(Ok(()), Err)?;
+        }
+        match resolved {
+            ResolvedOperation::Begin(operation, _) if operation.bundle.as_ref() == Some(bundle) => {
+                self.deployed.check_rendering((&self.replica.state(), render.application(), record), asked, bundle)
+            }
+            // A gated Application gets the bundle of its recorded release instead.
+            ResolvedOperation::Begin(..) | ResolvedOperation::Later => Ok(()),
         }
     }
 
@@ -412,7 +432,7 @@ impl Planner {
         own.iter().map(|source| self.commit(source, read.next().as_ref(), since)).collect()
     }
 
-    /// Makes the manifests that wait since an upgrade or a rollback the target of an Application that a user syncs. Returns whether
+    /// Makes the manifests that wait since a rollback the target of an Application that a user syncs. Returns whether
     /// the sync can go on.
     fn accept_deferred(
         &mut self,

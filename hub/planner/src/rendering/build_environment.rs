@@ -7,9 +7,9 @@ use windlass_decide::planner::RenderableApplication;
 use windlass_hub_core::{ObjectKey, State};
 use windlass_hub_state::{blobs::Bundles, sealing::Sealer};
 use windlass_interpreter::Jsonnet;
-use windlass_model::{ids::Digest, renderer::RendererVersion, resource::Kind};
+use windlass_model::{ids::Digest, resource::Kind};
 use windlass_protocol::message::tracking_name;
-use windlass_render::{BuildEnvironment, ClusterCapabilities, ClusterValues, Corrections, Randomness, TimeAndSeed};
+use windlass_render::{BuildEnvironment, ClusterCapabilities, ClusterValues, Randomness, TimeAndSeed};
 
 use crate::providers::CurrentState;
 
@@ -52,7 +52,6 @@ impl EnvironmentBuilder {
             chance,
             cluster_values: cluster_values(&state, application).unwrap_or_default(),
             jsonnet: Some(&Jsonnet::BOUNDED),
-            corrections: Corrections::at(application.state_version).up_to(application.renderer),
             is_listed_source: application.has_listed_sources,
             allows_unresolved_secrets: application.allows_unresolved_secrets,
             sops: super::sops::options(&state, &self.sealer, application),
@@ -75,8 +74,7 @@ fn capabilities(state: &State, application: &RenderableApplication, bundles: &Bu
     let cluster = Arc::clone(state.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str()))?);
     let bundles = bundles.clone();
     let read_blob = move |digest| serde_json::from_str(&bundles.await_detail_text(digest)?).ok();
-    let has_revealed = application.renderer >= RendererVersion::AllKinds;
-    Some(ClusterCapabilities::from_facts(move || cluster.facts().unwrap_or_default(), read_blob, has_revealed))
+    Some(ClusterCapabilities::from_facts(move || cluster.facts().unwrap_or_default(), read_blob))
 }
 
 /// Returns the time that an Application's charts see, in Unix milliseconds: the start of the current `PERIOD` since its

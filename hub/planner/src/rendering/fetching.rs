@@ -139,7 +139,7 @@ impl Renderer {
         let url = repositories.url(written, &application.rules).ok_or_else(unnamed)?;
         let repository = repositories.dependency(&url, name, &application.rules);
         self.check_reach(application, name, || repository.clone())?;
-        let trust = repositories.chart_trust(&application.rules, application.renderer);
+        let trust = repositories.chart_trust(&application.rules);
         let fetched = tokio::time::timeout_at(until, self.remotes.chart(&repository, version, trust.as_ref())).await;
         let fetched = fetched.map_err(|_| refuse("the download is still in progress".to_owned(), true))?;
         fetched.map_err(|error| match error {

@@ -10,6 +10,7 @@ use std::{
 };
 
 use tokio::{sync::Notify, task::AbortHandle, time::Instant};
+use windlass_decide::planner::StoredRevision;
 use windlass_formats::backoff::Backoff;
 use windlass_model::ids::{Digest, NamespacedName};
 
@@ -29,6 +30,8 @@ pub(crate) enum Purpose {
     Target,
     /// Another revision, such as that of a manual sync.
     OtherRevision,
+    /// A revision that an earlier Windlass version has stored.
+    Stored(StoredRevision),
 }
 
 pub(super) type JobKey = (NamespacedName, Purpose);

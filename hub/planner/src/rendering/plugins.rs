@@ -14,7 +14,6 @@ use windlass_decide::{
 };
 use windlass_hub_core::{
     ObjectKey,
-    feature::Feature,
     state::{PluginRun, PluginRunChange, ReplacedOutput},
 };
 use windlass_hub_state::{replica::Replica, repositories::Repositories};
@@ -35,8 +34,6 @@ use super::{
     work::{self, SourceInput},
 };
 
-/// The first state version that can record plugin runs.
-const STATE_VERSION: u32 = 7;
 /// The maximum number of warnings that are recorded with a run.
 const WARNINGS_MAX: usize = 16;
 /// The estimated memory that the cache needs for each manifest of a bundle.
@@ -53,8 +50,6 @@ pub(super) struct PluginRenders {
     /// The contents of recorded bundles, by the digest of the run's inputs and the routes. Their warnings are those about
     /// the routes.
     observed: Mutex<Memo<RenderedSources>>,
-    /// The fingerprints of the remote inputs of this process's runs, for a state version that cannot store them.
-    remotes: Mutex<Memo<Option<Digest>>>,
 }
 
 impl PluginRenders {
@@ -108,8 +103,8 @@ impl Renderer {
     #[must_use]
     pub fn with_plugins(self, plugins: Plugins, replica: Replica) -> Self {
         let retries = Semaphore::new(plugins.settings().concurrency.div_ceil(2));
-        let (jobs, observed, remotes) = (PluginJobs::default(), Mutex::new(Memo::new()), Mutex::new(Memo::new()));
-        Self { plugins: Some(Arc::new(PluginRenders { plugins, replica, jobs, retries, observed, remotes })), ..self }
+        let (jobs, observed) = (PluginJobs::default(), Mutex::new(Memo::new()));
+        Self { plugins: Some(Arc::new(PluginRenders { plugins, replica, jobs, retries, observed })), ..self }
     }
 
     /// Renders an Application and stores the bundle. The result's lease protects the bundle until it is committed.
@@ -181,7 +176,7 @@ impl Renderer {
             if purpose != Purpose::Target {
                 return Ok(Some(rendering));
             }
-            let recorded = (rendering, work.recorded_remotes());
+            let recorded = (rendering, work.recorded().and_then(|run| run.remotes));
             match Box::pin(recorded_remotes::check(self, (application, opened), repositories, recorded)).await? {
                 RecordedOutput::Current(rendering) => return Ok(Some(*rendering)),
                 RecordedOutput::Outdated(remotes) => inputs = Digest::of(format!("{inputs} {remotes}").as_bytes()),
@@ -249,9 +244,9 @@ impl Renderer {
         opened: &[OpenedSource],
     ) -> Result<Option<Box<PluginWork>>, NotRendered> {
         let (name, uid) = (application.application(), application.uid());
-        let applies =
-            |shared: &Arc<PluginRenders>| application.state_version >= STATE_VERSION && shared.may_apply_to(name, uid);
-        let Some(shared) = self.plugins.clone().filter(applies) else { return Ok(None) };
+        let Some(shared) = self.plugins.clone().filter(|shared| shared.may_apply_to(name, uid)) else {
+            return Ok(None);
+        };
         let (renderer, application, opened) = (self.clone(), application.clone(), opened.to_vec());
         let preparing =
             tokio::task::spawn_blocking(move || PluginWork::prepare(shared, &renderer, application, opened));
@@ -312,21 +307,6 @@ impl PluginWork {
 
     fn recorded(&self) -> Option<&PluginRun> {
         self.runs.iter().find(|run| run.inputs == self.inputs)
-    }
-
-    /// Returns the fingerprint of the recorded run's remote inputs, if it is known.
-    fn recorded_remotes(&self) -> Option<Digest> {
-        let run = self.recorded()?;
-        match self.unstored_remotes_key(run.bundle) {
-            Some(key) => *lock(&self.shared.remotes).get(&key)?,
-            None => run.remotes,
-        }
-    }
-
-    /// Returns the key of a run in [`PluginRenders::remotes`], or `None` if the state stores its fingerprint.
-    fn unstored_remotes_key(&self, bundle: Digest) -> Option<Digest> {
-        let key = || Digest::of(format!("{} {} {bundle}", self.application.uid(), self.inputs).as_bytes());
-        (!Feature::PluginRemotes.is_in(self.application.state_version)).then(key)
     }
 
     /// Returns whether the current state has a hard refresh of these inputs that has not succeeded.
@@ -522,13 +502,7 @@ impl PluginWork {
         let _permit = if is_retry { self.shared.retries.acquire().await.ok() } else { None };
         let repositories = Repositories::new(&self.shared.replica.state(), &renderer.surroundings.sealer);
         let result = match self.run(&renderer, &repositories, is_refreshing).await {
-            Ok(Some((rendering, plugins))) => {
-                if let Some(run) = self.unstored_remotes_key(rendering.observed.bundle.digest) {
-                    let remotes = recorded_remotes::fingerprint(&rendering.remotes);
-                    lock(&self.shared.remotes).insert(run, remotes, size_of_val(&remotes));
-                }
-                self.record(&renderer, rendering, plugins, key.1, is_refreshing).await
-            }
+            Ok(Some((rendering, plugins))) => self.record(&renderer, rendering, plugins, key.1, is_refreshing).await,
             Ok(None) if key.1 == Purpose::Target && !self.runs.is_empty() => {
                 self.propose(None).await.map(|()| JobResult::Undiscovered(self.directories))
             }
@@ -552,8 +526,7 @@ impl PluginWork {
         is_refreshing: bool,
     ) -> Result<JobResult, NotRendered> {
         renderer.replicate(&rendering.lease).await.map_err(|error| transient(&error))?;
-        let remotes = recorded_remotes::fingerprint(&rendering.remotes)
-            .filter(|_| Feature::PluginRemotes.is_in(self.application.state_version));
+        let remotes = recorded_remotes::fingerprint(&rendering.remotes);
         let replaces = |run: &PluginRun| is_refreshing || (purpose == Purpose::Target && run.remotes != remotes);
         let replaced = match self.recorded() {
             Some(run) if replaces(run) && run.bundle != rendering.observed.bundle.digest => self.replaced_output(),

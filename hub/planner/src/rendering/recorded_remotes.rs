@@ -6,7 +6,6 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use windlass_decide::planner::RenderableApplication;
-use windlass_hub_core::feature::Feature;
 use windlass_hub_state::repositories::Repositories;
 use windlass_model::{ids::Digest, sources};
 use windlass_render::SourceType;
@@ -48,13 +47,7 @@ pub(super) async fn check(
     let others = renderer.render_sources(application, opened, repositories, &without_plugins).await?;
     let Some(current) = fingerprint(&others.remotes) else { return Ok(RecordedOutput::Current(Box::new(recorded))) };
     if known != Some(current) {
-        if Feature::PluginRemotes.is_in(application.state_version) {
-            return Ok(RecordedOutput::Outdated(current));
-        }
-        // This state version cannot hold the result of a new run for a sync, so the upgrade would deploy it.
-        let problem = "a remote base or chart dependency may have changed since the plugin ran. Upgrade all hubs, or \
-                       request a hard refresh to render all sources again";
-        return Err(NotRendered::new(vec![problem.to_owned()], false));
+        return Ok(RecordedOutput::Outdated(current));
     }
     // Rollouts recognise a change by its new inputs.
     let inputs: BTreeSet<_> = recorded.inputs.iter().chain(others.inputs.iter()).copied().collect();

@@ -220,7 +220,7 @@ fn an_unreadable_list_of_apis_is_not_taken_for_an_empty_one() {
     let mut part = part(&source, &files(r#".Capabilities.APIVersions.Has "c.io/v1""#, "first"), 0);
     assert!(hub.compare(&application, &part));
     let facts = json!({KUBERNETES_VERSION_FACT: "1.30.0", BLOB_FACT: Digest::of(b"lost").to_string()});
-    part.environment.capabilities = ClusterCapabilities::from_facts(move || facts, |_| None, true);
+    part.environment.capabilities = ClusterCapabilities::from_facts(move || facts, |_| None);
     let attempt = hub.runtime.block_on(hub.renderer.attempt(&application, vec![part], "revision", 0));
     assert!(matches!(attempt, Err(AttemptError::Hub(_))));
 }

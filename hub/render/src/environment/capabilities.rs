@@ -24,7 +24,7 @@ struct ParsedFacts {
 
 enum ServedApis {
     Listed(Vec<String>),
-    InBlob { digest: Digest, has_revealed: bool, read: ReadBlob, names: OnceLock<Option<Vec<String>>> },
+    InBlob { digest: Digest, read: ReadBlob, names: OnceLock<Option<Vec<String>>> },
 }
 
 impl ClusterCapabilities {
@@ -36,19 +36,16 @@ impl ClusterCapabilities {
     }
 
     /// Returns the capabilities in a Cluster's `status.facts`. `facts` and `read_blob` are called when they are first
-    /// needed. `has_revealed` is whether charts see the APIs that only an upgrade has revealed.
+    /// needed.
     #[must_use]
     pub fn from_facts(
         facts: impl FnOnce() -> Value + Send + 'static,
         read_blob: impl Fn(Digest) -> Option<KnownApis> + Send + Sync + 'static,
-        has_revealed: bool,
     ) -> Self {
         Self::lazy(Box::new(move || {
             let facts = facts();
             let apis = match KnownApis::blob_in(&facts) {
-                Some(digest) => {
-                    ServedApis::InBlob { digest, has_revealed, read: Box::new(read_blob), names: OnceLock::new() }
-                }
+                Some(digest) => ServedApis::InBlob { digest, read: Box::new(read_blob), names: OnceLock::new() },
                 None => ServedApis::Listed(KnownApis::listed_in(&facts).names()),
             };
             ParsedFacts { kube_version: Self::kube_version_in(&facts).to_owned(), apis }
@@ -79,9 +76,8 @@ impl ClusterCapabilities {
     pub fn api_versions(&self) -> &[String] {
         match &self.0.apis {
             ServedApis::Listed(names) => names,
-            ServedApis::InBlob { digest, has_revealed, read, names } => {
-                let select = if *has_revealed { KnownApis::names } else { KnownApis::names_before_upgrade };
-                names.get_or_init(|| read(*digest).as_ref().map(select)).as_deref().unwrap_or_default()
+            ServedApis::InBlob { digest, read, names } => {
+                names.get_or_init(|| read(*digest).as_ref().map(KnownApis::names)).as_deref().unwrap_or_default()
             }
         }
     }
@@ -97,8 +93,8 @@ impl ClusterCapabilities {
     pub(super) fn fingerprint(&self) -> String {
         match &self.0.apis {
             ServedApis::Listed(names) => format!("{:?} {names:?}", self.kube_version()),
-            ServedApis::InBlob { digest, has_revealed, .. } => {
-                format!("{:?} {digest} {has_revealed}", self.kube_version())
+            ServedApis::InBlob { digest, .. } => {
+                format!("{:?} {digest}", self.kube_version())
             }
         }
     }

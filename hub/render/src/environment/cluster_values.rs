@@ -8,13 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use windlass_formats::json;
 use windlass_model::{
-    cluster_values::{HelmValueType, PublishedValues, ValueReferences, YAML_SYNTAX},
+    cluster_values::{HelmValueType, PublishedValues, ValueReferences},
     manifest,
     resource::ApplicationSource,
 };
 
 use crate::{
-    corrections::{Correction, Corrections},
     detect::SourceType,
     error::{Problem, RenderError},
     helm::HelmValues,
@@ -49,22 +48,10 @@ impl ClusterValues {
     }
 
     /// Checks that a source can get every value that it refers to.
-    pub(crate) fn check(
-        &self,
-        source: &ApplicationSource,
-        tool: SourceType,
-        corrections: Corrections,
-    ) -> Result<(), RenderError> {
+    pub(crate) fn check(&self, source: &ApplicationSource, tool: SourceType) -> Result<(), RenderError> {
         let Some(references) = &source.cluster_values else { return Ok(()) };
         let keys: BTreeSet<&str> = references.keys().collect();
         let mut problems: Vec<Problem> = keys.into_iter().filter_map(|key| self.get(key).err()).collect();
-        if !corrections.has(Correction::WiderClusterValues)
-            && (references.helm.iter().any(|it| it.key_and_type().0 != it.key)
-                || references.keys().any(|key| self.published.get(key).is_ok_and(|it| it.contains(YAML_SYNTAX))))
-        {
-            let message = "a value with a type, a comma or * needs Windlass 0.3.0; upgrade all hubs first";
-            problems.push(Problem::field(message).in_field(FIELD));
-        }
         if !references.helm.is_empty() && tool != SourceType::Helm {
             let message = "the source is not rendered by Helm; list the keys in `substitute` instead";
             problems.push(Problem::field(message).in_field(format!("{FIELD}.helm")));
@@ -217,7 +204,6 @@ impl Substitution<'_> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use windlass_model::renderer::RendererVersion;
 
     use super::*;
     use crate::{BuildEnvironment, Limits, MemoryTree, RenderedSource, Request, render};
@@ -225,14 +211,13 @@ mod tests {
     const POD: &str = "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec: {containers: [{image: 'IMAGE'}]}";
 
     fn rendered(files: &[(&str, &str)], references: &Value, is_air_gapped: bool) -> Result<Value, String> {
-        rendered_at(files, references, is_air_gapped, Corrections::default()).map(|mut it| it.manifests.remove(0))
+        rendered_source(files, references, is_air_gapped).map(|mut it| it.manifests.remove(0))
     }
 
-    fn rendered_at(
+    fn rendered_source(
         files: &[(&str, &str)],
         references: &Value,
         is_air_gapped: bool,
-        corrections: Corrections,
     ) -> Result<RenderedSource, String> {
         let mut tree = MemoryTree::default();
         for (path, text) in files {
@@ -244,8 +229,7 @@ mod tests {
             "COUNT": "2000000", "SHARE": "0.5",
         }}));
         let cluster_values = ClusterValues { published, is_air_gapped };
-        let environment =
-            BuildEnvironment { app_name: "a".to_owned(), cluster_values, corrections, ..BuildEnvironment::default() };
+        let environment = BuildEnvironment { app_name: "a".to_owned(), cluster_values, ..BuildEnvironment::default() };
         let request = Request { tree: &tree, source: &source, environment: &environment, limits: &Limits::default() };
         render(&request).map_err(|error| error.to_string())
     }
@@ -340,7 +324,6 @@ mod tests {
         let template = format!("apiVersion: v1\nkind: A\nmetadata: {{name: a, namespace: kube-system}}\ndata: {data}");
         let chart = [("Chart.yaml", "{apiVersion: v2, name: a, version: 1.0.0}"), ("templates/a.yaml", &template)];
         let references = json!({"helm": [{"key": "ZONE", "parameter": "v"}, {"key": key, "parameter": "v"}]});
-        rendered_at(&chart, &references, false, Corrections::default().up_to(RendererVersion::Release02)).unwrap_err();
         rendered(&chart, &references, false).map(|mut it| it["data"].take())
     }
 
@@ -381,7 +364,7 @@ mod tests {
     fn cluster_values_that_are_not_listed_get_a_warning() {
         let warnings = |text: &str| {
             let (pod, references) = (POD.replace("IMAGE", text), json!({"substitute": ["ID"]}));
-            rendered_at(&[("a.yaml", &pod)], &references, false, Corrections::default()).unwrap().warnings.concat()
+            rendered_source(&[("a.yaml", &pod)], &references, false).unwrap().warnings.concat()
         };
         assert!(warnings("${ID} ${ZONE} ${ZONE}").contains("literally: ${ZONE}. "));
         assert_eq!(warnings("${ID} $${ID} $HOME ${A:-b}"), "");

@@ -10,11 +10,7 @@ use serde::{Deserialize, Serialize};
 use windlass_model::{ids::Digest, jsonnet::Evaluator, resource::ApplicationSource};
 
 use super::{BuildEnvironment, ClusterValues, expand_with};
-use crate::{
-    corrections::{Correction, Corrections},
-    helm::Randomness,
-    sops::SopsOptions,
-};
+use crate::{helm::Randomness, sops::SopsOptions};
 
 /// The set of Application-specific values that a rendering has read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,7 +60,6 @@ impl BuildEnvironment {
             allow_load_restrictions_none,
             references,
             jsonnet,
-            corrections,
             is_listed_source,
             allows_unresolved_secrets,
             sops,
@@ -77,17 +72,7 @@ impl BuildEnvironment {
         });
         let flags = [*allow_load_restrictions_none, *is_listed_source, *allows_unresolved_secrets, jsonnet.is_some()];
         let randomness = std::mem::discriminant(chance);
-        let all = (
-            project_name,
-            kustomize_build_options,
-            references,
-            corrections,
-            sops,
-            flags,
-            randomness,
-            plugin,
-            cluster_values,
-        );
+        let all = (project_name, kustomize_build_options, references, sops, flags, randomness, plugin, cluster_values);
         Digest::of(format!("{all:?}").as_bytes())
     }
 
@@ -119,8 +104,7 @@ impl BuildEnvironment {
 
     /// Returns `ARGOCD_APP_NAME`.
     fn instance_name(&self) -> &str {
-        let is_qualified = !self.tracking_name.is_empty() && self.corrections.has(Correction::QualifiedAppName);
-        if is_qualified { &self.tracking_name } else { &self.app_name }
+        if self.tracking_name.is_empty() { &self.app_name } else { &self.tracking_name }
     }
 }
 
@@ -133,7 +117,6 @@ pub(crate) struct RecordedEnvironment<'a> {
     pub(crate) allow_load_restrictions_none: bool,
     pub(crate) references: &'a BTreeMap<String, Option<String>>,
     pub(crate) jsonnet: Option<&'static dyn Evaluator>,
-    pub(crate) corrections: Corrections,
     pub(crate) cluster_values: &'a ClusterValues,
     pub(crate) is_listed_source: bool,
     pub(crate) allows_unresolved_secrets: bool,
@@ -151,7 +134,6 @@ impl<'a> RecordedEnvironment<'a> {
             allow_load_restrictions_none: values.allow_load_restrictions_none,
             references: &values.references,
             jsonnet: values.jsonnet,
-            corrections: values.corrections,
             cluster_values: &values.cluster_values,
             is_listed_source: values.is_listed_source,
             allows_unresolved_secrets: values.allows_unresolved_secrets,
@@ -210,8 +192,7 @@ impl<'a> RecordedEnvironment<'a> {
             if own.is_empty() { self.read(EnvironmentReads::CAPABILITIES).capabilities.kube_version() } else { own };
         let digits = version.trim_start().trim_start_matches('v');
         let numbers = digits.split(|next: char| !next.is_ascii_digit() && next != '.').next().unwrap_or_default();
-        let is_plain = numbers.contains('.') && self.corrections.has(Correction::PlainKubeVersion);
-        if is_plain { numbers.trim_end_matches('.') } else { version }.to_owned()
+        if numbers.contains('.') { numbers.trim_end_matches('.') } else { version }.to_owned()
     }
 
     /// Expands `$NAME` and `${NAME}` as Go's `os.Expand` does. `$$` becomes `$`, and unknown variables become empty.

@@ -10,40 +10,15 @@ use windlass_template::go::{
 };
 
 use super::metadata::record;
-use crate::{
-    corrections::{Correction, Corrections},
-    environment::ApiQueries,
-};
+use crate::environment::ApiQueries;
 
-/// The capabilities that are compiled into one version of Helm.
-pub(super) struct HelmDefaults {
-    helm_version: &'static str,
-    /// The Kubernetes version that this Helm version was built for.
-    pub(super) kubernetes_version: &'static str,
-    /// The entries of [`API_VERSIONS`] that this Helm version does not have.
-    absent_apis: &'static [&'static str],
-}
+/// The Helm version whose output is reproduced. Conformance tests compare the output with this version's.
+const HELM_VERSION: &str = "v4.3.3";
+/// The Kubernetes version that this Helm version was built for.
+pub(super) const KUBERNETES_VERSION: &str = "v1.37.0";
 
-impl HelmDefaults {
-    pub(super) fn of(corrections: Corrections) -> &'static Self {
-        if corrections.has(Correction::Helm43) { &HELM_4_3 } else { &HELM_4_2 }
-    }
-}
-
-/// Conformance tests compare the output with this version's.
-static HELM_4_3: HelmDefaults = HelmDefaults {
-    helm_version: "v4.3.3",
-    kubernetes_version: "v1.37.0",
-    absent_apis: &["scheduling.k8s.io/v1alpha2"],
-};
-static HELM_4_2: HelmDefaults = HelmDefaults {
-    helm_version: "v4.2.4",
-    kubernetes_version: "v1.36.0",
-    absent_apis: &["lifecycle.k8s.io/v1alpha1", "scheduling.k8s.io/v1alpha3", "storagemigration.k8s.io/v1"],
-};
-
-/// The API versions that a version of Helm assumes every cluster serves, in Helm's order.
-const API_VERSIONS: [&str; 58] = [
+/// The API versions that Helm assumes every cluster serves, in Helm's order.
+const API_VERSIONS: [&str; 57] = [
     "v1",
     "admissionregistration.k8s.io/v1",
     "admissionregistration.k8s.io/v1alpha1",
@@ -91,7 +66,6 @@ const API_VERSIONS: [&str; 58] = [
     "resource.k8s.io/v1beta2",
     "resource.k8s.io/v1beta1",
     "resource.k8s.io/v1alpha3",
-    "scheduling.k8s.io/v1alpha2",
     "scheduling.k8s.io/v1alpha3",
     "scheduling.k8s.io/v1beta1",
     "scheduling.k8s.io/v1",
@@ -203,17 +177,12 @@ pub(super) struct Capabilities(Value);
 
 impl Capabilities {
     /// Creates the capabilities of a cluster that serves the API versions in `served` in addition to Helm's defaults.
-    pub(super) fn new(
-        defaults: &HelmDefaults,
-        version: &KubeVersion,
-        served: &[String],
-        queries: Rc<RefCell<ApiQueries>>,
-    ) -> Self {
-        let known = API_VERSIONS.into_iter().filter(|api| !defaults.absent_apis.contains(api)).map(str::to_owned);
+    pub(super) fn new(version: &KubeVersion, served: &[String], queries: Rc<RefCell<ApiQueries>>) -> Self {
+        let known = API_VERSIONS.into_iter().map(str::to_owned);
         let names = known.chain(served.iter().cloned()).collect();
-        let client = defaults.kubernetes_version.trim_end_matches(".0");
+        let client = KUBERNETES_VERSION.trim_end_matches(".0");
         let helm = record([
-            ("Version", defaults.helm_version.into()),
+            ("Version", HELM_VERSION.into()),
             ("GitCommit", "".into()),
             ("GitTreeState", "".into()),
             ("GoVersion", "".into()),

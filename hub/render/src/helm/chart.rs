@@ -11,7 +11,6 @@ use super::{
     values,
 };
 use crate::{
-    corrections::Corrections,
     error::{Problem, ProblemKind},
     path,
     reader::Reader,
@@ -65,7 +64,7 @@ impl Chart {
             .map_err(|message| Problem::new(ProblemKind::Syntax, message).in_file(&format!("{root}/.helmignore")))?;
         let mut files = Vec::new();
         gather(reader, root, "", &ignore, &mut files)?;
-        let chart = Self::at_level(files, LEVELS_MAX, &mut ArchiveLimits::default(), reader.corrections);
+        let chart = Self::at_level(files, LEVELS_MAX, &mut ArchiveLimits::default());
         let chart = chart.map_err(|message| Problem::new(ProblemKind::Syntax, message))?;
         chart.record_ciphertext(root, &mut reader.encrypted);
         Ok(chart)
@@ -85,17 +84,12 @@ impl Chart {
     /// Loads a chart from a `.tgz` archive.
     pub(super) fn packed(archive: &[u8]) -> Result<Self, String> {
         let mut limits = ArchiveLimits::default();
-        Self::at_level(unpack(archive, &mut limits)?, LEVELS_MAX, &mut limits, Corrections::default())
+        Self::at_level(unpack(archive, &mut limits)?, LEVELS_MAX, &mut limits)
     }
 
     /// Builds a chart from its files. `levels` is the remaining subchart depth, and `limits` is shared by all nested
     /// archives.
-    fn at_level(
-        files: Vec<File>,
-        levels: usize,
-        limits: &mut ArchiveLimits,
-        corrections: Corrections,
-    ) -> Result<Self, String> {
+    fn at_level(files: Vec<File>, levels: usize, limits: &mut ArchiveLimits) -> Result<Self, String> {
         let below = levels.checked_sub(1).ok_or("charts are nested too deeply")?;
         let mut chart = Self {
             metadata: Metadata::default(),
@@ -115,14 +109,14 @@ impl Chart {
         }
         let mut subcharts: BTreeMap<String, Vec<File>> = BTreeMap::new();
         for file in files {
-            chart.take(file, &mut subcharts, corrections)?;
+            chart.take(file, &mut subcharts)?;
         }
         chart.metadata.check()?;
         for (name, files) in subcharts {
             if name.starts_with(['_', '.']) {
                 continue;
             }
-            let subchart = Self::below(&name, files, below, limits, corrections);
+            let subchart = Self::below(&name, files, below, limits);
             let subchart = subchart
                 .map_err(|error| format!("error unpacking subchart {name} in {}: {error}", chart.metadata.name))?;
             chart.dependencies.push(subchart);
@@ -131,35 +125,24 @@ impl Chart {
     }
 
     /// Loads one entry of `charts/`, which is either an archive or a directory.
-    fn below(
-        name: &str,
-        files: Vec<File>,
-        levels: usize,
-        limits: &mut ArchiveLimits,
-        corrections: Corrections,
-    ) -> Result<Self, String> {
+    fn below(name: &str, files: Vec<File>, levels: usize, limits: &mut ArchiveLimits) -> Result<Self, String> {
         if let Some(file) = files.first().filter(|_| name.ends_with(".tgz")) {
-            return Self::at_level(unpack(&file.data, limits)?, levels, limits, corrections);
+            return Self::at_level(unpack(&file.data, limits)?, levels, limits);
         }
         let inner = |file: File| {
             let (_, name) = file.name.split_once('/')?;
             Some(File { name: name.to_owned(), data: file.data })
         };
-        Self::at_level(files.into_iter().filter_map(inner).collect(), levels, limits, corrections)
+        Self::at_level(files.into_iter().filter_map(inner).collect(), levels, limits)
     }
 
-    fn take(
-        &mut self,
-        file: File,
-        subcharts: &mut BTreeMap<String, Vec<File>>,
-        corrections: Corrections,
-    ) -> Result<(), String> {
+    fn take(&mut self, file: File, subcharts: &mut BTreeMap<String, Vec<File>>) -> Result<(), String> {
         let is_old = self.metadata.api_version == "v1";
         match &*file.name {
             "Chart.yaml" | "Chart.lock" => {}
             "values.yaml" => {
-                self.values = values::read_file(&file.data, corrections)
-                    .map_err(|error| format!("cannot load values.yaml: {error}"))?;
+                self.values =
+                    values::read_file(&file.data).map_err(|error| format!("cannot load values.yaml: {error}"))?;
                 self.values_file = Some(file.data);
             }
             "values.schema.json" => self.schema = Some(file.data),

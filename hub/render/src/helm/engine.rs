@@ -5,22 +5,16 @@ use std::{
     cmp::Ordering,
     collections::BTreeMap,
     rc::Rc,
-    sync::{Arc, OnceLock},
+    sync::{Arc, LazyLock},
 };
 
 use windlass_template::{
-    go::{Error, Functions, Map, NamedMap, ParseCache, Session, Templates, Value},
+    go::{Error, Functions, Map, ParseCache, Session, Templates, Value},
     helm::{self, FAILURE_MARKERS, values::TYPE},
 };
 
 use super::{chart::Chart, files::Files, metadata::record, values};
-use crate::{
-    corrections::{Correction, Corrections},
-    error::{Problem, ProblemKind},
-};
-
-/// The type of `.Values` before [`Correction::HelmMethods`].
-static TYPE_WITHOUT_METHODS: NamedMap = NamedMap { name: TYPE.name, methods: &[], receiver: TYPE.receiver };
+use crate::error::{Problem, ProblemKind};
 
 /// A template file and the value of `.` when it executes.
 struct Template<'c> {
@@ -34,23 +28,15 @@ struct Template<'c> {
 pub(super) struct ChartTemplates<'c> {
     templates: Templates,
     files: Vec<(String, Template<'c>)>,
-    /// The type of `.` and `.Template`.
-    root_type: Option<&'static NamedMap>,
 }
 
 /// Parses all templates. `top` contains the `Release`, `Capabilities` and `Values` objects.
-pub(super) fn parse<'c>(
-    chart: &'c Chart,
-    top: &Map,
-    corrections: Corrections,
-    skip_failures: bool,
-) -> Result<ChartTemplates<'c>, Problem> {
+pub(super) fn parse<'c>(chart: &'c Chart, top: &Map, skip_failures: bool) -> Result<ChartTemplates<'c>, Problem> {
     let mut found = BTreeMap::new();
-    let has_methods = corrections.has(Correction::HelmMethods);
-    gather(chart, "", top, has_methods, &mut found);
+    gather(chart, "", top, &mut found);
     let mut files: Vec<(String, Template<'c>)> = found.into_iter().collect();
     files.sort_by(|(first, _), (other, _)| order(first, other));
-    let mut templates = Templates::new(functions(corrections.has(Correction::Helm43), skip_failures));
+    let mut templates = Templates::new(functions(skip_failures));
     // As in Helm, the resulting `<no value>` strings are removed after execution.
     templates.option("missingkey=zero").map_err(|error| Problem::new(ProblemKind::Syntax, error.to_string()))?;
     let mut known = ParseCache::default();
@@ -61,22 +47,14 @@ pub(super) fn parse<'c>(
         templates.parse_cached(name, text, &mut known).map_err(|error| parse_problem(name, &error))?;
     }
     templates.share();
-    Ok(ChartTemplates { templates, files, root_type: has_methods.then_some(&TYPE) })
+    Ok(ChartTemplates { templates, files })
 }
 
 /// Returns the functions of templates. Each variant is built once.
-fn functions(has_durations: bool, skip_failures: bool) -> Arc<Functions> {
-    static VARIANTS: [[OnceLock<Arc<Functions>>; 2]; 2] = [const { [const { OnceLock::new() }; 2] }; 2];
-    let [earlier, current] = &VARIANTS;
-    let [strict, lenient] = if has_durations { current } else { earlier };
-    let variant = if skip_failures { lenient } else { strict };
-    Arc::clone(variant.get_or_init(|| {
-        let mut functions = if skip_failures { helm::lenient_functions() } else { helm::functions() };
-        if has_durations {
-            helm::add_duration_functions(&mut functions);
-        }
-        Arc::new(functions)
-    }))
+fn functions(skip_failures: bool) -> Arc<Functions> {
+    static STRICT: LazyLock<Arc<Functions>> = LazyLock::new(|| Arc::new(helm::functions()));
+    static LENIENT: LazyLock<Arc<Functions>> = LazyLock::new(|| Arc::new(helm::lenient_functions()));
+    Arc::clone(if skip_failures { &LENIENT } else { &STRICT })
 }
 
 impl ChartTemplates<'_> {
@@ -87,11 +65,11 @@ impl ChartTemplates<'_> {
             if crate::path::base_name(name).starts_with('_') {
                 continue;
             }
-            let about = values::empty().with_type(self.root_type);
+            let about = values::empty().with_type(Some(&TYPE));
             about.insert("Name".into(), name.as_str().into());
             about.insert("BasePath".into(), template.base.as_str().into());
             session.insert(&template.scope, "Template".into(), Value::Map(about));
-            let data = Value::Map(template.scope.clone().with_type(self.root_type));
+            let data = Value::Map(template.scope.clone().with_type(Some(&TYPE)));
             let text = self.templates.execute(name, &data, session).map_err(|error| execution_problem(&error))?;
             printed.insert(name.clone(), helm::without_no_value(text.bytes().to_vec()));
         }
@@ -107,13 +85,7 @@ fn order(first: &str, other: &str) -> Ordering {
 }
 
 /// Collects the templates of a chart and its subcharts into `found`, and returns the chart's `.` value.
-fn gather<'c>(
-    chart: &'c Chart,
-    above: &str,
-    outer: &Map,
-    has_methods: bool,
-    found: &mut BTreeMap<String, Template<'c>>,
-) -> Map {
+fn gather<'c>(chart: &'c Chart, above: &str, outer: &Map, found: &mut BTreeMap<String, Template<'c>>) -> Map {
     let is_root = above.is_empty();
     let own = if is_root { "Values".to_owned() } else { format!("Values.{}", chart.name()) };
     let from = |name: &str| outer.get(name.as_bytes()).unwrap_or(Value::Nil);
@@ -121,16 +93,16 @@ fn gather<'c>(
     let subcharts = values::empty();
     let scope = record([
         ("Chart", chart.metadata.to_value(is_root)),
-        ("Files", Value::Object(Rc::new(Files::new(&chart.files, has_methods)))),
+        ("Files", Value::Object(Rc::new(Files::new(&chart.files)))),
         ("Release", from("Release")),
         ("Capabilities", from("Capabilities")),
-        ("Values", Value::Map(own.with_type(Some(if has_methods { &TYPE } else { &TYPE_WITHOUT_METHODS })))),
+        ("Values", Value::Map(own.with_type(Some(&TYPE)))),
         ("Subcharts", Value::Map(subcharts.clone())),
     ]);
     let Value::Map(scope) = scope else { return values::empty() };
     let path = chart.path(above);
     for subchart in &chart.dependencies {
-        let inner = gather(subchart, &path, &scope, has_methods, found);
+        let inner = gather(subchart, &path, &scope, found);
         subcharts.insert(subchart.name().into(), Value::Map(inner));
     }
     for file in &chart.templates {

@@ -20,14 +20,12 @@ use super::chart::File;
 #[derive(Clone, Debug)]
 pub(super) struct Files {
     contents: BTreeMap<String, Arc<[u8]>>,
-    /// Whether a file with only a line break has one empty line, as in Helm.
-    keeps_empty_line: bool,
 }
 
 impl Files {
-    pub(super) fn new(files: &[File], keeps_empty_line: bool) -> Self {
+    pub(super) fn new(files: &[File]) -> Self {
         let contents = files.iter().map(|file| (file.name.clone(), Arc::clone(&file.data))).collect();
-        Self { contents, keeps_empty_line }
+        Self { contents }
     }
 
     /// Returns the files that match `pattern`. As in Helm, an invalid pattern matches all files.
@@ -35,7 +33,7 @@ impl Files {
         let glob = Glob::new(pattern, Dialect::Url).ok();
         let fits = |name: &str| glob.as_ref().is_none_or(|glob| glob.matches(name));
         let matches = self.contents.iter().filter(|(name, _)| fits(name));
-        Self { contents: matches.map(|(name, data)| (name.clone(), Arc::clone(data))).collect(), ..*self }
+        Self { contents: matches.map(|(name, data)| (name.clone(), Arc::clone(data))).collect() }
     }
 
     /// Returns a YAML map from each file's base name to its content, encoded with `show`.
@@ -53,7 +51,6 @@ impl Files {
     fn lines(&self, path: &str) -> Value {
         match self.contents.get(path).map(|data| &**data) {
             None | Some([]) => Value::texts(Vec::<&str>::new()),
-            Some(b"\n") if !self.keeps_empty_line => Value::texts(Vec::<&str>::new()),
             Some(data) => Value::texts(data.strip_suffix(b"\n").unwrap_or(data).split(|byte| *byte == b'\n')),
         }
     }

@@ -3,9 +3,8 @@
 pub(super) mod origins;
 mod value_files;
 
-use std::{collections::BTreeMap, sync::Arc, sync::LazyLock};
+use std::{collections::BTreeMap, sync::Arc};
 
-use regex::Regex;
 use serde::Deserialize;
 use serde_json::Value;
 use windlass_formats::{json::Json, yaml};
@@ -14,7 +13,6 @@ use windlass_model::resource::ApplicationSource;
 use self::value_files::{FileResolver, absent, unsupported_scheme};
 use super::{Chart, HelmOptions, HelmValues, dependencies, documents_within, failed, manifest, merge_user_values};
 use crate::{
-    corrections::{Correction, Corrections},
     dependencies::resolve_missing,
     directory,
     environment::RecordedEnvironment,
@@ -108,15 +106,13 @@ pub(crate) fn render(
     let read = |name: &str| {
         contents.get(name).map(|content| content.to_vec()).ok_or_else(|| format!("file not found: {name}"))
     };
-    let given = merge_user_values(&values, &read, environment.corrections).map_err(failed)?;
-    let corrections = environment.corrections;
-    let fallback_namespace = if corrections.has(Correction::DefaultReleaseNamespace) { "default" } else { "" };
+    let given = merge_user_values(&values, &read).map_err(failed)?;
     let namespace = if options.namespace.is_empty() { environment.namespace() } else { options.namespace.as_str() };
     let release =
         if options.release_name.is_empty() { environment.release_name() } else { options.release_name.as_str() };
     let options = HelmOptions {
         release: release.to_owned(),
-        namespace: if namespace.is_empty() { fallback_namespace } else { namespace }.to_owned(),
+        namespace: if namespace.is_empty() { "default" } else { namespace }.to_owned(),
         kube_version: environment.chart_kube_version(&options.kube_version),
         api_versions: match options.api_versions.is_empty() {
             true => environment.api_versions().to_vec(),
@@ -126,7 +122,7 @@ pub(crate) fn render(
         skip_hooks: false,
         skip_tests: options.skip_tests,
         skip_schema_validation: options.skip_schema_validation || reader.has_stand_ins,
-        skip_failures: reader.has_stand_ins && corrections.has(Correction::WiderClusterValues),
+        skip_failures: reader.has_stand_ins,
         is_upgrade: false,
         chance: environment.chance_for_templates(),
         warnings: None,
@@ -140,12 +136,10 @@ pub(crate) fn render(
         return Err(RenderError { problems });
     }
     let mut documents = documents_within(reader, chart, &given, &options)?;
-    if corrections.has(Correction::FinalLineBreak) {
-        manifest::reparse_as_printed(&mut documents)?;
-    }
+    manifest::reparse_as_printed(&mut documents)?;
     let mut manifests = Vec::new();
     for document in documents {
-        for value in document.values.into_iter().filter(|value| !directory::is_dropped_list(value, corrections)) {
+        for value in document.values.into_iter().filter(|value| !directory::is_dropped_list(value)) {
             directory::flatten(value, &document.source, 0, &mut manifests)?;
         }
     }
@@ -160,7 +154,7 @@ fn values(
     options: &Options,
     environment: &RecordedEnvironment<'_>,
 ) -> Result<(HelmValues, Contents), Problem> {
-    let (resolver, corrections) = (FileResolver { root, source, environment }, environment.corrections);
+    let resolver = FileResolver { root, source, environment };
     let files = resolver.read(reader, &options.value_files, options.ignore_missing_value_files)?;
     for (file, content) in &files {
         reader.encrypted.record_helm_values(&Input::File(file.clone()), content);
@@ -181,7 +175,7 @@ fn values(
         let value = environment.expand(&parameter.value, source);
         let target = if parameter.force_string { &mut texts } else { &mut typed };
         reader.encrypted.record_value(&Input::Inline("helm.parameters".to_owned()), &parameter.name, value.as_bytes());
-        target.insert(&parameter.name, escaped(&value, corrections));
+        target.insert(&parameter.name, escaped(&value));
     }
     let arguments =
         |given: BTreeMap<&String, String>| given.iter().map(|(name, value)| format!("{name}={value}")).collect();
@@ -196,20 +190,16 @@ fn values(
         let content = reader.file(&file)?.ok_or_else(|| absent(&file, "fileParameters"))?;
         crate::encoding::refuse_pointer(&file, &content)?;
         reader.encrypted.record_value(&Input::File(file.clone()), &parameter.name, &content);
-        values.contents.push(format!("{}={}", parameter.name, escaped(&file, corrections)));
+        values.contents.push(format!("{}={}", parameter.name, escaped(&file)));
         contents.insert(file, content);
     }
     Ok((values, contents))
 }
 
 /// Returns a value with its commas escaped, unless it is a list.
-fn escaped(value: &str, corrections: Corrections) -> String {
-    static SINGLE_COMMA: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"([^\\]),").ok());
+fn escaped(value: &str) -> String {
     if value.starts_with('{') && value.ends_with('}') {
         return value.to_owned();
     }
-    if corrections.has(Correction::ParameterCommas) {
-        return value.split(r"\,").map(|part| part.replace(',', r"\,")).collect::<Vec<_>>().join(r"\,");
-    }
-    SINGLE_COMMA.as_ref().map_or_else(|| value.to_owned(), |comma| comma.replace_all(value, r"$1\,").into_owned())
+    value.split(r"\,").map(|part| part.replace(',', r"\,")).collect::<Vec<_>>().join(r"\,")
 }

@@ -9,7 +9,6 @@ use windlass_template::go::{Element, Entries, GoSlice, Map, Text, Value};
 pub(super) use windlass_template::helm::values::{leaf, table};
 
 use super::{chart::Chart, metadata::mismatch};
-use crate::corrections::{Correction, Corrections};
 
 /// The key of the values that are shared with all subcharts.
 const GLOBAL: &[u8] = b"global";
@@ -30,13 +29,9 @@ pub(super) fn empty() -> Map {
 
 /// Parses a values file like [`read`], but first adds a missing final newline. Helm does the same, which affects a
 /// block scalar at the end of the file.
-pub(super) fn read_file(content: &[u8], corrections: Corrections) -> Result<Map, String> {
+pub(super) fn read_file(content: &[u8]) -> Result<Map, String> {
     match yaml::text(content) {
-        Ok(text)
-            if corrections.has(Correction::FinalLineBreak) && !text.ends_with('\n') && text.contains(['|', '>']) =>
-        {
-            read(format!("{text}\n").as_bytes())
-        }
+        Ok(text) if !text.ends_with('\n') && text.contains(['|', '>']) => read(format!("{text}\n").as_bytes()),
         _ => read(content).map_err(|error| crate::encoding::explain_pointer(content, error)),
     }
 }

@@ -22,7 +22,6 @@ use super::{
     variables::{self, Variables},
 };
 use crate::{
-    corrections::Correction,
     error::{Problem, ProblemKind, RenderError},
     path,
     reader::Reader,
@@ -86,7 +85,7 @@ impl Level<'_> {
 
 impl<'r, 't> Build<'r, 't> {
     pub(super) fn new(reader: &'r mut Reader<'t>, flags: &'r KustomizeFlags) -> Self {
-        Self { schema: Schema::new(reader.corrections), reader, flags, directories: 0 }
+        Self { schema: Schema::default(), reader, flags, directories: 0 }
     }
 
     /// Builds the root kustomization in `root` and applies the final steps, such as name hashes and references.
@@ -140,7 +139,7 @@ impl<'r, 't> Build<'r, 't> {
     }
 
     fn configuration(&mut self, level: &Level<'_>) -> Result<Arc<Config>, Problem> {
-        let mut config = Config::built_in(self.reader.corrections);
+        let mut config = Config::built_in();
         for path in &level.kustomization.configurations {
             let (file, content) = self.load(&level.root, path)?;
             Arc::make_mut(&mut config).merge(&config::from_bytes(&file, &content)?)?;
@@ -211,7 +210,7 @@ impl<'r, 't> Build<'r, 't> {
         target: &str,
         wanted: FileKind,
     ) -> Result<Accumulator, RenderError> {
-        if self.reader.corrections.has(Correction::Kustomize583) && is_ambiguous(entry) {
+        if is_ambiguous(entry) {
             let message = format!(
                 "path {entry:?} is ambiguous: resolves to {target:?} after normalization, which is likely not the intended \
                  target; check for YAML indentation errors in your kustomization file"
@@ -281,7 +280,7 @@ impl<'r, 't> Build<'r, 't> {
                 let options = generator::merged_options(generator.options.as_ref(), global);
                 let mut resource = generator::generate(self, &level.root, kind, generator, &options).map_err(here)?;
                 resource.origin = level.origin.as_ref().map(|origin| origin.built_in(level.file_name(), plugin));
-                accumulator.map.absorb(resource, &self.schema, self.reader.corrections).map_err(here)?;
+                accumulator.map.absorb(resource, &self.schema).map_err(here)?;
             }
         }
         for (index, chart) in kustomization.charts.iter().enumerate() {
@@ -291,15 +290,12 @@ impl<'r, 't> Build<'r, 't> {
                     .origin
                     .as_ref()
                     .map(|origin| origin.built_in(level.file_name(), "HelmChartInflationGenerator"));
-                accumulator.map.absorb(resource, &self.schema, self.reader.corrections).map_err(here)?;
+                accumulator.map.absorb(resource, &self.schema).map_err(here)?;
                 self.check_limit(&accumulator.map).map_err(here)?;
             }
         }
         for resource in plugin::generators(self, level)? {
-            accumulator
-                .map
-                .absorb(resource, &self.schema, self.reader.corrections)
-                .map_err(|problem| problem.in_file(&level.file))?;
+            accumulator.map.absorb(resource, &self.schema).map_err(|problem| problem.in_file(&level.file))?;
         }
         Ok(())
     }

@@ -17,7 +17,6 @@ use super::{
     resource::Resource,
 };
 use crate::{
-    corrections::Correction,
     dependencies::{ChartDependency, ChartOrigin},
     error::{Problem, ProblemKind, RenderError},
     helm::{self, HelmOptions, NamedFiles},
@@ -71,7 +70,7 @@ impl Build<'_, '_> {
         if chart.name.is_empty() {
             return Err(Problem::field("chart name cannot be empty"));
         }
-        if chart.name.starts_with('-') && self.reader.corrections.has(Correction::Kustomize583) {
+        if chart.name.starts_with('-') {
             return Err(Problem::field(format!("chart name must not start with '-', got {:?}", chart.name)));
         }
         let directory = self.within_repository(root, &entry(chart))?;
@@ -118,7 +117,7 @@ impl Build<'_, '_> {
             _ => merge::merge(self.values_of_file(root, file)?, inline, &self.schema),
         };
         let merged = merged.map_err(|problem| problem.with_context("could not merge values"))?;
-        let value = super::json_value::of(merged.unwrap_or_else(Node::null), self.reader.corrections);
+        let value = super::json_value::of(merged.unwrap_or_else(Node::null));
         let value = value.map_err(|error| Problem::from_yaml(file, &error))?;
         Ok(yaml::to_yaml(&value))
     }

@@ -11,15 +11,9 @@ use super::{
     id::Gvk,
     sort,
 };
-use crate::{
-    corrections::{Correction, Corrections},
-    error::Problem,
-};
+use crate::error::Problem;
 
-pub(super) use self::{
-    decode::{from_bytes, from_crds},
-    defaults::claim_template_labels,
-};
+pub(super) use self::decode::{from_bytes, from_crds};
 
 /// The transformer configuration of a kustomization, merged with that of its bases.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -45,20 +39,16 @@ pub(super) struct NameReference {
     pub(super) referrers: FieldSpecs,
 }
 
-/// The default configurations before and with [`Correction::Kustomize583`].
-static DEFAULTS: LazyLock<[Arc<Config>; 2]> = LazyLock::new(|| {
-    [false, true].map(|has_cron_job_volumes| {
-        let mut config = defaults::config(has_cron_job_volumes);
-        config.sort();
-        Arc::new(config)
-    })
+static DEFAULTS: LazyLock<Arc<Config>> = LazyLock::new(|| {
+    let mut config = defaults::config();
+    config.sort();
+    Arc::new(config)
 });
 
 impl Config {
     /// Returns the default transformer configuration, which all kustomizations share.
-    pub(super) fn built_in(corrections: Corrections) -> Arc<Self> {
-        let [earlier, current] = &*DEFAULTS;
-        Arc::clone(if corrections.has(Correction::Kustomize583) { current } else { earlier })
+    pub(super) fn built_in() -> Arc<Self> {
+        Arc::clone(&DEFAULTS)
     }
 
     /// Adds the field specs of `other` that this configuration does not cover yet.
@@ -121,7 +111,7 @@ pub(super) fn merge_shared(config: &mut Option<Arc<Config>>, other: &Arc<Config>
     match config {
         Some(known) if Arc::ptr_eq(known, other) => Ok(()),
         Some(known) => Arc::make_mut(known).merge(other),
-        None if DEFAULTS.iter().any(|default| Arc::ptr_eq(other, default)) => {
+        None if Arc::ptr_eq(other, &DEFAULTS) => {
             *config = Some(Arc::clone(other));
             Ok(())
         }

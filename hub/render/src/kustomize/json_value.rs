@@ -3,13 +3,9 @@
 use serde_json::Value;
 use windlass_formats::yaml::{Dialect, Error, Node, Scalar, Tag};
 
-use crate::corrections::{Correction, Corrections};
-
 /// Converts a node to JSON.
-pub(super) fn of(mut node: Node, corrections: Corrections) -> Result<Value, Error> {
-    if let Node::Mapping(fields) = &mut node
-        && corrections.has(Correction::Kustomize583)
-    {
+pub(super) fn of(mut node: Node) -> Result<Value, Error> {
+    if let Node::Mapping(fields) = &mut node {
         // The keys of the root are strings as written.
         fields.iter_mut().for_each(|(_, value)| quote_keys(value));
     }

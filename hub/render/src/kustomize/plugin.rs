@@ -17,7 +17,6 @@ use super::{
     transform::{ConfiguredTransformer, PatchSet, Subjects, Transformer, ValueTarget},
 };
 use crate::{
-    corrections::Correction,
     error::{Problem, RenderError},
     path,
 };
@@ -79,7 +78,7 @@ pub(super) fn generators(build: &mut Build<'_, '_>, level: &Level<'_>) -> Result
 
 /// Renders the chart that a `HelmChartInflationGenerator` configuration describes.
 fn inflated(build: &mut Build<'_, '_>, level: &Level<'_>, config: &Resource) -> Result<Vec<Resource>, Problem> {
-    let value = super::json_value::of(config.node.clone(), build.reader.corrections);
+    let value = super::json_value::of(config.node.clone());
     let value = value.map_err(|error| Problem::from_yaml(&level.file, &error))?;
     let mut decoder = Decoder::lenient(&level.file);
     let chart = HelmChart::read_generator(&mut decoder, &Node::from_value(value));
@@ -141,8 +140,7 @@ fn configured(
         let origin = plugin_origin(&config);
         let parts = transformer(build, level, &config).map_err(here)?;
         // Kustomize records one transformation for each configuration, after its last part.
-        let unrecorded =
-            if build.reader.corrections.has(Correction::BuildMetadata) { parts.len().saturating_sub(1) } else { 0 };
+        let unrecorded = parts.len().saturating_sub(1);
         for (index, transformer) in parts.into_iter().enumerate() {
             steps.push(ConfiguredTransformer { transformer, origin: origin.clone().filter(|_| index >= unrecorded) });
         }

@@ -14,7 +14,7 @@ use super::{
     selector::CompiledSelector,
     shared_scalar,
 };
-use crate::{corrections::Correction, error::Problem, reader::Reader};
+use crate::{error::Problem, reader::Reader};
 
 const DEFAULT_PATH: &str = "metadata.name";
 
@@ -152,11 +152,10 @@ fn write_field(
     };
     let parts = split_path_with_brackets(path, '.');
     let extent = Extent::of_node(value);
-    let inner_options = options.filter(|_| reader.corrections.has(Correction::Kustomize583));
     let mut count = || extent.place(parts.len(), reader);
     // Check the limits before the walk, which creates missing parent fields.
     count()?;
-    if write_inside_text(node, value, &parts, create, inner_options, &mut count) {
+    if write_inside_text(node, value, &parts, create, options, &mut count) {
         return Ok(());
     }
     let verb = if create == Create::No { "find" } else { "find or create" };

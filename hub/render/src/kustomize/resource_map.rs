@@ -11,10 +11,7 @@ use super::{
     schema::Schema,
     selector::CompiledSelector,
 };
-use crate::{
-    corrections::{Correction, Corrections},
-    error::Problem,
-};
+use crate::error::Problem;
 
 /// The resources collected for one kustomization, in insertion order.
 #[derive(Debug, Default)]
@@ -60,12 +57,7 @@ impl ResourceMap {
 
     /// Adds a generated resource. Depending on its `behavior`, it is appended, merged into an existing resource, or
     /// replaces one.
-    pub(super) fn absorb(
-        &mut self,
-        mut resource: Resource,
-        schema: &Schema,
-        corrections: Corrections,
-    ) -> Result<(), Problem> {
+    pub(super) fn absorb(&mut self, mut resource: Resource, schema: &Schema) -> Result<(), Problem> {
         let matches: Vec<usize> = self.positions_by_any_id(schema, |id| id.same(&resource.id));
         let id = resource.id.clone();
         match (matches.as_slice(), resource.behavior) {
@@ -80,8 +72,7 @@ impl ResourceMap {
                     Behavior::Merge => {
                         let origin = old.origin.clone();
                         take_metadata(&mut resource, old, schema)?;
-                        let is_secret = id.gvk == Gvk::new("v1", "Secret");
-                        if is_secret && corrections.has(Correction::Kustomize583) {
+                        if id.gvk == Gvk::new("v1", "Secret") {
                             super::generator::move_string_data(&mut old.node).map_err(|problem| {
                                 problem.with_context(format!("failed to normalize stringData for {id}"))
                             })?;

@@ -10,11 +10,7 @@ mod table;
 use std::{cell::Cell, collections::BTreeMap};
 
 use super::id::Gvk;
-use crate::{
-    corrections::{Correction, Corrections},
-    error::Problem,
-    reader,
-};
+use crate::{error::Problem, reader};
 
 /// A reference to a type, as an index into the built-in or the custom schema table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +43,6 @@ pub(super) struct Schema {
     built_in: Cell<BuiltIn>,
     /// Whether a kustomization has already set `openapi`. Later settings are ignored.
     decided: bool,
-    corrections: Corrections,
 }
 
 /// How the built-in schema was used before a custom schema was set. Kustomize loads it lazily, and once loaded it stays
@@ -81,10 +76,6 @@ struct CustomType {
 }
 
 impl Schema {
-    pub(super) fn new(corrections: Corrections) -> Self {
-        Self { corrections, ..Self::default() }
-    }
-
     pub(super) fn is_decided(&self) -> bool {
         self.decided
     }
@@ -137,10 +128,7 @@ impl Schema {
 
     /// Returns whether the kind is known to be cluster-scoped.
     pub(super) fn is_cluster_scoped(&self, gvk: &Gvk) -> bool {
-        if table::is_cluster_scoped(&gvk.group, &gvk.version, &gvk.kind)
-            || (table::is_admission_policy(&gvk.group, &gvk.version, &gvk.kind)
-                && self.corrections.has(Correction::Kustomize583))
-        {
+        if table::is_cluster_scoped(&gvk.group, &gvk.version, &gvk.kind) {
             return true;
         }
         let is_known = || table::is_namespaced(&gvk.group, &gvk.version, &gvk.kind);

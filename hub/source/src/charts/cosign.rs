@@ -8,7 +8,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use ring::signature::{self as algorithms, UnparsedPublicKey, VerificationAlgorithm};
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_model::{chart_signatures::CosignKey, renderer::RendererVersion};
+use windlass_model::chart_signatures::CosignKey;
 
 use super::{ArchiveDigest, registry::Registry, signatures::Rejection, transfer::SizeLimit};
 use crate::SourceError;
@@ -32,28 +32,25 @@ enum Finding {
     Unsigned,
     Keyless,
     OtherKey,
-    /// A valid signature that needs [`RendererVersion::WiderInputs`].
-    ValidInNewForm,
     Valid,
 }
 
-/// Verifies that the manifest `digest` is signed with one of `keys`. Returns the first version that accepts the signature.
+/// Verifies that the manifest `digest` is signed with one of `keys`.
 pub(super) async fn verify(
     registry: &mut Registry<'_>,
     digest: ArchiveDigest,
     keys: &[CosignKey],
-) -> Result<RendererVersion, Rejection> {
+) -> Result<(), Rejection> {
     let refuse = |reason: &str| Rejection::Unsigned(reason.to_owned());
     // One layout is enough, even if the other cannot be read.
     let tagged = Box::pin(check_tag(registry, digest, keys)).await;
     if tagged == Ok(Finding::Valid) {
-        return Ok(RendererVersion::Release02);
+        return Ok(());
     }
     let referred = Box::pin(check_referrers(registry, digest, keys)).await?;
-    let best = if referred >= Finding::ValidInNewForm { referred } else { referred.max(tagged?) };
+    let best = if referred == Finding::Valid { referred } else { referred.max(tagged?) };
     match best {
-        Finding::Valid => Ok(RendererVersion::Release02),
-        Finding::ValidInNewForm => Ok(RendererVersion::WiderInputs),
+        Finding::Valid => Ok(()),
         Finding::Unsigned => Err(refuse("has no cosign signature")),
         Finding::Keyless => Err(refuse("has only a keyless signature, which is not supported; sign it with a key")),
         Finding::OtherKey => Err(refuse("has no valid signature by one of the project's cosignKeys")),
@@ -110,8 +107,7 @@ async fn check_referrers(
         {
             best = best.max(check_bundle(&serde_json::from_slice(&bundle).unwrap_or_default(), digest, keys));
         } else {
-            let found = check_layers(registry, items(&manifest, &["layers"]), digest, keys).await?;
-            best = best.max(found.min(Finding::ValidInNewForm));
+            best = best.max(check_layers(registry, items(&manifest, &["layers"]), digest, keys).await?);
         }
         if best == Finding::Valid {
             break;
@@ -148,10 +144,8 @@ fn check_payload(layer: &Value, payload: &[u8], digest: ArchiveDigest, keys: &[C
     if signed != Some(digest) || json::text(&claims, &["critical", "type"]) != "cosign container image signature" {
         return Finding::Unsigned;
     }
-    if let Some(valid) =
-        check_signature(payload, json::text(layer, &["annotations", "dev.cosignproject.cosign/signature"]), keys)
-    {
-        return valid;
+    if is_signed(payload, json::text(layer, &["annotations", "dev.cosignproject.cosign/signature"]), keys) {
+        return Finding::Valid;
     }
     let certificate = json::text(layer, &["annotations", "dev.sigstore.cosign/certificate"]);
     if certificate.is_empty() { Finding::OtherKey } else { Finding::Keyless }
@@ -171,34 +165,30 @@ fn check_bundle(bundle: &Value, digest: ArchiveDigest, keys: &[CosignKey]) -> Fi
     message.extend(payload);
     // The bundle format allows exactly one signature.
     if let [signature] = items(bundle, &["dsseEnvelope", "signatures"])
-        && let Some(valid) = check_signature(&message, json::text(signature, &["sig"]), keys)
+        && is_signed(&message, json::text(signature, &["sig"]), keys)
     {
-        return valid;
+        return Finding::Valid;
     }
     let has = |field: &str| json::at(bundle, &["verificationMaterial", field]).is_some();
     if has("certificate") || has("x509CertificateChain") { Finding::Keyless } else { Finding::OtherKey }
 }
 
-fn check_signature(message: &[u8], signature: &str, keys: &[CosignKey]) -> Option<Finding> {
-    let signature = STANDARD.decode(signature).ok()?;
+fn is_signed(message: &[u8], signature: &str, keys: &[CosignKey]) -> bool {
+    let Ok(signature) = STANDARD.decode(signature) else { return false };
     let is_valid = |algorithm: &'static dyn VerificationAlgorithm, key: &[u8]| {
         UnparsedPublicKey::new(algorithm, key).verify(message, &signature).is_ok()
     };
-    let has_default_hash = keys.iter().any(|key| match key {
+    keys.iter().any(|key| match key {
         CosignKey::P256(key) => is_valid(&algorithms::ECDSA_P256_SHA256_ASN1, key),
         // Cosign 2 uses SHA-256 with every curve.
         CosignKey::P384(key) => {
             is_valid(&algorithms::ECDSA_P384_SHA384_ASN1, key) || is_valid(&algorithms::ECDSA_P384_SHA256_ASN1, key)
         }
-        CosignKey::Rsa(key) => is_valid(&algorithms::RSA_PKCS1_2048_8192_SHA256, key),
-    });
-    let has_longer_hash =
-        |key: &CosignKey| matches!(key, CosignKey::Rsa(key) if is_valid(&algorithms::RSA_PKCS1_2048_8192_SHA512, key));
-    if has_default_hash {
-        Some(Finding::Valid)
-    } else {
-        keys.iter().any(has_longer_hash).then_some(Finding::ValidInNewForm)
-    }
+        CosignKey::Rsa(key) => {
+            is_valid(&algorithms::RSA_PKCS1_2048_8192_SHA256, key)
+                || is_valid(&algorithms::RSA_PKCS1_2048_8192_SHA512, key)
+        }
+    })
 }
 
 fn items<'a>(value: &'a Value, path: &[&str]) -> &'a [Value] {

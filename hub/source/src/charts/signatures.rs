@@ -14,7 +14,6 @@ use tokio::time::Instant;
 use windlass_model::{
     chart_signatures::{ChartPolicy, ChartPolicyError, ChartSigners},
     ids::Digest,
-    renderer::RendererVersion,
 };
 use windlass_outgoing::Url;
 use windlass_render::Tree;
@@ -40,8 +39,6 @@ const RESULTS_PER_VERSION_MAX: usize = 64;
 pub struct ChartTrust {
     pub policy: Arc<Result<ChartPolicy, ChartPolicyError>>,
     pub keyring: Arc<Keyring>,
-    /// The version whose forms of signatures are accepted.
-    pub renderer: RendererVersion,
 }
 
 /// A successful verification.
@@ -49,8 +46,6 @@ pub struct ChartTrust {
 struct Approval {
     /// The Unix time at which the signature or its key expires.
     until: u64,
-    /// The first version that accepts the form of the signature.
-    since: RendererVersion,
 }
 
 /// The reason why a version is not accepted.
@@ -128,7 +123,7 @@ impl Backend {
         let chart = remote.chart.as_ref().ok_or_else(|| SourceError::NotFound { repository: remote.label.clone() })?;
         // If the archive was evicted and the version republished, this is another archive than that of `version`.
         let tree = self.chart_tree(remote, chart, version).await?;
-        let Some(ChartTrust { policy, keyring, renderer }) = trust else { return Ok(tree) };
+        let Some(ChartTrust { policy, keyring }) = trust else { return Ok(tree) };
         let refuse = |error: &ChartPolicyError| unverified(remote, error.to_string());
         let policy = Result::as_ref(policy).map_err(refuse)?;
         let place = Box::pin(self.place_of(remote, chart, version)).await?;
@@ -137,10 +132,7 @@ impl Backend {
         if let Some(signers) = policy.signers(&address).map_err(|error| refuse(&error))? {
             let question = Question { archive: tree.id, signers: signers.clone(), keyring: keyring.digest() };
             let subject = Subject { remote, chart, version: version.as_str(), place, keyring };
-            if Box::pin(self.verify_chart(&subject, question)).await?.since > *renderer {
-                let reason = format!("the signature of {version} needs Windlass 0.3.0; upgrade all hubs first");
-                return Err(unverified(remote, reason));
-            }
+            Box::pin(self.verify_chart(&subject, question)).await?;
         }
         Ok(tree)
     }
@@ -218,7 +210,7 @@ impl Backend {
             archive: question.archive.digest(),
         };
         let until = provenance::verify(&client, url, expected, &question.signers.provenance, subject.keyring).await?;
-        Ok(Approval { until, since: RendererVersion::Release02 })
+        Ok(Approval { until })
     }
 }
 
@@ -253,7 +245,7 @@ impl Question {
                     cosign_refusal = reason + ", and "
                 }
                 // Cosign has no expiry: a key is revoked by removing it from the project.
-                result => return result.map(|since| Approval { until: u64::MAX, since }),
+                result => return result.map(|()| Approval { until: u64::MAX }),
             }
         }
         let name = subject.chart.name.rsplit('/').next().filter(|_| !subject.chart.is_artifact());
@@ -262,7 +254,7 @@ impl Question {
             .await
         {
             Err(Rejection::Unsigned(reason)) => Err(Rejection::Unsigned(cosign_refusal + &reason)),
-            result => result.map(|until| Approval { until, since: RendererVersion::WiderInputs }),
+            result => result.map(|until| Approval { until }),
         }
     }
 }

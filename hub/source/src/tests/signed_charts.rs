@@ -12,7 +12,7 @@ use axum::{Router, extract::Request, response::IntoResponse as _};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::StatusCode;
 use serde_json::{Value, json};
-use windlass_model::{chart_signatures::ChartPolicy, renderer::RendererVersion};
+use windlass_model::chart_signatures::ChartPolicy;
 
 use super::{charts::hex, fixture::start};
 use crate::{Chart, ChartTrust, CommitId, Keyring, Remotes, Repository, SourceError, Sources};
@@ -61,11 +61,7 @@ impl Publisher {
 
     fn trust(&self, rules: &Value) -> ChartTrust {
         let keyring = Keyring::new(vec![self.keys["pgp"].as_str().unwrap().to_owned()]);
-        ChartTrust {
-            policy: Arc::new(ChartPolicy::parse(&rules.to_string())),
-            keyring: Arc::new(keyring),
-            renderer: RendererVersion::CURRENT,
-        }
+        ChartTrust { policy: Arc::new(ChartPolicy::parse(&rules.to_string())), keyring: Arc::new(keyring) }
     }
 
     fn cosign(&self, key: &str) -> ChartTrust {
@@ -225,7 +221,6 @@ async fn a_provenance_layer_is_verified() {
         ("1.0.0", &both, ""),
         ("1.0.0", &publisher.cosign("p256"), "no cosign signature"),
         ("1.0.0", &listing("4AEE18F83AFDEB23"), "is not one of the signature keys"),
-        ("1.0.0", &ChartTrust { renderer: RendererVersion::Release02, ..trust.clone() }, "upgrade all hubs"),
         ("2.0.0", &trust, "does not list"),
         ("3.0.0", &trust, "provenance file of chart web 1.0.0"),
     ] {

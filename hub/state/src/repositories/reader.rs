@@ -7,7 +7,6 @@ use serde_json::Value;
 use windlass_decide::{access::sets::OWN_REPOSITORIES, projects::SourceRules};
 use windlass_formats::json;
 use windlass_hub_core::State;
-use windlass_model::renderer::RendererVersion;
 use windlass_render::Tree;
 use windlass_source::{ChartTrust, Checkouts, CommitId, Keyring, Repository, SourceError, Sources};
 
@@ -22,7 +21,6 @@ pub struct Reader {
     naming: Arc<SourceRules>,
     keyring: Arc<Keyring>,
     checkouts: Arc<Checkouts>,
-    renderer: RendererVersion,
 }
 
 impl Repositories {
@@ -37,14 +35,13 @@ impl Repositories {
             rules: Arc::clone(rules),
             keyring: Arc::clone(&self.trusted.keyring),
             checkouts,
-            renderer: RendererVersion::CURRENT,
         }
     }
 
     /// Returns the signatures that the project of `rules` requires for charts and artifacts, if it requires any.
     #[must_use]
-    pub fn chart_trust(&self, rules: &SourceRules, renderer: RendererVersion) -> Option<ChartTrust> {
-        Some(ChartTrust { policy: rules.charts.clone()?, keyring: Arc::clone(&self.trusted.keyring), renderer })
+    pub fn chart_trust(&self, rules: &SourceRules) -> Option<ChartTrust> {
+        Some(ChartTrust { policy: rules.charts.clone()?, keyring: Arc::clone(&self.trusted.keyring) })
     }
 
     /// Returns a reader for an ApplicationSet's generators, using the rules of the project in its template. As in Argo
@@ -68,12 +65,6 @@ impl std::fmt::Debug for Reader {
 }
 
 impl Reader {
-    /// Returns a reader that accepts only the signatures that `renderer` accepts.
-    #[must_use]
-    pub fn up_to(self, renderer: RendererVersion) -> Self {
-        Self { renderer, ..self }
-    }
-
     /// Returns the repository at a generator's `url` with the credentials that apply to it.
     pub fn repository(&self, url: &str) -> Repository {
         self.all.repository(url, &self.naming)
@@ -88,7 +79,7 @@ impl Reader {
         commit: &CommitId,
     ) -> Result<Arc<dyn Tree>, SourceError> {
         if repository.chart.is_some()
-            && let Some(trust) = self.all.chart_trust(&self.rules, self.renderer)
+            && let Some(trust) = self.all.chart_trust(&self.rules)
         {
             return self.sources.trusted_chart(repository, commit, &trust).await;
         }

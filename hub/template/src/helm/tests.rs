@@ -10,9 +10,7 @@ use crate::{
 
 #[track_caller]
 fn rendered(text: &str) -> String {
-    let mut functions = functions();
-    add_duration_functions(&mut functions);
-    let mut templates = Templates::new(functions);
+    let mut templates = Templates::new(functions());
     templates.parse("a.yaml", text).unwrap();
     let data = Value::from_json(&json!({"name": "shop", "text": "{{ .name }}", "port": 80, "none": null})).unwrap();
     let text = templates.run("a.yaml", &data, &Session::new(&Limits::default(), None));

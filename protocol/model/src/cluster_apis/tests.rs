@@ -44,11 +44,15 @@ fn a_kind_is_forgotten_only_if_a_report_shows_that_it_is_gone() {
     assert_eq!(after(&known, report(json!({"v1": ["Pod"]}))).names(), ["v1", "v1/Pod"]);
 }
 
+fn unrevealed(known: &KnownApis) -> Vec<String> {
+    known.names().into_iter().filter(|name| !known.revealed.contains(name)).collect()
+}
+
 #[test]
 fn every_kind_is_kept_and_the_facts_list_the_built_in_ones() {
     for groups in [18, 40, 1_000] {
         let known = after(&KnownApis::default(), large_report(groups));
-        assert_eq!(known.names_before_upgrade().len(), 4 + groups * 21);
+        assert_eq!(unrevealed(&known).len(), 4 + groups * 21);
         let mut facts = json!({});
         known.write_to(&mut facts, FACTS_BYTES);
         assert_eq!(facts["apiVersions"]["policy/v1"], json!(["PodDisruptionBudget"]));
@@ -62,16 +66,16 @@ fn only_the_first_complete_report_after_an_upgrade_reveals_kinds() {
     let older = KnownApis::listed_in(&json!({"apiVersions": {"v1": []}}));
     let starting = after(&older, ApiReport { is_partial: true, ..report(json!({"v1": ["Pod"]})) });
     let upgraded = after(&starting, report(json!({"v1": ["Pod"], "a.io/v1": ["A"]})));
-    assert_eq!(upgraded.names_before_upgrade(), ["v1"]);
+    assert_eq!(unrevealed(&upgraded), ["v1"]);
     let replaced = after(&upgraded, report(json!({"v1": ["Pod"], "b.io/v1": ["B"]})));
-    assert_eq!(replaced.names_before_upgrade(), ["b.io/v1", "b.io/v1/B", "v1"]);
+    assert_eq!(unrevealed(&replaced), ["b.io/v1", "b.io/v1/B", "v1"]);
     let reinstalled = after(&replaced, report(json!({"v1": ["Pod"], "a.io/v1": ["A"]})));
-    assert_eq!(reinstalled.names_before_upgrade(), ["a.io/v1", "a.io/v1/A", "v1"]);
+    assert_eq!(unrevealed(&reinstalled), ["a.io/v1", "a.io/v1/A", "v1"]);
 
     // The facts of an older agent were ignored if its versions alone exceeded their limit.
     let mut ignored = KnownApis::default();
     ignored.merge_report(large_report(500), true);
-    assert!(ignored.names_before_upgrade().is_empty());
+    assert!(unrevealed(&ignored).is_empty());
 }
 
 #[test]

@@ -2,13 +2,18 @@
 
 use std::sync::Arc;
 
-use windlass_model::ids::NamespacedName;
+use windlass_model::{
+    application_status::ApplicationStatus,
+    ids::{Digest, NamespacedName},
+    resource::Kind,
+    status::conditions::RENDERING_CHANGED,
+};
 
 use crate::{
     apply::{Transaction, within_limit},
     command::Rejection,
     feature::Feature,
-    state::{AssignmentRecord, RenderingRecord, Rerendered},
+    state::{AssignmentRecord, ObjectRecord, RenderingRecord, Rerendered},
 };
 
 impl Transaction {
@@ -29,6 +34,33 @@ impl Transaction {
             let record = RenderingRecord { uid, version: previous, held: None };
             self.state.renderings.insert_mut(application, Arc::new(record));
         }
+        if self.state.has(Feature::WiderRenderingChecks) {
+            self.mark_applications_outdated(previous);
+        }
+    }
+
+    /// Marks the Applications without a target too, because the new version may render a commit that has failed. Records
+    /// the manifests that only a condition has kept back.
+    fn mark_applications_outdated(&mut self, previous: u32) {
+        let mut records = Vec::new();
+        for (key, object) in self.state.objects(Kind::Application, None) {
+            let unmarked = RenderingRecord { uid: object.uid.clone(), version: previous, held: None };
+            let mut record = self.state.rendering(&key.name, &object.uid).cloned().unwrap_or(unmarked);
+            if !self.state.has_deferred_target(&key.name) {
+                record.held = kept_back_bundle(object).or(record.held);
+            }
+            records.push((key.name.clone(), record));
+        }
+        for (application, record) in records {
+            self.state.renderings.insert_mut(application, Arc::new(record));
+        }
+    }
+
+    /// Returns whether an Application's record must stay outdated, whatever happens to its target.
+    fn stays_outdated(&self, record: &RenderingRecord, assignment: &AssignmentRecord) -> bool {
+        self.state.has(Feature::WiderRenderingChecks)
+            && record.version < self.state.meta.version
+            && self.state.awaits_agent_upgrade(&assignment.cluster)
     }
 
     /// Stores the planner's results. They arrive before the plans that carry the new targets.
@@ -57,7 +89,11 @@ impl Transaction {
     pub(in crate::apply) fn update_rendering(&mut self, application: &NamespacedName, assignment: &AssignmentRecord) {
         let Some(record) = self.state.rendering(application, &assignment.uid).cloned() else { return };
         let version = self.state.meta.version;
-        if assignment.target.as_ref().is_some_and(|target| record.held == Some(target.digest)) {
+        let is_deferred = assignment.target.as_ref().is_some_and(|target| record.held == Some(target.digest));
+        if self.stays_outdated(&record, assignment) {
+            let held = if is_deferred { record.held } else { None };
+            self.state.renderings.insert_mut(application.clone(), Arc::new(RenderingRecord { held, ..record }));
+        } else if is_deferred {
             self.state.renderings.insert_mut(application.clone(), Arc::new(RenderingRecord { version, ..record }));
         } else if record.version == version {
             self.state.renderings.remove_mut(application);
@@ -66,6 +102,26 @@ impl Transaction {
 
     /// Unblocks a target that only an upgrade had changed. Returns whether it was blocked.
     pub(in crate::apply) fn end_deferral(&mut self, application: &NamespacedName) -> bool {
-        self.state.has_deferred_target(application) && self.state.renderings.remove_mut(application)
+        let Some(assignment) = self.state.assignment(application) else { return false };
+        let record = self.state.rendering(application, &assignment.uid).cloned();
+        let Some(record) = record.filter(|_| self.state.is_target_deferred(application, assignment)) else {
+            return false;
+        };
+        if self.stays_outdated(&record, assignment) {
+            self.state.renderings.insert_mut(application.clone(), Arc::new(RenderingRecord { held: None, ..record }));
+        } else {
+            self.state.renderings.remove_mut(application);
+        }
+        true
     }
+}
+
+/// Returns the manifests that wait since an upgrade to 0.3.0 or 0.4.0. Those releases stored them only in a condition.
+fn kept_back_bundle(application: &ObjectRecord) -> Option<Digest> {
+    if !application.status_flags().has_changed_rendering {
+        return None;
+    }
+    let status = application.brief_status();
+    let condition = ApplicationStatus::of(&status).conditions().find(|it| it.kind() == RENDERING_CHANGED)?;
+    condition.message().rsplit_once("(bundle ")?.1.strip_suffix(')')?.parse().ok()
 }

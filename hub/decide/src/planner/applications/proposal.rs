@@ -14,10 +14,7 @@ use windlass_model::{
 use windlass_protocol::message::{AssignmentPolicy, BundleRef};
 
 use super::messages::invalid;
-use crate::{
-    planner::rerendering::upgrade::keep_waiting,
-    projects::{self, SourceRules},
-};
+use crate::projects::{self, SourceRules};
 
 /// The maximum size of one Application's change. A larger one fits neither into a log entry nor into a message to an agent,
 /// and would fail together with the changes of other projects.
@@ -47,7 +44,6 @@ pub fn change_to_propose(state: &State, record: &ObjectRecord, mut change: Targe
     }
     projects::verification::widen_refusal_of_known_revision(state, &mut change);
     keep_failed_verification(state, record, &mut change);
-    keep_waiting(record, &mut change);
     encode_comparison_errors(&mut change.conditions);
     if state.is_tracked(&change.application) {
         windlass_hub_core::rollouts::keep_placement(state, &mut change);
@@ -84,13 +80,7 @@ fn keep_namespace(state: &State, change: &mut TargetChange) {
 fn keep_failed_verification(state: &State, record: &ObjectRecord, change: &mut TargetChange) {
     let reason = ComparisonReason::UnverifiedSignature;
     let has = |kind: &str| change.conditions.iter().any(|condition| condition.kind == kind);
-    let has_applied_release = || {
-        state.assignment(&change.application).is_none_or(|it| {
-            it.released.as_ref().map(|bundle| bundle.digest) == it.receipt.as_ref().and_then(|receipt| receipt.applied)
-        })
-    };
-    // Manifests that wait since an upgrade have passed the verification, but an earlier release may not have.
-    if change.target.is_some() || has(reason.code()) || (has(conditions::RENDERING_CHANGED) && has_applied_release()) {
+    if change.target.is_some() || has(reason.code()) {
         return;
     }
     let stored = state.object(&ObjectKey::application(&change.application));

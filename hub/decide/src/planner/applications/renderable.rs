@@ -6,14 +6,12 @@ use serde_json::Value;
 use windlass_hub_core::{
     app_of_apps::{self, ApplyTargets},
     command::TargetChange,
-    feature::Feature,
     status::verified_bundles,
 };
 use windlass_model::{
     cluster_values::{PublishedValues, ValueProblem},
     ids::{Digest, NamespacedName},
     kinds::ManifestKind,
-    renderer::RendererVersion,
     resource::ApplicationSource,
     status::{ComparisonReason, conditions},
 };
@@ -41,10 +39,6 @@ pub struct RenderableApplication {
     pub rules: Arc<SourceRules>,
     /// The digest of the signatures that `rules` require, if verifications are recorded.
     pub requirement: Option<Digest>,
-    /// The state version, which selects the rendering corrections.
-    pub state_version: u32,
-    /// The renderer version, which selects the corrections that came without a state version.
-    pub renderer: RendererVersion,
     /// Whether the sources are written as `spec.sources`.
     pub has_listed_sources: bool,
     /// Whether the Application has the annotation that permits ciphertext and placeholders.
@@ -55,8 +49,6 @@ pub struct RenderableApplication {
     pub cluster_values: Option<PublishedValues>,
     /// Whether the destination is an air-gapped site that publishes values. They may then choose no image.
     pub has_site_values: bool,
-    /// The state version of the hubs. A rollback lowers only `state_version`.
-    pub(super) hub_version: u32,
     pub(super) change: TargetChange,
     /// Set if the destination is `in-cluster`, where some manifests may be for the hub's own API.
     pub(super) in_cluster: Option<InCluster>,
@@ -120,10 +112,10 @@ impl RenderableApplication {
         self.in_cluster.as_ref().map(|in_cluster| &in_cluster.routes)
     }
 
-    /// Returns a copy that is rendered at another version.
+    /// Returns whether manifests cannot become the target, because they need an agent that the destination lacks.
     #[must_use]
-    pub fn with_renderer(&self, renderer: RendererVersion) -> Self {
-        Self { renderer, ..self.clone() }
+    pub fn lacks_agent_for(&self, rendered: &RenderedSources) -> bool {
+        rendered.shares.agent && self.in_cluster.as_ref().is_some_and(|in_cluster| in_cluster.no_agent.is_some())
     }
 
     pub(crate) const fn change(&self) -> &TargetChange {
@@ -154,9 +146,6 @@ impl RenderableApplication {
             {
                 let rule = tenant_parent_rule(&change.policy, &change.namespace);
                 change.conditions.push(invalid(rule.unwrap_or(error)));
-            }
-            Ok(observed) if let Some(problem) = unrecordable_feature(&observed.features, self.hub_version) => {
-                change.conditions.push(condition(conditions::COMPARISON_ERROR, problem.to_owned()));
             }
             Ok(observed) => {
                 let denied = denied_kinds(&change.policy, &change.namespace, &observed.kinds);
@@ -205,16 +194,6 @@ impl RenderableApplication {
         }
         change
     }
-}
-
-/// Returns why manifests with these features cannot be released at a state version. Without a record of the features, an
-/// older agent would get no bundle, and the Application no condition.
-#[must_use]
-pub fn unrecordable_feature(features: &[AgentFeature], state_version: u32) -> Option<&'static str> {
-    (features.contains(&AgentFeature::SecretReferences) && !Feature::NeededAgentFeatures.is_in(state_version)).then_some(
-        "the manifests have Secret references, which an older hub does not support: upgrade every hub, or remove the \
-         annotation windlass.io/secret-references",
-    )
 }
 
 /// Returns why the project does not permit the manifests of a rollback. The agent would refuse them only after the hub has

@@ -8,7 +8,6 @@ use serde_json::Value;
 use windlass_generate::GeneratorRun;
 use windlass_hub_core::{
     command::{TargetChange, Withdrawal},
-    feature::Feature,
     state::{ObjectKey, ObjectRecord},
 };
 use windlass_model::{
@@ -41,8 +40,6 @@ pub struct ApplicationRender {
     pub(super) is_waiting: bool,
     /// Whether the Application was paused, so that the result is not in its assignment.
     pub(super) is_unstored: bool,
-    /// Whether a user's sync is about to deploy the result, so that no rollout may.
-    pub(in crate::planner) awaits_sync: bool,
 }
 
 impl ApplicationRender {
@@ -63,7 +60,6 @@ impl ApplicationRender {
             spec_inputs: Inputs::default(),
             revisions: Arc::default(),
             is_unstored: false,
-            awaits_sync: false,
             is_waiting: false,
         }
     }
@@ -106,13 +102,12 @@ impl ApplicationRender {
         self
     }
 
-    /// Returns the result with the agent features that its manifests use, if this state version can store them.
+    /// Returns the result with the agent features that its manifests use.
     #[must_use]
-    pub fn with_features(mut self, features: &[AgentFeature], state_version: u32) -> Self {
+    pub fn with_features(mut self, features: &[AgentFeature]) -> Self {
         let recorded = features.iter().filter(|feature| AgentFeature::OF_VERIFIED_RELEASES.contains(feature));
         let names: Vec<String> = recorded.map(|feature| feature.name().to_owned()).collect();
-        let is_stored = !names.is_empty() && Feature::NeededAgentFeatures.is_in(state_version);
-        if let Some(version) = self.version.as_mut().filter(|_| is_stored) {
+        if let Some(version) = self.version.as_mut().filter(|_| !names.is_empty()) {
             Arc::make_mut(version).extension.agent_features = names;
         }
         self

@@ -19,8 +19,7 @@ use windlass_rollout::Input;
 
 use super::SharedSnapshot;
 use crate::planner::{
-    ApplicationRender, LastRender, RenderableApplication, RenderedSources, SourceResolution, UpgradeCheck,
-    allows_unresolved_secrets,
+    ApplicationRender, RenderableApplication, RenderedSources, SourceResolution, allows_unresolved_secrets,
     references::{SourceTypes, unreadable_message},
 };
 
@@ -68,7 +67,6 @@ pub(super) struct PlannedInputs<S: SourceTypes> {
     pub(super) is_unverified: bool,
     /// Whether a refresh or a sync has discarded the result.
     pub(super) is_invalidated: bool,
-    pub(super) last_render: LastRender,
 }
 
 impl<S: SourceTypes> PlannedInputs<S> {
@@ -93,7 +91,6 @@ impl<S: SourceTypes> PlannedInputs<S> {
             values_of: None,
             is_unverified: false,
             is_invalidated: false,
-            last_render: LastRender::Unknown,
         }
     }
 
@@ -212,8 +209,7 @@ impl<S: SourceTypes> PlanOutcome<S> {
         let read = read.filter(|_| !render.rules.requires_signatures());
         let (specified, values) = (render.sources.clone(), render.cluster_values.clone());
         let features = outcome.as_ref().map(|observed| observed.features.clone()).unwrap_or_default();
-        let (version, requirement, has_site_values) =
-            (render.state_version, render.requirement, render.has_site_values);
+        let (requirement, has_site_values) = (render.requirement, render.has_site_values);
         let mut change = render.finish(outcome);
         change
             .conditions
@@ -222,8 +218,8 @@ impl<S: SourceTypes> PlanOutcome<S> {
             .then(|| PlannedInputs { values_of, ..PlannedInputs::new(&record, sources, read) });
         let result = ApplicationRender::of(&record, &change, &specified, files)
             .with_values(&change.application, values.as_ref())
-            .with_features(&features, version);
-        windlass_hub_core::status::agent_features::add(&mut change, &features, version);
+            .with_features(&features);
+        windlass_hub_core::status::agent_features::add(&mut change, &features, windlass_hub_core::STATE_VERSION);
         windlass_hub_core::status::cluster_values::add(&mut change, values.as_ref(), has_site_values);
         windlass_hub_core::status::verified_bundles::add(&mut change, requirement);
         Self::new(record, (change, found), seen, result)
@@ -239,26 +235,15 @@ impl<S: SourceTypes> PlanOutcome<S> {
         }
     }
 
-    /// Records the result of the render's upgrade check.
-    pub fn set_upgrade_check(&mut self, check: UpgradeCheck) {
-        if let (Some((change, SourceResolution::Commit(revision))), Some(seen)) = (&mut self.change, &mut self.seen) {
-            seen.last_render = check.finish(change, revision);
-        }
-    }
-
     /// Leaves the deployment to the sync that has accepted these manifests. The target and the operation are separate commands,
     /// and an automatic sync between them would run the hooks too. Plan the Application again once the request is gone.
     pub fn await_sync(&mut self, state: &State) {
         let Some((change, _)) = self.change.as_mut().filter(|it| it.0.target.is_some()) else { return };
         // Under a policy or a restraint, automated sync would return only with a later release.
-        let is_gated =
-            state.is_tracked(&self.name) || state.restraint(&self.name).is_some() || state.has_legacy_rollouts();
+        let is_gated = state.is_tracked(&self.name) || state.restraint(&self.name).is_some();
         // A request that names a revision already keeps the target from being released.
         if !is_gated && !has_rollback_request(&self.record) {
             change.policy.automated = None;
-        }
-        if let Some(result) = &mut self.result {
-            result.awaits_sync = self.record.status_flags().has_changed_rendering;
         }
     }
 

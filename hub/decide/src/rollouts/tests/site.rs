@@ -244,7 +244,7 @@ impl Site {
             });
             let render = ApplicationRender::of(record, change, spec.all_sources(), &files)
                 .with_values(&change.application, values.as_ref())
-                .with_features(&features.collect::<Vec<_>>(), state.meta().version);
+                .with_features(&features.collect::<Vec<_>>());
             self.renders.record(&change.application, record, render);
         }
     }

@@ -73,7 +73,6 @@ pub fn effective_values(request: &Request<'_>) -> Result<Option<Vec<EffectiveVal
     environment.sops.helm = HelmSecrets::Placeholders;
     let environment = &RecordedEnvironment::new(&environment);
     let mut reader = Reader::new(request.tree, request.limits);
-    reader.corrections = environment.corrections;
     reader.sops = SopsFiles::new(environment);
     let root = path::join("", request.source.path.trim_matches('/'))?;
     check_root(&mut reader, &root)?;
@@ -84,7 +83,7 @@ pub fn effective_values(request: &Request<'_>) -> Result<Option<Vec<EffectiveVal
     let (written, options) = (options_of(request.source)?, options_of(&source)?);
     let (arguments, contents) = super::values(&mut reader, &root, &source, &options, environment)?;
     let read = |name: &str| contents.get(name).map(|it| it.to_vec()).ok_or_else(|| format!("file not found: {name}"));
-    let merge = |arguments: &HelmValues| merge_user_values(arguments, &read, environment.corrections).map_err(failed);
+    let merge = |arguments: &HelmValues| merge_user_values(arguments, &read).map_err(failed);
 
     let mut chart = Chart::in_directory(&mut reader, &root)?;
     let missing = dependencies::missing(&chart);

@@ -10,7 +10,6 @@ use windlass_model::{
 };
 
 use crate::{
-    corrections::Correction,
     environment::RecordedEnvironment,
     error::{Problem, ProblemKind},
     helm::NamedFiles,
@@ -78,17 +77,14 @@ impl FileResolver<'_> {
         listed: &[String],
         ignores_missing: bool,
     ) -> Result<NamedFiles, Problem> {
-        let corrections = self.environment.corrections;
         let entries = self.entries(reader, listed, ignores_missing).map_err(|problem| problem.in_field(FIELD))?;
-        let is_unique = corrections.has(Correction::UniqueValueFiles);
-        let follows_argo = corrections.has(Correction::ValueFilePatterns);
         let explicit: BTreeSet<&String> = entries.iter().filter(|entry| !entry.is_pattern).map(|it| &it.path).collect();
         let (mut contents, mut seen) = (Vec::new(), BTreeSet::new());
         for entry in &entries {
             let mut files = vec![entry.path.clone()];
             if entry.is_pattern {
-                files = matching(reader, &entry.path, follows_argo)?;
-                if files.is_empty() && follows_argo && !ignores_missing {
+                files = matching(reader, &entry.path)?;
+                if files.is_empty() && !ignores_missing {
                     let message = format!("values file glob {:?} matched no files", entry.path);
                     return Err(Problem::new(ProblemKind::NotFound, message).in_field(FIELD));
                 }
@@ -103,8 +99,8 @@ impl FileResolver<'_> {
                     return Err(absent(&file, "valueFiles"));
                 };
                 // Argo CD resolves symbolic links in names, but not in the matches of a pattern.
-                let target = if is_unique && !entry.is_pattern { reader.without_links(&file)? } else { None };
-                if seen.insert(target.unwrap_or_else(|| file.clone())) || !is_unique {
+                let target = if entry.is_pattern { None } else { reader.without_links(&file)? };
+                if seen.insert(target.unwrap_or_else(|| file.clone())) {
                     let content = match entry.is_encrypted {
                         true => reader.sops.helm_values(&file, content, self.environment.namespace())?,
                         false => content,
@@ -122,8 +118,6 @@ impl FileResolver<'_> {
         listed: &[String],
         ignores_missing: bool,
     ) -> Result<Vec<ListedFile>, Problem> {
-        let follows_argo = self.environment.corrections.has(Correction::ValueFilePatterns);
-        let marks = if follows_argo { PATTERN_MARKS.as_slice() } else { WILD.as_slice() };
         let mut entries = Vec::new();
         for (index, written) in listed.iter().enumerate() {
             let name = self.environment.expand(written, self.source);
@@ -139,7 +133,7 @@ impl FileResolver<'_> {
                 }
                 entries.push(ListedFile {
                     path: self.locate(&file)?,
-                    is_pattern: file.contains(marks),
+                    is_pattern: file.contains(PATTERN_MARKS),
                     is_encrypted: true,
                 });
             } else if let Some(scheme) = self.url_scheme(reader, written)? {
@@ -151,7 +145,7 @@ impl FileResolver<'_> {
             } else {
                 entries.push(ListedFile {
                     path: self.locate(written)?,
-                    is_pattern: name.contains(marks),
+                    is_pattern: name.contains(PATTERN_MARKS),
                     is_encrypted: false,
                 });
             }
@@ -209,10 +203,9 @@ pub(super) fn absent(file: &str, field: &str) -> Problem {
 }
 
 /// Returns the files that match a pattern; `**` matches any number of directories.
-fn matching(reader: &mut Reader<'_>, pattern: &str, follows_argo: bool) -> Result<Vec<String>, Problem> {
-    let translated = if follows_argo { from_doublestar(pattern) } else { pattern.to_owned() };
-    let glob =
-        Glob::new(&translated, Dialect::Url).map_err(|error| Problem::field(error.to_string()).in_field(FIELD))?;
+fn matching(reader: &mut Reader<'_>, pattern: &str) -> Result<Vec<String>, Problem> {
+    let glob = Glob::new(&from_doublestar(pattern), Dialect::Url)
+        .map_err(|error| Problem::field(error.to_string()).in_field(FIELD))?;
     let plain = pattern.split('/').take_while(|part| !part.contains(WILD)).collect::<Vec<_>>().join("/");
     let (mut open, mut found) = (vec![plain], Vec::new());
     while let Some(directory) = open.pop() {
@@ -226,13 +219,11 @@ fn matching(reader: &mut Reader<'_>, pattern: &str, follows_argo: bool) -> Resul
         }
     }
     found.sort();
-    if follows_argo {
-        // Argo CD lists the files of a directory before those of its subdirectories.
-        found.sort_by_cached_key(|file| {
-            let directory = file.rsplit_once('/').map_or("", |(directory, _)| directory);
-            directory.split('/').map(str::to_owned).collect::<Vec<_>>()
-        });
-    }
+    // Argo CD lists the files of a directory before those of its subdirectories.
+    found.sort_by_cached_key(|file| {
+        let directory = file.rsplit_once('/').map_or("", |(directory, _)| directory);
+        directory.split('/').map(str::to_owned).collect::<Vec<_>>()
+    });
     Ok(found)
 }
 

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use super::{Build, Level};
 use crate::{
-    corrections::{Correction, Corrections},
     error::{Problem, RenderError},
     kustomize::{
-        config::{self, Config},
+        config::Config,
         fieldspec::{FieldSpec, FieldSpecs},
         file::{Label, Patch, PatchOptions, Replacement, ReplacementField, Selector},
         json_patch::JsonPatch,
@@ -27,7 +26,7 @@ impl Build<'_, '_> {
         let mut steps = Steps { level, list: Vec::new() };
         self.patch_steps(level, &mut steps)?;
         naming_steps(level, config, &mut steps);
-        label_steps(level, config, self.reader.corrections, &mut steps)?;
+        label_steps(level, config, &mut steps)?;
         self.later_steps(level, config, &mut steps)?;
         let mut list = steps.list;
         list.extend(plugin::transformers(self, level)?);
@@ -251,15 +250,10 @@ fn naming_steps(level: &Level<'_>, config: &Config, steps: &mut Steps<'_>) {
     }
 }
 
-fn label_steps(
-    level: &Level<'_>,
-    config: &Config,
-    corrections: Corrections,
-    steps: &mut Steps<'_>,
-) -> Result<(), Problem> {
+fn label_steps(level: &Level<'_>, config: &Config, steps: &mut Steps<'_>) -> Result<(), Problem> {
     let kustomization = &level.kustomization;
     for label in &kustomization.labels {
-        let specs = label_specs(label, config, corrections).map_err(|problem| {
+        let specs = label_specs(label, config).map_err(|problem| {
             problem.with_context("failed to merge labels").in_file(&level.file).in_field("labels")
         })?;
         steps.push("LabelTransformer", Transformer::Labels { pairs: label.pairs.clone(), specs });
@@ -275,10 +269,7 @@ fn label_steps(
     Ok(())
 }
 
-fn label_specs(label: &Label, config: &Config, corrections: Corrections) -> Result<FieldSpecs, Problem> {
-    if label.include_claim_templates.is_some() && !corrections.has(Correction::Kustomize583) {
-        return Err(Problem::field("includeVolumeClaimTemplates is not supported until every hub is upgraded"));
-    }
+fn label_specs(label: &Label, config: &Config) -> Result<FieldSpecs, Problem> {
     let mut specs = FieldSpecs(label.fields.clone().into());
     specs.merge(&config.labels)?;
     if label.include_selectors {
@@ -286,9 +277,6 @@ fn label_specs(label: &Label, config: &Config, corrections: Corrections) -> Resu
     } else {
         if label.include_templates {
             specs.merge(&config.template_labels)?;
-            if !corrections.has(Correction::UnlabelledClaims) {
-                specs.merge_one(config::claim_template_labels())?;
-            }
         }
         if label.include_claim_templates == Some(true) {
             specs.merge(&config.claim_template_labels)?;

@@ -46,7 +46,7 @@ const VARIABLE_FIELDS: [&str; 8] = [
     "spec/initContainers/volumeMounts/mountPath",
 ];
 
-pub(super) fn config(has_cron_job_volumes: bool) -> Config {
+pub(super) fn config() -> Config {
     Config {
         name_prefix: FieldSpecs(vec![FieldSpec::everywhere("metadata/name", false)].into()),
         name_suffix: FieldSpecs(vec![FieldSpec::everywhere("metadata/name", false)].into()),
@@ -58,7 +58,7 @@ pub(super) fn config(has_cron_job_volumes: bool) -> Config {
         common_annotations: common_annotations(),
         name_reference: name_references(),
         var_reference: var_references(),
-        images: FieldSpecs(images(has_cron_job_volumes).into()),
+        images: FieldSpecs(images().into()),
         replicas: FieldSpecs(
             ["Deployment", "ReplicationController", "ReplicaSet", "StatefulSet"]
                 .iter()
@@ -112,7 +112,7 @@ fn metadata(field: &str) -> Vec<FieldSpec> {
 }
 
 /// Returns the field spec for the labels of a StatefulSet's claim templates.
-pub(in crate::kustomize) fn claim_template_labels() -> FieldSpec {
+fn claim_template_labels() -> FieldSpec {
     of("apps", "StatefulSet", "spec/volumeClaimTemplates[]/metadata/labels", true)
 }
 
@@ -157,16 +157,14 @@ fn common_labels() -> FieldSpecs {
     FieldSpecs(specs.into())
 }
 
-fn images(has_cron_job_volumes: bool) -> Vec<FieldSpec> {
+fn images() -> Vec<FieldSpec> {
     let mut specs = Vec::new();
     for prefix in ["spec/", "spec/template/spec/"] {
         for path in ["containers[]/image", "initContainers[]/image", "volumes[]/image/reference"] {
             specs.push(FieldSpec::everywhere(&format!("{prefix}{path}"), true));
         }
     }
-    if has_cron_job_volumes {
-        specs.push(FieldSpec::everywhere("spec/jobTemplate/spec/template/spec/volumes[]/image/reference", true));
-    }
+    specs.push(FieldSpec::everywhere("spec/jobTemplate/spec/template/spec/volumes[]/image/reference", true));
     specs
 }
 

@@ -92,6 +92,9 @@ pub(super) fn is_cluster_scoped(group: &str, version: &str, kind: &str) -> bool 
         "MutatingWebhookConfiguration" | "ValidatingWebhookConfiguration" => {
             group == "admissionregistration.k8s.io" && v1_or_beta
         }
+        "ValidatingAdmissionPolicy" | "ValidatingAdmissionPolicyBinding" => {
+            group == "admissionregistration.k8s.io" && version == "v1"
+        }
         "CustomResourceDefinition" => group == "apiextensions.k8s.io" && v1_or_beta,
         "APIService" => group == "apiregistration.k8s.io" && v1_or_beta,
         "CertificateSigningRequest" => group == "certificates.k8s.io" && v1_or_beta,
@@ -108,10 +111,4 @@ pub(super) fn is_cluster_scoped(group: &str, version: &str, kind: &str) -> bool 
         }
         _ => false,
     }
-}
-
-/// Returns whether the kind is one of the cluster-scoped kinds that Kustomize 5.8.1 does not know.
-pub(super) fn is_admission_policy(group: &str, version: &str, kind: &str) -> bool {
-    matches!(kind, "ValidatingAdmissionPolicy" | "ValidatingAdmissionPolicyBinding")
-        && (group, version) == ("admissionregistration.k8s.io", "v1")
 }

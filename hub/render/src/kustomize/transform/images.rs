@@ -6,7 +6,6 @@ use regex::Regex;
 use windlass_formats::yaml::{Node, Scalar};
 
 use crate::{
-    corrections::Correction,
     error::Problem,
     kustomize::{
         fields::{Create, set_scalar, wrong_kind},
@@ -26,15 +25,10 @@ pub(super) fn apply(
     specs: &FieldSpecs,
     reader: &mut Reader<'_>,
 ) -> Result<(), Problem> {
-    let is_current = reader.corrections.has(Correction::Kustomize583);
-    let algorithms = if is_current { Algorithms::Any } else { Algorithms::Sha256 };
-    let name = match Name::new(&image.name, algorithms) {
-        Err(problem) if is_current => {
-            reader.warnings.push(format!("an entry of images matches nothing: {}", problem.message));
-            Name::Invalid
-        }
-        name => name?,
-    };
+    let name = Name::new(&image.name).unwrap_or_else(|problem| {
+        reader.warnings.push(format!("an entry of images matches nothing: {}", problem.message));
+        Name::Invalid
+    });
     let update = Update { image, name };
     for resource in map.list.iter_mut().filter(|resource| resource.id.gvk.kind != "CustomResourceDefinition") {
         update.walk(&mut resource.node)?;
@@ -108,47 +102,31 @@ impl Update<'_> {
     }
 }
 
-/// The digest algorithms that a matching image may have.
-#[derive(Clone, Copy)]
-enum Algorithms {
-    Sha256,
-    Any,
-}
+/// The pattern of the digest algorithms that a matching image may have.
+const ALGORITHM: &str = "[a-zA-Z0-9]+([.+_-][a-zA-Z0-9]+)*";
 
-impl Algorithms {
-    const fn pattern(self) -> &'static str {
-        match self {
-            Self::Sha256 => "sha256",
-            Self::Any => "[a-zA-Z0-9]+([.+_-][a-zA-Z0-9]+)*",
-        }
-    }
-
-    /// Returns whether `algorithm` matches [`Self::pattern`].
-    fn contains(self, algorithm: &str) -> bool {
-        let is_word = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        match self {
-            Self::Sha256 => algorithm == "sha256",
-            Self::Any => algorithm.split(['.', '+', '_', '-']).all(is_word),
-        }
-    }
+/// Returns whether `text` matches [`ALGORITHM`].
+fn is_algorithm(text: &str) -> bool {
+    let is_word = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    text.split(['.', '+', '_', '-']).all(is_word)
 }
 
 /// A matcher for the `name` of an `images` entry. Kustomize treats it as a regular expression, although users rarely
 /// intend that.
 enum Name<'i> {
     /// A name whose only special characters are dots, which match any character.
-    Plain(&'i str, Algorithms),
+    Plain(&'i str),
     Regex(Regex),
     Invalid,
 }
 
 impl<'i> Name<'i> {
-    fn new(name: &'i str, algorithms: Algorithms) -> Result<Self, Problem> {
+    fn new(name: &'i str) -> Result<Self, Problem> {
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'/' | b':' | b'.' | b'@');
         if name.bytes().all(plain) {
-            return Ok(Self::Plain(name, algorithms));
+            return Ok(Self::Plain(name));
         }
-        let whole = format!("^{name}(:[a-zA-Z0-9_.{{}}-]*)?(@{}:[a-zA-Z0-9_.{{}}-]*)?$", algorithms.pattern());
+        let whole = format!("^{name}(:[a-zA-Z0-9_.{{}}-]*)?(@{ALGORITHM}:[a-zA-Z0-9_.{{}}-]*)?$");
         pattern::compile(&whole, name).map(Self::Regex).map_err(|problem| problem.in_field("images"))
     }
 
@@ -156,25 +134,25 @@ impl<'i> Name<'i> {
         match self {
             Self::Regex(regex) => regex.is_match(text),
             Self::Invalid => false,
-            Self::Plain(name, algorithms) => {
+            Self::Plain(name) => {
                 let mut rest = text.chars();
                 let same = name
                     .chars()
                     .all(|wanted| rest.next().is_some_and(|found| found == wanted || (wanted == '.' && found != '\n')));
-                same && is_tag_and_digest(rest.as_str(), *algorithms)
+                same && is_tag_and_digest(rest.as_str())
             }
         }
     }
 }
 
 /// Returns whether `text` matches `(:[a-zA-Z0-9_.{}-]*)?(@ALGORITHM:[a-zA-Z0-9_.{}-]*)?`.
-fn is_tag_and_digest(text: &str, algorithms: Algorithms) -> bool {
+fn is_tag_and_digest(text: &str) -> bool {
     let legal = |text: &str| {
         text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'{' | b'}' | b'-'))
     };
     let is_tag = |tag: &str| tag.is_empty() || tag.strip_prefix(':').is_some_and(legal);
     let Some((tag, digest)) = text.split_once('@') else { return is_tag(text) };
-    is_tag(tag) && digest.split_once(':').is_some_and(|(algorithm, hash)| algorithms.contains(algorithm) && legal(hash))
+    is_tag(tag) && digest.split_once(':').is_some_and(|(algorithm, hash)| is_algorithm(algorithm) && legal(hash))
 }
 
 /// Splits an image reference into name, tag and digest. A colon before the first slash belongs to a registry port.

@@ -6,7 +6,6 @@ use windlass_formats::{
 };
 
 use crate::{
-    corrections::Correction,
     error::Problem,
     kustomize::{
         build_annotations::ORIGIN,
@@ -154,7 +153,7 @@ fn apply_json(
     reader: &mut Reader<'_>,
 ) -> Result<(), Problem> {
     resource.ensure_annotations()?;
-    let mut value = json_value::of(std::mem::replace(&mut resource.node, Node::null()), reader.corrections)
+    let mut value = json_value::of(std::mem::replace(&mut resource.node, Node::null()))
         .map_err(|error| Problem::object(error.kind.to_string()).at_line(error.line))?;
     if let Some(annotations) = value.pointer_mut("/metadata/annotations")
         && annotations.is_null()
@@ -164,7 +163,7 @@ fn apply_json(
     }
     // Kustomize stores the origin in an annotation, which the patch can remove or replace.
     let origin_path = ["metadata", "annotations", ORIGIN];
-    let is_lent = reader.corrections.has(Correction::BuildMetadata) && json::at(&value, &origin_path).is_none();
+    let is_lent = json::at(&value, &origin_path).is_none();
     let lent = resource.origin.as_ref().filter(|_| is_lent).map(|origin| origin.to_yaml());
     if let Some(origin) = &lent {
         json::set(&mut value, &origin_path, origin.as_str().into());
