@@ -71,7 +71,8 @@ impl Fitness {
         let (node, majority, applied) = (raft.identity().node, raft.majority(), self.applied());
         let can_serve = majority == Majority::Confirmed && self.sealer.key_id().is_ok();
         let key_files = self.key_files(&state, node);
-        let (voters, is_leader) = (raft.status().borrow().voters.keys().copied().collect(), self.replica.is_leader());
+        let is_leader = self.replica.is_leader();
+        let voters = raft.status().borrow().voters.keys().copied().collect();
         let observations = self.observations();
         let led_for = observations.leading_since.map(|since| self.uptime().since(since)).unwrap_or_default();
         let member = |(node, _)| Some((node, observations.members.get(&node)?.1.clone()));
