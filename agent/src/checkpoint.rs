@@ -632,9 +632,13 @@ fn resume_key(application: &NamespacedName, uid: &str) -> String {
 
 /// Encodes a record. An upgrade that fails restarts the earlier binary, so that must be able to read it if possible.
 fn encode<T: Serialize + DeserializeOwned>(record: &T) -> Result<Vec<u8>, CheckpointError> {
-    Layout::oldest_for(record).and_then(|layout| layout.encode(record, RECORD_BYTES_MAX)).map_err(|error| {
-        CheckpointError::Damaged { record: "a new checkpoint record".to_owned(), reason: error.to_string() }
-    })
+    Layout::oldest_for(record)
+        .and_then(|layout| layout.encode(record, RECORD_BYTES_MAX))
+        .map_err(|error| unencodable(&error))
+}
+
+fn unencodable(error: &codec::CodecError) -> CheckpointError {
+    CheckpointError::Damaged { record: "a new checkpoint record".to_owned(), reason: error.to_string() }
 }
 
 fn decode<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<T, CheckpointError> {

@@ -361,6 +361,8 @@ pub enum ClusterError {
         message: String,
         /// The delay that the server requested before a retry.
         pause: Duration,
+        /// Whether the agent's own write gate has answered in place of the server.
+        is_withheld: bool,
     },
     /// The cluster does not serve the type.
     #[error("no matches for kind \"{kind}\" in version \"{api_version}\"")]
@@ -394,6 +396,11 @@ pub enum ClusterError {
 const CREDENTIAL_PLUGIN_FAILED: &str = "CredentialPluginFailed";
 
 impl ClusterError {
+    /// Returns whether the request did not reach the API server, or was withheld by the agent's own write gate.
+    pub(crate) fn is_unsent(&self) -> bool {
+        matches!(self, Self::Unreachable(_) | Self::Busy { is_withheld: true, .. })
+    }
+
     /// Returns the HTTP status code, or 0 if there was no usable response.
     #[must_use]
     pub const fn code(&self) -> u16 {

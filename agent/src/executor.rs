@@ -16,7 +16,6 @@ mod loading;
 mod local_hold;
 mod memory;
 pub(crate) mod merge;
-mod older_hubs;
 mod orphans;
 pub(crate) mod perform;
 mod probe;
@@ -488,7 +487,6 @@ impl Executor {
         if rules.orphans != self.rules.orphans {
             self.orphans.due = Millis(0);
         }
-        self.await_recovered_receivers(&rules);
         self.replace_rules(rules);
         self.timetables_cover = Range::default();
         if is_customized_otherwise {

@@ -21,6 +21,7 @@ use windlass_engine::{DeletionProgress, StatusView};
 use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{Digest, NamespacedName, ReceiptSeq},
+    status::blocker::{Blocker, Reason},
     status::{HealthStatus, SyncStatus},
 };
 use windlass_protocol::{
@@ -105,15 +106,14 @@ impl Entry {
     }
 }
 
-/// Returns whether a status has the condition `SyncPending`.
+/// Returns whether a due sync waits.
 fn is_pending(view: &StatusView) -> bool {
-    view.conditions.iter().any(|condition| condition.kind == windlass_model::status::conditions::SYNC_PENDING)
+    view.blockers.iter().any(Blocker::delays_sync)
 }
 
-/// Returns the message of a status's condition `RolledBackAtSite`.
+/// Returns the message of a rollback at the site.
 fn site_rollback(view: &StatusView) -> Option<&str> {
-    let kind = windlass_model::status::conditions::ROLLED_BACK_AT_SITE;
-    view.conditions.iter().find(|condition| condition.kind == kind).map(|condition| condition.message.as_str())
+    view.blockers.iter().find(|it| it.reason == Reason::RolledBackAtSite).map(|it| it.message.as_str())
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -472,7 +472,8 @@ fn is_transient(report: &AssignmentReceipt) -> bool {
 fn is_blank(view: &StatusView) -> bool {
     view.sync == SyncStatus::Unknown
         && view.operation.is_none()
-        && view.conditions.is_empty()
+        && view.warnings.is_empty()
+        && view.blockers.is_empty()
         && view.sync_result.is_empty()
 }
 

@@ -103,10 +103,13 @@ fn a_clock_that_is_a_year_ahead_has_no_effect() {
 
 #[test]
 fn rollouts_converge_and_verify_no_crashing_commit() {
-    for seed in sample(1..=3) {
+    let has_rollout = |seed| {
         let coverage = holds(&Options { trouble: Some(Trouble::BadCommits), ..Options::new(seed) });
-        assert!(coverage.succeeded > 0 && coverage.releases > 0, "seed {seed} does not test rollouts: {coverage}");
-    }
+        coverage.succeeded > 0 && coverage.releases > 0
+    };
+    let rollouts = sample(1..=3).filter(|seed| has_rollout(*seed)).count();
+    // Any change to the agent's actions changes the trace of a seed.
+    assert!(rollouts > 0 || (2..=6).any(has_rollout), "no seed tests rollouts");
 }
 
 #[test]

@@ -179,6 +179,8 @@ fn change(name: &str, cluster: &str, target: BundleRef) -> TargetChange {
         target: Some(target),
         policy: AssignmentPolicy { automated, ..AssignmentPolicy::default() },
         conditions: Vec::new(),
+        blockers: Vec::new(),
+        notes: Default::default(),
         source_type: "Kustomize".to_owned(),
         images: vec![format!("registry.example/{name}:1")],
     }

@@ -21,14 +21,7 @@ use windlass_airgap::export::{
     BlobEntry, ExportOrder, ExportRequest, FORMAT_VERSION, Frame, INDEX_BYTES_MAX, PackError, SiteIndex, reads_format,
 };
 use windlass_decide::{
-    agents::{
-        agent_upgrade, desired,
-        rules::{
-            CommonRules,
-            older_agents::{AssignmentDelivery, SignatureRestrictions},
-        },
-        site_description,
-    },
+    agents::{agent_upgrade, desired, rules::CommonRules, site_description},
     planner,
 };
 use windlass_encryption::Recipient;
@@ -36,9 +29,8 @@ use windlass_formats::json;
 use windlass_hub_api::BackendError;
 use windlass_hub_core::{
     Command, ObjectKey, State,
-    air_gap::{AirGapCommand, DeliveryChange, IN_TRANSIT_MAX},
+    air_gap::{DeliveryChange, IN_TRANSIT_MAX},
     deletions::DeletionCommand,
-    feature::Feature,
 };
 use windlass_hub_state::{blobs::Bundles, calendar, replica::Replica, trust::Trust};
 use windlass_model::{
@@ -143,10 +135,9 @@ impl Exporter {
                 "cluster {name:?} is not air-gapped: run `windlass cluster set {name} --air-gapped` first"
             )));
         }
-        let mut parts = desired::delta_with_deletions(&state, &uid, Epoch::ZERO, Generation::ZERO);
-        let missing = agent_upgrade::missing_for_manifests(&state, name);
-        let others = planner::awaiting_site_values(&state, &uid);
-        agent_upgrade::withhold_from_export(&state, &uid, &missing, &others, &mut parts);
+        let mut parts = desired::delta(&state, &uid, Epoch::ZERO, Generation::ZERO);
+        let awaiting_values = planner::awaiting_site_values(&state, &uid);
+        agent_upgrade::withhold_from_export(&state, &uid, &awaiting_values, &mut parts);
         let assignments: Vec<Assignment> =
             parts.iter_mut().flat_map(|part| std::mem::take(&mut part.assignments)).collect();
         let desired = Delta { assignments, ..parts.pop().unwrap_or_default() };
@@ -163,7 +154,7 @@ impl Exporter {
     ) -> Result<PreparedExport, BackendError> {
         let checked = self.prepare(by, self.site(name).await?, request.clone()).await?;
         let ExportedSite { state, uid, .. } = &checked.site;
-        if !state.has(Feature::DeletionRecords) || state.due_deletions(uid).next().is_none() {
+        if state.due_deletions(uid).next().is_none() || agent_upgrade::is_unsupported(state, uid) {
             return Ok(checked);
         }
         self.replica.propose(by.0, by.1, Vec::new(), DeletionCommand::Export { cluster: uid.clone() }.into()).await?;
@@ -208,7 +199,6 @@ impl Exporter {
             needed.into_values().partition(|blob| !request.full && is_confirmed(blob));
         let recipient = carried.iter().any(|blob| blob.is_secret).then(|| site.recipient()).transpose()?;
         let rules = CommonRules::new(state).document(state, &site.uid, calendar::moment(state));
-        let rules = rules.and_then(|rules| site.signature_restrictions().add_to(rules));
         let mut rules = rules.map_err(|error| BackendError::Invalid(error.to_string()))?;
         // An agent that has lost its checkpoint can import only an export that omits nothing.
         if omitted.is_empty() {
@@ -232,7 +222,7 @@ impl Exporter {
             omitted: omitted.iter().map(|blob| blob.digest).collect(),
             images: request.images,
             agent_binary: request.agent_binary,
-            history: state.has(Feature::Holds).then(|| history.map(|it| it.marks.clone()).unwrap_or_default()),
+            history: Some(history.map(|it| it.marks.clone()).unwrap_or_default()),
         };
         Ok(PreparedExport { site, index, carried, recipient, by: (subject.to_owned(), source.to_owned()) })
     }
@@ -306,11 +296,6 @@ impl Exporter {
 }
 
 impl ExportedSite {
-    fn signature_restrictions(&self) -> SignatureRestrictions {
-        let missing = agent_upgrade::missing_for_manifests(&self.state, &self.name);
-        SignatureRestrictions::of(&self.state, &self.uid, &missing, AssignmentDelivery::Export(&self.desired))
-    }
-
     /// Returns the bundle that the site last reported as applied for an Application.
     fn reported_bundle(&self, assignment: &Assignment) -> Option<Digest> {
         self.state.on_agent(&assignment.application)?.receipt.as_ref()?.applied
@@ -319,9 +304,6 @@ impl ExportedSite {
     /// Returns the command that records an export.
     fn export_command(&self, index: &SiteIndex) -> Result<Command, BackendError> {
         let (state, generation) = (&self.state, self.desired.to);
-        if !state.has(Feature::SiteDeliveries) {
-            return Ok(AirGapCommand::Exported { cluster: self.uid.clone(), generation }.into());
-        }
         let description = site_description::describe(&CommonRules::new(state), state, &self.uid, &index.roots);
         let releases = self.desired.assignments.iter().filter_map(|assignment| {
             let released =

@@ -45,7 +45,7 @@ use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::ApplicationSource,
     sources,
-    status::conditions,
+    status::blocker::Reason,
 };
 use windlass_protocol::ask::AskError;
 use windlass_source::{
@@ -282,9 +282,8 @@ impl Backend for NodeBackend {
             // `rendering` has a lease that protects the bundle from garbage collection until it is read.
             let rendering = rendering.map_err(|refused| BackendError::Invalid(refused.problems.join("; ")))?;
             let finished = render.finish(Ok(rendering.observed.clone()));
-            let errors =
-                finished.conditions.iter().filter(|condition| condition.kind == conditions::INVALID_SPEC_ERROR);
-            let errors: Vec<&str> = errors.map(|condition| condition.message.as_str()).collect();
+            let errors = finished.blockers.iter().filter(|blocker| blocker.reason == Reason::InvalidSpec);
+            let errors: Vec<&str> = errors.map(|blocker| blocker.message.as_str()).collect();
             if !errors.is_empty() && !application.pointer("/spec/project").is_none_or(|project| project == "") {
                 return Err(BackendError::Invalid(errors.join("; ")));
             }

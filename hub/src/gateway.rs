@@ -45,7 +45,6 @@ use self::{
     rules::RulesCache,
     too_old::TooOldLog,
 };
-use crate::older_agents::encrypted_bundles::EncryptedBundles;
 
 /// The QUIC close code that the hub uses when it ends a session.
 pub(crate) const CLOSE_SESSION: CloseCode = CloseCode(CloseCode::FIRST_FREE);
@@ -62,7 +61,6 @@ pub struct Gateway {
     pub replica: Replica,
     pub trust: Arc<Trust>,
     pub bundles: Bundles,
-    encrypted: EncryptedBundles,
     pub registry: Arc<Registry>,
     /// This hub's node id.
     pub node: u64,
@@ -94,7 +92,6 @@ impl Gateway {
             replica,
             trust,
             bundles,
-            encrypted: EncryptedBundles::default(),
             registry,
             node,
             hubs: hubs.into(),

@@ -66,7 +66,6 @@ pub mod init;
 mod metrics;
 pub mod node;
 mod notifications;
-mod older_agents;
 mod recovery;
 mod secret_mirror;
 mod stop;

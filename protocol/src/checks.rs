@@ -86,6 +86,15 @@ impl ReleasedForm for CheckDefinition {
 
 windlass_formats::serde_with_released_form!(CheckDefinition);
 
+/// Writes the checks of a rules document. Agents of 0.4.0 read the template of a Job only from the path.
+pub(crate) fn serialize_for_agents<S: serde::Serializer>(
+    lists: &std::collections::BTreeMap<String, Vec<CheckDefinition>>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let released = |list: &[CheckDefinition]| Vec::from_iter(list.iter().map(ReleasedForm::to_released));
+    serializer.collect_map(lists.iter().map(|(key, list)| (key, released(list))))
+}
+
 /// The checks that an agent must run for one Application.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -18,38 +18,10 @@ pub const AGENT_SOFTWARE: &str = concat!("windlass-agent/", env!("CARGO_PKG_VERS
 pub const HUB_SOFTWARE: &str = concat!("windlass-hub/", env!("CARGO_PKG_VERSION"));
 
 /// The names that peers of 0.4.0 look for in a hello. This build tests none of them, so the list never grows.
-const CAPABILITIES: [&str; 30] = [
-    "ask",
-    "ask-scope",
-    "ended",
-    "checks",
-    "release-health",
-    "complete-check-results",
-    "time",
-    "dismissal",
-    "observe",
-    "ask-mirror",
-    "ask-named-secrets",
-    "ask-search",
-    "ask-predict",
-    "ask-terminal",
-    "dependencies",
-    "sops",
-    "user-rollbacks",
-    "wave-operations",
-    "argo-cd-components",
-    "job-checks",
-    "cluster-values",
-    "secret-references",
-    "confirm-connection",
-    "sync-timeout",
-    "zstd-messages",
-    "bandwidth",
-    "fetch",
-    "site-actions",
-    "attached",
-    "all-apis",
-];
+const CAPABILITIES: &str = "ask ask-scope ended checks release-health complete-check-results time dismissal observe \
+    ask-mirror ask-named-secrets ask-search ask-predict ask-terminal dependencies sops user-rollbacks \
+    wave-operations argo-cd-components job-checks cluster-values secret-references confirm-connection sync-timeout \
+    zstd-messages bandwidth fetch site-actions attached all-apis";
 /// The keys that hubs of 0.4.0 look for in an agent's facts, in the same way.
 const CAPABILITY_FACTS: [&str; 2] = ["supportsFreeze", "supportsVerifiedReleases"];
 /// The number of characters that are kept of a peer's `software`.
@@ -61,7 +33,7 @@ pub fn hello(software: &str) -> Hello {
     Hello {
         version_min: PROTOCOL_VERSION_MIN,
         version_max: PROTOCOL_VERSION,
-        capabilities: CAPABILITIES.map(str::to_owned).into(),
+        capabilities: CAPABILITIES.split(' ').map(str::to_owned).collect(),
         software: software.to_owned(),
     }
 }

@@ -24,7 +24,6 @@
 //! | whether a hub knows an agent's history, and which rules an agent keeps during a hold | `message/history.rs`, `rules/held.rs` |
 //! | which edits of a spec let an agent write or delete more | `sync_rules.rs` |
 
-pub mod agent_feature;
 pub mod ask;
 pub mod bandwidth;
 pub mod checks;

@@ -496,9 +496,9 @@ pub struct Detail {
     /// The message of that operation, if the status report has shortened it. Agents before 0.4.0 omit it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sync_message: Option<LongMessage>,
-    /// The entries of `status.conditions` that the agent detected.
+    /// The warnings that the agent detected. Call [`Self::separated`] first, because agents of 0.4.0 list waits here too.
     pub conditions: Vec<windlass_model::status::Condition>,
-    /// The entries of `status.blockers` that the agent detected. Agents before 0.3.0 report only conditions.
+    /// The waits and failures that the agent detected.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub blockers: Vec<windlass_model::status::blocker::Blocker>,
     /// The images of the live resources, for `status.summary.images`. Older agents omit it.
@@ -506,6 +506,15 @@ pub struct Detail {
     pub images: Option<Vec<String>>,
     #[serde(skip_serializing_if = "ComparisonState::is_empty")]
     pub comparison: ComparisonState,
+}
+
+impl Detail {
+    /// Returns the report with only warnings in `conditions`.
+    #[must_use]
+    pub fn separated(mut self) -> Self {
+        windlass_model::older_peers::separate_blockers(&mut self.blockers, &mut self.conditions);
+        self
+    }
 }
 
 /// An operation's message that does not fit into a status report.

@@ -7,6 +7,7 @@
 
 mod deletion_waits;
 mod held;
+mod retired_fields;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,6 +29,7 @@ use windlass_model::{
 pub use self::{
     deletion_waits::{DeletionWaits, KeptResources},
     held::HoldRules,
+    retired_fields::deserialize_stored,
 };
 use crate::{
     checks::{AssignedChecks, CheckDefinition, CheckLimits},
@@ -42,10 +44,6 @@ pub const RULES_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// An Application has only one of the two, so that 1,000 Applications fit into a document.
 pub const ORIGIN_TEXT_BYTES_MAX: usize = 70;
 
-/// The key in `status.facts` of a Cluster whose agent obeys [`ApplicationRules::freeze`]. It is not a capability, because
-/// the agent of an air-gapped cluster sends no hello.
-pub const FREEZE_FACT: &str = "supportsFreeze";
-
 /// The settings and per-Application rules that the agent of one cluster must follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -57,23 +55,14 @@ pub struct ClusterRules {
     /// `namespace/name`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub applications: BTreeMap<String, ApplicationRules>,
-    /// The current permissions of each project that has an Application being deleted or a newcomer, keyed by project name.
+    /// The current permissions of each project that has an Application being deleted or about to arrive, keyed by project name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub projects: BTreeMap<String, Permitted>,
-    /// The resources that deleted Applications keep for a receiver. It is set during every deletion, except by a hub
-    /// before 0.4.0.
+    /// The resources that deleted Applications keep for a receiver. It is set while the cluster has a tombstone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deletion_waits: Option<DeletionWaits>,
-    /// The Applications that are about to arrive on this cluster during a deletion, with their destination namespaces.
-    /// They may take over resources that would otherwise be deleted. Each is listed until the agent first reports on
-    /// it. [`Self::deletion_waits`] replaces this field.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub newcomers: BTreeMap<String, String>,
-    /// The key in [`Self::projects`] of each newcomer that may not deploy every cluster-scoped kind.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub newcomer_projects: BTreeMap<String, String>,
     /// The lists of rollout checks, keyed by the name that [`ApplicationRules::asked`] refers to.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", serialize_with = "crate::checks::serialize_for_agents")]
     pub checks: BTreeMap<String, Vec<CheckDefinition>>,
     /// The settings of the projects that monitor orphaned resources, keyed by project name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -122,9 +111,6 @@ pub struct ApplicationRules {
     /// Whether reconciliation is skipped entirely: no comparison, sync, self-heal, prune or deletion.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub skip_reconcile: bool,
-    /// Whether `skip_reconcile` is set only to stop agents that lack observe mode. [`ClusterRules::of`] clears both.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub skips_in_older_agents: bool,
     /// Whether the agent must not change any resource, filled in from [`ClusterRules::observes`].
     #[serde(skip)]
     pub observes: bool,
@@ -149,13 +135,6 @@ pub struct ApplicationRules {
     /// The lowest ID of a requested sync whose own bundle has passed the project's current signature requirement.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_verified_operation: Option<OperationId>,
-    /// The name of another Application from the same repository whose desired resources are unknown. Resources that
-    /// disappear from this Application may have moved to that one.
-    #[serde(rename = "unreadBeside", skip_serializing_if = "String::is_empty")]
-    pub unknown_sibling: String,
-    /// Whether the hub decides if prunes wait for `unknown_sibling`. A hub before 0.3.0 leaves that to the agent.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub hub_awaits_sibling: bool,
     /// The time at which a user approved deletions that require confirmation. For an Application that is being deleted,
     /// it is set only if the approval came after the deletion request.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -215,13 +194,9 @@ pub struct ApplicationRules {
     /// set together with `is_evaluating_receiver`.
     #[serde(rename = "repair", skip_serializing_if = "std::ops::Not::not")]
     pub awaits_repair: bool,
-    /// Whether a prune that waits for a receiver leaves the Application Synced. A hub before 0.4.0 would conclude that
-    /// the prune is done, and end the wait.
+    /// Whether a prune that waits for a receiver leaves the Application Synced. It does not at an air-gapped site.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stays_synced: bool,
-    /// Whether `keeps_data` is set only for agents that lack `has_pending_prune`. [`ClusterRules::of`] clears both.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub keeps_data_in_older_agents: bool,
     /// The approval with which a rollout released the running version. It is part of the cause of deletions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub approved_release: Option<Box<ApprovedRelease>>,
@@ -270,9 +245,6 @@ pub struct FreezeRules {
     /// Whether a user has deleted the Application during the freeze.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub permits_deletion: bool,
-    /// Whether `skip_reconcile` is set only for agents that ignore these rules. [`ClusterRules::of`] clears both.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub stops_older_agents: bool,
 }
 
 /// A bundle that a rollout released after an approval.
@@ -437,24 +409,6 @@ pub struct RulesTooLarge {
     size: usize,
 }
 
-impl ApplicationRules {
-    /// Returns whether a user has stopped the reconciliation. `skip_reconcile` is also set to stop older agents.
-    #[must_use]
-    pub fn is_paused(&self) -> bool {
-        self.skip_reconcile
-            && !self.skips_in_older_agents
-            && self.freeze.is_none_or(|freeze| !freeze.stops_older_agents)
-    }
-
-    /// Stops the reconciliation in agents of every version.
-    pub const fn pause(&mut self) {
-        (self.skip_reconcile, self.skips_in_older_agents) = (true, false);
-        if let Some(freeze) = &mut self.freeze {
-            freeze.stops_older_agents = false;
-        }
-    }
-}
-
 impl ClusterRules {
     /// Returns the rules for the Application with this name and UID, or the defaults if there are none.
     #[must_use]
@@ -466,13 +420,7 @@ impl ClusterRules {
         ApplicationRules {
             job_checks: checks.into_iter().flatten().filter(|check| check.job().is_some()).cloned().collect(),
             permitted: self.projects.get(&rules.project).cloned(),
-            freeze: rules.freeze.map(|freeze| FreezeRules { stops_older_agents: false, ..freeze }),
-            skip_reconcile: is_paused || rules.is_paused(),
-            skips_in_older_agents: false,
-            keeps_data: rules.keeps_data && !rules.keeps_data_in_older_agents,
-            keeps_data_in_older_agents: false,
-            has_pending_prune: rules.has_pending_prune
-                || (!rules.unknown_sibling.is_empty() && !rules.hub_awaits_sibling),
+            skip_reconcile: is_paused || rules.skip_reconcile,
             observes: self.observes,
             argo_cd_namespace: self.argo_cd_namespace.clone(),
             sync_timeout: self.sync_timeout,
@@ -516,7 +464,8 @@ impl RulesDocument {
     /// # Errors
     /// Fails if the content is not JSON or a field has the wrong type.
     pub fn rules(&self) -> Result<ClusterRules, serde_json::Error> {
-        serde_json::from_slice(&self.content)
+        let retired: retired_fields::RetiredFields = serde_json::from_slice(&self.content)?;
+        Ok(retired.convert(serde_json::from_slice(&self.content)?))
     }
 }
 
@@ -529,7 +478,7 @@ mod tests {
     /// An unknown field is ignored, so an agent of another version would silently lose a rule with a changed name.
     #[test]
     fn wire_names_that_differ_from_the_rust_names_are_kept() {
-        let sent = serde_json::json!({"uid": "u", "held": true, "unread": true, "unreadBeside": "a/b", "wayBack": Digest::of(b"")});
+        let sent = serde_json::json!({"uid": "u", "held": true, "unread": true, "wayBack": Digest::of(b"")});
         let rules = ApplicationRules::deserialize(&sent).unwrap();
         assert!(rules.is_in_undelete_period && rules.has_render_failure && !rules.is_held);
         assert_eq!(serde_json::to_value(rules).unwrap(), sent);
@@ -549,16 +498,6 @@ mod tests {
     }
 
     #[test]
-    fn data_waits_for_a_broken_sibling_that_an_older_hub_leaves_to_the_agent() {
-        for hub_awaits_sibling in [false, true] {
-            let (uid, unknown_sibling) = ("u".to_owned(), "argocd/broken".to_owned());
-            let own = ApplicationRules { uid, unknown_sibling, hub_awaits_sibling, ..ApplicationRules::default() };
-            let rules = ClusterRules { applications: [("argocd/shop".to_owned(), own)].into(), ..Default::default() };
-            assert_eq!(rules.of(&NamespacedName::new("argocd", "shop"), "u").has_pending_prune, !hub_awaits_sibling);
-        }
-    }
-
-    #[test]
     fn empty_rules_encode_to_the_default_document() {
         assert_eq!(ClusterRules::default().document().unwrap(), RulesDocument::default());
     }
@@ -571,7 +510,7 @@ mod tests {
     }
 
     /// Returns the largest rules of an Application on a connected cluster.
-    fn largest_rules(name: &str, is_deleting: bool) -> ApplicationRules {
+    fn largest_rules(is_deleting: bool) -> ApplicationRules {
         let (text, bundle) = (|| "t".repeat(ORIGIN_TEXT_BYTES_MAX), Digest::of(b""));
         let approval = || StepApproval { user: text(), rollout: text(), step: text() };
         let origin = DeletionOrigin { user: text(), owner: text(), revision: text(), approval: Some(approval()) };
@@ -579,7 +518,6 @@ mod tests {
         ApplicationRules {
             uid: "u".repeat(36),
             skip_reconcile: true,
-            skips_in_older_agents: true,
             observes: true,
             is_held: true,
             is_in_undelete_period: true,
@@ -587,7 +525,6 @@ mod tests {
             unverified: true,
             verified_release: (!is_deleting).then_some(bundle),
             first_verified_operation: (!is_deleting).then_some(OperationId(u64::MAX)),
-            unknown_sibling: name.to_owned(),
             deletion_approved: Some(Millis(u64::MAX)),
             windows: None,
             acts_as: Some(SyncIdentity::User("u".repeat(320))),
@@ -606,8 +543,6 @@ mod tests {
             is_evaluating_receiver: !is_deleting,
             awaits_repair: false,
             stays_synced: !is_deleting,
-            hub_awaits_sibling: true,
-            keeps_data_in_older_agents: true,
             approved_release: (!is_deleting).then(|| Box::new(ApprovedRelease { bundle, approval: approval() })),
             deletion_origin: is_deleting.then(|| Box::new(origin)),
             min_ready: Some(Millis(u64::MAX)),
@@ -625,7 +560,6 @@ mod tests {
                 ordinal: Ordinal(u64::MAX),
                 operation: OperationId(u64::MAX),
                 permits_deletion: true,
-                stops_older_agents: true,
             }),
         }
     }
@@ -642,7 +576,7 @@ mod tests {
             let count = if is_site { 600 } else { 1_000 };
             for number in 0..count {
                 let name = format!("{}/{number:0>253}", "n".repeat(63));
-                let mut own = largest_rules(&name, is_deleting);
+                let mut own = largest_rules(is_deleting);
                 if is_site {
                     own.confirmation = None;
                     own.check_limits = (0..10).map(|check| (format!("{check:0>63}"), limits.clone())).collect();

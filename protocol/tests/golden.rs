@@ -118,6 +118,7 @@ fn receipt() -> Receipt {
             started_at: Millis(1_000),
             finished_at: None,
             retries: 1,
+            code: None,
         }),
         detail: Some(Digest([4; 32])),
         observed_at: Millis(2_000),
@@ -279,7 +280,8 @@ fn added(lines: &mut Lines) {
         );
     }
     let (health, new_health) = (HealthStatus::Degraded, HealthStatus::Healthy);
-    let release = ReleaseHealth { health, worst_health: health, new_health, message: text("why") };
+    let release =
+        ReleaseHealth { health, worst_health: health, new_health, message: text("why"), is_unconfirmed: false };
     let receipt = Receipt::of(receipt().assignment().cloned().expect("it is of an assignment"), Some(release));
     lines.add("receipts.v2", &ReceiptUpload::Receipts { receipts: vec![(ReceiptSeq(1), receipt)] });
     lines.add("hub.time", &HubControl::Time { now: Millis(2_000) });

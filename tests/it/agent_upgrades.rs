@@ -4,8 +4,9 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
+use windlass_decide::agents::version_table::AGENT_VERSIONS;
 use windlass_formats::{json, yaml};
-use windlass_tests::{WAIT_DEADLINE, Workdir, scenario, wait_until};
+use windlass_tests::{Binaries, WAIT_DEADLINE, Workdir, scenario, wait_until};
 
 use crate::{
     airgap::{Centre, Plant, text},
@@ -62,6 +63,20 @@ async fn count_running(centre: &Centre, tag: &str) -> Result<usize> {
         count += usize::from(*images == json!([format!("{name}.example.com/agent:{tag}")]));
     }
     Ok(count)
+}
+
+#[test]
+fn the_agents_own_chart_needs_only_the_oldest_agent() -> Result<()> {
+    let (chart, cli) = (
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/charts/windlass-agent"),
+        Binaries::locate()?.path("windlass")?,
+    );
+    let rendered = output(&chart, text(&cli)?, &["helm", "template", "agent", ".", "--set", "hubs={hub:7443}"])?;
+    let documents = yaml::values(&rendered, &yaml::Options::default())?;
+    let manifests = Vec::from_iter(documents.into_iter().map(|document| document.value));
+    ensure!(manifests.iter().any(|manifest| manifest["kind"] == "Deployment"), "{manifests:?}");
+    ensure!(AGENT_VERSIONS.of_manifests(&manifests).is_none(), "an older agent could not upgrade itself");
+    Ok(())
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Generates the manual's references for kinds, conditions and blockers from the code, and tests that the pages are current.
 
 mod blockers;
+mod catalogue;
 mod conditions;
 mod kinds;
 
@@ -19,7 +20,7 @@ fn the_kinds_reference_is_current() -> Result<()> {
 
 #[test]
 fn the_conditions_reference_is_current() -> Result<()> {
-    let origin = "protocol/model/src/status/catalogue.rs and tests/it/reference/conditions.rs";
+    let origin = "tests/it/reference/catalogue.rs and tests/it/reference/conditions.rs";
     check_page("conditions.md", origin, &conditions::blocks())
 }
 

@@ -8,6 +8,7 @@ mod fixture;
 mod permissions;
 mod resuming;
 mod safeguards;
+mod upgrade_by_drive;
 mod waits;
 
 use std::{fs, path::Path, process::Command, sync::Arc, time::Duration};

@@ -5,10 +5,8 @@ mod cli;
 mod lost_edits;
 mod named_resources;
 mod no_writes;
-pub(crate) mod older_hub;
 mod parents;
 mod rendering;
-mod rollouts;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -61,12 +59,7 @@ fn an_agent_of_the_release_syncs_prunes_and_heals() -> Result<()> {
         site.look.until("configmaps", "shop", "kept", |_| Ok(())).await?;
 
         let facts = &fleet.hub.look.get("clusters", "", "east").await?["status"]["facts"];
-        // Expect here each `AgentFeature` that is newer than the release.
-        ensure!(
-            facts["agentVersion"].is_string()
-                && facts["missingFeatures"] == json!(["confirm-connection", "sync-timeout"]),
-            "{facts}"
-        );
+        ensure!(facts["agentVersion"].is_string(), "{facts}");
         Ok(())
     })
 }

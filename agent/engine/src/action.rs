@@ -287,13 +287,15 @@ pub struct Failure {
     pub pause: Millis,
     /// The safeguard that has refused a deletion.
     pub blocker: Option<Box<Blocker>>,
+    /// Whether the request did not reach the API server, so that the manifests cannot be the cause.
+    pub is_unsent: bool,
 }
 
 impl Failure {
     /// Returns a failure without a retry delay.
     #[must_use]
     pub fn new(reason: FailureReason, message: impl Into<String>) -> Self {
-        Self { reason, message: message.into(), pause: Millis(0), blocker: None }
+        Self { reason, message: message.into(), pause: Millis(0), blocker: None, is_unsent: false }
     }
 
     /// Returns the refusal of a deletion. A sync can finish without a prune, while any other deletion is retried.

@@ -21,7 +21,7 @@
 //! | which resources were already unhealthy | `sync/decision/baseline_health.rs` |
 //! | whether a sync starts or stops | `sync/operation/start.rs` |
 //! | which guards apply to a sync, a delayed prune or a Job check | `guards.rs`, from the facts of `sync/decision/permits.rs` |
-//! | what an observed cluster's agent does instead of syncing | `sync/operation/start/observe_mode.rs`; `hub/core/src/cluster_modes/observe.rs` stops older agents |
+//! | what an observed cluster's agent does instead of syncing | `sync/operation/start/observe_mode.rs` |
 //! | the order in which resources are applied | `order.rs`, `sync/operation/runner/run.rs` |
 //! | whether a resource is in sync | `sync/comparison/verdict.rs`, from the record in `applied.rs` and the fields that `diff.rs` finds |
 //! | which Application tracks an object | `tracking.rs` |

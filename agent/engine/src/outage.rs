@@ -2,7 +2,10 @@
 //! Unknown.
 
 use windlass_formats::time::Millis;
-use windlass_model::status::{Condition, HealthStatus, SyncStatus, conditions};
+use windlass_model::status::{
+    HealthStatus, SyncStatus,
+    blocker::{Blocker, Reason},
+};
 
 use crate::status::StatusView;
 
@@ -44,12 +47,11 @@ impl Outage {
     }
 }
 
-/// Sets the sync and health status to Unknown and adds `error` as a condition, because the cluster cannot be observed.
+/// Sets the sync and health status to Unknown and adds `error` as a blocker, because the cluster cannot be observed.
 pub fn mark_unobservable(view: &mut StatusView, error: &str) {
     (view.sync, view.health) = (SyncStatus::Unknown, HealthStatus::Unknown);
     error.clone_into(&mut view.message);
-    view.conditions.push(Condition::new(conditions::COMPARISON_ERROR, error));
-    view.conditions.sort();
+    view.blockers.push(Blocker::new(Reason::ComparisonFailed, error));
 }
 
 #[cfg(test)]

@@ -14,9 +14,9 @@ use windlass_model::{
     ids::{Digest, Epoch, OperationId, Ordinal},
     job_checks::JobOutcome,
     manifest::ResourceKey,
-    older_peers::OperationEnd,
     postponed::PostponedPrune,
     status::HealthStatus,
+    status::{OperationReason, SUPERSEDED, TERMINATED},
 };
 use windlass_protocol::message::{BundleRef, Cascade, Operation, OperationReport, SyncResultResource};
 
@@ -430,9 +430,19 @@ impl StopReason {
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
-            Self::Terminated => OperationEnd::Terminated.phrase(),
+            Self::Terminated => TERMINATED,
             Self::Requested => "superseded by a newly requested sync",
-            Self::Released => OperationEnd::Superseded.phrase(),
+            Self::Released => SUPERSEDED,
+        }
+    }
+
+    /// Returns the code of [that message](Self::as_str).
+    #[must_use]
+    pub const fn code(self) -> OperationReason {
+        match self {
+            Self::Terminated => OperationReason::Terminated,
+            Self::Requested => OperationReason::Other,
+            Self::Released => OperationReason::Superseded,
         }
     }
 }

@@ -9,7 +9,11 @@ use windlass_formats::json;
 use windlass_model::{
     manifest::{self, ResourceKey},
     permitted::{NotPermitted, Permitted},
-    status::{Condition, conditions},
+    status::{
+        Condition,
+        blocker::{Blocker, Reason},
+        conditions,
+    },
 };
 
 use crate::{
@@ -77,6 +81,8 @@ pub struct ResolvedBundle {
     pub defines: BTreeMap<GroupKind, Scope>,
     /// The warnings and errors found in the manifests.
     pub conditions: Vec<Condition>,
+    /// The failures of manifests that have no name.
+    pub blockers: Vec<Blocker>,
     /// The error for the first manifest that lacks an `apiVersion`, `kind` or name.
     pub unplaced: Option<String>,
     /// Whether the set of desired resources is fully known. Nothing may be pruned otherwise.
@@ -89,7 +95,7 @@ impl ResolvedBundle {
     fn add_nameless(&mut self, key: &ResourceKey) {
         let text =
             format!("manifest {key} has no apiVersion, kind or name; nothing is synced or pruned until it is fixed");
-        self.conditions.push(Condition::new(conditions::COMPARISON_ERROR, text.clone()));
+        self.blockers.push(Blocker::new(Reason::ComparisonFailed, text.clone()));
         self.unplaced.get_or_insert(text);
         self.complete = false;
     }
@@ -470,6 +476,7 @@ mod tests {
         assert_eq!(placed.items.len(), 1);
         assert!(!placed.complete);
         let kinds: Vec<_> = placed.conditions.iter().map(|condition| condition.kind.as_str()).collect();
-        assert_eq!(kinds, ["ComparisonError", "RepeatedResourceWarning"]);
+        assert_eq!(kinds, ["RepeatedResourceWarning"]);
+        assert_eq!(Vec::from_iter(placed.blockers.iter().map(|it| it.reason)), [Reason::ComparisonFailed]);
     }
 }

@@ -7,7 +7,10 @@ use std::borrow::Cow;
 use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{Digest, NamespacedName, Ordinal},
-    status::{Condition, DRY_RUN, HealthStatus, ResourceStatus, SyncStatus, blocker::Blocker, conditions},
+    status::{
+        Condition, DRY_RUN, HealthStatus, ResourceStatus, SyncStatus,
+        blocker::{Blocker, Reason, reported_conditions},
+    },
 };
 use windlass_protocol::message::{
     Assignment, AssignmentReceipt, ComparisonState, LongMessage, OPERATION_MESSAGE_MAX, OperationReport,
@@ -54,9 +57,9 @@ pub struct StatusView {
     pub resources: ResourceList<ResourceStatus>,
     /// The per-resource results of the running or most recent operation.
     pub sync_result: ResourceList<SyncResultResource>,
-    /// The Application's warnings and errors, sorted.
-    pub conditions: Vec<Condition>,
-    /// The reasons why a sync or a prune waits. Errors are only in `conditions`.
+    /// The findings that block nothing, sorted.
+    pub warnings: Vec<Condition>,
+    /// The waits and failures of the comparison, the sync and the prunes.
     pub blockers: Vec<Blocker>,
     /// The container images of the live resources, sorted.
     pub images: Vec<String>,
@@ -79,7 +82,7 @@ pub enum DeletionProgress {
 
 impl StatusView {
     /// Returns an Unknown status for an Application that is not being reconciled, with `reason` as its message and
-    /// condition.
+    /// blocker.
     #[must_use]
     pub fn unattended(assignment: &Assignment, reason: &str) -> Self {
         Self {
@@ -98,12 +101,18 @@ impl StatusView {
             ended: Vec::new(),
             resources: ResourceList::default(),
             sync_result: ResourceList::default(),
-            conditions: vec![Condition::new(conditions::COMPARISON_ERROR, reason)],
-            blockers: Vec::new(),
+            warnings: Vec::new(),
+            blockers: vec![Blocker::new(Reason::ComparisonFailed, reason)],
             images: Vec::new(),
             comparison: ComparisonState::default(),
             end: None,
         }
+    }
+
+    /// Returns the conditions under which users see the warnings and the blockers.
+    #[must_use]
+    pub fn conditions(&self) -> Vec<Condition> {
+        reported_conditions(&self.blockers, &self.warnings)
     }
 
     /// Replaces the operation with an earlier one that has not been reported. `reported` is the previous status report.
@@ -178,7 +187,7 @@ impl StatusView {
         if let Some(message) = self.long_message() {
             write_field(&mut json, r#","syncMessage":"#, &message)?;
         }
-        write_field(&mut json, r#","conditions":"#, &self.conditions)?;
+        write_field(&mut json, r#","conditions":"#, &self.warnings)?;
         if !self.blockers.is_empty() {
             write_field(&mut json, r#","blockers":"#, &self.blockers)?;
         }
@@ -238,7 +247,7 @@ fn truncate_message(text: &str) -> String {
         return format!("{head} … {remedy}");
     }
     let end: String = text.chars().skip(text.chars().count() - (room - head_chars)).collect();
-    // Keep a partial word that ends in a comma, because hubs match on `HOOK_STUCK`, which starts with that comma.
+    // Keep a partial word that ends in a comma, because clients match on `HOOK_STUCK`, which starts with that comma.
     let half = end.split_once(' ').filter(|(half, _)| !half.ends_with(','));
     format!("{head} … {}", half.map_or(&*end, |(_, whole)| whole))
 }

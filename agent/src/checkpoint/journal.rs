@@ -5,11 +5,15 @@ use windlass_airgap::export::ExportOrder;
 use windlass_formats::json::Json;
 use windlass_model::ids::NamespacedName;
 use windlass_protocol::{
+    codec::Layout,
     message::{Assignment, BundleRef},
     site_status::SiteAction,
 };
 
-use super::{Checkpoint, CheckpointError, StoredAssignment, StoredResume, assignment_key, encode, resume_key};
+use super::{
+    Checkpoint, CheckpointError, RECORD_BYTES_MAX, StoredAssignment, StoredResume, assignment_key, encode, resume_key,
+    unencodable,
+};
 
 const JOURNAL: &str = "report/journal-1";
 const ACTIONS: &str = "report/actions-1";
@@ -30,8 +34,10 @@ impl Checkpoint {
         self.read_or_default(JOURNAL)
     }
 
-    pub(crate) fn encode_journal<T: Serialize + DeserializeOwned>(journal: &T) -> Result<Vec<u8>, CheckpointError> {
-        encode(journal)
+    /// Encodes the journal without the codes of its status reports, which their messages also give. Every site has a
+    /// journal, and the earlier binary must be able to read it after a failed upgrade.
+    pub(crate) fn encode_journal<T: Serialize>(journal: &T) -> Result<Vec<u8>, CheckpointError> {
+        Layout::Positional.encode(journal, RECORD_BYTES_MAX).map_err(|error| unencodable(&error))
     }
 
     pub(crate) fn save_journal(&self, encoded: Vec<u8>) -> Result<(), CheckpointError> {

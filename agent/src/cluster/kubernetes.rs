@@ -463,7 +463,7 @@ fn refusal(head: &http::response::Parts, body: &[u8]) -> ClusterError {
     let header = head.headers.get(http::header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     let seconds = header.or_else(|| json::at(&status, &["details", "retryAfterSeconds"])?.as_u64()).unwrap_or(0);
     if seconds > 0 && (code == 429 || code >= 500) {
-        return ClusterError::Busy { code, message, pause: Duration::from_secs(seconds) };
+        return ClusterError::Busy { code, message, pause: Duration::from_secs(seconds), is_withheld: false };
     }
     ClusterError::Refused { code, reason: json::text(&status, &["reason"]).to_owned(), message }
 }
@@ -553,6 +553,7 @@ mod tests {
             assert_eq!(refusal(&head, body.as_bytes()), expected);
         };
         let busy = |code, message: &str, seconds| ClusterError::Busy {
+            is_withheld: false,
             code,
             message: message.into(),
             pause: Duration::from_secs(seconds),

@@ -5,7 +5,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use tokio::time::{Instant, sleep};
 use windlass_engine::sync::SiteRequest;
-use windlass_model::{ids::NamespacedName, manifest::ResourceKey, older_peers::OperationWait, status::OperationPhase};
+use windlass_model::{
+    ids::NamespacedName,
+    manifest::ResourceKey,
+    status::{OperationPhase, OperationReason},
+};
 
 use super::{
     rollback::{find, parse_timeout},
@@ -109,7 +113,7 @@ pub(super) async fn sync(args: SyncArgs, control: &mut Client) -> Result<String>
             return Ok(lines.collect::<Vec<_>>().join("\n"));
         } else if operation.phase.is_final() {
             bail!("the sync of {name} to {revision} failed: {message}");
-        } else if operation.awaited() == Some(OperationWait::PruneConfirmation) {
+        } else if operation.reason() == OperationReason::PruneConfirmation {
             bail!("the sync of {name} has not finished ({message}); run `windlass-agent confirm-prune {name}`");
         } else if started.elapsed() >= timeout {
             bail!("the sync of {name} has not finished within {} s, and continues: {message}", timeout.as_secs());

@@ -1,6 +1,6 @@
 //! Collects the cluster's facts for [`windlass_engine::may_delete`], and carries out or refuses the deletions that the reconcilers request.
 
-use std::{borrow::Cow, sync::Arc};
+use std::sync::Arc;
 
 use windlass_engine::{
     ActionId, Failure, FailureReason, GroupKind, Outcome, Packed, Propagation,
@@ -200,17 +200,26 @@ impl Executor {
         if let Some(since) = slot.ending_since
             && neighbours != Ok(Disposal::Untrack)
         {
-            let waits = match &self.rules.deletion_waits {
-                Some(waits) => Cow::Borrowed(waits),
-                None => Cow::Owned(self.waits_of_older_hub(key)),
-            };
-            let kept = waits.find(&key.1, object, &self.rules.projects);
-            has_unknown_receiver = kept.is_some_and(|kept| kept.include(is_data, self.clock.now().since(since)));
+            let waits = self.rules.deletion_waits.as_ref();
+            // Rules that were stored before the hub decided these waits do not permit the deletion of data.
+            let is_undecided = waits.is_none_or(|waits| waits.is_partial) && self.has_unknown_manifests();
+            let kept = waits.and_then(|waits| waits.find(&key.1, object, &self.rules.projects));
+            has_unknown_receiver = (is_undecided && is_data)
+                || kept.is_some_and(|kept| kept.include(is_data, self.clock.now().since(since)));
             is_kept_since_upgrade = may_own_data(object)
                 && slot.reconciler.is_ending_since_upgrade()
-                && waits.may_have_stopped_older_agent(&key.1);
+                && (is_undecided || waits.is_some_and(|waits| waits.may_have_stopped_older_agent(&key.1)));
         }
         ClusterFacts { is_data, has_unknown_receiver, is_kept_since_upgrade, neighbours, foreign_contents: None }
+    }
+
+    /// Returns whether an Application that stays has no manifests, or has failed to render.
+    fn has_unknown_manifests(&self) -> bool {
+        self.slots.iter().filter(|(_, slot)| !slot.ending).any(|((name, _), slot)| {
+            let (assignment, rules) = (slot.reconciler.assignment(), self.rules.applications.get(&name.to_string()));
+            (assignment.target.is_none() && assignment.released.is_none())
+                || rules.is_some_and(|it| it.has_render_failure)
+        })
     }
 
     fn disposal(&self, key: &Key, object: &ResourceKey) -> Result<Disposal, Obstacle> {

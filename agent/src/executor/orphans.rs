@@ -53,7 +53,7 @@ impl OrphanMonitor {
     pub(super) fn add_condition(&self, key: &Key, view: &mut StatusView) {
         if let Some(Orphans { count, .. }) = self.found.get(key).filter(|orphans| orphans.warns && orphans.count > 0) {
             let message = format!("Application has {count} orphaned resources");
-            view.conditions.push(Condition::new(conditions::ORPHANED_RESOURCE_WARNING, message));
+            view.warnings.push(Condition::new(conditions::ORPHANED_RESOURCE_WARNING, message));
         }
     }
 }

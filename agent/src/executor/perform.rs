@@ -397,7 +397,9 @@ pub(super) fn failure(error: &ClusterError) -> Failure {
         ClusterError::Unreadable(_) | ClusterError::Hub => FailureReason::Rejected,
         ClusterError::Refused { code, reason, message } => FailureReason::of_status(*code, reason, message),
     };
-    Failure::new(reason, error.to_string()).after(Millis(u64::try_from(error.pause().as_millis()).unwrap_or(u64::MAX)))
+    let is_unsent = error.is_unsent();
+    Failure { is_unsent, ..Failure::new(reason, error.to_string()) }
+        .after(Millis(u64::try_from(error.pause().as_millis()).unwrap_or(u64::MAX)))
 }
 
 /// Returns whether a failed dry run of a server-side apply says nothing against the manifest `object`: the agent may not

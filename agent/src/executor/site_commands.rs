@@ -132,13 +132,14 @@ fn notes(view: &StatusView, reconciler: &Reconciler) -> Vec<String> {
         };
         notes.push(note.to_owned());
     }
-    notes.extend(view.conditions.iter().map(|condition| format!("{}: {}", condition.kind, condition.message)));
+    let conditions = view.conditions();
+    notes.extend(conditions.iter().map(|condition| format!("{}: {}", condition.kind, condition.message)));
     match &view.end {
         Some(DeletionProgress::Pending(message) | DeletionProgress::Failing(message)) => {
             notes.push(format!("being deleted: {message}"));
         }
         Some(DeletionProgress::Done) => notes.push("deleted".to_owned()),
-        None if view.message.is_empty() || view.conditions.iter().any(|it| it.message == view.message) => {}
+        None if view.message.is_empty() || conditions.iter().any(|it| it.message == view.message) => {}
         None => notes.push(view.message.clone()),
     }
     let unfinished = view.operation.iter().filter(|operation| operation.phase != OperationPhase::Succeeded);

@@ -9,7 +9,7 @@ use windlass_engine::{
     sync::{SiteRollbackProgress, SiteRollbackView},
 };
 use windlass_formats::time::Millis;
-use windlass_model::{ids::NamespacedName, status::conditions::ROLLED_BACK_AT_SITE};
+use windlass_model::{ids::NamespacedName, status::blocker::Reason};
 
 use super::{Executor, Key, slot::Slot};
 
@@ -25,13 +25,13 @@ pub(crate) struct RollbackCommand {
 impl Slot {
     /// Logs each change in the state of a rollback at the site. Call it for each status report.
     pub(super) fn log_site_rollback(&mut self, view: &StatusView) {
-        let condition = view.conditions.iter().find(|condition| condition.kind == ROLLED_BACK_AT_SITE);
-        let state = condition.map_or("", |condition| condition.message.as_str());
+        let blocker = view.blockers.iter().find(|blocker| blocker.reason == Reason::RolledBackAtSite);
+        let state = blocker.map_or("", |blocker| blocker.message.as_str());
         if state != self.logged_rollback && !state.is_empty() {
             tracing::warn!(application = %view.application, reason = state, "rollback at the site");
         }
         state.clone_into(&mut self.logged_rollback);
-        let progress = condition.and_then(|_| self.reconciler.site_rollback()?.progress);
+        let progress = blocker.and_then(|_| self.reconciler.site_rollback()?.progress);
         self.has_reported_rollback = progress == Some(SiteRollbackProgress::Applied);
     }
 

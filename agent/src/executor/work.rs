@@ -126,7 +126,8 @@ impl Executor {
                 | Work::LetGo { .. }
                 | Work::Pods { .. } => {
                     let error = self.cluster_error.as_ref().map(ToString::to_string).unwrap_or_default();
-                    let failure = Failure::new(FailureReason::Unavailable, error);
+                    let is_unsent = self.cluster_error.as_ref().is_some_and(ClusterError::is_unsent);
+                    let failure = Failure { is_unsent, ..Failure::new(FailureReason::Unavailable, error) };
                     self.finish_later(key, id, Outcome::Failed(failure));
                 }
             }

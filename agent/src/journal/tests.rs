@@ -14,8 +14,16 @@ fn shop() -> NamespacedName {
 fn status(ordinal: u64, health: HealthStatus, started_at: u64) -> Receipt {
     let bundle = Digest::of(&ordinal.to_le_bytes());
     let (phase, started_at) = (OperationPhase::Succeeded, Millis(started_at));
-    let operation =
-        OperationReport { id: None, bundle, phase, message: String::new(), started_at, finished_at: None, retries: 0 };
+    let operation = OperationReport {
+        id: None,
+        bundle,
+        phase,
+        message: String::new(),
+        started_at,
+        finished_at: None,
+        retries: 0,
+        code: None,
+    };
     Receipt::V1(AssignmentReceipt {
         application: shop(),
         uid: "u".to_owned(),

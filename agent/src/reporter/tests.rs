@@ -25,7 +25,7 @@ fn view(health: HealthStatus) -> StatusView {
         ended: Vec::new(),
         resources: Default::default(),
         sync_result: Default::default(),
-        conditions: Vec::new(),
+        warnings: Vec::new(),
         blockers: Vec::new(),
         comparison: Default::default(),
         images: Vec::new(),
@@ -137,7 +137,7 @@ fn the_resources_of_a_new_target_are_not_rate_limited() {
     let mut reporter = reporter();
     let with = |target: &[u8], message: &str| StatusView {
         target: Some(Digest::of(target)),
-        conditions: vec![Condition::new("Other", message)],
+        warnings: vec![Condition::new("Other", message)],
         ..view(HealthStatus::Healthy)
     };
     let offered =
@@ -148,21 +148,23 @@ fn the_resources_of_a_new_target_are_not_rate_limited() {
 #[test]
 fn the_start_and_the_end_of_a_wait_are_not_rate_limited() {
     let mut reporter = reporter();
-    let with = |kind: &str, message: &str| StatusView {
-        conditions: vec![Condition::new(kind, message)],
+    let with = |stops_sync: bool, message: &str| StatusView {
+        blockers: vec![Blocker { stops_sync, ..Blocker::new(Reason::Dependency, message) }],
         ..view(HealthStatus::Healthy)
     };
-    let pending = windlass_model::status::conditions::SYNC_PENDING;
-    let views = [with("Other", "a"), with(pending, "b"), with(pending, "c"), with("Other", "d")];
+    let views = [with(false, "a"), with(true, "b"), with(true, "c"), with(false, "d")];
     let offered = views.map(|view| reporter.offer(&view, Millis(0)).is_none());
     assert_eq!(offered, [true, true, false, true], "only a changed reason waits for the interval");
 }
 
 #[test]
 fn the_progress_of_a_rollback_at_the_site_does_not_wait_for_the_interval() {
-    let (mut reporter, kind) = (reporter(), windlass_model::status::conditions::ROLLED_BACK_AT_SITE);
+    let mut reporter = reporter();
     for message in ["not applied yet", "applied"] {
-        let status = StatusView { conditions: vec![Condition::new(kind, message)], ..view(HealthStatus::Healthy) };
+        let status = StatusView {
+            blockers: vec![Blocker::new(Reason::RolledBackAtSite, message)],
+            ..view(HealthStatus::Healthy)
+        };
         assert_eq!(reporter.offer(&status, Millis(0)), None, "{message}");
     }
 }
@@ -183,7 +185,7 @@ fn details(reporter: &mut Reporter) -> usize {
 
 fn with_operation(text: &str, phase: Option<OperationPhase>, retries: u32) -> StatusView {
     StatusView {
-        conditions: vec![Condition::new("X", text)],
+        warnings: vec![Condition::new("X", text)],
         is_retrying: retries > 0,
         operation: phase.map(|phase| OperationReport {
             id: None,
@@ -193,6 +195,7 @@ fn with_operation(text: &str, phase: Option<OperationPhase>, retries: u32) -> St
             started_at: Millis(1),
             finished_at: None,
             retries,
+            code: None,
         }),
         ..view(HealthStatus::Healthy)
     }
@@ -243,6 +246,7 @@ fn the_result_of_a_requested_operation_is_never_replaced() {
         started_at: Millis(started),
         finished_at: None,
         retries: 0,
+        code: None,
     };
     let of = |operation: OperationReport, ended: Vec<OperationReport>| StatusView {
         operation: Some(operation),
@@ -272,6 +276,7 @@ fn a_sync_that_ends_before_its_predecessor_is_reported_still_changes_the_applied
         started_at: Millis(1),
         finished_at: Some(Millis(2)),
         retries: 0,
+        code: None,
     };
     let before = StatusView { applied: Some(old), ..view(HealthStatus::Healthy) };
     let mut reporter = reporter();

@@ -67,7 +67,7 @@ impl GatedCluster {
 
 /// Returns a transient error, because the same write may be permitted later.
 fn blocked(block: WriteBlock) -> ClusterError {
-    ClusterError::Busy { code: 503, message: describe(block), pause: RETRY_PAUSE }
+    ClusterError::Busy { code: 503, message: describe(block), pause: RETRY_PAUSE, is_withheld: true }
 }
 
 impl ClusterPort for GatedCluster {

@@ -21,8 +21,8 @@ use windlass_generate::{
     GenerateError, GenerateLimits, GeneratedApplication, SourceFile, SourceUnavailable, Sources, generate_again,
 };
 use windlass_hub_core::{
-    Command, ObjectKey, ObjectRecord, Precondition, State, command::Write, dependencies::resolver::DependencyResolver,
-    operations,
+    Command, ObjectKey, ObjectRecord, Precondition, State, command::BundleNotes, command::Write,
+    dependencies::resolver::DependencyResolver, operations,
 };
 use windlass_model::{
     ids::{NamespacedName, uuid_v4},
@@ -217,7 +217,6 @@ impl World {
             source_type: "Directory".to_owned(),
             images: Vec::new(),
             kinds: rendered.kinds,
-            features: Vec::new(),
             shares: windlass_hub_core::app_of_apps::ApplyTargets::default(),
             warnings: Vec::new(),
         };
@@ -287,7 +286,12 @@ fn plan_operations(state: &State, renders: &Renders, now: Millis) -> Vec<(Comman
             let uid = record.uid.clone();
             let moment = Moment { calendar: &NoCalendar, now };
             let started = requests::admit(state, (&application, &record), operation, moment).and_then(|asked| {
-                requests::start(state, (&application, &record), operations::operation(&asked, None), &[], moment)
+                requests::start(
+                    state,
+                    (&application, &record),
+                    (operations::operation(&asked, None), BundleNotes::default()),
+                    moment,
+                )
             });
             let command = started.unwrap_or_else(|message| Command::RefuseOperation { application, uid, message });
             (command, preconditions)
@@ -295,7 +299,7 @@ fn plan_operations(state: &State, renders: &Renders, now: Millis) -> Vec<(Comman
         PendingRequest::Terminate { application, record } => {
             let preconditions = vec![unchanged(&ObjectKey::application(&application), &record)];
             let (uid, operation) = (record.uid.clone(), planner::termination());
-            (Command::Operate { application, uid, operation }, preconditions)
+            (Command::Operate { application, uid, operation, notes: BundleNotes::default() }, preconditions)
         }
         PendingRequest::Refresh { application, record, hard } => {
             let preconditions = vec![unchanged(&ObjectKey::application(&application), &record)];

@@ -226,8 +226,8 @@ impl Transaction {
             Command::Hold { command } => self.hold_command(command).map(done),
             Command::Deletion { command } => self.deletion_command(command).map(done),
             Command::Freeze { command } => self.freeze_command(command).map(done),
-            Command::Operate { application, uid, operation } => {
-                self.operate_with_notes(application, uid, operation, subject).map(done)
+            Command::Operate { application, uid, operation, notes } => {
+                self.operate_with_notes(application, uid, (operation, notes), subject).map(done)
             }
             Command::RefuseOperation { application, uid, message } => {
                 self.refuse_operation(application, uid, message).map(done)

@@ -1,21 +1,24 @@
 //! The commands of the Raft log, and the envelope that gives each one a request ID and preconditions. The enums are
 //! stored, so variants may only be appended.
 
+mod changes;
 mod encoding;
 
 use serde::{Deserialize, Serialize};
-use windlass_formats::{json::Json, time::Millis};
+use windlass_formats::{added, json::Json, time::Millis};
 use windlass_model::{
     ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, ReceiptSeq, RequestId, StateRevision},
     resource::{Kind, RolloutCause},
-    status::Condition,
 };
 use windlass_protocol::{
     codec::as_bytes,
     message::{AssignmentPolicy, BundleRef, Operation, Receipt},
 };
 
-pub use self::encoding::EncodeError;
+pub use self::{
+    changes::{BundleNotes, PlannedChange, TargetChange},
+    encoding::EncodeError,
+};
 use crate::{
     air_gap::AirGapCommand,
     audit::AuditEvent,
@@ -127,6 +130,8 @@ pub enum Command {
         uid: String,
         /// The operation to start. `apply` assigns its ID.
         operation: Operation,
+        #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+        notes: BundleNotes,
     },
     /// Rejects a requested operation: removes the `operation` field from the Application and records the reason.
     RefuseOperation { application: NamespacedName, uid: String, message: String },
@@ -700,37 +705,6 @@ pub enum SessionChange {
         /// The facts as JSON, at most 16 KiB.
         facts: Json,
     },
-}
-
-/// The planner's result for one Application: its cluster, rendered manifests, sync policy and conditions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TargetChange {
-    pub application: NamespacedName,
-    pub uid: String,
-    /// The UID of the destination Cluster, or `None` if the destination could not be resolved.
-    pub cluster: Option<String>,
-    /// The Application's name as it appears in resource tracking annotations.
-    pub tracking_name: String,
-    pub namespace: String,
-    /// The rendered manifests. `None` keeps the current target, and `conditions` then gives the reason.
-    pub target: Option<BundleRef>,
-    pub policy: AssignmentPolicy,
-    /// The conditions that the hub found. Conditions from the agent are stored separately.
-    pub conditions: Vec<Condition>,
-    /// The value for `status.sourceType`, such as `Directory` or `Kustomize`.
-    pub source_type: String,
-    /// The container images in the manifests, for `status.summary`.
-    pub images: Vec<String>,
-}
-
-/// A [`TargetChange`] with the state that it was computed from. If that state has changed, only this change is skipped.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PlannedChange {
-    /// The Application's `metadata.generation` at planning time.
-    pub generation: u64,
-    /// The digest of the Application's target bundle at planning time, or `None` if it had none.
-    pub replaces: Option<Digest>,
-    pub change: TargetChange,
 }
 
 /// The result of a successfully applied envelope.

@@ -26,7 +26,7 @@ use self::graph::DependencyProblem;
 pub use self::progress::add_to_status;
 pub use self::{
     deadlock::deadlocked,
-    progress::{Dependant, condition},
+    progress::{Dependant, blocker},
 };
 use crate::{app_of_apps, state::State};
 
@@ -79,11 +79,6 @@ impl State {
 
     pub(crate) fn dependency_record(&self, cluster: &str, application: &NamespacedName) -> Option<&DependencyRecord> {
         self.dependencies.get(cluster)?.get(application).map(Arc::as_ref)
-    }
-
-    /// Returns whether an Application's syncs or its deletion wait for other Applications.
-    pub fn is_ordered(&self, cluster: &str, application: &NamespacedName) -> bool {
-        self.dependency_record(cluster, application).is_some_and(|it| it.is_dependant() || !it.deleted_after.is_empty())
     }
 }
 

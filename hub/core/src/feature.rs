@@ -158,6 +158,8 @@ pub enum Feature {
     WatchedComputedStatuses,
     /// Log entries and snapshot records have named fields.
     NamedFields,
+    /// The Applications of a cluster get a new resource version when its agent reports another version.
+    AgentVersions,
     /// An upgrade also marks the Applications without a target, and a mark lasts until the cluster's agent is upgraded.
     WiderRenderingChecks,
 }
@@ -245,7 +247,7 @@ impl Feature {
             | Self::ParentSettings
             | Self::PluginRemotes
             | Self::StepRollbacks => 8,
-            Self::NamedFields | Self::WiderRenderingChecks => 9,
+            Self::NamedFields | Self::AgentVersions | Self::WiderRenderingChecks => 9,
         }
     }
 }

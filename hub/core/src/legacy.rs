@@ -20,11 +20,11 @@ pub(crate) use self::{
     policy::{with_field_names, without_new_fields},
     state::LegacyState,
 };
-pub use self::{
+pub(crate) use self::{
     rules::rollback_target,
     state::{
         CheckProgress, CheckedRecord, DECISIONS_MAX, DecisionRecord, GatesRecord, NewApplication, OpenMember, Stage,
-        Stall, Startable,
+        Stall,
     },
 };
 use crate::State;

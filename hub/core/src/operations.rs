@@ -16,22 +16,7 @@ use windlass_protocol::{
     retry::OperationRetry,
 };
 
-use crate::{applications::has_automated_sync, state::ObjectRecord};
-
-/// The start of the sync options in which the planner describes an operation's bundle. A user's request cannot set them.
-const NOTE_PREFIX: &str = "windlass.io/bundle-";
-
-/// Adds a fact about its bundle to an operation. The state machine removes it before it stores the operation.
-pub(crate) fn add_note(operation: &mut Operation, name: &str, text: &str) {
-    operation.sync_options.push(format!("{NOTE_PREFIX}{name}={text}"));
-}
-
-/// Removes and returns the text that [`add_note`] has added under this name.
-pub(crate) fn take_note(operation: &mut Operation, name: &str) -> Option<String> {
-    let prefix = format!("{NOTE_PREFIX}{name}=");
-    let index = operation.sync_options.iter().position(|option| option.starts_with(&prefix))?;
-    operation.sync_options.remove(index).strip_prefix(&prefix).map(str::to_owned)
-}
+use crate::{applications::has_automated_sync, state::ObjectRecord, status::version8::NOTE_PREFIX};
 
 /// Returns whether an automated Application has a pending request for a full sync to another revision. That is a
 /// rollback, so the newest revision must not be deployed in the meantime.

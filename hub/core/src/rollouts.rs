@@ -11,10 +11,7 @@ use windlass_model::{ids::NamespacedName, resource::Kind};
 
 pub(crate) use self::records::{RolloutState, needed_bundles};
 pub use self::{
-    members::{
-        is_rolling_out, keep_placement, placement, released_agent_features, requested_checks, requested_placement,
-        skips_job_checks,
-    },
+    members::{is_rolling_out, keep_placement, placement, requested_checks, requested_placement},
     records::{MIGRATED_INPUTS_END, NOT_COMPARED, Observation, PendingTransition, RolloutObject, TransitionPart},
 };
 use crate::state::{ObjectKey, Owner, State};

@@ -2,6 +2,7 @@
 //!
 //! It consists of ordered persistent maps, so cloning is cheap and the same log always produces the same bytes.
 
+pub(crate) mod agent_feature;
 pub(crate) mod announcements;
 mod assigned;
 mod body;
@@ -84,7 +85,6 @@ pub use self::{
     sync_counts::{PhaseCounts, SyncCounters, SyncCounts},
     waits::{SuggestedCommand, Wait},
 };
-pub use crate::legacy::NewApplication;
 use crate::{
     air_gap::AirGapRecord,
     app_of_apps::{self, ParentRecord},

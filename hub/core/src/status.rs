@@ -7,12 +7,13 @@ pub mod reconciled_at;
 pub mod sources;
 pub mod verified_bundles;
 mod version5;
+pub(crate) mod version8;
 
 use serde_json::{Value, json};
 use windlass_formats::{json, time::Millis};
 use windlass_model::{
     application_status::{ApplicationStatus, ApplicationStatusMut},
-    status::{ComparisonReason, Condition, HealthStatus, SyncStatus, conditions},
+    status::{Condition, HealthStatus, SyncStatus, conditions},
 };
 
 use self::operation::OperationUpdate;
@@ -24,8 +25,6 @@ use crate::{
     status_inputs::StatusInputs,
 };
 
-/// The condition type for an Application that has the `skip-reconcile` annotation, or whose cluster has it.
-pub const RECONCILE_SKIPPED: &str = "ReconcileSkipped";
 /// The condition type of an Application whose detailed status report is missing on the hub that responds.
 pub const STATUS_INCOMPLETE: &str = "StatusIncompleteWarning";
 
@@ -159,7 +158,7 @@ fn update_operation(
     }
 }
 
-/// Writes the planner's conditions, source type and images into an Application's `status`.
+/// Writes the planner's blockers, warnings, source type and images into an Application's `status`.
 pub fn apply_planned_change(
     status: &mut Value,
     change: &TargetChange,
@@ -167,12 +166,17 @@ pub fn apply_planned_change(
     version: u32,
     now: &str,
 ) {
-    if Feature::ComparisonReasons.is_in(version) {
-        let conditions: Vec<Condition> = planned_conditions(change).cloned().collect();
-        set_conditions_with_reasons(status, &conditions, now);
-        verified_bundles::write(status, change);
+    let shown = change.blockers.iter().map(|it| (Condition::new(it.stored_type(), &it.message), None));
+    let (all, codes): (Vec<Condition>, Vec<Option<&str>>) = if Feature::ComparisonReasons.is_in(version) {
+        shown.chain(version8::conditions(change)).unzip()
     } else {
-        set_conditions(status, &change.conditions, now);
+        shown.chain(change.conditions.iter().map(|it| (it.clone(), None))).unzip()
+    };
+    set_conditions(status, &all, now);
+    ApplicationStatusMut::new(status).set_condition_reasons(codes);
+    ApplicationStatusMut::new(status).set_condition_blockers(&change.blockers);
+    if Feature::ComparisonReasons.is_in(version) {
+        verified_bundles::write(status, change);
     }
     sources::set_types(status, &change.source_type, version);
     if change.target.is_some() {
@@ -180,24 +184,6 @@ pub fn apply_planned_change(
         agent_features::write(status, change, assignment);
         cluster_values::write(status, change);
     }
-}
-
-/// Returns the conditions of a change, without those that only carry other data.
-pub fn planned_conditions(change: &TargetChange) -> impl Iterator<Item = &Condition> {
-    let carriers = [agent_features::CARRIER, cluster_values::CARRIER, verified_bundles::CARRIER];
-    change.conditions.iter().filter(move |condition| !carriers.contains(&condition.kind.as_str()))
-}
-
-/// Like [`set_conditions`], but stores a condition whose type is the code of a [`ComparisonReason`] as a
-/// `ComparisonError` with that reason.
-fn set_conditions_with_reasons(status: &mut Value, proposed: &[Condition], now: &str) {
-    let reason = |condition: &Condition| ComparisonReason::from_code(&condition.kind);
-    let stored = proposed.iter().map(|condition| match reason(condition) {
-        Some(_) => Condition::new(conditions::COMPARISON_ERROR, condition.message.clone()),
-        None => condition.clone(),
-    });
-    set_conditions(status, &stored.collect::<Vec<_>>(), now);
-    ApplicationStatusMut::new(status).set_condition_reasons(proposed.iter().map(reason));
 }
 
 /// The state of an agent that still has to process a deletion. Of several agents, the greatest state is shown.

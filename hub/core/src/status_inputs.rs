@@ -6,7 +6,10 @@ use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{Digest, NamespacedName},
     site::LocalHold,
-    status::{Condition, HealthStatus, SyncStatus, conditions},
+    status::{
+        HealthStatus, SyncStatus,
+        blocker::{Blocker, Reason},
+    },
 };
 use windlass_protocol::message::BundleRef;
 
@@ -181,9 +184,9 @@ impl<'a> StatusInputs<'a> {
         self.quarantine.map(|record| record.revision.as_str()).or_else(|| blocked.map(|it| it.bundle.revision.as_str()))
     }
 
-    /// Returns the `AgentPending` condition if no agent has joined the Application's cluster yet. It is not an error,
+    /// Returns the `AgentPending` blocker if no agent has joined the Application's cluster yet. It is not an error,
     /// because the agent may be about to join.
-    pub fn agent_pending(&self) -> Option<Condition> {
+    pub fn agent_pending(&self) -> Option<Blocker> {
         let name = &self.cluster.filter(|cluster| cluster.key.is_none() && cluster.session.is_none())?.name;
         (self.has_no_report() && self.unreachable_since.is_none()).then(|| {
             let next = if self.is_air_gapped() {
@@ -193,7 +196,7 @@ impl<'a> StatusInputs<'a> {
             };
             let message =
                 format!("No agent has joined cluster {name} yet, so this Application cannot be synced. {next}");
-            Condition::new(conditions::AGENT_PENDING, message)
+            Blocker::new(Reason::AgentPending, message)
         })
     }
 

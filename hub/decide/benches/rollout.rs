@@ -179,6 +179,8 @@ impl Fleet {
                 target: Some(BundleRef::new(Digest::of(content.as_bytes()), content.to_owned())),
                 policy: AssignmentPolicy { automated: Some(Automated::default()), ..AssignmentPolicy::default() },
                 conditions: Vec::new(),
+                blockers: Vec::new(),
+                notes: Default::default(),
                 source_type: "Directory".to_owned(),
                 images: Vec::new(),
             };

@@ -7,3 +7,4 @@ pub mod report_batches;
 pub mod report_facts;
 pub mod rules;
 pub mod site_description;
+pub mod version_table;

@@ -29,7 +29,6 @@ use windlass_model::{
     ids::NamespacedName,
     permitted::{ClusterResourcePattern, Permitted},
     resource::{AppProjectSpec, ApplicationSpec, Destination, Kind, TENANT_ANNOTATION},
-    status::{Condition, conditions},
 };
 
 pub use self::cluster_limit::ClusterLimit;
@@ -82,11 +81,11 @@ impl Denial {
         Self { remedy: Some(remedy), ..self }
     }
 
-    /// Returns the denial as an `InvalidSpecError` condition.
+    /// Returns the message with its remedy.
     #[must_use]
-    pub fn condition(&self) -> Condition {
+    pub fn describe(&self) -> String {
         let remedy = self.remedy.as_ref().map(|remedy| format!(": {remedy}")).unwrap_or_default();
-        Condition::new(conditions::INVALID_SPEC_ERROR, format!("{}{remedy}", self.message))
+        format!("{}{remedy}", self.message)
     }
 }
 

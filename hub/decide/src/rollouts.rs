@@ -44,12 +44,11 @@ mod wanted_removals;
 pub(crate) use self::{
     agents::{add_agent_rules, has_no_attributed_failure, site_rules},
     applications::{add_current_wait, blocker, placement_rejection},
-    confirmation::{confirmation_rules, needs_confirmation},
+    confirmation::confirmation_rules,
     controller::Preview,
     diff::diff_identity,
     explain::explain,
     hotfixes::MERGE_ADVICE,
-    jobs::needs_job_checks,
     messages::some,
     peers::scope_title,
     rule_limits::oversized_rules_message,

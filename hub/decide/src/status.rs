@@ -42,9 +42,9 @@ pub use self::{
 const SET_RESOURCES_MAX: usize = 5_000;
 
 /// Adds the conditions that are computed on every read, such as `Quarantined`, to an Application's stored conditions.
-/// Also removes the stored reasons, which are not part of the API. Returns the blockers behind the new conditions.
+/// Also removes the stored blockers, which are not part of the API. Returns the blockers behind the new conditions.
 pub fn add_computed_conditions(value: &mut Value, standing: &StatusInputs<'_>, now: Millis) -> Vec<Blocker> {
-    ApplicationStatusMut::of(value).remove_condition_reasons();
+    ApplicationStatusMut::of(value).hide_stored_blockers();
     windlass_hub_core::status::agent_features::hide(value);
     let synced = standing.assignment.and_then(|record| Some(record.receipt.as_ref()?.operation.as_ref()?.bundle));
     windlass_hub_core::status::cluster_values::show(value, synced);
@@ -72,15 +72,19 @@ pub fn add_computed_conditions(value: &mut Value, standing: &StatusInputs<'_>, n
         computed.block(Blocker::new(Reason::SyncFailed, message));
     }
     let mut agent_pending = standing.agent_pending();
-    if let Some((condition, cluster)) = agent_pending.as_mut().zip(standing.cluster)
+    if let Some((blocker, cluster)) = agent_pending.as_mut().zip(standing.cluster)
         && let Some((state, _)) = standing.stored
         && let Some(message) = blockers::agent_request_message(state, &cluster.name)
     {
-        condition.message = format!("{message}: see `windlass cluster requests`");
+        blocker.message = format!("{message}: see `windlass cluster requests`");
     }
     if !computed.conditions.is_empty() || agent_pending.is_some() {
         // `AgentPending` comes last, because errors in the source or the spec are more urgent.
-        let stored = status.conditions_json().iter().cloned().chain(agent_pending.iter().map(|it| json!(it)));
+        let stored = status
+            .conditions_json()
+            .iter()
+            .cloned()
+            .chain(agent_pending.iter().filter_map(Blocker::condition).map(|it| json!(it)));
         let conditions = computed.conditions.iter().map(|condition| json!(condition)).chain(stored).collect();
         ApplicationStatusMut::of(value).set_conditions(conditions);
     }

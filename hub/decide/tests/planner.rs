@@ -493,8 +493,8 @@ fn an_unregistered_in_cluster_destination_suggests_adding_the_cluster() {
         let prepared = Applications::new(&hub.state).prepare(&app.name, hub.state.object(&app).unwrap());
         let PreparedApplication::Render(render) = prepared else { panic!("{prepared:?}") };
         let change = render.finish(Ok(observed()));
-        assert_eq!(change.conditions[0].kind, "InvalidSpecError");
-        assert!(change.conditions[0].message.contains("`windlass cluster add in-cluster`"), "{change:?}");
+        assert_eq!(change.blockers[0].stored_type(), "InvalidSpecError");
+        assert!(change.blockers[0].message.contains("`windlass cluster add in-cluster`"), "{change:?}");
     }
 }
 
@@ -548,7 +548,6 @@ fn observed() -> RenderedSources {
         images: Vec::new(),
         kinds: Vec::new(),
         shares: ApplyTargets { hub: false, agent: true },
-        features: Vec::new(),
         warnings: Vec::new(),
     }
 }

@@ -60,7 +60,6 @@ fn every_rule_that_denies_is_listed() {
 fn an_undefined_project_denies_and_default_allows() {
     let denials = check(None, "argocd/app", app("r", "n"), &to("https://a", "a"));
     assert_eq!(denials[0].message, "Application referencing project p which does not exist");
-    assert_eq!(denials[0].condition().kind, "InvalidSpecError");
     let all = AppProjectSpec::allow_all();
     assert_eq!(check(Some(&all), "argocd/app", app("git@host:a/b", "n"), &to("https://a", "a")), []);
     assert_eq!(check(Some(&all), "argocd/app", app("r", ""), &to("", "a")), []);

@@ -131,7 +131,7 @@ pub struct VersionExtension {
     /// The inputs that are values of the cluster, by key.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub cluster_values: BTreeMap<String, Input>,
-    /// The names of the agent features of state version 8 that the manifests use.
+    /// The names of the agent features of state version 8 that the manifests use. Only earlier hubs record them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub agent_features: Vec<String>,
     /// The digest of the signature requirement under which the version was rendered for a newly added cluster.

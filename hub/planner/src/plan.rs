@@ -15,7 +15,6 @@ mod data_moves;
 mod delayed_prunes;
 mod earlier_steps;
 mod groups;
-mod older_agents;
 mod proposals;
 mod receivers;
 mod requests;
@@ -331,7 +330,7 @@ impl Planner {
         self.watches.begin();
         self.background.begin_pass();
         self.collect_batches(&repositories).await;
-        self.background.backlog.begin_pass(|name| self.tracker.is_incomplete(name));
+        self.background.backlog.begin_pass();
         if self.plan_sets(&state, &repositories).await {
             // Plan the generated Applications in this same pass.
             self.application_index.refresh(&self.replica.state());

@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use windlass_airgap::export::ExportPreview;
-use windlass_decide::agents::rules::{CommonRules, reported_resources::last_reports};
+use windlass_decide::agents::{
+    agent_upgrade,
+    rules::{CommonRules, reported_resources::last_reports},
+};
 use windlass_engine::site::plan::{ImportEffects, SiteSnapshot, SiteTrust, bundles_to_apply, prune_preview};
 use windlass_hub_api::BackendError;
 use windlass_hub_core::{
@@ -44,6 +47,7 @@ impl Exporter {
         let mut planned = effects.as_ref().map(planned_bundles);
         let (mut found, mut new_images): (BTreeSet<String>, BTreeSet<String>) = Default::default();
         let mut forecast = Forecast::new(&site.state, cluster, self.replica.time_of_day());
+        forecast.warnings.extend(agent_upgrade::export_warnings(&site.state, &site.uid));
         forecast.check_values(&site.state, &site.uid);
         if let Some(effects) = &effects {
             forecast.check_groups(&effects.rules);

@@ -28,8 +28,7 @@ impl NodeBackend {
                 Ok((render, repositories))
             }
             PreparedApplication::Blocked(change) => {
-                let reasons: Vec<&str> = change.conditions.iter().map(|it| it.message.as_str()).collect();
-                Err(BackendError::Invalid(reasons.join("; ")))
+                Err(BackendError::Invalid(windlass_decide::planner::requests::reasons(&change.blockers)))
             }
         }
     }

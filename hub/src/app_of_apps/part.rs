@@ -5,7 +5,6 @@
 //! `Part` becomes healthy when the agent reports them healthy. The hub's and the agent's waves therefore wait for each
 //! other, while the agent only sees a series of growing bundles. `request` passes an operation on, `follow` keeps the
 //! agent's target and policy current, `status` joins the two reports, and `phase` decides when the operation ends.
-//! `hooks` tracks the hooks that the agent has skipped.
 
 mod follow;
 mod phase;
@@ -15,7 +14,7 @@ mod status;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use windlass_decide::{agents::rules::older_agents::may_have_older_agent, planner::Applications};
+use windlass_decide::{agents::version_table::AGENT_VERSIONS, planner::Applications};
 use windlass_engine::{
     Apply, DryRun, Failure, FailureReason, GroupKind, Kinds, Outcome, Reconciler, Scope, StatusView,
     health::WAIT_READY_ANNOTATION,
@@ -28,7 +27,6 @@ use windlass_hub_core::{
     Command, ObjectKey, State,
     app_of_apps::{PartRelease, PartUpdate, Shares, WaveState},
     cluster_modes::observe::ObservedCluster,
-    feature::Feature,
     state::AssignmentRecord,
 };
 use windlass_hub_state::blobs::{BundleError, Bundles};
@@ -36,18 +34,15 @@ use windlass_model::{
     ids::{Digest, Incarnation, Ordinal},
     manifest::ResourceKey,
     permitted::KindPattern,
-    resource::{BY_STEP_OPTION, Kind, RESYNC_OPTION},
+    resource::{BY_STEP_OPTION, RESYNC_OPTION},
     status::{HealthStatus, ResourceStatus, SyncStatus},
 };
-use windlass_protocol::{
-    agent_feature::AgentFeature,
-    message::{Assignment, AssignmentPolicy, AssignmentReceipt, Automated, BundleRef, Operation, RetryPolicy},
+use windlass_protocol::message::{
+    Assignment, AssignmentPolicy, AssignmentReceipt, Automated, BundleRef, Operation, RetryPolicy,
 };
 use windlass_store::blobs::BlobLease;
 
-use self::request::WaveSupport;
 use super::port::HubApiAdapter;
-use crate::older_agents::hooks::{self, HookRecord};
 
 const GROUP: &str = "windlass.io";
 const VERSION: &str = "v1alpha1";
@@ -75,8 +70,6 @@ pub(super) struct AgentWaves {
     asked: Option<Operation>,
     /// The ordinal and the `parameters` of the last wave that was seen applied, so that later drift does not reopen its sync.
     confirmed: Option<(Ordinal, u64)>,
-    /// Whether the hooks of the `confirmed` wave have run. A later self-heal replaces the report that shows this.
-    has_run_confirmed_hooks: bool,
     /// Whether the wave's state depends on a per-resource status that could not be read.
     pub(super) lacks_detail: bool,
 }
@@ -86,10 +79,16 @@ pub(super) struct AgentWaves {
 struct AgentWave {
     manifest: Value,
     bundle: Digest,
-    /// The names of the wave's hooks, or "" if it has none.
-    hooks: String,
+    has_hooks: bool,
+    min_agent_version: Option<windlass_model::version::ProductVersion>,
     /// Protects the bundle's blobs from garbage collection until the replicated state references them.
     lease: BlobLease,
+}
+
+impl AgentWave {
+    fn reference(&self, revision: String) -> BundleRef {
+        BundleRef { digest: self.bundle, revision, min_agent_version: self.min_agent_version }
+    }
 }
 
 pub(super) fn register_kind(kinds: &mut Kinds) {
@@ -222,17 +221,17 @@ impl AgentWaves {
         }
         let bundles = port.bundles.clone();
         let waves = waves(&[agent, kept_by_agent].concat(), hub_waves.into_iter());
-        let hooked: Vec<String> =
-            waves.iter().map(|(_, all)| hooks::list_names(all.iter().filter(|it| is_sync_hook(it)))).collect();
+        let traits: Vec<_> =
+            waves.iter().map(|(_, all)| (all.iter().any(is_sync_hook), AGENT_VERSIONS.of_manifests(all))).collect();
         let storing = tokio::task::spawn_blocking(move || {
             let store = |(wave, manifests): (i64, Vec<Value>)| bundles.put(&manifests).map(|stored| (wave, stored));
             waves.into_iter().map(store).collect::<Result<Vec<_>, _>>()
         });
         let stored = storing.await.map_err(|error| BundleError::Worker(error.to_string()))??;
         // With hooks, every wave runs again if one of them changes.
-        let has_hooks = hooked.iter().any(|names| !names.is_empty());
+        let has_hooks = traits.iter().any(|(has_hooks, _)| *has_hooks);
         let last = stored.last().filter(|_| has_hooks).map(|(_, (bundle, _))| bundle.to_string());
-        let stage = |((wave, (bundle, lease)), hooks): ((i64, (Digest, BlobLease)), String)| {
+        let stage = |((wave, (bundle, lease)), (has_hooks, min_agent_version)): ((i64, (Digest, BlobLease)), _)| {
             let annotations = json!({
                 WAVE_ANNOTATION: wave.to_string(), WAIT_READY_ANNOTATION: "true", OPTIONS_ANNOTATION: ALWAYS_WRITTEN,
             });
@@ -241,9 +240,9 @@ impl AgentWaves {
                 "metadata": {"name": format!("in-cluster-wave-{wave}"), "annotations": annotations},
                 "spec": {"bundle": bundle.to_string(), "last": last.as_deref().unwrap_or("none")},
             });
-            AgentWave { manifest, bundle, hooks, lease }
+            AgentWave { manifest, bundle, has_hooks, min_agent_version, lease }
         };
-        let stages: Vec<AgentWave> = stored.into_iter().zip(hooked).map(stage).collect();
+        let stages: Vec<AgentWave> = stored.into_iter().zip(traits).map(stage).collect();
         own.extend(stages.iter().map(|stage| stage.manifest.clone()));
         self.bundles.retain(|(known, _)| known != bundle);
         self.bundles.push((*bundle, stages));
@@ -265,13 +264,7 @@ impl AgentWaves {
                 prepare::prepare(&stage.manifest, &ResourceKey::of(&stage.manifest), &assignment.tracking_name);
             fields::set(&mut object, &["metadata", "uid"], json!(format!("{}/{index}", assignment.uid)));
             let ready = json!({"type": "Ready", "status": "True"});
-            let condition = if index < current {
-                ready
-            } else if self.awaits_hook_result(part) {
-                json!({"type": "Ready", "status": "False", "message": phase::AWAITS_HOOKS})
-            } else {
-                condition(part, self.wave_state(part))
-            };
+            let condition = if index < current { ready } else { condition(part, self.wave_state(part)) };
             fields::set(&mut object, &["status"], json!({"conditions": [condition]}));
             Arc::new(object)
         };
@@ -280,40 +273,6 @@ impl AgentWaves {
 
     pub(super) const fn has_waves(&self) -> bool {
         !self.bundles.is_empty()
-    }
-
-    /// Returns whether any of the agent's waves in the bundle `whole` has hooks.
-    fn has_hooks(&self, whole: &Digest) -> bool {
-        self.bundles.iter().any(|(known, stages)| known == whole && stages.iter().any(|stage| !stage.hooks.is_empty()))
-    }
-
-    /// Returns whether the agent has run the hooks of its current wave, or `None` until [`Self::confirm`] has read the result.
-    fn has_run_hooks(&self, part: &AssignmentRecord) -> Option<bool> {
-        let is_confirmed = self.confirmed == Some((part.ordinal, part.policy.parameters));
-        if is_confirmed { Some(self.has_run_confirmed_hooks) } else { hooks::have_run(part, true, None) }
-    }
-
-    /// Returns whether the current wave is applied, but it is not known yet whether its hooks have run.
-    fn awaits_hook_result(&self, part: &AssignmentRecord) -> bool {
-        self.wave_state(part) == WaveState::Applied && self.has_run_hooks(part).is_none()
-    }
-
-    /// Returns the hook record of a part, including the result of its current wave if that is known.
-    fn hook_record(&self, part: &AssignmentRecord) -> HookRecord {
-        let record = HookRecord::of(part);
-        match self.has_run_hooks(part).filter(|_| self.wave_state(part) == WaveState::Applied) {
-            Some(has_run) => record.finish_wave(has_run),
-            None => record,
-        }
-    }
-
-    /// Returns the hook record with which `stage`, a wave of the bundle `whole`, is released.
-    fn next_hook_record(&self, part: Option<&AssignmentRecord>, whole: &Digest, stage: &AgentWave) -> HookRecord {
-        let stages = self.bundles.iter().filter(|(known, _)| known == whole).flat_map(|(_, stages)| stages);
-        let earlier: Vec<&str> =
-            stages.take_while(|it| it.bundle != stage.bundle).map(|it| it.hooks.as_str()).collect();
-        let record = part.map(|part| HookRecord::of(part).finish_wave(self.has_run_hooks(part) == Some(true)));
-        record.unwrap_or_default().start_wave(part, &stage.hooks, &earlier)
     }
 
     /// Returns whether a requested sync has begun, but must send no wave until a report on it is committed. A termination
@@ -406,20 +365,13 @@ impl AgentWaves {
         {
             return failed(FailureReason::Rejected, observed.message());
         }
-        let has_hooks = ObservedCluster::with_uid(&state, &cluster).is_none() && self.has_hooks(whole);
-        let support = wave_support(&state, &cluster);
-        if let Some(message) = asked.and_then(|asked| support.refusal(asked, &assignment.policy, has_hooks)) {
-            return failed(FailureReason::Rejected, message);
-        }
         if let Err(error) = port.bundles.replicate([&stage.lease]).await {
             return failed(FailureReason::Unavailable, error.to_string());
         }
         if has_unseen_termination(&port.replica.state(), assignment) {
             return failed(FailureReason::Conflict, format!("the sync of {application} was terminated"));
         }
-        let hooks = self.next_hook_record(state.on_agent(&application), whole, stage);
-        let hooks = hooks.for_agent(may_have_older_agent(&state, &cluster));
-        let command = release(&state, machine, (whole, stage, is_last), &hooks, cluster, (incarnation, now));
+        let command = release(&state, machine, (whole, stage, is_last), cluster, (incarnation, now));
         if let Err(error) = port.propose(command).await {
             return Outcome::Failed(error);
         }
@@ -432,18 +384,10 @@ impl AgentWaves {
     }
 }
 
-/// Returns whether a parent has a termination that its reconciler lacks. Before state version 8, no command checks this.
+/// Returns whether a parent has a termination that its reconciler lacks.
 fn has_unseen_termination(state: &State, seen: &Assignment) -> bool {
     let asked = state.assignment(&seen.application).and_then(|record| record.operation.as_ref());
     asked.is_some_and(|asked| asked.terminate && seen.operation.as_ref().is_none_or(|it| it.id < asked.id))
-}
-
-/// Returns whether the hubs and the agent of the Cluster with the UID `cluster` support a wave as an operation.
-fn wave_support(state: &State, cluster: &str) -> WaveSupport {
-    let key = state.cluster(cluster).map(|it| ObjectKey::new(Kind::Cluster, "", it.name.as_str()));
-    let object = key.and_then(|key| state.object(&key));
-    let has_agent = object.is_some_and(|it| !AgentFeature::WaveOperations.is_missing_in(&it.value()));
-    WaveSupport { has_hubs: state.has(Feature::ParentSettings), has_agent }
 }
 
 /// Returns the command that gives a wave of the bundle `whole` to the agent of the Cluster with the UID `cluster`.
@@ -451,7 +395,6 @@ fn release(
     state: &State,
     machine: &Reconciler,
     (whole, stage, is_last): (&Digest, &AgentWave, bool),
-    hooks: &HookRecord,
     cluster: String,
     (incarnation, now): (Incarnation, Millis),
 ) -> Command {
@@ -460,13 +403,12 @@ fn release(
     let application = assignment.application.clone();
     let named = [assignment.target.as_ref(), assignment.released.as_ref()].into_iter().flatten();
     let revision = named.filter(|bundle| bundle.digest == *whole).map(|bundle| bundle.revision.clone()).next();
-    let bundle = BundleRef::new(stage.bundle, revision.unwrap_or_default());
-    let (support, part) = (wave_support(state, &cluster), state.on_agent(&application));
-    let operation = request::for_wave(asked, &assignment.policy, order::wave(&stage.manifest), is_last)
-        .and_then(|operation| support.adapt(operation, !stage.hooks.is_empty() && asked.is_some()))
-        .filter(|_| !is_observed);
+    let bundle = stage.reference(revision.unwrap_or_default());
+    let part = state.on_agent(&application);
+    let operation =
+        request::for_wave(asked, &assignment.policy, order::wave(&stage.manifest), is_last).filter(|_| !is_observed);
     // A cutover must not run the hooks of manifests that the cluster already has.
-    let resyncs = (!stage.hooks.is_empty() || asked.is_some() || operation.is_some()) && !is_observed;
+    let resyncs = (stage.has_hooks || asked.is_some() || operation.is_some()) && !is_observed;
     let mut policy = policy(machine, (whole, &stage.bundle), (is_last, resyncs), now);
     if operation.is_some() {
         policy.automated = assignment.policy.automated.map(|own| Automated {
@@ -474,28 +416,14 @@ fn release(
             self_heal: own.self_heal && is_last,
             allow_empty: true,
         });
-        if !support.has_agent {
-            policy.sync_options.extend(AssignmentRecord::hook_options(part));
-        }
     } else if !is_observed {
         policy.sync_options.extend(part.and_then(|part| part.repetition_option(stage.bundle)));
     }
     policy.sync_options.push(FOLLOWS_OPTION.to_owned());
-    if !is_observed {
-        hooks.write(&mut policy.sync_options);
-    }
-    let uid = assignment.uid.clone();
-    if state.has(Feature::ParentSettings) {
-        if !is_observed {
-            hooks.suspend_self_heal(&mut policy);
-        }
-        let seen = assignment.operation.as_ref().map(|it| it.id).unwrap_or_default();
-        let release = Some(PartRelease { operation, seen });
-        let update = PartUpdate { application, uid, incarnation, cluster, target: bundle, policy, release };
-        Command::FollowPart { update: Box::new(update) }
-    } else {
-        Command::AssignPart { application, uid, incarnation, cluster, bundle, policy: Box::new(policy) }
-    }
+    let (uid, seen) = (assignment.uid.clone(), assignment.operation.as_ref().map(|it| it.id).unwrap_or_default());
+    let release = Some(PartRelease { operation, seen });
+    let update = PartUpdate { application, uid, incarnation, cluster, target: bundle, policy, release };
+    Command::FollowPart { update: Box::new(update) }
 }
 
 /// Returns the request for the current sync, or `None` if the sync is automated.

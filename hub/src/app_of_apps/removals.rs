@@ -15,7 +15,7 @@ use windlass_model::{
     deletion_cause::{DeletionCause, DeletionOrigin, DeletionReason},
     postponed::PostponedPrune,
     resource::Kind,
-    status::{Condition, conditions},
+    status::blocker::{Blocker, Reason},
 };
 
 use super::{
@@ -76,7 +76,7 @@ fn missing_approval(parent: &Reconciler, key: &ObjectKey) -> Option<String> {
 }
 
 /// Carries out the postponed prunes that are released. Returns the parent's condition for the others.
-pub(super) async fn resume_prunes(port: &HubApiAdapter, parent: &Reconciler, now: Millis) -> Option<Condition> {
+pub(super) async fn resume_prunes(port: &HubApiAdapter, parent: &Reconciler, now: Millis) -> Option<Blocker> {
     let state = port.replica.state();
     let (mut due, mut waiting, mut unapproved) = (Vec::new(), Vec::new(), None);
     let mut approved = Vec::new();
@@ -115,7 +115,7 @@ pub(super) async fn resume_prunes(port: &HubApiAdapter, parent: &Reconciler, now
             message = Some(format!("failed to prune {}: {}", prune.key, failure.message));
         }
     }
-    message.map(|message| Condition::new(conditions::DELETION_PENDING, message))
+    message.map(|message| Blocker::new(Reason::DeletionPending, message))
 }
 
 async fn carry_out(

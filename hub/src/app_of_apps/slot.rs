@@ -12,7 +12,6 @@ use windlass_formats::time::Millis;
 use windlass_hub_core::{
     Change, ChangeType, ObjectKey, State,
     app_of_apps::{self, AwaitedChildren},
-    feature::Feature,
 };
 use windlass_interpreter::{JqScheduler, ScheduledScripts, Scripts};
 use windlass_model::{
@@ -21,6 +20,7 @@ use windlass_model::{
     manifest::{OWNER_LABEL, ResourceKey},
     resource::Kind,
     status::Condition,
+    status::blocker::Blocker,
 };
 use windlass_protocol::{
     clock::ClockOffset,
@@ -71,7 +71,7 @@ pub(super) struct ParentSync {
     /// The setting with which the reconciler's children were read.
     awaited: AwaitedChildren,
     /// The condition about prunes that wait for a rollout. They are polled.
-    postponed: Option<Condition>,
+    postponed: Option<Blocker>,
     /// The condition about a write that the parent would be denied.
     denial: Option<Condition>,
     /// The number of resources to prune when `denial` was computed, or `None` if another input has changed since.
@@ -460,9 +460,9 @@ impl ParentSync {
                 (self.denial, self.denial_prunes) = (denial, prunes);
             }
         }
-        view.conditions.extend(self.postponed.iter().chain(&self.denial).cloned());
+        view.blockers.extend(self.postponed.clone());
+        view.warnings.extend(self.denial.clone());
         self.parts.merge(&mut view, &self.reconciler, port).await;
-        view.release = view.release.filter(|_| port.replica.state().has(Feature::Policies));
         let last_sent = self.last_sent.as_ref().and_then(Receipt::assignment);
         let untold = view.receipt(now, None);
         let known = last_sent.and_then(|last_sent| last_sent.detail);

@@ -119,6 +119,8 @@ impl World {
             target: Some(BundleRef::new(digest, "abc".to_owned())),
             policy: AssignmentPolicy { automated, ..AssignmentPolicy::default() },
             conditions: Vec::new(),
+            blockers: Vec::new(),
+            notes: Default::default(),
             source_type: "Directory".to_owned(),
             images: Vec::new(),
         };

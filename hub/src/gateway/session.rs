@@ -11,7 +11,6 @@ mod compression;
 mod facts;
 mod history;
 mod report_queue;
-mod signatures;
 mod site_actions;
 
 use std::{
@@ -25,20 +24,21 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use windlass_decide::{
-    agents::{
-        agent_upgrade, desired, report_batches,
-        rules::{deletion_waits::UnknownReceivers, older_agents::SignatureRestrictions},
-    },
+    agents::{agent_upgrade, desired, report_batches, rules::deletion_waits::UnknownReceivers},
     planner,
 };
 use windlass_hub_core::{Command, State, command::ReceiptBatch};
 use windlass_hub_state::blobs::BundleError;
-use windlass_model::ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, ReceiptSeq};
+use windlass_model::{
+    ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, ReceiptSeq},
+    version::ProductVersion,
+};
 use windlass_protocol::{
     codec::Layout,
     handshake,
     history::HistoryClaim,
     message::{AgentControl, BlobRequest, GoAway, HubControl, Receipt, ReceiptUpload, StreamOpen},
+    rules::RulesDocument,
     session::{HubAction, HubSession},
 };
 use windlass_store::blobs::BlobLease;
@@ -104,6 +104,8 @@ struct Session {
     source: String,
     machine: HubSession,
     incarnation: Incarnation,
+    /// The version in the agent's hello.
+    version: ProductVersion,
     admitted: bool,
     connection: Connection,
     layout: Layout,
@@ -128,11 +130,7 @@ struct Session {
     /// The time at which the agent's certificate expires and the session must end. A renewal in this session extends
     /// it.
     expiry: Instant,
-    /// The newest generation that the agent has stored during this session.
-    acknowledged: Option<(Epoch, Generation)>,
-    /// The restrictions in the rules that the agent has last received.
-    restrictions: SignatureRestrictions,
-    /// The receivers for which those rules make deletions wait.
+    /// The receivers for which the rules that the agent has last received make deletions wait.
     receivers: UnknownReceivers,
     /// The Applications that are withheld until the agent reports the cluster values of their releases.
     awaiting_values: BTreeSet<NamespacedName>,
@@ -165,6 +163,7 @@ pub(super) async fn serve(
         key: Digest(identity.key_digest),
         source: connection.remote_address().to_string(),
         incarnation: Incarnation::ZERO,
+        version: ProductVersion::UNKNOWN,
         admitted: false,
         connection: connection.clone(),
         layout: Layout::Positional,
@@ -179,8 +178,6 @@ pub(super) async fn serve(
         details: VecDeque::new(),
         histories: Histories::default(),
         expiry: Instant::now() + left,
-        acknowledged: None,
-        restrictions: SignatureRestrictions::default(),
         receivers: UnknownReceivers::default(),
         awaiting_values: BTreeSet::new(),
         rules_at: Instant::now() + RULES_EVERY,
@@ -298,7 +295,7 @@ impl Session {
         if self.time_at <= now {
             self.send_time();
             // This hub may apply a status report only after the leader has confirmed it.
-            self.update_restrictions();
+            self.update_receivers();
             self.reconsider_values();
         }
         if self.rules_at <= now {
@@ -371,7 +368,23 @@ impl Session {
         self.machine.reconsider_withheld();
         self.gateway.registry.rules_documents.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         if let Some(rules) = self.gateway.rules.document(state, &self.cluster) {
-            self.send_restricted(state, rules);
+            self.send_document(state, &rules);
+        }
+    }
+
+    /// Sends a rules document that was computed from `state`.
+    fn send_document(&mut self, state: &State, rules: &RulesDocument) {
+        self.receivers = UnknownReceivers::assigned(state, &self.cluster);
+        self.machine.handle_rules(rules);
+    }
+
+    /// Sends the rules again if the agent's progress has changed the waits of a deletion.
+    fn update_receivers(&mut self) {
+        let state = self.gateway.replica.state();
+        let receivers = UnknownReceivers::assigned(&state, &self.cluster);
+        if self.admitted && receivers != self.receivers {
+            self.receivers = receivers;
+            self.send_rules(&state);
         }
     }
 
@@ -395,7 +408,7 @@ impl Session {
             OutboxResult::Admitted(CommitOutcome::Unknown(reason)) => Err(refused(&reason)),
             OutboxResult::Committed(up_to, CommitOutcome::Committed) => {
                 self.machine.handle_committed(up_to);
-                self.update_restrictions();
+                self.update_receivers();
                 self.reconsider_values();
                 Ok(())
             }
@@ -415,12 +428,11 @@ impl Session {
                 HubAction::ReceiptReply(reply) => streams.receipts.send(&reply).await?,
                 HubAction::Admit { incarnation, agreed } => {
                     self.set_layout(streams, agreed.layout());
+                    self.version = agreed.peer;
                     Box::pin(self.admit(incarnation)).await?;
                 }
                 HubAction::Acknowledged { epoch, generation } => {
                     self.gateway.outbox.acknowledged(&self.cluster, epoch, generation);
-                    self.acknowledged = Some((epoch, generation));
-                    self.update_restrictions();
                 }
                 HubAction::Delta { epoch, generation } => Box::pin(self.send_delta(epoch, generation)).await,
                 HubAction::Fetch(request) => self.blobs.serve(&self.gateway, &self.cluster, request),
@@ -444,25 +456,22 @@ impl Session {
         Ok(())
     }
 
-    /// Sends the desired state changes since `generation`, omitting those that need a feature that the agent lacks.
+    /// Sends the desired state changes since `generation`, omitting those that need a newer agent.
     async fn send_delta(&mut self, epoch: Epoch, generation: Generation) {
         let state = self.gateway.replica.state();
         // Rules go first and come from the same state, so that the agent never starts an Application that they restrict.
         if generation == Generation::ZERO {
             if let Some(rules) = self.gateway.rules.recalling(&self.gateway.bundles, &state, &self.cluster).await {
-                self.send_restricted(&state, rules);
+                self.send_document(&state, &rules);
             }
         } else {
             self.send_rules(&state);
         }
         let from = if std::mem::take(&mut self.needs_full_state) { Generation::ZERO } else { generation };
-        let mut parts = desired::delta_with_deletions(&state, &self.cluster, epoch, from);
+        let mut parts = desired::delta(&state, &self.cluster, epoch, from);
         let newest = parts.last().map(|part| (part.epoch, part.to));
-        let missing = [];
-        let mut others = self.gateway.encrypted.applications(&self.gateway.bundles, &missing, &parts).await;
         self.awaiting_values = planner::awaiting_agent_values(&state, &self.cluster);
-        others.extend(self.awaiting_values.iter().cloned());
-        if agent_upgrade::withhold_with(&state, &self.cluster, &missing, &others, &mut parts)
+        if agent_upgrade::withhold_with(&state, &self.cluster, self.version, &self.awaiting_values, &mut parts)
             && let Some((epoch, generation)) = newest
         {
             self.machine.handle_withheld(epoch, generation);

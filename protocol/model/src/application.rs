@@ -3,7 +3,7 @@
 use serde_json::Value;
 use windlass_formats::json;
 
-use crate::{application_status::ApplicationStatus, older_peers::OperationWait, resource::SKIP_RECONCILE_ANNOTATION};
+use crate::{application_status::ApplicationStatus, resource::SKIP_RECONCILE_ANNOTATION, status::OperationReason};
 
 /// The project of an Application whose spec names none.
 pub const DEFAULT_PROJECT: &str = "default";
@@ -41,6 +41,6 @@ pub fn is_operating(application: &Value) -> bool {
 #[must_use]
 pub fn can_replace_operation(application: &Value, is_dry_run: bool) -> bool {
     let state = ApplicationStatus::of(application).operation_state();
-    let is_stuck = state.awaited() == Some(OperationWait::StuckHook);
+    let is_stuck = state.reason() == OperationReason::StuckHook;
     application.get("operation").is_none_or(Value::is_null) && (is_stuck || (!is_dry_run && state.is_automated()))
 }

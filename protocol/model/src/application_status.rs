@@ -20,11 +20,13 @@ pub use self::{
 };
 use crate::{
     older_peers::{self, ConditionCause},
-    status::{ComparisonReason, Condition, HealthStatus, SyncStatus, blocker::Blocker, conditions},
+    status::{Condition, HealthStatus, SyncStatus, blocker::Blocker, conditions},
 };
 
-/// The field of a stored condition with the code of its [`ComparisonReason`].
+/// The field with the cause of a `ComparisonError` that was stored at state version 8.
 const REASON: &str = "reason";
+/// The field of a stored condition with the blocker that it shows. The blocker's message is that of the condition.
+const BLOCKER: &str = "blocker";
 /// The field of a status with the result of [`ApplicationStatus::unverified_sources_until`].
 const UNVERIFIED_SOURCES: &str = "unverifiedSourcesUntil";
 
@@ -107,6 +109,19 @@ impl<'a> ApplicationStatus<'a> {
     #[must_use]
     pub fn parse_conditions(self) -> Vec<Condition> {
         self.conditions_json().iter().map(Condition::deserialize).collect::<Result<_, _>>().unwrap_or_default()
+    }
+
+    /// Returns the blockers and the warnings of a stored status as the planner has proposed them, without their times.
+    #[must_use]
+    pub fn planned_findings(self) -> (Vec<Blocker>, Vec<Condition>) {
+        let (mut blockers, mut warnings) = (Vec::new(), Vec::new());
+        for condition in self.conditions() {
+            match condition.blocker() {
+                Some(blocker) => blockers.push(blocker),
+                None => warnings.push(Condition::new(condition.kind(), condition.message())),
+            }
+        }
+        (blockers, warnings)
     }
 
     /// Returns the entries of `status.blockers`, which the hub adds when it serves an Application.
@@ -235,18 +250,13 @@ impl<'a> ConditionView<'a> {
         ConditionCause::from_message(self.kind(), self.message())
     }
 
-    /// Returns the reason that the hub has stored with a `ComparisonError`. Clients do not get this field.
+    /// Returns the blocker behind a stored condition, without its start, or `None` for a warning. Clients get no such field.
     #[must_use]
-    pub fn stored_reason(self) -> Option<ComparisonReason> {
-        ComparisonReason::from_code(self.0.get(REASON).text())
-    }
-
-    /// Returns the reason for a `ComparisonError`, or `None` for another type. The message is read only if the
-    /// condition has no stored reason.
-    #[must_use]
-    pub fn comparison_reason(self) -> Option<ComparisonReason> {
-        (self.kind() == conditions::COMPARISON_ERROR)
-            .then(|| self.stored_reason().unwrap_or_else(|| older_peers::comparison_reason(self.message())))
+    pub fn blocker(self) -> Option<Blocker> {
+        match self.0.get(BLOCKER).0 {
+            Some(stored) => Some(Blocker { message: self.message().to_owned(), ..Blocker::deserialize(stored).ok()? }),
+            None => older_peers::stored_blocker(self.kind(), self.0.get(REASON).text(), self.message()),
+        }
     }
 
     /// Returns whether the condition reports that the Application waits for the rollout `namespace/name`.

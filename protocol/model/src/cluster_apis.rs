@@ -73,17 +73,6 @@ impl ApiReport {
         }
         Self { served: truncate(self.served, REPORTED_BYTES_MAX), is_partial: true }
     }
-
-    /// Returns the list as agents of version 0.2 send it, so that an older hub renders the same manifests.
-    #[must_use]
-    pub fn for_older_hub(&self) -> ApiList {
-        let mut served = self.served.clone();
-        served.retain(|_, kinds| !kinds.is_empty());
-        if json_bytes(&served) > LISTED_BYTES_MAX {
-            served.values_mut().for_each(BTreeSet::clear);
-        }
-        served
-    }
 }
 
 /// The hub's knowledge of one cluster's APIs.

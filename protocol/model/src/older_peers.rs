@@ -1,52 +1,75 @@
-//! Recovers typed reasons from message text. This is the only file that may match on these phrases.
+//! Turns message text into codes. This is the only file that may match on these phrases.
 //!
-//! Each match is here because released peers send only the text, or because a released bincode type has no room for a
-//! field. The phrases therefore cannot be reworded.
+//! Agents of 0.4.0 send some reasons only as text, and earlier hubs have stored them so. Argo CD's status has no field for
+//! others. The phrases therefore cannot be reworded.
 
 use crate::{
     manifest::ResourceKey,
     permitted::NotPermitted,
     status::{
-        API_SERVER_UNREACHABLE, CONNECTION_AWAITED, CONSENT_AWAITED, ComparisonReason, Condition, DRY_RUN,
-        HOOK_AWAITED, HOOK_STUCK, MAY_HAVE_MOVED, PRUNE_AWAITED, PruneSkipReason, UNDONE_WITHOUT_HUB, UNFINISHED,
-        UNREAD, UNVERIFIED, WRITE_WITHHELD,
-        blocker::{Blocker, BlockingObject},
+        API_SERVER_UNREACHABLE, CONNECTION_AWAITED, CONSENT_AWAITED, Condition, DRY_RUN, HOOK_AWAITED, HOOK_STUCK,
+        MAY_HAVE_MOVED, OperationReason, PRUNE_AWAITED, SUPERSEDED, TERMINATED, UNDONE_WITHOUT_HUB, UNFINISHED, UNREAD,
+        UNVERIFIED, WRITE_WITHHELD,
+        blocker::{Blocker, BlockingObject, Reason},
         conditions,
     },
 };
 
-/// The event that a running operation is waiting for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OperationWait {
-    /// The completion of a hook that is running or may still start.
-    Hook,
-    /// The completion of a hook that cannot start. A new sync may replace the operation.
-    StuckHook,
-    /// A user's confirmation of a prune (`Prune=confirm`).
-    PruneConfirmation,
-}
-
-impl OperationWait {
-    /// Reads an operation's message. `OperationReport` is a released bincode type. `State::apply` uses the result.
-    #[must_use]
-    pub fn from_message(message: &str) -> Option<Self> {
-        if message.starts_with(CONSENT_AWAITED) {
-            return Some(Self::PruneConfirmation);
-        }
-        let hook = if message.contains(HOOK_STUCK) { Self::StuckHook } else { Self::Hook };
-        message.contains(HOOK_AWAITED).then_some(hook)
+/// Reads the message of an operation that has no code. `State::apply` uses the result.
+#[must_use]
+pub fn operation_reason(message: &str) -> OperationReason {
+    match message {
+        TERMINATED => OperationReason::Terminated,
+        SUPERSEDED => OperationReason::Superseded,
+        _ if message.starts_with(CONSENT_AWAITED) => OperationReason::PruneConfirmation,
+        _ if message.starts_with(UNDONE_WITHOUT_HUB) => OperationReason::UndoneWithoutHub,
+        _ if message.starts_with("the resources were applied, but") => OperationReason::WithoutHooks,
+        _ if message.contains(HOOK_AWAITED) && message.contains(HOOK_STUCK) => OperationReason::StuckHook,
+        _ if message.contains(HOOK_AWAITED) => OperationReason::Hook,
+        _ if message.contains(PRUNE_AWAITED) => OperationReason::BlockedPrune,
+        _ if message.contains(API_SERVER_UNREACHABLE) || message.contains(WRITE_WITHHELD) => OperationReason::ApiServer,
+        _ if awaited_move(message).is_some() => OperationReason::Receiver,
+        _ => OperationReason::Other,
     }
 }
 
-/// Returns whether a running operation with this message waits for a blocked prune. `OperationReport` is a released
-/// bincode type.
-#[must_use]
-pub fn awaits_prune(message: &str) -> bool {
-    message.contains(PRUNE_AWAITED)
+/// Returns the blocker that a stored condition without one stands for, or `None` if it blocks nothing. `code` is the
+/// condition's field `reason`.
+pub(crate) fn stored_blocker(kind: &str, code: &str, message: &str) -> Option<Blocker> {
+    let reason = match Reason::of_condition(kind)? {
+        Reason::ComparisonFailed if code == Reason::UnverifiedSignature.as_str() => Reason::UnverifiedSignature,
+        Reason::ComparisonFailed if code.is_empty() && may_be_unverified(message) => Reason::UnverifiedSignature,
+        reason => reason,
+    };
+    // The message of any other type can start with text from a repository.
+    let carried = reason.awaits_receiver().then(|| serde_json::from_str(message).ok()).flatten();
+    Some(carried.unwrap_or_else(|| Blocker::new(reason, message)))
 }
 
-/// Returns the resource for whose receiver a sync or a deletion with this message waits. Both report their progress in
-/// released bincode types.
+/// Leaves only the warnings in the `conditions` of an agent's report, and adds the others to its `blockers`. Agents of 0.4.0
+/// send most waits in both lists, and failures only as conditions.
+pub fn separate_blockers(blockers: &mut Vec<Blocker>, conditions: &mut Vec<Condition>) {
+    let sent = blockers.len();
+    conditions.retain(|condition| {
+        let Some(reason) = Reason::of_condition(&condition.kind) else { return true };
+        let stops_sync = matches!(condition.kind.as_str(), conditions::SYNC_PENDING | conditions::SYNC_ERROR);
+        let is_shown = |it: &&mut Blocker| match it.reason {
+            Reason::SyncRetrying => false,
+            _ if stops_sync => it.message == condition.message,
+            _ => shows_blocker(&condition.message, it),
+        };
+        match blockers.iter_mut().take(sent).filter(is_shown).last() {
+            Some(blocker) => blocker.stops_sync |= stops_sync,
+            None => blockers.push(Blocker {
+                stops_sync: reason == Reason::SyncPending,
+                ..Blocker::new(reason, &condition.message)
+            }),
+        }
+        false
+    });
+}
+
+/// Returns the resource for whose receiver a sync or a deletion with this message waits.
 #[must_use]
 pub fn awaited_move(message: &str) -> Option<ResourceKey> {
     let mut words = message.split_once(MAY_HAVE_MOVED)?.0.rsplit(' ');
@@ -77,17 +100,10 @@ pub fn stopped_receivers(message: &str) -> Vec<BlockingObject> {
     }
 }
 
-/// Returns whether a condition with this message only shows `blocker`. `Condition` is a released bincode type, so it
-/// cannot refer to its blocker.
+/// Returns whether a condition with this message only shows `blocker`. Argo CD's conditions cannot refer to one.
 #[must_use]
 pub fn shows_blocker(message: &str, blocker: &Blocker) -> bool {
     message.contains(&blocker.message)
-}
-
-/// Returns whether the hub and an agent report the same error. Both send it as a [`Condition`], which has only text.
-#[must_use]
-pub fn is_same_error(one: &Blocker, other: &Blocker) -> bool {
-    one.message == other.message
 }
 
 /// Returns whether a condition is an agent's report that its deletion waits for a receiver.
@@ -119,62 +135,16 @@ pub fn with_deleted_application(message: &str, application: &dyn std::fmt::Displ
     message.replace("app delete NAME ", &format!("app delete {application} "))
 }
 
-/// Returns whether a part of an operation's message was left out. `OperationReport` is a released bincode type.
+/// Returns whether a part of an operation's message was left out.
 #[must_use]
 pub fn is_shortened(message: &str) -> bool {
     message.contains('…')
 }
 
-/// A reason for the end of an operation that its phase does not show.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OperationEnd {
-    Terminated,
-    /// Newer manifests were released.
-    Superseded,
-    /// A parent has applied its resources without some hooks.
-    WithoutHooks,
-}
-
-impl OperationEnd {
-    /// Returns the start of the operation's message.
-    #[must_use]
-    pub const fn phrase(self) -> &'static str {
-        match self {
-            Self::Terminated => "Operation terminated",
-            Self::Superseded => "superseded by newer manifests",
-            Self::WithoutHooks => "the resources were applied, but",
-        }
-    }
-
-    /// Reads an operation's message. `OperationReport` is a released bincode type.
-    #[must_use]
-    pub fn is_in(self, message: &str) -> bool {
-        match self {
-            Self::Terminated | Self::Superseded => message == self.phrase(),
-            Self::WithoutHooks => message.starts_with(self.phrase()),
-        }
-    }
-}
-
-/// Returns whether a running operation with this message cannot reach the API server. An error that the server returns
-/// does not count, because the release may have caused it, for example with a broken webhook.
-#[must_use]
-pub fn awaits_api_server(message: &str) -> bool {
-    message.contains(API_SERVER_UNREACHABLE) || message.contains(WRITE_WITHHELD)
-}
-
-/// Returns whether a release with this health message waits for its agent's new connection to a hub. `ReleaseHealth` is a
-/// released bincode type.
+/// Returns whether a release with this health message waits for its agent's new connection to a hub.
 #[must_use]
 pub fn awaits_connection(message: &str) -> bool {
     message == CONNECTION_AWAITED
-}
-
-/// Returns whether a failed operation with this message stands for a release that the agent has undone, because it reached
-/// no hub. `OperationReport` is a released bincode type.
-#[must_use]
-pub fn is_undone_without_hub(message: &str) -> bool {
-    message.starts_with(UNDONE_WITHOUT_HUB)
 }
 
 /// A cause of an operation's failure. One message can report several, because it lists the errors of all resources.
@@ -187,7 +157,7 @@ pub enum OperationFailure<'a> {
 }
 
 impl OperationFailure<'_> {
-    /// Reads an operation's message. `OperationReport` is a released bincode type.
+    /// Reads an operation's message.
     pub(crate) fn is_in(self, message: &str) -> bool {
         match self {
             Self::DryRun => message.contains(DRY_RUN),
@@ -239,7 +209,7 @@ pub enum ConditionCause {
 }
 
 impl ConditionCause {
-    /// Reads the message of a condition with the type `kind`. `Condition` is a released bincode type.
+    /// Reads the message of a condition with the type `kind`.
     pub(crate) fn from_message(kind: &str, message: &str) -> Option<Self> {
         if kind == conditions::ROLLOUT_PENDING && message.contains("windlass app sync") {
             return Some(Self::ManualSync);
@@ -267,17 +237,13 @@ pub fn is_unknown_ca_of_release_02(message: &str) -> bool {
 /// The number of characters after which a hub below state version 8 cuts a condition's message.
 const CUT_AFTER_CHARS: usize = 4_000;
 
-/// Reads the message of a `ComparisonError` that was stored without a code, below state version 8.
+/// Returns whether a `ComparisonError` that was stored without a code, below state version 8, may be a failed verification.
 ///
 /// The message starts with a repository URL, which a user chooses, so the result errs towards a failed verification.
 /// That includes a message that was cut, possibly before the phrase.
-pub(crate) fn comparison_reason(message: &str) -> ComparisonReason {
+fn may_be_unverified(message: &str) -> bool {
     let is_cut = || message.ends_with('…') && message.chars().count() > CUT_AFTER_CHARS;
-    if message.starts_with("repository ") && (message.contains(UNVERIFIED) || is_cut()) {
-        ComparisonReason::UnverifiedSignature
-    } else {
-        ComparisonReason::SourceFailure
-    }
+    message.starts_with("repository ") && (message.contains(UNVERIFIED) || is_cut())
 }
 
 /// Returns whether the message of a `RolloutPending` condition names the rollout `namespace/name`.
@@ -285,35 +251,49 @@ pub(crate) fn names_rollout(message: &str, rollout: &str) -> bool {
     message.split([' ', ':', ',']).any(|word| word == rollout)
 }
 
-/// Reads the message of a `PruneSkipped` result from an agent that sends no `skipReason`.
-#[must_use]
-pub fn prune_skip_reason(message: &str) -> PruneSkipReason {
-    let phrases = [
-        ("no prune", PruneSkipReason::Protected),
-        ("--approve-prune", PruneSkipReason::NeedsApproval),
-        ("bundle is incomplete", PruneSkipReason::IncompleteBundle),
-    ];
-    let found = phrases.into_iter().find(|(phrase, _)| message.contains(phrase));
-    found.map_or(PruneSkipReason::NotRequested, |(_, reason)| reason)
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::application_status::SyncResultView;
 
     #[test]
     fn the_messages_of_released_agents_are_understood() {
         for (message, wait) in [
-            ("waiting for completion of hook batch/Job/a", Some(OperationWait::Hook)),
-            ("waiting for completion of hook batch/Job/a, which cannot start", Some(OperationWait::StuckHook)),
-            ("Waiting for pruning confirmation of v1/ConfigMap/a", Some(OperationWait::PruneConfirmation)),
-            ("waiting for healthy state of apps/Deployment/a", None),
+            ("waiting for completion of hook batch/Job/a", OperationReason::Hook),
+            ("waiting for completion of hook batch/Job/a, which cannot start", OperationReason::StuckHook),
+            ("Waiting for pruning confirmation of v1/ConfigMap/a", OperationReason::PruneConfirmation),
+            ("waiting for healthy state of apps/Deployment/a", OperationReason::Other),
         ] {
-            assert_eq!(OperationWait::from_message(message), wait, "{message}");
+            assert_eq!(operation_reason(message), wait, "{message}");
         }
+    }
+
+    #[test]
+    fn the_report_of_a_released_agent_shows_the_same_conditions() {
+        let kept = Blocker { resources: vec![ResourceKey::default()], ..Blocker::of(Reason::ForeignContents) };
+        let sent = vec![
+            Condition::new("ComparisonError", "unreadable"),
+            Condition::new("PruneBlocked", kept.describe()),
+            Condition::new("SourceWarning", "ignored"),
+            Condition::new("SyncPending", "frozen"),
+        ];
+        let (mut blockers, mut warnings) = (vec![kept, Blocker::new(Reason::Frozen, "frozen")], sent.clone());
+        separate_blockers(&mut blockers, &mut warnings);
+        let reasons: Vec<Reason> = blockers.iter().map(|it| it.reason).collect();
+        assert_eq!(reasons, [Reason::ForeignContents, Reason::Frozen, Reason::ComparisonFailed]);
+        assert_eq!(warnings, [Condition::new("SourceWarning", "ignored")]);
+        assert_eq!(crate::status::blocker::reported_conditions(&blockers, &warnings), sent);
+    }
+
+    #[test]
+    fn only_the_wait_for_a_receiver_can_carry_a_blocker_in_its_message() {
+        let blocker = Blocker::of(Reason::EarlierStep).until(Some(windlass_formats::time::Millis(1_000)));
+        let text = json!(blocker).to_string();
+        assert_eq!(stored_blocker("PruneDelayed", "", &text), Some(blocker));
+        assert_eq!(stored_blocker("PrunePending", "", "text"), Some(Blocker::new(Reason::UnknownReceiver, "text")));
+        assert_eq!(stored_blocker("ComparisonError", "", &text), Some(Blocker::new(Reason::ComparisonFailed, &text)));
+        assert_eq!(stored_blocker("SourceWarning", "", "text"), None);
     }
 
     #[test]
@@ -341,16 +321,5 @@ mod tests {
         ] {
             assert_eq!(failures.map(|failure| failure.is_in(message)), expected, "{message}");
         }
-    }
-
-    #[test]
-    fn a_skip_reason_takes_precedence_over_the_message() {
-        let mut result = json!({"status": "PruneSkipped", "message": "ignored (no prune)"});
-        assert_eq!(SyncResultView::skip_reason(&result), Some(PruneSkipReason::Protected));
-        for (sent, read) in [("NeedsApproval", PruneSkipReason::NeedsApproval), ("Newer", PruneSkipReason::Unknown)] {
-            windlass_formats::json::set(&mut result, &["skipReason"], json!(sent));
-            assert_eq!(SyncResultView::skip_reason(&result), Some(read));
-        }
-        assert_eq!(SyncResultView::skip_reason(&json!({"status": "Pruned"})), None);
     }
 }

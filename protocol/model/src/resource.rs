@@ -31,8 +31,6 @@ pub const HISTORY_ID_INFO: &str = "windlass.io/history-id";
 pub const CONTROL_NAMESPACE: &str = "argocd";
 /// Argo CD's finalizer that makes deleting an Application also delete its resources.
 pub const RESOURCES_FINALIZER: &str = "resources-finalizer.argocd.argoproj.io";
-/// The variant of [`RESOURCES_FINALIZER`] that selects background deletion.
-pub const RESOURCES_FINALIZER_BACKGROUND: &str = "resources-finalizer.argocd.argoproj.io/background";
 /// The variant of [`RESOURCES_FINALIZER`] that selects foreground deletion.
 pub const RESOURCES_FINALIZER_FOREGROUND: &str = "resources-finalizer.argocd.argoproj.io/foreground";
 /// The annotation that requests a refresh of an Application (`normal` or `hard`). The hub removes it afterwards.

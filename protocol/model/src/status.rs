@@ -1,7 +1,6 @@
 //! Argo CD's status types: sync status, health, operation phase and per-resource status.
 
 pub mod blocker;
-pub mod catalogue;
 pub mod conditions;
 
 use serde::{Deserialize, Serialize, Serializer, ser::SerializeStruct as _};
@@ -36,18 +35,21 @@ pub const WRITES_BLOCKED: &str = "writesBlocked";
 /// The key in a Cluster's `status.facts` that explains why its agent runs without a Lease. Absent while it has one.
 pub const LEASE_WARNING: &str = "leaseWarning";
 
-/// Argo CD's operation message for a sync that is only waiting for a hook. [`crate::older_peers`] reads it.
+/// Argo CD's operation message for a sync that is only waiting for a hook.
 pub const HOOK_AWAITED: &str = "waiting for completion of hook";
-/// Argo CD's operation message for a sync that is waiting for a user to confirm a prune. [`crate::older_peers`] reads it.
+/// Argo CD's operation message for a sync that is waiting for a user to confirm a prune.
 pub const CONSENT_AWAITED: &str = "Waiting for pruning confirmation of";
 
+/// Argo CD's message of an operation that a user has terminated.
+pub const TERMINATED: &str = "Operation terminated";
+/// The message of an operation that has ended because newer manifests were released.
+pub const SUPERSEDED: &str = "superseded by newer manifests";
+
 /// The phrase in the operation message of a sync whose write conflicts with a resource that waits to be pruned.
-/// [`crate::older_peers`] reads it.
 pub const PRUNE_AWAITED: &str = "needs the prune of";
-/// The health message of a release that only lacks its agent's new connection to a hub. [`crate::older_peers`] reads it.
+/// The health message of a release that only lacks its agent's new connection to a hub.
 pub const CONNECTION_AWAITED: &str = "the agent has yet to confirm that it can open a new connection to a hub";
 /// The start of the operation message of a release that its agent has undone for lack of that connection.
-/// [`crate::older_peers`] reads it.
 pub const UNDONE_WITHOUT_HUB: &str = "undone by the agent: ";
 /// The phrase after a resource's key in the message of a sync or a deletion that waits for a receiver of that resource.
 pub const MAY_HAVE_MOVED: &str = ": the resource may have moved to ";
@@ -60,18 +62,17 @@ pub const API_SERVER_UNREACHABLE: &str = "the API server cannot be reached";
 /// The phrase in the error of a write that the agent has not sent, for example because it cannot renew its Lease.
 pub const WRITE_WITHHELD: &str = "the agent does not write to the cluster";
 
-/// The marker in the operation message of a dry run. [`crate::older_peers`] reads it.
+/// The marker in the operation message of a dry run.
 pub const DRY_RUN: &str = "(dry run)";
 
 /// The message for a failed or incomplete sync that the displayed operation hides, because that operation is a dry run
-/// or for another commit. [`crate::older_peers`] reads it.
+/// or for another commit.
 pub const UNFINISHED: &str = "the last sync of these manifests has not succeeded";
 
-/// The phrase that marks a source error as one that the hub keeps retrying. [`crate::older_peers`] reads it.
+/// The phrase that marks a source error as one that the hub keeps retrying.
 pub const UNREAD: &str = "the hub goes on trying";
 
-/// The phrase in the message of a failed signature verification. Hubs below state version 8 store no other reason, so
-/// [`crate::older_peers`] reads it.
+/// The phrase in the message of a failed signature verification.
 pub const UNVERIFIED: &str = "cannot be verified:";
 
 /// The phrase that follows [`HOOK_AWAITED`] if the hook can never start, for example because of a misspelt image. A new
@@ -189,7 +190,7 @@ impl Health {
     }
 }
 
-/// The reason why a sync did not prune a resource that is no longer in the source.
+/// The name under which a sync result shows the [blocker](blocker::Reason::skip_reason) of a prune.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PruneSkipReason {
     /// The resource is never pruned, for example because of `Prune=false`.
@@ -299,32 +300,34 @@ const fn is_zero(value: &i64) -> bool {
     *value == 0
 }
 
-/// The reason for a `ComparisonError` that the planner reports.
-///
-/// [`Condition`] is a released bincode type with no room for a reason. From state version 8, the planner therefore
-/// proposes the [code](Self::code) as the condition's type, and the hub stores a `ComparisonError` with that `reason`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ComparisonReason {
-    /// A commit, tag, chart or artifact is not signed as the project requires.
-    UnverifiedSignature,
-    /// A source cannot be read or rendered for any other reason.
-    SourceFailure,
-}
-
-impl ComparisonReason {
-    /// Returns the stored name of the reason.
-    #[must_use]
-    pub const fn code(self) -> &'static str {
-        match self {
-            Self::UnverifiedSignature => "UnverifiedSignature",
-            Self::SourceFailure => "SourceFailure",
-        }
-    }
-
-    #[must_use]
-    pub fn from_code(code: &str) -> Option<Self> {
-        [Self::UnverifiedSignature, Self::SourceFailure].into_iter().find(|reason| reason.code() == code)
-    }
+/// The wait of a running operation, or a cause of its end that its phase does not show.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OperationReason {
+    /// It waits for a hook that is running or may still start.
+    Hook,
+    /// It waits for a hook that cannot start. A new sync may replace the operation.
+    StuckHook,
+    /// It waits for a user to confirm a prune (`Prune=confirm`).
+    PruneConfirmation,
+    /// A write needs a value, such as a port, of a resource whose prune is blocked.
+    BlockedPrune,
+    /// A prune waits for an Application to which the resource may have moved.
+    Receiver,
+    /// Its requests do not reach the API server. An error that the server returns does not count, because the release may
+    /// have caused it, for example with a broken webhook.
+    ApiServer,
+    /// A user has terminated it.
+    Terminated,
+    /// Newer manifests were released.
+    Superseded,
+    /// A parent has applied its resources without some hooks.
+    WithoutHooks,
+    /// It stands for a release that the agent has undone, because it reached no hub.
+    UndoneWithoutHub,
+    /// Nothing that affects a decision.
+    #[default]
+    #[serde(other)]
+    Other,
 }
 
 /// A condition of an Application (`status.conditions[]`).

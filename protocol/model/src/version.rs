@@ -20,6 +20,9 @@ impl ProductVersion {
     /// The oldest hub or agent that this build communicates with.
     pub const OLDEST_PEER: Self = Self::new(0, 4, 0);
 
+    /// The stand-in for a reported version that cannot be read. It is older than every release.
+    pub const UNKNOWN: Self = Self::new(0, 0, 0);
+
     #[must_use]
     pub const fn new(major: u16, minor: u16, patch: u16) -> Self {
         Self([major, minor, patch])

@@ -1,11 +1,11 @@
 //! The status reports that agents send to hubs, and the rules for when a new report is needed.
 
 use serde::{Deserialize, Serialize};
-use windlass_formats::time::Millis;
+use windlass_formats::{added, time::Millis};
 use windlass_model::{
     ids::{Digest, NamespacedName, OperationId, Ordinal},
-    older_peers::OperationWait,
-    status::{HealthStatus, OperationPhase, SyncStatus},
+    older_peers,
+    status::{HealthStatus, OperationPhase, OperationReason, SyncStatus},
 };
 
 use super::RECEIPT_BYTES_MAX;
@@ -151,6 +151,17 @@ pub struct ReleaseHealth {
     /// The health message of the newly unhealthy resource, or else of the one that determines `health`. It is truncated
     /// to [`RECEIPT_MESSAGE_MAX`](super::RECEIPT_MESSAGE_MAX) characters.
     pub message: String,
+    /// Whether the release only lacks its agent's new connection to a hub. Read it with [`Self::awaits_connection`].
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub is_unconfirmed: bool,
+}
+
+impl ReleaseHealth {
+    /// Returns [`Self::is_unconfirmed`], which agents of 0.4.0 send only as text.
+    #[must_use]
+    pub fn awaits_connection(&self) -> bool {
+        self.is_unconfirmed || older_peers::awaits_connection(&self.message)
+    }
 }
 
 /// The progress of a sync operation, as reported by the agent.
@@ -168,12 +179,15 @@ pub struct OperationReport {
     /// The finish time, or `None` while the operation is running.
     pub finished_at: Option<Millis>,
     pub retries: u32,
+    /// The code of the message, or `None` from an agent of 0.4.0. Read it with [`Self::reason`].
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub code: Option<OperationReason>,
 }
 
 impl OperationReport {
-    /// Returns the event that the operation is waiting for, if it is one that affects decisions.
+    /// Returns the operation's wait, or the cause of its end.
     #[must_use]
-    pub fn awaited(&self) -> Option<OperationWait> {
-        OperationWait::from_message(&self.message)
+    pub fn reason(&self) -> OperationReason {
+        self.code.unwrap_or_else(|| older_peers::operation_reason(&self.message))
     }
 }

@@ -27,6 +27,9 @@ pub struct DeletionWaits {
     pub previews: BTreeSet<String>,
     /// Whether the manifests of a preview are unknown. Only older agents have waited for one.
     pub has_unknown_preview: bool,
+    /// Whether these waits were converted from an earlier document, which names only the new receivers.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_partial: bool,
 }
 
 /// The resources that wait for a receiver. Each variant includes the earlier ones.

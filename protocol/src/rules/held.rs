@@ -15,7 +15,7 @@ use crate::message::{Assignment, history::RunningApplication};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HoldRules {
-    /// The UIDs of the Applications whose rules apply. The other entries only pause agents that lack this field.
+    /// The UIDs of the Applications whose rules apply. The agent drops the other entries.
     pub current: BTreeSet<String>,
     /// The UIDs of the other Applications whose reconciliation a user has stopped.
     pub paused: BTreeSet<String>,
@@ -60,7 +60,7 @@ impl ClusterRules {
             let mut own = previous.applications.get(&name).filter(|own| own.uid == *uid).cloned().unwrap_or_default();
             own.uid.clone_from(uid);
             if loses_own_rules {
-                own.pause();
+                own.skip_reconcile = true;
             }
             self.applications.entry(name).or_insert(own);
         }

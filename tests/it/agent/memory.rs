@@ -61,7 +61,7 @@ fn an_application_that_does_not_fit_displaces_no_other() -> Result<()> {
         // before.
         let late = world.assign("late", &large("late", 50), automated());
         refused(&world, "late").await?;
-        world.wait_for_detail("late", "ComparisonError").await?;
+        world.wait_for_detail("late", "ComparisonFailed").await?;
 
         agent.stop().await?;
         cluster.with(|cluster| cluster.delete(&key_of("running-0"), None, Propagation::Background))?;

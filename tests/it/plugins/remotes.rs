@@ -7,15 +7,15 @@ use serde_json::json;
 use windlass_tests::scenario;
 
 use super::{Sidecars, named, script};
-use crate::fleet::{AgentOptions, Fleet, Hub, automated, same};
+use crate::fleet::{AgentOptions, FleetBuilder, automated, same};
 
 #[test]
 fn each_version_of_a_remote_base_runs_the_plugin_once() -> Result<()> {
     scenario(async {
         let Some(sidecars) = Sidecars::start().await? else { return Ok(()) };
         let section = format!("[plugins]\nsocket_directory = {:?}\n", sidecars.home.path());
-        let hub = Hub::start_with(|config, _| Ok(fs::write(config, fs::read_to_string(config)? + &section)?));
-        let mut fleet = Fleet::start_around(hub, ["east"], AgentOptions::default()).await?;
+        let builder = FleetBuilder::new().hub_config(move |config| Ok(config + &section));
+        let mut fleet = builder.start_fleet(["east"], AgentOptions::default()).await?;
         let (shared, repository) = (fleet.repository("shared")?, fleet.repository("shop")?);
         let publish = |name: &str| {
             let generator = format!("configMapGenerator: [{{name: {name}, options: {{disableNameSuffixHash: true}}}}]");

@@ -1,9 +1,12 @@
 //! Generates the blockers reference from the table of reasons and from the rules of `may_delete`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_engine::may_delete::{DeleteAction, RULES, Rule};
-use windlass_model::status::blocker::{Ending, Guard, RELEASE_RULES, Reason, ReleaseAction};
+use windlass_model::status::{
+    PruneSkipReason,
+    blocker::{Ending, Guard, Reason},
+};
 
 use super::table;
 
@@ -59,15 +62,6 @@ const FOR_SCRIPTS: &str = r"Many blockers also appear in `status.conditions`, wh
 const SCRIPT_NOTES: &str = r"- The message of `DeletionError` or `DeletionPending` can begin with `AgentUnreachable`, `AwaitingReport` (air-gapped) or `HeldForUndelete`.
 - The skip reason `Postponed` marks a parent's prune that waits for a rollout. It becomes `Cancelled` if the prune no longer applies.";
 
-/// The skip reasons of a prune, with the blockers for which the sync engine reports them.
-const SKIP_REASONS: &[(&str, &str)] = &[
-    ("`Frozen`, `IncompleteBundle`, `KeptAfterRestore`, `KeptForRollback`, `MayBeTakenOver`, `Protected`", SAME_NAME),
-    ("`NotRequested`", "`PruneDisabled`"),
-    ("`NeedsApproval`", "`LargePrune`"),
-    ("`MayHaveMoved`", "`UnknownReceiver`, `BrokenReceiver`"),
-    ("`Blocked`", "any other"),
-];
-
 const SAME_NAME: &str = "the same name";
 
 pub(super) fn blocks() -> Vec<String> {
@@ -78,7 +72,7 @@ pub(super) fn blocks() -> Vec<String> {
         "## Syncs".to_owned(),
         reasons(others),
         "These blockers stop only some actions:".to_owned(),
-        table(["reason", "stops"], RELEASE_RULES.iter().map(release_row)),
+        table(["reason", "stops"], BTreeSet::from_iter(Guard::ALL).into_iter().map(release_row)),
         "Two rows are states, not blockers: `UndeletePeriod` while a deleted Application can be restored, and `Undecryptable` if the agent cannot decrypt the \
          revision. A delayed prune happens after its sync has finished. A site request is `windlass-agent sync` or the \
          confirmation of a prune at an air-gapped site. A newer revision supersedes a running sync by ending it early."
@@ -139,21 +133,25 @@ fn guide(reason: Reason) -> Option<&'static str> {
 
 /// Returns the rows for the condition types and skip reasons that mirror blockers.
 fn script_rows() -> Vec<[String; 3]> {
-    let mut conditions: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let skip_reason = |reason: Reason| Some(reason.skip_reason()).filter(|it| *it != PruneSkipReason::Blocked);
+    let mut rows = column_rows("condition", |reason| reason.condition().map(str::to_owned));
+    rows.extend(column_rows("`skipReason`", |reason| skip_reason(reason).map(|it| format!("{it:?}"))));
+    rows.push(["`Blocked`", "`skipReason`", "any other"].map(str::to_owned));
+    rows
+}
+
+/// Returns one row for each name in a column of the table of reasons. The names that equal their reason share a row.
+fn column_rows(field: &str, column: impl Fn(Reason) -> Option<String>) -> Vec<[String; 3]> {
+    let mut reasons: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for reason in Reason::ALL {
-        if let Some(kind) = reason.condition() {
-            conditions.entry(format!("`{kind}`")).or_default().push(format!("`{}`", reason.as_str()));
+        if let Some(name) = column(*reason) {
+            reasons.entry(format!("`{name}`")).or_default().push(format!("`{}`", reason.as_str()));
         }
     }
-    let (same, others): (Vec<_>, Vec<_>) = conditions.into_iter().partition(|(kind, names)| names.concat() == *kind);
-    let same: Vec<String> = same.into_iter().map(|(kind, _)| kind).collect();
-    let mut rows = vec![[same.join(", "), "condition".to_owned(), SAME_NAME.to_owned()]];
-    for (kind, blockers) in others {
-        rows.push([kind, "condition".to_owned(), blockers.join(", ")]);
-    }
-    for (name, blockers) in SKIP_REASONS {
-        rows.push([*name, "`skipReason`", *blockers].map(str::to_owned));
-    }
+    let (same, others): (Vec<_>, Vec<_>) = reasons.into_iter().partition(|(name, all)| all.concat() == *name);
+    let same: Vec<String> = same.into_iter().map(|(name, _)| name).collect();
+    let mut rows = vec![[same.join(", "), field.to_owned(), SAME_NAME.to_owned()]];
+    rows.extend(others.into_iter().map(|(name, all)| [name, field.to_owned(), all.join(", ")]));
     rows
 }
 
@@ -168,6 +166,7 @@ fn rule_row(rule: &Rule) -> [String; 3] {
     [format!("`{}`", rule.reason.as_str()), Vec::from_iter(actions).join(", "), command.unwrap_or_default()]
 }
 
-fn release_row((guard, actions): &(Guard, &[ReleaseAction])) -> [String; 2] {
+fn release_row(guard: &Guard) -> [String; 2] {
+    let actions = guard.stopped_actions();
     [format!("`{}`", guard.as_str()), Vec::from_iter(actions.iter().map(|action| action.as_str())).join(", ")]
 }

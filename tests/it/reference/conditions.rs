@@ -1,6 +1,6 @@
 //! Generates the conditions reference, and tests that it covers every condition type and reason in the source code.
 //!
-//! The entries for constants of the protocol crate are in its `status::catalogue`. This file adds the names that the
+//! The entries for constants of the protocol crate are in `catalogue.rs`. This file adds the names that the
 //! hub crates define.
 
 use std::{collections::BTreeSet, fs, path::Path};
@@ -10,14 +10,14 @@ use regex::Regex;
 use windlass_hub_core::{notifications::NOTIFICATION_WARNING, status::STATUS_INCOMPLETE};
 use windlass_model::{
     resource::{ClusterPhase, KINDS, RolloutPhase},
-    status::{
-        blocker::Reason,
-        catalogue::{APPLICATION_CONDITIONS, CLUSTER_WARNINGS, CatalogueEntry},
-    },
+    status::blocker::Reason,
 };
 use windlass_tests::workspace_root;
 
-use super::table;
+use super::{
+    catalogue::{APPLICATION_CONDITIONS, CLUSTER_WARNINGS, CatalogueEntry},
+    table,
+};
 
 const NO_ACTION: &str = "None.";
 
@@ -264,9 +264,7 @@ fn defined_names(text: &str, is_agent: bool) -> BTreeSet<String> {
     }
     let pattern = if is_agent { ARGUMENT.to_owned() } else { [ARGUMENT, CONSTANT_OR_REASON, CAMEL_CASE].join("|") };
     let pattern = Regex::new(&pattern).unwrap();
-    // A carrier takes a record to the state in the form of a condition, and users never see it.
-    let code = Regex::new("const CARRIER: .*").unwrap().replace_all(code, "");
-    let names = pattern.captures_iter(&code).map(|found| found.extract::<1>().1[0]);
+    let names = pattern.captures_iter(code).map(|found| found.extract::<1>().1[0]);
     names.filter(|name| KINDS.iter().all(|info| info.name != *name)).map(str::to_owned).collect()
 }
 
@@ -275,7 +273,11 @@ fn product_sources(directory: &Path) -> Result<Vec<String>> {
     let mut sources = Vec::new();
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
-        if ["tests", "tests.rs", "benches", "target", "node_modules"].iter().any(|name| path.ends_with(name)) {
+        // The types in `version8.rs` only carry data in old log entries, and users never see them.
+        if ["tests", "tests.rs", "benches", "target", "node_modules", "version8.rs"]
+            .iter()
+            .any(|name| path.ends_with(name))
+        {
             continue;
         }
         if path.is_dir() {
@@ -300,7 +302,7 @@ fn the_catalogue_has_exactly_the_conditions_of_the_source_code() -> Result<()> {
     listed.extend(DELETION_REASONS.map(str::to_owned));
     let is_dependency_state = |name: &String| DEPENDENCY_STATES.iter().any(|state| state.name == name);
     let missing: Vec<&String> = defined.difference(&listed).filter(|name| !is_dependency_state(name)).collect();
-    ensure!(missing.is_empty(), "add {missing:?} to protocol/model/src/status/catalogue.rs or to {}", file!());
+    ensure!(missing.is_empty(), "add {missing:?} to tests/it/reference/catalogue.rs or to {}", file!());
     let obsolete: Vec<&String> = listed.difference(&defined).collect();
     ensure!(obsolete.is_empty(), "the catalogue lists {obsolete:?}, which the source code no longer defines");
     Ok(())

@@ -153,6 +153,8 @@ fn a_site_from_a_kit_enrols_and_gets_the_waiting_deletion_with_its_next_export()
         let mut expected = contents(&site.cluster);
         expected.retain(|key, _| key.namespace != "retired");
 
+        // The archived report is from an agent that may be too old for a deletion.
+        site.carry_report(hub).await?;
         site.import_export(hub).await?;
         wait_until(WAIT_DEADLINE, "a report of the deletion", async || {
             site.carry_report(hub).await?;

@@ -21,7 +21,7 @@ use windlass_model::status::conditions::{
 };
 use windlass_tests::{Binaries, ControlPlane, GitRepo, WAIT_DEADLINE, Workdir, scenario, wait_until};
 
-use super::{older_hub::until_version, released_hub};
+use super::released_hub;
 use crate::fleet::{AgentOptions, Fleet, FleetBuilder, Site, automated, same};
 
 const HUB: &str = "windlass-hub";
@@ -308,4 +308,14 @@ fn written_object(event: &Value) -> Option<String> {
     let is_dry_run = text(event, &["requestURI"]).contains("dryRun=All");
     let is_own = ["leases", "events"].contains(&resource) || resource.starts_with("selfsubject");
     (!is_read && !is_dry_run && !is_own).then(|| format!("{namespace}/{resource}/{name}"))
+}
+
+/// Waits until the hub cluster is at a state version.
+async fn until_version(hub: &crate::fleet::Hub, version: u32) -> Result<()> {
+    wait_until(WAIT_DEADLINE, format!("state version {version}"), async || {
+        let (_, output) = hub.windlass(&["hub", "status", "-o", "json"]).await?;
+        let status = serde_json::from_str(&output).context("the status is not JSON")?;
+        same(&status, "/status/stateVersion", version).map(Some)
+    })
+    .await
 }

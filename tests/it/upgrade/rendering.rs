@@ -10,7 +10,7 @@ use windlass_model::{
     application_status::ApplicationStatus,
     cluster_values::ValueProblem,
     resource::SKIP_RECONCILE_ANNOTATION,
-    status::conditions::{COMPARISON_ERROR, RENDERING_CHANGED},
+    status::conditions::{COMPARISON_ERROR, RENDERING_CHANGED, SOURCE_WARNING},
 };
 use windlass_tests::{Binaries, GitRepo, Workdir, scenario};
 
@@ -39,7 +39,8 @@ fn write_base(repository: &GitRepo, path: &str, mode: &str) -> Result<()> {
 }
 
 fn has_conditions(application: &Value, expected: &[&str]) -> Result<()> {
-    let found: Vec<&str> = ApplicationStatus::of(application).conditions().map(|it| it.kind()).collect();
+    let kinds = ApplicationStatus::of(application).conditions().map(|it| it.kind());
+    let found: Vec<&str> = kinds.filter(|kind| *kind != SOURCE_WARNING).collect();
     ensure!(found == expected, "the conditions are {found:?}");
     Ok(())
 }
@@ -96,7 +97,8 @@ fn a_changed_rendering_waits_and_the_changes_of_users_are_deployed() -> Result<(
         let mut fleet = start(&released, &folder).await?;
         let (shared, repository) = (fleet.repository("shared")?, fleet.repository("shop")?);
         let write_overlay = |name: &str, base: &str, labels: Value| {
-            let overlay = json!({"resources": [format!("{}//{base}?ref=main", shared.url())], "commonLabels": labels});
+            let overlay =
+                json!({"resources": [format!("{}//{base}?ref=main", shared.url())], "labels": [{"pairs": labels}]});
             repository.write(&format!("{name}/kustomization.yaml"), &overlay.to_string())
         };
         write_base(&shared, "base", "old")?;

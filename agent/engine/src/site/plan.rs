@@ -31,6 +31,7 @@ const NAMED_KEPT_MAX: usize = 10;
 pub struct SiteSnapshot {
     /// `None` until the agent has enrolled.
     pub trust: Option<SiteTrust>,
+    #[serde(deserialize_with = "windlass_protocol::rules::deserialize_stored")]
     pub rules: ClusterRules,
     pub applications: Vec<(Assignment, SiteProgress)>,
     pub tombstones: Vec<Tombstone>,

@@ -18,7 +18,7 @@ use windlass_model::{
     secrets,
     status::{
         Condition, Health, HealthStatus, OperationPhase, ResourceStatus, SyncStatus,
-        blocker::{Blocker, Ending, Reason},
+        blocker::{Blocker, Ending, Reason, reported_conditions},
         conditions,
     },
 };
@@ -98,16 +98,11 @@ impl Reporter<'_> {
         let sync = comparison.map_or(SyncStatus::Unknown, |comparison| self.sync_status(comparison, &notable));
         let current = self.view.health();
         let health = current.unwrap_or(HealthStatus::Unknown);
-        let mut conditions = self.conditions(comparison);
         let wait = self.decisions.wait().or_else(|| self.pruning.swaps.wait());
         let wait = wait.filter(|_| sync == SyncStatus::OutOfSync || self.view.inputs.rules.observes);
-        conditions.extend(wait.map(|wait| Condition::new(conditions::SYNC_PENDING, &wait.message)));
-        conditions.extend(site_rollback::condition(self.view.inputs, self.record, self.sync_progress()));
-        let blockers = self.blockers(wait, comparison);
-        let of_prunes = blockers.iter().filter(|it| it.reason.condition() == Some(conditions::PRUNE_BLOCKED));
-        conditions.extend(of_prunes.map(|blocker| Condition::new(conditions::PRUNE_BLOCKED, blocker.describe())));
-        conditions.sort();
-        conditions.dedup();
+        let (mut blockers, warnings) = (self.waits(wait, comparison), self.warnings(comparison));
+        blockers.extend(self.failures(comparison));
+        let conditions = reported_conditions(&blockers, &warnings);
         StatusView {
             application: self.view.inputs.assignment.application.clone(),
             uid: self.view.inputs.assignment.uid.clone(),
@@ -124,7 +119,7 @@ impl Reporter<'_> {
             ended: self.operations.unreported().to_vec(),
             resources: ResourceList::new(resources),
             sync_result: ResourceList::new(results),
-            conditions,
+            warnings,
             blockers,
             images: self.images(),
             comparison: ComparisonState {
@@ -157,15 +152,16 @@ impl Reporter<'_> {
     }
 
     /// Returns the blockers of the next sync and of the prunes.
-    fn blockers(&self, wait: Option<&Blocker>, comparison: Option<&Comparison>) -> Vec<Blocker> {
+    fn waits(&self, wait: Option<&Blocker>, comparison: Option<&Comparison>) -> Vec<Blocker> {
         let mut blockers = if self.view.inputs.rules.observes { Vec::new() } else { self.pruning.blockers().to_vec() };
+        let stopping = |blocker: &Blocker| Blocker { stops_sync: true, ..blocker.clone() };
         if let Some(guard) = self.decisions.safeguard() {
             match blockers.iter_mut().find(|it| it.reason == guard.reason) {
-                Some(same) => same.message.clone_from(&guard.message),
-                None => blockers.push(guard.clone()),
+                Some(same) => (same.message, same.stops_sync) = (guard.message.clone(), true),
+                None => blockers.push(stopping(guard)),
             }
         }
-        blockers.extend(wait.cloned());
+        blockers.extend(wait.map(stopping));
         blockers.extend(comparison.and_then(remarks::dropped_field));
         // Unlike the operation's message, a blocker is not shortened in the middle.
         let retried = self.operations.is_retrying(self.record).then(|| self.operation_report()).flatten();
@@ -173,7 +169,11 @@ impl Reporter<'_> {
             let message: String = operation.message.chars().take(RETRY_MESSAGE_MAX).collect();
             Blocker { ends: Ending::Automatically, ..Blocker::new(Reason::SyncRetrying, message) }
         }));
-        if self.deletion.is_some() { Vec::new() } else { blockers }
+        if self.deletion.is_some() {
+            // The deletion takes the place of the prunes.
+            blockers.retain(|it| it.stops_sync);
+        }
+        blockers
     }
 
     /// Returns the progress of the sync, for rollbacks at the site.
@@ -392,13 +392,12 @@ impl Reporter<'_> {
         warnings
     }
 
-    fn conditions(&self, comparison: Option<&Comparison>) -> Vec<Condition> {
-        let guard = self.decisions.safeguard().map(|guard| Condition::new(conditions::SYNC_ERROR, &guard.message));
-        let mut conditions = Vec::from_iter(guard);
+    /// Returns the failures of the comparison and of the last sync, sorted.
+    fn failures(&self, comparison: Option<&Comparison>) -> Vec<Blocker> {
+        let failed = |error: String| Blocker::new(Reason::ComparisonFailed, error);
+        let mut found = Vec::from_iter(site_rollback::blocker(self.view.inputs, self.record, self.sync_progress()));
         for digest in self.view.bundles.needed(self.view.inputs, self.record) {
-            if let Some(error) = self.view.bundles.load_error(digest) {
-                conditions.push(Condition::new(conditions::COMPARISON_ERROR, error));
-            }
+            found.extend(self.view.bundles.load_error(digest).map(|error| failed(error.to_owned())));
         }
         let report = self.record.report.as_ref().filter(|_| runner::reported_operation(self.record).is_none());
         let released = self.view.inputs.assignment.released.as_ref();
@@ -410,47 +409,59 @@ impl Reporter<'_> {
             && self.pruning.swaps.wait().is_none()
         {
             let text = format!("Failed last sync attempt to {}: {}", released.revision, report.message);
-            conditions.push(Condition::new(conditions::SYNC_ERROR, text));
+            found.push(Blocker::new(Reason::SyncFailed, text));
         }
-        let problems = self.view.inputs.environment.customizations.problems().iter();
-        conditions.extend(problems.map(|problem| Condition::new(conditions::SETTINGS_WARNING, problem.clone())));
-        let kept = self.view.inputs.reference_warnings.iter();
-        conditions.extend(kept.map(|text| Condition::new(conditions::SECRET_REFERENCE_WARNING, text.clone())));
-        conditions.extend(self.unfollowed_secrets());
-        let Some(comparison) = comparison else { return conditions };
-        conditions.extend(comparison.placed.conditions.iter().cloned());
-        conditions.extend(remarks::conditions(comparison, &self.view.inputs.assignment.application.name));
-        for item in comparison.placed.items.values() {
-            conditions.extend(item.denied.as_ref().map(|denied| match self.view.cache.denial(item) {
-                Some(_) => Condition::new(conditions::INVALID_SPEC_ERROR, denied.clone()),
-                None => {
-                    Condition::new(conditions::SOURCE_WARNING, format!("{denied}. It is synced, but never deleted"))
+        if let Some(comparison) = comparison {
+            found.extend(comparison.placed.blockers.iter().cloned());
+            found.extend(remarks::unapplied_edits(comparison, &self.view.inputs.assignment.application.name));
+            let denied = comparison.placed.items.values().filter_map(|item| Some((item, item.denied.as_ref()?)));
+            let refused = denied.filter(|(item, _)| self.view.cache.denial(item).is_some());
+            found.extend(refused.map(|(_, denial)| Blocker::new(Reason::InvalidSpec, denial)));
+            for (key, verdict) in comparison.unsynced() {
+                match verdict {
+                    ResourceComparison::Unknown(UnknownReason::DryRun, _) => {}
+                    ResourceComparison::Unknown(_, reason) if self.view.cache.error(&GroupKind::of(key)).is_some() => {
+                        found.push(failed(format!("{}: {reason}", key.kind)));
+                    }
+                    ResourceComparison::Unknown(_, reason) if self.view.cache.knows(key) => {
+                        found.push(failed(format!("{key}: {reason}")));
+                    }
+                    _ => {}
                 }
-            }));
-        }
-        for (key, verdict) in comparison.unsynced() {
-            match verdict {
-                ResourceComparison::Shared(other) => {
-                    let text = format!(
-                        "{}/{} is part of applications {} and {other}",
-                        key.kind, key.name, self.view.inputs.assignment.tracking_name
-                    );
-                    conditions.push(Condition::new(conditions::SHARED_RESOURCE_WARNING, text));
-                }
-                ResourceComparison::Unknown(UnknownReason::DryRun, _) => {}
-                ResourceComparison::Unknown(_, reason) if self.view.cache.error(&GroupKind::of(key)).is_some() => {
-                    conditions.push(Condition::new(conditions::COMPARISON_ERROR, format!("{}: {reason}", key.kind)));
-                }
-                ResourceComparison::Unknown(_, reason) if self.view.cache.knows(key) => {
-                    conditions.push(Condition::new(conditions::COMPARISON_ERROR, format!("{key}: {reason}")));
-                }
-                ResourceComparison::Unknown(..)
-                | ResourceComparison::Synced
-                | ResourceComparison::Missing
-                | ResourceComparison::Different(_) => {}
             }
         }
-        conditions
+        found.sort_by(|one, other| (one.reason, &one.message).cmp(&(other.reason, &other.message)));
+        found.dedup();
+        found
+    }
+
+    /// Returns the findings that block nothing, sorted.
+    fn warnings(&self, comparison: Option<&Comparison>) -> Vec<Condition> {
+        let problems = self.view.inputs.environment.customizations.problems().iter();
+        let mut found = Vec::from_iter(problems.map(|it| Condition::new(conditions::SETTINGS_WARNING, it.clone())));
+        let kept = self.view.inputs.reference_warnings.iter();
+        found.extend(kept.map(|text| Condition::new(conditions::SECRET_REFERENCE_WARNING, text.clone())));
+        found.extend(self.unfollowed_secrets());
+        if let Some(comparison) = comparison {
+            found.extend(comparison.placed.conditions.iter().cloned());
+            found.extend(remarks::approximation(comparison));
+            for item in comparison.placed.items.values() {
+                if let Some(denied) = item.denied.as_ref().filter(|_| self.view.cache.denial(item).is_none()) {
+                    let text = format!("{denied}. It is synced, but never deleted");
+                    found.push(Condition::new(conditions::SOURCE_WARNING, text));
+                }
+            }
+            for (key, verdict) in comparison.unsynced() {
+                if let ResourceComparison::Shared(other) = verdict {
+                    let own = &self.view.inputs.assignment.tracking_name;
+                    let text = format!("{}/{} is part of applications {own} and {other}", key.kind, key.name);
+                    found.push(Condition::new(conditions::SHARED_RESOURCE_WARNING, text));
+                }
+            }
+        }
+        found.sort();
+        found.dedup();
+        found
     }
 
     /// Returns a one-sentence explanation of the Application's health, or "" if none is needed. During a deletion, it

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 use windlass_engine::{DryRun, tracking};
 use windlass_formats::time::Millis;
 use windlass_model::{
-    older_peers,
     resource::{BY_STEP_OPTION, ConfirmConnection},
+    status::OperationReason,
     status::{HealthStatus, OperationPhase, conditions},
     windows::{BlockedPeriod, SyncWindowSchedule},
 };
@@ -96,20 +96,20 @@ impl Site {
 
     fn is_awaited(&self) -> bool {
         let release = self.driver.status().release;
-        release.is_some_and(|it| it.health == HealthStatus::Progressing && older_peers::awaits_connection(&it.message))
+        release.is_some_and(|it| it.health == HealthStatus::Progressing && it.is_unconfirmed)
     }
 
     #[track_caller]
     fn assert_undone(&self, value: &str) {
         let status = self.driver.status();
         assert_eq!((self.value(), self.is_cut_off()), (value, false), "{status:#?}");
-        let operation = status.operation.unwrap();
+        let operation = status.operation.clone().unwrap();
         let released = self.driver.assignment.released.as_ref().unwrap().digest;
         assert_eq!((operation.bundle, operation.phase), (released, OperationPhase::Failed));
-        assert!(older_peers::is_undone_without_hub(&operation.message), "{}", operation.message);
+        assert_eq!(operation.code, Some(OperationReason::UndoneWithoutHub), "{}", operation.message);
         assert_eq!(status.ended, [], "the hub would take another result for that of the release");
         assert_eq!(status.applied, self.driver.assignment.last_good.as_ref().map(|bundle| bundle.digest));
-        assert!(status.conditions.iter().any(|condition| condition.kind == conditions::ROLLED_BACK_AT_SITE));
+        assert!(status.conditions().iter().any(|condition| condition.kind == conditions::ROLLED_BACK_AT_SITE));
     }
 }
 

@@ -59,7 +59,7 @@ fn nothing_is_written_until_one_approval_names_the_old_resources() {
         let (phase, message) = driver.phase();
         assert!(phase == OperationPhase::Failed && message.contains("--approve-prune --resource"), "{message}");
         assert_eq!(driver.writes(), [""; 0]);
-        assert!(driver.status().conditions.iter().all(|it| !it.message.contains("Failed last sync")));
+        assert!(driver.status().conditions().iter().all(|it| !it.message.contains("Failed last sync")));
         approve(&mut driver, named);
         driver.run(MINUTE);
         assert!(driver.live("Job", "migrate").is_some());

@@ -101,7 +101,7 @@ impl Pair {
 #[test]
 fn a_healthy_dependency_on_an_earlier_commit_is_not_enough() {
     let mut pair = Pair::after_a_rollback();
-    assert!(pair.app.status().conditions.iter().any(|condition| condition.kind == SYNC_PENDING));
+    assert!(pair.app.status().conditions().iter().any(|condition| condition.kind == SYNC_PENDING));
     pair.app.restart();
     pair.send_rules();
     assert_eq!(pair.run_app(), [""; 0]);

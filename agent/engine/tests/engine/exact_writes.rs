@@ -37,7 +37,7 @@ pub(crate) fn edit(driver: &mut Driver, manager: &str, patch: Value) {
 }
 
 pub(crate) fn conditions(driver: &Driver) -> Vec<String> {
-    driver.status().conditions.into_iter().map(|condition| condition.kind).collect()
+    driver.status().conditions().into_iter().map(|condition| condition.kind).collect()
 }
 
 /// Returns pairs of Pod specs that an approximate comparison takes for equal.

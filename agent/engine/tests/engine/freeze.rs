@@ -74,7 +74,7 @@ fn the_applied_release_is_healed_while_a_newer_one_waits() {
     driver.cluster.patch(&key, &json!({"data": {"value": "drift"}}), "kubectl-edit").unwrap();
     driver.run(MINUTE);
     assert_eq!([value(&driver, "a").unwrap(), value(&driver, "b").unwrap()], ["1", "1"]);
-    assert!(driver.status().conditions.iter().any(|condition| condition.message.contains("frozen")));
+    assert!(driver.status().conditions().iter().any(|condition| condition.message.contains("frozen")));
     set_rules(&mut driver, None);
     driver.run(MINUTE);
     assert_eq!((value(&driver, "a").as_deref(), value(&driver, "b")), (Some("2"), None));
@@ -93,7 +93,9 @@ fn a_takeover_waits_for_the_freeze_of_the_owner() {
     driver.release(&[config("a", "1"), config("b", "1"), config("c", "2")]);
     driver.run(MINUTE);
     assert_eq!(value(&driver, "c").as_deref(), Some("1"));
-    assert!(driver.status().conditions.iter().any(|condition| condition.message.contains("frozen Application other")));
+    assert!(
+        driver.status().conditions().iter().any(|condition| condition.message.contains("frozen Application other"))
+    );
     set_rules(&mut driver, None);
     driver.run(MINUTE);
     assert_eq!(value(&driver, "c").as_deref(), Some("2"));

@@ -167,7 +167,7 @@ fn the_last_resource_is_not_removed_by_an_empty_bundle() {
     driver.release(&[]);
     driver.run(MINUTE);
     assert!(driver.live("ConfigMap", "a").is_some());
-    assert!(driver.status().conditions[0].message.contains("auto-sync will wipe out all resources"));
+    assert!(driver.status().conditions()[0].message.contains("auto-sync will wipe out all resources"));
     driver.assignment.policy.automated = Some(Automated { allow_empty: true, ..ALL });
     driver.assign();
     driver.run(SECOND);
@@ -184,13 +184,13 @@ fn pruning_most_resources_requires_approval() {
     driver.run(MINUTE);
     assert_eq!(driver.managed().len(), 8);
     assert_eq!(driver.status().sync, SyncStatus::OutOfSync);
-    let message = driver.status().conditions[0].message.clone();
+    let message = driver.status().conditions()[0].message.clone();
     assert!(message.starts_with("Pruning 7 of 8 objects at once needs an approval"), "{message}");
     driver.assignment.policy.prune_approval = Some(digest.to_string());
     driver.assign();
     driver.run(SECOND);
     assert_eq!(driver.managed().len(), 1);
-    assert!(driver.status().conditions.is_empty());
+    assert!(driver.status().conditions().is_empty());
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn objects_of_other_applications_are_not_pruned_and_warned_about() {
     let taken = json!({"metadata": {"annotations": {TRACKING_ANNOTATION: key.tracking_id("other")}}});
     driver.cluster.patch(&key, &taken, "windlass-other").unwrap();
     driver.run(Millis(1));
-    let warning = driver.status().conditions;
+    let warning = driver.status().conditions();
     assert_eq!(warning[0].message, "ConfigMap/b is part of applications shop and other");
     assert_eq!(driver.status().message, "", "a warning is not a health message");
     driver.release(&[config("a", "1")]);

@@ -48,7 +48,7 @@ fn waiting_updates_show_the_hold_and_proceed_when_it_ends() {
     let mut driver = on_hold();
     driver.release(&[config("a", "2")]);
     driver.run(MINUTE);
-    assert!(driver.status().conditions.iter().any(|condition| condition.message.contains("windlass-agent resume")));
+    assert!(driver.status().conditions().iter().any(|condition| condition.message.contains("windlass-agent resume")));
     driver.reconciler.handle_local_hold(false);
     driver.run(MINUTE);
     driver.assert_state(Synced, Healthy);

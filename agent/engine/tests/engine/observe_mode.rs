@@ -37,7 +37,7 @@ fn observing() -> Driver {
 }
 
 fn announces_sync(driver: &Driver) -> bool {
-    driver.status().conditions.iter().any(|condition| json!(condition)["type"] == SYNC_PENDING)
+    driver.status().conditions().iter().any(|condition| json!(condition)["type"] == SYNC_PENDING)
 }
 
 fn happen(driver: &mut Driver, event: u8) {

@@ -41,7 +41,7 @@ fn a_broken_manifest_is_reported_and_the_rest_is_applied() {
     let line = status.resources.iter().find(|line| line.name == "broken").unwrap();
     assert_eq!(line.message, error);
     assert!(status.message.contains(error));
-    assert!(status.conditions.iter().any(|it| it.kind == "SyncError" && it.message.contains(error)));
+    assert!(status.conditions().iter().any(|it| it.kind == "SyncError" && it.message.contains(error)));
     assert_eq!(status.applied, None);
     driver.writes();
     driver.run(Millis(600_000));
@@ -534,7 +534,7 @@ fn a_bundle_that_cannot_be_loaded_touches_nothing() {
     driver.run(MINUTE);
     let status = driver.status();
     assert_eq!((status.sync, status.target), (SyncStatus::Unknown, None));
-    assert_eq!(status.conditions[0].message, "blob is not valid JSON");
+    assert_eq!(status.conditions()[0].message, "blob is not valid JSON");
     assert!(driver.writes().is_empty());
 }
 
@@ -608,7 +608,7 @@ fn a_self_heal_after_a_failed_sync_is_not_reported_as_success() {
     driver.run(MINUTE);
     assert_eq!(driver.live("ConfigMap", "a").unwrap()["data"]["value"], "2", "it is repaired");
     let status = driver.status();
-    assert_eq!((status.operation, status.conditions), (failed.operation, failed.conditions));
+    assert_eq!((status.conditions(), status.operation), (failed.conditions(), failed.operation));
 }
 
 #[test]

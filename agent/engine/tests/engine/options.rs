@@ -294,7 +294,7 @@ fn duplicate_keys_are_reported_and_a_wrongly_merged_list_is_out_of_sync() {
     let warning = format!(
         "apps/Deployment default/web: {list} has duplicate entries for key [name=\"A\"], which server-side apply refuses"
     );
-    assert!(driver.status().conditions.iter().any(|it| it.message == warning), "{:?}", driver.status().conditions);
+    assert!(driver.status().conditions().iter().any(|it| it.message == warning), "{:?}", driver.status().conditions());
     // Merging by key combines the second element with the first.
     driver.admission = Some(|object| {
         object["spec"]["template"]["spec"]["containers"][0]["env"] =

@@ -16,8 +16,8 @@ const MINUTE: Millis = Millis(60_000);
 fn visible(driver: &Driver) -> String {
     let status = driver.status();
     let objects: Vec<_> = driver.reconciler.managed().values().map(|it| it.shown(None, &NoExtension)).collect();
-    let summary = (status.sync, status.health, status.message, status.images);
-    format!("{summary:?} {:?} {:?} {objects:?}", status.resources, status.conditions)
+    let summary = (status.sync, status.health, &status.message, &status.images);
+    format!("{summary:?} {:?} {:?} {objects:?}", status.resources, status.conditions())
 }
 
 fn in_default(mut manifest: Value) -> Value {

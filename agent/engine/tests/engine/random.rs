@@ -135,7 +135,7 @@ comparison: status.comparison.clone(),
                 sync_result: expected.sync_result.to_vec(),
                 sync_started_at: expected.operation.as_ref().map(|it| it.started_at.rfc3339()).unwrap_or_default(),
                 sync_message: expected.long_message(),
-                conditions: expected.conditions.clone(),
+                conditions: expected.warnings.clone(),
                 blockers: expected.blockers.clone(),
                 images: Some(expected.images.clone()),
             };

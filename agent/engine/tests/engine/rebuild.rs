@@ -228,7 +228,7 @@ fn a_rebuilt_cluster_starts_no_sync_that_needs_a_user() {
     let mut paused = synced_by_step(&migrated("ok", "1"));
     lose_checkpoint_with(&mut paused, 1, rebuild, |rules| {
         with_steps(rules);
-        rules.pause();
+        rules.skip_reconcile = true;
     });
     assert_eq!(paused.writes(), [""; 0]);
     paused.reconciler.handle_rules(ApplicationRules::default());

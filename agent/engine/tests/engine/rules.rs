@@ -307,7 +307,7 @@ fn without_a_hub_a_timetable_ends_closed() {
     driver.run(HOUR);
     assert_eq!(driver.writes(), [""; 0]);
     let status = driver.status();
-    let pending = status.conditions.iter().find(|condition| condition.kind == "SyncPending");
+    let pending = status.conditions().into_iter().find(|condition| condition.kind == "SyncPending");
     assert!(pending.is_some_and(|condition| condition.message.contains("no hub")), "{status:?}");
     assert_eq!((status.health, status.message.as_str()), (Healthy, ""), "a pending sync is not a health problem");
 }

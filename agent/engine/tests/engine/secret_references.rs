@@ -35,7 +35,7 @@ fn a_changed_value_is_applied_without_self_heal_and_nothing_else_is() {
 #[test]
 fn a_secret_that_a_failed_sync_has_left_behind_is_reported() {
     let is_reported =
-        |driver: &Driver| driver.status().conditions.iter().any(|it| it.kind == conditions::SECRET_REFERENCE_WARNING);
+        |driver: &Driver| driver.status().conditions().iter().any(|it| it.kind == conditions::SECRET_REFERENCE_WARNING);
     let mut driver = Driver::new(Some(ALL));
     driver.release(&[secret("b25l")]);
     driver.run(MINUTE);

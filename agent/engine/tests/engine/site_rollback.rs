@@ -74,14 +74,14 @@ fn a_failed_release_is_rolled_back_and_reported_as_a_failed_sync() {
         assert!(site.driver.live("ConfigMap", "new").is_none(), "the rollback deletes what the release created");
         assert!(site.driver.live("PersistentVolumeClaim", "data").is_some(), "the rollback keeps data");
         let (status, assignment) = (site.driver.status(), &site.driver.assignment);
-        let operation = status.operation.unwrap();
+        let operation = status.operation.clone().unwrap();
         assert_eq!(
             (operation.bundle, operation.phase),
             (assignment.released.as_ref().unwrap().digest, OperationPhase::Failed)
         );
         assert_eq!(operation.id, assignment.operation.as_ref().map(|operation| operation.id));
         assert!(operation.message.starts_with("rolled back at the site: Degraded"), "{}", operation.message);
-        assert!(status.conditions.iter().any(|condition| condition.kind == conditions::ROLLED_BACK_AT_SITE));
+        assert!(status.conditions().iter().any(|condition| condition.kind == conditions::ROLLED_BACK_AT_SITE));
     }
 }
 
@@ -252,7 +252,7 @@ fn the_rollback_of_a_release_that_was_never_synced_says_so() {
         assert!(site.driver.reconciler.roll_back_at_site("test", site.driver.now));
         site.settle();
         assert_eq!(site.driver.reconciler.site_rollback().unwrap().is_undeployed, !is_automated);
-        let conditions = site.driver.status().conditions;
+        let conditions = site.driver.status().conditions();
         assert_eq!(conditions.iter().any(|it| it.message.contains("was not deployed")), !is_automated);
     }
 }

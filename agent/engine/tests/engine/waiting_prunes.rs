@@ -35,7 +35,7 @@ pub(crate) fn deletions(driver: &mut Driver) -> Vec<String> {
 }
 
 fn messages(driver: &Driver, kind: &str) -> Vec<String> {
-    driver.status().conditions.into_iter().filter(|it| it.kind == kind).map(|it| it.message).collect()
+    driver.status().conditions().into_iter().filter(|it| it.kind == kind).map(|it| it.message).collect()
 }
 
 pub(crate) fn key(kind: &str, name: &str) -> ResourceKey {
@@ -75,7 +75,7 @@ fn a_blocked_prune_fails_nothing_and_happens_when_its_cause_has_ended() {
         driver.reconciler.unblock_prune(&key("ConfigMap", "old"));
         driver.run(MINUTE);
         assert!(driver.live("ConfigMap", "old").is_none());
-        assert_eq!((driver.status().sync, driver.status().conditions), (SyncStatus::Synced, Vec::new()));
+        assert_eq!((driver.status().sync, driver.status().conditions()), (SyncStatus::Synced, Vec::new()));
     }
 }
 
@@ -93,7 +93,7 @@ fn an_unapproved_prune_prints_its_command_until_git_has_the_resource_again() {
     assert!(tried.contains("not pruned"), "{tried}");
     driver.release(&[config("a", "2"), config("old", "1")]);
     driver.run(MINUTE);
-    assert_eq!(driver.status().conditions, []);
+    assert_eq!(driver.status().conditions(), []);
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn a_rename_needs_no_approval_even_if_its_prunes_wait() {
         driver.restart();
         driver.run(MINUTE);
         assert_eq!(deletions(&mut driver).len(), 7, "{is_delayed}");
-        assert_eq!(driver.status().conditions, []);
+        assert_eq!(driver.status().conditions(), []);
     }
 }
 
@@ -276,7 +276,7 @@ fn an_upgrade_releases_no_prune_that_was_waiting() {
     driver.sync(|operation| operation.prune = true);
     driver.run(MINUTE);
     assert!(driver.live("ConfigMap", "old").is_none());
-    assert_eq!(driver.status().conditions, []);
+    assert_eq!(driver.status().conditions(), []);
 }
 
 #[test]
@@ -318,7 +318,12 @@ fn a_write_that_needs_a_waiting_prune_waits_with_it() {
     driver.release(&[config("a", "1"), config("new", "1")]);
     driver.run(Millis(600_000));
     let (phase, message) = driver.phase();
-    assert!(phase == OperationPhase::Running && windlass_model::older_peers::awaits_prune(&message), "{message}");
+    let code = driver.status().operation.unwrap().code;
+    assert_eq!(
+        (phase, code),
+        (OperationPhase::Running, Some(windlass_model::status::OperationReason::BlockedPrune)),
+        "{message}"
+    );
     driver.reconciler.handle_rules(ApplicationRules::default());
     driver.run(MINUTE);
     assert_eq!((driver.phase().0, driver.status().sync), (OperationPhase::Succeeded, SyncStatus::Synced));

@@ -121,7 +121,7 @@ impl LightCluster {
         let [target, applied] = [&assignment.target, &assignment.released].map(|it| it.as_ref().map(|it| it.digest));
         let sync = if target == applied { SyncStatus::Synced } else { SyncStatus::OutOfSync };
         let mut status = StatusView { target, applied, sync, ..StatusView::unattended(assignment, "") };
-        status.conditions.clear();
+        status.blockers.clear();
         for resource in self.resources(applied) {
             self.add_resource(&mut status, application, &resource);
         }
@@ -137,6 +137,7 @@ impl LightCluster {
             started_at: application.synced_at,
             finished_at: Some(application.synced_at),
             retries: 0,
+            code: None,
         });
         status
     }

@@ -118,7 +118,6 @@ pub(crate) fn check(
     }
     errors.extend(immutable_changes(key, value, old));
     errors.extend(connected_kit(state, key, value));
-    errors.extend(unsupported_skip(state, key, value));
     errors.extend(edited_values);
     errors.extend(invalid_bandwidth(key, value, old));
     errors.extend(invalid_label_prefix(value, old).filter(|_| request.is_for_argo));
@@ -215,17 +214,6 @@ fn invalid_bandwidth(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Optio
     let is_new = old.and_then(|old| Bandwidth::of_cluster(old).err()).as_ref() != Some(&error);
     let path = format!("metadata.annotations[{BANDWIDTH_ANNOTATION}]");
     is_new.then(|| FieldError { path, message: format!("Invalid value: {error}") })
-}
-
-/// Returns an error for a write after which a hub or an agent would ignore `windlass.skipArgoCDComponents`.
-fn unsupported_skip(state: &State, key: &ObjectKey, new: &Value) -> Option<FieldError> {
-    use windlass_decide::agents::rules::argo_cd::write_obstacle;
-    use windlass_hub_core::app_of_apps::SKIP_ARGO_CD_SETTING;
-
-    let obstacle = write_obstacle(state, key, new)?;
-    let path =
-        if key.kind == Kind::Cluster { "spec.servers".to_owned() } else { format!("data[{SKIP_ARGO_CD_SETTING}]") };
-    Some(FieldError::new(path, format!("Forbidden: {obstacle}")))
 }
 
 /// Returns an error for an edit of the values that a cluster has published. Its agent would not correct them.

@@ -22,50 +22,43 @@ use super::actions::SuggestedAction;
 /// The kinds whose names are hidden. An Application's own spec names its Cluster.
 const HIDDEN_KINDS: [Kind; 3] = [Kind::Application, Kind::ApplicationSet, Kind::Rollout];
 
-/// Returns all blockers, and gives the conditions that only carry one their text.
+/// Returns all blockers, and completes the conditions that show them.
 pub(super) fn complete(
     value: &mut Value,
     owners: &Owners<'_>,
     object: (&ObjectKey, &ObjectRecord),
     (of_hub, of_agent): (Vec<Blocker>, Vec<Blocker>),
 ) -> Vec<Blocker> {
+    let awaited = Vec::from_iter(of_hub.iter().filter(|it| it.reason.awaits_receiver()).cloned());
     let mut all = blockers::collect(owners, object, of_hub, of_agent);
     for blocker in &mut all {
         blocker.message = older_peers::with_deleted_application(&wording::translate(&blocker.message), &object.0.name);
     }
-    let flags = object.1.status_flags();
-    if flags.has_pending_prune || flags.has_delayed_prune {
-        let mut conditions = ApplicationStatus::of(value).parse_conditions();
-        for condition in &mut conditions {
-            let carried = Blocker::from_condition(condition).filter(|it| it.reason.awaits_receiver());
-            if let Some(carried) = carried {
-                let is_same = |it: &&Blocker| it.reason == carried.reason && it.until == carried.until;
-                condition.message = all.iter().find(is_same).unwrap_or(&carried).describe();
-            }
-        }
-        set_conditions(value, &conditions);
+    if awaited.is_empty() && !object.1.deleting {
+        return all;
     }
-    if object.1.deleting {
-        let mut conditions = ApplicationStatus::of(value).parse_conditions();
-        for condition in &mut conditions {
-            condition.kind = blockers::shown_condition_type(object.1, &condition.kind).to_owned();
+    let mut conditions = ApplicationStatus::of(value).parse_conditions();
+    for condition in &mut conditions {
+        if let Some(stored) = awaited.iter().find(|it| it.stored_type() == condition.kind) {
+            // Only the agent knows the resources that wait.
+            let is_same = |it: &&Blocker| it.reason == stored.reason && it.until == stored.until;
+            condition.message = all.iter().find(is_same).unwrap_or(stored).describe();
         }
-        if !conditions.is_empty() {
-            set_conditions(value, &conditions);
-        }
+        condition.kind = blockers::shown_condition_type(object.1, &condition.kind).to_owned();
     }
     if let Some(wait) = all.iter().find(|it| it.reason == Reason::DeletionBlocked && it.object.is_some()) {
-        let mut conditions = ApplicationStatus::of(value).parse_conditions();
         conditions.retain(|condition| !older_peers::is_deletion_for_move(condition));
         // The command is no prune, and the blocker offers it together with its risk.
         conditions.extend(Blocker { command: None, ..wait.clone() }.condition());
-        set_conditions(value, &conditions);
     }
+    set_conditions(value, &conditions);
     all
 }
 
 fn set_conditions(value: &mut Value, conditions: &[Condition]) {
-    ApplicationStatusMut::of(value).set_conditions(conditions.iter().map(|it| json!(it)).collect());
+    if !conditions.is_empty() {
+        ApplicationStatusMut::of(value).set_conditions(conditions.iter().map(|it| json!(it)).collect());
+    }
 }
 
 /// Returns the objects that a blocker names. The progress of a deletion is only text, in which a kind precedes each name.
@@ -111,9 +104,7 @@ pub(super) fn write(
         }
         let mut conditions = ApplicationStatus::of(value).parse_conditions();
         conditions.iter_mut().for_each(|condition| condition.message = hidden.hide_in(&condition.message));
-        if !conditions.is_empty() {
-            set_conditions(value, &conditions);
-        }
+        set_conditions(value, &conditions);
     }
     if all.is_empty() {
         json::remove(value, &["status", "blockers"]);

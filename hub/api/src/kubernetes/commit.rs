@@ -3,7 +3,7 @@
 use axum::body::Body;
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
-use windlass_decide::{agents::rules::argo_cd::SkipGuard, settings::quotas::Growth};
+use windlass_decide::settings::quotas::Growth;
 use windlass_formats::{fair::FairPermit, json};
 use windlass_hub_core::{
     Command, Envelope, ObjectKey, ObjectRecord, Precondition, Rejection, Reply,
@@ -32,9 +32,6 @@ use crate::{
         route::TargetPart,
     },
 };
-
-/// The number of times that a write with a [`SkipGuard`] is evaluated, if concurrent writes keep invalidating the guard.
-const GUARD_ATTEMPTS_MAX: usize = 16;
 
 /// A serialized object that is ready to be proposed, with the encrypted data if it is a Secret.
 pub(crate) struct PreparedObject {
@@ -115,7 +112,7 @@ impl ApiServer {
         let command = Command::Write { writes };
         let _turn = self.check_quotas(&command).await?;
         if mode == WriteMode::Commit {
-            return Box::pin(self.propose_guarded(request, preconditions, command)).await;
+            return replica.propose(&request.subject, &request.source, preconditions, command).await;
         }
         let envelope = Envelope {
             request: RequestId(replica.random_bytes()?),
@@ -140,35 +137,6 @@ impl ApiServer {
             *body = value.to_string();
         }
         Ok(reply)
-    }
-
-    /// Proposes a command, with a [`SkipGuard`] if it needs one. A conflict of the guard alone causes a new evaluation.
-    async fn propose_guarded(
-        &self,
-        request: &ApiRequest,
-        preconditions: Vec<Precondition>,
-        command: Command,
-    ) -> Result<Reply, CommandError> {
-        let replica = &self.context.replica;
-        let (mut state, mut attempt) = (replica.state(), 1);
-        while let Command::Write { writes } = &command {
-            let guard = SkipGuard::of(&state, &preconditions, writes);
-            let Some(guard) = guard.map_err(|obstacle| Rejection::Forbidden(obstacle.to_string()))? else { break };
-            // The response contains the last object.
-            let writes = [std::slice::from_ref(&guard.write), writes.as_slice()].concat();
-            let all = [preconditions.as_slice(), guard.preconditions.as_slice()].concat();
-            let result = replica.propose(&request.subject, &request.source, all, Command::Write { writes }).await;
-            let is_conflict = matches!(result, Err(CommandError::Rejected(Rejection::Conflict { .. })));
-            if !is_conflict || attempt == GUARD_ATTEMPTS_MAX {
-                return result;
-            }
-            match self.newest_state().await {
-                Ok(newest) if guard.is_outdated(&newest) => (state, attempt) = (newest, attempt + 1),
-                Ok(_) | Err(_) => return result,
-            }
-        }
-        drop(state);
-        replica.propose(&request.subject, &request.source, preconditions, command).await
     }
 
     /// Refuses a command that would exceed a project's quota. Keep the result until the command is applied, so that

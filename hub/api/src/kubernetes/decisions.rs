@@ -76,8 +76,8 @@ impl ApiServer {
                 drop(tokio::time::timeout(OUTCOME_POLL, changes.changed()).await);
             }
         };
-        let outcome =
-            tokio::time::timeout(DECISION_TIME_MAX, evaluated).await.map_err(|_| still_queued(key, action))?;
+        let outcome = tokio::time::timeout(DECISION_TIME_MAX, evaluated).await;
+        let outcome = outcome.map_err(|_| still_queued(key, action, self.context.upgrade_problem()))?;
         outcome.map_err(|rejection| ApiError::of_command(CommandError::Rejected(rejection), key))?;
         reply.bodies.clear();
         Ok(reply)
@@ -86,11 +86,12 @@ impl ApiServer {
 
 /// Returns the error for a decision that is stored and not evaluated. Clients must not repeat the write automatically,
 /// because a second approval could apply to the next step.
-fn still_queued(key: &ObjectKey, action: Action) -> ApiError {
+fn still_queued(key: &ObjectKey, action: Action, cause: Option<String>) -> ApiError {
+    let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
     let (name, seconds) = (&key.name, DECISION_TIME_MAX.as_secs());
     ApiError::timeout(format!(
-        "the decision {} is queued for rollout {name}, but the leader hub has not processed it within {seconds} s. \
-         It can still take effect: run `windlass rollout get {name}` before you repeat the request",
+        "the decision {} is queued for rollout {name}, but the leader hub has not processed it within {seconds} s\
+         {cause}. It can still take effect: run `windlass rollout get {name}` before you repeat the request",
         action.as_str()
     ))
     .without_retry()

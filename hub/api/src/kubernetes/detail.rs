@@ -6,7 +6,7 @@ use serde_json::{Value, json, value::RawValue};
 use windlass_decide::{
     access::check_hub_object,
     agents::{
-        report_facts::{health_of_existing, reported_blockers},
+        report_facts::health_of_existing,
         rules::redaction::{self, Corrections},
     },
 };
@@ -21,8 +21,12 @@ use windlass_model::{
         path::{RESOURCES, SYNC_RESULT_RESOURCES},
     },
     ids::NamespacedName,
+    older_peers,
     resource::{KINDS, Kind},
-    status::{Condition, HealthStatus, ResourceStatus, SyncStatus, blocker::Blocker},
+    status::{
+        Condition, HealthStatus, ResourceStatus, SyncStatus,
+        blocker::{Blocker, reported_conditions},
+    },
 };
 use windlass_protocol::message;
 
@@ -36,7 +40,7 @@ pub(crate) struct Detail<'a> {
     sync_result: Option<&'a RawValue>,
     sync_started_at: String,
     sync_message: Option<message::LongMessage>,
-    conditions: Vec<Value>,
+    conditions: Vec<Condition>,
     blockers: Vec<Blocker>,
     images: Option<Vec<String>>,
 }
@@ -51,7 +55,8 @@ pub(crate) fn unavailable_report() -> String {
 impl<'a> Detail<'a> {
     /// Parses a detailed status report. Returns an empty report if `text` is missing or invalid.
     pub(crate) fn read(text: Option<&'a str>) -> Self {
-        let detail: Self = text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+        let mut detail: Self = text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+        older_peers::separate_blockers(&mut detail.blockers, &mut detail.conditions);
         let is_filled = |list: &&RawValue| list.get().starts_with('[') && list.get() != "[]";
         let (resources, sync_result) = (detail.resources.filter(is_filled), detail.sync_result.filter(is_filled));
         Self { resources, sync_result, ..detail }
@@ -63,8 +68,7 @@ impl<'a> Detail<'a> {
     }
 
     pub(super) fn blockers(&self) -> Vec<Blocker> {
-        let conditions = self.conditions.iter().filter_map(|condition| Condition::deserialize(condition).ok());
-        reported_blockers(self.blockers.clone(), &Vec::from_iter(conditions))
+        self.blockers.clone()
     }
 
     /// Parses the results of the last operation.
@@ -111,14 +115,11 @@ impl<'a> Detail<'a> {
         if let Some(long) = long {
             ApplicationStatusMut::of(value).set_operation_message(&long.whole);
         }
-        if !self.conditions.is_empty() {
-            let ours = ApplicationStatus::of(value).conditions_json();
-            let known = |one: &&Value| {
-                let same = |field: &str, other: &Value| one.get(field) == other.get(field);
-                ours.iter().any(|other| same("type", other) && same("message", other))
-            };
-            let new = self.conditions.iter().filter(|one| !known(one));
-            let all: Vec<Value> = ours.iter().chain(new).cloned().collect();
+        let mut reported = reported_conditions(&self.blockers, &self.conditions);
+        if !reported.is_empty() {
+            let status = ApplicationStatus::of(value);
+            reported.retain(|new| !status.conditions().any(|it| it.kind() == new.kind && it.message() == new.message));
+            let all = status.conditions_json().iter().cloned().chain(reported.iter().map(|it| json!(it))).collect();
             ApplicationStatusMut::of(value).set_conditions(all);
         }
     }

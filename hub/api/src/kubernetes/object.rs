@@ -23,10 +23,7 @@ use windlass_decide::{
     },
 };
 use windlass_formats::json;
-use windlass_hub_core::{
-    ObjectKey, ObjectRecord, State,
-    cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
-};
+use windlass_hub_core::{ObjectKey, ObjectRecord, State};
 use windlass_hub_state::{clock::time_of_day, sealing::Sealer};
 use windlass_model::{
     application_status,
@@ -231,8 +228,7 @@ impl View {
         }
         let mut added = settings::conditions(key, &value);
         if key.kind == Kind::Application {
-            added.extend(PausedCluster::of_application(&self.state, &key.name).map(|cluster| cluster.condition()));
-            added.extend(ObservedCluster::of_application(&self.state, &key.name).map(|cluster| cluster.condition()));
+            added.extend(status::blockers::of_cluster_modes(&self.state, &key.name).filter_map(|it| it.condition()));
         }
         if !added.is_empty() {
             let known = json::at(&value, &["status", "conditions"]).and_then(Value::as_array).cloned();

@@ -53,7 +53,8 @@ impl ApiContext {
         }
     }
 
-    fn upgrade_problem(&self) -> Option<String> {
+    /// Returns the message about the pause of new deployments, if the hubs are in one.
+    pub(crate) fn upgrade_problem(&self) -> Option<String> {
         let mut problems = self.fitness.problems().into_iter();
         problems.find(|problem| problem.reason == ProblemReason::UpgradePending).map(|problem| problem.message)
     }

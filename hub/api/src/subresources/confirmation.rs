@@ -6,9 +6,7 @@ use http::Response;
 use serde_json::{Value, json};
 use windlass_hub_core::ObjectKey;
 use windlass_model::{
-    application_status::ApplicationStatus,
-    older_peers::{ConditionCause, OperationWait},
-    resource::Kind,
+    application_status::ApplicationStatus, older_peers::ConditionCause, resource::Kind, status::OperationReason,
 };
 
 use crate::{
@@ -42,7 +40,7 @@ impl ApiServer {
 fn pending(application: &Value) -> Option<Value> {
     let status = ApplicationStatus::of(application);
     let operation = status.operation_state();
-    if operation.phase_text() == "Running" && operation.awaited() == Some(OperationWait::PruneConfirmation) {
+    if operation.phase_text() == "Running" && operation.reason() == OperationReason::PruneConfirmation {
         return Some(json!({"message": operation.message(), "since": operation.started_at()}));
     }
     let since = application.pointer("/metadata/deletionTimestamp")?;

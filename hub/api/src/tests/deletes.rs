@@ -200,6 +200,8 @@ pub(super) async fn deploy(hub: &Hub, name: &str, finalizers: &[&str], cluster: 
         conditions: Vec::new(),
         source_type: String::new(),
         images: Vec::new(),
+        blockers: Vec::new(),
+        notes: Default::default(),
     };
     let command = Command::Activate {
         owner: ObjectKey::application(&application),

@@ -125,11 +125,6 @@ async fn existing_errors_do_not_block_other_changes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_hub_announces_the_guards_that_clients_look_for() {
-    const MAPS: &str = "/api/v1/namespaces/argocd/configmaps";
     let hub = Hub::start().await;
-    let settings = json!({"metadata": {"name": "argocd-cm"}, "data": {"windlass.skipArgoCDComponents": "true"}});
     assert_eq!(hub.get("/version").await.body["enforcesChartSignatures"], true);
-    hub.create(MAPS, &settings).await;
-    let namespace = hub.get("/api/v1/namespaces/argocd").await;
-    assert_eq!(namespace.body["metadata"]["annotations"]["windlass.io/guarded-writes"], "1");
 }

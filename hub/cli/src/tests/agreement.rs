@@ -23,7 +23,7 @@ use windlass_model::{
     ids::Digest,
     manifest,
     resource::{ApplicationSource, IN_CLUSTER_SERVER, Kind},
-    status::conditions,
+    status::blocker::Reason,
     windows::Moment,
 };
 use windlass_protocol::message::BundleRef;
@@ -136,10 +136,9 @@ fn refused_by_hub(tree: &MemoryTree) -> BTreeSet<String> {
             images: Vec::new(),
             kinds,
             shares: ApplyTargets { hub: false, agent: true },
-            features: Vec::new(),
             warnings: Vec::new(),
         }));
-        change.conditions.iter().any(|condition| condition.kind == conditions::SYNC_ERROR)
+        change.blockers.iter().any(|blocker| blocker.reason == Reason::SyncFailed)
     });
     refused.map(|(key, _)| key.name.name.clone()).collect()
 }

@@ -58,13 +58,6 @@ impl AssignmentRecord {
         is_repeated.then(|| after_option(Some(self)))
     }
 
-    /// Returns the sync options of a wave whose hooks an older agent must run. That agent may report the bundle as applied
-    /// although its sync has failed or has never started.
-    #[must_use]
-    pub fn hook_options(part: Option<&Self>) -> [String; 2] {
-        [after_option(part), RUNS_HOOKS_OPTION.to_owned()]
-    }
-
     /// Returns the value of a part's [`REPEATED_AFTER_OPTION`].
     #[must_use]
     pub fn repeated_after(&self) -> Option<Millis> {

@@ -277,7 +277,8 @@ fn cluster_view(state: &State, key: &ObjectKey) -> Option<impl PartialEq + use<>
     let (uid, record) = (object.uid.as_str(), state.cluster(&object.uid)?);
     let absence = state.between_connections(uid).map(|it| (it.last_contact, it.schedule.to_string()));
     let site = state.offline_site(uid).map(|it| (it.report, it.imported_at));
-    Some((record.key.is_none() && record.session.is_none(), absence, site, object.lacked_features()))
+    let version = if state.has(Feature::AgentVersions) { object.agent_version() } else { None };
+    Some((record.key.is_none() && record.session.is_none(), absence, site, object.lacked_features(), version))
 }
 
 /// Returns what the conditions of waiting Applications show of their scope.

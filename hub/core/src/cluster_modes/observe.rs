@@ -7,7 +7,6 @@
 use windlass_model::{
     ids::NamespacedName,
     resource::{ClusterMode, Kind},
-    status::{Condition, conditions},
 };
 
 use crate::{
@@ -44,12 +43,6 @@ impl<'a> ObservedCluster<'a> {
             "cluster {name} is in observe mode: its resources are compared, but never changed. Run `windlass migrate cutover \
              {name}` to let Windlass manage them"
         )
-    }
-
-    /// Returns the `ObserveMode` condition for the cluster's Applications.
-    #[must_use]
-    pub fn condition(&self) -> Condition {
-        Condition::new(conditions::OBSERVE_MODE, self.message())
     }
 }
 

@@ -7,14 +7,12 @@ use windlass_model::{
     application,
     ids::NamespacedName,
     resource::{IN_CLUSTER_NAME, Kind, SKIP_RECONCILE_ANNOTATION},
-    status::Condition,
 };
 
 use crate::{
     app_of_apps,
     effect::Change,
     state::{ObjectKey, ObjectRecord, State},
-    status::RECONCILE_SKIPPED,
 };
 
 /// A Cluster on which reconciliation is skipped.
@@ -47,12 +45,6 @@ impl<'a> PausedCluster<'a> {
              Remove the annotation {SKIP_RECONCILE_ANNOTATION} from the cluster to resume",
             self.name
         )
-    }
-
-    /// Returns the `ReconcileSkipped` condition for the cluster's Applications.
-    #[must_use]
-    pub fn condition(&self) -> Condition {
-        Condition::new(RECONCILE_SKIPPED, self.message())
     }
 }
 

@@ -5,15 +5,15 @@ use windlass_formats::json;
 use windlass_ledger::{DependencyState, MemberState};
 use windlass_model::{
     ids::{Digest, NamespacedName},
-    status::{Condition, HealthStatus, SyncStatus, conditions},
+    status::{
+        HealthStatus, SyncStatus,
+        blocker::{Blocker, Reason},
+    },
 };
-use windlass_protocol::dependencies::{DEPENDS_ON_ANNOTATION, satisfies};
+use windlass_protocol::dependencies::satisfies;
 
 use super::{ClusterDependencies, DependencyRecord, graph::DependencyProblem};
-use crate::{
-    feature::Feature,
-    state::{AssignmentRecord, ObjectKey, State, has_sync_failed},
-};
+use crate::state::{AssignmentRecord, ObjectKey, State, has_sync_failed};
 
 /// The state of one dependency, for the released bundle of a dependant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -244,17 +244,12 @@ fn was_rolled_back_by_user(state: &State, name: &NamespacedName, assignment: &As
     target.is_some_and(|target| state.quarantine(&ObjectKey::application(name), &target.digest).is_some())
 }
 
-/// Returns the `DependencyError` condition of an Application whose annotation cannot be met or has no effect yet.
-pub fn condition(state: &State, application: &NamespacedName) -> Option<Condition> {
-    let message = if state.has(Feature::Dependencies) {
-        let problems = &Dependant::of(state, application)?.record.problems;
-        let all: Vec<String> = problems.iter().filter(|it| !it.is_unresolved()).map(ToString::to_string).collect();
-        format!("New revisions are not synced: {}", Some(all.join("; ")).filter(|all| !all.is_empty())?)
-    } else {
-        state.object(&ObjectKey::application(application)).filter(|object| !object.depends_on().is_empty())?;
-        format!("{DEPENDS_ON_ANNOTATION} has no effect until every hub is upgraded")
-    };
-    Some(Condition::new(conditions::DEPENDENCY_ERROR, message))
+/// Returns the blocker of an Application whose annotation cannot be met.
+pub fn blocker(state: &State, application: &NamespacedName) -> Option<Blocker> {
+    let problems = &Dependant::of(state, application)?.record.problems;
+    let all: Vec<String> = problems.iter().filter(|it| !it.is_unresolved()).map(ToString::to_string).collect();
+    let message = format!("New revisions are not synced: {}", Some(all.join("; ")).filter(|all| !all.is_empty())?);
+    Some(Blocker::new(Reason::InvalidDependency, message))
 }
 
 /// Adds `status.dependencies` to an Application. The entries have a state only while the Application waits, because

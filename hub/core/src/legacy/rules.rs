@@ -10,7 +10,7 @@ use crate::{
 
 /// Returns the bundle that an Application would be rolled back to, until its policy's rollout has succeeded and the new
 /// bundle is verified.
-pub fn rollback_target(state: &State, cluster: &str, application: &NamespacedName) -> Option<Digest> {
+pub(crate) fn rollback_target(state: &State, cluster: &str, application: &NamespacedName) -> Option<Digest> {
     // The agent's part of an app-of-apps parent has different digests, so that agent learns only that a rollback is
     // possible.
     let has_part = state.on_agent(application).is_some_and(|part| part.cluster == cluster);

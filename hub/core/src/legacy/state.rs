@@ -13,8 +13,7 @@ mod waits;
 use windlass_model::ids::NamespacedName;
 
 pub(super) use self::candidates::UnchangedMemberEffect;
-pub use self::{
-    candidates::Startable,
+pub(crate) use self::{
     checks::{CheckProgress, CheckedRecord},
     gates::{DECISIONS_MAX, DecisionRecord, GatesRecord, OpenMember, Stage, Stall},
     joining::NewApplication,

@@ -5,14 +5,13 @@ use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::Kind,
 };
-use windlass_protocol::{
-    agent_feature::AgentFeature,
-    checks::{AssignedChecks, CheckDefinition},
-};
+use windlass_protocol::checks::{AssignedChecks, CheckDefinition};
 
 use crate::{
     app_of_apps,
     command::TargetChange,
+    feature::Feature,
+    state::agent_feature::AgentFeature,
     state::{AssignmentRecord, ObjectKey, State},
 };
 
@@ -57,8 +56,7 @@ pub fn is_rolling_out(scope: &Scope, track: &Track) -> bool {
 }
 
 /// Returns the agent features that the released bundle of a gated Application uses.
-#[must_use]
-pub fn released_agent_features(state: &State, application: &NamespacedName) -> Vec<AgentFeature> {
+fn released_agent_features(state: &State, application: &NamespacedName) -> Vec<AgentFeature> {
     let Some(running) = state.ledger().track(application).and_then(|(.., track)| track.running()) else {
         return Vec::new();
     };
@@ -73,12 +71,11 @@ pub fn released_agent_features(state: &State, application: &NamespacedName) -> V
 
 /// Returns whether the hub skips an Application's Job checks itself: the release has no template, and the agent is too old
 /// to report that.
-#[must_use]
-pub fn skips_job_checks(state: &State, application: &NamespacedName) -> bool {
+fn skips_job_checks(state: &State, application: &NamespacedName) -> bool {
     let cluster = state.assignment(application).and_then(|record| state.cluster(&record.cluster));
     let object = cluster.and_then(|cluster| state.object(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str())));
-    object.is_some_and(|object| object.lacks_agent_feature(AgentFeature::JobChecks))
-        && !released_agent_features(state, application).contains(&AgentFeature::JobChecks)
+    object.is_some_and(|object| object.lacks_agent_feature(AgentFeature::JOB_CHECKS))
+        && !released_agent_features(state, application).contains(&AgentFeature::JOB_CHECKS)
 }
 
 /// Returns the checks that an Application's agent must currently run, and an identifier for this set of checks.
@@ -91,7 +88,7 @@ pub fn requested_checks(state: &State, application: &NamespacedName) -> Option<(
     let rollout = scope.rollout(id)?;
     let rules = rollout.rules(step)?;
     let mut checks: Vec<CheckDefinition> = rules.checks.iter().map(|check| check.question.clone()).collect();
-    if rules.has_job_checks() && skips_job_checks(state, application) {
+    if rules.has_job_checks() && !state.has(Feature::AgentVersions) && skips_job_checks(state, application) {
         checks.retain(|check| check.job().is_none());
     }
     let mut questions = CheckDefinition::key_of(&checks);

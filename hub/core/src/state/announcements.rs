@@ -11,23 +11,10 @@ use windlass_model::{
     resource::Kind,
     status::SyncStatus,
 };
-use windlass_protocol::agent_feature::AgentFeature;
 
 use super::{ObjectKey, ObjectRecord, State};
+use crate::state::agent_feature::AgentFeature;
 use crate::{app_of_apps, dependencies::Dependant, feature::Feature};
-
-/// The agent features whose absence an Application's conditions report.
-const REPORTED_FEATURES: [AgentFeature; 9] = [
-    AgentFeature::ApplicationRules,
-    AgentFeature::ClusterValues,
-    AgentFeature::CompleteCheckResults,
-    AgentFeature::JobChecks,
-    AgentFeature::ObserveMode,
-    AgentFeature::Dependencies,
-    AgentFeature::Sops,
-    AgentFeature::ArgoCdComponents,
-    AgentFeature::SecretReferences,
-];
 
 /// Objects whose computed statuses have a common input.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -66,8 +53,8 @@ pub(crate) struct Announcement {
 
 impl ObjectRecord {
     /// Returns for each reported feature whether the agent of this Cluster lacks it.
-    pub(crate) fn lacked_features(&self) -> [bool; REPORTED_FEATURES.len()] {
-        REPORTED_FEATURES.map(|feature| self.lacks_agent_feature(feature))
+    pub(crate) fn lacked_features(&self) -> [bool; AgentFeature::REPORTED.len()] {
+        AgentFeature::REPORTED.map(|feature| self.lacks_agent_feature(feature))
     }
 }
 

@@ -9,10 +9,10 @@ use windlass_model::{
     cluster_values::{PUBLISH_FIELD, PublishedValues, REFERENCES_FIELD, VALUES_FIELD, ValueProblem, is_publishing},
     resource::Kind,
 };
-use windlass_protocol::agent_feature::AgentFeature;
 
 use super::{ObjectKey, ObjectRecord, State};
 use crate::feature::Feature;
+use crate::state::agent_feature::AgentFeature;
 
 impl ObjectRecord {
     /// Returns whether a Cluster has `spec.publishValues` set. The search avoids parsing other Clusters.
@@ -24,7 +24,7 @@ impl ObjectRecord {
     /// Returns the values that Applications on a Cluster may use.
     #[must_use]
     pub fn published_values(&self) -> PublishedValues {
-        if self.lacks_agent_feature(AgentFeature::ClusterValues) {
+        if self.lacks_agent_feature(AgentFeature::CLUSTER_VALUES) {
             // Values from before a downgrade would never be updated.
             return PublishedValues::unavailable(ValueProblem::OldAgent);
         }

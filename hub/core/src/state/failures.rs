@@ -4,7 +4,7 @@
 
 use windlass_model::{
     ids::Digest,
-    older_peers::OperationWait,
+    status::OperationReason,
     status::{HealthStatus, OperationPhase},
 };
 use windlass_protocol::message::{AssignmentReceipt, OperationReport};
@@ -44,7 +44,7 @@ fn running(receipt: &AssignmentReceipt, released: Option<Digest>) -> Option<&Ope
 pub fn awaits_consent(record: &AssignmentRecord) -> bool {
     let released = record.released.as_ref().map(|bundle| bundle.digest);
     let operation = record.receipt.as_ref().and_then(|receipt| running(receipt, released));
-    operation.is_some_and(|operation| operation.awaited() == Some(OperationWait::PruneConfirmation))
+    operation.is_some_and(|operation| operation.reason() == OperationReason::PruneConfirmation)
 }
 
 /// Returns whether the sync of the bundle `released` has failed and will not be retried by the agent.

@@ -10,13 +10,14 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, value::RawValue};
 use windlass_model::{
-    ids::Digest,
     resource::{CONFIRM_CONNECTION, ClusterMode, ConfirmConnection, Kind},
+    status::AGENT_VERSION_FACT,
     status::{OperationPhase, SyncStatus, conditions},
+    version::ProductVersion,
 };
-use windlass_protocol::agent_feature::{AgentFeature, MISSING_FEATURES_FACT};
 
 use super::ObjectRecord;
+use super::agent_feature::{AgentFeature, MISSING_FEATURES_FACT, VERIFIED_RELEASES_FACT};
 use crate::status::{agent_features, verified_bundles};
 
 /// The optional settings that the spec of an Application, an AppProject or a Cluster has.
@@ -217,14 +218,13 @@ impl ObjectRecord {
     }
 
     /// Returns whether the status of a Cluster lists this feature as missing from its agent.
-    #[must_use]
-    pub fn lacks_agent_feature(&self, feature: AgentFeature) -> bool {
+    pub(crate) fn lacks_agent_feature(&self, feature: AgentFeature) -> bool {
         let Some(status) = self.any_status_text() else { return false };
         // A site lacks these features without listing them.
         let may_be_older_site = || {
             AgentFeature::OF_VERIFIED_RELEASES.contains(&feature)
                 && self.head_text().contains("\"airGapped\"")
-                && !status.contains(windlass_protocol::agent_feature::VERIFIED_RELEASES_FACT)
+                && !status.contains(VERIFIED_RELEASES_FACT)
         };
         let has_list = self.may_list_missing_features(|| may_contain(status, MISSING_FEATURES_FACT));
         ((has_list && may_contain(status, feature.name())) || may_be_older_site())
@@ -232,17 +232,18 @@ impl ObjectRecord {
     }
 
     /// Returns the agent features that the target bundle of an Application uses.
-    #[must_use]
-    pub fn used_agent_features(&self) -> Vec<AgentFeature> {
+    pub(crate) fn used_agent_features(&self) -> Vec<AgentFeature> {
         let has_any = self.any_status_text().is_some_and(|status| may_contain(status, agent_features::FIELD));
         if has_any { agent_features::stored(&self.brief_status()) } else { Vec::new() }
     }
 
-    /// Returns the agent features of those of these bundles that an agent cannot apply without one.
+    /// Returns the version in the facts of a Cluster, if its agent has reported one.
     #[must_use]
-    pub fn agent_features_of(&self, bundles: impl Iterator<Item = Digest>) -> Vec<AgentFeature> {
-        let has_any = self.any_status_text().is_some_and(|status| may_contain(status, agent_features::BUNDLES_FIELD));
-        if has_any { agent_features::recorded(&self.brief_status(), bundles) } else { Vec::new() }
+    pub fn agent_version(&self) -> Option<ProductVersion> {
+        self.cached_agent_version(|| {
+            let reported = string_at(self.any_status_text()?, &["facts", AGENT_VERSION_FACT])?;
+            Some(reported.parse().unwrap_or(ProductVersion::UNKNOWN))
+        })
     }
 
     /// Returns the record of the bundles of an Application that have passed the signature verification.

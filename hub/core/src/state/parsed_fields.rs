@@ -14,6 +14,7 @@ use windlass_model::{
     repository_url::RepositoryUrl,
     resource::Kind,
     sources,
+    version::ProductVersion,
 };
 use windlass_protocol::dependencies::DEPENDS_ON_ANNOTATION;
 
@@ -39,6 +40,7 @@ pub struct ParsedFields {
 #[derive(Debug, Default)]
 struct RareFields {
     may_list_missing_features: OnceLock<bool>,
+    agent_version: OnceLock<Option<ProductVersion>>,
     summary: OnceLock<Option<Body>>,
     site: OnceLock<Option<Box<SiteFields>>>,
     repositories: OnceLock<Box<[String]>>,
@@ -110,6 +112,9 @@ impl ObjectRecord {
         if matches!(searches.site.get(), Some(None)) {
             self.known.rare().site.get_or_init(|| None);
         }
+        if let Some(version) = searches.agent_version.get() {
+            self.known.rare().agent_version.get_or_init(|| *version);
+        }
         if let Some(found) = searches.may_list_missing_features.get() {
             self.known.rare().may_list_missing_features.get_or_init(|| *found);
         }
@@ -122,6 +127,14 @@ impl ObjectRecord {
     /// Returns the cached result of a `search` of a Cluster's status for the list of features that its agent lacks.
     pub(super) fn may_list_missing_features(&self, search: impl FnOnce() -> bool) -> bool {
         *self.known.rare().may_list_missing_features.get_or_init(search)
+    }
+
+    /// Returns the cached result of a `search` of a Cluster's status for the version of its agent.
+    pub(super) fn cached_agent_version(
+        &self,
+        search: impl FnOnce() -> Option<ProductVersion>,
+    ) -> Option<ProductVersion> {
+        *self.known.rare().agent_version.get_or_init(search)
     }
 
     /// Returns `spec.project`, or `default` if it is not set.

@@ -1,19 +1,13 @@
 //! Records in an Application's stored status the cluster values with which its latest bundles were rendered, so that a
 //! rollback can restore them. The API shows only the values of each deployment.
-//!
-//! The values travel in commands in the same way as [agent features](super::agent_features).
 
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_model::{cluster_values::PublishedValues, ids::Digest, status::Condition};
-use windlass_protocol::message::Operation;
+use windlass_model::{cluster_values::PublishedValues, ids::Digest};
 
-use crate::{
-    command::TargetChange,
-    operations::{add_note, take_note},
-};
+use super::version8::notes;
+use crate::command::TargetChange;
 
-pub(super) const CARRIER: &str = "RenderedClusterValues";
 /// The field of a status with the records, oldest first.
 const FIELD: &str = "clusterValues";
 /// The field of a record, and of a history entry, with the digest of its bundle.
@@ -23,19 +17,14 @@ const AIR_GAPPED: &str = "airGapped";
 /// The number of records. It exceeds the default length of the history, because not every target is deployed.
 const RECORDS_MAX: usize = 16;
 
-/// Adds the values with which its target was rendered to a change. Only state version 8 renders with values.
-pub fn add(change: &mut TargetChange, values: Option<&PublishedValues>, is_air_gapped: bool) {
-    if let Some(values) = values.filter(|_| change.target.is_some()) {
-        change.conditions.push(Condition::new(CARRIER, encode(values, is_air_gapped)));
-    }
-}
-
-fn encode(values: &PublishedValues, is_air_gapped: bool) -> String {
+/// Returns the form in which the values of a bundle are recorded.
+#[must_use]
+pub fn encode(values: &PublishedValues, is_air_gapped: bool) -> Value {
     let mut encoded = values.to_json();
     if is_air_gapped {
         json::set(&mut encoded, &[AIR_GAPPED], Value::Bool(true));
     }
-    encoded.to_string()
+    encoded
 }
 
 /// Returns whether a cluster value may have chosen an image of an Application's bundle. `target` is its newest bundle.
@@ -52,33 +41,21 @@ pub fn may_choose_images(application: &Value, bundle: Digest, target: Option<Dig
 /// Returns whether a change is the first render of its target for an air-gapped site, which the status must record.
 #[must_use]
 pub fn clears_images(change: &TargetChange, application: impl FnOnce() -> Value) -> bool {
-    let carried = change.conditions.iter().find(|condition| condition.kind == CARRIER);
-    let values = carried.and_then(|carried| serde_json::from_str::<Value>(&carried.message).ok());
     let Some(target) = change.target.as_ref().map(|target| target.digest) else { return false };
-    values.is_some_and(|values| values.get(AIR_GAPPED).is_some())
+    notes(change).cluster_values.as_ref().is_some_and(|values| values.get(AIR_GAPPED).is_some())
         && may_choose_images(&application(), target, Some(target))
 }
 
 /// Makes the values of a change the newest record of a `status`.
 pub(super) fn write(status: &mut Value, change: &TargetChange) {
-    let carried = change.conditions.iter().find(|condition| condition.kind == CARRIER);
-    let Some((carried, target)) = carried.zip(change.target.as_ref()) else { return };
-    record(status, target.digest, change.cluster.as_deref().unwrap_or_default(), &carried.message);
+    if let Some((values, target)) = notes(change).cluster_values.as_ref().zip(change.target.as_ref()) {
+        record(status, target.digest, change.cluster.as_deref().unwrap_or_default(), values);
+    }
 }
 
-/// Adds the values with which its bundle was rendered to an operation.
-pub fn add_to_operation(operation: &mut Operation, values: &PublishedValues, is_air_gapped: bool) {
-    add_note(operation, CARRIER, &encode(values, is_air_gapped));
-}
-
-/// Removes the values from an operation, and returns them for [`record`].
-pub(crate) fn take(operation: &mut Operation) -> Option<String> {
-    take_note(operation, CARRIER)
-}
-
-/// Makes `values`, which are JSON and come from the Cluster with the UID `cluster`, the newest record of a `status`.
-pub(crate) fn record(status: &mut Value, bundle: Digest, cluster: &str, values: &str) {
-    let (bundle, values) = (bundle.to_string(), serde_json::from_str::<Value>(values).unwrap_or_default());
+/// Makes `values`, which come from the Cluster with the UID `cluster`, the newest record of a `status`.
+pub(crate) fn record(status: &mut Value, bundle: Digest, cluster: &str, values: &Value) {
+    let bundle = bundle.to_string();
     let mut all = status.get(FIELD).and_then(Value::as_array).cloned().unwrap_or_default();
     all.retain(|record| json::text(record, &[BUNDLE]) != bundle);
     all.drain(..all.len().saturating_sub(RECORDS_MAX - 1));
@@ -120,10 +97,9 @@ pub fn of_bundle(application: &Value, bundle: Digest, cluster: &str) -> Option<P
 
 /// Returns whether a change was rendered with another value of a key than the Application's bundle `earlier`.
 pub(crate) fn has_other_values(application: &Value, earlier: Digest, change: &TargetChange) -> bool {
-    let carried = change.conditions.iter().find(|condition| condition.kind == CARRIER);
-    let new = carried.and_then(|carried| serde_json::from_str::<Value>(&carried.message).ok());
+    let new = notes(change).cluster_values.as_ref().map(PublishedValues::parse);
     let old = of_bundle(application, earlier, change.cluster.as_deref().unwrap_or_default());
-    old.zip(new.as_ref().map(PublishedValues::parse)).is_some_and(|(old, new)| old.conflicts_with(&new))
+    old.zip(new).is_some_and(|(old, new)| old.conflicts_with(&new))
 }
 
 /// Replaces the records of an Application that is about to be shown with the values of each history entry, and of the

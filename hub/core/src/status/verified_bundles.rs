@@ -1,22 +1,13 @@
 //! Records in an Application's stored status which bundles have passed the signature verification, and under which
 //! requirement of its project. The API does not show the record.
-//!
-//! The layout of a planned change is fixed, so the requirement travels in it as a condition that is never stored as one.
 
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_model::{
-    ids::Digest,
-    status::{ComparisonReason, Condition},
-};
-use windlass_protocol::message::Operation;
+use windlass_model::ids::Digest;
 
-use crate::{
-    command::TargetChange,
-    operations::{add_note, take_note},
-};
+use super::version8::{is_unverified, notes};
+use crate::command::TargetChange;
 
-pub(super) const CARRIER: &str = "VerifiedRequirement";
 pub(crate) const FIELD: &str = "verifiedBundles";
 /// The field with the bundle of the last requested sync of another revision. A refusal of the target does not remove it.
 const REQUEST_FIELD: &str = "verifiedRequest";
@@ -26,46 +17,14 @@ const BUNDLES: &str = "bundles";
 /// The number of digests. A rollout that is further behind the target is blocked until a newer one replaces it.
 const BUNDLES_MAX: usize = 64;
 
-/// Adds the digest of the requirement under which its target was rendered to a change.
-pub fn add(change: &mut TargetChange, requirement: Option<Digest>) {
-    if let Some(requirement) = requirement.filter(|_| change.target.is_some()) {
-        change.conditions.push(Condition::new(CARRIER, requirement.to_string()));
-    }
-}
-
-/// Marks a refusal as being only about `revision`, so that the earlier bundles stay verified.
-pub fn limit_refusal(change: &mut TargetChange, revision: &str) {
-    change.conditions.push(Condition::new(CARRIER, revision));
-}
-
-/// Undoes [`limit_refusal`] if the refused revision satisfies `is_known`.
-pub fn widen_refusal(change: &mut TargetChange, is_known: impl Fn(&str) -> bool) {
-    if change.target.is_none() {
-        change.conditions.retain(|it| it.kind != CARRIER || !is_known(&it.message));
-    }
-}
-
-/// Adds the digest of the requirement under which its bundle was rendered to an operation.
-pub fn add_to_operation(operation: &mut Operation, requirement: Option<Digest>) {
-    if let Some(requirement) = requirement.filter(|_| operation.bundle.is_some()) {
-        add_note(operation, CARRIER, &requirement.to_string());
-    }
-}
-
-/// Removes the requirement from an operation, and returns it for [`record_request`].
-pub(crate) fn take(operation: &mut Operation) -> Option<String> {
-    take_note(operation, CARRIER)
-}
-
 /// Records in a `status` that the bundle of a requested sync was verified.
-pub(crate) fn record_request(status: &mut Value, requirement: &str, bundle: Digest) {
-    json::set(status, &[REQUEST_FIELD], json!({REQUIREMENT: requirement, BUNDLES: [bundle.to_string()]}));
+pub(crate) fn record_request(status: &mut Value, requirement: Digest, bundle: Digest) {
+    json::set(status, &[REQUEST_FIELD], json!({REQUIREMENT: requirement.to_string(), BUNDLES: [bundle.to_string()]}));
 }
 
 /// Returns the requirement of a change, and the digest of its target.
-fn planned(change: &TargetChange) -> Option<(&str, Digest)> {
-    let carried = change.conditions.iter().find(|condition| condition.kind == CARRIER)?;
-    Some((carried.message.as_str(), change.target.as_ref()?.digest))
+fn planned(change: &TargetChange) -> Option<(String, Digest)> {
+    Some((notes(change).requirement?.to_string(), change.target.as_ref()?.digest))
 }
 
 fn listed<'a>(status: &'a Value, field: &str, requirement: &str) -> impl Iterator<Item = &'a str> + use<'a> {
@@ -79,13 +38,11 @@ pub(super) fn write(status: &mut Value, change: &TargetChange) {
     if let Some((requirement, bundle)) = planned(change) {
         let bundle = bundle.to_string();
         let mut all: Vec<String> =
-            listed(status, FIELD, requirement).filter(|it| *it != bundle).map(str::to_owned).collect();
+            listed(status, FIELD, &requirement).filter(|it| *it != bundle).map(str::to_owned).collect();
         all.drain(..all.len().saturating_sub(BUNDLES_MAX - 1));
         all.push(bundle);
         json::set(status, &[FIELD], json!({REQUIREMENT: requirement, BUNDLES: all}));
-    } else if change.conditions.iter().any(|it| it.kind == ComparisonReason::UnverifiedSignature.code())
-        && change.conditions.iter().all(|it| it.kind != CARRIER)
-    {
+    } else if is_unverified(change) && notes(change).refused_revision.is_none() {
         json::remove(status, &[FIELD]);
     }
 }
@@ -102,7 +59,7 @@ pub fn contains(status: &Value, requirement: Digest, bundle: Digest) -> bool {
 pub fn is_current(status: &Value, change: &TargetChange) -> bool {
     planned(change).is_none_or(|(requirement, bundle)| {
         let bundle = bundle.to_string();
-        listed(status, FIELD, requirement).any(|it| it == bundle)
+        listed(status, FIELD, &requirement).any(|it| it == bundle)
     })
 }
 

@@ -110,7 +110,7 @@ impl Authorizer<'_> {
             }
         }
         match admission.check(application, &spec).denials.first() {
-            Some(denial) => Permission::administrators().because(denial.condition().message),
+            Some(denial) => Permission::administrators().because(denial.describe()),
             None => Permission::NONE,
         }
     }

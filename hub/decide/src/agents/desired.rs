@@ -20,20 +20,10 @@ const ASSIGNMENT_BYTES_MAX: usize = 1_000 * 1024;
 ///
 /// The agent gets the full state if it has none, comes from another epoch, or is ahead of the hub. The full state lists
 /// all assignments, so that the agent can report any others as `Orphaned`. A held Application is listed, but neither its
-/// assignment nor its tombstone is sent.
+/// assignment nor its tombstone is sent. The full state also has the assignments that are being deleted, because an agent
+/// that has lost its disk needs them to finish the deletion.
 #[must_use]
 pub fn delta(state: &State, cluster: &str, epoch: Epoch, generation: Generation) -> Vec<Delta> {
-    parts(state, cluster, (epoch, generation), false)
-}
-
-/// Returns the same as [`delta`], except that a full state also includes the assignments that are being deleted. It is
-/// for agents with [`windlass_protocol::message::ENDED_CAPABILITY`].
-#[must_use]
-pub fn delta_with_deletions(state: &State, cluster: &str, epoch: Epoch, generation: Generation) -> Vec<Delta> {
-    parts(state, cluster, (epoch, generation), true)
-}
-
-fn parts(state: &State, cluster: &str, (epoch, generation): (Epoch, Generation), is_recalling: bool) -> Vec<Delta> {
     let Some(record) = state.cluster(cluster) else { return Vec::new() };
     let full_since = state.cluster_history(cluster).map(|history| history.full_since).unwrap_or_default();
     let is_continuous = (full_since.max(Generation(1))..=record.generation).contains(&generation);
@@ -43,8 +33,7 @@ fn parts(state: &State, cluster: &str, (epoch, generation): (Epoch, Generation),
         state.assignments_of(cluster).filter(|(_, assignment)| whole || assignment.changed_at > from).collect();
     changed.retain(|(name, _)| !state.is_withheld(name));
     changed.sort_by_key(|(_, assignment)| assignment.changed_at);
-    let ended =
-        state.endings_of(cluster).filter(|(name, _)| is_recalling && whole && !is_assigned(state, cluster, name));
+    let ended = state.endings_of(cluster).filter(|(name, _)| whole && !is_assigned(state, cluster, name));
     let ended = ended.filter(|(name, _)| state.application_hold(name).is_none());
     let assigned = changed.iter().map(|(name, assignment)| assignment.assignment(name));
     let assignments: Vec<Assignment> = assigned.chain(ended.map(|(name, record)| as_applied(name, record))).collect();

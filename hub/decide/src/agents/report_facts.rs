@@ -6,14 +6,26 @@ use windlass_hub_core::ObjectKey;
 use windlass_model::{
     data_kinds::is_claim,
     manifest::ResourceKey,
-    older_peers,
     resource::Kind,
     status::{
-        Condition, HealthStatus, ResourceStatus, SyncStatus,
-        blocker::{Blocker, Reason},
+        HealthStatus, ResourceStatus, SyncStatus,
+        blocker::{Reason, reported_conditions},
+        conditions,
     },
 };
 use windlass_protocol::message::Detail;
+
+/// The warnings that are read from status reports. Their types become label values, so an agent cannot add others.
+const REPORTED_WARNINGS: [&str; 8] = [
+    conditions::EXCLUDED_RESOURCE_WARNING,
+    conditions::ORPHANED_RESOURCE_WARNING,
+    conditions::REPEATED_RESOURCE_WARNING,
+    conditions::SETTINGS_WARNING,
+    conditions::SHARED_RESOURCE_WARNING,
+    conditions::SOURCE_WARNING,
+    conditions::UNSUPPORTED_WARNING,
+    conditions::WRITE_DENIED_WARNING,
+];
 
 /// The part of a detailed status report that is needed without its Application.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,8 +39,6 @@ pub struct ReportFacts {
     pub removed_children: BTreeSet<ObjectKey>,
     /// Whether the Application has a resource that its manifests no longer contain.
     pub requires_pruning: bool,
-    /// Whether the last sync has pruned a resource, and has left out no prune.
-    pub has_finished_prunes: bool,
     /// The Application's resources. In a namespace, only claims have a name, which keeps the set small.
     pub places: BTreeSet<ResourceKey>,
     /// The result of [`health_of_existing`].
@@ -36,32 +46,31 @@ pub struct ReportFacts {
 }
 
 impl ReportFacts {
-    /// Summarizes a report. Only the condition types in `known` are kept.
+    /// Summarizes a report.
     #[must_use]
-    pub fn of(detail: Detail, known: &[&'static str]) -> Self {
+    pub fn of(detail: Detail) -> Self {
+        let detail = detail.separated();
+        let shown = reported_conditions(&detail.blockers, &detail.conditions);
+        let of_waits = Reason::ALL.iter().filter_map(|it| it.condition());
+        let is_shown = |kind: &&str| shown.iter().any(|it| it.kind == *kind);
+        let kinds: BTreeSet<&str> = of_waits.chain(REPORTED_WARNINGS).filter(is_shown).collect();
         let child = |line: &ResourceStatus| {
             let is_it = |kind: &Kind| kind.info().group == line.group && kind.info().name == line.kind;
             let kind = [Kind::Application, Kind::ApplicationSet].into_iter().find(is_it)?;
             Some(ObjectKey::new(kind, line.namespace.as_str(), line.name.as_str()))
         };
         let outdated = detail.resources.iter().filter(|it| it.status == SyncStatus::OutOfSync && !it.requires_pruning);
-        let has_result = |status: &str| detail.sync_result.iter().any(|it| it.status == status);
         let place = |key: ResourceKey| {
             if key.namespace.is_empty() || is_claim(&key) { key } else { ResourceKey { name: String::new(), ..key } }
         };
         Self {
             health_of_existing: health_of_existing(&detail.resources),
-            has_finished_prunes: has_result("Pruned") && !has_result("PruneSkipped"),
             places: detail.resources.iter().map(ResourceStatus::key).map(place).collect(),
-            conditions: known
-                .iter()
-                .copied()
-                .filter(|kind| detail.conditions.iter().any(|it| it.kind == *kind))
-                .collect(),
+            conditions: kinds.into_iter().collect(),
             outdated_children: outdated.filter_map(child).collect(),
             requires_pruning: detail.resources.iter().any(|it| it.requires_pruning),
             removed_children: detail.resources.iter().filter(|it| it.requires_pruning).filter_map(child).collect(),
-            reasons: reported_blockers(detail.blockers, &detail.conditions).iter().map(|it| it.reason).collect(),
+            reasons: detail.blockers.iter().map(|it| it.reason).collect(),
         }
     }
 }
@@ -90,17 +99,6 @@ pub fn health_of_existing(resources: &[ResourceStatus]) -> Option<HealthStatus> 
     };
     let known = resources.iter().filter(|line| !line.hook && line.status != SyncStatus::Unknown);
     known.filter_map(of_line).max().filter(|health| *health != HealthStatus::Missing)
-}
-
-/// Returns a report's blockers, with one more for each blocking condition that is not derived from them.
-#[must_use]
-pub fn reported_blockers(mut blockers: Vec<Blocker>, conditions: &[Condition]) -> Vec<Blocker> {
-    let is_derived =
-        |condition: &&Condition| blockers.iter().any(|it| older_peers::shows_blocker(&condition.message, it));
-    let others: Vec<Blocker> =
-        conditions.iter().filter(|it| !is_derived(it)).filter_map(Blocker::from_condition).collect();
-    blockers.extend(others);
-    blockers
 }
 
 #[cfg(test)]

@@ -13,7 +13,6 @@ mod freezes;
 mod holds;
 mod kinds;
 mod modes;
-pub mod older_agents;
 mod origins;
 mod orphans;
 pub(crate) mod query_variables;
@@ -24,6 +23,7 @@ mod shares;
 pub(crate) mod sops;
 pub(crate) mod successors;
 pub mod terminal;
+mod unsupported_sites;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -172,12 +172,12 @@ impl CommonRules {
             let frozen_owners = freezes::owners(state, cluster, !matches!(detail, WindowDetail::NoDefinitions));
             let ClusterApplicationRules { mut applications, mut projects, checks } =
                 applications(state, cluster, moment, detail, &names);
-            let hold = holds::restrict(state, cluster, &mut applications);
-            let newcomers = deletions::incoming_applications(state, cluster);
-            let deletion_waits = deletion_waits::of_cluster(state, cluster, &newcomers);
+            let hold = holds::of_cluster(state, cluster, &applications);
+            let hold = unsupported_sites::restrict(state, cluster, &mut applications, hold);
+            let incoming = deletions::incoming_applications(state, cluster);
+            let deletion_waits = deletion_waits::of_cluster(state, cluster, &incoming);
             if applications.is_empty()
                 && deletion_waits.is_none()
-                && newcomers.is_empty()
                 && !self.differs_by_cluster
                 && !observes
                 && !has_argo_cd
@@ -190,14 +190,13 @@ impl CommonRules {
             {
                 return self.document.clone();
             }
-            let newcomer_projects = deletions::confine(state, cluster, &newcomers, &mut projects);
+            deletions::confine(state, cluster, &incoming, &mut projects);
             let groups = if sops.is_empty() { sops::Memberships::default() } else { sops::memberships(state, cluster) };
             let mut rules = ClusterRules {
                 applications,
                 projects,
                 deletion_waits,
-                newcomers,
-                newcomer_projects,
+
                 checks,
                 observes,
                 publishes_values,
@@ -368,11 +367,6 @@ fn concerns_agents(project: &ObjectRecord) -> bool {
         || verification::has_signature_rules(project)
 }
 
-/// Returns whether syncs act as the service accounts of their projects.
-pub(crate) fn impersonates(state: &State) -> bool {
-    accounts::is_on(state)
-}
-
 /// Returns the rules for an app-of-apps parent, which the hub syncs itself.
 #[must_use]
 pub fn of_application(state: &State, name: &NamespacedName, moment: Moment<'_>) -> ApplicationRules {
@@ -482,7 +476,8 @@ fn applications(
     let assigned = state.assignments_of(cluster).map(|(name, _)| name);
     let tombstones = state.cluster(cluster).map(|record| record.tombstones.values());
     let ending = tombstones.into_iter().flatten().map(|tombstone| &tombstone.application);
-    let (mut known, mut projects, mut checks) = (Vec::new(), BTreeMap::<String, Permitted>::new(), BTreeMap::new());
+    let (mut rules, mut projects, mut checks) =
+        (BTreeMap::new(), BTreeMap::<String, Permitted>::new(), BTreeMap::new());
     let objects = state.assignments_of(cluster).filter_map(|(name, _)| state.object(&ObjectKey::application(name)));
     let contention = std::cell::LazyCell::new(|| Contention::among(objects.map(|record| record.project())));
     let mut check_bytes = FairShare::new(CHECKS_BYTES_MAX);
@@ -493,9 +488,6 @@ fn applications(
         // An agent gets only a part of a parent's bundle, under another digest, and only once the hub syncs that parent.
         if state.assignment(name).is_none_or(|it| it.cluster != cluster) {
             (said.verified_release, said.first_verified_operation) = (None, None);
-        }
-        if said.has_pending_prune {
-            older_agents::keep_data(&mut said);
         }
         said.dependencies = dependencies::agent_rules(state, cluster, name);
         said.site = is_air_gapped.then(|| rollouts::site_rules(state, name));
@@ -522,14 +514,11 @@ fn applications(
                 said.asked = Some(asked);
             }
         }
-        known.push((name.to_string(), record, said));
+        rules.insert(name.to_string(), said);
     }
-    same_repository::link_unreadable_applications(state, cluster, &mut known);
     let is_news =
         |said: &ApplicationRules| *said != ApplicationRules { uid: said.uid.clone(), ..ApplicationRules::default() };
-    let mut rules: BTreeMap<_, _> = known.into_iter().map(|(name, _, said)| (name, said)).collect();
     modes::skip_all(state, cluster, &mut rules);
-    older_agents::skip_observed(state, cluster, &mut rules);
     freezes::add(state, cluster, &mut rules);
     rules.retain(|_, said| is_news(said));
     ClusterApplicationRules { applications: rules, projects, checks }

@@ -10,7 +10,6 @@ use windlass_formats::time::Millis;
 use windlass_hub_core::{
     air_gap::{DeliveryChange, SiteDescription},
     command::Command,
-    feature::Feature,
     state::{AssignmentRecord, ObjectKey, State},
 };
 use windlass_model::{
@@ -41,9 +40,6 @@ impl Calendar for NoOpenings {
 /// Returns the commands that store each description that has changed. `roots` are the trusted root certificates.
 #[must_use]
 pub fn changes(state: &State, roots: &str) -> Vec<Command> {
-    if !state.has(Feature::SiteDeliveries) {
-        return Vec::new();
-    }
     let common = CommonRules::new(state);
     let change = |cluster: &str| {
         // Rules that are too large differ from those of every export. The next export fails with that reason.
@@ -80,7 +76,7 @@ pub fn describe(
     let (mut windows, mut paused, mut others) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     for (name, own) in &rules.applications {
         let definitions = own.windows.as_ref().map(|schedule| &schedule.definitions);
-        let pause = (own.is_paused() || own.freeze.is_some()).then(|| json!([own.is_paused(), own.freeze]));
+        let pause = (own.skip_reconcile || own.freeze.is_some()).then(|| json!([own.skip_reconcile, own.freeze]));
         if deleted.contains(name) {
             let permitted = rules.projects.get(&own.project);
             put(
@@ -118,8 +114,8 @@ pub fn describe(
     {
         put("confirmed deletions", json!(waits.exempt));
     }
-    let (applications, projects, newcomers, checks, frozen_owners) = Default::default();
-    let rest = ClusterRules { applications, projects, newcomers, checks, frozen_owners, observes: false, ..rules };
+    let (applications, projects, checks, frozen_owners) = Default::default();
+    let rest = ClusterRules { applications, projects, checks, frozen_owners, observes: false, ..rules };
     put("settings", json!([rest, others]));
     Ok(SiteDescription(parts))
 }
@@ -132,7 +128,6 @@ fn other_rules(rules: &ApplicationRules) -> Option<ApplicationRules> {
         uid: String::new(),
         windows: None,
         skip_reconcile: false,
-        skips_in_older_agents: false,
         freeze: None,
         deletion_approved: None,
         asked: None,
@@ -143,7 +138,6 @@ fn other_rules(rules: &ApplicationRules) -> Option<ApplicationRules> {
         verified_release: None,
         first_verified_operation: None,
         keeps_data: false,
-        keeps_data_in_older_agents: false,
         approved_release: None,
         min_ready: None,
         site: None,

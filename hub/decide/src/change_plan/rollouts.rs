@@ -4,11 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_formats::time::Millis;
 use windlass_hub_core::{ObjectKey, State, gating::PolicyIndex, rollouts::ScopeId, state::Owner};
-use windlass_model::{ids::NamespacedName, job_checks::JOB_TEMPLATE_ANNOTATION, resource::Kind, windows::Calendar};
-use windlass_protocol::agent_feature::AgentFeature;
-use windlass_rollout::{
-    Comparison, IdleReason, KeptFields, Member, MemberState, PeerState, Rollout, RolloutId, Scope, Step,
-};
+use windlass_model::{ids::NamespacedName, job_checks::JOB_TEMPLATE_ANNOTATION, windows::Calendar};
+use windlass_rollout::{Comparison, IdleReason, KeptFields, MemberState, PeerState, Rollout, RolloutId, Scope, Step};
 
 use super::{ApplicationAction, Finding, PlanBuilder, PlanRollout, PlanStep, ProblemType};
 use crate::{
@@ -92,26 +89,6 @@ impl PlanBuilder {
         }
     }
 
-    /// Warns of the changed Applications with a Job template whose step would run it on an agent that cannot.
-    fn warn_of_older_agents(&mut self, change: &PlannedChange<'_>, owner: &ObjectKey, scope: &Scope, id: RolloutId) {
-        let is_withheld = |name: &NamespacedName, member: &Member| {
-            let is_checked = scope.rollout(id)?.rules(member.step)?.has_job_checks();
-            let has_template = !self.job_templates.get(name)?.is_empty();
-            let cluster = change.draft.cluster(&member.version.as_ref()?.placement.cluster)?;
-            let object = change.draft.object(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str()))?;
-            Some(is_checked && has_template && object.lacks_agent_feature(AgentFeature::JobChecks))
-        };
-        let members = scope.members(id).filter(|(name, member)| is_withheld(name, member) == Some(true));
-        if let Some(names) = some(members.map(|(name, _)| name)) {
-            self.warn(
-                owner,
-                format!(
-                    "the hub withholds the change from {names}, whose agent cannot run Job checks: upgrade the agent"
-                ),
-            );
-        }
-    }
-
     /// Runs the rollout rules on the draft.
     pub fn add_rollouts(&mut self, change: &PlannedChange<'_>) {
         let (draft, mut assigned) = (change.draft, BTreeMap::new());
@@ -134,7 +111,6 @@ impl PlanBuilder {
                 let steps = describe_steps(change, &preview, (id, number), &mut assigned);
                 self.add_rollout(id, rollout, steps);
                 self.warn_of_skipped_jobs(change, &owner, scope, number);
-                self.warn_of_older_agents(change, &owner, scope, number);
             }
         }
         self.warn_of_restraints(change);

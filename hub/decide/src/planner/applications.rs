@@ -4,6 +4,7 @@
 //! 2. [`RenderableApplication::finish`] adds the rendering result.
 //! 3. [`change_to_propose`] compares the change with the state.
 
+mod deferred_names;
 mod messages;
 mod proposal;
 mod renderable;
@@ -19,6 +20,7 @@ use windlass_generate::ClusterView;
 use windlass_hub_core::{
     app_of_apps::{self, Routing},
     applications::{has_no_status, source_parameters},
+    command::BundleNotes,
     command::TargetChange,
     gating::Rolling,
     operations::retry,
@@ -31,15 +33,12 @@ use windlass_model::{
         self, ALLOW_UNRESOLVED_SECRETS_ANNOTATION, AppProjectSpec, ApplicationSpec, Destination, Kind,
         SETTINGS_CONFIG_MAP, SyncOperation, parse,
     },
-    status::{Condition, conditions},
+    status::blocker::Blocker,
 };
 use windlass_protocol::message::{AssignmentPolicy, Automated, tracking_name};
 use windlass_rollout::Sources;
 
-use self::{
-    messages::{condition, invalid},
-    renderable::InCluster,
-};
+use self::{messages::invalid, renderable::InCluster};
 pub use self::{
     proposal::change_to_propose,
     renderable::{RenderableApplication, RenderedSources, rollback_denial},
@@ -148,8 +147,7 @@ impl Applications {
             enable_automation_for_steps(&mut spec);
         }
         let AdmissionResult { destination, denials, permitted, no_agent, .. } = self.admission.check(name, &spec);
-        let denials = denials.iter().map(projects::Denial::condition);
-        let mut problems: Vec<Condition> = denials.map(|denial| condition(&denial.kind, denial.message)).collect();
+        let mut problems: Vec<Blocker> = denials.iter().map(|denial| invalid(denial.describe())).collect();
         let shares = destination.is_in_cluster();
         let project_name = spec.project_name();
         let sources = spec.all_sources().to_vec();
@@ -159,7 +157,7 @@ impl Applications {
         };
         if spec.project.is_empty() {
             let message = "spec.project is missing: the project \"default\" is used";
-            change.conditions.push(Condition::new(conditions::INVALID_SPEC_ERROR, message));
+            change.blockers.push(invalid(message.to_owned()));
         }
         change.cluster = self.uids.get(&destination.name).cloned();
         change.policy = assignment_policy(&spec, permitted);
@@ -313,6 +311,8 @@ fn unplanned(control_namespace: &str, name: &NamespacedName, record: &ObjectReco
         conditions: Vec::new(),
         source_type: String::new(),
         images: Vec::new(),
+        blockers: Vec::new(),
+        notes: BundleNotes::default(),
     }
 }
 
@@ -356,8 +356,8 @@ fn parse_spec(application: &Value, change: &mut TargetChange) -> Result<Applicat
     parsed.map(|parsed| parsed.value).map_err(|error| error.to_string())
 }
 
-fn blocked(mut change: TargetChange, problems: Vec<Condition>) -> PreparedApplication {
-    change.conditions = problems;
+fn blocked(mut change: TargetChange, problems: Vec<Blocker>) -> PreparedApplication {
+    change.blockers = problems;
     PreparedApplication::Blocked(Box::new(change))
 }
 

@@ -12,7 +12,7 @@ use windlass_hub_core::{
 use windlass_model::{
     ids::NamespacedName,
     resource::Kind,
-    status::{Condition, conditions},
+    status::blocker::{Blocker, Reason},
 };
 
 /// Returns the commands that record which objects `by` wants to delete, so that the end of an observe mode finds the
@@ -49,8 +49,8 @@ pub fn record_wanted(
     changes.chunks(ENVELOPE_OBJECTS_MAX).map(command).collect()
 }
 
-/// Returns the `DeletionNotSent` condition of an Application whose deletion waits for a session or an export.
-pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<Condition> {
+/// Returns the `DeletionNotSent` blocker of an Application whose deletion waits for a session or an export.
+pub(crate) fn blocker(state: &State, application: &NamespacedName) -> Option<Blocker> {
     if !state.is_deletion_due(application) {
         return None;
     }
@@ -59,7 +59,7 @@ pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<C
         Some(refusal) => format!("You cannot undelete the Application: {}", refusal_message(refusal, application)),
     };
     let message = format!("the deletion has not been sent to the cluster or exported yet. {next_step}");
-    Some(Condition::new(conditions::DELETION_NOT_SENT, message))
+    Some(Blocker::new(Reason::DeletionNotSent, message))
 }
 
 /// Returns why an Application's deletion cannot be cancelled, and the next step.

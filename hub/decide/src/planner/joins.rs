@@ -98,7 +98,7 @@ impl EarlierSet {
             let record = ObjectRecord { body: body.into(), ..ObjectRecord::clone(stored) };
             let spec_inputs = inputs::generated(run.inputs.get(&name.name)?);
             Some(match applications.prepare(name, &record) {
-                PreparedApplication::Blocked(change) => PreparedJoin::Blocked(reasons(&change.conditions)),
+                PreparedApplication::Blocked(change) => PreparedJoin::Blocked(reasons(&change.blockers)),
                 PreparedApplication::Render(render) => {
                     PreparedJoin::Render(Box::new(RenderableJoin { render: *render, record, spec_inputs }))
                 }
@@ -115,17 +115,15 @@ impl RenderableJoin {
     /// Returns the reasons if the manifests cannot be deployed to the destination.
     pub fn finish(self, rendered: RenderedSources, files: &[Input]) -> Result<JoinRender, String> {
         let (sources, values) = (self.render.sources.clone(), self.render.cluster_values.clone());
-        let features = rendered.features.clone();
         let requirement = self.render.requirement;
         let change = self.render.finish(Ok(rendered));
         let mut result = ApplicationRender::of(&self.record, &change, &sources, files)
-            .with_values(&change.application, values.as_ref())
-            .with_features(&features);
+            .with_values(&change.application, values.as_ref());
         result.set_spec_inputs(&self.spec_inputs);
         // This version never becomes the Application's target, so its status records no verification of it.
         if let Some(version) = result.version.as_mut() {
             Arc::make_mut(version).extension.verified_under = requirement;
         }
-        result.version.map(JoinRender::Done).ok_or_else(|| reasons(&change.conditions))
+        result.version.map(JoinRender::Done).ok_or_else(|| reasons(&change.blockers))
     }
 }

@@ -9,7 +9,10 @@ use windlass_hub_core::{ObjectKey, ObjectRecord, State};
 use windlass_model::{
     application_status::ApplicationStatus,
     ids::{Digest, NamespacedName},
-    status::{Condition, conditions::QUARANTINED},
+    status::{
+        blocker::{Blocker, Reason},
+        conditions::QUARANTINED,
+    },
 };
 use windlass_rollout::{Comparison, KeptFields};
 
@@ -58,19 +61,19 @@ impl RejectedChange {
         is_new.then_some(Comparison { good: Some(self.good), failed: self.rejected, candidate })
     }
 
-    /// Returns the condition of manifests that must wait, because they keep these fields.
+    /// Returns the blocker of manifests that must wait, because they keep these fields.
     #[must_use]
-    pub fn condition(&self, kept: &KeptFields) -> Option<Condition> {
+    pub fn blocker(&self, kept: &KeptFields) -> Option<Blocker> {
         let (Self { application, revision, by, .. }, fields) = (self, kept.paths.join(", "));
         let message = format!(
             "Revision {revision} was rolled back by {by}, and the newest manifests keep a part of that change ({fields}). \
              Revert that part, or run `windlass app sync {application} --override` to deploy them anyway"
         );
-        (!fields.is_empty()).then(|| Condition::new(QUARANTINED, message))
+        (!fields.is_empty()).then(|| Blocker::new(Reason::Quarantined, message))
     }
 }
 
-/// Returns whether the planner has stored that condition.
+/// Returns whether the planner has stored that blocker.
 #[must_use]
 pub fn keeps_rejected_change(record: &ObjectRecord) -> bool {
     ApplicationStatus::of(&record.brief_status()).conditions().any(|condition| condition.kind() == QUARANTINED)

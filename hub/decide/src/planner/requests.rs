@@ -8,22 +8,19 @@ use windlass_hub_core::{
     Command,
     applications::is_skipped,
     cluster_modes::pause::PausedCluster,
+    command::BundleNotes,
     state::{ObjectRecord, State},
-    status::cluster_values::{add_to_operation, of_entry},
+    status::cluster_values::{encode, of_entry},
     status_inputs::StatusInputs,
 };
 use windlass_model::{
-    application_status::ApplicationStatus,
     ids::{Digest, NamespacedName},
     repository_url::RepositoryUrl,
     resource::{APPROVE_PRUNE_OPTION, ApplicationOperation, ApplicationSource, RetryStrategy, SyncOperation},
-    status::{Condition, conditions},
+    status::blocker::{Blocker, Reason},
     windows::{CHANGES_MAX, HORIZON, Moment},
 };
-use windlass_protocol::{
-    agent_feature::AgentFeature,
-    message::{BundleRef, Operation},
-};
+use windlass_protocol::message::{BundleRef, Operation};
 
 pub use super::restored_release::restore_release;
 use super::{
@@ -129,23 +126,22 @@ pub fn admit(
     Ok(asked)
 }
 
-/// Returns the command that starts a manual sync. `needed` are the agent features that its bundle needs.
+/// Returns the command that starts a manual sync.
 ///
 /// # Errors
 /// Returns the message that rejects the sync.
 pub fn start(
     state: &State,
     (name, record): (&NamespacedName, &ObjectRecord),
-    operation: Operation,
-    needed: &[AgentFeature],
+    (operation, notes): (Operation, BundleNotes),
     moment: Moment<'_>,
 ) -> Result<Command, String> {
     if let Some(message) = placement_rejection(state, name, &operation) {
         return Err(message);
     }
-    let release = Release::Resolved(&operation, needed, moment);
+    let release = Release::Resolved(&operation, moment);
     GuardedRelease { state, name, object: record, release }.permit_sync(operation.dry_run)?;
-    Ok(Command::Operate { application: name.clone(), uid: record.uid.clone(), operation })
+    Ok(Command::Operate { application: name.clone(), uid: record.uid.clone(), operation, notes })
 }
 
 /// Returns whether a refresh polls the Application's sources. Otherwise it is complete at once.
@@ -195,7 +191,7 @@ impl RequestedSync {
         let other = with_sources(record, &sync);
         let mut render = match applications.prepare(name, other.as_ref().unwrap_or(record)) {
             PreparedApplication::Render(render) => render,
-            PreparedApplication::Blocked(change) => return Err(reasons(&change.conditions)),
+            PreparedApplication::Blocked(change) => return Err(reasons(&change.blockers)),
         };
         let application = record.value();
         if let Some(spec) = application.get("spec").filter(|_| restored_entry(&application, asked).is_some()) {
@@ -231,7 +227,7 @@ impl RequestedSync {
         }
     }
 
-    /// Adds the cluster values to an operation that applies `rendered`, the result of [`Self::render`], so that a rollback can
+    /// Adds the cluster values to the notes of an operation that applies `rendered`, the result of [`Self::render`], so that a rollback can
     /// restore them.
     ///
     /// # Errors
@@ -240,7 +236,7 @@ impl RequestedSync {
         &self,
         status: &StatusInputs<'_>,
         rendered: Digest,
-        operation: &mut Operation,
+        (operation, notes): (&Operation, &mut BundleNotes),
     ) -> Result<(), String> {
         let is_applied = operation.bundle.as_ref().is_some_and(|bundle| bundle.digest == rendered);
         let Some(values) = self.render.cluster_values.as_ref().filter(|_| is_applied) else { return Ok(()) };
@@ -252,7 +248,7 @@ impl RequestedSync {
             );
         }
         if !operation.dry_run {
-            add_to_operation(operation, values, self.render.has_site_values);
+            notes.cluster_values = Some(encode(values, self.render.has_site_values));
         }
         Ok(())
     }
@@ -365,20 +361,17 @@ fn own_retry(record: &ObjectRecord) -> Option<RetryStrategy> {
     serde_json::from_value(retry).ok()
 }
 
-/// Returns the stored conditions that explain why the newest commit is not the target.
-fn problems(record: &ObjectRecord) -> Vec<Condition> {
-    let mut all = ApplicationStatus::of(&record.value()).parse_conditions();
-    all.retain(|one| {
-        matches!(
-            one.kind.as_str(),
-            conditions::COMPARISON_ERROR | conditions::INVALID_SPEC_ERROR | conditions::QUARANTINED
-        )
-    });
+/// Returns the stored blockers that explain why the newest commit is not the target.
+fn problems(record: &ObjectRecord) -> Vec<Blocker> {
+    let mut all = crate::status::blockers::stored(&record.value());
+    all.retain(|one| matches!(one.reason, Reason::ComparisonFailed | Reason::InvalidSpec | Reason::Quarantined));
     all
 }
 
-pub(super) fn reasons(conditions: &[Condition]) -> String {
-    let reasons: Vec<&str> = conditions.iter().map(|condition| condition.message.as_str()).collect();
+/// Joins the messages of some blockers.
+#[must_use]
+pub fn reasons(blockers: &[Blocker]) -> String {
+    let reasons: Vec<&str> = blockers.iter().map(|blocker| blocker.message.as_str()).collect();
     reasons.join("; ")
 }
 

@@ -68,7 +68,7 @@ pub fn pin(
     // Automated sync deploys later revisions anyway, and only an operation without a bundle gives way to a fix or a rollback.
     let is_automated = status.assignment.is_some_and(|it| it.policy.automated.is_some());
     if !is_automated || is_destructive(operation) {
-        operation.bundle = Some(BundleRef::new(target.digest, expected.to_owned()));
+        operation.bundle = Some(BundleRef { revision: expected.to_owned(), ..target.clone() });
     }
     Ok(())
 }

@@ -184,25 +184,6 @@ impl<S: SourceTypes> Tracker<S> {
         urls.collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect()
     }
 
-    /// Moves the Applications that use one of these repositories, and that `may_wait` accepts, from `wanted` to the next
-    /// pass. Returns them.
-    pub fn defer(
-        &mut self,
-        wanted: &mut BTreeSet<NamespacedName>,
-        urls: &BTreeSet<String>,
-        may_wait: impl Fn(&NamespacedName) -> bool,
-    ) -> BTreeSet<NamespacedName> {
-        if urls.is_empty() {
-            return BTreeSet::new();
-        }
-        let uses = |name: &NamespacedName| {
-            self.planned.get(name).is_some_and(|it| it.repositories().any(|url| urls.contains(url)))
-        };
-        let deferred: BTreeSet<NamespacedName> = wanted.extract_if(.., |name| may_wait(name) && uses(name)).collect();
-        self.retry(deferred.iter().cloned());
-        deferred
-    }
-
     /// Returns how an Application is planned, which depends on whether it or its cluster is paused.
     pub fn planning(
         &mut self,

@@ -14,7 +14,7 @@ use windlass_formats::{
     time::Millis,
 };
 use windlass_hub_core::{
-    command::{Part, PlannedChange, TargetChange, Write},
+    command::{BundleNotes, Part, PlannedChange, TargetChange, Write},
     state::{ObjectKey, ObjectRecord, State},
 };
 use windlass_model::{
@@ -22,7 +22,10 @@ use windlass_model::{
     application_status::ApplicationStatus,
     ids::NamespacedName,
     resource::Kind,
-    status::{Condition, conditions::THROTTLED},
+    status::{
+        blocker::{Blocker, Reason},
+        conditions::THROTTLED,
+    },
 };
 use windlass_protocol::message::AssignmentPolicy;
 use windlass_rollout::SyncRules;
@@ -82,13 +85,11 @@ pub enum Throttling {
     Rendering,
     #[error("The generators take long, and continue in the background so that other projects are served")]
     Generating,
-    #[error("The change removes resources that may have moved to an Application that is still being rendered")]
-    Receiver,
     #[error("The fetch from the repository waits for a free slot, so new revisions are noticed late")]
     Fetching,
 }
 
-/// Returns the changes that set or remove the condition `Throttled` of some Applications, and change nothing else.
+/// Returns the changes that set or remove the blocker `Throttled` of some Applications, and change nothing else.
 pub fn report_applications<'a>(
     state: &State,
     names: impl IntoIterator<Item = &'a NamespacedName>,
@@ -96,12 +97,13 @@ pub fn report_applications<'a>(
 ) -> Vec<PlannedChange> {
     let change = |name: &NamespacedName| {
         let mut planned = unchanged(state, name)?;
-        let stored = std::mem::take(&mut planned.change.conditions);
-        let conditions = &mut planned.change.conditions;
-        conditions.extend(stored.iter().filter(|it| it.kind != THROTTLED).cloned());
-        let bytes = conditions.iter().map(|it| it.kind.len() + it.message.len()).sum::<usize>();
-        conditions.extend(reason.map(|reason| Condition::new(THROTTLED, reason.to_string())));
-        (*conditions != stored && bytes <= CONDITIONS_BYTES_MAX).then_some(planned)
+        let TargetChange { blockers, conditions, .. } = &mut planned.change;
+        let stored = std::mem::take(blockers);
+        blockers.extend(stored.iter().filter(|it| it.reason != Reason::Throttled).cloned());
+        let messages = blockers.iter().map(|it| &it.message).chain(conditions.iter().map(|it| &it.message));
+        let bytes = messages.map(String::len).sum::<usize>();
+        blockers.extend(reason.map(|reason| Blocker::new(Reason::Throttled, reason.to_string())));
+        (*blockers != stored && bytes <= CONDITIONS_BYTES_MAX).then_some(planned)
     };
     names.into_iter().filter_map(change).collect()
 }
@@ -139,10 +141,11 @@ fn unchanged(state: &State, name: &NamespacedName) -> Option<PlannedChange> {
     let record = state.object(&ObjectKey::application(name));
     let record = record.filter(|record| !record.deleting)?;
     let status = record.brief_status();
-    let conditions = ApplicationStatus::of(&status)
-        .conditions()
-        .map(|it| Condition::new(it.stored_reason().map_or_else(|| it.kind(), |reason| reason.code()), it.message()));
-    let mut change = TargetChange {
+    let (blockers, conditions) = ApplicationStatus::of(&status).planned_findings();
+    // Repeating a stored refusal must not remove the verifications that it has left.
+    let notes =
+        BundleNotes { refused_revision: record.verified_bundles().map(|_| String::new()), ..BundleNotes::default() };
+    let change = TargetChange {
         application: name.clone(),
         uid: record.uid.clone(),
         cluster: None,
@@ -150,14 +153,12 @@ fn unchanged(state: &State, name: &NamespacedName) -> Option<PlannedChange> {
         namespace: String::new(),
         target: None,
         policy: AssignmentPolicy::default(),
-        conditions: conditions.collect(),
+        conditions,
+        blockers,
+        notes,
         source_type: String::new(),
         images: Vec::new(),
     };
-    if record.verified_bundles().is_some() {
-        // Repeating a stored refusal must not remove the verifications that it has left.
-        windlass_hub_core::status::verified_bundles::limit_refusal(&mut change, "");
-    }
     let replaces = state.assignment(name).and_then(|known| Some(known.target.as_ref()?.digest));
     Some(PlannedChange { generation: record.generation, replaces, change })
 }
@@ -211,7 +212,7 @@ mod tests {
         let (mut hub, name) = (Hub::new(), NamespacedName::new("argocd", "web"));
         hub.application("web", "web", &[]);
         let pending =
-            TargetChange { conditions: vec![Condition::new("PrunePending", "")], ..change("web", "web", "v1", true) };
+            TargetChange { blockers: vec![Blocker::of(Reason::UnknownReceiver)], ..change("web", "web", "v1", true) };
         hub.activate(name.clone(), ObjectKey::application(&name), pending).unwrap();
         let assignment = hub.state.assignment(&name).cloned();
         for (reason, expected) in [(Some(Throttling::Rendering), "PrunePending Throttled"), (None, "PrunePending")] {

@@ -9,7 +9,6 @@ use serde_json::json;
 use windlass_formats::json;
 use windlass_hub_core::{
     command::TargetChange,
-    feature::Feature,
     state::{AssignmentRecord, ObjectKey, ObjectRecord, State},
     status::verified_bundles,
 };
@@ -20,22 +19,19 @@ use windlass_model::{
     manifest,
     repository_settings::gpg_keys::GPG_KEYS_CONFIG_MAP,
     resource::Kind,
-    status::{ComparisonReason, Condition, conditions},
+    status::{
+        blocker::{Blocker, Reason},
+        conditions,
+    },
 };
-use windlass_protocol::agent_feature::AgentFeature;
 
 use super::SourceRules;
-
-/// A feature of the first agent version whose rules name the verified bundles.
-pub(crate) const AGENT_FEATURE: AgentFeature = AgentFeature::JobChecks;
 
 /// The signatures that a project requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Requirement {
-    /// No signatures, or only signed commits at a state version that cannot record verifications.
+    /// No signatures.
     Unrecorded,
-    /// The project has rules for charts, which an older hub would ignore as the leader.
-    Unenforceable,
     /// The digest of the project's rules and of the revision of the imported OpenPGP keys.
     Recorded(Digest),
 }
@@ -55,17 +51,6 @@ pub(crate) fn has_signature_rules(project: &ObjectRecord) -> bool {
     project.spec_flags().has_signature_rules || project.has_annotation(ANNOTATION)
 }
 
-/// Returns whether the project with this name requires signatures.
-pub(crate) fn is_required(state: &State, project: &str) -> bool {
-    let key = ObjectKey::new(Kind::AppProject, state.control_namespace(), project);
-    state.object(&key).is_some_and(|it| has_signature_rules(it) && SourceRules::of(&it.value()).requires_signatures())
-}
-
-/// Returns whether the state version records verifications.
-pub(crate) fn is_recorded(state: &State) -> bool {
-    state.has(Feature::ChartSignatures)
-}
-
 /// Returns the key of the ConfigMap with the imported OpenPGP keys.
 pub(crate) fn keyring_key(state: &State) -> ObjectKey {
     ObjectKey::new(Kind::ConfigMap, state.control_namespace(), GPG_KEYS_CONFIG_MAP)
@@ -76,9 +61,6 @@ impl Requirement {
     pub(crate) fn named(state: &State, project: &str) -> Self {
         let key = ObjectKey::new(Kind::AppProject, state.control_namespace(), project);
         let Some(record) = state.object(&key).filter(|it| has_signature_rules(it)) else { return Self::Unrecorded };
-        if !state.has(Feature::ChartSignatures) {
-            return if record.has_annotation(ANNOTATION) { Self::Unenforceable } else { Self::Unrecorded };
-        }
         let value = record.value();
         if !SourceRules::of(&value).requires_signatures() {
             return Self::Unrecorded;
@@ -94,7 +76,7 @@ impl Requirement {
     pub(crate) const fn digest(self) -> Option<Digest> {
         match self {
             Self::Recorded(digest) => Some(digest),
-            Self::Unrecorded | Self::Unenforceable => None,
+            Self::Unrecorded => None,
         }
     }
 
@@ -105,7 +87,7 @@ impl Requirement {
 
     /// Checks the released bundle of an Application of the project.
     pub(crate) fn check(self, state: &State, name: &NamespacedName, application: &ObjectRecord) -> ReleaseCheck {
-        if self == Self::Unenforceable || self.refuses_all(application) {
+        if self.refuses_all(application) {
             return ReleaseCheck::Blocked;
         }
         let released = state.assignment(name).and_then(|record| record.released.as_ref()).map(|it| it.digest);
@@ -161,40 +143,6 @@ pub(crate) fn passes_chart_rules(state: &State, name: &NamespacedName, bundle: D
     requirement.is_some_and(|it| is_verified(state, (name, application), it, bundle))
 }
 
-/// Returns whether an agent may have a waiting or running sync of a new bundle that is not verified. `is_stored` is whether
-/// the agent has the current assignment, which may terminate or supersede that sync.
-pub(crate) fn may_have_refused_sync(state: &State, name: &NamespacedName, is_stored: bool) -> bool {
-    let application = state.object(&ObjectKey::application(name)).filter(|it| !it.deleting);
-    let Some((application, record)) = application.zip(state.assignment(name)) else { return false };
-    let request = record.operation.as_ref().filter(|_| !record.has_ended());
-    let report = record.receipt.as_ref().and_then(|it| it.operation.as_ref()).filter(|it| !it.phase.is_final());
-    if (request.is_none() && report.is_none()) || !is_required(state, application.project()) {
-        return false;
-    }
-    if request.is_some_and(|it| it.terminate) {
-        return !is_stored;
-    }
-    let requirement = Requirement::named(state, application.project());
-    let applied = record.receipt.as_ref().and_then(|receipt| receipt.applied);
-    let is_new = |bundle: Digest| ![applied, record.last_good.as_ref().map(|it| it.digest)].contains(&Some(bundle));
-    let is_unverified = |bundle: Digest| {
-        requirement != Requirement::Unrecorded
-            && !requirement.digest().is_some_and(|it| is_verified(state, (name, application), it, bundle))
-    };
-    let own = request.filter(|it| !it.dry_run).and_then(|it| it.bundle.as_ref()).map(|it| it.digest);
-    if own.is_some_and(|bundle| is_new(bundle) && is_unverified(bundle)) {
-        return true;
-    }
-    report.is_some_and(|report| {
-        let is_checked = request.is_some_and(|it| report.id == Some(it.id) && (it.dry_run || it.bundle.is_some()));
-        let is_superseded = is_stored && record.released.as_ref().is_none_or(|it| it.digest != report.bundle);
-        !is_checked
-            && !is_superseded
-            && is_new(report.bundle)
-            && (is_unverified(report.bundle) || requirement.refuses_all(application))
-    })
-}
-
 /// Returns whether the released bundle is neither the applied one nor the target of a rollback.
 fn has_new_release(record: &AssignmentRecord) -> bool {
     let applied = record.receipt.as_ref().and_then(|receipt| receipt.applied);
@@ -205,9 +153,9 @@ fn has_new_release(record: &AssignmentRecord) -> bool {
 /// Returns the reason and the message, if signatures keep the agent from applying the released bundle.
 pub(crate) fn release_block(state: &State, name: &NamespacedName) -> Option<String> {
     let is_new = state.assignment(name).is_some_and(|record| has_new_release(record));
-    let block = is_new.then(|| condition(state, name)).flatten()?;
+    let block = is_new.then(|| blocker(state, name)).flatten()?;
     is_release_blocked(state, name, state.object(&ObjectKey::application(name))?)
-        .then(|| format!("{}: {}", block.kind, block.message))
+        .then(|| format!("{}: {}", block.reason.as_str(), block.message))
 }
 
 fn is_release_blocked(state: &State, name: &NamespacedName, application: &ObjectRecord) -> bool {
@@ -218,7 +166,8 @@ fn is_release_blocked(state: &State, name: &NamespacedName, application: &Object
 /// its signature.
 pub(crate) fn widen_refusal_of_known_revision(state: &State, change: &mut TargetChange) {
     let name = change.application.clone();
-    verified_bundles::widen_refusal(change, |revision| {
+    change.notes.refused_revision.take_if(|revision| {
+        let revision = revision.as_str();
         let is_assigned =
             state.assignment(&name).is_some_and(|record| record.bundles().any(|it| it.revision == revision));
         is_assigned
@@ -229,12 +178,11 @@ pub(crate) fn widen_refusal_of_known_revision(state: &State, change: &mut Target
     });
 }
 
-/// Returns the message with which the newest revision of an Application has failed the signature verification.
-fn refusal(application: &ObjectRecord) -> Option<String> {
+/// Returns the stored blocker with which the newest revision of an Application has failed the signature verification.
+pub(crate) fn refusal(application: &ObjectRecord) -> Option<Blocker> {
     let status = application.status_flags().has_comparison_error.then(|| application.brief_status())?;
-    let reason = Some(ComparisonReason::UnverifiedSignature);
-    let failure = ApplicationStatus::of(&status).conditions().find(|it| it.comparison_reason() == reason);
-    failure.map(|it| it.message().to_owned())
+    let mut blockers = ApplicationStatus::of(&status).planned_findings().0.into_iter();
+    blockers.find(|it| it.reason == Reason::UnverifiedSignature)
 }
 
 /// Returns whether the newest revision of an Application has failed the signature verification.
@@ -248,29 +196,21 @@ pub(crate) fn reason_suffix(state: &State, name: &NamespacedName) -> String {
     refused.map(|_| format!(" ({})", conditions::UNVERIFIED_SIGNATURE)).unwrap_or_default()
 }
 
-/// Returns the condition `UnverifiedSignature`, if signatures keep a revision from an Application.
-pub(crate) fn condition(state: &State, name: &NamespacedName) -> Option<Condition> {
+/// Returns the blocker `UnverifiedSignature`, if signatures keep a revision from an Application.
+pub(crate) fn blocker(state: &State, name: &NamespacedName) -> Option<Blocker> {
     let application = state.object(&ObjectKey::application(name)).filter(|it| !it.deleting)?;
-    let message = match refusal(application) {
+    let message = match refusal(application).map(|it| it.message) {
         Some(refusal) if is_release_blocked(state, name, application) => {
             format!("nothing new is deployed, because {refusal}")
         }
         Some(refusal) => format!("the newest revision is not deployed, because {refusal}"),
         None => blocked_release_message(state, name, application)?,
     };
-    Some(Condition::new(conditions::UNVERIFIED_SIGNATURE, message))
+    Some(Blocker::new(Reason::UnverifiedSignature, message))
 }
 
 fn blocked_release_message(state: &State, name: &NamespacedName, application: &ObjectRecord) -> Option<String> {
     let project = application.project();
-    if !state.has(Feature::ChartSignatures) {
-        return (Requirement::named(state, project) == Requirement::Unenforceable).then(|| {
-            format!(
-                "the chart signatures of project {project} are not enforced, because an older hub ignores them. \
-                 Upgraded hubs deploy nothing new to this Application meanwhile. Upgrade every hub"
-            )
-        });
-    }
     let record = state.assignment(name)?;
     let released = record.released.as_ref()?;
     let is_blocked = has_new_release(record) && is_release_blocked(state, name, application);

@@ -1,17 +1,12 @@
 //! Selects the sync windows of an Application from the state. [`windlass_model::windows`] evaluates them.
 
 use windlass_formats::{json, time::Millis};
-use windlass_hub_core::{
-    app_of_apps,
-    feature::Feature,
-    state::{ObjectKey, ObjectRecord, State},
-};
+use windlass_hub_core::state::{ObjectRecord, State};
 use windlass_model::{
     ids::NamespacedName,
     resource::{AppProjectSpec, Kind},
     windows::{CHANGES_MAX, Moment, Windows},
 };
-use windlass_protocol::agent_feature::AgentFeature;
 use windlass_rollout::Track;
 
 use crate::projects::GlobalProjects;
@@ -48,12 +43,7 @@ pub(crate) fn block_rollback(
     let windows = of_application(state, application, &name.name);
     let until = now.plus(Millis::from_secs(60));
     let table = (!windows.is_empty()).then(|| windows.timetable(calendar, now, until, CHANGES_MAX));
-    let has_older_agent = || {
-        let uid = state.assignment(name).map(|record| &record.cluster).filter(|uid| *uid != app_of_apps::CLUSTER);
-        let key = uid.and_then(|uid| state.cluster(uid)).map(|it| ObjectKey::new(Kind::Cluster, "", it.name.as_str()));
-        key.and_then(|key| state.object(&key)).is_some_and(|it| AgentFeature::UserRollbacks.is_missing_in(&it.value()))
-    };
-    let is_manual = || track.user_rollback().is_some() && state.has(Feature::LedgerExtensions) && !has_older_agent();
+    let is_manual = || track.user_rollback().is_some();
     table.and_then(|table| table.at(now)).is_some_and(|closed| !(closed.by_hand && is_manual()))
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use windlass_hub_core::{rollouts::skips_job_checks, state::State};
+use windlass_hub_core::state::State;
 use windlass_model::{
     ids::NamespacedName,
     job_checks::{JobOutcome, run_id},
@@ -39,7 +39,7 @@ pub(crate) fn add_agent_rules(
         let step = guard.checks.filter(|_| state.air_gap(cluster).is_some());
         let step = step.and_then(|(rollout, step)| scope.rollout(rollout)?.rules(step));
         let checks = step.into_iter().flat_map(|step| &step.checks);
-        for check in checks.filter(|check| check.question.job().is_none() || !skips_job_checks(state, application)) {
+        for check in checks {
             let (min, max, passes_without_data) = (check.min.clone(), check.max.clone(), check.passes_without_data);
             rules.check_limits.insert(check.question.name.clone(), CheckLimits { min, max, passes_without_data });
         }

@@ -4,8 +4,8 @@ use windlass_hub_core::state::{AssignmentRecord, ObjectKey, State};
 use windlass_model::{
     ids::Digest,
     manifest::ResourceKey,
-    older_peers,
     resource::Kind,
+    status::OperationReason,
     status::{HealthStatus, ResourceStatus, SyncStatus},
     views::FactsRef,
 };
@@ -33,7 +33,7 @@ impl Outage {
         let running = receipt.operation.as_ref().filter(|operation| !operation.phase.is_final());
         let outage = match is_unknown && has_error() == Some(true) {
             true => Some(Self::Lasting),
-            false => running.is_some_and(|it| older_peers::awaits_api_server(&it.message)).then_some(Self::Brief),
+            false => running.is_some_and(|it| it.reason() == OperationReason::ApiServer).then_some(Self::Brief),
         };
         outage.filter(|_| state.air_gap(&record.cluster).is_none())
     }

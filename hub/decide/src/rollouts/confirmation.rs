@@ -8,8 +8,8 @@ use windlass_hub_core::{
 };
 use windlass_model::{
     ids::NamespacedName,
-    older_peers,
     resource::{ConfirmConnection, Kind, ROLLOUT_POLICY_ANNOTATION},
+    status::OperationReason,
 };
 use windlass_protocol::rules::ConfirmationRules;
 use windlass_rollout::ScopeId;
@@ -31,12 +31,12 @@ pub(crate) fn confirmation_state(
 ) -> Option<ConfirmationState> {
     let receipt = record.receipt.as_ref().filter(|it| it.ordinal == record.ordinal)?;
     if has_sync_failed(receipt, record.released.as_ref().map(|bundle| bundle.digest))
-        && receipt.operation.as_ref().is_some_and(|it| older_peers::is_undone_without_hub(&it.message))
+        && receipt.operation.as_ref().is_some_and(|it| it.reason() == OperationReason::UndoneWithoutHub)
     {
         return Some(ConfirmationState::Undone);
     }
     let release = state.observation(name).filter(|it| it.ordinal == record.ordinal)?.release.as_ref()?;
-    older_peers::awaits_connection(&release.message).then_some(ConfirmationState::Awaited)
+    release.awaits_connection().then_some(ConfirmationState::Awaited)
 }
 
 /// Returns whether an Application's release lacks only its confirmation.
@@ -67,12 +67,6 @@ pub(crate) fn confirmation_rules(state: &State, cluster: &str, name: &Namespaced
         return None;
     }
     Some(ConfirmationRules { ordinal: record.ordinal, times: setting(state, scope, name)? })
-}
-
-/// Returns whether an agent without the feature would apply an Application's release unprotected.
-pub(crate) fn needs_confirmation(state: &State, cluster: &str, name: &NamespacedName) -> bool {
-    state.assignment(name).is_some_and(|record| !is_applied(record))
-        && confirmation_rules(state, cluster, name).is_some()
 }
 
 fn is_applied(record: &AssignmentRecord) -> bool {

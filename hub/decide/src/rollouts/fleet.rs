@@ -375,8 +375,8 @@ fn observation_of<'a>(state: &'a State, name: &NamespacedName, record: &Assignme
 /// Returns whether a sync cannot continue before a user's confirmation, or before a prune that the hub delays.
 fn awaits_user_or_prune(object: &ObjectRecord, record: &AssignmentRecord) -> bool {
     let (flags, operation) = (object.status_flags(), record.receipt.as_ref().and_then(|it| it.operation.as_ref()));
-    let awaits_prune =
-        operation.is_some_and(|it| !it.phase.is_final() && windlass_model::older_peers::awaits_prune(&it.message));
+    let awaits_prune = operation
+        .is_some_and(|it| !it.phase.is_final() && it.reason() == windlass_model::status::OperationReason::BlockedPrune);
     awaits_consent(record) || (awaits_prune && (flags.has_pending_prune || flags.has_delayed_prune))
 }
 
@@ -419,10 +419,7 @@ pub(super) fn check_progress<'a>(
     // An app-of-apps Application has no agent to run checks. Its child Applications have their own.
     let has_agent = state.assignment(application).is_some_and(|record| record.cluster != app_of_apps::CLUSTER);
     let site = state.site_evidence(application);
-    let is_skipped = |check: &CheckRules| {
-        check.question.job().is_some() && windlass_hub_core::rollouts::skips_job_checks(state, application)
-    };
-    let progress = checks.iter().filter(|check| has_agent && !is_skipped(check)).map(|check| {
+    let progress = checks.iter().filter(|_| has_agent).map(|check| {
         let name = &check.question.name;
         let (results, now) = match site {
             Some(site) => (site.checks.get(name).map(|check| &check.results), site.observed_for),

@@ -3,19 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use serde_json::Value;
-use windlass_formats::{json, time::Millis};
+use windlass_formats::time::Millis;
 use windlass_hub_core::{ObjectKey, State, app_of_apps, freeze::FrozenApplication, state::AssignmentRecord};
 use windlass_model::{
     ids::NamespacedName,
-    resource::Kind,
     status::{
         Condition,
         blocker::{Blocker, Reason},
         conditions,
     },
 };
-use windlass_protocol::rules::FREEZE_FACT;
 
 /// The maximum number of Applications that a view lists.
 const LISTED_MAX: usize = 1_000;
@@ -29,7 +26,7 @@ pub enum UnconfirmedReason {
     Pending,
     /// No report shows that the site has imported an export with the freeze.
     AirGapped,
-    /// The agent does not know freezes.
+    /// The agent is too old to get any change of its rules.
     OldAgent,
     /// The cluster is air-gapped, and the hub holds the Application.
     Held,
@@ -57,7 +54,7 @@ impl UnconfirmedAgent {
                  `windlass recovery review`"
             ),
             UnconfirmedReason::OldAgent => {
-                format!("The agent of cluster {cluster} does not support freezes, and may still prune: upgrade it")
+                format!("The agent of cluster {cluster} is too old, and may still prune: upgrade it")
             }
         }
     }
@@ -135,9 +132,7 @@ fn unconfirmed_agent(state: &State, frozen: &FrozenApplication) -> Option<Unconf
     let cluster = state.cluster(uid)?;
     let is_reverted = state.site_delivery(uid).is_some_and(|record| record.is_reverted);
     let reason = if cluster.acknowledged >= *generation && !is_reverted {
-        let object = state.object(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str()))?.value();
-        let is_supported = json::at(&object, &["status", "facts", FREEZE_FACT]) == Some(&Value::Bool(true));
-        (!is_supported).then_some(UnconfirmedReason::OldAgent)?
+        crate::agents::agent_upgrade::is_unsupported(state, uid).then_some(UnconfirmedReason::OldAgent)?
     } else if state.offline_site(uid).is_some() {
         UnconfirmedReason::AirGapped
     } else {

@@ -17,7 +17,7 @@ use windlass_model::{
     status::blocker::{Guard, Guards, ReleaseAction, ReleasePermit, may_release},
     windows::{CHANGES_MAX, Calendar, Moment, Windows},
 };
-use windlass_protocol::{agent_feature::AgentFeature, message::Operation};
+use windlass_protocol::message::Operation;
 use windlass_rollout::{Track, Version};
 
 use super::applications::quarantine_rejection;
@@ -39,8 +39,8 @@ pub(crate) enum Release<'a> {
     Requested(&'a SyncOperation, Moment<'a>),
     /// An admitted sync that would use the newest manifests, although they are not the target.
     Deferred(&'a SyncOperation),
-    /// A manual sync with its bundle, and the agent features that the bundle needs.
-    Resolved(&'a Operation, &'a [AgentFeature], Moment<'a>),
+    /// A manual sync with its bundle.
+    Resolved(&'a Operation, Moment<'a>),
     /// The delivery of the stored assignment to its agent.
     Delivery(&'a Delivery<'a>),
 }
@@ -144,7 +144,9 @@ impl GuardedRelease<'_> {
                 state.restraint_message(name)?
             )),
             (Guard::Quarantined, Release::Resolved(operation, ..)) => quarantine_rejection(state, name, operation),
-            (Guard::AgentTooOld, Release::Resolved(_, needed, _)) => agent_upgrade::sync_rejection(state, name, needed),
+            (Guard::AgentTooOld, Release::Resolved(operation, _)) => {
+                agent_upgrade::sync_rejection(state, name, operation)
+            }
             (Guard::UnverifiedSignature, _) => verification::release_block(state, name),
             _ => None,
         }
@@ -238,8 +240,10 @@ impl GuardedRelease<'_> {
 
     fn is_agent_too_old(&self) -> bool {
         match self.release {
-            Release::Resolved(_, needed, _) => agent_upgrade::sync_rejection(self.state, self.name, needed).is_some(),
-            Release::Delivery(delivery) => delivery.lacks_feature(self.state, self.name),
+            Release::Resolved(operation, _) => {
+                agent_upgrade::sync_rejection(self.state, self.name, operation).is_some()
+            }
+            Release::Delivery(delivery) => delivery.cannot_run(self.state, self.name),
             // The delivery of these releases is checked.
             Release::Rollout(_) | Release::Requested(..) | Release::Deferred(_) => false,
         }

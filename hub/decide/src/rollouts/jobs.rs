@@ -5,14 +5,11 @@ use std::collections::BTreeMap;
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     app_of_apps,
-    rollouts::{released_agent_features, requested_checks, skips_job_checks},
-    state::{ObjectKey, State, Wait},
+    rollouts::requested_checks,
+    state::{State, Wait},
 };
 use windlass_model::{ids::NamespacedName, job_checks::JobOutcome};
-use windlass_protocol::{
-    agent_feature::AgentFeature,
-    checks::{CheckResult, JobResult},
-};
+use windlass_protocol::checks::{CheckResult, JobResult};
 use windlass_rollout::{Action, CheckRules, CheckState, Member, MemberState, refusal};
 
 use super::{RolloutView, fleet::check_progress, messages::some};
@@ -51,7 +48,7 @@ pub(super) fn job_results(
     checks: &[CheckRules],
 ) -> BTreeMap<String, JobResult> {
     let is_parent = state.assignment(application).is_some_and(|record| record.cluster == app_of_apps::CLUSTER);
-    if is_parent || skips_job_checks(state, application) {
+    if is_parent {
         let why = if is_parent { "the hub syncs this Application, and runs no Jobs" } else { "it has no Job template" };
         let skipped = JobResult::new("", JobOutcome::Skipped, why);
         let jobs = checks.iter().filter(|check| check.question.job().is_some());
@@ -62,20 +59,6 @@ pub(super) fn job_results(
         _ => None,
     });
     results.collect()
-}
-
-/// Returns whether an Application's running version has a Job template, and was released by a step with a Job check. An
-/// agent that cannot run the Job would deploy a version that is never tested.
-pub(crate) fn needs_job_checks(state: &State, application: &NamespacedName) -> bool {
-    let released = || {
-        let (_, scope, track) = state.ledger().track(application)?;
-        let (member, running) = scope.member(track.reached, application).zip(track.running())?;
-        let is_checked = scope.rollout(track.reached)?.rules(member.step)?.has_job_checks();
-        Some(is_checked && member.deploys(&running.version) && !track.is_rolled_back)
-    };
-    released() == Some(true)
-        && released_agent_features(state, application).contains(&AgentFeature::JobChecks)
-        && state.object(&ObjectKey::application(application)).is_some_and(|it| !it.deleting)
 }
 
 impl JobReport {

@@ -1,7 +1,7 @@
 //! Collects all reasons why an Application lacks a change, for `status.blockers` and for the metrics.
 //!
 //! Invariant: an Application that stays OutOfSync or is being deleted has a blocker. The hub computes some on read, the
-//! planner stores others as conditions, and the agent reports the rest.
+//! planner stores others, and the agent reports the rest.
 
 mod deletions;
 mod owners;
@@ -14,13 +14,13 @@ use windlass_hub_core::{
     status_inputs::StatusInputs,
 };
 use windlass_model::{
-    application_status::ApplicationStatus,
+    application_status::{ApplicationStatus, ConditionView},
     ids::NamespacedName,
     manifest::ResourceKey,
-    older_peers::{self, OperationWait},
+    older_peers,
     resource::{HELD_FINALIZER, Kind, SKIP_RECONCILE_ANNOTATION},
     status::{
-        OperationPhase, SyncStatus,
+        OperationPhase, OperationReason, SyncStatus,
         blocker::{Blocker, Ending, Reason},
         conditions::{DELETION_ERROR, DELETION_PENDING},
     },
@@ -111,10 +111,17 @@ pub fn shown_condition_type<'a>(application: &ObjectRecord, stored: &'a str) -> 
     if stored == DELETION_ERROR && application.has_finalizer(HELD_FINALIZER) { DELETION_PENDING } else { stored }
 }
 
-/// Returns the blockers among the conditions of a stored Application.
+/// Returns the blockers in the stored status of an Application, as users see them.
 #[must_use]
 pub fn stored(application: &Value) -> Vec<Blocker> {
-    ApplicationStatus::of(application).parse_conditions().iter().filter_map(Blocker::from_condition).collect()
+    let shown = |condition: ConditionView<'_>| {
+        let blocker = Blocker { since: condition.last_transition_time().map(str::to_owned), ..condition.blocker()? };
+        // The computed blocker with this reason explains the effect of the source's error.
+        let reason =
+            if blocker.reason == Reason::UnverifiedSignature { Reason::ComparisonFailed } else { blocker.reason };
+        Some(Blocker { reason, ..blocker })
+    };
+    ApplicationStatus::of(application).conditions().filter_map(shown).collect()
 }
 
 /// Returns the stored blocker that delays all prunes of an Application. Only that wait for a receiver has an end.
@@ -149,7 +156,7 @@ pub fn collect(
     }
     merge_reported(&mut blockers, of_agent);
     if let Some(assignment) = inputs.assignment {
-        let operation = of_operation(name, assignment).filter(|operation| !is_repetition(operation, &blockers));
+        let operation = of_operation(name, assignment).filter(|_| !is_operation_explained(assignment, &blockers));
         blockers.extend(operation);
         add_sync_wait(&mut blockers, (owners, name), &inputs, assignment);
     }
@@ -197,7 +204,7 @@ fn merge_reported(blockers: &mut Vec<Blocker>, reported: Vec<Blocker>) {
     for blocker in reported {
         // Only the hub knows the Application that a prune waits for, and only the agent knows the resources.
         let is_same = |own: &&mut Blocker| match own.reason {
-            Reason::ComparisonFailed | Reason::InvalidSpec => older_peers::is_same_error(own, &blocker),
+            Reason::ComparisonFailed | Reason::InvalidSpec => own.message == blocker.message,
             Reason::EarlierStep => matches!(blocker.reason, Reason::UnknownReceiver | Reason::BrokenReceiver),
             Reason::InvalidDependency => blocker.reason == Reason::Dependency,
             reason => reason == blocker.reason,
@@ -207,19 +214,22 @@ fn merge_reported(blockers: &mut Vec<Blocker>, reported: Vec<Blocker>) {
                 (own.resources, own.command) = (blocker.resources, blocker.command)
             }
             Some(_) => {}
-            None => blockers.push(blocker),
+            // The hub sets this mode, so the report of a disconnected agent can outlast it.
+            None if blocker.reason == Reason::ObserveMode => {}
+            None => blockers.push(Blocker { stops_sync: false, ..blocker }),
         }
     }
     // The hub's wait keeps nothing if the agent lists only other reasons for the remaining resources.
     blockers.retain(|it| !lists_prunes || !it.reason.awaits_receiver() || !it.resources.is_empty());
 }
 
-/// Returns whether the blocker of a running sync has the same cause as one of `others`.
-fn is_repetition(operation: &Blocker, others: &[Blocker]) -> bool {
-    let awaits_move = older_peers::awaited_move(&operation.message).is_some();
-    let is_same =
-        |other: &Blocker| other.reason == Reason::SyncRetrying || (awaits_move && other.reason.awaits_receiver());
-    operation.reason == Reason::SyncRunning && others.iter().any(is_same)
+/// Returns whether one of `others` has the cause for which a running sync waits.
+fn is_operation_explained(assignment: &AssignmentRecord, others: &[Blocker]) -> bool {
+    let reason = assignment.receipt.as_ref().and_then(|it| Some(it.operation.as_ref()?.reason())).unwrap_or_default();
+    let is_same = |other: &Blocker| {
+        other.reason == Reason::SyncRetrying || (reason == OperationReason::Receiver && other.reason.awaits_receiver())
+    };
+    reason != OperationReason::PruneConfirmation && others.iter().any(is_same)
 }
 
 /// Returns the command that deletes a resource of an Application, whatever its prune waits for.
@@ -242,6 +252,11 @@ pub(super) fn of_pause() -> Blocker {
 
 /// Returns the blockers of a pause and of observe mode.
 fn of_modes(state: &State, name: &NamespacedName, record: &ObjectRecord) -> Vec<Blocker> {
+    is_paused(record).then(of_pause).into_iter().chain(of_cluster_modes(state, name)).collect()
+}
+
+/// Returns the blockers of an Application whose cluster is paused or observed.
+pub fn of_cluster_modes(state: &State, name: &NamespacedName) -> impl Iterator<Item = Blocker> {
     let paused = PausedCluster::of_application(state, name).map(|cluster| {
         let command = format!("windlass cluster set {} --remove-annotation {SKIP_RECONCILE_ANNOTATION}", cluster.name);
         of_cluster(Reason::Paused, cluster.message(), cluster.name).ended_by(command)
@@ -250,20 +265,16 @@ fn of_modes(state: &State, name: &NamespacedName, record: &ObjectRecord) -> Vec<
         let command = format!("windlass migrate cutover {}", cluster.name);
         of_cluster(Reason::ObserveMode, cluster.message(), cluster.name).ended_by(command)
     });
-    is_paused(record).then(of_pause).into_iter().chain(paused).chain(observed).collect()
+    paused.into_iter().chain(observed)
 }
 
 fn of_operation(name: &NamespacedName, assignment: &AssignmentRecord) -> Option<Blocker> {
     let operation = assignment.receipt.as_ref()?.operation.as_ref().filter(|it| it.phase == OperationPhase::Running)?;
-    let blocker = match OperationWait::from_message(&operation.message) {
-        Some(OperationWait::PruneConfirmation) => Blocker::new(Reason::Confirmation, &operation.message)
+    let blocker = match operation.reason() {
+        OperationReason::PruneConfirmation => Blocker::new(Reason::Confirmation, &operation.message)
             .ended_by(format!("windlass app confirm-deletion {name}")),
-        Some(OperationWait::Hook | OperationWait::StuckHook) | None if operation.message.is_empty() => {
-            Blocker::of(Reason::SyncRunning)
-        }
-        Some(OperationWait::Hook | OperationWait::StuckHook) | None => {
-            Blocker::new(Reason::SyncRunning, &operation.message)
-        }
+        _ if operation.message.is_empty() => Blocker::of(Reason::SyncRunning),
+        _ => Blocker::new(Reason::SyncRunning, &operation.message),
     };
     Some(blocker.since(Some(operation.started_at)))
 }
@@ -322,7 +333,7 @@ fn add_sync_wait(
     blockers.extend(found);
 }
 
-/// Returns the command for a blocker that a condition stands for.
+/// Returns the command for a blocker whose decision does not know the Application's name.
 fn usual_command(blocker: &Blocker, name: &NamespacedName) -> Option<String> {
     match blocker.reason {
         Reason::DeletionBlocked => older_peers::awaited_move(&blocker.message).map(|it| deletion_command(name, &it)),

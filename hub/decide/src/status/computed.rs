@@ -18,7 +18,10 @@ use windlass_model::{
 use windlass_rollout::Sources;
 
 use super::blockers::of_cluster;
-use crate::{agents::agent_upgrade, planner::keeps_rejected_change};
+use crate::{
+    agents::{agent_upgrade, version_table::AGENT_VERSIONS},
+    planner::keeps_rejected_change,
+};
 
 /// The blockers and conditions that the hub computes on read, without those of the planner and the agent.
 #[derive(Debug, Default)]
@@ -37,14 +40,6 @@ impl Findings {
     fn block_all(&mut self, blockers: impl IntoIterator<Item = Blocker>) {
         blockers.into_iter().for_each(|blocker| self.block(blocker));
     }
-
-    /// Adds conditions, and a blocker for each whose type blocks.
-    fn note(&mut self, conditions: impl IntoIterator<Item = Condition>) {
-        for condition in conditions {
-            self.blockers.extend(Blocker::from_condition(&condition));
-            self.conditions.push(condition);
-        }
-    }
 }
 
 /// Computes the conditions that an Application shows in addition to the stored ones.
@@ -55,60 +50,60 @@ pub trait ComputedConditions {
 
 impl ComputedConditions for StatusInputs<'_> {
     fn findings(&self, now: Millis) -> Findings {
-        compute(self, now)
-    }
-}
-
-fn compute(inputs: &StatusInputs<'_>, now: Millis) -> Findings {
-    let mut found = Findings::default();
-    if let (Some(since), Some(silence), Some(cluster)) =
-        (inputs.unreachable_since, inputs.unreachable_message(), inputs.cluster)
-    {
-        let message = format!("{silence}, {}", age(now.since(since)));
-        found.block(of_cluster(Reason::AgentDisconnected, message, &cluster.name).since(Some(since)));
-    }
-    found.note(age_condition(inputs, now));
-    let Some((state, application)) = inputs.stored else { return found };
-    let is_stored = || state.object(&ObjectKey::application(application)).is_some_and(|it| keeps_rejected_change(it));
-    if let Some(held) = inputs.quarantine.filter(|_| !is_stored()) {
-        let mut blocker = Blocker::new(Reason::Quarantined, rollback_message(inputs, held)).since(Some(held.at));
-        if is_value_rollback(inputs) {
-            blocker = blocker.with_remedy(FIX_VALUES);
-        } else if hotfix_revision(inputs).is_some() {
-            let sync = format!("windlass app sync {application} --override");
-            blocker = blocker.with_remedy(crate::rollouts::MERGE_ADVICE).with_override(sync, "overwrites the hotfix");
-        }
-        found.block(blocker.ended_by(format!("windlass app sync {application} --override")));
-    }
-    if let Some(target) = inputs.waiting.and(inputs.assignment).and_then(|record| record.target.as_ref()) {
-        if inputs.is_rerendered {
-            found.block(rendering_changed(application, &target.revision));
-        } else if state.restraint(application).is_none()
-            && inputs.track.is_none_or(|track| track.pending().is_none() && !track.is_leaving())
+        let mut found = Findings::default();
+        if let (Some(since), Some(silence), Some(cluster)) =
+            (self.unreachable_since, self.unreachable_message(), self.cluster)
         {
-            let why = if inputs.track.is_some() {
-                "waits for its rollout to begin".to_owned()
-            } else {
-                format!("waits for a manual sync: run `windlass app sync {application}`")
-            };
-            found.block(Blocker::new(Reason::RolloutStep, format!("commit {} {why}", target.revision)));
+            let message = format!("{silence}, {}", age(now.since(since)));
+            found.block(of_cluster(Reason::AgentDisconnected, message, &cluster.name).since(Some(since)));
         }
+        found.conditions.extend(age_condition(self, now));
+        let Some((state, application)) = self.stored else { return found };
+        let is_stored =
+            || state.object(&ObjectKey::application(application)).is_some_and(|it| keeps_rejected_change(it));
+        if let Some(held) = self.quarantine.filter(|_| !is_stored()) {
+            let mut blocker = Blocker::new(Reason::Quarantined, rollback_message(self, held)).since(Some(held.at));
+            if is_value_rollback(self) {
+                blocker = blocker.with_remedy(FIX_VALUES);
+            } else if hotfix_revision(self).is_some() {
+                let sync = format!("windlass app sync {application} --override");
+                blocker =
+                    blocker.with_remedy(crate::rollouts::MERGE_ADVICE).with_override(sync, "overwrites the hotfix");
+            }
+            found.block(blocker.ended_by(format!("windlass app sync {application} --override")));
+        }
+        if let Some(target) = self.waiting.and(self.assignment).and_then(|record| record.target.as_ref()) {
+            if self.is_rerendered {
+                found.block(rendering_changed(application, &target.revision));
+            } else if state.restraint(application).is_none()
+                && self.track.is_none_or(|track| track.pending().is_none() && !track.is_leaving())
+            {
+                let why = if self.track.is_some() {
+                    "waits for its rollout to begin".to_owned()
+                } else {
+                    format!("waits for a manual sync: run `windlass app sync {application}`")
+                };
+                found.block(Blocker::new(Reason::RolloutStep, format!("commit {} {why}", target.revision)));
+            }
+        }
+        if state.application_hold(application).is_none()
+            && self.track.is_some_and(|it| it.is_leaving() || self.quarantine.is_none())
+        {
+            found.block_all(crate::rollouts::blocker(state, application));
+        }
+        found.block_all(crate::rollouts::holds::blocker(state, application));
+        found.block_all(crate::projects::verification::blocker(state, application));
+        found.block_all(crate::rollouts::freezes::blocker(state, application));
+        found.conditions.extend(crate::rollouts::freezes::rollback_condition(state, application));
+        found.block_all(crate::planner::deletions::blocker(state, application));
+        if let Some((cluster, message)) = agent_upgrade::wait(AGENT_VERSIONS, state, application) {
+            found.block(of_cluster(Reason::AgentTooOld, message, cluster));
+        }
+        found.block_all(windlass_hub_core::dependencies::blocker(state, application));
+        found.conditions.extend(state.notification_conditions(application));
+        found.block_all(values_blocker(self));
+        found
     }
-    if state.application_hold(application).is_none()
-        && inputs.track.is_some_and(|it| it.is_leaving() || inputs.quarantine.is_none())
-    {
-        found.block_all(crate::rollouts::blocker(state, application));
-    }
-    found.block_all(crate::rollouts::holds::blocker(state, application));
-    found.note(crate::projects::verification::condition(state, application));
-    found.block_all(crate::rollouts::freezes::blocker(state, application));
-    found.note(crate::rollouts::freezes::rollback_condition(state, application));
-    found.note(crate::planner::deletions::condition(state, application));
-    found.note(agent_upgrade::conditions(state, application, inputs.cluster));
-    found.note(windlass_hub_core::dependencies::condition(state, application));
-    found.note(state.notification_conditions(application));
-    found.block_all(values_blocker(inputs));
-    found
 }
 
 /// Returns the message of the `Quarantined` condition after a user's rollback.

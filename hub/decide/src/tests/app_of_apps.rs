@@ -232,17 +232,9 @@ fn the_hubs_api_needs_no_agent() {
         let bundle = windlass_protocol::message::BundleRef::new(windlass_model::ids::Digest::of(b"x"), String::new());
         let source_type = "Directory".to_owned();
         let (images, kinds, warnings) = (Vec::new(), Vec::new(), Vec::new());
-        let change = render.finish(Ok(RenderedSources {
-            bundle,
-            source_type,
-            images,
-            kinds,
-            shares,
-            features: Vec::new(),
-            warnings,
-        }));
+        let change = render.finish(Ok(RenderedSources { bundle, source_type, images, kinds, shares, warnings }));
         assert_eq!(change.cluster.as_deref(), cluster);
         assert_eq!(change.target.is_some(), condition.is_none());
-        assert_eq!(change.conditions.first().map(|condition| condition.kind.as_str()), condition);
+        assert_eq!(change.blockers.first().map(|blocker| blocker.stored_type()), condition);
     }
 }

@@ -237,6 +237,8 @@ pub(crate) fn change(name: &str, uid: &str, content: &str, automated: bool) -> T
         target: Some(bundle(content)),
         policy: AssignmentPolicy { automated, ..AssignmentPolicy::default() },
         conditions: Vec::new(),
+        blockers: Vec::new(),
+        notes: Default::default(),
         source_type: "Directory".to_owned(),
         images: Vec::new(),
     }
@@ -417,9 +419,7 @@ fn an_agent_that_lost_its_disk_gets_the_assignment_that_it_must_delete() {
     hub.target("web", "u1", "v2", true).unwrap();
     hub.delete("web");
     let epoch = hub.state.meta().epoch;
-    let told = |hub: &Hub, generation| {
-        desired::delta_with_deletions(&hub.state, CLUSTER, epoch, generation).remove(0).assignments
-    };
+    let told = |hub: &Hub, generation| desired::delta(&hub.state, CLUSTER, epoch, generation).remove(0).assignments;
     let assignment = told(&hub, Generation::ZERO).remove(0);
     let released = assignment.released.map(|bundle| bundle.digest);
     assert_eq!(
@@ -429,7 +429,6 @@ fn an_agent_that_lost_its_disk_gets_the_assignment_that_it_must_delete() {
     );
     assert!(hub.state.bundles().any(|digest| digest == Digest::of(b"v1")), "the deployed bundle is kept");
     assert!(told(&hub, Generation(1)).is_empty(), "an agent with its disk already has the assignment");
-    assert!(desired::delta(&hub.state, CLUSTER, epoch, Generation::ZERO)[0].assignments.is_empty(), "older agents");
 
     let ended = Receipt::Ended { application: NamespacedName::new("argocd", "web"), uid: "u1".to_owned() };
     hub.receipts(2, ended).unwrap();
@@ -526,7 +525,13 @@ fn an_operation_is_numbered_and_leaves_the_object() {
         initiated_by: String::new(),
     };
     let application = NamespacedName::new("argocd", "web");
-    hub.apply(Command::Operate { application: application.clone(), uid: "u1".to_owned(), operation }).unwrap();
+    hub.apply(Command::Operate {
+        application: application.clone(),
+        uid: "u1".to_owned(),
+        operation,
+        notes: Default::default(),
+    })
+    .unwrap();
     assert_eq!(hub.object("web").unwrap().get("operation"), None);
     let operation = hub.state.assignment(&application).unwrap().operation.clone().unwrap();
     assert_eq!((operation.id.0, operation.initiated_by.as_str()), (1, "user:test"));
@@ -542,6 +547,7 @@ fn an_operation_is_numbered_and_leaves_the_object() {
         started_at: Millis::from_secs(1),
         finished_at: None,
         retries: 0,
+        code: None,
     };
     for (seq, phase, is_asked) in [(2, OperationPhase::Running, true), (3, OperationPhase::Succeeded, false)] {
         let receipt = AssignmentReceipt { operation: Some(report(phase)), ..receipt.clone() };

@@ -44,7 +44,6 @@ pub(super) fn rendered(content: &str) -> RenderedSources {
         images: Vec::new(),
         kinds: Vec::new(),
         shares: ApplyTargets::default(),
-        features: Vec::new(),
         warnings: Vec::new(),
     }
 }

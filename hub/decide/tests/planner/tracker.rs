@@ -9,7 +9,7 @@ use windlass_decide::planner::{
     requests::{RequestedSync, SyncSource},
     tracker::{PlanOutcome, RenderAttempt, ReviewFinding, ReviewRound, Tracker},
 };
-use windlass_model::{ids::NamespacedName, resource::ApplicationOperation};
+use windlass_model::resource::ApplicationOperation;
 
 use super::{
     renders::{URL, name, rendered, spec},
@@ -146,16 +146,6 @@ fn only_a_transient_failure_is_retried() {
         assert_eq!(leader.is_consistent(), !is_transient);
         assert_eq!(leader.wanted("context").len(), usize::from(is_transient));
     }
-}
-
-#[test]
-fn a_deferred_application_blocks_its_scope_and_returns_in_the_next_pass() {
-    let mut leader = Leader::new();
-    let mut wanted = BTreeSet::from([name("a"), name("b")]);
-    let urls = leader.tracker.repositories_of(&wanted);
-    leader.tracker.defer(&mut wanted, &urls, |it: &NamespacedName| it.name == "a");
-    assert_eq!((wanted, leader.is_consistent()), ([name("b")].into(), false));
-    assert_eq!(leader.wanted("context"), ["a"]);
 }
 
 #[test]

@@ -163,6 +163,8 @@ impl Fleet {
                 target: Some(BundleRef::new(Digest::of(revision.as_bytes()), revision.to_owned())),
                 policy: AssignmentPolicy { automated: Some(Automated::default()), ..AssignmentPolicy::default() },
                 conditions: Vec::new(),
+                blockers: Vec::new(),
+                notes: Default::default(),
                 source_type: "Directory".to_owned(),
                 images: Vec::new(),
             };
@@ -222,6 +224,7 @@ impl Fleet {
                     started_at: now,
                     finished_at,
                     retries: 0,
+                    code: None,
                 }),
                 detail: Some(Digest::of(set.as_bytes())),
                 observed_at: Millis(0),

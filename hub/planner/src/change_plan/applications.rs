@@ -19,7 +19,7 @@ use windlass_model::{
     job_checks,
     resource::IN_CLUSTER_NAME,
     sources,
-    status::conditions,
+    status::blocker::Reason,
 };
 use windlass_protocol::message::AssignmentPolicy;
 use windlass_rollout::{Sources, Version};
@@ -282,7 +282,7 @@ impl PlanRun {
             Some(manifests) => manifests,
             None => self.stored_manifests(Some(&to)).await?,
         };
-        let is_denied = change.conditions.iter().any(|condition| condition.kind == conditions::SYNC_ERROR);
+        let is_denied = change.blockers.iter().any(|blocker| blocker.reason == Reason::SyncFailed);
         let comparison = Comparison {
             data_kinds: windlass_decide::agents::rules::data_kinds(live),
             argo_cd_namespace: argo_cd::spared_namespace(live, &to.placement.cluster),
@@ -496,13 +496,14 @@ fn declared(application: &Value) -> Value {
     kept
 }
 
-/// Returns the conditions that the planner would set, as problems of a plan.
+/// Returns the blockers and warnings that the planner would store, as problems of a plan.
 fn findings(change: &TargetChange) -> Vec<Finding> {
-    let kind = |condition: &str| match condition {
-        conditions::COMPARISON_ERROR => ProblemType::Error,
-        conditions::SYNC_ERROR => ProblemType::Denied,
-        conditions::INVALID_SPEC_ERROR if change.target.is_none() => ProblemType::Denied,
+    let kind = |reason: Reason| match reason {
+        Reason::ComparisonFailed | Reason::UnverifiedSignature => ProblemType::Error,
+        Reason::SyncFailed => ProblemType::Denied,
+        Reason::InvalidSpec if change.target.is_none() => ProblemType::Denied,
         _ => ProblemType::Warning,
     };
-    change.conditions.iter().map(|it| Finding::new(kind(&it.kind), it.message.as_str())).collect()
+    let blockers = change.blockers.iter().map(|it| Finding::new(kind(it.reason), it.message.as_str()));
+    blockers.chain(change.conditions.iter().map(|it| Finding::new(ProblemType::Warning, it.message.as_str()))).collect()
 }

@@ -13,17 +13,14 @@ use windlass_model::{
     resource::Kind,
     sops::{GROUP_RECORD_PREFIX, SopsPolicy},
 };
-use windlass_protocol::agent_feature::AgentFeature;
 use windlass_sops::{ClusterKeys, attached_files};
 
 use super::applications::Comparison;
 
-/// Returns a warning if the new manifests need a feature that the destination's agent lacks.
+/// Returns a warning if the new manifests need a newer agent than the destination has.
 pub(super) fn withheld_manifests(state: &State, comparison: &Comparison) -> Option<Finding> {
-    let cluster = state.cluster(&comparison.to.as_ref()?.placement.cluster)?;
-    let missing = agent_upgrade::missing_for_manifests(state, &cluster.name);
-    let feature = AgentFeature::needed_by(&comparison.after).into_iter().find(|it| missing.contains(it))?;
-    Some(Finding::new(ProblemType::Warning, agent_upgrade::withheld_message(&cluster.name, feature)))
+    let cluster = &comparison.to.as_ref()?.placement.cluster;
+    Some(Finding::new(ProblemType::Warning, agent_upgrade::plan_warning(state, cluster, &comparison.after)?))
 }
 
 /// Returns a warning for each file that an Application of `project` newly needs and cannot decrypt.

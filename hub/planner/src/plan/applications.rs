@@ -2,7 +2,10 @@
 
 mod rerendering;
 
-use std::sync::{Arc, Mutex};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+};
 
 use tokio::time::Instant;
 use windlass_decide::{
@@ -17,7 +20,7 @@ use windlass_decide::{
 };
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, state::Rerendered};
 use windlass_hub_state::repositories::Repositories;
-use windlass_model::{ids::NamespacedName, sources, status::Condition};
+use windlass_model::{ids::NamespacedName, sources, status::blocker::Blocker};
 use windlass_protocol::message::BundleRef;
 use windlass_source::{CommitId, RefState, Repository, SourceError, Sources};
 use windlass_store::blobs::BlobLease;
@@ -61,10 +64,8 @@ impl Planner {
         let mut wanted = self.tracker.applications_to_plan(&state, context, self.application_index.take_changed());
         let moved = self.applications_with_new_commits(repositories).await;
         self.want_moved(&state, &mut wanted, moved);
-        let mut unplanned = self.defer_for_older_agents(&state, &applications, &mut wanted, repositories).await;
-        unplanned.iter().for_each(|name| self.background.backlog.keep_waiting(ObjectKey::application(name)));
         self.defer_for_background(&state, &mut wanted);
-        unplanned.extend(self.background.backlog.applications().cloned());
+        let mut unplanned: BTreeSet<_> = self.background.backlog.applications().cloned().collect();
         if wanted.is_empty() {
             self.record_children(&unplanned).await;
             if !self.background.backlog.is_empty() {
@@ -105,7 +106,7 @@ impl Planner {
                 None => false,
             };
             for name in &group {
-                if is_committed && !self.background.backlog.is_held(name) {
+                if is_committed {
                     unplanned.remove(name);
                 }
             }
@@ -284,8 +285,8 @@ impl RenderJob {
         if let Some(problem) = self.damaged(&rendering.unreadable).await {
             return self.fail(RenderAttempt::Failed { problems: vec![problem], is_transient: false }, renderer).await;
         }
-        if let Some(condition) = self.kept_rejection(&rendering.observed.bundle, renderer).await {
-            return self.fail(RenderAttempt::Deferred(condition), renderer).await;
+        if let Some(blocker) = self.kept_rejection(&rendering.observed.bundle, renderer).await {
+            return self.fail(RenderAttempt::Deferred(blocker), renderer).await;
         }
         let (application, bundle) =
             ((self.render.application(), &*self.render.project), rendering.observed.bundle.digest);
@@ -349,14 +350,14 @@ impl RenderJob {
     }
 
     /// Returns the condition of manifests that keep a part of a change that a user has rolled back.
-    async fn kept_rejection(&self, rendered: &BundleRef, renderer: &Renderer) -> Option<Condition> {
+    async fn kept_rejection(&self, rendered: &BundleRef, renderer: &Renderer) -> Option<Blocker> {
         let rejected = self.rejected.as_ref()?;
         let comparison = rejected.comparison(rendered.digest)?;
         let bundles = Controller::bundles(&comparison);
         let manifests = futures::future::try_join_all(bundles.iter().map(|it| renderer.manifests(it))).await;
         let compare = move || Controller::compare_manifests(&comparison, &manifests.unwrap_or_default());
         let kept = tokio::task::spawn_blocking(compare).await;
-        rejected.condition(&kept.unwrap_or_else(|_| windlass_rollout::KeptFields::unknown()))
+        rejected.blocker(&kept.unwrap_or_else(|_| windlass_rollout::KeptFields::unknown()))
     }
 
     async fn damaged(&self, unreadable: &[Vec<String>]) -> Option<String> {

@@ -153,7 +153,7 @@ impl Planner {
             };
             let record = unchanged(&state, name, read).filter(|_| has_same_set).filter(is_valid);
             if record.is_some_and(|record| self.tracker.planning(&state, &applications, name, record) == *planning) {
-                self.background.backlog.finish_batched(key, batch.pass);
+                self.background.backlog.finish_batched(key);
                 current.push(name.clone());
             } else {
                 self.background.backlog.cancel(key);

@@ -21,7 +21,7 @@ use windlass_hub_state::repositories::Repositories;
 use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::Kind,
-    status::{SyncStatus, conditions},
+    status::SyncStatus,
 };
 use windlass_protocol::message::AssignmentPolicy;
 
@@ -223,7 +223,7 @@ impl Planner {
         let earlier = pending.earlier.as_ref().map(|earlier| Awaited::EarlierStep(earlier.name.clone()));
         let blocker =
             pending.awaited.as_ref().or(earlier.as_ref()).map(|it| it.blocker("Resources that may contain data"));
-        change.conditions.extend(blocker.map(|blocker| blocker.to_stored(conditions::PRUNE_PENDING)));
+        change.blockers.extend(blocker);
     }
 
     /// Makes the next pass plan the Applications whose condition `PruneDelayed` is outdated.

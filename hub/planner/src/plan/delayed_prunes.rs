@@ -26,10 +26,7 @@ use windlass_model::{
     ids::{Digest, NamespacedName},
     manifest::ResourceKey,
     resource::Kind,
-    status::{
-        blocker::{Blocker, Reason},
-        conditions,
-    },
+    status::blocker::{Blocker, Reason},
 };
 
 use super::{
@@ -220,7 +217,7 @@ impl DelayedPrunes {
             self.removals.extend(RecentRemoval::inherit(record, evaluation).map(|removal| (name.clone(), removal)));
         }
         let blocker = self.removals.get(name).filter(|it| it.uid == record.uid).and_then(RecentRemoval::blocker);
-        change.conditions.extend(blocker.map(|blocker| blocker.to_stored(conditions::PRUNE_DELAYED)));
+        change.blockers.extend(blocker);
     }
 
     /// Returns the Applications whose condition is outdated, and whether a rollout that begins soon may change more.

@@ -14,8 +14,6 @@ use windlass_decide::{
 use windlass_hub_core::{State, state::AssignmentRecord};
 use windlass_model::{ids::NamespacedName, status::SyncStatus};
 
-use super::older_agents::has_older_agent;
-
 /// The time that an Application gets for its prune once its wait has ended. It may stay OutOfSync for other reasons.
 const PRUNE_TIME: Duration = Duration::from_secs(60);
 
@@ -101,11 +99,7 @@ pub(super) fn is_report_complete(state: &State, content: &dyn StoredContent, nam
     let of_agent = state.on_agent(name).unwrap_or(assignment);
     let Some(report) = finished_report(content, of_agent) else { return false };
     // A parent's report lacks the resources in the cluster if its hub could not read the agent's report.
-    if of_agent.cluster != assignment.cluster && report.requires_pruning {
-        return false;
-    }
-    // After its start, an agent before 0.4.0 reports Synced before it has read those resources.
-    report.has_finished_prunes || !has_older_agent(state, name)
+    of_agent.cluster == assignment.cluster || !report.requires_pruning
 }
 
 /// Returns the detailed report of an assignment, unless a sync is running. The details can then be older than the status.

@@ -11,19 +11,18 @@ use windlass_decide::{
     planner::{
         self, Applications, SourceResolution,
         tracker::{PlanOutcome, Planning},
-        turns::{Removal, Throttling},
+        turns::Removal,
     },
     settings::quotas::Room,
 };
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, command::TargetChange};
-use windlass_hub_state::{clock::time_of_day, repositories::Repositories};
+use windlass_hub_state::repositories::Repositories;
 use windlass_model::{data_kinds::DataKinds, ids::NamespacedName, manifest::ResourceKey};
 
 use super::{
     Planner,
     applications::PlanResult,
     data_moves::{dropped_test, exposes_data},
-    older_agents::has_older_agent,
     proposals::Proposals,
     tracked_refs::Polled,
     turns::next_look,
@@ -191,7 +190,6 @@ impl Planner {
                 commit.pruning.push(result);
                 return;
             }
-            self.background.backlog.release(name);
         } else {
             self.background.backlog.keep_waiting(ObjectKey::application(name));
         }
@@ -199,7 +197,7 @@ impl Planner {
     }
 
     /// Returns the resources that a change removes from the target, if there are any.
-    pub(super) async fn removal(&self, state: &State, change: &TargetChange, pass: u64) -> Option<Removal> {
+    async fn removal(&self, state: &State, change: &TargetChange) -> Option<Removal> {
         let known = state.assignment(&change.application)?;
         let (old, bundle) = (known.target.as_ref()?.digest, change.target.as_ref()?.digest);
         let keeps_namespace = known.namespace == change.namespace;
@@ -211,7 +209,7 @@ impl Planner {
         let kept: BTreeSet<&ResourceKey> =
             new.iter().map(|it| &it.key).filter(|key| keeps_namespace || !key.namespace.is_empty()).collect();
         let resources: Vec<_> = old.iter().map(|it| &it.key).filter(|key| !kept.contains(key)).cloned().collect();
-        (!resources.is_empty()).then_some(Removal { bundle, resources, pass, found_at: time_of_day(state) })
+        (!resources.is_empty()).then_some(Removal { bundle, resources })
     }
 
     async fn stage_result(&mut self, commit: &mut GroupCommit, result: PlanResult) {
@@ -245,8 +243,8 @@ impl Planner {
         for PlanResult { outcome, removed, .. } in results {
             let Some((change, found)) = &outcome.change else { continue };
             let mut unchecked = None;
-            if unevaluated.include_one_of(&outcome.record) && !has_older_agent(state, &outcome.name) {
-                unchecked = self.removal(state, change, commit.pass).await;
+            if unevaluated.include_one_of(&outcome.record) {
+                unchecked = self.removal(state, change).await;
                 unchecked.take_if(|removal| removal.resources.iter().all(|key| commit.data_kinds.contains(key)));
             }
             let is_only_data =
@@ -271,8 +269,7 @@ impl Planner {
         group: &[NamespacedName],
         mut commit: GroupCommit,
     ) -> bool {
-        let mut pruning = std::mem::take(&mut commit.pruning);
-        let held = self.delay_for_older_agents((&commit.state, applications), &mut pruning, commit.pass).await;
+        let pruning = std::mem::take(&mut commit.pruning);
         self.note_removals(&commit, applications, &pruning).await;
         for result in pruning {
             self.stage_result(&mut commit, result).await;
@@ -296,11 +293,7 @@ impl Planner {
         if self.tracker.take_due_verifications() {
             self.watches.schedule_pass();
         }
-        let held = Vec::from_iter(held);
-        if !held.is_empty() {
-            self.report_throttling(&held, Some(Throttling::Receiver)).await;
-        }
-        self.tracker.retry(others.into_iter().chain(held));
+        self.tracker.retry(others);
         true
     }
 }

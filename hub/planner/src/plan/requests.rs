@@ -11,7 +11,7 @@ use std::{
 
 use tokio::time::Instant;
 use windlass_decide::{
-    agents::agent_upgrade,
+    agents::{agent_upgrade, version_table::AGENT_VERSIONS},
     planner::{
         self, PendingRequest, PreparedApplication, RenderableApplication,
         requests::{self, GitWait, RequestedSync, SyncSource},
@@ -20,8 +20,8 @@ use windlass_decide::{
     rollouts,
 };
 use windlass_hub_core::{
-    Command, ObjectKey, ObjectRecord, State, changes::sync_request::is_rollback, operations::operation,
-    status::agent_features, status_inputs::StatusInputs,
+    Command, ObjectKey, ObjectRecord, State, changes::sync_request::is_rollback, command::BundleNotes,
+    operations::operation, status_inputs::StatusInputs,
 };
 use windlass_hub_state::{calendar, repositories::Repositories};
 use windlass_model::{
@@ -29,10 +29,7 @@ use windlass_model::{
     resource::ApplicationOperation,
     sources,
 };
-use windlass_protocol::{
-    agent_feature::AgentFeature,
-    message::{BundleRef, Operation},
-};
+use windlass_protocol::message::{BundleRef, Operation};
 use windlass_source::{CommitId, RefState};
 
 use super::{
@@ -71,7 +68,7 @@ enum RequestOutcome {
 /// The result of resolving a requested sync to the manifests that it will apply.
 enum ResolvedOperation {
     /// The sync can start. The commits are present if the sync used a fresh poll of the Application's own revisions.
-    Begin(Box<Operation>, Option<Vec<CommitId>>),
+    Begin(Box<Operation>, BundleNotes, Option<Vec<CommitId>>),
     /// The sync must wait for a Git poll, or for its result to be planned.
     Later,
 }
@@ -84,8 +81,8 @@ impl ResolvedOperation {
         status: &StatusInputs<'_>,
         rendered: Digest,
     ) -> Result<Self, String> {
-        if let Self::Begin(operation, _) = &mut self {
-            sync.add_values(status, rendered, operation)?;
+        if let Self::Begin(operation, notes, _) = &mut self {
+            sync.add_values(status, rendered, (operation, notes))?;
         }
         Ok(self)
     }
@@ -146,7 +143,11 @@ impl Planner {
                 PendingRequest::Terminate { application, record } => {
                     let (application, uid) = (application.clone(), record.uid.clone());
                     let operation = planner::termination();
-                    self.propose("operation", Command::Operate { application, uid, operation }).await;
+                    self.propose(
+                        "operation",
+                        Command::Operate { application, uid, operation, notes: BundleNotes::default() },
+                    )
+                    .await;
                     continue;
                 }
             };
@@ -214,14 +215,10 @@ impl Planner {
         };
         let resolved = self.resolve(&application, &record, &asked, since, repositories).await;
         let resolved = resolved.and_then(|resolved| self.keep_to_review(&application, &record, &asked, resolved));
-        let mut needed = Vec::new();
         let resolved = match resolved {
-            Ok(ResolvedOperation::Begin(mut operation, commits)) => {
-                let recorded = Box::pin(self.record_agent_features(&application, &mut operation)).await;
-                recorded.map(|features| {
-                    needed = features;
-                    ResolvedOperation::Begin(operation, commits)
-                })
+            Ok(ResolvedOperation::Begin(mut operation, notes, commits)) => {
+                let recorded = Box::pin(self.record_agent_version(&application, &mut operation)).await;
+                recorded.map(|()| ResolvedOperation::Begin(operation, notes, commits))
             }
             other => other,
         };
@@ -235,8 +232,8 @@ impl Planner {
             return RequestOutcome::Later;
         }
         let started = match resolved {
-            Ok(ResolvedOperation::Begin(operation, commits)) => {
-                requests::start(&state, (&application, &record), *operation, &needed, calendar::moment(&state))
+            Ok(ResolvedOperation::Begin(operation, notes, commits)) => {
+                requests::start(&state, (&application, &record), (*operation, notes), calendar::moment(&state))
                     .map(|command| (command, commits))
             }
             Ok(ResolvedOperation::Later) => return RequestOutcome::Later,
@@ -260,23 +257,18 @@ impl Planner {
         RequestOutcome::Done
     }
 
-    /// Returns the agent features that a sync's bundle needs. It also adds them to the operation, because the agent may be
-    /// downgraded later.
-    async fn record_agent_features(
+    /// Sets the agent version that a sync's bundle needs. A bundle from the history has only its digest.
+    async fn record_agent_version(
         &self,
         application: &NamespacedName,
         operation: &mut Operation,
-    ) -> Result<Vec<AgentFeature>, String> {
-        let Some(bundle) = operation.bundle.as_ref().map(|bundle| bundle.digest) else { return Ok(Vec::new()) };
-        let read = self.renderer.manifests(&bundle).await;
-        let state = self.replica.state();
-        let Ok(manifests) = read else {
-            agent_upgrade::check_unreadable_sync(&state, application, bundle)?;
-            return Ok(Vec::new());
+    ) -> Result<(), String> {
+        let Some(bundle) = &mut operation.bundle else { return Ok(()) };
+        bundle.min_agent_version = match self.renderer.manifests(&bundle.digest).await {
+            Ok(manifests) => AGENT_VERSIONS.of_manifests(&manifests),
+            Err(_) => agent_upgrade::assigned_bundle(&self.replica.state(), application, bundle)?.min_agent_version,
         };
-        let needed = AgentFeature::needed_by(&manifests);
-        agent_features::add_to_operation(operation, &needed, state.meta().version);
-        Ok(needed)
+        Ok(())
     }
 
     /// Rejects a sync that would apply other manifests than those that its user reviewed.
@@ -287,7 +279,7 @@ impl Planner {
         asked: &ApplicationOperation,
         mut resolved: ResolvedOperation,
     ) -> Result<ResolvedOperation, String> {
-        if let ResolvedOperation::Begin(operation, commits) = &mut resolved {
+        if let ResolvedOperation::Begin(operation, _, commits) = &mut resolved {
             let (state, polled) = (self.replica.state(), commits.as_deref().map(rendering::revision));
             let status = state.status_inputs(application, &record.uid);
             reviewed::pin((record, &status), asked, polled.as_deref(), operation).map_err(|error| error.to_string())?;
@@ -326,10 +318,10 @@ impl Planner {
         ) {
             Some(message) => Err(message),
             None => {
-                let mut begun =
-                    requests::restore_release(&state, (application, record), asked, operation(asked, bundle))?;
-                windlass_hub_core::status::verified_bundles::add_to_operation(&mut begun, requirement);
-                Ok(ResolvedOperation::Begin(Box::new(begun), commit))
+                let begun = requests::restore_release(&state, (application, record), asked, operation(asked, bundle))?;
+                let requirement = requirement.filter(|_| begun.bundle.is_some());
+                let notes = BundleNotes { requirement, ..BundleNotes::default() };
+                Ok(ResolvedOperation::Begin(Box::new(begun), notes, commit))
             }
         };
         let later = || Ok(ResolvedOperation::Later);
@@ -390,7 +382,7 @@ impl Planner {
             planner::rollback_denial(render, &manifests).map_or(Ok(()), Err)?;
         }
         match resolved {
-            ResolvedOperation::Begin(operation, _) if operation.bundle.as_ref() == Some(bundle) => {
+            ResolvedOperation::Begin(operation, ..) if operation.bundle.as_ref() == Some(bundle) => {
                 self.deployed.check_rendering((&self.replica.state(), render.application(), record), asked, bundle)
             }
             // A gated Application gets the bundle of its recorded release instead.

@@ -194,7 +194,7 @@ impl Background {
 
     /// Returns whether a sync or refresh must wait, because the Application's target is about to be replaced.
     pub(super) fn delays_requests(&self, name: &NamespacedName) -> bool {
-        self.backlog.is_held(name) || (self.backlog.is_unfinished(name) && !self.committed.contains(name))
+        self.backlog.is_unfinished(name) && !self.committed.contains(name)
     }
 }
 
@@ -289,7 +289,7 @@ impl Planner {
             let mut planned = self.tracker.planned_sources(&key.name, record).into_iter().flatten();
             let mut unpolled = self.background.unpolled.get(&key.name).into_iter().flatten();
             let waits = planned.any(|(it, _)| references.contains(&it)) || unpolled.any(|it| references.contains(&it));
-            waits && !self.background.backlog.is_held(&key.name) && !self.tracker.is_paused(&key.name)
+            waits && !self.tracker.is_paused(&key.name)
         });
         waiting.map(|(key, _)| key.name.clone()).collect()
     }
@@ -307,16 +307,13 @@ impl Planner {
                 background.slow.contains(record.project())
                     || record.owners.iter().any(|set| background.unfinished_sets.contains(set))
             };
-            !background.backlog.is_held(name)
-                && !self.tracker.is_paused(name)
-                && state.object(&ObjectKey::application(name)).is_some_and(is_slow)
+            !self.tracker.is_paused(name) && state.object(&ObjectKey::application(name)).is_some_and(is_slow)
         };
         let mut due: BTreeSet<NamespacedName> = background.backlog.applications().filter(is_due).cloned().collect();
         due.extend(fetching.iter().cloned());
         let added = due.difference(&background.reported).take(REPORTED_PER_PASS).cloned();
         let (fetches, renders): (Vec<_>, Vec<_>) = added.partition(|name| fetching.contains(name));
-        let mut ended: Vec<_> = self.background.reported.extract_if(.., |name| !due.contains(name)).collect();
-        ended.retain(|name| !self.background.backlog.is_held(name));
+        let ended: Vec<_> = self.background.reported.extract_if(.., |name| !due.contains(name)).collect();
         self.report_throttling(&ended, None).await;
         self.report_throttling(&renders, Some(Throttling::Rendering)).await;
         self.report_throttling(&fetches, Some(Throttling::Fetching)).await;

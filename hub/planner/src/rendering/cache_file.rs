@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use windlass_decide::planner::RenderedSources;
 use windlass_hub_core::app_of_apps::ApplyTargets;
 use windlass_model::ids::Digest;
-use windlass_protocol::{agent_feature::AgentFeature, message::BundleRef};
+use windlass_protocol::message::BundleRef;
 use windlass_render::EnvironmentReads;
 use windlass_rollout::Input;
 use windlass_store::disk;
@@ -45,14 +45,12 @@ struct SavedRender {
     images: Vec<String>,
     kinds: Vec<windlass_model::kinds::ManifestKind>,
     shares: (bool, bool),
-    features: Vec<String>,
     warnings: Vec<String>,
 }
 
 impl SavedRender {
     fn of(digest: Digest, result: &CachedRender) -> Self {
-        let RenderedSources { bundle, source_type, images, kinds, shares, features, warnings } =
-            result.observed.clone();
+        let RenderedSources { bundle, source_type, images, kinds, shares, warnings } = result.observed.clone();
         Self {
             digest,
             common: result.common,
@@ -67,7 +65,6 @@ impl SavedRender {
             images,
             kinds,
             shares: (shares.hub, shares.agent),
-            features: features.iter().map(|feature| feature.name().to_owned()).collect(),
             warnings,
         }
     }
@@ -88,7 +85,6 @@ impl SavedRender {
                 images,
                 kinds,
                 shares: ApplyTargets { hub, agent },
-                features: self.features.iter().filter_map(|name| AgentFeature::from_name(name)).collect(),
                 warnings,
             },
             unreadable: self.unreadable.into(),

@@ -7,6 +7,7 @@ use std::{
 };
 
 use serde_json::Value;
+use windlass_decide::agents::version_table::AGENT_VERSIONS;
 use windlass_decide::{
     planner::{ApplicationRoutes, RenderableApplication, RenderedSources},
     settings,
@@ -14,7 +15,7 @@ use windlass_decide::{
 use windlass_hub_core::app_of_apps::ApplyTargets;
 use windlass_hub_state::blobs::{BundleError, EncodedBundle};
 use windlass_model::{ids::Digest, kinds::ManifestKind, manifest, resource::ApplicationSource, sources};
-use windlass_protocol::{agent_feature::AgentFeature, message::BundleRef};
+use windlass_protocol::message::BundleRef;
 use windlass_render::{
     ApiQueries, BuildEnvironment, EnvironmentReads, HelmSecrets, MountedTree, OwnOverride, Request, Tree as _,
 };
@@ -243,7 +244,7 @@ impl Work {
         inputs.sort_unstable();
         inputs.dedup();
         let read = RenderReads { shared: Arc::clone(&shared.read), ..missing };
-        let bundle = BundleRef::new(shared.observed.bundle.digest, self.revision.clone());
+        let bundle = BundleRef { revision: self.revision.clone(), ..shared.observed.bundle.clone() };
         Rendering {
             observed: RenderedSources { bundle, ..shared.observed.clone() },
             unreadable: Arc::clone(&shared.unreadable),
@@ -294,12 +295,11 @@ pub(super) fn observe(
     warnings: Vec<String>,
 ) -> RenderedSources {
     RenderedSources {
-        bundle,
+        bundle: BundleRef { min_agent_version: AGENT_VERSIONS.of_manifests(manifests), ..bundle },
         source_type,
         images: manifest::images(manifests),
         kinds: ManifestKind::of_all(manifests),
         shares: ApplyTargets::of(manifests, namespace, (renderer.surroundings.now.0)().control_namespace()),
-        features: AgentFeature::used_by(manifests),
         warnings,
     }
 }

@@ -224,7 +224,7 @@ impl Pass<'_> {
         let last = track.running().map(|entry| &entry.version).or(track.target.as_ref())?;
         let revision = &track.extension.removal.as_ref()?.revision;
         let revision = if revision.is_empty() { &last.bundle.revision } else { revision };
-        let bundle = BundleRef::new(last.bundle.digest, revision.clone());
+        let bundle = BundleRef { revision: revision.clone(), ..last.bundle.clone() };
         let mut version = Version::new(bundle, last.placement.clone());
         version.extension.is_absent = true;
         Some(version)

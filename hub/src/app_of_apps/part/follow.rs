@@ -9,11 +9,10 @@ use windlass_formats::time::Millis;
 use windlass_hub_core::{
     Command, ObjectKey,
     app_of_apps::{PartUpdate, REPEATED_AFTER_OPTION, RUNS_HOOKS_OPTION, WaveState},
-    feature::Feature,
     state::AssignmentRecord,
 };
-use windlass_model::{ids::Incarnation, older_peers::OperationEnd, resource::RESYNC_OPTION};
-use windlass_protocol::message::{AssignmentPolicy, Automated, BundleRef};
+use windlass_model::{ids::Incarnation, resource::RESYNC_OPTION, status::OperationReason};
+use windlass_protocol::message::{AssignmentPolicy, Automated};
 
 use super::{AgentWaves, FOLLOWS_OPTION};
 use crate::app_of_apps::port::HubApiAdapter;
@@ -47,8 +46,8 @@ impl AgentWaves {
         let is_syncing = machine.is_operating() || part.is_some_and(|part| self.needs_comparison(part));
         let whole = parent.target.as_ref().filter(|_| given.is_none() || !is_syncing);
         let share = whole.and_then(|whole| Some((whole, self.last_wave(&whole.digest)?)));
-        let target = share.map(|(whole, wave)| BundleRef::new(wave.bundle, whole.revision.clone()));
-        let target = target.or_else(|| part?.target.clone()).filter(|_| state.has(Feature::ParentSettings));
+        let target = share.map(|(whole, wave)| wave.reference(whole.revision.clone()));
+        let target = target.or_else(|| part?.target.clone());
         let Some(target) = target else { return Ok(()) };
         let policy = match part.zip(given) {
             Some((part, given)) => {
@@ -59,9 +58,6 @@ impl AgentWaves {
                 let progress = progress(machine, part, self.wave_state(part));
                 let mut policy = followed(&parent.policy, &part.policy, progress, may_widen);
                 policy.sync_options.extend(follows.then(|| FOLLOWS_OPTION.to_owned()));
-                let hooks = self.hook_record(part);
-                hooks.write(&mut policy.sync_options);
-                hooks.suspend_self_heal(&mut policy);
                 policy
             }
             None => AssignmentPolicy { automated: None, prune_approval: None, parameters: 0, ..parent.policy.clone() },
@@ -124,7 +120,7 @@ fn progress(machine: &Reconciler, part: &AssignmentRecord, wave: WaveState<'_>) 
     if machine.is_operating() {
         return if super::running_request(machine).is_some() { Progress::Requested } else { Progress::Awaited };
     }
-    let own = machine.status().operation.filter(|it| it.id.is_some() && !OperationEnd::Terminated.is_in(&it.message));
+    let own = machine.status().operation.filter(|it| it.id.is_some() && it.reason() != OperationReason::Terminated);
     // A failure from before the request belongs to an earlier sync.
     let has_failed = |since: Millis| {
         let WaveState::Failed(theirs) = wave else { return false };

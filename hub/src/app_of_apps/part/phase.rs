@@ -1,11 +1,11 @@
 //! Derives the phase of a parent's operation from the state of its agent's wave.
 //!
-//! Invariant: the operation has succeeded only if the agent has applied the wave and run every hook, and a terminated one has
+//! Invariant: the operation has succeeded only if the agent has applied the wave, and a terminated one has
 //! ended only if the agent can no longer deploy it.
 
 use windlass_engine::{StatusView, resume::StopReason};
 use windlass_hub_core::{State, app_of_apps::WaveState, state::AssignmentRecord};
-use windlass_model::{older_peers::OperationEnd, status::OperationPhase};
+use windlass_model::status::{OperationPhase, OperationReason};
 use windlass_protocol::message::OperationReport;
 
 use super::{GROUP, KIND};
@@ -13,10 +13,6 @@ use super::{GROUP, KIND};
 const WAITS: &str = "waiting for the agent of the Cluster named in-cluster";
 const NOT_APPLIED: &str =
     "the agent of the Cluster named in-cluster has not applied its resources, and automated sync is off: sync again";
-/// The start of the message of a sync whose hooks have not run. It is stored, and is the only record of that result.
-const INCOMPLETE: &str = OperationEnd::WithoutHooks.phrase();
-pub(super) const AWAITS_HOOKS: &str =
-    "waiting for the agent of the Cluster named in-cluster to report the result of its hooks";
 const REMOVED: &str = "the Cluster named in-cluster was removed before its agent reported the result of the sync";
 
 /// The way in which an agent can learn of a termination.
@@ -53,14 +49,16 @@ impl AgentLink {
 pub(super) struct OperationHistory<'a> {
     /// Whether the operation has sent a wave to the agent.
     pub(super) has_sent: bool,
-    /// Whether a termination reaches the operation's wave. A wave that runs afterwards is then a self-heal.
-    pub(super) can_stop_wave: bool,
     /// The last committed report on the same operation.
     pub(super) shown: Option<&'a OperationReport>,
 }
 
 fn set(operation: &mut OperationReport, phase: OperationPhase, message: &str) {
-    operation.phase = phase;
+    set_with_code(operation, phase, (message, OperationReason::Other));
+}
+
+fn set_with_code(operation: &mut OperationReport, phase: OperationPhase, (message, code): (&str, OperationReason)) {
+    (operation.phase, operation.code) = (phase, Some(code));
     message.clone_into(&mut operation.message);
     operation.finished_at.take_if(|_| !phase.is_final());
 }
@@ -74,31 +72,24 @@ pub(super) fn follow_wave(
     if !operation.phase.is_final() {
         return;
     }
-    let terminated = StopReason::Terminated.as_str();
+    let terminated = (StopReason::Terminated.as_str(), OperationReason::Terminated);
     if wave == WaveState::Stopping && link != AgentLink::NeverJoined {
         let message = format!("{WAITS} to confirm the termination{}", link.explanation());
         return set(operation, OperationPhase::Terminating, &message);
     }
     if operation.phase != OperationPhase::Succeeded {
-        // Before state version 8, a termination that races with the release of a wave does not reach the agent.
-        let is_ending =
-            OperationEnd::Terminated.is_in(&operation.message) && history.shown.is_none_or(|it| !it.phase.is_final());
-        if is_ending && !history.can_stop_wave && wave != WaveState::Stopping && part.may_deploy_wave(wave) {
-            let message = format!("{WAITS} to finish its sync wave, which cannot be stopped during a hub upgrade");
-            set(operation, OperationPhase::Terminating, &message);
-        }
         return;
     }
     match wave {
         WaveState::Applied => {}
         WaveState::Running(theirs) | WaveState::Failed(theirs) => {
             operation.finished_at = theirs.finished_at;
-            set(operation, theirs.phase, &theirs.message);
+            set_with_code(operation, theirs.phase, (&theirs.message, theirs.reason()));
         }
         WaveState::Stopping | WaveState::Terminated => {
             let stopped_at = part.receipt.as_ref().and_then(|it| it.operation.as_ref()?.finished_at);
             operation.finished_at = operation.finished_at.max(stopped_at);
-            set(operation, OperationPhase::Failed, terminated);
+            set_with_code(operation, OperationPhase::Failed, terminated);
         }
         WaveState::Waiting | WaveState::Idle if part.may_deploy_wave(wave) => {
             set(operation, OperationPhase::Running, WAITS);
@@ -122,35 +113,16 @@ pub(super) fn has_sent_wave(view: &StatusView) -> bool {
     lines.any(|line| !matches!(line.status.as_str(), "" | "SyncFailed"))
 }
 
-/// Ends a successful `operation` as Error if hooks were `skipped`, and returns whether the last sync has such hooks. The phase
-/// is not Failed, because the hub only knows that no report shows their run.
-///
-/// A committed result is final, because a later report of the agent may no longer show whether the hooks have run.
-pub(super) fn require_hooks(
-    operation: &mut OperationReport,
-    skipped: Option<&str>,
-    history: OperationHistory<'_>,
-) -> bool {
-    if operation.phase != OperationPhase::Succeeded || !history.has_sent {
-        return skipped.is_some();
-    }
-    let message = match (history.shown, skipped) {
-        (Some(shown), _) if shown.phase == OperationPhase::Succeeded => return false,
-        (Some(shown), _) if OperationEnd::WithoutHooks.is_in(&shown.message) => shown.message.clone(),
-        (_, Some(warning)) => format!("{INCOMPLETE} {warning}"),
-        (_, None) => return false,
+/// Keeps the stored result of a sync whose hooks an agent before 0.4.0 had skipped, and returns whether `operation` is one.
+/// Its success would let rollouts and dependants proceed.
+pub(super) fn keep_missing_hooks(operation: &mut OperationReport, history: OperationHistory<'_>) -> bool {
+    let Some(shown) = history.shown.filter(|shown| shown.reason() == OperationReason::WithoutHooks) else {
+        return false;
     };
-    set(operation, OperationPhase::Error, &message);
-    true
-}
-
-/// Keeps a successful `operation` running while the result of its hooks is unknown. Returns `false` if its success is committed.
-pub(super) fn await_hooks(operation: &mut OperationReport, history: OperationHistory<'_>) -> bool {
-    let is_open = history.shown.is_none_or(|shown| shown.phase != OperationPhase::Succeeded);
-    if is_open && history.has_sent && operation.phase == OperationPhase::Succeeded {
-        set(operation, OperationPhase::Running, AWAITS_HOOKS);
+    if operation.phase == OperationPhase::Succeeded {
+        set_with_code(operation, OperationPhase::Error, (&shown.message, OperationReason::WithoutHooks));
     }
-    is_open
+    true
 }
 
 /// Corrects the hub's `operation` when no agent has a wave. If it has sent one, the Cluster has been removed since.

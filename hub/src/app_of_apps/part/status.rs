@@ -1,38 +1,26 @@
 //! Joins the status of a parent's objects on the hub with the agent's report on its part.
 
-use windlass_decide::agents::rules::older_agents::may_have_older_agent;
 use windlass_engine::{Reconciler, StatusView, health, may_delete::Override};
-use windlass_hub_core::{State, app_of_apps::WaveState, feature::Feature, state::AssignmentRecord};
+use windlass_hub_core::{State, app_of_apps::WaveState, state::AssignmentRecord};
 use windlass_model::status::{
-    Condition, HealthStatus, OperationPhase, ResourceStatus, SyncStatus, blocker::Blocker, conditions,
+    Condition, HealthStatus, OperationPhase, OperationReason, ResourceStatus, SyncStatus, blocker::Blocker,
 };
 use windlass_protocol::message::{Assignment, AssignmentReceipt, Detail, OperationReport};
 
 use super::{
     AgentWaves, GROUP, KIND, is_part,
     phase::{self, AgentLink, OperationHistory},
-    selection_error, wave_support,
+    selection_error,
 };
 use crate::app_of_apps::port::HubApiAdapter;
-use crate::older_agents::hooks;
 
-/// Changes the operation in `view` so that it does not end before the agent's wave. `skipped` is the warning about hooks that
-/// have not run, and `awaits_hooks` is whether that is not known yet.
-fn merge_operation(
-    view: &mut StatusView,
-    state: &State,
-    part: Option<(&AssignmentRecord, WaveState<'_>)>,
-    (skipped, awaits_hooks): (Option<&str>, bool),
-) {
+/// Changes the operation in `view` so that it does not end before the agent's wave.
+fn merge_operation(view: &mut StatusView, state: &State, part: Option<(&AssignmentRecord, WaveState<'_>)>) {
     let has_sent = phase::has_sent_wave(view);
     let Some(operation) = view.operation.as_mut() else { return };
     let identify = |it: &OperationReport| (it.id, it.started_at, it.bundle);
     let shown = state.assignment(&view.application).and_then(|record| record.receipt.as_ref()?.operation.as_ref());
-    let history = OperationHistory {
-        has_sent,
-        can_stop_wave: state.has(Feature::ParentSettings),
-        shown: shown.filter(|it| identify(it) == identify(operation)),
-    };
+    let history = OperationHistory { has_sent, shown: shown.filter(|it| identify(it) == identify(operation)) };
     match part.filter(|(part, _)| part.released.is_some()) {
         Some((part, wave)) => {
             let reason = match wave {
@@ -43,12 +31,18 @@ fn merge_operation(
             };
             if !operation.phase.is_final() {
                 operation.message = phase::explain_wait(&operation.message, reason);
+                // A user confirms the agent's prune only once the hub's own objects are synced.
+                if let WaveState::Running(theirs) = wave
+                    && operation.reason() == OperationReason::Other
+                    && theirs.reason() != OperationReason::PruneConfirmation
+                {
+                    operation.code = Some(theirs.reason());
+                }
             }
             phase::follow_wave(operation, (part, wave, AgentLink::of(state, part)), history);
             // Rollouts and dependants wait for the applied bundle.
-            let lacks_hooks = phase::require_hooks(operation, skipped, history);
-            let is_waiting = awaits_hooks && phase::await_hooks(operation, history);
-            view.applied.take_if(|_| lacks_hooks || is_waiting);
+            let lacks_hooks = phase::keep_missing_hooks(operation, history);
+            view.applied.take_if(|_| lacks_hooks);
         }
         None => {
             phase::follow_removal(operation, history);
@@ -61,13 +55,13 @@ fn merge_operation(
 /// Returns whether an agent that is OutOfSync has nothing to apply, and no sync that is blocked.
 fn has_nothing_to_apply(detail: &Detail) -> bool {
     detail.resources.iter().all(|line| line.status != SyncStatus::OutOfSync || line.requires_pruning || line.hook)
-        && detail.conditions.iter().all(|condition| condition.kind != conditions::SYNC_PENDING)
+        && !detail.blockers.iter().any(Blocker::delays_sync)
 }
 
 async fn read_detail(port: &HubApiAdapter, receipt: Option<&AssignmentReceipt>) -> Option<Detail> {
     let (bundles, digest) = (port.bundles.clone(), receipt?.detail?);
     let detail = tokio::task::spawn_blocking(move || bundles.detail(&digest)).await.ok()??;
-    serde_json::from_value(detail).ok()
+    serde_json::from_value(detail).ok().map(Detail::separated)
 }
 
 /// Changes `view` so that it claims no more than the agent's last status report.
@@ -79,19 +73,16 @@ fn merge_report(view: &mut StatusView, part: &AssignmentRecord, wave: WaveState<
     }
 }
 
-/// Adds the agent's blockers and conditions. A parent's sync cannot select the agent's resources, so an approval by name
+/// Adds the agent's blockers and warnings. A parent's sync cannot select the agent's resources, so an approval by name
 /// becomes a deletion.
-fn merge_blockers(view: &mut StatusView, mut blockers: Vec<Blocker>, mut conditions: Vec<Condition>) {
+fn merge_blockers(view: &mut StatusView, mut blockers: Vec<Blocker>, warnings: Vec<Condition>) {
     for blocker in blockers.iter_mut().filter(|it| Override::of(it.reason) == Override::Approval) {
         let Some(resource) = blocker.resources.first() else { continue };
         blocker.command = Some(windlass_decide::status::blockers::deletion_command(&view.application, resource));
     }
-    // An agent before 0.3.0 sends no blockers, and has no such condition.
-    conditions.retain(|it| it.kind != conditions::PRUNE_BLOCKED);
-    let shown = blockers.iter().filter(|it| it.reason.condition() == Some(conditions::PRUNE_BLOCKED));
-    conditions.extend(shown.map(|it| Condition::new(conditions::PRUNE_BLOCKED, it.describe())));
+    blockers.retain(|blocker| !view.blockers.contains(blocker));
     view.blockers.extend(blockers);
-    view.conditions.extend(conditions);
+    view.warnings.extend(warnings);
 }
 
 /// Corrects a status that only counts the waves that were not sent as missing. `receipt` is the agent's comparison of them.
@@ -112,20 +103,14 @@ impl AgentWaves {
         let state = port.replica.state();
         let record = state.parent(&parent.application).filter(|record| record.uid == parent.uid);
         let Some(part) = record.and_then(|record| record.part.as_ref()) else { return false };
-        let (wave, awaits_hooks) = (self.wave_state(part), self.awaits_hook_result(part));
-        let needs_detail = wave == WaveState::Idle || awaits_hooks;
+        let wave = self.wave_state(part);
+        let needs_detail = wave == WaveState::Idle;
         let detail = read_detail(port, part.receipt.as_ref().filter(|_| needs_detail)).await;
         self.lacks_detail = needs_detail && detail.is_none();
         let is_settled = wave == WaveState::Idle && detail.as_ref().is_some_and(has_nothing_to_apply);
         if !is_settled && wave != WaveState::Applied {
             return false;
         }
-        let read = || hooks::have_run(part, may_have_older_agent(&state, &part.cluster), detail.as_ref());
-        let Some(has_run) = self.has_run_hooks(part).or_else(read) else {
-            self.lacks_detail = true;
-            return false;
-        };
-        self.has_run_confirmed_hooks = has_run;
         self.confirmed = Some((part.ordinal, part.policy.parameters));
         needs_detail
     }
@@ -140,18 +125,9 @@ impl AgentWaves {
         let (is_dry, state) = (self.explain_request(view, machine), port.replica.state());
         let record = state.parent(&view.application).filter(|record| record.uid == view.uid);
         let part = record.and_then(|record| record.part.as_ref()).map(|part| (part, self.wave_state(part)));
-        let skipped = part.and_then(|(part, _)| self.hook_record(part).warning());
-        let awaits_hooks = part.is_some_and(|(part, _)| self.awaits_hook_result(part));
-        if is_dry {
-            view.applied.take_if(|_| skipped.is_some() || awaits_hooks);
-        } else {
-            merge_operation(view, &state, part, (skipped.as_deref(), awaits_hooks));
+        if !is_dry {
+            merge_operation(view, &state, part);
         }
-        let whole = state.assignment(&view.application).and_then(|record| record.released.as_ref());
-        let hooked = part.filter(|_| whole.is_some_and(|whole| self.has_hooks(&whole.digest)));
-        let risk = hooked.and_then(|(part, _)| wave_support(&state, &part.cluster).hook_warning());
-        let warning = skipped.or_else(|| risk.map(str::to_owned));
-        view.conditions.extend(warning.map(|message| Condition::new(conditions::AGENT_VERSION_WARNING, message)));
         let Some((part, wave)) = part else { return };
         merge_report(view, part, wave);
         for key in view.resources.iter().map(ResourceStatus::key).filter(is_part) {
@@ -180,8 +156,8 @@ impl AgentWaves {
         view.resources.dedup_by_key(|line| line.key());
         view.sync_result.extend(detail.sync_result.into_iter().filter(|_| !is_dry));
         merge_blockers(view, detail.blockers, detail.conditions);
-        view.conditions.sort();
-        view.conditions.dedup();
+        view.warnings.sort();
+        view.warnings.dedup();
         view.images.extend(detail.images.unwrap_or_default());
         view.images.sort();
         view.images.dedup();

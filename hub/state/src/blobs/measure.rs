@@ -10,7 +10,7 @@ use windlass_decide::{
     settings::{self, quotas::StoredContent},
 };
 use windlass_hub_core::ObjectRecord;
-use windlass_model::{ids::Digest, status::conditions};
+use windlass_model::ids::Digest;
 use windlass_protocol::message::Detail;
 use windlass_store::blobs::BlobDigest;
 
@@ -20,27 +20,6 @@ use super::Bundles;
 const SIZES_CACHED_MAX: usize = 200_000;
 /// The maximum number of remembered reports of parents. Only a parent with an unsynced commit needs one.
 const PARENTS_CACHED_MAX: usize = 256;
-/// The types of conditions that are read from status reports. They become label values, so an agent cannot add others.
-const REPORTED_CONDITIONS: [&str; 18] = [
-    conditions::AGENT_VERSION_WARNING,
-    conditions::COMPARISON_ERROR,
-    conditions::DELETION_ERROR,
-    conditions::DELETION_PENDING,
-    conditions::EXCLUDED_RESOURCE_WARNING,
-    conditions::INVALID_SPEC_ERROR,
-    conditions::ORPHANED_RESOURCE_WARNING,
-    conditions::PRUNE_BLOCKED,
-    conditions::PRUNE_PENDING,
-    conditions::REPEATED_RESOURCE_WARNING,
-    conditions::ROLLED_BACK_AT_SITE,
-    conditions::SETTINGS_WARNING,
-    conditions::SHARED_RESOURCE_WARNING,
-    conditions::SOURCE_WARNING,
-    conditions::SYNC_ERROR,
-    conditions::SYNC_PENDING,
-    conditions::UNSUPPORTED_WARNING,
-    conditions::WRITE_DENIED_WARNING,
-];
 
 impl Bundles {
     /// Summarizes a detailed status report, or returns `None` if this hub lacks it. Most reports have no condition, no
@@ -51,7 +30,7 @@ impl Bundles {
         let is_needed =
             with_children || !text.contains(r#""conditions":[],"images""#) || text.contains(r#""status":"Missing""#);
         let parsed = is_needed.then(|| serde_json::from_str::<Detail>(&text).ok()).flatten();
-        Some(Arc::new(ReportFacts::of(parsed.unwrap_or_default(), &REPORTED_CONDITIONS)))
+        Some(Arc::new(ReportFacts::of(parsed.unwrap_or_default())))
     }
 }
 

@@ -5,9 +5,9 @@ use serde_json::Value;
 
 use super::Node;
 use crate::{
-    older_peers::{self, OperationFailure, OperationWait},
+    older_peers::{self, OperationFailure},
     resource::OPERATION_INFO,
-    status::{OperationPhase, PruneSkipReason},
+    status::{OperationPhase, OperationReason, PruneSkipReason},
 };
 
 /// A read-only view of `status.operationState`: the running or most recent sync operation of an Application.
@@ -53,8 +53,8 @@ impl<'a> OperationState<'a> {
 
     /// Returns the event that the operation is waiting for, if it is one that affects decisions.
     #[must_use]
-    pub fn awaited(self) -> Option<OperationWait> {
-        OperationWait::from_message(self.message())
+    pub fn reason(self) -> OperationReason {
+        older_peers::operation_reason(self.message())
     }
 
     /// Returns whether the operation reports this cause of a failure.
@@ -168,9 +168,7 @@ impl<'a> SyncResultView<'a> {
     #[must_use]
     pub fn skip_reason(result: &Value) -> Option<PruneSkipReason> {
         let result = Node(Some(result));
-        (result.get("status").text() == "PruneSkipped").then(|| {
-            let sent = result.get("skipReason").0.and_then(|reason| PruneSkipReason::deserialize(reason).ok());
-            sent.unwrap_or_else(|| older_peers::prune_skip_reason(result.get("message").text()))
-        })
+        let sent = result.get("skipReason").0.and_then(|reason| PruneSkipReason::deserialize(reason).ok());
+        (result.get("status").text() == "PruneSkipped").then_some(sent.unwrap_or(PruneSkipReason::Unknown))
     }
 }

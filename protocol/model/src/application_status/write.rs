@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use windlass_formats::json;
 
 use super::REASON;
-use crate::status::{ComparisonReason, HealthStatus, OperationPhase, SyncStatus};
+use crate::status::{HealthStatus, OperationPhase, SyncStatus, blocker::Blocker};
 
 /// A writer for an Application's `status`.
 ///
@@ -106,16 +106,31 @@ impl<'a> ApplicationStatusMut<'a> {
         self.set(&["conditions"], Value::Array(conditions));
     }
 
-    /// Stores one reason for each condition, in order. `None` leaves a condition as it is.
-    pub fn set_condition_reasons(&mut self, reasons: impl IntoIterator<Item = Option<ComparisonReason>>) {
-        for (condition, reason) in self.conditions_mut().zip(reasons) {
-            condition.extend(reason.map(|reason| (REASON.to_owned(), reason.code().into())));
+    /// Stores one code for each condition, in order, as state version 8 does. `None` leaves a condition as it is.
+    pub fn set_condition_reasons<'c>(&mut self, codes: impl IntoIterator<Item = Option<&'c str>>) {
+        for (condition, code) in self.conditions_mut().zip(codes) {
+            condition.extend(code.map(|code| (REASON.to_owned(), code.into())));
         }
     }
 
-    /// Removes the stored reasons from the conditions. Argo CD's schema has no such field.
-    pub fn remove_condition_reasons(&mut self) {
-        self.conditions_mut().for_each(|condition| drop(condition.remove(REASON)));
+    /// Stores with each of the first conditions the blocker that it shows.
+    pub fn set_condition_blockers(&mut self, blockers: &[Blocker]) {
+        for (condition, blocker) in self.conditions_mut().zip(blockers) {
+            let mut stored = serde_json::json!(blocker);
+            json::remove(&mut stored, &["message"]);
+            condition.insert(super::BLOCKER.to_owned(), stored);
+        }
+    }
+
+    /// Leaves only the conditions that clients see, and only the fields of Argo CD's schema.
+    pub fn hide_stored_blockers(&mut self) {
+        let status = if self.is_application { self.root.get_mut("status") } else { Some(&mut *self.root) };
+        let Some(all) = status.and_then(|status| status.get_mut("conditions")?.as_array_mut()) else { return };
+        all.retain_mut(|condition| {
+            json::remove(condition, &[REASON]);
+            let blocker = json::remove(condition, &[super::BLOCKER]).map(serde_json::from_value::<Blocker>);
+            !matches!(blocker, Some(Ok(blocker)) if blocker.reason.condition().is_none())
+        });
     }
 
     fn conditions_mut(&mut self) -> impl Iterator<Item = &mut Map<String, Value>> {

@@ -77,10 +77,3 @@ fn only_the_first_complete_report_after_an_upgrade_reveals_kinds() {
     ignored.merge_report(large_report(500), true);
     assert!(unrevealed(&ignored).is_empty());
 }
-
-#[test]
-fn an_older_hub_gets_the_list_that_an_older_agent_sends() {
-    assert_eq!(json!(report(json!({"v1": ["Pod"], "a.io/v1": []})).for_older_hub()), json!({"v1": ["Pod"]}));
-    let listed = large_report(40).for_older_hub();
-    assert!(listed.len() == 42 && listed.values().all(BTreeSet::is_empty));
-}

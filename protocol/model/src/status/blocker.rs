@@ -1,7 +1,7 @@
 //! A reason why an Application lacks a change, with the way in which the wait ends.
 //!
-//! Agents send blockers as JSON in their detailed reports, and the hub serves all of them as `status.blockers`. The
-//! conditions of waits are derived from them.
+//! Invariant: only blockers travel from a decision to the API. Agents send them in their detailed reports, the planner in its
+//! changes, and the hub serves all of them as `status.blockers`. The conditions of waits are derived from them.
 
 mod advice;
 mod guards;
@@ -14,11 +14,11 @@ use windlass_formats::time::Millis;
 
 pub use self::{
     advice::{BlockerOverride, Remedy, advise},
-    guards::{Guard, Guards, Stopped},
-    reason::Reason,
-    release::{RELEASE_RULES, ReleaseAction, ReleasePermit, may_release},
+    guards::{Guards, Stopped},
+    reason::{Guard, Reason},
+    release::{ReleaseAction, ReleasePermit, may_release},
 };
-use super::Condition;
+use super::{Condition, conditions};
 use crate::{ids::NamespacedName, manifest::ResourceKey, older_peers};
 
 /// The maximum number of resources that one blocker lists, which keeps its command short enough to paste.
@@ -57,6 +57,9 @@ pub struct Blocker {
     /// The way to end the wait by defeating its safeguard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub r#override: Option<BlockerOverride>,
+    /// Whether the agent does not start a due sync for this reason. The API shows it only as a condition.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stops_sync: bool,
     /// The length of the message's last clause, if the hub has yet to put the state of the rollout in `object` before it.
     #[serde(skip)]
     pub bytes_after_rollout_state: Option<usize>,
@@ -195,38 +198,69 @@ impl Blocker {
         Some(Condition { last_transition_time: self.since.clone(), ..condition })
     }
 
-    /// Returns a condition that carries this blocker. The replicated state can store only conditions.
+    /// Returns whether a due sync waits for this blocker's end, as opposed to being refused by a safeguard.
     #[must_use]
-    pub fn to_stored(&self, kind: &str) -> Condition {
-        Condition::new(kind, serde_json::to_string(self).unwrap_or_default())
+    pub fn delays_sync(&self) -> bool {
+        self.stops_sync && self.reason.condition() != Some(conditions::SYNC_ERROR)
     }
 
-    /// Returns the blocker that a condition carries or stands for, or `None` for a condition that blocks nothing.
-    #[must_use]
-    pub fn from_condition(condition: &Condition) -> Option<Self> {
-        let reason = Reason::of_condition(&condition.kind)?;
-        // The message of any other type can start with text from a repository.
-        let carried = matches!(reason, Reason::UnknownReceiver | Reason::BrokenReceiver)
-            .then(|| serde_json::from_str::<Self>(&condition.message).ok());
-        let blocker = carried.flatten().unwrap_or_else(|| Self::new(reason, condition.message.clone()));
-        Some(Self { since: condition.last_transition_time.clone(), ..blocker })
+    /// Returns the condition that shows a blocker from an agent's report. The hub adds the conditions of its own guards.
+    fn reported_condition(&self) -> Option<Condition> {
+        let kind = self.reason.condition();
+        if self.stops_sync {
+            let kind = if self.delays_sync() { conditions::SYNC_PENDING } else { conditions::SYNC_ERROR };
+            Some(Condition::new(kind, &self.message))
+        } else if self.resources.is_empty() || kind == Some(conditions::PRUNE_BLOCKED) {
+            Some(Condition::new(kind?, self.describe()))
+        } else {
+            None
+        }
     }
+
+    /// Returns the condition type under which the state stores a blocker of the planner.
+    #[must_use]
+    pub fn stored_type(&self) -> &'static str {
+        match self.reason {
+            // The source's error is Argo CD's condition. The hub computes a second one, which explains the effect.
+            Reason::UnverifiedSignature => conditions::COMPARISON_ERROR,
+            // A wait with an end delays every prune, and one without an end only those of data.
+            reason if reason.awaits_receiver() && self.until.is_some() => conditions::PRUNE_DELAYED,
+            Reason::EarlierStep => conditions::PRUNE_PENDING,
+            reason => reason.condition().unwrap_or(reason.as_str()),
+        }
+    }
+}
+
+/// Returns the conditions that show an agent's report, sorted.
+#[must_use]
+pub fn reported_conditions(blockers: &[Blocker], warnings: &[Condition]) -> Vec<Condition> {
+    let mut all =
+        Vec::from_iter(blockers.iter().filter_map(Blocker::reported_condition).chain(warnings.iter().cloned()));
+    all.sort();
+    all.dedup();
+    all
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{super::conditions, *};
+    use super::*;
 
     #[test]
-    fn a_stored_blocker_is_read_back_and_plain_text_is_its_message() {
-        let blog = NamespacedName::new("argocd", "blog");
-        let blocker = Blocker::of(Reason::EarlierStep).caused_by("Application", &blog).until(Some(Millis(1_000)));
-        assert_eq!(Blocker::from_condition(&blocker.to_stored(conditions::PRUNE_DELAYED)), Some(blocker.clone()));
-        let released = Condition::new(conditions::PRUNE_PENDING, "text");
-        assert_eq!(Blocker::from_condition(&released), Some(Blocker::new(Reason::UnknownReceiver, "text")));
-        let forged = Blocker::from_condition(&blocker.to_stored(conditions::COMPARISON_ERROR));
-        assert_eq!(forged.map(|it| it.reason), Some(Reason::ComparisonFailed));
-        assert_eq!(Blocker::from_condition(&Condition::new(conditions::SOURCE_WARNING, "text")), None);
+    fn a_reported_blocker_has_a_condition_unless_the_hub_adds_it() {
+        let kept = |reason| Blocker { resources: vec![ResourceKey::default()], ..Blocker::of(reason) };
+        let stopping = |blocker| Blocker { stops_sync: true, ..blocker };
+        for (blocker, expected) in [
+            (Blocker::of(Reason::ComparisonFailed), Some("ComparisonError")),
+            (Blocker::of(Reason::SyncRetrying), None),
+            (stopping(Blocker::of(Reason::Frozen)), Some("SyncPending")),
+            (kept(Reason::Frozen), None),
+            (stopping(kept(Reason::LargePrune)), Some("SyncError")),
+            (kept(Reason::LargePrune), None),
+            (kept(Reason::ForeignContents), Some("PruneBlocked")),
+        ] {
+            let found = reported_conditions(std::slice::from_ref(&blocker), &[]);
+            assert_eq!(found.first().map(|it| it.kind.as_str()), expected, "{blocker:?}");
+        }
     }
 
     #[test]

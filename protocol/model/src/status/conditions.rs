@@ -4,8 +4,6 @@
 pub const AGENT_PENDING: &str = "AgentPending";
 /// Windlass only: the hub is not sending changes to the agent, because it lacks a feature that the Application needs.
 pub const AGENT_UPGRADE_REQUIRED: &str = "AgentUpgradeRequired";
-/// Windlass only: the agent can sync the Application, but lacks a safeguard that newer agents have.
-pub const AGENT_VERSION_WARNING: &str = "AgentVersionWarning";
 /// Windlass only: resources were compared without the dry run that an exact result needs.
 pub const APPROXIMATE_COMPARISON: &str = "ApproximateComparison";
 /// The desired and live state cannot be compared, because the source cannot be read or rendered, or the cluster cannot
@@ -40,6 +38,8 @@ pub const PRUNE_DELAYED: &str = "PruneDelayed";
 pub const PRUNE_PENDING: &str = "PrunePending";
 /// Windlass only: the target revision was rolled back and will not be synced automatically.
 pub const QUARANTINED: &str = "Quarantined";
+/// Windlass only: the Application or its Cluster has the annotation `skip-reconcile`.
+pub const RECONCILE_SKIPPED: &str = "ReconcileSkipped";
 /// Windlass only: a Windlass upgrade changed the rendered manifests, and the change waits for a manual sync or a
 /// commit.
 pub const RENDERING_CHANGED: &str = "RenderingChanged";

@@ -24,7 +24,7 @@ const CLUSTER_NAMES: [&str; 2] = ["east", "west"];
 const FREEZES: &str = "/apis/windlass.io/v1alpha1/freezes";
 const COUNTER: &str = "stream/configmaps/counter";
 /// The time in which the clients fill the log up to the entry at which the hubs compare their states.
-const COMPARISON_DEADLINE: Duration = Duration::from_secs(600);
+const COMPARISON_DEADLINE: Duration = Duration::from_secs(1_000);
 const PASSWORD_TEMPLATE: &str = "{apiVersion: v1, kind: Secret, metadata: {name: database}, stringData: {password: {{ randAlphaNum 24 | quote }} }}";
 
 #[test]

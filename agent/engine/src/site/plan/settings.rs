@@ -62,12 +62,8 @@ pub(super) fn policy_changes(old: &Assignment, new: &Assignment) -> Vec<String> 
 /// Returns the changes of one Application's rules. `old` is `None` for a new Application.
 pub(super) fn application_changes(old: Option<&ApplicationRules>, new: &ApplicationRules) -> Vec<String> {
     let was_paused = old.is_some_and(|old| old.skip_reconcile);
-    let postpones_prunes = |rules: &ApplicationRules| {
-        rules.has_render_failure
-            || rules.has_pending_prune
-            || rules.has_delayed_prune
-            || !rules.unknown_sibling.is_empty()
-    };
+    let postpones_prunes =
+        |rules: &ApplicationRules| rules.has_render_failure || rules.has_pending_prune || rules.has_delayed_prune;
     let windows = |rules: &ApplicationRules| rules.windows.as_ref().map(|schedule| schedule.definitions.clone());
     let changes = [
         (new.skip_reconcile, "paused, so nothing is applied"),
@@ -105,7 +101,7 @@ mod tests {
         assert!(application_changes(Some(&running), &running).is_empty());
         let held = ApplicationRules { is_in_undelete_period: true, ..ApplicationRules::default() };
         assert_eq!(application_changes(Some(&running), &held), ["its deletion waits at the hub, so nothing is synced"]);
-        let waiting = ApplicationRules { unknown_sibling: "argocd/b".to_owned(), ..ApplicationRules::default() };
+        let waiting = ApplicationRules { has_pending_prune: true, ..ApplicationRules::default() };
         assert_eq!(application_changes(Some(&waiting), &running), ["postponed prunes may now run"]);
     }
 }

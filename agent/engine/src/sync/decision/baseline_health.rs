@@ -80,7 +80,13 @@ pub(crate) fn release_health(
         return health_without_exempt_resources(view, record, worst_of_release);
     };
     let health = HealthStatus::Degraded;
-    Some(ReleaseHealth { health, worst_health: health, new_health: health, message: restart.to_owned() })
+    Some(ReleaseHealth {
+        health,
+        worst_health: health,
+        new_health: health,
+        message: restart.to_owned(),
+        is_unconfirmed: false,
+    })
 }
 
 /// Returns the health without the resources that were already unhealthy before the rollout, or that their manifests
@@ -114,7 +120,7 @@ fn health_without_exempt_resources(
     let (new_health, health) = (status(&new), status(&new).max(status(&touched)));
     let message = new.or(touched).map(|(key, it)| unhealthy_message(key, it.status, &it.message)).unwrap_or_default();
     let worst_health = worst_of_release.map_or(health, |worst| worst.max(health));
-    Some(ReleaseHealth { health, worst_health, new_health, message })
+    Some(ReleaseHealth { health, worst_health, new_health, message, is_unconfirmed: false })
 }
 
 /// Returns whether a wave ignores this resource's health during a rollout, because it was already unhealthy, its

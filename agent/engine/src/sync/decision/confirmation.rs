@@ -264,12 +264,17 @@ pub(crate) fn adjust_status(record: &Record, status: &mut StatusView) {
     };
     if confirmation.has_changes && health == HealthStatus::Healthy {
         let health = HealthStatus::Progressing;
-        let message = match (rollback, &status.operation) {
-            (Some(_), Some(operation)) => operation.message.clone(),
-            _ => CONNECTION_AWAITED.to_owned(),
+        let (message, is_unconfirmed) = match (rollback, &status.operation) {
+            (Some(_), Some(operation)) => (operation.message.clone(), false),
+            _ => (CONNECTION_AWAITED.to_owned(), true),
         };
-        status.release =
-            Some(ReleaseHealth { health, worst_health: worst_health.max(health), new_health: health, message });
+        status.release = Some(ReleaseHealth {
+            health,
+            worst_health: worst_health.max(health),
+            new_health: health,
+            message,
+            is_unconfirmed,
+        });
     }
 }
 

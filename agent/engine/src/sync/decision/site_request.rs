@@ -6,8 +6,8 @@
 use windlass_formats::time::Millis;
 use windlass_model::{
     manifest::ResourceKey,
-    older_peers::OperationWait,
     resource::APPROVE_PRUNE_OPTION,
+    status::OperationReason,
     status::blocker::{Guard, ReleasePermit},
 };
 use windlass_protocol::message::{Operation as RequestedOperation, OperationReport};
@@ -118,7 +118,7 @@ pub(crate) fn admit(
     }
     let Some(sync) = operation(request) else {
         let permit = request_permit(view, record, Intent::SiteConfirmation, now)?;
-        let waits = reported.and_then(OperationReport::awaited) == Some(OperationWait::PruneConfirmation);
+        let waits = reported.map(OperationReport::reason) == Some(OperationReason::PruneConfirmation);
         let (Some(running), true) = (&record.running, waits) else { return Err(SiteRefusal::NothingToConfirm) };
         let is_released = inputs.assignment.released.as_ref().is_some_and(|it| it.digest == running.bundle.digest);
         return if is_released { Ok(permit) } else { Err(SiteRefusal::OutdatedSync) };

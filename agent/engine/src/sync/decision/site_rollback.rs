@@ -11,8 +11,10 @@ use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{Digest, Epoch, Generation, Ordinal},
-    older_peers::OperationWait,
-    status::{Condition, HealthStatus, OperationPhase, UNDONE_WITHOUT_HUB, conditions},
+    status::{
+        HealthStatus, OperationPhase, OperationReason, UNDONE_WITHOUT_HUB,
+        blocker::{Blocker, Reason},
+    },
 };
 use windlass_protocol::{
     checks::CheckResult,
@@ -259,8 +261,7 @@ impl SiteRollbacks {
         let (released, before) = (site.current.bundle.digest, site.trial);
         let rules = SiteRules { rolls_back: rules.rolls_back && before != ReleaseTrial::Kept, ..rules };
         let operation = progress.operation.filter(|operation| operation.bundle == released);
-        let awaits_user =
-            operation.as_ref().and_then(OperationReport::awaited) == Some(OperationWait::PruneConfirmation);
+        let awaits_user = operation.as_ref().map(OperationReport::reason) == Some(OperationReason::PruneConfirmation);
         let is_waiting =
             progress.blocked_reason.is_some() && placement::reported_applied(view.inputs, record) != Some(released);
         let is_observable =
@@ -337,7 +338,10 @@ impl SiteRollbacks {
         let site = record.site.as_ref()?;
         let rollback = site.rollback.as_ref()?;
         let requested = self.replaced.as_ref()?.operation.as_ref().map(|operation| operation.id);
-        let prefix = if site.confirmation.is_some() { UNDONE_WITHOUT_HUB } else { "rolled back at the site: " };
+        let (prefix, code) = match site.confirmation {
+            Some(_) => (UNDONE_WITHOUT_HUB, OperationReason::UndoneWithoutHub),
+            None => ("rolled back at the site: ", OperationReason::Other),
+        };
         Some(OperationReport {
             id: requested.filter(|id| *id <= rollback.operation),
             bundle: site.current.bundle.digest,
@@ -346,6 +350,7 @@ impl SiteRollbacks {
             started_at: rollback.at,
             finished_at: Some(rollback.at),
             retries: 0,
+            code: Some(code),
         })
     }
 }
@@ -454,11 +459,11 @@ pub(crate) fn describe(inputs: &Inputs, record: &Record, progress: SyncProgress)
     })
 }
 
-/// Returns the condition of an Application that is rolled back at the site.
-pub(crate) fn condition(inputs: &Inputs, record: &Record, progress: SyncProgress) -> Option<Condition> {
+/// Returns the blocker of an Application that is rolled back at the site.
+pub(crate) fn blocker(inputs: &Inputs, record: &Record, progress: SyncProgress) -> Option<Blocker> {
     let site = record.site.as_ref()?;
     let (rollback, previous) = site.rollback.as_ref().zip(site.previous.as_ref())?;
-    // The condition describes the cluster, so it does not wait for the disk.
+    // The blocker describes the cluster, so it does not wait for the disk.
     let state = match rollback_progress(inputs, record, SyncProgress { is_saved: true, ..progress }, rollback) {
         SiteRollbackProgress::Applied => String::new(),
         SiteRollbackProgress::Pending(_) => "; the rollback is not applied yet".to_owned(),
@@ -473,7 +478,7 @@ pub(crate) fn condition(inputs: &Inputs, record: &Record, progress: SyncProgress
         format!("revision {from} was rolled back to {to}")
     };
     let message = format!("{change} at the site ({}){state}", rollback.reason);
-    Some(Condition::new(conditions::ROLLED_BACK_AT_SITE, message))
+    Some(Blocker::new(Reason::RolledBackAtSite, message))
 }
 
 fn rollback_progress(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use windlass_formats::{backoff::Backoff, time::Millis};
-use windlass_model::{ids::Digest, manifest::ResourceKey};
+use windlass_model::{ids::Digest, manifest::ResourceKey, status::OperationReason};
 
 use crate::{
     action::{Action, ActionId, Failure, FailureReason, Outcome, Work},
@@ -70,6 +70,8 @@ struct Unavailable {
     failures: u32,
     until: Millis,
     message: String,
+    /// Whether the last request did not reach the API server.
+    is_unsent: bool,
 }
 
 impl Schedule {
@@ -115,8 +117,10 @@ impl Schedule {
         now: Millis,
     ) -> Option<Purpose> {
         let purpose = self.in_flight.remove(&action)?;
-        if let Outcome::Failed(Failure { reason: FailureReason::Unavailable, message, pause, .. }) = outcome {
+        if let Outcome::Failed(Failure { reason: FailureReason::Unavailable, message, pause, is_unsent, .. }) = outcome
+        {
             self.note_unavailable(settings, message, *pause, now);
+            self.unavailable.is_unsent = *is_unsent;
         } else if purpose != Purpose::Persist {
             self.unavailable = Unavailable::default();
         }
@@ -159,11 +163,12 @@ impl Schedule {
         self.unavailable.failures == 0
     }
 
-    /// Returns the message for an operation that waits for the API server.
-    pub(crate) fn unavailable_message(&self, polled_at: Millis) -> Option<String> {
+    /// Returns the message for an operation that waits for the API server, and its code.
+    pub(crate) fn unavailable_message(&self, polled_at: Millis) -> Option<(String, OperationReason)> {
+        let code = if self.unavailable.is_unsent { OperationReason::ApiServer } else { OperationReason::Other };
         // After the backoff has expired, the operation is waiting only if a request is in flight.
         let is_waiting = polled_at < self.unavailable.until || !self.in_flight.is_empty();
         (is_waiting && !self.unavailable.message.is_empty())
-            .then(|| format!("waiting for the API server: {}", self.unavailable.message))
+            .then(|| (format!("waiting for the API server: {}", self.unavailable.message), code))
     }
 }

@@ -40,7 +40,7 @@ use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{Digest, OperationId},
     manifest::ResourceKey,
-    status::{HOOK_STUCK, OperationPhase},
+    status::{HOOK_STUCK, OperationPhase, OperationReason},
 };
 use windlass_protocol::message::{BundleRef, OperationReport, SyncResultResource};
 
@@ -116,7 +116,7 @@ struct Operation {
     verdict: Option<(OperationPhase, String)>,
     /// The operation that is waiting to replace this one.
     successor: Option<Successor>,
-    message: String,
+    progress: Progress,
     /// Whether the last step found that the awaited hooks cannot start.
     is_stuck: bool,
     /// Whether this is a retry or follows a restart. Resources that are in sync are then not written again.
@@ -127,6 +127,20 @@ struct Operation {
     is_outdated: bool,
     /// The number of times that the tasks were rebuilt.
     rebuilds: u32,
+}
+
+/// The message of a running operation, with its code.
+#[derive(Debug, Default)]
+struct Progress {
+    message: String,
+    code: OperationReason,
+}
+
+impl Progress {
+    /// Returns a message that affects no decision.
+    fn plain(message: impl Into<String>) -> Self {
+        Self { message: message.into(), code: OperationReason::Other }
+    }
 }
 
 /// The progress of the dry run that precedes an operation's first change.
@@ -254,7 +268,14 @@ impl Operations {
     /// Returns the running operation's message.
     pub(crate) fn progress(&self) -> String {
         let Some(operation) = &self.current else { return String::new() };
-        format!("{}{}", operation.message, if operation.is_stuck { HOOK_STUCK } else { "" })
+        format!("{}{}", operation.progress.message, if operation.is_stuck { HOOK_STUCK } else { "" })
+    }
+
+    fn progress_code(&self) -> OperationReason {
+        match self.current.as_ref().map(|operation| operation.progress.code).unwrap_or_default() {
+            OperationReason::Hook if self.is_stuck() => OperationReason::StuckHook,
+            code => code,
+        }
     }
 
     /// Returns whether the running operation waits for hooks that cannot start.
@@ -274,15 +295,18 @@ impl Operations {
         // Only a user's request is reported as Terminating. Hubs treat that phase as a request, and would terminate the
         // next operation too.
         let is_terminated = running.stop == Some(StopReason::Terminated) && !running.is_overdue;
-        let wait = record.disk_wait().or_else(|| schedule.unavailable_message(inputs.polled_at));
+        let disk_wait = record.disk_wait().map(|message| (message, OperationReason::Other));
+        let wait = disk_wait.or_else(|| schedule.unavailable_message(inputs.polled_at));
+        let (message, code) = wait.unwrap_or_else(|| (self.progress(), self.progress_code()));
         Some(OperationReport {
             id: requested_id(&running.cause),
             bundle: running.bundle.digest,
             phase: if is_terminated { OperationPhase::Terminating } else { OperationPhase::Running },
-            message: wait.unwrap_or_else(|| self.progress()),
+            message,
             started_at: running.started_at,
             finished_at: None,
             retries: running.retries,
+            code: Some(code),
         })
     }
 

@@ -62,10 +62,9 @@ pub(super) fn unapplied_manifest(remark: &Remark) -> Option<Box<str>> {
     }
 }
 
-/// Returns the conditions that follow from the remarks about the resources of the Application with this name.
-pub(super) fn conditions(comparison: &Comparison, name: &str) -> impl Iterator<Item = Condition> {
-    let remarks = comparison.remarks().iter();
-    let mut edited = remarks.clone().filter(|(_, remark)| matches!(remark, Remark::Unapplied(..)));
+/// Returns the blocker of the resources that lack edits from Git, for the Application with this name.
+pub(super) fn unapplied_edits(comparison: &Comparison, name: &str) -> Option<Blocker> {
+    let mut edited = comparison.remarks().iter().filter(|(_, remark)| matches!(remark, Remark::Unapplied(..)));
     let named: Vec<String> = edited.by_ref().take(NAMED_MAX).map(|(key, _)| key.to_string()).collect();
     let more =
         Some(edited.count()).filter(|more| *more > 0).map(|more| format!(" and {more} more")).unwrap_or_default();
@@ -76,7 +75,12 @@ pub(super) fn conditions(comparison: &Comparison, name: &str) -> impl Iterator<I
             named.join(", ")
         )
     });
-    let doubts = remarks.filter_map(|(key, remark)| match remark {
+    Some(Blocker::new(Reason::UnappliedEdits, unapplied?))
+}
+
+/// Returns the warning that some resources were compared without a dry run.
+pub(super) fn approximation(comparison: &Comparison) -> Option<Condition> {
+    let doubts = comparison.remarks().iter().filter_map(|(key, remark)| match remark {
         Remark::Approximate(doubt) => Some((key, doubt)),
         Remark::Unapplied(..) | Remark::Accepted(..) => None,
     });
@@ -92,6 +96,5 @@ pub(super) fn conditions(comparison: &Comparison, name: &str) -> impl Iterator<I
                 format!("the comparison is approximate, because the dry run of {key} failed: {error}")
             }
         });
-    let found = [(conditions::UNAPPLIED_EDITS, unapplied), (conditions::APPROXIMATE_COMPARISON, approximate)];
-    found.into_iter().filter_map(|(kind, message)| Some(Condition::new(kind, message?)))
+    Some(Condition::new(conditions::APPROXIMATE_COMPARISON, approximate?))
 }

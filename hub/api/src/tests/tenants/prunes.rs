@@ -28,7 +28,9 @@ async fn a_blocker_names_only_the_objects_that_the_caller_may_read() {
 
     let hub = Hub::shared(OWNER).await;
     let blocker = Blocker::new(Reason::UnknownReceiver, "waits for Application bank/web, which fails");
-    let stored = blocker.caused_by("Application", &NamespacedName::new("bank", "web")).to_stored("PrunePending");
+    let blocker = blocker.caused_by("Application", &NamespacedName::new("bank", "web"));
+    // The API accepts only the form in which Windlass 0.4.0 stored a blocker.
+    let stored = json!({"type": "PrunePending", "message": json!(blocker).to_string()});
     let patch = json!({"status": {"conditions": [stored]}});
     assert_eq!(hub.merge(&format!("{SHOP}/status"), &patch).await.code, 200);
     let hidden = hub.allows("GET", SHOP, &Value::Null).await["status"].take();

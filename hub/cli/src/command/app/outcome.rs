@@ -265,36 +265,30 @@ const MESSAGE_CHARS_MAX: usize = 400;
 fn pending_prune_message(app: &Value, again: &str) -> Option<String> {
     let reasons = skipped_prunes(app).map(|(_, reason)| reason);
     let reasons: Vec<PruneSkipReason> = reasons.filter(|reason| *reason != PruneSkipReason::Protected).collect();
-    let count = reasons.len();
+    let (count, name) = (reasons.len(), view::qualified(app));
     // Large deletions need --approve-prune, and no flag helps while the desired manifests are incomplete.
     let what = match () {
         () if reasons.is_empty() => return None,
         () if reasons.contains(&PruneSkipReason::NeedsApproval) => {
-            let name = view::qualified(app);
             format!(
                 "require an approval: `windlass app explain {name}` prints the command. Unless they contain data, you \
                  can {again} --approve-prune"
             )
         }
         () if reasons.contains(&PruneSkipReason::IncompleteBundle) => {
-            let name = view::qualified(app);
             format!(
                 "were not pruned because a manifest in Git is invalid: run `windlass app get {name}` to see the \
                  error"
             )
         }
         () if reasons.contains(&PruneSkipReason::MayHaveMoved) => {
-            let name = view::qualified(app);
             format!(
                 "were not pruned because they may have moved to another Application: run `windlass app get {name}` \
                  to see the cause and the next step"
             )
         }
         () if reasons.contains(&PruneSkipReason::Blocked) => {
-            format!(
-                "were not pruned: run `windlass app get {}`, and see the condition PruneBlocked",
-                view::qualified(app)
-            )
+            format!("were not pruned: run `windlass app get {name}`, and see the condition PruneBlocked")
         }
         () if reasons.contains(&PruneSkipReason::Frozen) => {
             format!("were not pruned because the Application was frozen during the sync: {again} --prune")
@@ -303,7 +297,6 @@ fn pending_prune_message(app: &Value, again: &str) -> Option<String> {
             "were not pruned: remove them from Git, then sync the whole Application with --prune".to_owned()
         }
         () if reasons.iter().all(|reason| *reason == PruneSkipReason::Postponed) => {
-            let name = view::qualified(app);
             format!("are not pruned yet: run `windlass app get {name}` to see why their deletion waits")
         }
         () => format!("require pruning: {again} --prune"),
@@ -410,11 +403,10 @@ mod tests {
             .unwrap_err();
         assert!(error.to_string().contains("a later operation"), "{error}");
         assert!(check_results(std::iter::once(&app), &BTreeMap::new(), None).is_ok());
-        let message = "ignored (pruning 28 of 30 objects at once needs --approve-prune)";
         json::set(
             &mut app,
             &["status", "operationState", "syncResult", "resources"],
-            json!([{"status": "PruneSkipped", "message": message}]),
+            json!([{"status": "PruneSkipped", "skipReason": "NeedsApproval"}]),
         );
         let error = check_results(std::iter::once(&app), &BTreeMap::new(), Some("sync again with")).unwrap_err();
         assert!(error.to_string().ends_with("sync again with --approve-prune"), "{error}");
@@ -433,17 +425,17 @@ mod tests {
 
     #[test]
     fn resources_protected_from_pruning_do_not_fail_the_sync() {
-        let skipped = |name: &str, message: &str| json!({"kind": "ConfigMap", "name": name, "status": "PruneSkipped", "message": message});
+        let skipped = |name: &str, reason: &str| json!({"kind": "ConfigMap", "name": name, "status": "PruneSkipped", "skipReason": reason});
         let app = |results: Value| {
             json!({"metadata": {"namespace": "argocd", "name": "a"}, "status": {"sync": {"status": "OutOfSync"},
                 "operationState": {"phase": "Succeeded", "syncResult": {"resources": results}}}})
         };
         let end = |app: &Value| check_results(std::iter::once(app), &BTreeMap::new(), Some("sync again with"));
-        let only_kept = app(json!([skipped("old", "ignored (no prune)")]));
+        let only_kept = app(json!([skipped("old", "Protected")]));
         assert!(end(&only_kept).is_ok());
         let said = protected_resources_notice(&only_kept).unwrap();
         assert!(said.starts_with("argocd/a: no longer in Git, but kept: ConfigMap old (Prune=false"), "{said}");
-        let both = app(json!([skipped("old", "ignored (no prune)"), skipped("b", "ignored (requires pruning)")]));
+        let both = app(json!([skipped("old", "Protected"), skipped("b", "NotRequested")]));
         assert_eq!(
             end(&both).unwrap_err().to_string(),
             "argocd/a: 1 resources require pruning: sync again with --prune"

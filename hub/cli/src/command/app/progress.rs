@@ -21,8 +21,7 @@ use crate::{
 };
 
 /// The condition types that never keep an Application from a state. Any other type may, also one from a newer hub.
-const HARMLESS_CONDITIONS: [&str; 8] = [
-    conditions::AGENT_VERSION_WARNING,
+const HARMLESS_CONDITIONS: [&str; 7] = [
     conditions::APPROXIMATE_COMPARISON,
     conditions::EXCLUDED_RESOURCE_WARNING,
     conditions::ORPHANED_RESOURCE_WARNING,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Error, Result};
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_model::{application_status::ApplicationStatus, older_peers::OperationWait};
+use windlass_model::{application_status::ApplicationStatus, status::OperationReason};
 
 use super::{app_path, can_replace_operation, is_deleting, is_operating, key};
 use crate::{
@@ -50,8 +50,8 @@ pub(super) fn check_can_start(apps: &[Value], is_dry_run: bool) -> Result<(), St
     };
     let awaits_hook = |app: &&Value| {
         matches!(
-            ApplicationStatus::of(app).operation_state().awaited(),
-            Some(OperationWait::Hook | OperationWait::StuckHook)
+            ApplicationStatus::of(app).operation_state().reason(),
+            OperationReason::Hook | OperationReason::StuckHook
         )
     };
     let hint = if busy.iter().any(awaits_hook) { HOOK_HINT } else { "" };

@@ -11,7 +11,7 @@ use clap::Args;
 use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_hub_core::status::RECONCILE_SKIPPED;
+use windlass_model::status::conditions::RECONCILE_SKIPPED;
 use windlass_model::{
     application::is_skipped,
     application_status::{ApplicationStatus, ConditionView, HealthView},

@@ -12,10 +12,11 @@ use windlass_protocol::message::{BundleRef, Operation};
 
 use crate::{
     apply::{Transaction, holds::REFUSED_BY_HOLD, not_found},
-    command::Rejection,
+    command::{BundleNotes, Rejection},
     effect::Effect,
     feature::Feature,
     state::{AssignmentRecord, ObjectKey},
+    status::version8,
     status::{
         agent_features, cluster_values,
         operation::{self, OperationStart},
@@ -105,20 +106,21 @@ impl Transaction {
         Ok(())
     }
 
-    /// Does the same as [`Self::operate`], and records the agent features and cluster values of the operation's bundle.
+    /// Does the same as [`Self::operate`], and records the notes about the operation's bundle.
     pub(in crate::apply) fn operate_with_notes(
         &mut self,
         application: &NamespacedName,
         uid: &str,
-        operation: &Operation,
+        (operation, notes): (&Operation, &BundleNotes),
         subject: &str,
     ) -> Result<(), Rejection> {
         if !self.state.has(Feature::NeededAgentFeatures) {
             return self.operate(application, uid, operation, subject);
         }
         let mut operation = operation.clone();
-        let (features, values) = (agent_features::take(&mut operation), cluster_values::take(&mut operation));
-        let requirement = verified_bundles::take(&mut operation);
+        let (features, carried) = version8::take_notes(&mut operation);
+        let values = notes.cluster_values.as_ref().or(carried.cluster_values.as_ref());
+        let requirement = notes.requirement.or(carried.requirement);
         self.operate(application, uid, &operation, subject)?;
         let has_notes = features.is_some() || values.is_some() || requirement.is_some();
         let record = self.state.assignment(application).filter(|_| has_notes).cloned();
@@ -128,10 +130,10 @@ impl Transaction {
                     agent_features::record(status, bundle.digest, &names, Some(&*record));
                 }
                 if let Some(requirement) = requirement {
-                    verified_bundles::record_request(status, &requirement, bundle.digest);
+                    verified_bundles::record_request(status, requirement, bundle.digest);
                 }
                 if let Some(values) = values {
-                    cluster_values::record(status, bundle.digest, &record.cluster, &values);
+                    cluster_values::record(status, bundle.digest, &record.cluster, values);
                 }
             });
         }

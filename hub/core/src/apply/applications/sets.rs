@@ -20,7 +20,7 @@ use windlass_model::{
 
 use crate::{
     apply::{Transaction, not_found, objects::json_of, within_limit},
-    command::{ENVELOPE_OBJECTS_MAX, Part, Rejection, TargetChange, Undeletion, Withdrawal, Write},
+    command::{BundleNotes, ENVELOPE_OBJECTS_MAX, Part, Rejection, TargetChange, Undeletion, Withdrawal, Write},
     deletion_safeguard::{self, SafeguardSettings},
     feature::Feature,
     legacy::MemberEvent,
@@ -261,6 +261,8 @@ impl Transaction {
             conditions: Vec::new(),
             source_type: json::text(&status, &["sourceType"]).to_owned(),
             images: serde_json::from_value(images).unwrap_or_default(),
+            blockers: Vec::new(),
+            notes: BundleNotes::default(),
         }))
     }
 

@@ -268,7 +268,7 @@ impl Transaction {
         let versions = state.recorded_versions(application, uid).into_iter().filter(|it| it.sources().is_none());
         let tried = state.tried(application).filter(|it| it.uid == uid && it.outcome == TriedOutcome::Same);
         let followed = record.target.as_ref().zip(tried);
-        let followed = followed.map(|(target, it)| BundleRef::new(target.digest, it.revision.clone()));
+        let followed = followed.map(|(target, it)| BundleRef { revision: it.revision.clone(), ..target.clone() });
         let own = record.bundles().chain(replaced.into_iter().flat_map(|known| &known.bundles));
         own.chain(versions.map(|version| &version.bundle)).cloned().chain(followed).collect()
     }

@@ -20,7 +20,7 @@ use crate::{
 
 /// The content of the next Rollout that an owner could start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Startable {
+pub(crate) struct Startable {
     /// The Applications that the new Rollout would include.
     pub applications: Vec<NamespacedName>,
     /// The running Rollouts that the new one would supersede.

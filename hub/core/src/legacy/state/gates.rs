@@ -70,7 +70,7 @@ pub struct Stall {
 /// The maximum number of failure messages that a Rollout stores.
 const FAILED_MAX: usize = 200;
 /// The maximum number of user decisions that a Rollout stores.
-pub const DECISIONS_MAX: usize = 20;
+pub(crate) const DECISIONS_MAX: usize = 20;
 
 /// A decision that a user made about a Rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -28,7 +28,7 @@ const SEARCHED_MEMBERS_MAX: usize = 100;
 
 /// A new Application that can get an already verified commit while the newest commit is in progress or blocked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NewApplication {
+pub(crate) struct NewApplication {
     pub application: NamespacedName,
     /// The last commit that the other Applications were rolled out to successfully.
     pub revision: String,

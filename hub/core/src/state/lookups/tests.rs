@@ -13,7 +13,7 @@ const NAMES: [&str; 7] = ["a/b", "a/b/", "a/bc", "é", "say \"a/b\"", "a\\b", "a
 /// The fields that the lookups read, each with a value that sets a flag.
 fn fields() -> Vec<(Vec<&'static str>, Value)> {
     let mut facts = json!({});
-    AgentFeature::record_missing(&[AgentFeature::Sops], &mut facts);
+    facts[MISSING_FEATURES_FACT] = json!(["sops"]);
     let mut fields = vec![
         (vec!["metadata", "ownerReferences"], json!([{"kind": "Other", "controller": true}])),
         (vec!["metadata", "ownerReferences"], json!([7, {"kind": "ApplicationSet", "controller": "true"}])),
@@ -88,7 +88,7 @@ fn assert_lookups(record: &ObjectRecord) {
     let object = &record.value();
     NAMES.iter().for_each(|name| assert_named_lookups(record, object, name));
     assert_eq!(record.has_operation(), object["operation"].is_object());
-    assert_eq!(record.lacks_agent_feature(AgentFeature::Sops), AgentFeature::Sops.is_missing_in(object));
+    assert_eq!(record.lacks_agent_feature(AgentFeature::SOPS), AgentFeature::SOPS.is_missing_in(object));
 
     let has = |name: &str| object["spec"].get(name).is_some();
     let spec = SpecFlags {
@@ -128,7 +128,7 @@ fn assert_lookups(record: &ObjectRecord) {
 fn an_older_site_lacks_features_that_it_does_not_list() {
     let site = json!({"spec": {"airGapped": true}, "status": {"facts": {"agentVersion": "1"}}});
     let record = ObjectRecord::unstored(&site);
-    assert!(!record.lacks_agent_feature(AgentFeature::Sops));
+    assert!(!record.lacks_agent_feature(AgentFeature::SOPS));
     assert!(AgentFeature::OF_VERIFIED_RELEASES.into_iter().all(|feature| record.lacks_agent_feature(feature)));
 }
 

@@ -33,7 +33,7 @@ impl UnknownReceivers {
     /// Returns the receivers that a status report can change. The agent needs new rules when the result changes.
     #[must_use]
     pub fn assigned(state: &State, cluster: &str) -> Self {
-        if state.endings_of(cluster).next().is_none() {
+        if state.cluster(cluster).is_none_or(|record| record.tombstones.is_empty()) {
             return Self::default();
         }
         Self::collect(state, cluster, &BTreeMap::new())
@@ -91,20 +91,16 @@ fn kept_until_reported(assignment: &AssignmentRecord) -> Option<KeptResources> {
 
 /// Returns the waits for the rules of a cluster, or `None` if it deletes no resources.
 pub(super) fn of_cluster(state: &State, cluster: &str, incoming: &BTreeMap<String, String>) -> Option<DeletionWaits> {
+    let tombstones = &state.cluster(cluster).filter(|record| !record.tombstones.is_empty())?.tombstones;
+    // An Application that has moved to another cluster has a tombstone too.
     let mut deleted = Vec::new();
-    for tombstone in state.cluster(cluster)?.tombstones.values() {
-        let name = &tombstone.application;
-        if let Some(record) = state.object(&ObjectKey::application(name))
-            && record.deleting
-        {
+    for name in tombstones.values().map(|tombstone| &tombstone.application) {
+        if let Some(record) = state.object(&ObjectKey::application(name)) {
             deleted.push((name, &**record));
         }
     }
-    if deleted.is_empty() {
-        return None;
-    }
     let mut waits = decide(state, cluster, &UnknownReceivers::collect(state, cluster, incoming).0, &deleted);
-    let renamed = deleted.iter().filter(|deleted| successor(state, cluster, **deleted).is_some());
+    let renamed = deleted.iter().filter(|deleted| deleted.1.deleting && successor(state, cluster, **deleted).is_some());
     waits.siblings.extend(renamed.map(|(_, record)| record.uid.clone()));
     Some(waits)
 }

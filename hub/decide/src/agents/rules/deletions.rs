@@ -61,7 +61,7 @@ fn project_and_destination(
 /// agent has not reported on yet.
 ///
 /// Applications that fail to render are included, so that a rename in a broken commit does not delete resources.
-pub(super) fn incoming_applications(state: &State, cluster: &str) -> BTreeMap<String, String> {
+pub(crate) fn incoming_applications(state: &State, cluster: &str) -> BTreeMap<String, String> {
     if state.cluster(cluster).is_none_or(|record| record.tombstones.is_empty()) {
         return BTreeMap::new();
     }
@@ -96,21 +96,20 @@ pub(super) fn incoming_among(state: &State, cluster: &str, unassigned_max: usize
     coming.into_iter().take(INCOMING_MAX).map(|(_, name, namespace)| (name, namespace)).collect()
 }
 
-/// Returns the project of each incoming Application that may not deploy every cluster-scoped kind, and adds its
-/// permissions to `projects`. The agent then keeps for it only what it could adopt.
+/// Adds to `projects` the permissions of each incoming Application that may not deploy every cluster-scoped kind. The
+/// agent then keeps for it only what it could adopt.
 pub(super) fn confine(
     state: &State,
     cluster: &str,
     incoming: &BTreeMap<String, String>,
     projects: &mut BTreeMap<String, Permitted>,
-) -> BTreeMap<String, String> {
+) {
     // The upgrade by itself must not start a deletion that an earlier Windlass version had postponed.
     let oldest = state.cluster(cluster).and_then(|record| record.tombstones.keys().min().copied());
     if oldest.is_none_or(|ended_at| !state.follows_upgrade(cluster, ended_at)) {
-        return BTreeMap::new();
+        return;
     }
     let mut read: BTreeMap<&str, Option<(String, Permitted)>> = BTreeMap::new();
-    let mut confined = BTreeMap::new();
     for key in incoming.keys() {
         let name = key.split_once('/').map(|(namespace, name)| NamespacedName::new(namespace, name));
         let Some(record) = name.and_then(|name| state.object(&ObjectKey::application(&name))) else { continue };
@@ -118,8 +117,6 @@ pub(super) fn confine(
         if let Some((project, permitted)) = known.as_ref().filter(|(_, it)| !it.permits_kind("*", "*", Scope::Cluster))
         {
             projects.entry(project.clone()).or_insert_with(|| permitted.clone());
-            confined.insert(key.clone(), project.clone());
         }
     }
-    confined
 }

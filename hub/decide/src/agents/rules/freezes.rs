@@ -22,7 +22,7 @@ pub(super) fn of_application(state: &State, cluster: &str, name: &NamespacedName
         operation.0 = if is_permitted { 0 } else { u64::MAX };
     }
     let permits_deletion = frozen.has_permitted_deletion;
-    Some(FreezeRules { ordinal, operation, permits_deletion, stops_older_agents: false })
+    Some(FreezeRules { ordinal, operation, permits_deletion })
 }
 
 /// Adds the rules of a cluster's frozen Applications.
@@ -36,7 +36,6 @@ pub(super) fn add(state: &State, cluster: &str, rules: &mut BTreeMap<String, App
             continue;
         };
         rule.freeze = of_application(state, cluster, name);
-        super::older_agents::enforce_freeze(state, cluster, name, rule);
     }
 }
 

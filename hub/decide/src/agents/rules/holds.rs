@@ -6,12 +6,11 @@ use windlass_hub_core::State;
 use windlass_model::ids::NamespacedName;
 use windlass_protocol::rules::{ApplicationRules, HoldRules};
 
-/// Returns the Applications for which a cluster's rules apply, or `None` if they apply to all that its agent has. The
-/// others are paused in `rules`, for agents that cannot keep their own.
-pub(super) fn restrict(
+/// Returns the Applications for which a cluster's rules apply, or `None` if they apply to all that its agent has.
+pub(super) fn of_cluster(
     state: &State,
     cluster: &str,
-    rules: &mut BTreeMap<String, ApplicationRules>,
+    rules: &BTreeMap<String, ApplicationRules>,
 ) -> Option<HoldRules> {
     let history = state.cluster_history(cluster).filter(|history| history.was_held)?;
     let record = state.cluster(cluster)?;
@@ -28,12 +27,9 @@ pub(super) fn restrict(
             continue;
         }
         is_needed = true;
-        let own = rules.entry(name.to_string()).or_default();
-        if own.is_paused() {
+        if rules.get(&name.to_string()).is_some_and(|own| own.skip_reconcile) {
             hold.paused.insert(uid.clone());
         }
-        own.uid.clone_from(uid);
-        own.pause();
     }
     is_needed.then(|| HoldRules { removed_groups: super::sops::removed_groups(state, cluster), ..hold })
 }

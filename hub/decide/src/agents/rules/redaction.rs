@@ -7,7 +7,11 @@ use serde_json::Value;
 use windlass_model::{
     application_status::{ApplicationStatus, ApplicationStatusMut},
     secrets,
-    status::{Health, HealthStatus, ResourceStatus, SyncStatus, blocker::Blocker, conditions},
+    status::{
+        Health, HealthStatus, ResourceStatus, SyncStatus,
+        blocker::{Blocker, Reason},
+        conditions,
+    },
 };
 use windlass_protocol::message::Detail;
 
@@ -24,7 +28,8 @@ pub struct Corrections {
 /// without being parsed.
 #[must_use]
 pub fn may_need_corrections(detail: &str) -> bool {
-    detail.contains(conditions::INVALID_SPEC_ERROR) || detail.contains("\"SyncFailed\"")
+    // The name of this reason is also the start of its condition type.
+    detail.contains(Reason::InvalidSpec.as_str()) || detail.contains("\"SyncFailed\"")
 }
 
 /// Reports every denied object as missing, and redacts messages about Secrets. `denial` returns the reason if an object
@@ -69,8 +74,9 @@ fn redact_secrets(detail: &mut Detail) -> bool {
         has_redactions |= redacted != *message;
         *message = redacted;
     }
-    for condition in detail.conditions.iter_mut().filter(|_| has_redactions) {
-        condition.message = secrets::redact(&condition.message, &[]);
+    let warnings = detail.conditions.iter_mut().map(|it| &mut it.message);
+    for message in warnings.chain(detail.blockers.iter_mut().map(|it| &mut it.message)).filter(|_| has_redactions) {
+        *message = secrets::redact(message, &[]);
     }
     if let Some(long) = detail.sync_message.as_mut().filter(|_| has_redactions) {
         (long.short, long.whole) = (secrets::redact(&long.short, &[]), secrets::redact(&long.whole, &[]));

@@ -1,57 +1,15 @@
-//! Links Applications that share a cluster and a repository. A commit may move resources to an Application that fails
-//! to render, so the others must know about it before they prune.
+//! Finds the Applications that share a cluster and a repository. A commit may move resources to an Application that fails
+//! to render, so a deletion must wait for it.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use windlass_formats::json;
 use windlass_hub_core::state::{ObjectRecord, State};
 use windlass_model::{
     application::project_or_default, ids::NamespacedName, permitted::Permitted, repository_url::RepositoryUrl, sources,
 };
-use windlass_protocol::rules::ApplicationRules;
 
 use super::deletions;
-
-/// Sets each Application's `unknown_sibling` to another Application of the same repository whose desired state is
-/// unknown. One that fails to render is preferred over one with `skip-reconcile`, which may stay that way.
-pub(super) fn link_unreadable_applications(
-    state: &State,
-    cluster: &str,
-    applications: &mut [(String, &Arc<ObjectRecord>, ApplicationRules)],
-) {
-    let is_unknown = |rules: &ApplicationRules| rules.has_render_failure || rules.skip_reconcile;
-    let unknown = applications.iter().filter(|(.., rules)| is_unknown(rules));
-    let mut unknown: Vec<_> =
-        unknown.map(|(name, record, rules)| ((!rules.has_render_failure, name.clone()), *record)).collect();
-    unknown.sort_by(|(one, _), (other, _)| one.cmp(other));
-    // The candidates of each spelling of a repository and each project, best first.
-    let mut by_repository: BTreeMap<(Spelling, &str), Vec<_>> = BTreeMap::new();
-    for (candidate, record) in &unknown {
-        for source in sources::of_application(&record.value()) {
-            let key = (Spelling::of(json::text(source, &["repoURL"])), project_or_default(record.project()));
-            let candidates = by_repository.entry(key).or_default();
-            // Keep two, because the first Application needs another one for itself.
-            if candidates.len() < 2 && candidates.iter().all(|(known, _)| *known != candidate) {
-                candidates.push((candidate, *record));
-            }
-        }
-    }
-    by_repository.retain(|(repository, _), _| !repository.identity.is_empty());
-    let mut reach = ProjectReach { state, cluster, namespaces: BTreeMap::new() };
-    for (name, record, rules) in applications {
-        let shared = by_repository.iter().filter(|((repository, _), _)| may_use(record, repository));
-        let candidates = shared.flat_map(|(_, candidates)| candidates).filter(|((_, other), _)| other != name);
-        // An agent takes two unknown Applications with the same link for siblings, so their links must be mutual.
-        let candidates = candidates.filter(|((_, other), its_record)| {
-            reach.may_hold(its_record, (name, record))
-                && (!is_unknown(rules) || reach.may_hold(record, (other, its_record)))
-        });
-        if let Some((_, other)) = candidates.map(|(candidate, _)| *candidate).min() {
-            rules.unknown_sibling.clone_from(other);
-            rules.hub_awaits_sibling = true;
-        }
-    }
-}
 
 /// Returns a test for the Applications from which one commit can move resources to `receiver`.
 pub(super) fn sibling_test<'a>(
@@ -98,7 +56,6 @@ impl ProjectReach<'_> {
 }
 
 /// A repository's URL as one Application writes it.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Spelling {
     identity: String,
     /// The URL without `.git` or a trailing slash.

@@ -4,12 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_hub_core::{
     effect::Change,
-    feature::Feature,
     key_groups::{HOLDER_PREFIX, holder_entry},
     state::{ObjectKey, ObjectRecord, State},
 };
 use windlass_model::{
-    ids::NamespacedName,
     resource::Kind,
     sops::{ANNOTATION_PREFIX, GROUP_ANNOTATION_PREFIX, GROUP_RECORD_PREFIX, GroupMembership, SopsPolicy},
 };
@@ -23,12 +21,6 @@ pub(crate) fn has_any(project: &ObjectRecord) -> bool {
 fn of_project(state: &State, name: &str) -> Option<SopsPolicy> {
     let project = state.object(&state.control_key(Kind::AppProject, name)).filter(|project| has_any(project))?;
     SopsPolicy::of_project(&project.value()).ok().filter(SopsPolicy::has_keys)
-}
-
-/// Returns whether the manifests of an Application may refer to encrypted values.
-pub(crate) fn may_decrypt(state: &State, application: &NamespacedName) -> bool {
-    let record = state.object(&ObjectKey::application(application));
-    record.is_some_and(|record| of_project(state, record.project()).is_some())
 }
 
 /// Returns the settings of each project that runs or deletes an Application on the cluster with this UID, by project name.
@@ -74,7 +66,7 @@ pub(crate) fn memberships(state: &State, cluster: &str) -> Memberships {
             entry == holder_entry(cluster, &membership.cluster_key, state.meta().epoch)
                 || (entry.is_empty() && !was_held)
         });
-        if is_confirmed || !state.has(Feature::BoundKeyGroups) {
+        if is_confirmed {
             found.keys.insert(group, membership.wrapped);
         } else if history.is_none_or(|history| !history.left_groups.contains(&group)) {
             found.unconfirmed.insert(group);

@@ -23,7 +23,7 @@ use super::{
     selection::cluster_name,
 };
 use crate::{
-    agents::rules::{access::masked_annotations, data_kinds, older_agents::may_have_older_agent},
+    agents::rules::{access::masked_annotations, data_kinds},
     planner::{Applications, PreparedApplication, removal_gate::deletes_resources},
     rollouts::{DiffBuilder, PendingChange, changed_resources, rule_states},
 };
@@ -153,11 +153,7 @@ impl Reviewer {
         let effect = effects
             .chain(written.iter().map(|it| effect_of(it)))
             .fold(ResumeEffect::of(&resources, prunes(record)), Ord::min);
-        // An older agent does not keep leftover data for another Application of the same name.
-        let is_replaced = hold.running().is_some_and(|running| running.uid != hold.uid);
-        let has_older_agent = || state.on_agent(&key.name).is_none_or(|it| may_have_older_agent(&state, &it.cluster));
-        let is_unprotected = unknown.is_some() || (is_replaced && has_older_agent());
-        let has_unknown_deletions = is_unprotected && (key.kind == Kind::ApplicationSet || prunes(record));
+        let has_unknown_deletions = unknown.is_some() && (key.kind == Kind::ApplicationSet || prunes(record));
         let warning = if has_other_rules { agents::OTHER_RULES } else { undone_warning(&state, key, hold) };
         let mut item = HeldItem { has_unknown_deletions, warning, ..item(&state, key, hold, effect) };
         let unconfirmed = item.may_delete().then_some(Obstacle::DeletionUnconfirmed);

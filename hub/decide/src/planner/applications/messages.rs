@@ -1,24 +1,28 @@
-//! Builds an Application's conditions, with messages of a limited length.
+//! Builds an Application's blockers and warnings, with messages of a limited length.
 
-use windlass_model::status::{Condition, conditions};
+use windlass_model::status::blocker::{Blocker, Reason};
 
 /// The maximum length of a condition message. It is enough for files and line numbers, and keeps log entries small.
 const CONDITION_CHARS_MAX: usize = 4_000;
 /// The number of characters that are kept from the end of a longer message.
 const CONDITION_END_CHARS: usize = 500;
 
-pub(super) fn invalid(message: String) -> Condition {
-    condition(conditions::INVALID_SPEC_ERROR, message)
+pub(super) fn invalid(message: String) -> Blocker {
+    blocker(Reason::InvalidSpec, message)
 }
 
-/// Returns a condition. A long message loses its middle, because its start names the object and its end the remedy.
-pub(super) fn condition(kind: &str, message: String) -> Condition {
+pub(super) fn blocker(reason: Reason, message: String) -> Blocker {
+    Blocker::new(reason, shortened(message))
+}
+
+/// A long message loses its middle, because its start names the object and its end the remedy.
+pub(super) fn shortened(message: String) -> String {
     if message.chars().count() <= CONDITION_CHARS_MAX {
-        return Condition::new(kind, message);
+        return message;
     }
     let start: String = message.chars().take(CONDITION_CHARS_MAX - CONDITION_END_CHARS).collect();
     let end: String = message.chars().skip(message.chars().count() - CONDITION_END_CHARS).collect();
-    Condition::new(kind, format!("{start}…{end}"))
+    format!("{start}…{end}")
 }
 
 #[cfg(test)]

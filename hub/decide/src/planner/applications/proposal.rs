@@ -3,14 +3,11 @@
 use windlass_formats::json;
 use windlass_hub_core::{
     applications::has_no_status,
-    command::{PlannedChange, TargetChange},
+    command::{BundleNotes, PlannedChange, TargetChange},
     state::{ObjectKey, ObjectRecord, State},
-    status::{agent_features, planned_conditions, verified_bundles},
+    status::verified_bundles,
 };
-use windlass_model::{
-    application_status::ApplicationStatus,
-    status::{ComparisonReason, Condition, conditions},
-};
+use windlass_model::{application_status::ApplicationStatus, status::blocker::Reason};
 use windlass_protocol::message::{AssignmentPolicy, BundleRef};
 
 use super::messages::invalid;
@@ -28,23 +25,21 @@ pub fn change_to_propose(state: &State, record: &ObjectRecord, mut change: Targe
     if let Some(stored) = stored.filter(|it| it.uid == change.uid && Some(&it.cluster) == change.cluster.as_ref()) {
         change.policy.permitted.keep_tracked_namespaces(&stored.policy.permitted);
     }
-    if change.policy.permitted.has_names() && crate::agents::rules::older_agents::defers_names(state, record, &change) {
+    if change.policy.permitted.has_names() && super::deferred_names::defers_names(state, record, &change) {
         change.policy.permitted.defer_names();
     }
     if let Some(message) = crate::rollouts::oversized_rules_message(state, &change) {
-        change = TargetChange { cluster: None, target: None, conditions: vec![invalid(message)], ..change };
+        change = rejected(change, message);
     }
     if windlass_protocol::codec::named_len(&change, CHANGE_BYTES_MAX).is_err() {
         let message = format!(
             "the sync policy, project permissions, images and messages of the Application exceed {CHANGE_BYTES_MAX} bytes: \
              shorten them"
         );
-        let (conditions, policy, images) = (vec![invalid(message)], AssignmentPolicy::default(), Vec::new());
-        change = TargetChange { cluster: None, target: None, conditions, policy, images, ..change };
+        change = TargetChange { policy: AssignmentPolicy::default(), images: Vec::new(), ..rejected(change, message) };
     }
     projects::verification::widen_refusal_of_known_revision(state, &mut change);
     keep_failed_verification(state, record, &mut change);
-    encode_comparison_errors(&mut change.conditions);
     if state.is_tracked(&change.application) {
         windlass_hub_core::rollouts::keep_placement(state, &mut change);
     }
@@ -63,6 +58,12 @@ pub fn change_to_propose(state: &State, record: &ObjectRecord, mut change: Targe
     differs_from_state(state, &change).then_some(PlannedChange { generation, replaces, change })
 }
 
+/// Returns a change that only reports an invalid spec.
+fn rejected(change: TargetChange, message: String) -> TargetChange {
+    let (blockers, conditions, notes) = (vec![invalid(message)], Vec::new(), BundleNotes::default());
+    TargetChange { cluster: None, target: None, blockers, conditions, notes, ..change }
+}
+
 /// Keeps the namespace of an automated Application until its sources render. Self-heal would otherwise install the old
 /// manifests, which may be refused, in the new namespace, and prune the old one.
 fn keep_namespace(state: &State, change: &mut TargetChange) {
@@ -75,36 +76,22 @@ fn keep_namespace(state: &State, change: &mut TargetChange) {
 
 /// Carries a stored failure of the signature verification over to a change that keeps the old target.
 ///
-/// That condition is all that stops the agent from applying a released bundle whose key has been removed. Another failure,
+/// That blocker is all that stops the agent from applying a released bundle whose key has been removed. Another failure,
 /// such as an unreachable repository, verifies nothing and must not lift it.
 fn keep_failed_verification(state: &State, record: &ObjectRecord, change: &mut TargetChange) {
-    let reason = ComparisonReason::UnverifiedSignature;
-    let has = |kind: &str| change.conditions.iter().any(|condition| condition.kind == kind);
-    if change.target.is_some() || has(reason.code()) {
+    if change.target.is_some() || change.blockers.iter().any(|it| it.reason == Reason::UnverifiedSignature) {
         return;
     }
     let stored = state.object(&ObjectKey::application(&change.application));
     let Some(stored) = stored.filter(|it| it.uid == change.uid && it.status_flags().has_comparison_error) else {
         return;
     };
-    let status = stored.brief_status();
-    let failure = ApplicationStatus::of(&status).conditions().find(|it| it.comparison_reason() == Some(reason));
-    let Some(failure) = failure else { return };
+    let Some(failure) = projects::verification::refusal(stored) else { return };
     // A change without a cluster may have a missing or invalid project, which waives no signature.
     if change.cluster.is_none() || SourceRules::named(state, record.project()).requires_signatures() {
-        change.conditions.push(Condition::new(reason.code(), failure.message()));
+        change.blockers.push(failure);
         if stored.verified_bundles().is_some() {
-            verified_bundles::limit_refusal(change, "");
-        }
-    }
-}
-
-/// Gives each comparison error the code of its reason as its type.
-fn encode_comparison_errors(all: &mut [Condition]) {
-    for condition in all {
-        let other = (condition.kind == conditions::COMPARISON_ERROR).then_some(ComparisonReason::SourceFailure);
-        if let Some(reason) = ComparisonReason::from_code(&condition.kind).or(other) {
-            reason.code().clone_into(&mut condition.kind);
+            change.notes.refused_revision.get_or_insert_default();
         }
     }
 }
@@ -150,9 +137,8 @@ fn differs_from_state(state: &State, change: &TargetChange) -> bool {
     if has_no_status(Some(&status)) {
         return true;
     }
-    let known = ApplicationStatus::new(&status).conditions();
-    let known = known.map(|it| (it.stored_reason().map_or_else(|| it.kind(), |reason| reason.code()), it.message()));
-    if !known.eq(planned_conditions(change).map(|condition| (condition.kind.as_str(), condition.message.as_str()))) {
+    let (blockers, warnings) = ApplicationStatus::new(&status).planned_findings();
+    if blockers != change.blockers || warnings != change.conditions {
         return true;
     }
     let source_type = windlass_hub_core::status::sources::types(&status);
@@ -161,6 +147,6 @@ fn differs_from_state(state: &State, change: &TargetChange) -> bool {
     }
     let images = json::at(&status, &["summary", "images"]).cloned().unwrap_or_default();
     let images: Vec<String> = serde_json::from_value(images).unwrap_or_default();
-    let is_recorded = agent_features::is_current(&status, change) && verified_bundles::is_current(&status, change);
+    let is_recorded = verified_bundles::is_current(&status, change);
     change.target.is_some() && (images != change.images || !is_recorded)
 }

@@ -6,18 +6,17 @@ use serde_json::Value;
 use windlass_hub_core::{
     app_of_apps::{self, ApplyTargets},
     command::TargetChange,
-    status::verified_bundles,
 };
 use windlass_model::{
     cluster_values::{PublishedValues, ValueProblem},
     ids::{Digest, NamespacedName},
     kinds::ManifestKind,
     resource::ApplicationSource,
-    status::{ComparisonReason, conditions},
+    status::{Condition, blocker::Reason, conditions},
 };
-use windlass_protocol::{agent_feature::AgentFeature, message::BundleRef};
+use windlass_protocol::message::BundleRef;
 
-use super::messages::{condition, invalid};
+use super::messages::{blocker, invalid, shortened};
 use crate::{
     planner::{
         denials::{denied_kinds, tenant_parent_rule},
@@ -76,8 +75,6 @@ pub struct RenderedSources {
     pub kinds: Vec<ManifestKind>,
     /// Whether the hub or the agent applies the manifests, if the destination is `in-cluster`.
     pub shares: ApplyTargets,
-    /// The agent features that the manifests use.
-    pub features: Vec<AgentFeature>,
     /// Problems that did not prevent rendering. They become `SourceWarning` conditions.
     pub warnings: Vec<String>,
 }
@@ -130,7 +127,7 @@ impl RenderableApplication {
         }
     }
 
-    /// Builds the change to propose from the rendering result. Errors become `ComparisonError` conditions, and the
+    /// Builds the change to propose from the rendering result. Errors become blockers, and the
     /// current target is kept.
     #[must_use]
     pub fn finish(mut self, outcome: Result<RenderedSources, Vec<String>>) -> TargetChange {
@@ -145,23 +142,23 @@ impl RenderableApplication {
                     && let Some(error) = no_agent =>
             {
                 let rule = tenant_parent_rule(&change.policy, &change.namespace);
-                change.conditions.push(invalid(rule.unwrap_or(error)));
+                change.blockers.push(invalid(rule.unwrap_or(error)));
             }
             Ok(observed) => {
                 let denied = denied_kinds(&change.policy, &change.namespace, &observed.kinds);
                 if !denied.is_empty() {
-                    change.conditions.push(condition(conditions::SYNC_ERROR, denied.join("; ")));
+                    change.blockers.push(blocker(Reason::SyncFailed, denied.join("; ")));
                 }
                 let warnings = observed.warnings.into_iter();
-                change.conditions.extend(warnings.map(|text| condition(conditions::SOURCE_WARNING, text)));
+                change
+                    .conditions
+                    .extend(warnings.map(|text| Condition::new(conditions::SOURCE_WARNING, shortened(text))));
                 change.source_type = observed.source_type;
                 change.images = observed.images;
                 change.target = Some(observed.bundle);
             }
             Err(problems) => {
-                change
-                    .conditions
-                    .extend(problems.into_iter().map(|text| condition(conditions::COMPARISON_ERROR, text)));
+                change.blockers.extend(problems.into_iter().map(|text| blocker(Reason::ComparisonFailed, text)));
             }
         }
         change
@@ -170,7 +167,7 @@ impl RenderableApplication {
     /// Builds the change to propose for an Application that must not be assigned to its cluster.
     #[must_use]
     pub fn refuse(self, message: String) -> TargetChange {
-        TargetChange { cluster: None, conditions: vec![condition(conditions::SYNC_ERROR, message)], ..self.change }
+        TargetChange { cluster: None, blockers: vec![blocker(Reason::SyncFailed, message)], ..self.change }
     }
 
     /// Builds the change to propose for a commit that is not signed as the project requires. The current target is
@@ -178,7 +175,7 @@ impl RenderableApplication {
     #[must_use]
     pub fn finish_unverified(self, error: String) -> TargetChange {
         let mut change = self.change;
-        change.conditions.push(condition(ComparisonReason::UnverifiedSignature.code(), error));
+        change.blockers.push(blocker(Reason::UnverifiedSignature, error));
         change
     }
 
@@ -189,9 +186,7 @@ impl RenderableApplication {
         let may_be_commit = has_git && self.rules.requires_signed_commits();
         let is_limited = self.requirement.is_some() && !may_be_commit;
         let mut change = self.finish_unverified(error);
-        if is_limited {
-            verified_bundles::limit_refusal(&mut change, revision);
-        }
+        change.notes.refused_revision = is_limited.then(|| revision.to_owned());
         change
     }
 }

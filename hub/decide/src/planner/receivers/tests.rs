@@ -367,7 +367,7 @@ fn a_new_leader_continues_only_the_wait_for_a_repair_or_a_sync() {
         let mut hub = Hub::new();
         hub.application("shop", "shop", &[]);
         let mut change = crate::tests::apply::change("shop", "shop", "v1", true);
-        change.conditions = vec![awaited.blocker("Resources").to_stored(conditions::PRUNE_PENDING)];
+        change.blockers = vec![awaited.blocker("Resources")];
         let own = ObjectKey::application(&change.application);
         hub.activate(NamespacedName::new("argocd", "r"), own.clone(), change).unwrap();
         assert_eq!(Awaited::stored_in(hub.state.object(&own).unwrap()), is_continued.then_some(awaited));

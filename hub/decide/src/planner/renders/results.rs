@@ -15,7 +15,6 @@ use windlass_model::{
     ids::{NamespacedName, StateRevision},
     resource::ApplicationSource,
 };
-use windlass_protocol::agent_feature::AgentFeature;
 use windlass_rollout::{Input, Inputs, PinnedRevision, Placement, ReleaseSpec, Sources, SyncRules, Version};
 
 use super::RECIPE_BYTES_MAX;
@@ -98,17 +97,6 @@ impl ApplicationRender {
             let (version, values) = (Arc::make_mut(version), cluster_values::inputs(application, values));
             version.inputs = version.inputs.iter().chain(values.values().copied()).collect();
             version.extension.cluster_values = values;
-        }
-        self
-    }
-
-    /// Returns the result with the agent features that its manifests use.
-    #[must_use]
-    pub fn with_features(mut self, features: &[AgentFeature]) -> Self {
-        let recorded = features.iter().filter(|feature| AgentFeature::OF_VERIFIED_RELEASES.contains(feature));
-        let names: Vec<String> = recorded.map(|feature| feature.name().to_owned()).collect();
-        if let Some(version) = self.version.as_mut().filter(|_| !names.is_empty()) {
-            Arc::make_mut(version).extension.agent_features = names;
         }
         self
     }

@@ -10,10 +10,14 @@ use windlass_hub_core::{
     command::TargetChange,
     operations::has_rollback_request,
     state::{HeadId, ObjectRecord, State},
+    status::cluster_values,
 };
 use windlass_model::{
     ids::NamespacedName,
-    status::{Condition, UNREAD, conditions},
+    status::{
+        UNREAD,
+        blocker::{Blocker, Reason},
+    },
 };
 use windlass_rollout::Input;
 
@@ -118,7 +122,7 @@ pub enum RenderAttempt<'a> {
     /// A commit cannot be read at the moment.
     Unreadable(String),
     /// The manifests must not become the target, for the reason in this condition.
-    Deferred(Condition),
+    Deferred(Blocker),
     Failed {
         problems: Vec<String>,
         /// Whether a retry may succeed, as when a remote input could not be fetched.
@@ -184,9 +188,9 @@ impl<S: SourceTypes> PlanOutcome<S> {
                 let result = ApplicationRender::failed(&record);
                 return Self::new(record, (change, found), Some(seen), result);
             }
-            RenderAttempt::Deferred(condition) => {
+            RenderAttempt::Deferred(blocker) => {
                 let mut change = render.finish(Err(poll_errors));
-                change.conditions.push(condition);
+                change.blockers.push(blocker);
                 let (seen, result) = (PlannedInputs::new(&record, sources, None), ApplicationRender::failed(&record));
                 return Self::new(record, (change, found), Some(PlannedInputs { values_of, ..seen }), result);
             }
@@ -208,20 +212,17 @@ impl<S: SourceTypes> PlanOutcome<S> {
         // If signatures are required, every new commit must be verified, whichever files it changes.
         let read = read.filter(|_| !render.rules.requires_signatures());
         let (specified, values) = (render.sources.clone(), render.cluster_values.clone());
-        let features = outcome.as_ref().map(|observed| observed.features.clone()).unwrap_or_default();
         let (requirement, has_site_values) = (render.requirement, render.has_site_values);
         let mut change = render.finish(outcome);
-        change
-            .conditions
-            .extend(poll_errors.into_iter().map(|error| Condition::new(conditions::COMPARISON_ERROR, error)));
+        change.blockers.extend(poll_errors.into_iter().map(|error| Blocker::new(Reason::ComparisonFailed, error)));
         let seen = (found != SourceResolution::Unread)
             .then(|| PlannedInputs { values_of, ..PlannedInputs::new(&record, sources, read) });
         let result = ApplicationRender::of(&record, &change, &specified, files)
-            .with_values(&change.application, values.as_ref())
-            .with_features(&features);
-        windlass_hub_core::status::agent_features::add(&mut change, &features, windlass_hub_core::STATE_VERSION);
-        windlass_hub_core::status::cluster_values::add(&mut change, values.as_ref(), has_site_values);
-        windlass_hub_core::status::verified_bundles::add(&mut change, requirement);
+            .with_values(&change.application, values.as_ref());
+        if change.target.is_some() {
+            change.notes.cluster_values = values.as_ref().map(|values| cluster_values::encode(values, has_site_values));
+            change.notes.requirement = requirement;
+        }
         Self::new(record, (change, found), seen, result)
     }
 

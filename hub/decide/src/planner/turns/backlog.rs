@@ -1,10 +1,7 @@
 //! Tracks the work that passes have left for later.
 
-mod older_agents;
+use std::collections::BTreeSet;
 
-use std::collections::BTreeMap;
-
-use windlass_formats::time::Millis;
 use windlass_hub_core::state::ObjectKey;
 use windlass_model::{
     ids::{Digest, NamespacedName},
@@ -17,22 +14,17 @@ use windlass_model::{
 pub struct Removal {
     pub bundle: Digest,
     pub resources: Vec<ResourceKey>,
-    /// The number of the pass that read the target's commit.
-    pub pass: u64,
-    /// The time at which the target was found.
-    pub found_at: Millis,
 }
 
-/// The Applications and ApplicationSets with unfinished work, each with the number of the first pass that wanted it.
+/// The Applications and ApplicationSets with unfinished work.
 #[derive(Debug, Default)]
 pub struct Backlog {
     pass: u64,
-    running: BTreeMap<ObjectKey, u64>,
+    running: BTreeSet<ObjectKey>,
     /// The objects that this pass has not started.
-    waiting: BTreeMap<ObjectKey, u64>,
+    waiting: BTreeSet<ObjectKey>,
     /// The objects that the last pass did not start.
-    earlier: BTreeMap<ObjectKey, u64>,
-    held: BTreeMap<NamespacedName, Removal>,
+    earlier: BTreeSet<ObjectKey>,
 }
 
 impl Backlog {
@@ -41,89 +33,73 @@ impl Backlog {
         self.pass
     }
 
-    /// Starts a pass. `is_retried` tests whether a held Application will be planned again.
-    pub fn begin_pass(&mut self, is_retried: impl Fn(&NamespacedName) -> bool) {
+    pub fn begin_pass(&mut self) {
         self.pass += 1;
         self.earlier = std::mem::take(&mut self.waiting);
-        self.held.retain(|name, _| is_retried(name));
     }
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.running.is_empty() && self.waiting.is_empty() && self.held.is_empty()
+        self.running.is_empty() && self.waiting.is_empty()
     }
 
     /// Records that this pass wants an object and does not start it.
     pub fn wait(&mut self, key: ObjectKey) {
-        let since = self.earlier.get(&key).copied().unwrap_or(self.pass);
-        self.waiting.insert(key, since);
+        self.waiting.insert(key);
     }
 
-    /// Records that an object waits for another reason. It keeps its place if it was waiting already.
+    /// Records that an object waits for another reason. It stays in the backlog if it was waiting already.
     pub fn keep_waiting(&mut self, key: ObjectKey) {
-        if self.earlier.contains_key(&key) {
+        if self.earlier.contains(&key) {
             self.wait(key);
         }
     }
 
     /// Records that the work for an object continues in the background.
     pub fn start(&mut self, key: ObjectKey) {
-        let since = self.earlier.remove(&key).unwrap_or(self.pass);
-        self.running.entry(key).or_insert(since);
+        self.earlier.remove(&key);
+        self.running.insert(key);
     }
 
-    /// Records the end of an object's work. If `heirs` must wait or run in the background in this pass, they take its place.
+    /// Records the end of an object's work. If `heirs` must wait in this pass, they take its place.
     pub fn finish(&mut self, key: &ObjectKey, heirs: impl IntoIterator<Item = ObjectKey>) {
-        let Some(since) = self.running.remove(key).or_else(|| self.earlier.remove(key)) else { return };
-        for heir in heirs {
-            self.earlier.entry(heir).and_modify(|own| *own = since.min(*own)).or_insert(since);
+        if self.running.remove(key) || self.earlier.remove(key) {
+            self.earlier.extend(heirs);
         }
     }
 
-    /// Records the end of an Application's work that began in the pass `began`. If it is still wanted, it may have missed
-    /// the commits of every later pass.
-    pub fn finish_batched(&mut self, key: ObjectKey, began: u64) {
+    /// Records the end of an Application's work in the background. It may have missed the commits of later passes.
+    pub fn finish_batched(&mut self, key: ObjectKey) {
         self.running.remove(&key);
-        self.waiting.insert(key, began + 1);
+        self.waiting.insert(key);
     }
 
     /// Records that an object's work was cancelled, and is still wanted.
     pub fn cancel(&mut self, key: ObjectKey) {
-        let since = self.running.remove(&key).unwrap_or(self.pass);
-        self.earlier.insert(key.clone(), since);
-        self.waiting.insert(key, since);
+        self.running.remove(&key);
+        self.earlier.insert(key.clone());
+        self.waiting.insert(key);
     }
 
     #[must_use]
     pub fn is_running(&self, key: &ObjectKey) -> bool {
-        self.running.contains_key(key)
-    }
-
-    #[must_use]
-    pub fn is_held(&self, name: &NamespacedName) -> bool {
-        self.held.contains_key(name)
+        self.running.contains(key)
     }
 
     /// Returns whether an Application's stored target is about to be replaced.
     #[must_use]
     pub fn is_unfinished(&self, name: &NamespacedName) -> bool {
         let key = ObjectKey::application(name);
-        self.is_running(&key) || self.waiting.contains_key(&key) || self.is_held(name)
+        self.is_running(&key) || self.waiting.contains(&key)
     }
 
     /// Returns the Applications whose stored target is about to be replaced.
     pub fn applications(&self) -> impl Iterator<Item = &NamespacedName> {
-        let keys = self.unfinished().filter(|key| key.kind == Kind::Application);
-        keys.map(|key| &key.name).chain(self.held.keys())
-    }
-
-    /// Records that an Application has a result that need not wait.
-    pub fn release(&mut self, name: &NamespacedName) {
-        self.held.remove(name);
+        self.unfinished().filter(|key| key.kind == Kind::Application).map(|key| &key.name)
     }
 
     /// Returns the Applications and ApplicationSets that are running in the background or waiting.
     pub fn unfinished(&self) -> impl Iterator<Item = &ObjectKey> {
-        self.running.keys().chain(self.waiting.keys())
+        self.running.iter().chain(&self.waiting)
     }
 }

@@ -63,7 +63,13 @@ fn a_failure_between_two_passes_restarts_the_soak() {
 fn resources_that_were_already_unhealthy_do_not_block_a_step() {
     let mut site = site(CANARY);
     site.commit("v2");
-    let release = ReleaseHealth { health: Healthy, worst_health: Healthy, new_health: Healthy, message: String::new() };
+    let release = ReleaseHealth {
+        health: Healthy,
+        worst_health: Healthy,
+        new_health: Healthy,
+        message: String::new(),
+        is_unconfirmed: false,
+    };
     site.send("a", Receipt::V2(site.receipt("a", Degraded), release));
     site.wait(70);
     assert_eq!(site.runs(), "v2 v2 v2 v2");

@@ -192,9 +192,10 @@ fn a_sync_to_another_revision_records_its_cluster_values() {
     let mut sync = RequestedSync::prepare(&state, &Applications::new(&state), (&name, record), &asked).unwrap();
     let values = PublishedValues::new([("key".to_owned(), "z".to_owned())]);
     sync.render.cluster_values = Some(values.clone());
-    let mut operation = Site::operation(Some("v0+@z"), false);
-    sync.add_values(&state.status_inputs(&name, "b"), other.digest, &mut operation).unwrap();
-    assert_eq!(site.operate("b", operation), None);
+    let (operation, mut notes) = (Site::operation(Some("v0+@z"), false), Default::default());
+    sync.add_values(&state.status_inputs(&name, "b"), other.digest, (&operation, &mut notes)).unwrap();
+    let command = Command::Operate { application: name.clone(), uid: "b".to_owned(), operation, notes };
+    site.hub.apply(command).unwrap();
 
     let assignment = site.state().assignment(&name).unwrap();
     assert_eq!(assignment.operation.as_ref().unwrap().sync_options, [""; 0]);

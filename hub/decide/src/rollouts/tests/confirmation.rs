@@ -2,10 +2,7 @@
 
 use serde_json::json;
 use windlass_hub_core::gating::{Policy, PolicyIndex};
-use windlass_model::{
-    resource::Kind,
-    status::{CONNECTION_AWAITED, HealthStatus, conditions},
-};
+use windlass_model::status::{CONNECTION_AWAITED, HealthStatus};
 use windlass_protocol::message::{Receipt, ReleaseHealth};
 
 use super::{CANARY, Site, app, site};
@@ -46,8 +43,13 @@ fn a_step_waits_for_the_confirmation_beyond_its_deadline() {
     let mut site = confirming();
     site.commit("v2");
     let health = HealthStatus::Progressing;
-    let release =
-        ReleaseHealth { health, worst_health: health, new_health: health, message: CONNECTION_AWAITED.to_owned() };
+    let release = ReleaseHealth {
+        health,
+        worst_health: health,
+        new_health: health,
+        message: CONNECTION_AWAITED.to_owned(),
+        is_unconfirmed: false,
+    };
     site.send("a", Receipt::V2(site.receipt("a", HealthStatus::Healthy), release));
     site.wait(700);
     assert_eq!(site.runs(), "v2 v1 v1 v1");
@@ -55,17 +57,6 @@ fn a_step_waits_for_the_confirmation_beyond_its_deadline() {
     site.report("a", HealthStatus::Healthy);
     site.work(200);
     assert_eq!(site.runs(), "v2 v2 v2 v2");
-}
-
-#[test]
-fn a_change_is_withheld_from_an_older_agent_until_the_setting_is_removed() {
-    let mut site = confirming();
-    site.report_facts("a", json!({"missingFeatures": ["confirm-connection"]}));
-    assert_eq!(site.condition("a", conditions::AGENT_UPGRADE_REQUIRED), "");
-    site.commit("v2");
-    assert!(site.condition("a", conditions::AGENT_UPGRADE_REQUIRED).contains("confirmConnection"));
-    site.edit(Kind::RolloutPolicy, "careful", |it| it["spec"]["confirmConnection"] = json!(null));
-    assert_eq!(site.condition("a", conditions::AGENT_UPGRADE_REQUIRED), "");
 }
 
 #[test]

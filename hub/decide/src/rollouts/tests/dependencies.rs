@@ -11,18 +11,13 @@ use windlass_hub_core::{
     state::{TriedOutcome, TriedRecord},
 };
 use windlass_model::{
-    ids::Generation,
     resource::{ApplicationSpec, Kind, RESOURCES_FINALIZER, ROLLOUT_POLICY_ANNOTATION, parse},
     status::{HealthStatus::Healthy, conditions::DEPENDENCY_ERROR},
 };
-use windlass_protocol::{
-    agent_feature::AgentFeature,
-    dependencies::{ALLOW_DEPENDANTS_ANNOTATION, DEPENDS_ON_ANNOTATION, satisfies},
-};
+use windlass_protocol::dependencies::{ALLOW_DEPENDANTS_ANNOTATION, DEPENDS_ON_ANNOTATION, satisfies};
 
 use super::{CANARY, Site, app, site};
 use crate::{
-    agents::{agent_upgrade, desired},
     change_plan::dependency_findings,
     tests::apply::{at, bundle, change},
 };
@@ -376,22 +371,6 @@ fn a_selector_includes_a_match_that_is_not_rendered_yet() {
 }
 
 #[test]
-fn an_older_agent_gets_neither_the_dependant_nor_the_ordered_deletion() {
-    let mut site = ungated();
-    let sent = |site: &Site| {
-        let mut parts = desired::delta(site.state(), "a", site.state().meta().epoch, Generation::ZERO);
-        agent_upgrade::withhold(site.state(), "a", &[AgentFeature::Dependencies], &mut parts);
-        let part = parts.pop().unwrap();
-        (part.assignments.into_iter().map(|it| it.application).collect::<Vec<_>>(), part.tombstones.len())
-    };
-    assert_eq!(sent(&site), (vec![app("a")], 0));
-    site.edit(Kind::Application, "a", |value| value["metadata"]["finalizers"] = json!([RESOURCES_FINALIZER]));
-    site.delete(Kind::Application, "a");
-    assert!(site.state().object(&ObjectKey::application(&app("a"))).is_some());
-    assert_eq!((site.rules_on("a", "a").unwrap().deleted_after, sent(&site)), (vec![app("0a")], (Vec::new(), 0)));
-}
-
-#[test]
 fn a_broken_annotation_keeps_the_deletion_order_until_it_is_corrected() {
     let annotate = |site: &mut Site, name: &str, text: &str| {
         site.edit(Kind::Application, name, |value| {
@@ -422,7 +401,7 @@ fn a_broken_annotation_keeps_the_deletion_order_until_it_is_corrected() {
 fn the_annotation_takes_effect_when_every_hub_is_upgraded() {
     let mut site = Site::without_policy(6);
     site.add_dependants("fleet", "0a");
-    assert!(!site.state().has_dependency_records() && !site.condition("0a", DEPENDENCY_ERROR).is_empty());
+    assert!(!site.state().has_dependency_records());
     site.hub.apply(Command::RaiseVersion { version: STATE_VERSION }).unwrap();
     assert!(site.accepts("v1") && site.condition("0a", DEPENDENCY_ERROR).is_empty());
 }

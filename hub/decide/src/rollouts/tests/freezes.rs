@@ -13,7 +13,6 @@ use windlass_model::{
     status::conditions::{FROZEN, ROLLBACK_INCOMPLETE},
     windows::Moment,
 };
-use windlass_protocol::rules::FREEZE_FACT;
 
 use super::*;
 use crate::{
@@ -361,14 +360,12 @@ fn an_agent_confirms_a_freeze_by_acknowledging_its_generation() {
     site.freeze(freeze_of("ring=canary"));
     let reason = |site: &Site| freezes::views(site.state(), |_| true)[0].unconfirmed.first().map(|agent| agent.reason);
     assert_eq!(reason(&site), Some(UnconfirmedReason::Pending));
-    assert!(site.rules("a").skip_reconcile, "an older agent must not start v2");
     site.report("a", Healthy);
-    assert!(!site.rules("a").skip_reconcile && site.rules("a").keeps_data);
 
     let (epoch, generation) = (site.state().meta().epoch, site.state().cluster("a").unwrap().generation);
     let acknowledged = SessionChange::Acknowledged { cluster: "a".to_owned(), epoch, generation };
-    let facts = SessionChange::Facts { cluster: "a".to_owned(), facts: Json(json!({FREEZE_FACT: true})) };
-    for (change, expected) in [(acknowledged, Some(UnconfirmedReason::OldAgent)), (facts, None)] {
+    let facts = SessionChange::Facts { cluster: "a".to_owned(), facts: Json(json!({"agentVersion": "0.1.0"})) };
+    for (change, expected) in [(acknowledged, None), (facts, Some(UnconfirmedReason::OldAgent))] {
         site.hub.apply(Command::Batch { hub: 1, sessions: vec![change], receipts: Vec::new() }).unwrap();
         assert_eq!(reason(&site), expected);
     }

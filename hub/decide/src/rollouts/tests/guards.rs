@@ -5,12 +5,10 @@ use windlass_model::{
     resource::SKIP_RECONCILE_ANNOTATION,
     status::{Condition, conditions},
 };
-use windlass_protocol::{agent_feature::AgentFeature, message::Operation};
+use windlass_protocol::message::Operation;
 
 use super::{freezes::freeze_of, *};
 use crate::planner::ApplicationRender;
-
-const NEEDED: [AgentFeature; 1] = [AgentFeature::SecretReferences];
 
 /// Makes a guard apply to the Application `a`.
 fn set_cause(site: &mut Site, cause: &str) {
@@ -34,11 +32,7 @@ fn set_cause(site: &mut Site, cause: &str) {
         }
         "frozen" => site.freeze(freeze_of("ring=canary")),
         "held" => drop(site.hub.apply(HoldCommand::Begin.into()).unwrap()),
-        "old agent" => {
-            let mut facts = json!({"agentVersion": "0.1.0"});
-            AgentFeature::record_missing(&NEEDED, &mut facts);
-            site.report_facts("a", facts);
-        }
+        "old agent" => site.report_facts("a", json!({"agentVersion": "0.4.0"})),
         "quarantined" => *site = after_a_failure(),
         _ => panic!("unknown cause {cause}"),
     }
@@ -54,13 +48,24 @@ fn a_request_reaches_the_agent_only_if_no_guard_stops_it() {
         ("window", Some("window"), false),
         ("frozen", Some("`override`"), true),
         ("held", Some("recovery"), false),
-        ("old agent", Some("secret-references"), false),
+        ("old agent", Some("upgrade the agent"), false),
         ("quarantined", Some("rolled back"), true),
     ] {
         for dry_run in [false, true] {
             let mut site = site(CANARY);
             set_cause(&mut site, cause);
-            let result = site.start_sync("a", Operation { dry_run, ..Site::operation(None, false) }, &NEEDED);
+            let mut operation = Operation { dry_run, ..Site::operation(None, false) };
+            if cause == "old agent" {
+                let min_agent_version = Some(windlass_model::version::ProductVersion::CURRENT);
+                operation.bundle = site
+                    .state()
+                    .assignment(&app("a"))
+                    .unwrap()
+                    .target
+                    .clone()
+                    .map(|it| windlass_protocol::message::BundleRef { min_agent_version, ..it });
+            }
+            let result = site.start_sync("a", operation);
             let is_sent = site.state().assignment(&app("a")).unwrap().operation.is_some();
             match refusal.filter(|_| !(dry_run && allows_dry_run)) {
                 Some(text) => {

@@ -83,7 +83,7 @@ fn held(site: &Site) -> String {
 }
 
 fn full_state(site: &Site, cluster: &str) -> Delta {
-    desired::delta_with_deletions(site.state(), cluster, Epoch::ZERO, Generation::ZERO).pop().unwrap()
+    desired::delta(site.state(), cluster, Epoch::ZERO, Generation::ZERO).pop().unwrap()
 }
 
 /// Returns the revision that a new session of each cluster may apply, or `-` if it gets no assignment.
@@ -114,7 +114,6 @@ fn a_backup_of_any_state_version_sends_nothing_and_shows_no_old_status() {
         site.wait(60);
         assert_eq!((held(&site).as_str(), sent(&site).as_str()), ("abcd", "- - - -"), "state version {version}");
         assert_eq!(full_state(&site, "a").known, Some(vec![app("a")]));
-        assert!(site.rules("a").skip_reconcile, "an agent that keeps no rules of its own is paused");
         let status = site.state().status_inputs(&app("a"), "a");
         assert_eq!((status.sync(), status.health()), (SyncStatus::Unknown, HealthStatus::Unknown));
         assert!(site.condition("a", conditions::HELD).contains("windlass recovery review"));
@@ -245,8 +244,12 @@ fn an_agent_without_a_checkpoint_gets_nothing_and_a_sync_is_refused() {
     site.set_reachable("a", true);
     let report = RunningReport::Complete(Vec::new());
     site.hub.apply(HoldCommand::Report { cluster: "a".to_owned(), report }.into()).unwrap();
-    let operate =
-        Command::Operate { application: app("a"), uid: "a".to_owned(), operation: Site::operation(None, false) };
+    let operate = Command::Operate {
+        application: app("a"),
+        uid: "a".to_owned(),
+        operation: Site::operation(None, false),
+        notes: Default::default(),
+    };
     site.hub.apply(operate).unwrap();
     site.wait(60);
     assert_eq!(sent(&site), "- - - -");

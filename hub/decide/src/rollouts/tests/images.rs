@@ -151,7 +151,13 @@ fn only_a_degraded_workload_withdraws_a_version_and_another_commit_does_not_rest
     site.push(STAGING, "web:2+edited");
     site.run();
     assert_eq!((site.content("a"), site.in_staging("web:2")), ("web:2+edited", Failed));
-    let release = ReleaseHealth { health: Healthy, worst_health: Healthy, new_health: Healthy, message: String::new() };
+    let release = ReleaseHealth {
+        health: Healthy,
+        worst_health: Healthy,
+        new_health: Healthy,
+        message: String::new(),
+        is_unconfirmed: false,
+    };
     site.send("a", Receipt::V2(site.degraded_object(0), release));
     assert!(!site.admits("web:2"));
     site.report("a", Healthy);
@@ -165,7 +171,13 @@ fn a_long_broken_workload_does_not_withdraw_the_images_of_the_others() {
     site.send("a", Receipt::V1(site.degraded_object(1)));
     site.push(STAGING, "web:2+legacy:1+edited");
     site.run();
-    let release = ReleaseHealth { health: Healthy, worst_health: Healthy, new_health: Healthy, message: String::new() };
+    let release = ReleaseHealth {
+        health: Healthy,
+        worst_health: Healthy,
+        new_health: Healthy,
+        message: String::new(),
+        is_unconfirmed: false,
+    };
     site.send("a", Receipt::V2(site.degraded_object(1), release));
     assert_eq!((site.in_staging("web:2"), site.in_staging("legacy:1")), (Verified, Failed));
     assert!(site.admits("web:2"));

@@ -20,7 +20,7 @@ use crate::{
     change_plan::{ChangePlan, PlanBuilder, PlannedChange},
     planner::ApplicationRender,
     projects::windows::tests::Hours,
-    rollouts::{RolloutView, needs_job_checks},
+    rollouts::RolloutView,
     tests::apply::bundle,
 };
 
@@ -194,9 +194,9 @@ fn verify_after_a_rollback_points_to_retry() {
 fn a_skip_is_recorded_in_a_step_without_a_soak() {
     let policy = CANARY.replace(r#""soak": "60s""#, &format!(r#""minReady": "0s", {CHECKS}"#));
     let mut site = site(&policy);
-    site.report_facts("a", json!({"missingFeatures": ["job-checks"]}));
     site.commit("v2");
-    site.work(120);
+    site.work(60);
+    report(&mut site, JobOutcome::Skipped);
     assert_eq!((site.runs().as_str(), shown(&site)), ("v2 v2 v2 v2", vec![JobOutcome::Skipped]));
     assert!(site.message().contains("check test was skipped on argocd/a"), "{}", site.message());
 }
@@ -227,32 +227,18 @@ fn plan_warnings(site: &Site, templates: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn a_plan_warns_of_a_missing_template_and_of_an_older_agent() {
-    let mut site = with_job_check("rollback");
+fn a_plan_warns_of_a_missing_template() {
+    let site = with_job_check("rollback");
     let skipped = "step canary skips the check test on argocd/a, for lack of a Job annotated windlass.io/check: smoke";
     assert_eq!(plan_warnings(&site, &["other"]), [skipped]);
     assert_eq!(plan_warnings(&site, &["smoke"]), Vec::<String>::new());
-    site.report_facts("a", json!({"missingFeatures": ["job-checks"]}));
-    let withheld = "the hub withholds the change from argocd/a, whose agent cannot run Job checks: upgrade the agent";
-    assert_eq!(plan_warnings(&site, &["smoke"]), [withheld]);
-}
-
-#[test]
-fn only_a_template_in_a_step_with_a_job_needs_the_agent_feature() {
-    assert!(!needs_job_checks(checked("rollback").state(), &app("a")));
-    let mut site = with_job_check("rollback");
-    site.commit("v2+job");
-    site.work(60);
-    assert_eq!(["a", "b"].map(|name| needs_job_checks(site.state(), &app(name))), [true, false]);
-    report(&mut site, JobOutcome::Failed);
-    assert!(!needs_job_checks(site.state(), &app("a")), "a rollback is never withheld");
 }
 
 #[test]
 fn a_rollout_names_the_agent_upgrade_that_it_waits_for() {
     let mut site = with_job_check("rollback");
-    site.report_facts("a", json!({"missingFeatures": ["job-checks"]}));
-    site.commit("v2+job");
+    site.report_facts("a", json!({"agentVersion": "0.4.0"}));
+    site.commit("v2+newer");
     // The second wait passes the deadline.
     for seconds in [10, 900] {
         site.wait(seconds);
@@ -264,27 +250,4 @@ fn a_rollout_names_the_agent_upgrade_that_it_waits_for() {
         }
         assert!(!RolloutView::find(site.state(), &name).unwrap().outlook().automatic);
     }
-}
-
-#[test]
-fn an_older_agent_skips_the_check_only_without_a_template() {
-    for (content, is_skipped) in [("v2", true), ("v2+job", false)] {
-        let mut site = with_job_check("rollback");
-        site.report_facts("a", json!({"missingFeatures": ["job-checks"]}));
-        site.commit(content);
-        site.work(120);
-        assert_eq!(site.content("b") == content, is_skipped, "{content}");
-        assert_eq!(site.message().contains("check test was skipped on argocd/a"), is_skipped, "{content}");
-    }
-}
-
-#[test]
-fn a_withheld_release_with_a_secret_reference_is_reported_although_the_target_has_none() {
-    let mut site = site(CANARY);
-    site.commit("v2+reference");
-    site.work(300);
-    site.report_facts("b", json!({"missingFeatures": ["secret-references"]}));
-    site.commit("v3");
-    assert_eq!(site.content("b"), "v2+reference");
-    assert!(site.condition("b", conditions::AGENT_UPGRADE_REQUIRED).contains("secret-references"));
 }

@@ -73,6 +73,8 @@ fn reached(policy: &str, first: HealthStatus) -> usize {
         touched.extend(&new);
         if first == Healthy && !new.is_empty() {
             new.iter().for_each(|name| site.report(name, first));
+            // This passes `minReady`, but no soak.
+            site.wait(20);
         } else if let Some(next) = touched.get(failed) {
             site.report(next, Degraded);
             site.wait(40);

@@ -23,10 +23,7 @@ use windlass_model::{
     resource::{ApplicationSpec, Kind, ROLLOUT_POLICY_ANNOTATION, RolloutCause},
     status::{Health, HealthStatus, OperationPhase, ResourceStatus, SyncStatus},
 };
-use windlass_protocol::{
-    agent_feature::AgentFeature,
-    message::{AssignmentReceipt, BundleRef, OperationReport, Receipt, ResourceRef},
-};
+use windlass_protocol::message::{AssignmentReceipt, BundleRef, OperationReport, Receipt, ResourceRef};
 use windlass_rollout::Input;
 
 use crate::{
@@ -187,7 +184,8 @@ impl Site {
 
     /// Renders a commit for these Applications, or for all if there are none. No rollout starts yet.
     pub(crate) fn push(&mut self, names: &[&str], content: &str) {
-        let bundle = crate::tests::apply::bundle(content);
+        let min_agent_version = content.ends_with("+newer").then_some(windlass_model::version::ProductVersion::CURRENT);
+        let bundle = BundleRef { min_agent_version, ..crate::tests::apply::bundle(content) };
         self.contents.insert(bundle.digest, content.to_owned());
         for (_, change) in self.git.iter_mut().filter(|(name, _)| names.is_empty() || names.contains(&name.as_str())) {
             change.target = Some(bundle.clone());
@@ -214,7 +212,8 @@ impl Site {
         for change in self.git.values().filter(|change| change.target.is_some()) {
             let Some(record) = state.object(&ObjectKey::application(&change.application)) else { continue };
             let (mut change, values) = (change.clone(), change.target.as_ref().and_then(|it| self.values(it.digest)));
-            windlass_hub_core::status::cluster_values::add(&mut change, values.as_ref(), false);
+            change.notes.cluster_values =
+                values.as_ref().map(|it| windlass_hub_core::status::cluster_values::encode(it, false));
             let Some(planned) = planner::change_to_propose(&state, record, change) else { continue };
             let name = |owner: &ObjectKey| format!("{uid}-{}", owner.name.name);
             commands.extend(plans.add(record, planned, |owner| (app(&name(owner)), name(owner))));
@@ -236,15 +235,8 @@ impl Site {
             let mut files = self.files(target.digest);
             files.truncate(files.len() - usize::from(values.is_some()));
             let spec = serde_json::from_value::<ApplicationSpec>(record.spec().unwrap_or_default()).unwrap_or_default();
-            let objects = self.contents.get(&target.digest).into_iter().flat_map(|content| content.split('+'));
-            let features = objects.filter_map(|object| match object {
-                "job" => Some(AgentFeature::JobChecks),
-                "reference" => Some(AgentFeature::SecretReferences),
-                _ => None,
-            });
             let render = ApplicationRender::of(record, change, spec.all_sources(), &files)
-                .with_values(&change.application, values.as_ref())
-                .with_features(&features.collect::<Vec<_>>());
+                .with_values(&change.application, values.as_ref());
             self.renders.record(&change.application, record, render);
         }
     }
@@ -409,6 +401,7 @@ impl Site {
             started_at: self.hub.clock,
             finished_at: Some(self.hub.clock),
             retries: 0,
+            code: None,
         });
         AssignmentReceipt {
             application: app(name),

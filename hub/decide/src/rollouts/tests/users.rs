@@ -16,7 +16,6 @@ use windlass_model::{
     windows::Moment,
 };
 use windlass_protocol::{
-    agent_feature::AgentFeature,
     checks::CheckResult,
     message::{Operation, Receipt},
     rules::{ApplicationRules, ClusterRules},
@@ -95,23 +94,25 @@ impl Site {
     /// Requests a sync as the planner does, and returns the reason if it is rejected. The leader does not run.
     pub(crate) fn operate(&mut self, name: &str, operation: Operation) -> Option<String> {
         if self.state().restraint(&app(name)).is_none() && !operation.terminate {
-            return self.start_sync(name, operation, &[]).err();
+            return self.start_sync(name, operation).err();
         }
         // Tests of freezes and holds act for a user whom the planner has admitted.
-        self.hub.apply(Command::Operate { application: app(name), uid: name.to_owned(), operation }).unwrap();
+        self.hub
+            .apply(Command::Operate {
+                application: app(name),
+                uid: name.to_owned(),
+                operation,
+                notes: Default::default(),
+            })
+            .unwrap();
         None
     }
 
-    /// Starts a sync whose manifests need these agent features, unless a guard stops it.
-    pub(crate) fn start_sync(
-        &mut self,
-        name: &str,
-        operation: Operation,
-        needed: &[AgentFeature],
-    ) -> Result<(), String> {
+    /// Starts a sync, unless a guard stops it.
+    pub(crate) fn start_sync(&mut self, name: &str, operation: Operation) -> Result<(), String> {
         let record = self.state().object(&ObjectKey::application(&app(name))).unwrap();
         let moment = Moment { calendar: &Hours, now: self.hub.clock };
-        let command = requests::start(self.state(), (&app(name), record), operation, needed, moment)?;
+        let command = requests::start(self.state(), (&app(name), record), (operation, Default::default()), moment)?;
         self.hub.apply(command).unwrap();
         Ok(())
     }

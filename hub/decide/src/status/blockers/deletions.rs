@@ -12,12 +12,11 @@ use windlass_model::{
     status::blocker::{Blocker, RESOURCES_MAX, Reason},
 };
 
-use super::{Owners, deletion_command, is_stalled, stored};
+use super::{Owners, is_stalled, stored};
 use crate::{
     agents::rules::{
         data_kinds,
         deletion_waits::{awaited_receiver, is_exempt},
-        older_agents::has_own_move_guard,
         successors::successor,
     },
     settings::quotas::StoredContent,
@@ -98,12 +97,7 @@ pub(super) fn add_receiver_wait(
     let kinds = data_kinds(state);
     kept.retain(|key| Some(key) == reported.as_ref() || (!key.name.is_empty() && kinds.may_own(key)));
     kept.truncate(RESOURCES_MAX);
-    let command = if has_own_move_guard(state, cluster) {
-        // Such an agent ignores the confirmation.
-        reported.map(|resource| deletion_command(name, &resource))
-    } else {
-        Some(format!("windlass app confirm-deletion {name} --not-moved"))
-    };
+    let command = Some(format!("windlass app confirm-deletion {name} --not-moved"));
     let blocker = Blocker::new(Reason::DeletionBlocked, message)
         .caused_by(Kind::Application.info().name, &cause)
         .with_remedy(remedy);

@@ -1,16 +1,33 @@
-//! Tests that work which needs an agent feature is not sent to an agent without it, and is sent after the upgrade.
+//! Tests that work which needs a newer agent is not sent to an older one, and is sent after the upgrade.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::status::ComputedConditions as _;
 use windlass_formats::json::Json;
-use windlass_model::resource::SKIP_RECONCILE_ANNOTATION;
-use windlass_protocol::agent_feature::AgentFeature;
+use windlass_model::{resource::SKIP_RECONCILE_ANNOTATION, status::blocker::Reason, version::ProductVersion};
+use windlass_protocol::rules::ClusterRules;
 
 use super::*;
-use crate::agents::agent_upgrade::withhold;
+use crate::{
+    agents::{
+        agent_upgrade::{self, Delivery},
+        rules::CommonRules,
+        version_table::{FeatureUsage, VersionRow, VersionTable},
+    },
+    status::ComputedConditions as _,
+};
 
-const OLD: &[AgentFeature] = &[AgentFeature::ApplicationRules];
+const OLD: ProductVersion = ProductVersion::OLDEST_PEER;
+const NEWER: ProductVersion = ProductVersion::new(7, 0, 0);
+const NEWEST: ProductVersion = ProductVersion::new(7, 1, 0);
+const TABLE: VersionTable = VersionTable(&[
+    VersionRow { version: NEWER, feature: "skipping", usage: FeatureUsage::Setting(is_skipped) },
+    VersionRow { version: NEWER, feature: "a Comet", usage: FeatureUsage::Manifest(|it| it["kind"] == "Comet") },
+    VersionRow { version: NEWEST, feature: "a Moon", usage: FeatureUsage::Manifest(|it| it["kind"] == "Moon") },
+]);
+
+fn is_skipped(state: &State, _cluster: &str, name: &NamespacedName) -> bool {
+    state.object(&ObjectKey::application(name)).is_some_and(|it| windlass_hub_core::applications::is_skipped(it))
+}
 
 /// The desired state that an agent has stored.
 #[derive(Default)]
@@ -20,10 +37,11 @@ struct AgentModel {
 }
 
 impl AgentModel {
-    /// Takes one delta and returns the names of the Applications in it.
-    fn pull(&mut self, hub: &Hub, missing: &[AgentFeature]) -> Vec<String> {
+    /// Takes one delta as an agent of this version, and returns the names of the Applications in it.
+    fn pull(&mut self, hub: &Hub, agent: ProductVersion) -> Vec<String> {
         let mut parts = desired::delta(&hub.state, CLUSTER, hub.state.meta().epoch, self.generation);
-        withhold(&hub.state, CLUSTER, missing, &mut parts);
+        Delivery { table: TABLE, cluster: CLUSTER, agent, awaiting_values: &BTreeSet::new() }
+            .withhold(&hub.state, &mut parts);
         let mut names = Vec::new();
         for part in parts {
             assert!(part.to >= self.generation, "the agent would drop this delta");
@@ -46,56 +64,218 @@ fn set_skipped(hub: &mut Hub, name: &str, is_skipped: bool) {
     hub.apply(Command::Write { writes: vec![write] }).unwrap();
 }
 
-fn report_missing(hub: &mut Hub, missing: &[AgentFeature]) {
-    let mut facts = json!({"agentVersion": "0.1.0"});
-    AgentFeature::record_missing(missing, &mut facts);
-    let sessions = vec![SessionChange::Facts { cluster: CLUSTER.to_owned(), facts: Json(facts) }];
+fn report_version(hub: &mut Hub, version: impl ToString) {
+    let facts = Json(json!({"agentVersion": version.to_string()}));
+    let sessions = vec![SessionChange::Facts { cluster: CLUSTER.to_owned(), facts }];
     hub.apply(Command::Batch { hub: 1, sessions, receipts: Vec::new() }).unwrap();
 }
 
-fn upgrade_messages(hub: &Hub, name: &str) -> Vec<String> {
-    let conditions = hub.state.status_inputs(&NamespacedName::new("argocd", name), name).findings(Millis(0)).conditions;
-    let conditions = conditions.into_iter().filter(|it| json!(it)["type"] == "AgentUpgradeRequired");
-    conditions.map(|it| it.message).collect()
+fn disconnect(hub: &mut Hub) {
+    let cluster = hub.state.cluster(CLUSTER).unwrap();
+    let (node, incarnation) = (cluster.session.unwrap_or_default(), cluster.incarnation);
+    let sessions = vec![SessionChange::Disconnected { cluster: CLUSTER.to_owned(), incarnation }];
+    hub.apply(Command::Batch { hub: node, sessions, receipts: Vec::new() }).unwrap();
 }
 
-#[test]
-fn a_deletion_under_impersonation_waits_for_the_upgrade() {
-    let (mut hub, mut agent) = (Hub::new(), AgentModel::default());
+fn app(name: &str) -> NamespacedName {
+    NamespacedName::new("argocd", name)
+}
+
+/// Returns the message of an Application's blocker `AgentTooOld`, or "" if it has none.
+fn blocker(hub: &Hub, name: &str) -> String {
+    let found = hub.state.status_inputs(&app(name), name).findings(Millis(0));
+    let blocker = found.blockers.into_iter().find(|it| it.reason == Reason::AgentTooOld);
+    assert_eq!(blocker.is_some(), found.conditions.iter().any(|it| it.kind == "AgentUpgradeRequired"));
+    blocker.map(|it| it.message).unwrap_or_default()
+}
+
+fn needing(content: &str, version: ProductVersion) -> BundleRef {
+    BundleRef { min_agent_version: Some(version), ..bundle(content) }
+}
+
+fn with_shop() -> Hub {
+    let mut hub = Hub::new();
     hub.application("shop", "shop", &[RESOURCES_FINALIZER]);
     hub.target("shop", "shop", "v1", true).unwrap();
-    report_missing(&mut hub, OLD);
-    assert_eq!(agent.pull(&hub, OLD), ["shop"]);
-    assert_eq!(upgrade_messages(&hub, "shop"), [""; 0]);
-
-    let data = json!({"application.sync.impersonation.enabled": "true"});
-    let settings = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"}, "data": data});
-    hub.create(Kind::ConfigMap, "argocd", "argocd-cm", "settings", settings).unwrap();
-    let messages = upgrade_messages(&hub, "shop");
-    assert!(messages[0].contains("cluster east does not support impersonation"), "{messages:?}");
-    report_missing(&mut hub, &[]);
-    assert_eq!(upgrade_messages(&hub, "shop"), [""; 0]);
-
-    report_missing(&mut hub, OLD);
-    hub.delete("shop");
-    assert_eq!(agent.pull(&hub, OLD), [""; 0]);
-    assert_eq!(upgrade_messages(&hub, "shop").len(), 1, "the deletion is explained, too");
-    assert_eq!(agent.pull(&hub, &[]), ["shop"]);
-    assert_eq!(agent.generation, hub.generation());
+    hub
 }
 
 #[test]
-fn a_paused_cluster_gets_no_work_that_its_agent_would_apply() {
-    let (mut hub, mut agent) = (Hub::new(), AgentModel::default());
+fn manifests_need_the_newest_version_of_the_rows_that_they_use() {
+    let needed = |kinds: &[&str]| TABLE.of_manifests(&Vec::from_iter(kinds.iter().map(|kind| json!({"kind": kind}))));
+    assert_eq!(
+        [needed(&["Pod"]), needed(&["Pod", "Comet"]), needed(&["Moon", "Comet"])],
+        [None, Some(NEWER), Some(NEWEST)]
+    );
+}
+
+#[test]
+fn a_target_waits_for_its_version_or_for_other_manifests() {
+    let (mut hub, mut agent) = (with_shop(), AgentModel::default());
+    report_version(&mut hub, NEWER);
+    assert_eq!((agent.pull(&hub, NEWER), blocker(&hub, "shop")), (vec!["shop".to_owned()], String::new()));
+    let planned = TargetChange { target: Some(needing("v2", NEWEST)), ..change("shop", "shop", "v2", true) };
+    hub.activate(app("second"), ObjectKey::application(&app("shop")), planned).unwrap();
+    assert_eq!(agent.pull(&hub, NEWER), [""; 0]);
+    assert_eq!(AgentModel::default().pull(&hub, NEWEST), ["shop"]);
+    let (_, message) = agent_upgrade::wait(TABLE, &hub.state, &app("shop")).unwrap();
+    assert!(message.contains("has version 7.0.0, but a Moon needs 7.1.0 or newer"), "{message}");
+    assert!(blocker(&hub, "shop").ends_with("Upgrade the agent."));
+    assert!(agent_upgrade::release_block(&hub.state, &app("shop")).is_some());
+    hub.target("shop", "shop", "v3", true).unwrap();
+    assert_eq!((agent.pull(&hub, NEWER), blocker(&hub, "shop")), (vec!["shop".to_owned()], String::new()));
+}
+
+#[test]
+fn a_setting_withholds_the_deletion_too_but_manifests_do_not() {
+    for is_setting in [true, false] {
+        let (mut hub, mut agent) = (with_shop(), AgentModel::default());
+        report_version(&mut hub, OLD);
+        agent.pull(&hub, OLD);
+        let planned = TargetChange { target: Some(needing("v2", NEWER)), ..change("shop", "shop", "v2", true) };
+        hub.activate(app("second"), ObjectKey::application(&app("shop")), planned).unwrap();
+        hub.delete("shop");
+        set_skipped(&mut hub, "shop", is_setting);
+        assert_eq!(agent.pull(&hub, OLD).is_empty(), is_setting);
+        let wait = agent_upgrade::wait(TABLE, &hub.state, &app("shop"));
+        assert_eq!(wait.is_some_and(|(_, message)| message.contains("skipping needs 7.0.0")), is_setting);
+        assert_eq!(agent.pull(&hub, NEWER).is_empty(), !is_setting);
+        assert_eq!(agent.generation, hub.generation());
+    }
+}
+
+#[test]
+fn a_sync_of_another_bundle_is_refused_or_withheld_after_a_downgrade() {
+    let (mut hub, mut agent) = (with_shop(), AgentModel::default());
+    let operation = windlass_hub_core::operations::operation(&Default::default(), Some(needing("v0", NEWER)));
+    report_version(&mut hub, OLD);
+    let rejection = agent_upgrade::sync_rejection(&hub.state, &app("shop"), &operation).unwrap();
+    assert!(rejection.contains("0.4.0") && rejection.contains("7.0.0"), "{rejection}");
+    report_version(&mut hub, NEWER);
+    assert_eq!(agent_upgrade::sync_rejection(&hub.state, &app("shop"), &operation), None);
+    hub.apply(Command::Operate {
+        application: app("shop"),
+        uid: "shop".to_owned(),
+        operation,
+        notes: Default::default(),
+    })
+    .unwrap();
+    report_version(&mut hub, OLD);
+    assert!(agent.pull(&hub, OLD).is_empty() && !blocker(&hub, "shop").is_empty());
+    assert_eq!(agent.pull(&hub, NEWER), ["shop"]);
+}
+
+#[test]
+fn only_the_agents_share_of_a_parent_needs_a_version() {
+    for (whole, share) in [(NEWER, OLD), (OLD, NEWER)] {
+        let mut hub = Hub::new();
+        hub.application("all", "all", &[]);
+        let (on_hub, incarnation) = (windlass_hub_core::app_of_apps::CLUSTER.to_owned(), Incarnation(1));
+        let (cluster, target) = (Some(on_hub.clone()), Some(needing("whole", whole)));
+        let planned = TargetChange { cluster, target, ..change("all", "all", "whole", true) };
+        hub.activate(app("first"), ObjectKey::application(&app("all")), planned).unwrap();
+        hub.apply(Command::Receipts { cluster: on_hub, incarnation, up_to: ReceiptSeq(1), receipts: Vec::new() })
+            .unwrap();
+        let (uid, cluster, bundle) = ("all".to_owned(), CLUSTER.to_owned(), needing("share", share));
+        hub.apply(Command::AssignPart {
+            application: app("all"),
+            uid,
+            incarnation,
+            cluster,
+            bundle,
+            policy: Box::default(),
+        })
+        .unwrap();
+        report_version(&mut hub, OLD);
+        assert_eq!(AgentModel::default().pull(&hub, OLD).is_empty(), share == NEWER);
+        assert_eq!(blocker(&hub, "all").is_empty(), share == OLD);
+    }
+}
+
+#[test]
+fn the_applications_of_a_refused_agent_show_both_versions() {
+    let mut hub = with_shop();
+    disconnect(&mut hub);
+    assert_eq!(blocker(&hub, "shop"), "", "no version is known");
+    for (reported, shown) in [("0.3.0", "version 0.3.0"), ("custom", "an unknown version")] {
+        report_version(&mut hub, reported);
+        assert!(hub.state.unannounced_applications().is_none_or(|names| names.contains(&app("shop"))));
+        let message = blocker(&hub, "shop");
+        assert!(message.contains(shown) && message.contains(&ProductVersion::CURRENT.to_string()), "{message}");
+    }
+    report_version(&mut hub, OLD);
+    assert_eq!(blocker(&hub, "shop"), "");
+}
+
+#[test]
+fn an_unsupported_site_gets_no_work_and_keeps_its_own_rules() {
+    let mut hub = with_shop();
+    hub.application("retired", "retired", &[RESOURCES_FINALIZER]);
+    hub.target("retired", "retired", "v1", true).unwrap();
+    hub.delete("retired");
+    disconnect(&mut hub);
     let key = ObjectKey::new(Kind::Cluster, "", "east");
     let mut body = hub.state.object(&key).unwrap().value();
-    body["metadata"]["annotations"] = json!({SKIP_RECONCILE_ANNOTATION: "true"});
-    hub.application("shop", "shop", &[]);
-    hub.target("shop", "shop", "v1", true).unwrap();
+    body["spec"]["airGapped"] = json!(true);
     let write = Write::Replace { key, part: Part::Main, body: body.to_string(), sealed: None };
     hub.apply(Command::Write { writes: vec![write] }).unwrap();
-    assert_eq!(agent.pull(&hub, OLD), [""; 0]);
-    assert_eq!(agent.pull(&hub, &[]), ["shop"]);
+    let own =
+        json!({"settings": {"a": "b"}, "applications": {"argocd/shop": {"uid": "shop", "hasPendingPrune": true}}});
+    let own: ClusterRules = serde_json::from_value(own).unwrap();
+    let running = ["shop", "retired"].map(|name| (app(name), name.to_owned()));
+    for (version, is_supported) in [("0.3.0", false), ("0.4.0", true)] {
+        report_version(&mut hub, version);
+        let mut parts = desired::delta(&hub.state, CLUSTER, Default::default(), Generation::ZERO);
+        agent_upgrade::withhold_from_export(&hub.state, CLUSTER, &BTreeSet::new(), &mut parts);
+        let [part] = parts.as_slice() else { panic!("{parts:?}") };
+        assert_eq!([part.assignments.is_empty(), part.tombstones.is_empty()], [!is_supported; 2]);
+        assert_eq!(part.known.as_ref().unwrap().contains(&app("retired")), !is_supported);
+        let warnings = agent_upgrade::export_warnings(&hub.state, CLUSTER).concat();
+        assert_eq!(warnings.contains("argocd/retired, argocd/shop, because"), !is_supported, "{warnings}");
+
+        let moment =
+            windlass_model::windows::Moment { calendar: &crate::projects::windows::tests::Hours, now: Millis(0) };
+        let sent = CommonRules::new(&hub.state).document(&hub.state, CLUSTER, moment).unwrap().rules().unwrap();
+        assert_eq!(sent.of(&app("shop"), "shop").keeps_data, !is_supported, "an agent of 0.1.0 reads this entry");
+        let stored = sent.keeping(&own, &running);
+        let (shop, retired) = (stored.of(&app("shop"), "shop"), stored.of(&app("retired"), "retired"));
+        assert_eq!(
+            [shop.has_pending_prune, stored.settings == own.settings, retired.skip_reconcile],
+            [!is_supported; 3]
+        );
+        assert!(!shop.skip_reconcile, "the site goes on healing");
+    }
+}
+
+#[test]
+fn a_sync_of_an_unreadable_bundle_is_rejected_unless_the_bundle_is_assigned() {
+    let hub = with_shop();
+    let check = |content: &str| agent_upgrade::assigned_bundle(&hub.state, &app("shop"), &bundle(content));
+    assert!(check("v1").is_ok() && check("v0").is_err());
+}
+
+#[test]
+fn a_deletion_in_observe_mode_keeps_the_resources_after_the_mode_ends() {
+    let mut hub = Hub::new();
+    let set_mode = |hub: &mut Hub, spec: Value| {
+        let key = ObjectKey::new(Kind::Cluster, "", "east");
+        let mut body = hub.state.object(&key).unwrap().value();
+        body["spec"] = spec;
+        let write = Write::Replace { key, part: Part::Main, body: body.to_string(), sealed: None };
+        hub.apply(Command::Write { writes: vec![write] }).unwrap();
+    };
+    for name in ["cart", "shop"] {
+        hub.application(name, name, &[RESOURCES_FINALIZER]);
+        hub.target(name, name, "v1", true).unwrap();
+    }
+    set_mode(&mut hub, json!({"mode": "Observe"}));
+    hub.delete("cart");
+    set_mode(&mut hub, json!({}));
+    hub.delete("shop");
+
+    let tombstones = hub.state.cluster(CLUSTER).unwrap().tombstones.values();
+    let orphans: Vec<_> = tombstones.map(|it| (it.uid.as_str(), it.cascade == Cascade::Orphan)).collect();
+    assert_eq!(orphans, [("cart", true), ("shop", false)]);
 }
 
 proptest! {
@@ -130,305 +310,10 @@ proptest! {
                 }
             }
         }
-        agent.pull(&hub, &[]);
+        agent.pull(&hub, NEWER);
         prop_assert_eq!(agent.generation, hub.generation());
         for name in names {
             prop_assert_eq!(agent.targets.get(name).cloned(), target(&hub, name));
         }
     }
-}
-
-#[test]
-fn observe_mode_stops_an_older_agent_and_lets_a_current_one_compare() {
-    let (mut hub, mut agent) = (Hub::new(), AgentModel::default());
-    hub.application("shop", "shop", &[]);
-    hub.target("shop", "shop", "v1", true).unwrap();
-    let key = ObjectKey::new(Kind::Cluster, "", "east");
-    let mut body = hub.state.object(&key).unwrap().value();
-    body["spec"]["mode"] = json!("Observe");
-    let write = Write::Replace { key, part: Part::Main, body: body.to_string(), sealed: None };
-    hub.apply(Command::Write { writes: vec![write] }).unwrap();
-    assert_eq!(agent.pull(&hub, &[AgentFeature::ObserveMode]), [""; 0]);
-    assert_eq!(agent.pull(&hub, &[]), ["shop"]);
-
-    let mut applications = BTreeMap::new();
-    crate::agents::rules::older_agents::skip_observed(&hub.state, CLUSTER, &mut applications);
-    assert!(applications["argocd/shop"].skip_reconcile, "an older agent reads only this field");
-    let rules = windlass_protocol::rules::ClusterRules { applications, observes: true, ..Default::default() };
-    let current = rules.of(&NamespacedName::new("argocd", "shop"), "shop");
-    assert!(current.observes && !current.skip_reconcile);
-}
-
-#[test]
-fn a_deletion_in_observe_mode_keeps_the_resources_after_the_mode_ends() {
-    let mut hub = Hub::new();
-    let set_mode = |hub: &mut Hub, spec: Value| {
-        let key = ObjectKey::new(Kind::Cluster, "", "east");
-        let mut body = hub.state.object(&key).unwrap().value();
-        body["spec"] = spec;
-        let write = Write::Replace { key, part: Part::Main, body: body.to_string(), sealed: None };
-        hub.apply(Command::Write { writes: vec![write] }).unwrap();
-    };
-    for name in ["cart", "shop"] {
-        hub.application(name, name, &[RESOURCES_FINALIZER]);
-        hub.target(name, name, "v1", true).unwrap();
-    }
-    set_mode(&mut hub, json!({"mode": "Observe"}));
-    hub.delete("cart");
-    set_mode(&mut hub, json!({}));
-    hub.delete("shop");
-
-    let tombstones = hub.state.cluster(CLUSTER).unwrap().tombstones.values();
-    let orphans: Vec<_> = tombstones.map(|it| (it.uid.as_str(), it.cascade == Cascade::Orphan)).collect();
-    assert_eq!(orphans, [("cart", true), ("shop", false)]);
-}
-
-#[test]
-fn a_project_with_sops_keys_waits_for_the_upgrade() {
-    let (mut hub, mut agent, old) = (Hub::new(), AgentModel::default(), &[AgentFeature::Sops]);
-    hub.application("shop", "shop", &[]);
-    hub.target("shop", "shop", "v1", true).unwrap();
-    report_missing(&mut hub, old);
-    assert_eq!(agent.pull(&hub, old), ["shop"]);
-
-    let metadata = json!({"name": "default", "annotations": {"windlass.io/sops-keys": "cluster"}});
-    let project = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": metadata, "spec": {}});
-    let key = ObjectKey::new(Kind::AppProject, "argocd", "default");
-    let write = Write::Replace { key, part: Part::Main, body: project.to_string(), sealed: None };
-    hub.apply(Command::Write { writes: vec![write] }).unwrap();
-    hub.target("shop", "shop", "v2", true).unwrap();
-    assert_eq!(agent.pull(&hub, old), [""; 0]);
-    assert_eq!(upgrade_messages(&hub, "shop").len(), 1);
-    assert_eq!(agent.pull(&hub, &[]), ["shop"]);
-}
-
-#[test]
-fn encrypted_manifests_are_withheld_even_if_the_project_has_no_keys() {
-    let mut hub = Hub::new();
-    hub.application("shop", "shop", &[]);
-    hub.target("shop", "shop", "v1", true).unwrap();
-    let mut parts = desired::delta(&hub.state, CLUSTER, hub.state.meta().epoch, Generation::ZERO);
-    let encrypted = [NamespacedName::new("argocd", "shop")].into();
-    assert!(crate::agents::agent_upgrade::withhold_with(
-        &hub.state,
-        CLUSTER,
-        &[AgentFeature::Sops],
-        &encrypted,
-        &mut parts
-    ));
-    assert!(parts.iter().all(|part| part.assignments.is_empty()));
-}
-
-fn make_in_cluster(hub: &mut Hub, is_air_gapped: bool) {
-    let key = ObjectKey::new(Kind::Cluster, "", "east");
-    let mut cluster = hub.state.object(&key).unwrap().value();
-    cluster["spec"] = json!({"servers": [windlass_model::resource::IN_CLUSTER_SERVER], "airGapped": is_air_gapped});
-    let write = Write::Replace { key, part: Part::Main, body: cluster.to_string(), sealed: None };
-    hub.apply(Command::Write { writes: vec![write] }).unwrap();
-}
-
-fn report_current_agent(hub: &mut Hub) {
-    let facts = json!({"agentVersion": "0.2.0", "supportsVerifiedReleases": true});
-    let sessions = vec![SessionChange::Facts { cluster: CLUSTER.to_owned(), facts: Json(facts) }];
-    hub.apply(Command::Batch { hub: 1, sessions, receipts: Vec::new() }).unwrap();
-}
-
-#[test]
-fn argo_cd_can_be_skipped_only_when_the_hubs_and_its_agent_are_known_to_obey() {
-    use crate::agents::rules::argo_cd::{SkipObstacle, skip_obstacle};
-
-    assert_eq!(skip_obstacle(&Hub::at_version(7).state), Some(SkipObstacle::OlderHub));
-    let (mut hub, older) = (Hub::new(), Some(SkipObstacle::OlderAgent("east".to_owned())));
-    assert_eq!(skip_obstacle(&hub.state), None);
-    make_in_cluster(&mut hub, false);
-    assert_eq!(skip_obstacle(&hub.state), older);
-    // An older hub has recorded these facts.
-    report_missing(&mut hub, &[]);
-    assert_eq!(skip_obstacle(&hub.state), older);
-    report_current_agent(&mut hub);
-    assert_eq!(skip_obstacle(&hub.state), None);
-}
-
-#[test]
-fn no_write_makes_the_cluster_of_an_older_agent_that_of_a_skipped_argo_cd() {
-    use crate::{agents::rules::argo_cd::write_obstacle, planner::cluster_secrets::object_name};
-    use windlass_model::resource::{ClusterSecret, IN_CLUSTER_NAME, IN_CLUSTER_SERVER};
-
-    let server = format!("{IN_CLUSTER_SERVER}/");
-    let moved = json!({"spec": {"servers": [server]}});
-    let is_refused = |hub: &Hub, name: &str, cluster: &Value| {
-        write_obstacle(&hub.state, &ObjectKey::new(Kind::Cluster, "", name), cluster).is_some()
-    };
-    let mut hub = Hub::new();
-    assert!(!is_refused(&hub, "east", &moved));
-    let settings = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"},
-        "data": {"windlass.skipArgoCDComponents": "true"}});
-    hub.create(Kind::ConfigMap, "argocd", "argocd-cm", "cm", settings).unwrap();
-    assert!(is_refused(&hub, "east", &moved));
-    assert!(!is_refused(&hub, "east", &json!({})) && !is_refused(&hub, "new", &moved));
-    report_current_agent(&mut hub);
-    assert!(!is_refused(&hub, "east", &moved));
-    // A Secret with this URL never names another Cluster.
-    let secret = json!({"apiVersion": "v1", "kind": "Secret",
-        "metadata": {"name": "east", "labels": {"argocd.argoproj.io/secret-type": "cluster"}},
-        "stringData": {"name": "east", "server": server}});
-    assert_eq!(object_name(&ClusterSecret::read(&secret).unwrap()), IN_CLUSTER_NAME);
-}
-
-#[test]
-fn the_setting_and_a_concurrent_move_of_an_older_agent_never_both_commit() {
-    use crate::agents::rules::argo_cd::SkipGuard;
-
-    let settings = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"},
-        "data": {"windlass.skipArgoCDComponents": "true"}});
-    let east = ObjectKey::new(Kind::Cluster, "", "east");
-    let replace = |cluster: &Value| Write::Replace {
-        key: east.clone(),
-        part: Part::Main,
-        body: cluster.to_string(),
-        sealed: None,
-    };
-    for is_setting_first in [true, false] {
-        let mut hub = Hub::new();
-        let mut cluster = hub.state.object(&east).unwrap().value();
-        assert!(SkipGuard::of(&hub.state, &[], &[replace(&cluster)]).unwrap().is_none(), "an ordinary write");
-        cluster["spec"] = json!({"servers": [windlass_model::resource::IN_CLUSTER_SERVER]});
-        let key = ObjectKey::new(Kind::ConfigMap, "argocd", "argocd-cm");
-        let skip = Write::Create { key, uid: "cm".to_owned(), body: settings.to_string(), sealed: None };
-        let writes = if is_setting_first { [skip, replace(&cluster)] } else { [replace(&cluster), skip] };
-        let guarded = writes.map(|write| {
-            let guard = SkipGuard::of(&hub.state, &[], std::slice::from_ref(&write)).unwrap().unwrap();
-            (guard, write)
-        });
-        for ((guard, write), is_first) in guarded.into_iter().zip([true, false]) {
-            assert_eq!(guard.is_outdated(&hub.state), !is_first);
-            assert_eq!(SkipGuard::of(&hub.state, &[], std::slice::from_ref(&write)).is_ok(), is_first);
-            let envelope = hub.envelope(Command::Write { writes: vec![guard.write, write] }, guard.preconditions);
-            assert_eq!(hub.state.apply(&envelope).result.is_ok(), is_first, "{is_setting_first}");
-        }
-    }
-}
-
-#[test]
-fn an_export_for_an_older_agent_next_to_a_skipped_argo_cd_has_no_work() {
-    for (is_skipped, is_current) in [(false, false), (true, false), (true, true)] {
-        let mut hub = Hub::new();
-        hub.application("shop", "shop", &[]);
-        hub.target("shop", "shop", "v1", true).unwrap();
-        if is_current {
-            report_current_agent(&mut hub);
-        } else {
-            report_missing(&mut hub, &[]);
-        }
-        make_in_cluster(&mut hub, true);
-        let settings = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"},
-            "data": {"windlass.skipArgoCDComponents": is_skipped.to_string()}});
-        hub.create(Kind::ConfigMap, "argocd", "argocd-cm", "cm", settings).unwrap();
-        let mut parts = desired::delta(&hub.state, CLUSTER, hub.state.meta().epoch, Generation::ZERO);
-        let missing = crate::agents::agent_upgrade::missing_for_manifests(&hub.state, "east");
-        crate::agents::agent_upgrade::withhold_from_export(&hub.state, CLUSTER, &missing, &BTreeSet::new(), &mut parts);
-        let is_withheld = is_skipped && !is_current;
-        assert_eq!(parts.iter().all(|part| part.assignments.is_empty()), is_withheld, "{is_skipped} {is_current}");
-        assert_eq!(upgrade_messages(&hub, "shop").len(), usize::from(is_withheld), "{is_skipped} {is_current}");
-    }
-}
-
-#[test]
-fn only_an_agent_that_spares_argo_cd_gets_work_next_to_a_skipped_argo_cd() {
-    let (mut hub, mut agent, old) = (Hub::new(), AgentModel::default(), &[AgentFeature::ArgoCdComponents]);
-    let spared = |hub: &Hub| {
-        let moment = windlass_model::windows::Moment { calendar: &rules::Hourly, now: Millis(0) };
-        let document =
-            crate::agents::rules::CommonRules::new(&hub.state).document(&hub.state, CLUSTER, moment).unwrap();
-        document.rules().unwrap().of(&NamespacedName::new("argocd", "shop"), "shop").argo_cd_namespace
-    };
-    let settings = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"},
-        "data": {"windlass.skipArgoCDComponents": "true"}});
-    hub.create(Kind::ConfigMap, "argocd", "argocd-cm", "cm", settings).unwrap();
-    hub.application("shop", "shop", &[]);
-    hub.target("shop", "shop", "v1", true).unwrap();
-    report_missing(&mut hub, old);
-    assert_eq!(agent.pull(&hub, old), ["shop"]);
-    assert_eq!(spared(&hub), None);
-
-    let key = ObjectKey::new(Kind::Cluster, "", hub.state.cluster(CLUSTER).unwrap().name.as_str());
-    let mut cluster = hub.state.object(&key).unwrap().value();
-    cluster["spec"]["servers"] = json!([windlass_model::resource::IN_CLUSTER_SERVER]);
-    let write = Write::Replace { key, part: Part::Main, body: cluster.to_string(), sealed: None };
-    hub.apply(Command::Write { writes: vec![write] }).unwrap();
-    hub.target("shop", "shop", "v2", true).unwrap();
-    assert_eq!(spared(&hub).as_deref(), Some("argocd"));
-    assert_eq!(agent.pull(&hub, old), [""; 0]);
-    assert_eq!(upgrade_messages(&hub, "shop").len(), 1);
-    assert_eq!(agent.pull(&hub, &[]), ["shop"]);
-}
-
-#[test]
-fn manifests_with_secret_references_ask_for_an_upgrade_of_an_older_agent() {
-    let mut hub = Hub::new();
-    hub.application("shop", "shop", &[]);
-    let needed = [AgentFeature::SecretReferences];
-    let mut planned = change("shop", "shop", "v1", true);
-    windlass_hub_core::status::agent_features::add(&mut planned, &needed, hub.state.meta().version);
-    hub.activate(NamespacedName::new("argocd", "first"), ObjectKey::new(Kind::Application, "argocd", "shop"), planned)
-        .unwrap();
-    assert!(!hub.object("shop").unwrap()["status"]["conditions"].to_string().contains("secret-references"));
-    assert_eq!(upgrade_messages(&hub, "shop").len(), 0);
-    report_missing(&mut hub, &needed);
-    assert_eq!(upgrade_messages(&hub, "shop").len(), 1);
-    hub.target("shop", "shop", "v2", true).unwrap();
-    assert_eq!(upgrade_messages(&hub, "shop").len(), 0);
-}
-
-#[test]
-fn a_secret_reference_outside_the_target_is_both_withheld_and_reported() {
-    let (mut hub, mut agent) = (Hub::new(), AgentModel::default());
-    hub.application("shop", "shop", &[]);
-    hub.target("shop", "shop", "v2", true).unwrap();
-    let (needed, application) = ([AgentFeature::SecretReferences], NamespacedName::new("argocd", "shop"));
-    let mut operation = windlass_hub_core::operations::operation(&Default::default(), Some(bundle("v1")));
-    windlass_hub_core::status::agent_features::add_to_operation(&mut operation, &needed, hub.state.meta().version);
-    hub.apply(Command::Operate { application: application.clone(), uid: "shop".to_owned(), operation }).unwrap();
-    report_missing(&mut hub, &needed);
-    assert_eq!(upgrade_messages(&hub, "shop").len(), 1);
-    assert_eq!(agent.pull(&hub, &needed), [""; 0]);
-
-    report_missing(&mut hub, &[]);
-    assert_eq!(upgrade_messages(&hub, "shop").len(), 0);
-    assert_eq!(agent.pull(&hub, &[]), ["shop"]);
-    let mut shown = hub.object("shop").unwrap();
-    crate::status::add_computed_conditions(&mut shown, &hub.state.status_inputs(&application, "shop"), Millis(0));
-    assert!(!shown.to_string().contains("secret-references"));
-}
-
-#[test]
-fn a_secret_reference_of_a_parent_is_both_withheld_and_reported() {
-    let (mut hub, mut agent, needed) = (Hub::new(), AgentModel::default(), [AgentFeature::SecretReferences]);
-    hub.application("all", "all", &[]);
-    let on_hub = windlass_hub_core::app_of_apps::CLUSTER.to_owned();
-    let mut planned = TargetChange { cluster: Some(on_hub.clone()), ..change("all", "all", "whole", true) };
-    windlass_hub_core::status::agent_features::add(&mut planned, &needed, hub.state.meta().version);
-    let (application, incarnation) = (NamespacedName::new("argocd", "all"), Incarnation(1));
-    hub.activate(NamespacedName::new("argocd", "first"), ObjectKey::application(&application), planned).unwrap();
-    hub.apply(Command::Receipts { cluster: on_hub, incarnation, up_to: ReceiptSeq(1), receipts: Vec::new() }).unwrap();
-    let (uid, cluster, policy) = ("all".to_owned(), CLUSTER.to_owned(), Box::default());
-    hub.apply(Command::AssignPart { application, uid, incarnation, cluster, bundle: bundle("share"), policy }).unwrap();
-
-    report_missing(&mut hub, &needed);
-    assert_eq!(upgrade_messages(&hub, "all").len(), 1);
-    assert_eq!(agent.pull(&hub, &needed), [""; 0]);
-    report_missing(&mut hub, &[]);
-    assert_eq!(upgrade_messages(&hub, "all").len(), 0);
-    assert_eq!(agent.pull(&hub, &[]), ["all"]);
-}
-
-#[test]
-fn a_sync_of_an_unreadable_bundle_is_rejected_unless_the_bundle_is_assigned() {
-    let mut hub = Hub::new();
-    hub.application("shop", "shop", &[]);
-    hub.target("shop", "shop", "v2", true).unwrap();
-    let name = NamespacedName::new("argocd", "shop");
-    let check =
-        |content: &str| crate::agents::agent_upgrade::check_unreadable_sync(&hub.state, &name, bundle(content).digest);
-    assert!(check("v2").is_ok() && check("v1").is_err());
 }

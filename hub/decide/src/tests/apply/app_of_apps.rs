@@ -115,7 +115,13 @@ fn a_termination_reaches_the_agent_and_no_update_undoes_it() {
         hub.apply(update(Some(wave.clone()))).unwrap();
         assert_eq!(sent(&hub), (id, true, false, automated));
     }
-    hub.apply(Command::Operate { application: name.clone(), uid: "u".to_owned(), operation: termination }).unwrap();
+    hub.apply(Command::Operate {
+        application: name.clone(),
+        uid: "u".to_owned(),
+        operation: termination,
+        notes: Default::default(),
+    })
+    .unwrap();
     assert_eq!(sent(&hub), (3, false, true, None));
     assert!(matches!(hub.apply(update(Some(wave))), Err(Rejection::Precondition(_))));
     hub.apply(update(None)).unwrap();
@@ -135,7 +141,13 @@ fn a_termination_of_a_wave_from_state_version_7_needs_a_later_report_of_the_agen
     let part = |hub: &Hub| hub.state.on_agent(&name).unwrap().clone();
     let before = AssignmentReceipt { ordinal: part(&hub).ordinal, ..part(&hub).receipt.unwrap() };
     let operation = crate::planner::termination();
-    hub.apply(Command::Operate { application: name.clone(), uid: "u".to_owned(), operation }).unwrap();
+    hub.apply(Command::Operate {
+        application: name.clone(),
+        uid: "u".to_owned(),
+        operation,
+        notes: Default::default(),
+    })
+    .unwrap();
     let after = AssignmentReceipt { ordinal: part(&hub).ordinal, ..before.clone() };
     for (seq, receipt, expected) in
         [(2, before, app_of_apps::WaveState::Stopping), (3, after, app_of_apps::WaveState::Terminated)]

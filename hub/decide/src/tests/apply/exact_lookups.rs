@@ -74,7 +74,7 @@ fn a_deletion_waits_for_a_new_application_whose_label_names_a_condition() {
     hub.delete("old");
     let moment = Moment { calendar: &Hourly, now: Millis(0) };
     let rules = CommonRules::new(&hub.state).document(&hub.state, CLUSTER, moment).unwrap().rules().unwrap();
-    assert_eq!(rules.newcomers.into_keys().collect::<Vec<_>>(), ["argocd/renamed"]);
+    assert_eq!(Vec::from_iter(rules.deletion_waits.unwrap().projects), ["default"]);
 }
 
 #[test]

@@ -173,17 +173,16 @@ fn applications_that_share_a_repository_with_a_broken_one_are_marked() {
     };
     hub.apply(Command::Tried { tried: vec![(NamespacedName::new("argocd", "broken"), tried)] }).unwrap();
     let said = rules(&hub).applications;
-    assert_eq!(said.keys().collect::<Vec<_>>(), ["argocd/broken", "argocd/near"]);
-    assert!(said["argocd/broken"].has_render_failure && said["argocd/broken"].unknown_sibling.is_empty());
-    assert_eq!(said["argocd/near"].unknown_sibling, "argocd/broken");
+    assert_eq!(said.keys().collect::<Vec<_>>(), ["argocd/broken"]);
+    assert!(said["argocd/broken"].has_render_failure);
 }
 
 /// Creates an Application with these repositories, and renders it.
 fn add_with_repositories(hub: &mut Hub, name: &str, urls: &[&str]) {
     let sources: Vec<_> = urls.iter().map(|url| json!({"repoURL": url})).collect();
     let spec = json!({"destination": {"name": "east"}, "sources": sources});
-    let body =
-        json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": name}, "spec": spec});
+    let metadata = json!({"name": name, "finalizers": [RESOURCES_FINALIZER]});
+    let body = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": metadata, "spec": spec});
     hub.create(Kind::Application, "argocd", name, name, body).unwrap();
     hub.target(name, name, "v1", true).unwrap();
 }
@@ -195,37 +194,42 @@ fn fail_to_render(hub: &mut Hub, name: &str) {
     hub.apply(Command::Tried { tried: vec![(NamespacedName::new("argocd", name), tried)] }).unwrap();
 }
 
-/// Returns the Application that postpones the pruning of `name`.
-fn postponed_by(hub: &Hub, name: &str) -> String {
-    rules(hub).applications.remove(&format!("argocd/{name}")).unwrap_or_default().unknown_sibling
+/// Deletes an Application, and returns whether it keeps all its data for an Application of the same repository.
+fn deletion_awaits_sibling(hub: &mut Hub, name: &str) -> bool {
+    hub.delete(name);
+    rules(hub).deletion_waits.unwrap().siblings.contains(name)
 }
 
 #[test]
-fn pruning_waits_for_a_broken_application_in_every_spelling_of_the_repository() {
+fn a_deletion_waits_for_a_broken_application_in_every_spelling_of_the_repository() {
     let mut hub = Hub::new();
     add_with_repositories(&mut hub, "broken", &["https://git/Org/one.git"]);
     fail_to_render(&mut hub, "broken");
     for (name, url, expected) in [
-        ("longer", "https://git/Org/one-config", "argocd/broken"),
-        ("other", "https://git/Org/two", ""),
-        ("case", "https://git/org/one", "argocd/broken"),
-        ("ssh", "git@git:Org/one.git", "argocd/broken"),
-        ("user", "https://ci@git:443/Org/one/", "argocd/broken"),
+        ("longer", "https://git/Org/one-config", true),
+        ("other", "https://git/Org/two", false),
+        ("case", "https://git/org/one", true),
+        ("ssh", "git@git:Org/one.git", true),
+        ("user", "https://ci@git:443/Org/one/", true),
     ] {
         add_with_repositories(&mut hub, name, &[url]);
-        assert_eq!(postponed_by(&hub, name), expected, "{url}");
+        assert_eq!(deletion_awaits_sibling(&mut hub, name), expected, "{url}");
     }
 }
 
 #[test]
-fn pruning_waits_for_an_application_that_fails_to_render_rather_than_for_a_skipped_one() {
+fn an_application_that_moves_to_another_cluster_waits_for_receivers_too() {
     let mut hub = Hub::new();
-    add_with_repositories(&mut hub, "both", &["https://git/one", "https://git/two"]);
-    add_with_repositories(&mut hub, "skipped", &["git@git:one"]);
-    add_with_repositories(&mut hub, "unreadable", &["https://git/two"]);
-    annotate(&mut hub, "skipped", SKIP_RECONCILE_ANNOTATION, "true");
-    fail_to_render(&mut hub, "unreadable");
-    assert_eq!(postponed_by(&hub, "both"), "argocd/unreadable");
+    for name in ["broken", "moved"] {
+        add_with_repositories(&mut hub, name, &["https://git/one"]);
+    }
+    fail_to_render(&mut hub, "broken");
+    assert_eq!(rules(&hub).deletion_waits, None);
+    hub.create(Kind::Cluster, "", "west", "west", json!({"metadata": {"name": "west"}})).unwrap();
+    let moved = TargetChange { cluster: Some("west".to_owned()), ..change("moved", "moved", "v2", true) };
+    hub.activate(NamespacedName::new("argocd", "move"), ObjectKey::application(&moved.application), moved).unwrap();
+    let waits = rules(&hub).deletion_waits.unwrap();
+    assert!(waits.siblings.contains("moved") && waits.namespaces.contains_key("shop"), "{waits:?}");
 }
 
 /// Creates the project `tenant` with one namespace, and its Application `stranger`, which names any repository.
@@ -244,13 +248,13 @@ fn add_stranger(hub: &mut Hub, namespace: &str, url: &str) {
 }
 
 #[test]
-fn another_project_postpones_pruning_only_where_it_may_deploy() {
-    for (namespace, expected) in [("*", "argocd/stranger"), ("elsewhere", "")] {
+fn another_project_postpones_a_deletion_only_where_it_may_deploy() {
+    for (namespace, expected) in [("*", true), ("elsewhere", false)] {
         let mut hub = Hub::new();
         add_stranger(&mut hub, namespace, "https://git/one");
         add_with_repositories(&mut hub, "shop", &["https://git/one"]);
         fail_to_render(&mut hub, "stranger");
-        assert_eq!(postponed_by(&hub, "shop"), expected);
+        assert_eq!(deletion_awaits_sibling(&mut hub, "shop"), expected);
     }
 }
 
@@ -345,7 +349,9 @@ fn new_applications_are_listed_until_their_agent_has_them() {
     hub.target("old", "o", "v1", true).unwrap();
     hub.receipt(1, "old", "v1", HealthStatus::Healthy).unwrap();
     hub.application("renamed", "n", &[]);
-    let newcomers = |hub: &Hub| rules(hub).newcomers.into_keys().collect::<Vec<_>>();
+    let newcomers = |hub: &Hub| {
+        crate::agents::rules::deletions::incoming_applications(&hub.state, CLUSTER).into_keys().collect::<Vec<_>>()
+    };
     assert_eq!(newcomers(&hub), [""; 0], "nothing is being deleted");
     hub.delete("old");
     assert_eq!(newcomers(&hub), ["argocd/renamed"]);
@@ -441,18 +447,18 @@ fn a_paused_cluster_skips_every_application_until_it_is_resumed() {
 }
 
 #[test]
-fn pruning_waits_for_a_broken_application_whose_url_is_in_any_field() {
+fn a_deletion_waits_for_a_broken_application_whose_url_is_in_any_field() {
     let mut hub = Hub::new();
     add_with_repositories(&mut hub, "broken", &["https://git/one.git"]);
     fail_to_render(&mut hub, "broken");
     add_with_repositories(&mut hub, "linked", &["https://git/two"]);
-    assert_eq!(postponed_by(&hub, "linked"), "");
+    assert!(!deletion_awaits_sibling(&mut hub, "linked"));
     annotate(&mut hub, "linked", "link.argocd.argoproj.io/source", "https://git/one/tree/main");
-    assert_eq!(postponed_by(&hub, "linked"), "argocd/broken");
+    assert!(rules(&hub).deletion_waits.unwrap().siblings.contains("linked"));
 }
 
 #[test]
-fn a_pending_prune_reaches_current_and_older_agents() {
+fn a_pending_prune_reaches_the_agent() {
     let mut hub = Hub::new();
     hub.application("shop", "u", &[]);
     let name = NamespacedName::new("argocd", "shop");
@@ -464,9 +470,8 @@ fn a_pending_prune_reaches_current_and_older_agents() {
         hub.activate(rollout, ObjectKey::application(&name), change).unwrap();
         assert!(number == 0 || told(&hub).contains(CLUSTER));
         let rules = rules(&hub);
-        let (current, older) = (rules.of(&name, "u"), rules.applications.get("argocd/shop"));
+        let current = rules.of(&name, "u");
         assert_eq!((current.has_pending_prune, current.keeps_data), (is_pending, false));
-        assert_eq!(older.is_some_and(|older| older.keeps_data), is_pending);
     }
 }
 
@@ -483,7 +488,7 @@ fn an_agent_learns_when_a_pending_prune_starts_to_wait_for_a_repair() {
         ("fourth", Awaited::EarlierStep(blog.name), true),
     ] {
         let mut change = change("shop", "u", "v1", true);
-        change.conditions.push(awaited.blocker("Resources").to_stored("PrunePending"));
+        change.blockers.push(awaited.blocker("Resources"));
         hub.effects.clear();
         hub.activate(NamespacedName::new("argocd", rollout), ObjectKey::application(&name), change).unwrap();
         assert!(told(&hub).contains(CLUSTER) || rollout == "first");

@@ -6,25 +6,20 @@ use windlass_hub_core::{
     Command, ObjectKey, STATE_VERSION_MIN,
     command::{Part, TargetChange, Write},
     effect::Effect,
-    status::verified_bundles,
 };
 use windlass_model::{
-    ids::{Generation, NamespacedName},
+    ids::NamespacedName,
     resource::Kind,
     status::{
-        Condition, HealthStatus,
+        Condition,
         conditions::{COMPARISON_ERROR, UNVERIFIED_SIGNATURE},
     },
     windows::Moment,
 };
-use windlass_protocol::{agent_feature::AgentFeature, rules::RulesDocument};
 
 use super::{CLUSTER, Hub, bundle};
 use crate::{
-    agents::rules::{
-        AffectedClusters, CommonRules, affected_clusters,
-        older_agents::{AssignmentDelivery, SignatureRestrictions},
-    },
+    agents::rules::{AffectedClusters, CommonRules, affected_clusters},
     planner::{self, Applications, PreparedApplication, RenderableApplication},
     projects::windows::tests::Hours,
     rollouts::tests::app,
@@ -83,7 +78,7 @@ fn verified(hub: &Hub, content: &str) -> TargetChange {
     let requirement = render.requirement;
     let mut change = TargetChange { target: Some(bundle(content)), ..render.finish(Err(Vec::new())) };
     change.policy.automated = super::change("shop", "shop", content, true).policy.automated;
-    verified_bundles::add(&mut change, requirement);
+    change.notes.requirement = requirement;
     change
 }
 
@@ -147,7 +142,7 @@ fn fail_and_upgrade(hub: &mut Hub, message: &str) {
     if hub.state.meta().version < WITH_REASONS {
         let cut = message.get(..4_000).filter(|start| start.len() < message.len()).map(|start| format!("{start}…"));
         let conditions = vec![Condition::new(COMPARISON_ERROR, cut.as_deref().unwrap_or(message))];
-        let change = TargetChange { conditions, ..failed(hub, "") };
+        let change = TargetChange { conditions, blockers: Vec::new(), ..failed(hub, "") };
         store(hub, change);
     } else {
         plan(hub, unverified, message);
@@ -205,7 +200,13 @@ fn a_verification_frees_only_its_own_bundle_under_its_own_keys() {
     assert!(!is_blocked(&hub));
     // This releases the older bundle next to a verified target, as a step does that an older rollout has reached.
     let operation = windlass_hub_core::operations::operation(&Default::default(), Some(bundle("v1")));
-    hub.apply(Command::Operate { application: app("shop"), uid: "shop".to_owned(), operation }).unwrap();
+    hub.apply(Command::Operate {
+        application: app("shop"),
+        uid: "shop".to_owned(),
+        operation,
+        notes: Default::default(),
+    })
+    .unwrap();
     assert_eq!(hub.state.assignment(&app("shop")).unwrap().released, Some(bundle("v1")));
     assert!(is_blocked(&hub) && shown_block(&hub).contains("commit-of-v1 is not applied"));
 
@@ -266,20 +267,19 @@ fn a_waiting_sync_of_another_revision_loses_its_verification_with_the_keys() {
         rules.first_verified_operation.unwrap() <= hub.state.assignment(&app("shop")).unwrap().last_operation
     };
     let asked = windlass_model::resource::ApplicationOperation::default();
-    let mut operation = windlass_hub_core::operations::operation(&asked, Some(bundle("v0")));
-    verified_bundles::add_to_operation(&mut operation, render(&hub).requirement);
-    hub.apply(Command::Operate { application: app("shop"), uid: "shop".to_owned(), operation }).unwrap();
+    let operation = windlass_hub_core::operations::operation(&asked, Some(bundle("v0")));
+    let notes = windlass_hub_core::command::BundleNotes { requirement: render(&hub).requirement, ..Default::default() };
+    hub.apply(Command::Operate { application: app("shop"), uid: "shop".to_owned(), operation, notes }).unwrap();
     assert!(may_start(&hub));
     edit_project(&mut hub, &["spec", "signatureKeys"], json!([{"keyID": "0123456789ABCDEF"}]));
     assert!(!may_start(&hub));
 }
 
 #[test]
-fn chart_rules_from_an_older_hub_are_shown_as_not_enforced_until_its_release_is_verified() {
+fn the_release_of_a_hub_that_ignored_chart_rules_is_blocked_until_it_is_verified() {
     let mut hub = hub(WITH_REASONS - 1);
     let annotations = json!({"windlass.io/chart-signatures": "[{repos: [h], unsigned: true}]"});
     edit_project(&mut hub, &["metadata", "annotations"], annotations);
-    assert!(is_blocked(&hub) && shown_block(&hub).contains("not enforced"));
     hub.apply(Command::RaiseVersion { version: WITH_REASONS }).unwrap();
     assert!(is_blocked(&hub) && shown_block(&hub).contains("was not verified"));
     plan(&mut hub, verified, "v1");
@@ -292,7 +292,7 @@ fn the_reason_is_stored_and_is_shown_as_a_condition_type() {
     plan(&mut hub, unverified, UNSIGNED);
     let mut application = hub.object("shop").unwrap();
     assert_eq!(application["status"]["conditions"][0]["type"], COMPARISON_ERROR);
-    assert!(fields(&application).contains(&"reason"));
+    assert_eq!(application["status"]["conditions"][0]["blocker"]["reason"], "UnverifiedSignature");
     status::add_computed_conditions(&mut application, &hub.state.status_inputs(&app("shop"), "shop"), Millis(0));
     assert!(!application["status"]["conditions"].to_string().contains("reason"), "{application}");
     assert!(shown_block(&hub).contains(UNSIGNED), "{application}");
@@ -304,14 +304,13 @@ fn a_condition_without_a_reason_blocks_the_agent_after_an_upgrade() {
     for version in [WITH_REASONS - 1, WITH_REASONS] {
         let mut hub = hub(version);
         let conditions = vec![Condition::new(COMPARISON_ERROR, UNSIGNED)];
-        let change = TargetChange { conditions, ..failed(&hub, "") };
+        let change = TargetChange { conditions, blockers: Vec::new(), ..failed(&hub, "") };
         store(&mut hub, change);
         if version < WITH_REASONS {
             hub.apply(Command::RaiseVersion { version: WITH_REASONS }).unwrap();
         }
         assert!(is_blocked(&hub) && !fields(&hub.object("shop").unwrap()).contains(&"reason"));
-        plan(&mut hub, unverified, UNSIGNED);
-        assert!(is_blocked(&hub) && fields(&hub.object("shop").unwrap()).contains(&"reason"));
+        assert_eq!(to_propose(&hub, unverified(&hub, UNSIGNED)), None);
     }
 }
 
@@ -325,7 +324,11 @@ fn the_text_of_a_chart_or_url_cannot_fake_a_failed_verification() {
     // Without a stored reason, only the start of the message tells a repository's error from a chart's.
     let mut hub = hub(WITH_REASONS - 1);
     let message = format!("execution error at (shop/templates/a.yaml:1:3): {UNSIGNED}");
-    let change = TargetChange { conditions: vec![Condition::new(COMPARISON_ERROR, message)], ..failed(&hub, "") };
+    let change = TargetChange {
+        conditions: vec![Condition::new(COMPARISON_ERROR, message)],
+        blockers: Vec::new(),
+        ..failed(&hub, "")
+    };
     store(&mut hub, change);
     hub.apply(Command::RaiseVersion { version: WITH_REASONS }).unwrap();
     assert!(!is_blocked(&hub));
@@ -341,61 +344,5 @@ fn the_text_of_a_url_cannot_hide_a_failed_verification() {
             fail_and_upgrade(&mut hub, &UNSIGNED.replace("https://git/shop", url));
             assert!(is_blocked(&hub), "version {version}: {url}");
         }
-    }
-}
-
-/// Returns whether the restrictions block new bundles, and whether they pause the Application.
-fn restricted(hub: &Hub, missing: &[AgentFeature], stored: Generation) -> (bool, bool) {
-    let found = SignatureRestrictions::of(&hub.state, CLUSTER, missing, AssignmentDelivery::Session(stored));
-    let rules = found.add_to(RulesDocument::default()).unwrap().rules().unwrap().of(&app("shop"), "shop");
-    (rules.unverified, rules.skip_reconcile)
-}
-
-#[test]
-fn an_agent_without_verified_bundles_is_blocked_until_it_reports_the_release() {
-    let older: &[AgentFeature] = &AgentFeature::OF_VERIFIED_RELEASES;
-    assert_eq!(restricted(&hub(WITH_REASONS), older, Generation::ZERO), (false, false));
-    for version in [WITH_REASONS - 1, WITH_REASONS] {
-        let mut hub = hub_with_keys(version, &[json!({"keyID": "4AEE18F83AFDEB23"})]);
-        plan(&mut hub, unverified, UNSIGNED);
-        let next = verified(&hub, "v2");
-        store(&mut hub, next);
-        assert_eq!(restricted(&hub, older, hub.generation()), (true, false));
-        assert_eq!(restricted(&hub, &[], hub.generation()), (version < WITH_REASONS, false));
-        hub.receipt(1, "shop", "v0", HealthStatus::Healthy).unwrap();
-        assert_eq!(restricted(&hub, older, hub.generation()), (false, false));
-    }
-}
-
-#[test]
-fn an_older_agent_is_paused_until_it_has_the_termination_of_a_refused_sync() {
-    let older: &[AgentFeature] = &AgentFeature::OF_VERIFIED_RELEASES;
-    let mut hub = hub_with_keys(WITH_REASONS, &[json!({"keyID": "4AEE18F83AFDEB23"})]);
-    let mut operation = windlass_hub_core::operations::operation(&Default::default(), Some(bundle("v0")));
-    verified_bundles::add_to_operation(&mut operation, render(&hub).requirement);
-    hub.apply(Command::Operate { application: app("shop"), uid: "shop".to_owned(), operation }).unwrap();
-    let before = hub.generation();
-    assert!(!restricted(&hub, older, before).1);
-    edit_project(&mut hub, &["spec", "signatureKeys"], json!([{"keyID": "0123456789ABCDEF"}]));
-    assert!(restricted(&hub, older, before).1 && !restricted(&hub, &[], before).1);
-    let operation = planner::termination();
-    hub.apply(Command::Operate { application: app("shop"), uid: "shop".to_owned(), operation }).unwrap();
-    assert!(restricted(&hub, older, before).1 && !restricted(&hub, older, hub.generation()).1);
-}
-
-#[test]
-fn secret_references_get_no_target_until_the_state_version_records_them() {
-    for version in [WITH_REASONS - 1, WITH_REASONS] {
-        let change = render(&hub(version)).finish(Ok(planner::RenderedSources {
-            bundle: bundle("v2"),
-            source_type: String::new(),
-            images: Vec::new(),
-            kinds: Vec::new(),
-            shares: windlass_hub_core::app_of_apps::ApplyTargets { hub: false, agent: true },
-            features: vec![AgentFeature::SecretReferences],
-            warnings: Vec::new(),
-        }));
-        let is_explained = change.conditions.iter().any(|it| it.message.contains("upgrade every hub"));
-        assert_eq!((change.target.is_none(), is_explained), (version < WITH_REASONS, version < WITH_REASONS));
     }
 }

@@ -51,7 +51,7 @@ impl Hub {
 
     pub(crate) fn begin(&mut self, operation: Operation) {
         let (application, uid) = (NamespacedName::new("argocd", "web"), "u1".to_owned());
-        self.apply(Command::Operate { application, uid, operation }).unwrap();
+        self.apply(Command::Operate { application, uid, operation, notes: Default::default() }).unwrap();
     }
 
     fn refuse(&mut self, message: &str) {
@@ -85,6 +85,7 @@ pub(crate) fn report(id: u64, content: &str, phase: OperationPhase, started: u64
         started_at: Millis::from_secs(started),
         finished_at: phase.is_final().then_some(Millis::from_secs(started + 1)),
         retries: 0,
+        code: None,
     }
 }
 

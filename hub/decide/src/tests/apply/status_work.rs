@@ -87,7 +87,7 @@ pub(super) fn run_status_step(hub: &mut Hub, seq: &mut u64, step: &StatusStep) {
             };
             request_sync(hub, &application);
             // The Application may be missing, or have a sync in progress.
-            let _ = hub.apply(Command::Operate { application, uid, operation });
+            let _ = hub.apply(Command::Operate { application, uid, operation, notes: Default::default() });
         }
         StatusStep::Connect => session(hub, SessionChange::Connected { cluster, incarnation, serial: [9; 16] }),
         StatusStep::Disconnect => session(hub, SessionChange::Disconnected { cluster, incarnation }),

@@ -132,7 +132,10 @@ fn raised(state: &State, versions: impl Iterator<Item = u32>) -> Vec<String> {
         lines.extend(scope.rollouts().map(|(id, it)| format!("{it:?} {:?}", scope.members(id).collect::<Vec<_>>())));
     }
     lines.extend(state.internals().quarantined.iter().map(|entry| format!("{entry:?}")));
-    lines.extend(state.internals().renderings.iter().map(|entry| format!("{entry:?}")));
+    // A mark has the version that the raise started from, and only counts as outdated or not.
+    for (name, mark) in state.internals().renderings.iter() {
+        lines.push(format!("{name} {} {:?} {}", mark.uid, mark.held, mark.version < STATE_VERSION));
+    }
     lines
 }
 
@@ -141,6 +144,8 @@ fn one_raise_to_the_current_version_equals_a_raise_to_each_version() {
     let states = replay("many-clusters.log.zst");
     for (number, state) in states.iter().enumerate().skip(20).step_by(100) {
         let steps = state.meta().version + 1..=STATE_VERSION;
-        assert_eq!(raised(state, [STATE_VERSION].into_iter()), raised(state, steps), "state {number}");
+        let (at_once, in_steps) = (raised(state, [STATE_VERSION].into_iter()), raised(state, steps));
+        assert_eq!(at_once.len(), in_steps.len(), "state {number}");
+        at_once.iter().zip(&in_steps).for_each(|(one, other)| assert_eq!(one, other, "state {number}"));
     }
 }

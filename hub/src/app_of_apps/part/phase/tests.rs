@@ -9,14 +9,11 @@ use windlass_model::{
         SyncStatus,
     },
 };
-use windlass_protocol::message::{
-    AssignmentPolicy, AssignmentReceipt, Automated, BundleRef, Detail, SyncResultResource,
-};
+use windlass_protocol::message::{AssignmentPolicy, AssignmentReceipt, Automated, BundleRef};
 
 use super::*;
-use crate::older_agents::hooks::{self, HookRecord};
 
-const SENT: OperationHistory<'static> = OperationHistory { has_sent: true, can_stop_wave: false, shown: None };
+const SENT: OperationHistory<'static> = OperationHistory { has_sent: true, shown: None };
 
 fn wave() -> Digest {
     Digest::of(b"wave")
@@ -24,7 +21,16 @@ fn wave() -> Digest {
 
 fn report(phase: OperationPhase, at: u64) -> OperationReport {
     let (started_at, finished_at) = (Millis(at), phase.is_final().then_some(Millis(at + 1)));
-    OperationReport { id: None, bundle: wave(), phase, message: String::new(), started_at, finished_at, retries: 0 }
+    OperationReport {
+        id: None,
+        bundle: wave(),
+        phase,
+        message: String::new(),
+        started_at,
+        finished_at,
+        retries: 0,
+        code: Some(OperationReason::Other),
+    }
 }
 
 /// Returns a part with the ordinal 2, to which `digest` has been released.
@@ -64,7 +70,11 @@ fn repeated(earlier: Option<OperationReport>) -> AssignmentRecord {
 }
 
 fn terminated() -> OperationReport {
-    OperationReport { message: StopReason::Terminated.as_str().to_owned(), ..report(Failed, 50) }
+    OperationReport {
+        message: StopReason::Terminated.as_str().to_owned(),
+        code: Some(StopReason::Terminated.code()),
+        ..report(Failed, 50)
+    }
 }
 
 fn shown(mut own: OperationReport, part: &AssignmentRecord, link: AgentLink) -> OperationReport {
@@ -99,8 +109,7 @@ proptest! {
         };
         let last = shown(report(Succeeded, 50), &part, AgentLink::Disconnected);
         prop_assert_eq!((last.phase, last.finished_at.is_some()), (expected, expected.is_final()));
-        // Without `is_terminated`, the termination has not reached the agent, as before state version 8.
-        let expected = if expected.is_final() { Failed } else { Terminating };
+        let expected = if is_terminated && !expected.is_final() { Terminating } else { Failed };
         prop_assert_eq!(shown(terminated(), &part, AgentLink::Disconnected).phase, expected);
     }
 }
@@ -122,114 +131,12 @@ fn resources_that_only_need_pruning_do_not_block_a_confirmed_wave() {
 }
 
 #[test]
-fn only_a_successful_sync_shows_that_an_older_agent_has_run_its_hooks() {
-    let earlier = report(Succeeded, 20);
-    let mut part = repeated(Some(earlier.clone()));
-    let options = AssignmentRecord::hook_options(Some(&part));
-    part.policy_mut().sync_options = options.to_vec();
-    for (theirs, expected) in
-        [(earlier.clone(), Running), (report(Failed, 30), Failed), (report(Succeeded, 30), Succeeded)]
-    {
-        part.receipt = receipt(2, SyncStatus::Synced, Some(theirs));
-        assert_eq!(shown(report(Succeeded, 50), &part, AgentLink::Connected).phase, expected);
-    }
-    part.receipt = receipt(2, SyncStatus::Synced, Some(earlier));
-    part.operation = Some(windlass_decide::planner::termination().into());
-    assert_eq!(shown(report(Succeeded, 50), &part, AgentLink::Connected), terminated());
-}
-
-#[test]
-fn a_sync_ends_as_error_and_names_the_hooks_of_each_wave_without_a_reported_sync() {
-    let hook = serde_json::json!({"kind": "Job", "metadata": {"generateName": "migrate-"}});
-    let names = hooks::list_names(std::iter::once(&hook));
-    let earlier = report(Succeeded, 20);
-    let other_wave = OperationReport { bundle: Digest::of(b"other"), ..report(Succeeded, 30) };
-    let failed_request = OperationReport { id: Some(OperationId(1)), ..report(Failed, 30) };
-    for (theirs, has_run) in [
-        (None, false),
-        (Some(earlier.clone()), false),
-        (Some(other_wave), false),
-        (Some(failed_request), false),
-        (Some(report(Succeeded, 30)), true),
-    ] {
-        let mut part = repeated(Some(earlier.clone()));
-        let released = HookRecord::default().start_wave(Some(&part), &names, &[]);
-        released.write(&mut part.policy_mut().sync_options);
-        assert_eq!(HookRecord::of(&part), released);
-        assert_eq!(released.warning(), None);
-        part.receipt = receipt(2, SyncStatus::Synced, theirs);
-        let finished = HookRecord::of(&part).finish_wave(hooks::have_run(&part, false, None).unwrap());
-        // The next sync starts a new record, but the next wave does not.
-        assert_eq!(finished.clone().start_wave(Some(&part), "", &[]), HookRecord::default());
-        finished.start_wave(Some(&part), "", &[names.as_str()]).write(&mut part.policy_mut().sync_options);
-        let mut own = report(Succeeded, 50);
-        let skipped = HookRecord::of(&part).warning();
-        assert_eq!(require_hooks(&mut own, skipped.as_deref(), SENT), !has_run);
-        assert_eq!(own.phase, if has_run { Succeeded } else { Error });
-        // A self-heal of the hub's own objects does not make the bundle count as applied.
-        let healing = OperationHistory { has_sent: false, ..SENT };
-        assert_eq!(require_hooks(&mut report(Succeeded, 60), skipped.as_deref(), healing), !has_run);
-        assert_eq!(own.message.contains("no run of the hooks Job/migrate-, so they may not have run"), !has_run);
-        let mut later = report(Succeeded, 50);
-        let changed = has_run.then_some("a later report hides the sync");
-        assert_eq!(require_hooks(&mut later, changed, OperationHistory { shown: Some(&own), ..SENT }), !has_run);
-        assert_eq!(later, own);
-    }
-}
-
-#[test]
-fn an_older_agent_heals_only_after_the_hub_has_read_the_result_of_its_hooks() {
-    let heals = |record: &HookRecord| {
-        let automated = Automated { self_heal: true, prune: true, allow_empty: true };
-        let mut policy = (*part(wave()).policy).clone();
-        policy.automated = Some(automated);
-        record.suspend_self_heal(&mut policy);
-        assert!(policy.automated.unwrap().prune);
-        policy.automated.unwrap().self_heal
-    };
-    for (names, is_older) in [("Job/migrate", true), ("Job/migrate", false), ("", true), ("", false)] {
-        let record = HookRecord::default().start_wave(None, names, &[]).for_agent(is_older);
-        assert_eq!(heals(&record), names.is_empty() || !is_older, "{names} {is_older}");
-        assert!(heals(&record.clone().finish_wave(true)) && heals(&record.finish_wave(false)));
-    }
-}
-
-#[test]
-fn an_older_agent_has_run_its_hooks_only_if_the_result_of_its_sync_lists_them() {
-    let detail = |status: &str, at: u64| {
-        let line = SyncResultResource {
-            status: status.to_owned(),
-            hook_phase: "Succeeded".to_owned(),
-            ..SyncResultResource::default()
-        };
-        Some(Detail { sync_result: vec![line], sync_started_at: Millis(at).rfc3339(), ..Detail::default() })
-    };
-    let mut typed = detail("Synced", 9_000);
-    typed.iter_mut().flat_map(|it| &mut it.sync_result).for_each(|line| line.hook_type.push_str("PreSync"));
-    for (phase, result, expected) in [
-        (Succeeded, detail("", 9_000), Some(true)),
-        (Succeeded, typed, Some(true)),
-        (Succeeded, detail("Synced", 9_000), Some(false)),
-        (Succeeded, detail("", 1_000), None),
-        (Succeeded, None, None),
-        (Running, detail("", 9_000), None),
-        (Failed, detail("", 9_000), Some(false)),
-    ] {
-        for (was_older, is_older) in [(true, true), (true, false), (false, true), (false, false)] {
-            let mut part = part(wave());
-            let record = HookRecord::default().start_wave(None, "Job/migrate", &[]).for_agent(was_older);
-            record.write(&mut part.policy_mut().sync_options);
-            assert_eq!(HookRecord::of(&part), record);
-            part.receipt = receipt(2, SyncStatus::Synced, Some(report(phase, 9_000)));
-            let expected = if was_older || is_older { expected } else { Some(true) };
-            assert_eq!(hooks::have_run(&part, is_older, result.as_ref()), expected, "{phase:?} {result:?}");
-        }
-    }
-    let (mut own, committed) = (report(Succeeded, 50), report(Succeeded, 50));
-    assert!(!await_hooks(&mut own, OperationHistory { shown: Some(&committed), ..SENT }));
-    assert_eq!(own, committed);
-    assert!(await_hooks(&mut own, SENT));
-    assert_eq!((own.phase, own.finished_at), (Running, None));
+fn a_stored_sync_whose_hooks_were_skipped_stays_failed() {
+    let message = "the resources were applied, but without the hook Job/migrate".to_owned();
+    let (stored, mut own) = (OperationReport { message, code: None, ..report(Error, 1) }, report(Succeeded, 1));
+    assert!(!keep_missing_hooks(&mut own, SENT) && own.phase == Succeeded);
+    assert!(keep_missing_hooks(&mut own, OperationHistory { shown: Some(&stored), ..SENT }));
+    assert_eq!(own, OperationReport { code: Some(stored.reason()), ..stored });
 }
 
 #[test]
@@ -252,7 +159,7 @@ fn removing_the_cluster_fails_only_an_operation_that_waits_for_its_agent() {
 fn a_wave_from_after_a_termination_does_not_keep_the_operation_terminating() {
     let part =
         AssignmentRecord { receipt: receipt(2, SyncStatus::OutOfSync, Some(report(Running, 60))), ..repeated(None) };
-    let (mut own, history) = (terminated(), OperationHistory { can_stop_wave: true, ..SENT });
+    let (mut own, history) = (terminated(), SENT);
     follow_wave(&mut own, (&part, part.wave_state(false), AgentLink::Connected), history);
     assert_eq!(own, terminated());
 }

@@ -169,6 +169,8 @@ impl Group {
             conditions: Vec::new(),
             source_type: "Directory".to_owned(),
             images: Vec::new(),
+            blockers: Vec::new(),
+            notes: Default::default(),
         };
         self.propose(Command::Activate {
             rollout: NamespacedName::new("argocd", format!("{name}-r")),

@@ -1,7 +1,7 @@
 //! Separates the remedy of a blocker from its override.
 //!
 //! Invariant: after [`advise`], every blocker has a remedy, and no remedy has a command that defeats a safeguard. That
-//! includes the blockers of older agents and hubs, which have only [`Blocker::command`].
+//! includes the blockers that have only [`Blocker::command`].
 
 use std::fmt;
 

@@ -3,56 +3,7 @@
 //! Invariant: no guard can be forgotten. [`Guards`] has no empty value, and [`Guards::collect`] asks about every guard. The
 //! agent and the hub each have one caller, whose `match` stops compiling when a guard is added.
 
-use super::{Reason, ReleaseAction};
-
-macro_rules! guards {
-    ($($name:ident => $reason:ident,)*) => {
-        /// A cause that stops at least one [`ReleaseAction`].
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Guard {
-            $($name,)*
-        }
-
-        impl Guard {
-            /// All guards, in the order in which they are explained.
-            pub const ALL: &[Self] = &[$(Self::$name),*];
-
-            #[must_use]
-            pub const fn as_str(self) -> &'static str {
-                match self {
-                    $(Self::$name => stringify!($name),)*
-                }
-            }
-
-            /// Returns the reason of the blocker that shows this guard.
-            #[must_use]
-            pub const fn reason(self) -> Reason {
-                match self {
-                    $(Self::$name => Reason::$reason,)*
-                }
-            }
-        }
-    };
-}
-
-guards! {
-    Paused => Paused,
-    UndeletePeriod => DeletionBlocked,
-    ObserveMode => ObserveMode,
-    SyncWindow => SyncWindow,
-    Held => Held,
-    LocalHold => LocalHold,
-    AgentTooOld => AgentTooOld,
-    UnverifiedSignature => UnverifiedSignature,
-    Frozen => Frozen,
-    Dependency => Dependency,
-    Quarantined => Quarantined,
-    RolloutStep => RolloutStep,
-    RolloutDecision => RolloutDecision,
-    UnverifiedImage => UnverifiedImage,
-    Undecryptable => ComparisonFailed,
-    DataSwap => DataSwap,
-}
+use super::{Guard, ReleaseAction};
 
 impl Guard {
     /// Returns whether the table has this entry. It is for work that has already started, and gives no permit.
@@ -117,6 +68,8 @@ impl Stopped {
     }
 
     pub fn guards(self) -> impl Iterator<Item = Guard> {
-        Guard::ALL.iter().copied().filter(move |guard| self.by(*guard))
+        let mut all = Vec::from_iter(Guard::ALL.iter().copied().filter(|guard| self.by(*guard)));
+        all.sort_unstable();
+        all.into_iter()
     }
 }

@@ -1,10 +1,9 @@
 //! Decides whether a sync may start, or a version may be given to an agent. The hub and the agent each collect all
 //! [`Guards`] of an Application, and call [`may_release`].
 //!
-//! Invariant: a mechanism only reports its guard, and [`RELEASE_RULES`] specifies the actions that the guard stops. The
-//! manual's table is generated from the rows.
+//! Invariant: a mechanism only reports its guard, and the table of reasons specifies the actions that the guard stops.
 
-use super::{Guard, Guards, Reason, Stopped};
+use super::{Guard, Guards, Stopped};
 
 /// A way in which an Application changes its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,29 +33,6 @@ use ReleaseAction::{
     AutomaticSync, DelayedPrune, Delivery, DryRun, JobCheck, ManualSync, Rollback, SelfHeal, SiteRequest, Supersede,
 };
 
-/// The actions that each guard stops.
-pub const RELEASE_RULES: [(Guard, &[ReleaseAction]); Guard::ALL.len()] = [
-    (Guard::Paused, &ReleaseAction::OF_AGENT),
-    // Another Application may have taken over the resources of the deleted one.
-    (Guard::UndeletePeriod, &[AutomaticSync, Rollback, SelfHeal, DelayedPrune, JobCheck, SiteRequest]),
-    (Guard::ObserveMode, &ReleaseAction::WRITES),
-    (Guard::SyncWindow, &[AutomaticSync, ManualSync, DryRun, Rollback, SelfHeal, DelayedPrune, SiteRequest]),
-    (Guard::Held, &[AutomaticSync, ManualSync, DryRun, Rollback, JobCheck, SiteRequest]),
-    (Guard::LocalHold, &[AutomaticSync, ManualSync, Rollback, DelayedPrune, JobCheck, SiteRequest, Supersede]),
-    (Guard::AgentTooOld, &[ManualSync, DryRun, Delivery]),
-    (Guard::UnverifiedSignature, &[AutomaticSync, ManualSync, DryRun, SiteRequest, Supersede]),
-    (Guard::Frozen, &[AutomaticSync, ManualSync, DelayedPrune, JobCheck, SiteRequest, Supersede]),
-    (Guard::Dependency, &[AutomaticSync, ManualSync, SiteRequest]),
-    (Guard::Quarantined, &[AutomaticSync, ManualSync, SiteRequest]),
-    (Guard::RolloutStep, &[AutomaticSync]),
-    (Guard::RolloutDecision, &[AutomaticSync]),
-    (Guard::UnverifiedImage, &[AutomaticSync]),
-    // A manual sync starts, and fails with the decryption error.
-    (Guard::Undecryptable, &[AutomaticSync, Rollback]),
-    // A manual sync starts, and fails before its first write. If it waited, no approval could follow it.
-    (Guard::DataSwap, &[AutomaticSync, SelfHeal]),
-];
-
 /// Returns the permit for an action.
 ///
 /// # Errors
@@ -66,7 +42,7 @@ pub fn may_release(guards: Guards, action: ReleaseAction) -> Result<ReleasePermi
         return Ok(ReleasePermit(()));
     }
     let all = Guards::collect(|guard| guards.has(guard) && guard.stops(action));
-    match Guard::ALL.iter().find(|guard| all.has(**guard)) {
+    match Guard::ALL.iter().filter(|guard| all.has(**guard)).min() {
         Some(first) => Err(Stopped { first: *first, all }),
         None => Ok(ReleasePermit(())),
     }
@@ -98,34 +74,9 @@ impl ReleaseAction {
     }
 }
 
-impl Guard {
-    /// Returns the guard's row of the table.
-    #[must_use]
-    pub fn stopped_actions(self) -> &'static [ReleaseAction] {
-        RELEASE_RULES.iter().find(|(guard, _)| *guard == self).map_or(&[], |(_, actions)| actions)
-    }
-}
-
-impl Reason {
-    /// Returns the actions that every blocker with this reason stops.
-    #[must_use]
-    pub fn stopped_actions(self) -> &'static [ReleaseAction] {
-        // Most causes of these reasons are no guards.
-        if matches!(self, Self::DeletionBlocked | Self::ComparisonFailed) {
-            return &[];
-        }
-        Guard::ALL.iter().find(|guard| guard.reason() == self).map_or(&[], |guard| guard.stopped_actions())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn every_guard_has_one_row() {
-        assert_eq!(RELEASE_RULES.map(|(guard, _)| guard), Guard::ALL);
-    }
 
     #[test]
     fn only_the_guards_that_stop_an_action_are_returned() {

@@ -7,7 +7,7 @@ use windlass_model::{manifest::ResourceKey, resource::APPLY_ONLY_OPTION, status:
 use windlass_protocol::message::{BundleRef, Operation as RequestedOperation};
 
 use super::{
-    DryRunProgress, Operation, OperationStep, Runner,
+    DryRunProgress, Operation, OperationStep, Progress, Runner,
     plan::{self, Hooks, TaskPlanner},
     prunes,
     task::{Task, TaskState, TaskWork},
@@ -43,13 +43,13 @@ impl Runner<'_> {
             let message = format!("cannot load revision {}: {error}", running.bundle.revision);
             if let Cause::End(_) = running.cause {
                 // Without the manifests the delete hooks are unknown, so the deletion waits for a user.
-                operation.message = message;
+                operation.progress = Progress::plain(message);
                 return OperationStep::Wait;
             }
             return self.finish(operation, OperationPhase::Error, message, now);
         }
         if !observe::is_ready(view_of!(self), self.record, digest) {
-            "waiting for the live resources to be read from the cluster".clone_into(&mut operation.message);
+            operation.progress = Progress::plain("waiting for the live resources to be read from the cluster");
             return OperationStep::Wait;
         }
         if let Some(problem) = self.bundles.comparison(digest).and_then(|comparison| comparison.placed.unplaced.clone())

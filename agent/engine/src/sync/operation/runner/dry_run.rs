@@ -16,7 +16,7 @@ use windlass_formats::time::Millis;
 use windlass_model::manifest::ResourceKey;
 
 use super::{
-    DryRunProgress, Operation, OperationStep, RESOURCE_RETRIES_MAX, Runner,
+    DryRunProgress, Operation, OperationStep, Progress, RESOURCE_RETRIES_MAX, Runner,
     prunes::{self, is_allocation_conflict},
     task::{RECREATE, Stage, Task, TaskState, TaskWork},
 };
@@ -83,7 +83,7 @@ impl Runner<'_> {
 
     /// Issues the next dry run. When all have finished, lets the operation proceed or fails it.
     pub(super) fn step_trial(&mut self, operation: &mut Operation, now: Millis) -> OperationStep {
-        "validating resources before applying them (dry run)".clone_into(&mut operation.message);
+        operation.progress = Progress::plain("validating resources before applying them (dry run)");
         for index in operation.trial.open.clone() {
             let Some(mut task) = operation.task_mut(index).cloned() else { continue };
             if now < task.not_before {

@@ -1,7 +1,7 @@
 //! Records the result of an operation: its report, the applied bundle, and whether automated sync must try again.
 
 use windlass_formats::time::Millis;
-use windlass_model::status::OperationPhase;
+use windlass_model::status::{OperationPhase, OperationReason};
 use windlass_protocol::message::OperationReport;
 
 use super::{Operation, Operations, requested_id};
@@ -18,6 +18,7 @@ use crate::{
 pub(super) struct OperationResult {
     pub(super) phase: OperationPhase,
     pub(super) message: String,
+    pub(super) code: OperationReason,
 }
 
 impl Operations {
@@ -32,7 +33,8 @@ impl Operations {
         now: Millis,
     ) {
         if let Some(operation) = self.current.take() {
-            self.finish(&operation, OperationResult { phase, message: message.to_owned() }, inputs, record, cache, now);
+            let result = OperationResult { phase, message: message.to_owned(), code: OperationReason::Other };
+            self.finish(&operation, result, inputs, record, cache, now);
         }
     }
 
@@ -40,7 +42,7 @@ impl Operations {
     pub(super) fn finish(
         &mut self,
         operation: &Operation,
-        OperationResult { phase, message }: OperationResult,
+        OperationResult { phase, message, code }: OperationResult,
         inputs: &Inputs,
         record: &mut Record,
         cache: &mut LiveCache,
@@ -73,6 +75,7 @@ impl Operations {
             started_at: running.started_at,
             finished_at: Some(inputs.time.offset.apply(now).max(running.started_at)),
             retries: running.retries,
+            code: Some(code),
         };
         // Queue the report, because another operation may start before the hub receives it.
         let is_site_rollback = succeeded && running.cause == Cause::Automatic && record.is_rolled_back_at_site();

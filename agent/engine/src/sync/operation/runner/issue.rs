@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use windlass_formats::{json, time::Millis};
-use windlass_model::{ids::Digest, manifest::ResourceKey};
+use windlass_model::{ids::Digest, manifest::ResourceKey, status::OperationReason};
 
 use super::{
     Runner,
@@ -77,6 +77,7 @@ impl Runner<'_> {
         let since = *task.waiting_since.get_or_insert(now);
         let timeout = self.inputs.environment.settings.crd_timeout;
         message.clone_into(&mut task.message);
+        task.wait = OperationReason::Other;
         if now.since(since) >= timeout {
             task.state = TaskState::Failed;
             task.message = format!("{}: {message} (waited for {} s)", task.key, timeout.as_secs());

@@ -3,8 +3,10 @@
 use windlass_formats::time::Millis;
 use windlass_model::data_kinds::is_container;
 
+use windlass_model::status::OperationReason;
+
 use super::{
-    RESOURCE_RETRIES_MAX, Runner, WriteResponse,
+    Progress, RESOURCE_RETRIES_MAX, Runner, WriteResponse,
     prunes::{MOVED_MESSAGE, wave_after_others},
     task::{RECREATE, Task, TaskState, TaskWork},
 };
@@ -43,6 +45,7 @@ impl Runner<'_> {
             }
             return;
         };
+        task.wait = OperationReason::Other;
         match outcome {
             Outcome::Applied(predicted) if dry_run => {
                 task.changes |= self.overwrites_ignored_fields(&task, &predicted);
@@ -233,11 +236,11 @@ impl Runner<'_> {
 
 /// Returns the operation's message while the task at `index` waits. Waiting prunes take turns in the last wave, so the
 /// first of them stands for all: each new message costs a status report.
-pub(super) fn wait_message(tasks: &[Task], index: usize) -> Option<String> {
+pub(super) fn wait_message(tasks: &[Task], index: usize) -> Option<Progress> {
     let task = tasks.get(index).filter(|task| !task.message.is_empty())?;
     let waits = |it: &&Task| it.state == TaskState::Pending && it.waiting_since.is_some() && !it.message.is_empty();
     let named = tasks.iter().filter(waits).find(|other| task.is_prune() && other.is_prune()).unwrap_or(task);
-    Some(format!("waiting for {}: {}", named.key, named.message))
+    Some(Progress { message: format!("waiting for {}: {}", named.key, named.message), code: named.wait })
 }
 
 /// Returns a kubectl-style result such as `configmap/a created`. It compares with the object from before the request,

@@ -10,7 +10,7 @@ use windlass_model::{
     manifest::ResourceKey,
     postponed::PostponedPrune,
     status::{
-        PRUNE_AWAITED, PruneSkipReason,
+        OperationReason, PRUNE_AWAITED,
         blocker::{Blocker, Reason},
     },
 };
@@ -95,32 +95,28 @@ impl TaskPlanner<'_> {
 /// Skips the prune of data whose swap the running operation approves.
 pub(super) fn leave_to_next_sync(task: &mut Task) {
     task.state = TaskState::Skipped;
-    task.skip_reason = Some(PruneSkipReason::NotRequested);
+    task.skipped_for = Some(Reason::PruneDisabled);
     "approved: the next sync creates the replacement, and then prunes this resource".clone_into(&mut task.message);
 }
 
-/// Lets the sync finish without a prune. Released CLIs read the messages instead of the reason.
+/// Lets the sync finish without a prune.
 fn skip(task: &mut Task, blocker: &Blocker) {
-    let plain = |reason, text: &str| (reason, text.to_owned());
-    let kept = |reason, text: &str| (reason, format!("not pruned: {text}"));
-    let manual = |reason| (reason, format!("not pruned: {}; sync with --prune to delete it", blocker.message));
-    let (reason, mut text) = match blocker.reason {
-        Reason::Protected => plain(PruneSkipReason::Protected, "no prune"),
-        Reason::PruneDisabled => plain(PruneSkipReason::NotRequested, "requires pruning"),
-        Reason::KeptAfterRestore => manual(PruneSkipReason::KeptAfterRestore),
-        Reason::MayBeTakenOver => manual(PruneSkipReason::MayBeTakenOver),
-        Reason::KeptForRollback => manual(PruneSkipReason::KeptForRollback),
-        Reason::IncompleteBundle => {
-            kept(PruneSkipReason::IncompleteBundle, &format!("the bundle is incomplete: {}", blocker.message))
+    let message = &blocker.message;
+    let mut text = match blocker.reason {
+        // The first two messages are Argo CD's.
+        Reason::Protected => "no prune".to_owned(),
+        Reason::PruneDisabled => "requires pruning".to_owned(),
+        Reason::KeptAfterRestore | Reason::MayBeTakenOver | Reason::KeptForRollback => {
+            format!("not pruned: {message}; sync with --prune to delete it")
         }
-        Reason::LargePrune => kept(PruneSkipReason::NeedsApproval, &blocker.message),
-        Reason::Frozen => kept(PruneSkipReason::Frozen, freeze::FROZEN),
-        Reason::UnknownReceiver => kept(PruneSkipReason::MayHaveMoved, PENDING),
-        Reason::BrokenReceiver => kept(PruneSkipReason::MayHaveMoved, DELAYED),
-        _ => kept(PruneSkipReason::Blocked, &blocker.message),
+        Reason::IncompleteBundle => format!("not pruned: the bundle is incomplete: {message}"),
+        Reason::Frozen => format!("not pruned: {}", freeze::FROZEN),
+        Reason::UnknownReceiver => format!("not pruned: {PENDING}"),
+        Reason::BrokenReceiver => format!("not pruned: {DELAYED}"),
+        _ => format!("not pruned: {message}"),
     };
     text.extend(blocker.command.as_ref().map(|command| format!(", or run `{command}`")));
-    (task.state, task.skip_reason) = (TaskState::Skipped, Some(reason));
+    (task.state, task.skipped_for) = (TaskState::Skipped, Some(blocker.reason));
     (task.needs_confirmation, task.message) = (false, format!("ignored ({text})"));
 }
 
@@ -177,7 +173,7 @@ impl Runner<'_> {
             let is_searching = blocker.reason == Reason::UnknownReceiver && !self.inputs.rules.awaits_repair;
             if is_searching && !has_waited(task, limit, now) {
                 self.wait_behind(task, last_wave, PENDING, now);
-                task.awaits_data_move = true;
+                (task.awaits_data_move, task.wait) = (true, OperationReason::Receiver);
             } else {
                 self.prune_later(task, &blocker);
             }
@@ -214,12 +210,13 @@ impl Runner<'_> {
         let is_conflict = matches!(failure.reason, FailureReason::Invalid | FailureReason::Rejected)
             && is_allocation_conflict(&failure.message);
         let is_waiting = |other: &&Task| {
-            is_conflict && other.key.kind == task.key.kind && other.skip_reason == Some(PruneSkipReason::MayHaveMoved)
+            is_conflict && other.key.kind == task.key.kind && other.skipped_for.is_some_and(Reason::awaits_receiver)
         };
         let Some(key) = self.operations.tasks().iter().find(is_waiting).map(|other| other.key.clone()) else {
             return false;
         };
         task.message = format!("{PRUNE_AWAITED} {key}: {}", failure.message);
+        task.wait = OperationReason::BlockedPrune;
         (task.state, task.not_before) = (TaskState::Pending, now.plus(CONFLICT_RETRY));
         let blockers = self.decide_prune(&key, Occasion::Due).err().unwrap_or_default();
         if let Some(operation) = &mut self.operations.current {
@@ -302,7 +299,7 @@ impl Runner<'_> {
     /// Records a prune that must wait for a rollout, and lets the operation continue without it.
     pub(super) fn postpone_prune(&mut self, task: &mut Task, reason: &str) {
         (task.state, task.message) = (TaskState::Skipped, format!("ignored (not pruned yet: {reason})"));
-        task.skip_reason = Some(PruneSkipReason::Postponed);
+        task.skipped_for = Some(Reason::DeletionPending);
         let Some((live, running)) = self.cache.object(&task.key).zip(self.record.running.as_ref()) else { return };
         let options = self.inputs.sync_options(self.record);
         let is_requested = matches!(running.cause, Cause::Requested(_));

@@ -1,7 +1,7 @@
 //! Restores sync state from the hub's last status report after the agent has lost its disk. Finished operations are not
 //! repeated, and running hooks are found again by their run annotation.
 
-use windlass_model::status::OperationPhase;
+use windlass_model::status::{OperationPhase, OperationReason};
 use windlass_protocol::{
     message::{Assignment, BundleRef, OperationReport},
     rules::LastReportedStatus,
@@ -58,6 +58,7 @@ impl Operations {
             let ended = OperationReport {
                 phase: OperationPhase::Error,
                 message,
+                code: Some(OperationReason::Other),
                 finished_at: Some(report.started_at),
                 ..report
             };

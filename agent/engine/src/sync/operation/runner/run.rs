@@ -15,12 +15,12 @@ use std::collections::BTreeSet;
 use windlass_formats::{backoff::Backoff, time::Millis};
 use windlass_model::{
     manifest::ResourceKey,
-    status::{CONSENT_AWAITED, HOOK_AWAITED, HealthStatus, OperationPhase},
+    status::{CONSENT_AWAITED, HOOK_AWAITED, HealthStatus, OperationPhase, OperationReason},
 };
 use windlass_protocol::{message::RetryPolicy, retry::OperationRetry};
 
 use super::{
-    Operation, OperationStep, Runner,
+    Operation, OperationStep, Progress, Runner,
     finish::OperationResult,
     outcome::wait_message,
     task::{Stage, Task, TaskState, TaskWork},
@@ -90,9 +90,10 @@ impl Runner<'_> {
         }
         // The sync waits instead of failing, because every change of the keys suspends a verification for a moment.
         if permits::awaits_signature(view_of!(self), self.record, now) {
-            "the sync is paused, because its revision is not verified with the project's current signature rules and keys: \
-             deploy a signed revision, or terminate the sync"
-                .clone_into(&mut operation.message);
+            operation.progress = Progress::plain(
+                "the sync is paused, because its revision is not verified with the project's current signature rules and keys: \
+             deploy a signed revision, or terminate the sync",
+            );
             return OperationStep::Wait;
         }
         let has_failed = self.record.running.as_ref().is_some_and(|running| running.failure.is_some());
@@ -122,8 +123,13 @@ impl Runner<'_> {
                 task.state = TaskState::Failed;
             }
         }
-        let message = self.overdue_message().unwrap_or_else(|| stop.as_str().to_owned());
-        self.finish(operation, OperationPhase::Failed, message, now)
+        let (message, code) = match self.overdue_message() {
+            Some(message) => (message, OperationReason::Other),
+            None => (stop.as_str().to_owned(), stop.code()),
+        };
+        let result = OperationResult { phase: OperationPhase::Failed, message, code };
+        self.operations.finish(operation, result, self.inputs, self.record, self.cache, now);
+        OperationStep::Again
     }
 
     fn retry(&mut self, operation: &mut Operation) -> OperationStep {
@@ -184,7 +190,7 @@ impl Runner<'_> {
             let awaits_health = !is_only_stage(operation, stage);
             let awaited = || tasks().filter(|task| awaits_health || !matches!(task.work, TaskWork::Apply { .. }));
             if now < evaluated_from || awaited().any(|task| !task.is_final()) {
-                operation.message = self.waiting_for(awaited());
+                operation.progress = self.waiting_for(awaited());
                 return OperationStep::Wait;
             }
             operation.passed = Some(stage);
@@ -193,10 +199,10 @@ impl Runner<'_> {
     }
 
     /// Returns Argo CD's message for the first unfinished task of a wave.
-    fn waiting_for<'a>(&self, tasks: impl Iterator<Item = &'a Task>) -> String {
+    fn waiting_for<'a>(&self, tasks: impl Iterator<Item = &'a Task>) -> Progress {
         let open: Vec<&Task> = tasks.filter(|task| !task.is_final()).collect();
         let Some(first) = open.iter().find(|task| task.is_hook()).or_else(|| open.first()) else {
-            return String::new();
+            return Progress::default();
         };
         let what = if first.is_hook() {
             HOOK_AWAITED
@@ -222,7 +228,8 @@ impl Runner<'_> {
             }
             Some(_) | None => String::new(),
         };
-        format!("{what} {group}/{kind}/{name}{more}{why}")
+        let code = if first.is_hook() { OperationReason::Hook } else { OperationReason::Other };
+        Progress { message: format!("{what} {group}/{kind}/{name}{more}{why}"), code }
     }
 
     /// Returns the time from which a wave's health may be evaluated. Until controllers have observed a write, the
@@ -255,12 +262,12 @@ impl Runner<'_> {
         let pending: Vec<usize> = pending.map(|(index, _)| index).collect();
         if self.is_interrupted(now) {
             // As in Argo CD, the operation continues when the window opens.
-            "Sync operation blocked by sync window".clone_into(&mut operation.message);
+            operation.progress = Progress::plain("Sync operation blocked by sync window");
             return OperationStep::Wait;
         }
         let reason = operation.timeout_message().or_else(|| self.missing_crd_message(operation));
         let reason = reason.or_else(|| self.recreation_message(operation.tasks()));
-        operation.message = reason.unwrap_or_else(|| "one or more tasks are running".to_owned());
+        operation.progress = Progress::plain(reason.unwrap_or_else(|| "one or more tasks are running".to_owned()));
         if operation.yields_after_timeout() {
             return OperationStep::Wait;
         }
@@ -301,11 +308,11 @@ impl Runner<'_> {
                 waits = Some(index);
             }
         }
-        if let Some(message) = waits.filter(|_| !changed).and_then(|index| wait_message(operation.tasks(), index)) {
-            operation.message = message;
+        if let Some(progress) = waits.filter(|_| !changed).and_then(|index| wait_message(operation.tasks(), index)) {
+            operation.progress = progress;
         }
         if let Some(message) = unconfirmed(operation.tasks()) {
-            operation.message = message;
+            operation.progress = Progress { message, code: OperationReason::PruneConfirmation };
         }
         if changed { OperationStep::Again } else { OperationStep::Wait }
     }
@@ -359,7 +366,7 @@ impl Runner<'_> {
             if !tasks().all(Task::is_issued) {
                 return self.step_groups(operation, stage, now);
             }
-            operation.message = self.waiting_for(tasks());
+            operation.progress = self.waiting_for(tasks());
             return OperationStep::Wait;
         }
         if operation.is_in_flight() {
@@ -377,7 +384,8 @@ impl Runner<'_> {
         {
             let wait = backoff(&policy, retries);
             operation.retry_at = Some(now.plus(wait));
-            operation.message = format!("{message}. Retrying attempt #{} in {}s.", retries + 1, wait.as_secs());
+            operation.progress =
+                Progress::plain(format!("{message}. Retrying attempt #{} in {}s.", retries + 1, wait.as_secs()));
             self.operations.note_results(operation);
             return OperationStep::Again;
         }
@@ -393,7 +401,7 @@ impl Runner<'_> {
         message: impl Into<String>,
         now: Millis,
     ) -> OperationStep {
-        let result = OperationResult { phase, message: message.into() };
+        let result = OperationResult { phase, message: message.into(), code: OperationReason::Other };
         self.operations.finish(operation, result, self.inputs, self.record, self.cache, now);
         OperationStep::Again
     }

@@ -3,7 +3,11 @@
 use std::sync::Arc;
 
 use windlass_formats::time::Millis;
-use windlass_model::{deletion_cause::DeletionCause, manifest::ResourceKey, status::PruneSkipReason};
+use windlass_model::{
+    deletion_cause::DeletionCause,
+    manifest::ResourceKey,
+    status::{OperationReason, blocker::Reason},
+};
 use windlass_protocol::message::SyncResultResource;
 
 use crate::{
@@ -68,7 +72,9 @@ pub(super) struct Task {
     /// Whether this prune is waiting for the hub to find out if the resource has moved.
     pub(super) awaits_data_move: bool,
     /// The reason why this prune is skipped.
-    pub(super) skip_reason: Option<PruneSkipReason>,
+    pub(super) skipped_for: Option<Reason>,
+    /// The code of the message while the task is pending.
+    pub(super) wait: OperationReason,
     /// The container images in the manifest, for the sync result.
     pub(super) images: Vec<String>,
     /// The cause in the last request, if that request can delete the object.
@@ -164,7 +170,8 @@ impl Task {
             start_check: None,
             needs_confirmation: false,
             awaits_data_move: false,
-            skip_reason: None,
+            skipped_for: None,
+            wait: OperationReason::Other,
             requested_deletion: None,
             deletion_cause: None,
         }
@@ -237,7 +244,7 @@ impl Task {
         }
         if matches!((&self.work, self.state), (TaskWork::Apply { .. }, TaskState::Done))
             && self.images.is_empty()
-            && self.skip_reason.is_none()
+            && self.skipped_for.is_none()
             && self.deletion_cause.is_none()
         {
             return ListEntry::written(Arc::clone(&self.key), Arc::clone(&self.version), self.message.clone());
@@ -276,7 +283,7 @@ impl Task {
             sync_phase: phase.as_str().to_owned(),
             hook_phase: hook_phase.to_owned(),
             hook_type: if self.is_hook() { phase.as_str().to_owned() } else { String::new() },
-            skip_reason: self.skip_reason,
+            skip_reason: self.skipped_for.map(Reason::skip_reason),
             images: self.images.clone(),
             deletion_cause: self.deletion_cause.clone(),
         }

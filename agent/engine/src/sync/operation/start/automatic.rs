@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use windlass_formats::time::Millis;
 use windlass_model::{
     manifest::ResourceKey,
-    older_peers::OperationEnd,
     secret_references::REFERENCES_ANNOTATION,
+    status::OperationReason,
     status::{
         OperationPhase,
         blocker::{Blocker, Guard, Reason, ReleasePermit},
@@ -182,7 +182,7 @@ impl Decider<'_> {
         }
         let made_way = |report: &OperationReport| {
             report.phase == OperationPhase::Failed
-                && OperationEnd::Superseded.is_in(&report.message)
+                && report.reason() == OperationReason::Superseded
                 && report.bundle != released.digest
         };
         let has_failed = |attempt: &Attempt| !attempt.succeeded && attempt.digest != released.digest;

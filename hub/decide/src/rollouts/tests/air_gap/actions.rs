@@ -104,7 +104,7 @@ fn a_pending_sync_keeps_its_revision_and_its_termination_names_the_export() {
     let mut site = air_gapped(Site::without_policy(STATE_VERSION), "14d");
     let operate = |site: &mut Site, operation: Operation| {
         let uid = site.state().assignment(&app("a")).unwrap().uid.clone();
-        site.hub.apply(Command::Operate { application: app("a"), uid, operation }).unwrap();
+        site.hub.apply(Command::Operate { application: app("a"), uid, operation, notes: Default::default() }).unwrap();
     };
     let sync = windlass_hub_core::operations::operation(&Default::default(), None);
     operate(&mut site, Operation { prune: true, ..sync.clone() });
@@ -149,7 +149,9 @@ fn a_rollback_at_the_hub_withdraws_a_release_until_it_is_deployed_again() {
         let sync = |site: &mut Site, bundle| {
             let uid = site.state().assignment(&app("a")).unwrap().uid.clone();
             let operation = windlass_hub_core::operations::operation(&Default::default(), bundle);
-            site.hub.apply(Command::Operate { application: app("a"), uid, operation }).unwrap();
+            site.hub
+                .apply(Command::Operate { application: app("a"), uid, operation, notes: Default::default() })
+                .unwrap();
         };
         if is_by_user {
             report(&mut site, Healthy, 1);

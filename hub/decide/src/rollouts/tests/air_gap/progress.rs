@@ -237,7 +237,7 @@ fn an_export_that_withholds_an_application_is_not_older_than_the_previous_one() 
     let exported = site.state().cluster("a").unwrap().generation;
     let generation = |site: &Site| {
         let mut parts = crate::agents::desired::delta(site.state(), "a", site.state().meta().epoch, Default::default());
-        crate::agents::agent_upgrade::withhold_from_export(site.state(), "a", &[], &[app("a")].into(), &mut parts);
+        crate::agents::agent_upgrade::withhold_from_export(site.state(), "a", &[app("a")].into(), &mut parts);
         parts.last().unwrap().to
     };
     assert_eq!(generation(&site), exported);

@@ -83,7 +83,7 @@ fn a_set_cancels_its_unsent_deletion_however_old_it_is() {
     let before = (fleet.hub.object("app-09").unwrap(), fleet.hub.state.assignment(&name).cloned());
     fleet.generate(&names(9));
     fleet.pass(Millis::from_secs(26 * 3_600));
-    let message = crate::planner::deletions::condition(&fleet.hub.state, &name).unwrap().message;
+    let message = crate::planner::deletions::blocker(&fleet.hub.state, &name).unwrap().message;
     assert!(message.contains("windlass app undelete argocd/app-09"), "{message}");
 
     fleet.generate(&names(10));

@@ -1,27 +1,21 @@
-//! The meaning of each Application condition type and Cluster warning, and the next step for the user.
+//! The meaning of each warning of an Application or a Cluster, and the next step for the user.
 //!
-//! The manual's conditions reference is generated from these entries by `tests/it/reference`, which adds the conditions
-//! that the hub crates define. The texts are Markdown, and links are relative to `deploy/docs/reference`.
+//! The texts are Markdown, and links are relative to `deploy/docs/reference`.
 
-use super::{API_SERVER_ERROR, DISK_ERROR, LEASE_WARNING, WRITES_BLOCKED, conditions};
+use windlass_model::status::{API_SERVER_ERROR, DISK_ERROR, LEASE_WARNING, WRITES_BLOCKED, conditions};
 
 /// The documentation of one condition type, reason or other status value.
 #[derive(Clone, Copy, Debug)]
-pub struct CatalogueEntry {
+pub(super) struct CatalogueEntry {
     /// The value as it appears in an object's status.
-    pub name: &'static str,
-    pub meaning: &'static str,
+    pub(super) name: &'static str,
+    pub(super) meaning: &'static str,
     /// The action that a user should take.
-    pub next_step: &'static str,
+    pub(super) next_step: &'static str,
 }
 
 /// The Application condition types in [`conditions`] that mirror no blocker.
-pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
-    CatalogueEntry {
-        name: conditions::AGENT_VERSION_WARNING,
-        meaning: "The agent can sync the Application, but lacks a safeguard that newer agents have.",
-        next_step: "[Upgrade the agent](../how-to/upgrade.md#older-agents).",
-    },
+pub(super) const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
     CatalogueEntry {
         name: conditions::APPROXIMATE_COMPARISON,
         meaning: "Some resources were [compared](sync.md#comparison) without a dry run, so a small difference may be missed.",
@@ -87,7 +81,7 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
 ];
 
 /// The keys of a Cluster's `status.facts` that report a problem with its agent.
-pub const CLUSTER_WARNINGS: &[CatalogueEntry] = &[
+pub(super) const CLUSTER_WARNINGS: &[CatalogueEntry] = &[
     CatalogueEntry {
         name: API_SERVER_ERROR,
         meaning: "The agent cannot reach the cluster's API server.",
@@ -104,7 +98,7 @@ pub const CLUSTER_WARNINGS: &[CatalogueEntry] = &[
         next_step: "Grant the agent [permission to use Leases](agent.md#without-permission-for-leases).",
     },
     CatalogueEntry {
-        name: crate::site::LOCAL_HOLD,
+        name: windlass_model::site::LOCAL_HOLD,
         meaning: "A user at the site has put updates on hold.",
         next_step: "Run [`windlass-agent resume`](../how-to/edge-sites.md#hold-updates-at-a-site) at the site.",
     },
