@@ -440,7 +440,7 @@ mod tests {
             end(&both).unwrap_err().to_string(),
             "argocd/a: 1 resources require pruning: sync again with --prune"
         );
-        let unplaced = app(json!([skipped("b", "ignored (bundle is incomplete)")]));
+        let unplaced = app(json!([skipped("b", "IncompleteBundle")]));
         assert!(!end(&unplaced).unwrap_err().to_string().contains("--prune"), "--prune would not help");
         assert_eq!(protected_resources_notice(&unplaced), None);
     }
