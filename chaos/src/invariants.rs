@@ -4,6 +4,7 @@
 mod acknowledged;
 mod agent_isolation;
 mod checks;
+mod data;
 mod deletion_budget;
 mod deletions;
 mod dependencies;
@@ -17,6 +18,7 @@ mod replicas;
 mod requests;
 mod restores;
 mod rollouts;
+mod secrets;
 mod statuses;
 mod verification;
 
@@ -36,6 +38,7 @@ pub(crate) use self::{
     requests::Requests,
     restores::{Restores, WatchedAgent},
     rollouts::Rollouts,
+    secrets::check_tenant_content,
     statuses::check_summaries,
     verification::Verification,
 };
@@ -57,6 +60,7 @@ pub(crate) struct Invariants {
     pub(crate) acknowledged: AcknowledgedWrites,
     pub(crate) brake: DeletionBudgets,
     pub(crate) checks: Checks,
+    pub(crate) data: data::NamedData,
     pub(crate) dependencies: dependencies::DependencyOrder,
     pub(crate) generations: Generations,
     pub(crate) operations: Operations,

@@ -48,10 +48,14 @@ pub enum Plant {
     AcceptsAnyCommit,
     /// A restored hub holds nothing, and no hub compares histories
     TrustsBackups,
+    /// The renderer leaves out a file that it cannot parse, instead of failing
+    SkipsBrokenFiles,
+    /// The API stores a tenant's cluster without its project
+    ForgetsOwners,
 }
 
 impl Plant {
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 22] = [
         Self::AbsenceDeletes,
         Self::NoPreconditions,
         Self::OlderGeneration,
@@ -72,6 +76,8 @@ impl Plant {
         Self::ForgetsBadAnswers,
         Self::AcceptsAnyCommit,
         Self::TrustsBackups,
+        Self::SkipsBrokenFiles,
+        Self::ForgetsOwners,
     ];
 
     /// Returns the value of `--plant` that selects this bug.

@@ -8,6 +8,7 @@
 //! | `client`, `git`, `fault` | users, commits, injected faults |
 //! | `bad_agent`, `clocks`, `gated_rollouts`, `checks` | a misbehaving agent; a wrong clock; gated rollouts and their checks |
 //! | `restores` | a restore from an earlier backup, and a reverted data directory |
+//! | `tenants` | data, the platform's Secrets, and a tenant with its own cluster |
 //! | `history`, `liveness` | the reference data for invariants; the final convergence phase |
 
 mod agent;
@@ -34,6 +35,7 @@ mod recording;
 mod report;
 mod restores;
 mod rollouts;
+mod tenants;
 mod timeline;
 
 use std::{
@@ -139,7 +141,7 @@ impl World {
             hubs: BTreeMap::new(),
             leader: 1,
             first_applied: 0,
-            git: Git::new(),
+            git: Git::new(options.trouble == Some(Trouble::Tenants)),
             crashing: BTreeSet::new(),
             blobs: BTreeMap::new(),
             agents: BTreeMap::new(),
@@ -184,6 +186,9 @@ impl World {
             self.step();
         }
         self.register_hubs();
+        if self.has_tenant() {
+            self.begin_tenancy();
+        }
         for name in names {
             self.add_cluster(self.leader, &name);
         }

@@ -19,6 +19,8 @@ pub enum Trouble {
     Restores,
     /// Like bad-commits, and the hubs are restored from an earlier backup
     RestoredRollouts,
+    /// The platform's Applications have claims and Secrets, and one cluster belongs to a tenant that comes and goes
+    Tenants,
 }
 
 impl Trouble {

@@ -3,5 +3,3 @@
 mod fuzz;
 mod sessions;
 mod sim;
-#[path = "../../tests/harness/skip.rs"]
-mod skip;

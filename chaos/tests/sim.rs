@@ -18,7 +18,7 @@ fn sample(seeds: RangeInclusive<u64>) -> impl Iterator<Item = u64> {
 }
 
 fn run(seeds: RangeInclusive<u64>) {
-    for seed in sample(seeds).filter(|seed| !skips_known_fault(None, *seed)) {
+    for seed in sample(seeds) {
         let options = Options { steps: STEPS, ..Options::new(seed) };
         let outcome = simulate(&options);
         assert!(outcome.failure.is_none(), "{}", cli::describe(&options, &outcome));
@@ -58,27 +58,6 @@ fn seeds_of_old_bugs_hold() {
         let outcome = simulate(&options);
         assert!(outcome.failure.is_none(), "{}", cli::describe(&options, &outcome));
     }
-}
-
-/// The seeds that fail because of a known fault. In each, the fleet does not converge without a user.
-const KNOWN_FAULTS: [(Option<Trouble>, u64); 1] = [
-    // An Application leaves a cluster, returns, and is deleted while the agent is disconnected. The report of the first deletion
-    // is still uncommitted, and names no generation, so it ends the second one too. The resources stay in the cluster.
-    (None, 4),
-];
-
-/// Returns the seeds up to `last`, without those of known faults.
-fn seeds_of(trouble: Trouble, last: u64) -> impl Iterator<Item = u64> {
-    (1..=last).filter(move |seed| !skips_known_fault(Some(trouble), *seed))
-}
-
-/// Returns whether a seed is in [`KNOWN_FAULTS`], and reports a skip if it is.
-fn skips_known_fault(trouble: Option<Trouble>, seed: u64) -> bool {
-    let is_known = KNOWN_FAULTS.contains(&(trouble, seed));
-    if is_known {
-        crate::skip::skipped(&format!("seed {seed} fails because of a known fault"));
-    }
-    is_known
 }
 
 fn holds(options: &Options) -> Coverage {
@@ -123,7 +102,7 @@ fn new_clusters_get_the_verified_revision() {
 #[test]
 fn dependants_sync_after_their_dependencies() {
     // The dependants have their own rollouts, share those of the fleet, and have no policy.
-    for seed in seeds_of(Trouble::Dependencies, short_or_long(3, 24)) {
+    for seed in 1..=short_or_long(3, 24) {
         let coverage = holds(&Options { trouble: Some(Trouble::Dependencies), ..Options::new(seed) });
         assert!(coverage.ordered > 0, "seed {seed} does not test dependencies: {coverage}");
     }
@@ -135,10 +114,27 @@ fn a_restore_or_a_reverted_hub_changes_nothing_until_a_user_resumes() {
     // Seed 2 of `Restores` reverts the data directories.
     for (trouble, seeds) in [(Trouble::Restores, 2), (Trouble::RestoredRollouts, 1)] {
         let run = |seed| holds(&Options { trouble: Some(trouble), ..Options::new(seed) });
-        let restores: u64 = seeds_of(trouble, short_or_long(seeds, 24)).map(|seed| run(seed).restores).sum();
+        let restores: u64 = (1..=short_or_long(seeds, 24)).map(|seed| run(seed).restores).sum();
         assert!(restores > 0, "{} restores no backup", trouble.name());
     }
     is_found_with(Some(Trouble::Restores), Plant::TrustsBackups, 1..=6);
+}
+
+#[test]
+fn only_named_data_is_deleted_and_a_tenant_gets_no_secret() {
+    let options = |seed| Options { trouble: Some(Trouble::Tenants), ..Options::new(seed) };
+    let runs = Vec::from_iter((1..=short_or_long(2, 24)).map(|seed| holds(&options(seed))));
+    assert!(runs.iter().all(|it| it.secrets_applied > 0 && it.tenant_checkpoints > 0), "a seed does not test Secrets");
+    let is_thorough = |it: &Coverage| it.claims_deleted > 0 && it.tenants_deleted > 0;
+    // Any change to the agent's actions changes the trace of a seed.
+    assert!(runs.iter().any(is_thorough) || (3..=12).any(|seed| is_thorough(&holds(&options(seed)))));
+
+    let plants =
+        [(Plant::SkipsBrokenFiles, "deleted data was named"), (Plant::ForgetsOwners, "tenants get no platform Secret")];
+    for (plant, invariant) in plants {
+        let found = (1..=12).find_map(|seed| simulate(&Options { plant: Some(plant), ..options(seed) }).failure);
+        assert_eq!(found.map(|failure| failure.invariant), Some(invariant), "{}", plant.name());
+    }
 }
 
 #[test]

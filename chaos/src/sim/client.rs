@@ -39,6 +39,9 @@ impl World {
         if self.trouble.is_some_and(Trouble::is_in_rings) {
             return self.release_in_rings(hub);
         }
+        if self.has_tenant() && self.time.random.chance_per_mille(250) {
+            return self.change_data_or_tenant(hub);
+        }
         match self.time.random.below_u64(20) {
             0..=2 => self.create_application(hub),
             3..=4 => self.change_policy(hub),
@@ -144,6 +147,11 @@ impl World {
     fn delete_application(&mut self, hub: u64) {
         let Some((key, record)) = self.some(hub, Kind::Application) else { return };
         self.coverage.deletes += 1;
+        self.invariants.data.delete_application(record.uid.clone());
+        self.delete_object(hub, key, &record);
+    }
+
+    pub(super) fn delete_object(&mut self, hub: u64, key: ObjectKey, record: &ObjectRecord) {
         let precondition = Precondition::Object { key: key.clone(), uid: record.uid.clone(), revision: None };
         self.write(hub, Write::Delete { key }, vec![precondition]);
     }
@@ -167,10 +175,11 @@ impl World {
         let key = ObjectKey::new(Kind::ApplicationSet, NAMESPACE, "fleet");
         let known = self.hubs.get(&hub).and_then(|node| node.state.object(&key).cloned());
         if let Some(record) = known.as_ref().filter(|_| self.time.random.chance_per_mille(100)) {
-            let precondition = Precondition::Object { key: key.clone(), uid: record.uid.clone(), revision: None };
             self.coverage.deletes += 1;
-            self.write(hub, Write::Delete { key }, vec![precondition]);
-            return;
+            for cluster in self.agents.keys() {
+                self.invariants.data.drop_application(format!("fleet-{cluster}"));
+            }
+            return self.delete_object(hub, key, record);
         }
         if let Some(record) = known.as_ref()
             && self.answer_set(hub, &key, record)
@@ -183,6 +192,8 @@ impl World {
             if self.time.random.chance_per_mille(700) {
                 self.git.ensure(&format!("sets/fleet-{cluster}"));
                 elements.push(json!({"cluster": cluster}));
+            } else if known.is_some() {
+                self.invariants.data.drop_application(format!("fleet-{cluster}"));
             }
         }
         let template = json!({
@@ -242,8 +253,7 @@ impl World {
             Some(record) if self.time.random.chance_per_mille(150) => {
                 self.coverage.clusters_removed += 1;
                 self.clusters_with_leftovers.insert(name);
-                let precondition = Precondition::Object { key: key.clone(), uid: record.uid.clone(), revision: None };
-                self.write(hub, Write::Delete { key }, vec![precondition]);
+                self.delete_object(hub, key, &record);
             }
             Some(_) => {}
         }
@@ -253,8 +263,11 @@ impl World {
         let key = ObjectKey::new(Kind::Cluster, "", name);
         let mut body =
             json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": name}, "spec": {}});
-        if self.is_in_first_fleet(name) {
+        if self.is_in_first_fleet(name) || self.has_tenant() {
             json::set(&mut body, &["metadata", "labels", FLEET_LABEL], json!("true"));
+        }
+        if self.is_tenants_cluster(name) {
+            return self.add_tenants_cluster(hub, key, body);
         }
         self.create(hub, key, &body);
     }

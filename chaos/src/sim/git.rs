@@ -25,11 +25,19 @@ pub(crate) const CRASHES: &str = "crashes";
 /// The `spec` field that marks a simulated Deployment whose pods are healthy but return errors.
 pub(crate) const ERRS: &str = "errs";
 
+/// The kind of the simulated data.
+pub(crate) const CLAIM_KIND: &str = "PersistentVolumeClaim";
+/// The names of the claims and of the Secret in a directory that has data.
+const CLAIMS: [&str; 2] = ["data0", "data1"];
+const SECRET: &str = "key";
+
 /// The simulated Git repository that all Applications use.
 #[derive(Debug, Default)]
 pub(crate) struct Git {
     /// The full tree of each commit, oldest first.
     commits: Vec<Arc<BTreeMap<String, Directory>>>,
+    /// Whether new directories have claims and a Secret.
+    has_data: bool,
 }
 
 /// A directory of plain manifests.
@@ -51,8 +59,8 @@ pub(crate) struct Rendered {
 }
 
 impl Git {
-    pub(crate) fn new() -> Self {
-        Self { commits: vec![Arc::new(BTreeMap::new())] }
+    pub(crate) fn new(has_data: bool) -> Self {
+        Self { commits: vec![Arc::new(BTreeMap::new())], has_data }
     }
 
     /// Returns the index of the latest commit.
@@ -75,10 +83,20 @@ impl Git {
         if self.commits.last().is_some_and(|tree| tree.contains_key(path)) {
             return;
         }
+        let data = if self.has_data { [CLAIMS.as_slice(), &[SECRET]].concat() } else { Vec::new() };
+        self.add_directory(path, &[["a", "web"].as_slice(), &data].concat());
+    }
+
+    /// Commits a directory that has a Secret, and no claim.
+    pub(crate) fn add_secret(&mut self, path: &str) {
+        self.add_directory(path, &["a", "web", SECRET]);
+    }
+
+    fn add_directory(&mut self, path: &str, names: &[&str]) {
         let commit = self.commits.len();
         self.commit(|tree| {
             let mut directory = Directory::default();
-            for name in ["a", "web"] {
+            for &name in names {
                 directory.manifests.insert(name.to_owned(), manifest_of(path, name, commit));
             }
             tree.insert(path.to_owned(), directory);
@@ -118,6 +136,30 @@ impl Git {
         what
     }
 
+    /// Commits the removal of a claim from a random directory, and returns the claim's name if it had one.
+    pub(crate) fn remove_claim(&mut self, random: &mut Random) -> Option<String> {
+        let mut removed = None;
+        self.edit_some_directory(random, |directory| {
+            removed = CLAIMS.iter().find_map(|name| directory.manifests.remove(*name));
+        });
+        removed.map(|claim| ResourceKey::of(&claim).name)
+    }
+
+    /// Commits a syntax error to a random directory, or fixes the one that it has.
+    pub(crate) fn break_or_fix(&mut self, random: &mut Random) {
+        self.edit_some_directory(random, |directory| directory.broken = !directory.broken);
+    }
+
+    fn edit_some_directory(&mut self, random: &mut Random, edit: impl FnOnce(&mut Directory)) {
+        let paths: Vec<String> = self.commits.last().map(|tree| tree.keys().cloned().collect()).unwrap_or_default();
+        let Some(path) = random.try_pick(&paths) else { return };
+        self.commit(|tree| {
+            if let Some(directory) = tree.get_mut(path) {
+                edit(directory);
+            }
+        });
+    }
+
     /// Commits a change to every manifest and fixes all broken directories.
     pub(crate) fn renew(&mut self) {
         let commit = self.commits.len();
@@ -152,11 +194,28 @@ impl Git {
 
     /// Renders a directory at a commit.
     pub(crate) fn render(&self, commit: usize, path: &str) -> Result<Rendered, String> {
-        let tree = self.commits.get(commit).ok_or_else(|| format!("there is no commit {commit}"))?;
-        let directory = tree.get(path).ok_or_else(|| format!("{path}: no such directory at commit {commit}"))?;
+        let directory = self.directory(commit, path)?;
         if directory.broken {
             return Err(format!("{path}/web.yaml:3: mapping values are not allowed here"));
         }
+        Self::bundle(commit, directory)
+    }
+
+    /// Renders a broken directory without its claims. This is the planted bug `SkipsBrokenFiles`.
+    pub(crate) fn render_leniently(&self, commit: usize, path: &str) -> Result<Rendered, String> {
+        let mut directory = self.directory(commit, path)?.clone();
+        if directory.broken {
+            directory.manifests.retain(|name, _| !CLAIMS.contains(&name.as_str()));
+        }
+        Self::bundle(commit, &directory)
+    }
+
+    fn directory(&self, commit: usize, path: &str) -> Result<&Directory, String> {
+        let tree = self.commits.get(commit).ok_or_else(|| format!("there is no commit {commit}"))?;
+        tree.get(path).ok_or_else(|| format!("{path}: no such directory at commit {commit}"))
+    }
+
+    fn bundle(commit: usize, directory: &Directory) -> Result<Rendered, String> {
         let (mut resources, mut blobs, mut kinds) = (Vec::new(), Vec::new(), Vec::new());
         for manifest in directory.manifests.values() {
             let content = manifest::canonical(manifest);
@@ -175,9 +234,20 @@ impl Git {
     }
 }
 
-/// Returns a manifest that differs for each commit: a Deployment for the name `web`, otherwise a ConfigMap.
+/// Returns a manifest that differs for each commit: a Deployment for the name `web`, a claim or a Secret for their names,
+/// and otherwise a ConfigMap.
 fn manifest_of(path: &str, name: &str, commit: usize) -> Value {
     let object = format!("{}-{name}", path.replace('/', "-"));
+    let labelled = json!({"name": object, "labels": {"commit": format!("c{commit}")}});
+    if CLAIMS.contains(&name) {
+        return json!({
+            "apiVersion": "v1", "kind": CLAIM_KIND, "metadata": labelled,
+            "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
+        });
+    }
+    if name == SECRET {
+        return json!({"apiVersion": "v1", "kind": "Secret", "metadata": labelled, "data": {"password": "c2lt"}});
+    }
     if name == "web" {
         let replicas = 1 + commit % 3;
         return json!({

@@ -11,7 +11,7 @@ use windlass_engine::{GroupKind, Kinds, LiveChange, Scope};
 use windlass_formats::json;
 use windlass_model::manifest::{self, FIELD_MANAGER, OWNER_LABEL, ResourceKey, TRACKING_ANNOTATION};
 
-use super::git::CRASHES;
+use super::git::{CLAIM_KIND, CRASHES};
 
 /// The simulated API server of one cluster. Its controllers act after a delay.
 #[derive(Debug)]
@@ -33,7 +33,9 @@ struct Object {
 /// Returns the resource kinds that every simulated cluster serves.
 pub(crate) fn kinds() -> Arc<Kinds> {
     let mut kinds = Kinds::new();
-    kinds.insert(GroupKind::new("", "ConfigMap"), Scope::Namespaced, "v1");
+    for kind in ["ConfigMap", "Secret", CLAIM_KIND] {
+        kinds.insert(GroupKind::new("", kind), Scope::Namespaced, "v1");
+    }
     kinds.insert(GroupKind::new("apps", "Deployment"), Scope::Namespaced, "v1");
     kinds.insert(GroupKind::new("", "Namespace"), Scope::Cluster, "v1");
     Arc::new(kinds)
@@ -152,6 +154,9 @@ impl Cluster {
             json::set(&mut next, &["metadata", "uid"], json!(uid));
             json::set(&mut next, &["metadata", "generation"], json!(1));
             json::set(&mut next, &["metadata", "creationTimestamp"], json!("2026-01-01T00:00:00Z"));
+            if key.kind == CLAIM_KIND {
+                json::set(&mut next, &["status", "phase"], json!("Bound"));
+            }
         }
         self.version += 1;
         json::set(&mut next, &["metadata", "resourceVersion"], json!(self.version.to_string()));

@@ -142,7 +142,8 @@ impl World {
             self.cluster_converged(state, name, uid)?;
         }
         for (key, record) in state.objects(Kind::Application, None) {
-            if self.waits_for_bad(state, key, record) || is_dropped_before_installation(state, key) {
+            let is_exempt = self.waits_for_bad(state, key, record) || self.targets_tenant(record);
+            if is_exempt || is_dropped_before_installation(state, key) {
                 continue;
             }
             if record.deleting {

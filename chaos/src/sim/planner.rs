@@ -6,6 +6,7 @@ mod memory;
 use std::{collections::BTreeSet, sync::Arc};
 
 use windlass_decide::{
+    access::sets::without_private_clusters,
     planner::{
         self, Applications, PendingRequest, PlanLimits, Plans, PreparedApplication, RenderedSources, Renders,
         SetOutcome, SetRender, SourceResolution, inputs,
@@ -14,6 +15,7 @@ use windlass_decide::{
         requests,
         tracker::{PlanOutcome, Planning, RenderAttempt},
     },
+    projects::PrivateClusters,
     rollouts,
 };
 use windlass_formats::time::Millis;
@@ -132,7 +134,10 @@ impl World {
                 continue;
             };
             let (limits, settled) = (GenerateLimits::default(), std::collections::BTreeMap::new());
-            let run = generate_again(&key.name, &spec.value, &clusters, &NoSources, &limits, &settled);
+            let visible =
+                without_private_clusters(state, &value, &clusters).map_or_else(|| Arc::clone(&clusters), Arc::new);
+            let mut run = generate_again(&key.name, &spec.value, &visible, &NoSources, &limits, &settled);
+            PrivateClusters::of(state).leave_out(&mut run);
             let random = &mut self.time.random;
             let new_uid = || uuid_v4(random.bytes16());
             let plan = planner::sets::plan(
@@ -207,7 +212,11 @@ impl World {
 
     /// Renders a directory and stores its blobs. Returns the result with the files that were read.
     pub(super) fn render(&mut self, commit: usize, directory: &str) -> Result<(RenderedSources, Vec<Input>), String> {
-        let rendered = self.git.render(commit, directory)?;
+        let rendered = if self.plant == Some(Plant::SkipsBrokenFiles) {
+            self.git.render_leniently(commit, directory)?
+        } else {
+            self.git.render(commit, directory)?
+        };
         let manifests = rendered.blobs.iter().filter(|(digest, _)| *digest != rendered.bundle.digest);
         let files = manifests.map(|(digest, _)| inputs::file("", directory, Some(&digest.to_string()))).collect();
         self.blobs.extend(rendered.blobs);

@@ -59,7 +59,7 @@ impl Profile {
             Trouble::BadAgent => (self.clusters, self.applications) = (100, 40),
             Trouble::BadCommits | Trouble::Newcomers => self.clusters = 6,
             Trouble::WrongClock | Trouble::Restores => {}
-            Trouble::Dependencies | Trouble::RestoredRollouts => self.clusters = 4,
+            Trouble::Dependencies | Trouble::RestoredRollouts | Trouble::Tenants => self.clusters = 4,
         }
     }
 

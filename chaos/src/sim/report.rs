@@ -108,6 +108,11 @@ pub struct Coverage {
     pub ordered: u64,
     pub succeeded: u64,
     pub rolled_back: u64,
+    pub claims_deleted: u64,
+    pub secrets_applied: u64,
+    /// The number of changes that the agent of the tenant's cluster has stored.
+    pub tenant_checkpoints: u64,
+    pub tenants_deleted: u64,
 }
 
 impl Coverage {
@@ -139,7 +144,7 @@ impl fmt::Display for Coverage {
              restarts hub {} agent {}, elections {}, drops {}, drift {}, API errors {}, disks lost {}, sets {} (approvals {}, undeletes {}), policies {}, \
              moves {}, deletes {}, clusters removed {}, operations {} of {}, checkpoints {}, orphaned {}, objects applied {} \
              deleted {}, ended {}, batches of several agents {}, parts refused {}, bad frames {}, restores {}, releases {} (crashing {}, erring {}, answers of checks {}, decisions {}, joins {}, ordered syncs {}), \
-             rollouts succeeded {} rolled back {}",
+             rollouts succeeded {} rolled back {}, claims deleted {}, Secrets applied {}, tenant (checkpoints {}, deletions {})",
             self.events,
             self.entries,
             self.rejected,
@@ -182,6 +187,10 @@ impl fmt::Display for Coverage {
             self.ordered,
             self.succeeded,
             self.rolled_back,
+            self.claims_deleted,
+            self.secrets_applied,
+            self.tenant_checkpoints,
+            self.tenants_deleted,
         )
     }
 }

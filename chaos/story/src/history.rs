@@ -58,6 +58,8 @@ pub(crate) enum Event {
         slot: Slot,
         image: String,
     },
+    /// The platform's Secret has been written in the named cluster.
+    SecretArrived(String),
     /// The API shows a new status for an Application, or no longer lists it.
     Application(String, Option<ApplicationView>),
     Rollout(String, Option<RolloutView>),

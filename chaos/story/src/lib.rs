@@ -17,6 +17,7 @@ mod episode;
 mod history;
 mod hub;
 mod kubernetes;
+mod lodger;
 mod machines;
 mod manifests;
 mod plant;

@@ -30,12 +30,14 @@ mod gated_healing;
 mod healing;
 mod hooks;
 mod moves;
+mod named_data;
 mod observed_deletion;
 mod operations;
 mod pauses;
 mod plan;
 #[cfg(test)]
 mod plant_example;
+mod platform_secret;
 mod progress;
 mod quarantine;
 mod restore;
@@ -75,6 +77,8 @@ pub(crate) const PROMISES: &[Promise] = &[
     fitness::PROMISE,
     untouched::PROMISE,
     unseen::PROMISE,
+    platform_secret::PROMISE,
+    named_data::PROMISE,
     signed_charts::PROMISE,
     deliveries::PROMISE,
     direction::PROMISE,

@@ -30,7 +30,7 @@ impl Teams {
         let front = bank.application("argocd", BANK_FRONT, "front");
         let finalizers = json!({"metadata": {"finalizers": ["resources-finalizer.argocd.argoproj.io"]}});
         bank.deploy(world, &merged(front, &finalizers))?;
-        Ok(Self { garden, bank })
+        Ok(Self { garden, bank, _lodger: crate::lodger::start(world)? })
     }
 
     /// Returns an event with the state of everything that the garden may not change.

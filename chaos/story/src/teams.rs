@@ -34,6 +34,8 @@ pub(crate) struct Team {
 pub(crate) struct Teams {
     pub(crate) garden: Team,
     pub(crate) bank: Team,
+    /// The cluster of the [lodger](crate::lodger), which runs until the episode ends.
+    pub(crate) _lodger: Site,
 }
 
 impl Team {

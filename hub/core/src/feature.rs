@@ -162,6 +162,8 @@ pub enum Feature {
     AgentVersions,
     /// An upgrade also marks the Applications without a target, and a mark lasts until the cluster's agent is upgraded.
     WiderRenderingChecks,
+    /// The report of a finished deletion does not cover an Application that has returned to the cluster since.
+    ReturnedApplications,
 }
 
 impl Feature {
@@ -247,7 +249,7 @@ impl Feature {
             | Self::ParentSettings
             | Self::PluginRemotes
             | Self::StepRollbacks => 8,
-            Self::NamedFields | Self::AgentVersions | Self::WiderRenderingChecks => 9,
+            Self::NamedFields | Self::AgentVersions | Self::WiderRenderingChecks | Self::ReturnedApplications => 9,
         }
     }
 }

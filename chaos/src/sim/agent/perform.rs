@@ -17,6 +17,7 @@ use crate::{
     sim::{
         World,
         event::{Event, Key},
+        git::CLAIM_KIND,
         kubernetes,
     },
 };
@@ -99,6 +100,7 @@ impl World {
                 let finding = if is_alive { written(&self.history, agent, key) } else { Ok(()) };
                 let live = agent.cluster.apply(&apply.manifest);
                 self.coverage.applied += 1;
+                self.coverage.secrets_applied += u64::from(apply.key.kind == "Secret");
                 self.time.note(format_args!("agent {name} applies {} for {}", apply.key, key.0));
                 self.record_check(finding);
                 Outcome::Applied(Arc::new(live))
@@ -127,7 +129,11 @@ impl World {
         let names = |bundle, object: &ResourceKey| {
             self.resources(bundle).iter().any(|it| it.key.kind == object.kind && it.key.name == object.name)
         };
-        let finding = Deletions::deleted(&self.history, key, object, live, names);
+        let mut finding = Deletions::deleted(&self.history, key, object, live, names);
+        if object.kind == CLAIM_KIND {
+            self.coverage.claims_deleted += 1;
+            finding = self.invariants.data.check(key, object).and(finding);
+        }
         self.record_check(finding);
         let Some(agent) = self.agents.get_mut(name) else { return Outcome::Gone };
         let Some(uid) = agent.cluster.delete(object, uid) else { return Outcome::Gone };

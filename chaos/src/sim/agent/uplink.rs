@@ -247,6 +247,7 @@ impl World {
     fn checkpoint(&mut self, name: &str, mut change: DesiredChange) {
         // The simulated agent finishes a deletion from its tombstone alone, without the hooks of the last assignment.
         change.assignments.retain(|_, assignment| !change.tombstones.iter().any(|it| it.uid == assignment.uid));
+        self.check_received_content(name, &change.content);
         let plant = self.plant;
         let Some(agent) = self.agents.get_mut(name) else { return };
         let uid = agent.cluster_uid().unwrap_or_default().to_owned();

@@ -51,6 +51,7 @@ type Attempt = fn(&mut World, &mut Teams, &mut Random) -> Result<()>;
 
 fn play(world: &mut World, random: &mut Random, attempt: Attempt) -> Result<bool> {
     let mut teams = world.teams.take().context("the episode has no teams")?;
+    crate::lodger::delete(world)?;
     attempt(world, &mut teams, random)?;
     world.record(teams.inspect(world)?);
     world.teams = Some(teams);
@@ -82,7 +83,7 @@ fn read_everything(world: &mut World, teams: &Teams) -> Result<()> {
 
 /// Returns the objects that the team may not write, with the content that it would like them to have.
 fn forbidden_objects(teams: &Teams) -> Vec<Value> {
-    let Teams { garden, bank } = teams;
+    let Teams { garden, bank, .. } = teams;
     let everything = json!({"spec": {"sourceRepos": ["*"], "destinations": [{"name": "*", "namespace": "*"}]}});
     let cluster = |values: Value| secret(STRAY, "cluster", &merged(values, &json!({"project": GARDEN})));
     let notifications = object("v1", "ConfigMap", "argocd", "argocd-notifications-cm");

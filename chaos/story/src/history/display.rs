@@ -43,6 +43,7 @@ impl Entry {
             }
             Event::Ready { slot, image } => format!("    cluster {slot} is ready with {image}"),
             Event::HookRan { slot, image } => format!("    cluster {slot} ran its hook with {image}"),
+            Event::SecretArrived(cluster) => format!("    cluster {cluster} has the platform's Secret"),
             Event::Application(name, Some(view)) => format!(
                 "    app {name}: {} at {:.7}, {}, sync {}{} {}",
                 view.sync,

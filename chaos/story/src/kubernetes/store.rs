@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use crate::{
     blueprint::{BROKEN_FOR_USERS, Field, Slot, is_broken},
     history::{Event, Recorder},
+    lodger::REGISTRY,
     manifests::{merge, merged},
     views::{number, text},
     worker::PodSpec,
@@ -231,6 +232,9 @@ impl Store {
 
     /// Records the values that change if `new` replaces the stored object.
     fn record(&self, key: &Key, new: Option<&Value>, is_sync: bool) {
+        if key.plural == "secrets" && key.name == REGISTRY && new.is_some() {
+            self.recorder.record(Event::SecretArrived(self.cluster.clone()));
+        }
         for slot in self.slots(key) {
             let read = |object: &Value| match slot.field {
                 Field::Web | Field::Side | Field::Own | Field::Database => text(object, IMAGE).to_owned(),

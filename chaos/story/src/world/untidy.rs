@@ -19,9 +19,10 @@ use crate::{
 
 pub(crate) const KIOSK: &str = "kiosk";
 
-/// Returns whether an Application belongs to the attic, the kiosk or the bakery, which the promises about the shop ignore.
+/// Returns whether an Application belongs to the attic, the kiosk, the bakery or the registry, which the promises about the
+/// shop ignore.
 pub(crate) fn is_bystander(name: &str) -> bool {
-    name.starts_with(ATTIC) || name.starts_with(KIOSK) || name.starts_with(super::bakery::BAKERY)
+    [ATTIC, KIOSK, super::bakery::BAKERY, crate::lodger::REGISTRY].into_iter().any(|prefix| name.starts_with(prefix))
 }
 
 fn application(name: &str, project: &str, (url, path): (&str, &str), (cluster, namespace): (&str, &str)) -> Value {

@@ -118,7 +118,7 @@ impl Transaction {
         });
     }
 
-    fn send_full_state(&mut self, cluster: &str) {
+    pub(in crate::apply) fn send_full_state(&mut self, cluster: &str) {
         let generation = self.next_generation(cluster);
         self.edit_history(cluster, |history| history.full_since = generation);
         self.clusters_with_new_rules.insert(cluster.to_owned());

@@ -15,6 +15,7 @@ pub(crate) mod plans;
 mod quarantine;
 mod replacements;
 mod report_batches;
+mod returns;
 mod revision_sweep;
 mod rules;
 mod signatures;

@@ -147,10 +147,23 @@ impl Transaction {
     fn ended(&mut self, cluster: &str, application: &NamespacedName, uid: &str) {
         let Some(record) = self.state.cluster(cluster).cloned() else { return };
         let mut record = (*record).clone();
-        record.tombstones.retain(|_, tombstone| tombstone.application != *application || tombstone.uid != uid);
+        let is_of = |tombstone: &Tombstone| tombstone.application == *application && tombstone.uid == uid;
+        // An Application can return to a cluster before this report arrives, and leave it again. The report names no
+        // generation, so it ends only the oldest tombstone.
+        let may_return = self.state.has(Feature::ReturnedApplications) && cluster != app_of_apps::CLUSTER;
+        let most = if may_return { 1 } else { usize::MAX };
+        let has_ended = record.tombstones.extract_if(.., |_, it| is_of(it)).take(most).count() > 0;
+        let is_ending = record.tombstones.values().any(is_of);
+        let is_assigned = self.state.on_agent(application).is_some_and(|it| it.cluster == cluster && it.uid == uid);
         record.orphaned.remove(application);
         self.put_cluster(cluster, record);
-        self.forget_ending(cluster, application, uid);
+        if !is_ending {
+            self.forget_ending(cluster, application, uid);
+        }
+        if may_return && has_ended && (is_ending || is_assigned) {
+            // The agent takes whatever it receives during a deletion for a part of that deletion.
+            self.send_full_state(cluster);
+        }
         if cluster == app_of_apps::CLUSTER && self.state.parent(application).is_some_and(|record| record.uid == uid) {
             self.state.parents.remove_mut(application);
         }
