@@ -17,6 +17,7 @@ mod private_clusters;
 mod remedies;
 mod repository;
 pub(crate) mod set_projects;
+mod tenant_limits;
 pub(crate) mod verification;
 pub mod windows;
 
@@ -41,6 +42,10 @@ pub(crate) use self::private_clusters::is_private_project;
 pub use self::private_clusters::{PrivateClusters, deletion_refusal, has_opted_in, has_private_clusters, is_excluded};
 pub use self::repository::is_source_permitted;
 pub use self::set_projects::REFRESH_ANNOTATION as SET_REFRESH_ANNOTATION;
+pub(crate) use self::tenant_limits::mark_restricted_tenant;
+pub use self::tenant_limits::{
+    PRIVATE_HOSTS_ANNOTATION, RESTRICTED_TENANT_ANNOTATION, limiting_list, private_hosts_of_namespace,
+};
 pub use windlass_model::chart_signatures::key_id;
 
 /// A project rule that an Application violates. Individual resources are checked by [`Permitted::check`].

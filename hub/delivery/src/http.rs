@@ -5,21 +5,26 @@ use windlass_outgoing::{
     self as outgoing, Cause, Client, Connection, FailureKind, Method, Redirects, TimeLimit, Trust,
 };
 
-use crate::{Certificates, trust_advice};
+use crate::{Certificates, Sender, trust_advice};
 
 /// The number of bytes after which a response is no longer read. A page of GitHub's longest comments fits.
 pub(crate) const RESPONSE_BYTES_MAX: u64 = 8 << 20;
 
 /// Returns a client that verifies servers as a service's options specify.
-pub(crate) fn for_service(client: &Client, options: HttpOptions, certificates: &Certificates) -> Client {
-    let certificates = certificates.clone();
-    client.with_connections(move |url| {
+pub(crate) fn for_service(sender: &Sender, options: HttpOptions, certificates: &Certificates) -> Client {
+    let (certificates, private_hosts) = (certificates.clone(), sender.private_hosts.clone());
+    sender.client.with_connections(move |url| {
         let trust = match certificates.get(url.host_str().unwrap_or_default()) {
             _ if options.insecure_skip_verify => Trust::Unverified,
             Some(roots) => Trust::Also(roots.as_str().into()),
             None => Trust::System,
         };
-        Connection { trust, is_host_trusted: options.is_central, ..Connection::default() }
+        Connection {
+            trust,
+            is_host_trusted: options.is_central,
+            private_hosts: private_hosts.clone(),
+            ..Connection::default()
+        }
     })
 }
 

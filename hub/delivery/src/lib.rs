@@ -12,7 +12,7 @@ mod tests;
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -22,7 +22,7 @@ use windlass_notify::services::{
     self, DeliveredParts, Delivery, Failure, GithubApp, Listing, Mail, MailServer, Message, Outcome, Request, Response,
     RetryPolicy, Service, ServiceKind, Transport,
 };
-pub use windlass_outgoing::Addresses;
+pub use windlass_outgoing::{Addresses, PrivateHosts};
 use windlass_outgoing::{
     Client, Purpose,
     github::{Installation, InstallationId, Tokens},
@@ -41,12 +41,14 @@ const UNREACHABLE_TIME: Duration = Duration::from_secs(30);
 pub type Certificates = BTreeMap<String, String>;
 
 /// Sends messages to notification services. One sender serves any number of concurrent deliveries.
+#[derive(Clone)]
 pub struct Sender {
     addresses: Addresses,
+    private_hosts: Option<PrivateHosts>,
     client: Client,
-    tokens: Tokens,
+    tokens: Arc<Tokens>,
     /// The replicas that have not responded, each with the time of that failure.
-    unreachable: Mutex<BTreeMap<String, Instant>>,
+    unreachable: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 
 impl fmt::Debug for Sender {
@@ -63,9 +65,16 @@ impl Sender {
         Self {
             client: Client::new(Purpose::Tenant(addresses.clone())),
             addresses,
-            tokens: Tokens::default(),
-            unreachable: Mutex::default(),
+            private_hosts: None,
+            tokens: Arc::default(),
+            unreachable: Arc::default(),
         }
+    }
+
+    /// Returns a sender for a tenant's own services. It shares its connections and tokens with this one.
+    #[must_use]
+    pub fn limited_to(&self, private_hosts: Option<PrivateHosts>) -> Self {
+        Self { addresses: self.addresses.limited_to(private_hosts.as_ref()), private_hosts, ..self.clone() }
     }
 
     /// Sends one message to one destination. It makes a single attempt, unless the service's settings specify retries.
@@ -145,7 +154,7 @@ impl<'a> Attempt<'a> {
         certificates: &'a Certificates,
         parts: &'a mut DeliveredParts,
     ) -> Self {
-        let client = http::for_service(&sender.client, service.http_options(), certificates);
+        let client = http::for_service(sender, service.http_options(), certificates);
         Self { sender, client, certificates, parts, last_status: None }
     }
 

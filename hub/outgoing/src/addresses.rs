@@ -2,7 +2,7 @@
 //! notification services.
 //!
 //! Link-local addresses are always blocked, because cloud metadata services provide instance credentials there. Private
-//! networks are allowed as configured.
+//! networks are allowed as configured, and for a tenant only at its [`PrivateHosts`].
 
 use std::{
     collections::BTreeMap,
@@ -26,6 +26,8 @@ use tokio::{
 };
 use windlass_formats::percent;
 use windlass_transport::outgoing;
+
+use crate::PrivateHosts;
 
 /// The maximum size of a proxy's response to `CONNECT`, which is a status line and a few headers.
 const PROXY_RESPONSE_BYTES_MAX: usize = 16 << 10;
@@ -57,6 +59,8 @@ type Resolver = fn(String, u16) -> BoxFuture<'static, io::Result<Vec<SocketAddr>
 pub struct Addresses {
     /// The allowed private networks. `None` allows all of them.
     private: Option<Arc<[IpNet]>>,
+    /// The further limit of a tenant's request.
+    tenant_hosts: Option<PrivateHosts>,
     /// A replacement for the system's resolver.
     resolver: Option<Resolver>,
     /// The names whose lookup has timed out, with the time of that.
@@ -79,7 +83,13 @@ impl Addresses {
 
     /// Returns a copy that allows all private networks.
     pub(crate) fn with_all_private(&self) -> Self {
-        Self { private: None, ..self.clone() }
+        Self { private: None, tenant_hosts: None, ..self.clone() }
+    }
+
+    /// Returns a copy that allows private addresses only for `hosts`, if there is such a limit.
+    #[must_use]
+    pub fn limited_to(&self, hosts: Option<&PrivateHosts>) -> Self {
+        Self { tenant_hosts: hosts.cloned(), ..self.clone() }
     }
 
     #[cfg(test)]
@@ -93,7 +103,7 @@ impl Addresses {
     /// Returns a message if the address is not allowed.
     pub fn check_host(&self, url: &Url) -> Result<(), String> {
         let host = url.host_str().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
-        match host.parse::<IpAddr>().ok().and_then(|address| self.refusal(address)) {
+        match host.parse::<IpAddr>().ok().and_then(|address| self.refusal(host, address)) {
             Some(reason) => Err(reason),
             None => Ok(()),
         }
@@ -109,7 +119,7 @@ impl Addresses {
         }
         let is_local = name == "localhost" || name.ends_with(".localhost");
         let found = if is_local { vec![IpAddr::V4(Ipv4Addr::LOCALHOST)] } else { self.resolve_briefly(host).await };
-        let reason = found.iter().find_map(|address| self.refusal(*address));
+        let reason = found.iter().find_map(|address| self.refusal(name, *address));
         reason.map_or(Ok(()), |reason| Err(format!("{name}: {reason}")))
     }
 
@@ -189,8 +199,8 @@ impl Addresses {
     /// Fails if the name cannot be resolved. The kind is `PermissionDenied` if all of its addresses are blocked.
     pub async fn lookup(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         let found = self.resolve_all(host, port).await?.into_iter();
-        let (usable, refused): (Vec<_>, Vec<_>) = found.partition(|address| self.refusal(address.ip()).is_none());
-        match refused.first().and_then(|address| self.refusal(address.ip())) {
+        let (usable, refused): (Vec<_>, Vec<_>) = found.partition(|address| self.refusal(host, address.ip()).is_none());
+        match refused.first().and_then(|address| self.refusal(host, address.ip())) {
             Some(reason) if usable.is_empty() => {
                 Err(io::Error::new(io::ErrorKind::PermissionDenied, format!("{host}: {reason}")))
             }
@@ -198,11 +208,17 @@ impl Addresses {
         }
     }
 
-    /// Returns the reason why `address` is blocked, or `None` if it is allowed.
-    fn refusal(&self, address: IpAddr) -> Option<String> {
+    /// Returns the reason why `address`, which belongs to `host`, is blocked, or `None` if it is allowed.
+    fn refusal(&self, host: &str, address: IpAddr) -> Option<String> {
         let address = outgoing::destination(address);
         if let Some(refusal) = outgoing::refusal(address) {
             return Some(refusal);
+        }
+        if is_private(address) && self.tenant_hosts.as_ref().is_some_and(|hosts| !hosts.allows(host, address)) {
+            return Some(format!(
+                "requests to {host} are not allowed for this project: it is in a private network. An administrator can \
+                 add it to the project's annotation windlass.io/private-hosts"
+            ));
         }
         let known = self.private.as_ref().filter(|_| is_private(address))?;
         let is_known = known.iter().any(|network| network.contains(&address));

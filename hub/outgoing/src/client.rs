@@ -131,15 +131,20 @@ impl Client {
             let reason = format!("the header {name} contains characters that are not allowed in an HTTP header");
             return Err(Failure::new(Cause::Settings, reason));
         }
-        self.shared.purpose.check(url).map_err(|reason| Failure::new(Cause::Address, reason))?;
+        let mut connection = self.connections.as_ref().map(|connections| connections(url)).unwrap_or_default();
+        let purpose = self.shared.purpose.limited_by(&connection);
+        purpose.check(url).map_err(|reason| Failure::new(Cause::Address, reason))?;
         if let Some(account) = self.account {
             self.shared.pauses.check(url, account)?;
         }
-        let connection = self.connections.as_ref().map(|connections| connections(url)).unwrap_or_default();
-        if let Purpose::Tenant(addresses) = &self.shared.purpose
+        if let Purpose::Tenant(addresses) = &purpose
             && connection.is_proxied(url, |name| std::env::var(name).ok())
         {
             Box::pin(check_proxied_request(addresses, &connection, url, headers)).await?;
+            if connection.proxy.is_none() {
+                // The only connection is to the operator's proxy, which usually has a private address.
+                connection.private_hosts = None;
+            }
         }
         let mut builder = self.pool(connection)?.request(method.clone(), url.clone());
         if body.as_bytes().is_none_or(|bytes| !bytes.is_empty()) {

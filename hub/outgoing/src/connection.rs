@@ -8,7 +8,7 @@ use windlass_transport::{
     servers::{self, ExtraRoots},
 };
 
-use crate::{Addresses, Cause, Failure, failure::describe};
+use crate::{Addresses, Cause, Failure, PrivateHosts, failure::describe};
 
 /// The `User-Agent` of requests that set none. Some servers refuse requests without one.
 const USER_AGENT: &str = concat!("windlass-hub/", env!("CARGO_PKG_VERSION"));
@@ -33,6 +33,14 @@ impl Purpose {
             Self::Tenant(addresses) => Some(addresses.clone()),
             Self::Sidecar => Some(Addresses::default()),
             Self::Operator | Self::Metadata => None,
+        }
+    }
+
+    /// Returns the purpose with the limit of a tenant's connection.
+    pub(crate) fn limited_by(&self, connection: &Connection) -> Self {
+        match self {
+            Self::Tenant(addresses) => Self::Tenant(addresses.limited_to(connection.private_hosts.as_ref())),
+            Self::Sidecar | Self::Operator | Self::Metadata => self.clone(),
         }
     }
 
@@ -67,6 +75,8 @@ pub struct Connection {
     pub is_http1_only: bool,
     /// Whether an administrator has chosen the URL's host, so that a proxy may resolve it even without verified TLS.
     pub is_host_trusted: bool,
+    /// The only hosts that may have a private address, if a tenant has chosen the URL or the proxy.
+    pub private_hosts: Option<PrivateHosts>,
 }
 
 impl fmt::Debug for Connection {
@@ -94,6 +104,7 @@ impl Connection {
 
     pub(crate) fn open_pool(&self, purpose: &Purpose) -> Result<reqwest::Client, Failure> {
         windlass_transport::install_crypto_provider();
+        let purpose = &purpose.limited_by(self);
         let mut builder = servers::http_client()
             .user_agent(USER_AGENT)
             .connect_timeout(CONNECT_TIME_MAX)

@@ -11,6 +11,7 @@ mod connection;
 mod failure;
 pub mod github;
 pub mod jwt;
+mod private_hosts;
 mod proxied;
 pub mod registry;
 mod request;
@@ -26,6 +27,7 @@ pub use self::{
     client::Client,
     connection::{Connection, Purpose, Trust},
     failure::{Cause, Failure, FailureKind},
+    private_hosts::PrivateHosts,
     request::{Redirects, Request, TimeLimit, basic},
     response::{Reply, Response},
     throttle::Attempts,

@@ -246,6 +246,29 @@ async fn the_address_rules_apply_to_names_redirects_and_proxies() {
 }
 
 #[tokio::test]
+async fn a_tenant_reaches_only_its_private_hosts() {
+    let server = Server::start(|_| serve(200, &[], "")).await;
+    let mut named = server.url.clone();
+    named.set_host(Some("localhost")).unwrap();
+    let target = server.url.to_string();
+    let mut moved = Server::start(move |_| serve(302, &[("location", target.as_str())], "")).await.url;
+    moved.set_host(Some("localhost")).unwrap();
+    let client = tenant();
+    let send = async |list: &str, url: &Url| {
+        let connection = Connection { private_hosts: Some(PrivateHosts::new(list)), ..Connection::default() };
+        client.with_connection(connection).send(Request::get(url.clone())).await.map(drop)
+    };
+    send("localhost", &named).await.unwrap();
+    send("127.0.0.0/8", &server.url).await.unwrap();
+    // The connections that are open now must not serve another tenant.
+    for (list, url) in [("", &named), ("", &server.url), ("localhost", &moved)] {
+        let failure = send(list, url).await.unwrap_err();
+        assert!(failure.to_string().contains("windlass.io/private-hosts"), "{url}: {failure}");
+    }
+    assert_eq!(server.requests().len(), 2);
+}
+
+#[tokio::test]
 async fn the_next_page_is_the_link_with_that_relation_on_the_same_server() {
     for (links, expected) in [
         (r#"</a>; rel="prev", </b?last=1,2>; rel="next""#, Some(Some("/b"))),

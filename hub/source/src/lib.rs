@@ -56,7 +56,7 @@ pub use error::SourceError;
 pub use metrics::SourceMetrics;
 pub use poll::{RefState, Sources};
 pub use remote::{FetchedChart, RemoteVersion, Remotes};
-pub use windlass_outgoing::Addresses;
+pub use windlass_outgoing::{Addresses, PrivateHosts};
 
 #[cfg(test)]
 pub(crate) mod tests;

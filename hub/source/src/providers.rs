@@ -16,8 +16,8 @@ use windlass_generate::provider::{
     ProviderResponse, QueryRun, Reads, Request, Reset, Response,
 };
 use windlass_outgoing::{
-    self as outgoing, Addresses, Attempts, Cause, Failure, FailureKind, Purpose, Redirects, TimeLimit, Trust, Url,
-    basic,
+    self as outgoing, Addresses, Attempts, Cause, Failure, FailureKind, PrivateHosts, Purpose, Redirects, TimeLimit,
+    Trust, Url, basic,
     github::{Installation, InstallationId, Tokens},
 };
 
@@ -46,11 +46,15 @@ impl Client {
         Self { allowed, http: outgoing::Client::new(Purpose::Tenant(addresses)), calls: Semaphore::new(CALLS) }
     }
 
-    /// Sends all requests of a provider query and returns its result.
-    pub async fn inquire(&self, mut inquiry: QueryRun) -> Result<ProviderResponse, ProviderError> {
+    /// Sends all requests of a provider query and returns its result. `private_hosts` limits the query of a tenant.
+    pub async fn inquire(
+        &self,
+        mut inquiry: QueryRun,
+        private_hosts: Option<PrivateHosts>,
+    ) -> Result<ProviderResponse, ProviderError> {
         let connection = inquiry.connection().clone();
         self.check(&connection.api)?;
-        let client = self.client(&connection)?;
+        let client = self.client(&connection, private_hosts)?;
         let token = match inquiry.installation() {
             Some(installation) => Some(Box::pin(installation_token(&client, installation)).await?),
             None => None,
@@ -90,7 +94,11 @@ impl Client {
         Err(ProviderError::Field { field: "api".to_owned(), message })
     }
 
-    fn client(&self, connection: &Connection) -> Result<outgoing::Client, ProviderError> {
+    fn client(
+        &self,
+        connection: &Connection,
+        private_hosts: Option<PrivateHosts>,
+    ) -> Result<outgoing::Client, ProviderError> {
         let settings = outgoing::Connection::trusting(match &connection.roots {
             _ if connection.insecure => Trust::Unverified,
             Some(roots) => Trust::Also(roots.as_str().into()),
@@ -103,7 +111,8 @@ impl Client {
         let is_fixed = connection.api.is_empty() && !connection.insecure;
         Ok(self.http.with_connections(move |url| {
             let is_host_trusted = is_fixed || listed.iter().any(|api| api.host_str() == url.host_str());
-            outgoing::Connection { is_host_trusted, ..settings.clone() }
+            let private_hosts = private_hosts.clone().filter(|_| !is_host_trusted);
+            outgoing::Connection { is_host_trusted, private_hosts, ..settings.clone() }
         }))
     }
 
@@ -201,5 +210,5 @@ async fn exchange(
 /// # Errors
 /// Fails if the generator's settings are invalid or a request to the provider fails.
 pub async fn query_once(request: &Request, objects: &(dyn Lookup + Sync)) -> Result<ProviderResponse, ProviderError> {
-    Client::new(Vec::new(), Addresses::default()).inquire(QueryRun::new(request, objects)?).await
+    Client::new(Vec::new(), Addresses::default()).inquire(QueryRun::new(request, objects)?, None).await
 }

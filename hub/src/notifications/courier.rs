@@ -3,7 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
-use windlass_delivery::{Certificates, Sender};
+use windlass_decide::projects::private_hosts_of_namespace;
+use windlass_delivery::{Certificates, PrivateHosts, Sender};
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     ObjectKey, State,
@@ -45,6 +46,12 @@ impl std::fmt::Debug for Courier {
 }
 
 impl Courier {
+    /// Returns the sender for the central services, or for those of a tenant.
+    fn sender_for(&self, state: &State, tenant: Option<&str>) -> Sender {
+        let hosts = tenant.and_then(|namespace| private_hosts_of_namespace(state, namespace));
+        self.sender.limited_to(hosts.as_deref().map(PrivateHosts::new))
+    }
+
     pub(super) async fn send(
         self,
         state: Arc<State>,
@@ -54,6 +61,7 @@ impl Courier {
         let (mut records, certificates, now) =
             (state.notifications().clone(), certificates(&state), time_of_day(&state));
         let succession = records.review().map(|_| state.succession());
+        let sender = self.sender_for(&state, attempt.destination.tenant.as_deref());
         // A slow service must not keep the old versions of all objects in memory.
         drop(state);
         let contents = attempt.queued(&records).map(|(_, message)| Arc::clone(&message.content)).collect();
@@ -75,8 +83,7 @@ impl Courier {
         }
         let (stored, mut parts) = (stored_state(&records, &attempt, &prepared), attempt.delivered_parts(&records));
         drop(records);
-        let outcome =
-            Box::pin(self.sender.resume(&prepared.delivery(stored.as_deref()), &certificates, &mut parts)).await;
+        let outcome = Box::pin(sender.resume(&prepared.delivery(stored.as_deref()), &certificates, &mut parts)).await;
         conclude(&prepared, outcome, parts)
     }
 
@@ -87,12 +94,13 @@ impl Courier {
         settings: Option<Arc<Settings>>,
         repetition: Repetition,
     ) -> Option<(String, Option<Duration>)> {
+        let sender = self.sender_for(&state, repetition.destination.tenant.as_deref());
         let (certificates, now, repository) = (certificates(&state), time_of_day(&state), self.repository);
         drop(state);
         let settings = settings?;
         let service = Arc::clone(settings.service(&repetition.destination.service)?);
         let rendering = tokio::task::spawn_blocking(move || render_alerts(&settings, repetition, now, &repository));
-        match Box::pin(self.sender.repeat(&service, &rendering.await.ok()?, &certificates)).await {
+        match Box::pin(sender.repeat(&service, &rendering.await.ok()?, &certificates)).await {
             Outcome::Sent { .. } | Outcome::Adjusted { .. } => None,
             Outcome::Retry { reason, retry_after } => Some((reason, retry_after)),
             Outcome::Failed { reason } => Some((reason, None)),
@@ -101,9 +109,10 @@ impl Courier {
 
     /// Asks a service for the open incidents that the hubs do not watch.
     pub(super) async fn search(self, state: Arc<State>, search: Search) -> SearchResult {
-        let (certificates, Search { id, service, mut listing }) = (certificates(&state), search);
+        let (certificates, Search { id, tenant, service, mut listing }) = (certificates(&state), search);
+        let sender = self.sender_for(&state, tenant.as_deref());
         drop(state);
-        let failure = Box::pin(self.sender.list_incidents(&service, &mut listing, &certificates)).await.err();
+        let failure = Box::pin(sender.list_incidents(&service, &mut listing, &certificates)).await.err();
         SearchResult { id, found: listing.into_found(), failure }
     }
 

@@ -45,6 +45,8 @@ pub(super) struct SearchedService {
 #[derive(Debug)]
 pub(super) struct Search {
     pub(super) id: String,
+    /// The namespace whose settings define the service, unless it is a central one.
+    pub(super) tenant: Option<String>,
     pub(super) service: Arc<Service>,
     pub(super) listing: Listing,
 }
@@ -147,7 +149,12 @@ impl Searches {
                 self.running.insert(id.clone(), (Share::of(&turn.target.scope), now.plus(RUNNING_TIME_MAX)));
                 let SearchedService { installations, scope, .. } = &turn.target;
                 let listing = Listing::new(installations, scope.tenant.as_deref(), watched(records, &turn.target));
-                searches.push(Search { id: id.clone(), service: Arc::clone(&turn.target.service), listing });
+                searches.push(Search {
+                    id: id.clone(),
+                    tenant: scope.tenant.clone(),
+                    service: Arc::clone(&turn.target.service),
+                    listing,
+                });
             }
         }
         searches

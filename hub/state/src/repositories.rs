@@ -178,8 +178,10 @@ impl Repositories {
         // them.
         let chooses_way =
             requested.fields.keys().any(|field| !matches!(field.as_str(), "project" | "type" | "enableOCI"));
-        let is_unlisted = !project.is_empty() && (chooses_way || !SourceRules::named(state, &project).may_read(url));
-        let scope = Scope { project, is_unlisted };
+        let rules = (!project.is_empty()).then(|| SourceRules::named(state, &project));
+        let is_unlisted = rules.as_ref().is_some_and(|rules| chooses_way || !rules.may_read(url));
+        let private_hosts = rules.and_then(|rules| scope::private_hosts(url, &rules));
+        let scope = Scope { project, is_unlisted, private_hosts };
         let known = self.within(url, &scope);
         let mut repository = known.described(url, requested);
         // Nor do a tenant's options apply to the stored credentials of its project.

@@ -274,7 +274,7 @@ fn a_tenant_needs_one_command_of_the_administrator() -> Result<()> {
         let tenant = Box::pin(Tenant::start()).await?;
         let administrator =
             |line: &str| run("windlass", &tenant.fleet.hub.kubeconfig, &line.split(' ').collect::<Vec<_>>());
-        let create = "proj create shop --tenant --group developers --dest shared,shop-*";
+        let create = "proj create shop --tenant --group developers --dest shared,shop-* --private-host 127.0.0.0/8";
         let printed = administrator(&format!("{create} --dry-run -o yaml"))?.expect_success()?;
         ensure!(
             ["kind: Namespace", "sops-shared-keys: cluster", "own-*"].iter().all(|it| printed.contains(it))

@@ -9,12 +9,13 @@ use windlass_decide::{
         sets::{OWN_CLUSTERS, OWN_REPOSITORIES},
     },
     planner::adoption::ADMINISTRATOR_SPEC,
+    projects::RESTRICTED_TENANT_ANNOTATION,
 };
 use windlass_formats::json;
 use windlass_hub_core::app_of_apps::{AUTHOR_ANNOTATION, KEPT_SETTINGS, PARENT_ANNOTATION, PARENT_PROJECT_ANNOTATION};
 use windlass_model::resource::{GENERATORS_ANNOTATION, UNDELETED_ANNOTATION, WITHHELD_ANNOTATION};
 
-const NAMES: [&str; 11] = [
+const NAMES: [&str; 12] = [
     ADMINISTRATOR_SPEC,
     ADOPTION_ANNOTATION,
     AUTHOR_ANNOTATION,
@@ -24,6 +25,7 @@ const NAMES: [&str; 11] = [
     OWN_REPOSITORIES[2],
     PARENT_ANNOTATION,
     PARENT_PROJECT_ANNOTATION,
+    RESTRICTED_TENANT_ANNOTATION,
     UNDELETED_ANNOTATION,
     WITHHELD_ANNOTATION,
 ];

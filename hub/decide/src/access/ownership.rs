@@ -127,6 +127,9 @@ impl Rights {
         if key.kind == Kind::Secret && key.name.namespace == state.control_namespace() {
             self.record_route_author(key, old, new);
         }
+        if key.kind == Kind::AppProject {
+            crate::projects::mark_restricted_tenant(old, new);
+        }
         if let Some(old) = old.filter(|_| self.parent().is_some()) {
             keep_revocations(state, key, old, new);
         }

@@ -220,6 +220,7 @@ impl Authorizer<'_> {
             CLUSTER_MADE_ANNOTATION,
             TENANT_ANNOTATION,
             CHECK_ENDPOINTS_ANNOTATION,
+            crate::projects::PRIVATE_HOSTS_ANNOTATION,
             OWN_CLUSTER_RESOURCES_ANNOTATION,
             PRIVATE_CLUSTERS_ANNOTATION,
         ] {

@@ -24,7 +24,10 @@ use windlass_model::{
 
 use super::{Applications, build_options};
 use crate::{
-    projects::{ClusterLimit, GlobalProjects, verification::Requirement},
+    projects::{
+        ClusterLimit, GlobalProjects, PLUGINS_ANNOTATION, PRIVATE_HOSTS_ANNOTATION, RESTRICTED_TENANT_ANNOTATION,
+        limiting_list, verification::Requirement,
+    },
     settings::parameters::Parameters,
 };
 
@@ -199,8 +202,10 @@ impl ClusterCache {
             if record.has_annotation(app_of_apps::HUB_OBJECTS) {
                 text.push_str(&format!("{:?}\n", app_of_apps::patterns(&record.value(), app_of_apps::HUB_OBJECTS)));
             }
-            if record.has_annotation(crate::projects::PLUGINS_ANNOTATION) {
-                text.push_str(&format!("{:?}\n", crate::projects::PermittedPlugins::of(&record.value())));
+            for annotation in [PLUGINS_ANNOTATION, PRIVATE_HOSTS_ANNOTATION] {
+                if record.has_annotation(annotation) || record.has_annotation(RESTRICTED_TENANT_ANNOTATION) {
+                    text.push_str(&format!("{annotation} {:?}\n", limiting_list(&record.value(), annotation)));
+                }
             }
         }
         let trusted = state.argo_setting(app_of_apps::TRUSTED_PROJECTS);

@@ -28,6 +28,8 @@ pub struct SourceRules {
     pub project: String,
     /// The config management plugins that the project permits.
     pub plugins: super::PermittedPlugins,
+    /// The hosts in private networks that the project may read in addition to `sourceRepos`, or `None` for all.
+    pub private_hosts: Option<String>,
     /// The keys and kinds that the project may use for SOPS files.
     pub sops: Result<SopsPolicy, SopsPolicyError>,
     /// The rules for the signatures of charts and artifacts, if the project has any.
@@ -91,6 +93,7 @@ impl SourceRules {
         Self {
             project: json::text(project, &["metadata", "name"]).to_owned(),
             plugins: super::PermittedPlugins::of(project),
+            private_hosts: super::limiting_list(project, super::PRIVATE_HOSTS_ANNOTATION),
             sops: SopsPolicy::of_project(project),
             charts: ChartPolicy::of_project(project).map(Arc::new),
             source_repos,

@@ -8,7 +8,7 @@ pub const PLUGINS_ANNOTATION: &str = "windlass.io/plugins";
 /// The annotation of an AppProject that lists the plugins that may also run on unreviewed files, for a plan.
 pub const PLAN_PLUGINS_ANNOTATION: &str = "windlass.io/plan-plugins";
 
-/// The lists that must all contain a plugin. Without [`PLUGINS_ANNOTATION`], every plugin is permitted.
+/// The lists that must all contain a plugin. Without [`PLUGINS_ANNOTATION`], only a tenant is limited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PermittedPlugins(Vec<String>);
 
@@ -16,8 +16,7 @@ impl PermittedPlugins {
     /// Reads the annotation of an AppProject.
     #[must_use]
     pub fn of(project: &Value) -> Self {
-        let listed = json::at(project, &["metadata", "annotations", PLUGINS_ANNOTATION]);
-        Self(listed.map(|listed| listed.as_str().unwrap_or_default().to_owned()).into_iter().collect())
+        Self(super::limiting_list(project, PLUGINS_ANNOTATION).into_iter().collect())
     }
 
     /// Returns the plugins that a plan may run. Without [`PLAN_PLUGINS_ANNOTATION`], there are none.

@@ -3,6 +3,7 @@
 mod authors;
 mod delegates;
 mod routes;
+mod tenant_limits;
 
 use std::sync::Arc;
 

@@ -7,6 +7,7 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
+use windlass_decide::projects::private_hosts_of_namespace;
 use windlass_formats::json;
 use windlass_generate::provider::{Objects as Lookup, ProviderError, SecretChooser};
 use windlass_hub_core::{ObjectKey, ObjectRecord, State};
@@ -15,6 +16,7 @@ use windlass_model::{
     ids::StateRevision,
     resource::{Kind, SECRET_TYPE_LABEL, SecretRef},
 };
+use windlass_source::PrivateHosts;
 
 use super::CurrentState;
 
@@ -51,6 +53,13 @@ pub(super) struct ObjectReader<'a> {
 impl ObjectReader<'_> {
     pub(super) fn seen(self) -> ObjectRevisions {
         self.seen.into_inner().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the limit of the tenant that owns `namespace`. A change of its project then repeats the query.
+    pub(super) fn private_hosts(&self, namespace: &str) -> Option<PrivateHosts> {
+        let hosts = private_hosts_of_namespace(&self.state, namespace)?;
+        drop(self.object(Kind::AppProject, self.state.control_namespace(), namespace));
+        Some(PrivateHosts::new(&hosts))
     }
 
     fn object(&self, kind: Kind, namespace: &str, name: &str) -> Result<&Arc<ObjectRecord>, ProviderError> {

@@ -96,9 +96,10 @@ impl QueryContext {
     ) -> (Result<ProviderResponse, ProviderError>, ObjectRevisions) {
         let reading = self.objects.read();
         let inquiry = QueryRun::new(request, &reading);
+        let private_hosts = reading.private_hosts(&request.namespace);
         let seen = reading.seen();
         let answer = match inquiry {
-            Ok(inquiry) => self.client.inquire(inquiry).await,
+            Ok(inquiry) => self.client.inquire(inquiry, private_hosts).await,
             Err(error) => Err(error),
         };
         (answer, seen)

@@ -304,3 +304,24 @@ async fn settings_restrict_providers_and_secrets() {
     assert!(error.contains("outgoing.private_networks"), "{error}");
     assert_eq!(forge.count(), requests);
 }
+
+#[tokio::test]
+async fn a_tenants_generator_reaches_only_listed_private_hosts() {
+    let forge = FakeProvider::start().await;
+    forge.pulls(&[1]);
+    let request = Request { namespace: "shop".to_owned(), ..forge.request(None) };
+    let api = format!("http://{}", forge.address);
+    for (hosts, allowed, is_reached) in [("", None, false), ("127.0.0.0/8", None, true), ("", Some(api), true)] {
+        let annotations = json!({"windlass.io/tenant": "true", "windlass.io/private-hosts": hosts});
+        let metadata = json!({"namespace": "argocd", "name": "shop", "annotations": annotations});
+        let body =
+            json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": metadata, "spec": {}});
+        let (store, key) = (Store::new(), ObjectKey::new(Kind::AppProject, "argocd", "shop"));
+        let write = Write::Create { key, uid: "shop".to_owned(), body: body.to_string(), sealed: None };
+        store.apply(Command::Write { writes: vec![write] });
+        let settings = ProviderSettings { allowed: allowed.into_iter().collect(), ..ProviderSettings::default() };
+        let answer = ask(&store.providers(settings), &request).await;
+        assert_eq!(answer.is_ok(), is_reached, "{hosts}: {answer:?}");
+    }
+    assert_eq!(forge.count(), 2);
+}

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use windlass_generate::provider::GithubApp;
-use windlass_outgoing::{Connection, Trust, Url};
+use windlass_outgoing::{Connection, PrivateHosts, Trust, Url};
 
 use crate::{CloudIdentity, TlsOptions};
 
@@ -30,6 +30,8 @@ pub struct Access {
     pub has_lfs: bool,
     /// Whether an administrator has chosen the server, so that a proxy may resolve its name even without verified TLS.
     pub is_host_trusted: bool,
+    /// The only hosts that may have a private address. It is set from the repository's [`Scope`](crate::Scope).
+    pub private_hosts: Option<PrivateHosts>,
 }
 
 /// A GitHub App installation that is used to authenticate to a repository.
@@ -88,7 +90,8 @@ impl Access {
         };
         let proxy = self.proxy_url()?.map(|url| (url, self.no_proxy.clone()));
         let (certificate, is_host_trusted) = (self.tls.certificate.clone(), self.is_host_trusted);
-        Ok(Connection { trust, certificate, proxy, is_host_trusted, ..Connection::default() })
+        let private_hosts = self.private_hosts.clone();
+        Ok(Connection { trust, certificate, proxy, is_host_trusted, private_hosts, ..Connection::default() })
     }
 
     pub(crate) fn proxy_url(&self) -> Result<Option<Url>, String> {
@@ -117,6 +120,7 @@ impl Access {
             identity,
             has_lfs,
             is_host_trusted,
+            private_hosts,
         } = self;
         let mut parts: Vec<&str> = vec![roots, proxy, no_proxy, ssh_key, known_hosts];
         parts.push(identity.map(CloudIdentity::field).unwrap_or_default());
@@ -135,6 +139,9 @@ impl Access {
             None => {}
         }
         parts.extend(host_roots.iter().flat_map(|(host, roots)| [host.as_str(), roots]));
+        if let Some(hosts) = private_hosts {
+            parts.extend(["private hosts", hosts.as_str()]);
+        }
         let mut hasher = blake3::Hasher::new();
         hasher.update(&[tls.is_unverified, *has_lfs, *is_host_trusted].map(u8::from));
         for part in parts {

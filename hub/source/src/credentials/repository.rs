@@ -5,7 +5,7 @@ use std::{fmt, path::PathBuf};
 
 use windlass_formats::percent;
 use windlass_model::{repository_url::RepositoryUrl, resource::ApplicationSource};
-use windlass_outgoing::{Url, basic};
+use windlass_outgoing::{PrivateHosts, Url, basic};
 
 use crate::{Access, SourceError, network::ssh};
 
@@ -79,6 +79,8 @@ pub struct Scope {
     /// Whether the repository is not permitted by `sourceRepos`. Such a repository gets no shared credentials and must
     /// not be on the hub's own disk.
     pub is_unlisted: bool,
+    /// The only hosts that may have a private address, if a tenant has chosen the repository or its options.
+    pub private_hosts: Option<PrivateHosts>,
 }
 
 impl Origin {
@@ -144,7 +146,8 @@ impl Repository {
     }
 
     #[must_use]
-    pub fn within(self, scope: Scope) -> Self {
+    pub fn within(mut self, scope: Scope) -> Self {
+        self.access.private_hosts.clone_from(&scope.private_hosts);
         Self { scope, ..self }
     }
 

@@ -50,7 +50,8 @@ impl Client {
     pub(crate) fn of(&self, remote: &Remote) -> Result<windlass_outgoing::Client, SourceError> {
         let unusable = |reason| SourceError::Unauthorized { repository: remote.label.clone(), reason };
         let own = remote.access.connection().map_err(unusable)?;
-        let others = Connection { proxy: own.proxy.clone(), ..Connection::default() };
+        let others =
+            Connection { proxy: own.proxy.clone(), private_hosts: own.private_hosts.clone(), ..Connection::default() };
         // A proxy's owner may have the key of an added CA. Access control considers that only for the repository's own host.
         let is_unchecked_proxy = own.proxy.is_some() && remote.access.roots.is_empty();
         let roots = if is_unchecked_proxy { Arc::default() } else { Arc::clone(&remote.access.host_roots) };

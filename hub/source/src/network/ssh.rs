@@ -103,7 +103,8 @@ impl Server<'_> {
     }
 
     async fn start(self, address: &Address, key: PrivateKey, command: &str) -> Result<RemoteCommand, SshError> {
-        let (access, addresses) = (&self.remote.access, &self.client.addresses);
+        let access = &self.remote.access;
+        let addresses = self.client.addresses.limited_to(access.private_hosts.as_ref());
         let proxy = access.proxy_url().map_err(SshError::Refused)?;
         let stream = match proxy.filter(|_| !windlass_transport::proxy::is_exempt(&address.host, &access.no_proxy)) {
             Some(proxy) => addresses.tunnel(&proxy, &address.host, address.port).await?,

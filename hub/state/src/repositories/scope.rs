@@ -9,7 +9,7 @@ use windlass_decide::{
 };
 use windlass_hub_core::State;
 use windlass_model::repository_url::{CredentialScope, RepositoryUrl};
-use windlass_source::{Access, Chart, Scope, TlsOptions};
+use windlass_source::{Access, Chart, PrivateHosts, Scope, TlsOptions};
 
 use super::{Repositories, RepositorySecret};
 
@@ -38,11 +38,14 @@ impl Repositories {
     pub(super) fn scope(&self, url: &str, rules: &SourceRules) -> Scope {
         let project = &rules.project;
         let has_own = !project.is_empty() && self.of(url, project).iter().any(|entries| !entries.is_empty());
-        Scope { project: if has_own { project.clone() } else { String::new() }, is_unlisted: !rules.may_read(url) }
+        let is_unlisted = !rules.may_read(url);
+        // An administrator has chosen both the server and the options of any other repository.
+        let private_hosts = if is_unlisted || has_own { private_hosts(url, rules) } else { None };
+        Scope { project: if has_own { project.clone() } else { String::new() }, is_unlisted, private_hosts }
     }
 
     /// Returns a copy that contains only the Secrets that apply to `url` in the given scope.
-    pub(super) fn within(&self, url: &str, Scope { project, is_unlisted }: &Scope) -> Self {
+    pub(super) fn within(&self, url: &str, Scope { project, is_unlisted, .. }: &Scope) -> Self {
         let mut own = if project.is_empty() { Default::default() } else { self.of(url, project) };
         let has_credentials =
             |entries: &[Vec<Arc<RepositorySecret>>; 2]| entries.iter().flatten().any(|entry| entry.has_credentials());
@@ -82,6 +85,17 @@ impl Repositories {
             own.filter(|entry| wanted.iter().flatten().any(|wanted| fits(&entry.reach, wanted))).cloned().collect()
         };
         [fitting(&self.exact, CredentialScope::is), fitting(&self.templates, CredentialScope::contains)]
+    }
+}
+
+/// Returns the private hosts that a project may reach to read `url`, or `None` for all. `sourceRepos` adds the URL's own host.
+pub(super) fn private_hosts(url: &str, rules: &SourceRules) -> Option<PrivateHosts> {
+    let listed = PrivateHosts::new(rules.private_hosts.as_ref()?);
+    let server =
+        RepositoryUrl::new(url).credential_scope().or_else(|| RepositoryUrl::new(url).chart_credential_scope());
+    match server {
+        Some(server) if rules.may_read(url) => Some(listed.with_host(server.host())),
+        Some(_) | None => Some(listed),
     }
 }
 

@@ -234,3 +234,24 @@ fn the_host_keys_of_a_secret_apply_only_to_its_own_private_key() {
         assert_eq!((&*found.access.ssh_key, found.access.known_hosts.trim()), expected, "{owner} {key}");
     }
 }
+
+#[test]
+fn a_tenant_reaches_private_hosts_only_through_an_administrators_entries() {
+    let metadata = json!({"name": "team", "annotations": {"windlass.io/private-hosts": "wiki.test"}});
+    let tenant = SourceRules::of(&json!({"metadata": metadata, "spec": {"sourceRepos": ["https://listed.test/*"]}}));
+    let all = registered(&[
+        json!({"url": "https://own.test/a", "project": "team"}),
+        json!({"url": "https://listed.test/proxied", "project": "team", "proxy": "http://proxy.test"}),
+    ]);
+    for (url, expected) in [
+        ("https://own.test/a", Some("wiki.test")),
+        ("https://remote-base.test/a", Some("wiki.test")),
+        ("https://listed.test/proxied", Some("wiki.test,listed.test")),
+        ("https://listed.test/a", None),
+    ] {
+        let found = all.repository(url, &tenant);
+        assert_eq!(found.access.private_hosts, expected.map(windlass_source::PrivateHosts::new), "{url}");
+        assert_eq!(all.at(&found.origin()), found, "a poll by the origin must have the same limit");
+    }
+    assert_eq!(all.repository("https://own.test/a", &project("https://listed.test/*")).access.private_hosts, None);
+}

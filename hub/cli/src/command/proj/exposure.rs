@@ -3,7 +3,10 @@
 use std::net::IpAddr;
 
 use serde_json::Value;
-use windlass_decide::{access::assumed_project, projects::is_source_permitted};
+use windlass_decide::{
+    access::assumed_project,
+    projects::{PLUGINS_ANNOTATION, PRIVATE_HOSTS_ANNOTATION, is_source_permitted, limiting_list},
+};
 use windlass_formats::json;
 use windlass_generate::GenerateError;
 use windlass_hub_core::app_of_apps::{
@@ -13,7 +16,7 @@ use windlass_model::{
     application,
     ids::NamespacedName,
     manifest,
-    resource::{AppProjectSpec, CHECK_ENDPOINTS_ANNOTATION},
+    resource::{AppProjectSpec, CHECK_ENDPOINTS_ANNOTATION, is_tenant},
 };
 
 use crate::view;
@@ -26,7 +29,10 @@ pub(super) fn warnings(project: &Value, sources: &[String]) -> Vec<String> {
     let is_private =
         allowed().any(|it| names_private_host(it)) || is_source_permitted(sources, "https://10.0.0.1/repository");
     let kept = patterns(project, KEPT_SETTINGS).join(", ");
+    let is_open = |annotation| is_tenant(project) && limiting_list(project, annotation).is_none();
     let all = [
+        (is_open(PLUGINS_ANNOTATION), format!("is a tenant that can run every plugin; list its plugins in the annotation {PLUGINS_ANNOTATION}")),
+        (is_open(PRIVATE_HOSTS_ANNOTATION), format!("is a tenant that can reach private networks; list its hosts there in the annotation {PRIVATE_HOSTS_ANNOTATION}")),
         (is_local, "can read file:// repositories on the hub's disk, unless the hub configuration has git.local = false".to_owned()),
         (is_private, "can read repositories in private networks, unless outgoing.private_networks in the hub configuration limits them".to_owned()),
         (!kept.is_empty(), format!("can still change these settings of the hub: {kept}; to end that, run `windlass proj untrust {name}`")),

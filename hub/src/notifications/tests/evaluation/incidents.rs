@@ -233,7 +233,7 @@ impl World {
         let (now, records) = (self.hub.now, self.hub.state.notifications().clone());
         let evaluator = self.hub.evaluator.as_mut().unwrap();
         self.repetitions.add(evaluator.take_due_alerts());
-        for Search { id, service, mut listing } in evaluator.start_searches(&records, now) {
+        for Search { id, service, mut listing, .. } in evaluator.start_searches(&records, now) {
             let failure = finish(services::list_incidents(&service, &mut listing, &mut self.services)).err();
             evaluator.finish_search(SearchResult { id, found: listing.into_found(), failure });
         }
