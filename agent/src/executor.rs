@@ -7,6 +7,7 @@
 mod cgroup;
 mod command;
 mod conflicting_fields;
+mod contents;
 pub(crate) mod decryption;
 mod deletions;
 mod dependencies;

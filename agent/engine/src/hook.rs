@@ -1,6 +1,8 @@
 //! Resource hooks, which run in a phase of a sync and are not compared with the cluster. Argo CD's annotations take
 //! precedence over Helm's.
 
+pub(crate) mod deletion;
+
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -94,6 +96,8 @@ pub struct DeletePolicy {
     pub failed: bool,
     /// Whether the previous hook is deleted before a new one is created (`BeforeHookCreation`).
     pub before_creation: bool,
+    /// Whether the manifest states no policy.
+    pub is_default: bool,
 }
 
 /// Returns a hook's delete policy. The default is `BeforeHookCreation`.
@@ -105,7 +109,8 @@ pub fn delete_policy(manifest: &impl Metadata) -> DeletePolicy {
     let succeeded = has("HookSucceeded", "hook-succeeded");
     let failed = has("HookFailed", "hook-failed");
     let before = has("BeforeHookCreation", "before-hook-creation");
-    DeletePolicy { succeeded, failed, before_creation: before || !(succeeded || failed) }
+    let is_default = !(before || succeeded || failed);
+    DeletePolicy { succeeded, failed, before_creation: before || is_default, is_default }
 }
 
 /// Returns whether a hook is only configuration that stays in the cluster, such as a ConfigMap or a Role. Such hooks

@@ -30,6 +30,7 @@
 //! | which settings apply to a kind | `customizations.rs` |
 //! | whether an object is pruned or deleted | `may_delete.rs`, from the facts that the next files supply |
 //! | whether an object's own options allow pruning | `prune.rs` |
+//! | whether a hook with data is replaced | `hook/deletion.rs` |
 //! | whether an object moved to another Application | `neighbours.rs` |
 //! | whether a rollback or a restore needs an object | `sync/decision/rollback_grace.rs`, `sync/decision/hub_restore.rs` |
 //! | whether an air-gapped site rolls back, and to which version | `sync/decision/site_rollback.rs` |
@@ -43,6 +44,7 @@
 
 pub mod action;
 pub mod applied;
+pub mod claims;
 pub mod customizations;
 pub mod diff;
 pub mod discovery;

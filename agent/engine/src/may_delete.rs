@@ -60,7 +60,7 @@ pub struct ClusterFacts {
     pub is_kept_since_upgrade: bool,
     /// The result of [`crate::neighbours::inspect`].
     pub neighbours: Result<Disposal, Obstacle>,
-    /// The description of the objects that no Application manages, and that would be deleted with the resource.
+    /// The description of the data that would be deleted with the resource, and that this deletion does not cover.
     pub foreign_contents: Option<String>,
 }
 
@@ -77,7 +77,9 @@ pub enum DeleteAction {
     Cascade,
     /// A sync deletes the resource in order to create it again.
     Recreate,
-    /// A user or a hook's policy names the resource.
+    /// A hook is replaced or cleaned up.
+    Hook,
+    /// A user names the resource.
     Explicit,
 }
 
@@ -170,12 +172,14 @@ impl Rule {
 const UNDO: &[DeleteAction] = &[DeleteAction::Undo];
 const MOVE: &[DeleteAction] = &[DeleteAction::Undo, DeleteAction::Cascade];
 const CASCADE: &[DeleteAction] = &[DeleteAction::Undo, DeleteAction::Cascade, DeleteAction::Recreate];
-const ALL: &[DeleteAction] = &[DeleteAction::Undo, DeleteAction::Cascade, DeleteAction::Explicit];
+const ALL: &[DeleteAction] = &[DeleteAction::Undo, DeleteAction::Cascade, DeleteAction::Hook];
+const PROTECTED: &[DeleteAction] =
+    &[DeleteAction::Undo, DeleteAction::Cascade, DeleteAction::Recreate, DeleteAction::Hook];
 const CONFIRM: Override = Override::Command("confirm-deletion", "");
 
 /// All safeguards. A sync's result shows the first one that applies.
 pub const RULES: [Rule; 16] = [
-    rule(Reason::Protected, CASCADE, Override::None, |it| it.option == DeletionPermission::Kept),
+    rule(Reason::Protected, PROTECTED, Override::None, |it| it.option == DeletionPermission::Kept),
     rule(Reason::PruneDisabled, &[], Override::Prune, |it| it.is_prune_disabled),
     rule(Reason::KeptAfterRestore, &[], Override::Prune, |it| it.is_kept_after_restore),
     rule(Reason::MayBeTakenOver, &[], Override::Prune, |it| it.may_be_taken_over),
@@ -219,7 +223,7 @@ impl Consent {
 }
 
 impl DeletePermit {
-    /// The result of [`may_delete`] for [`DeleteAction::Explicit`] without facts about other Applications.
+    /// The permit for a resource that a user has named, and for no other.
     pub const EXPLICIT: Self = Self {
         action: DeleteAction::Explicit,
         consent: Consent { prunes: false, approves: false, names: false },
@@ -256,7 +260,10 @@ impl DeletePermit {
                 _ => Blocker::of(rule.reason),
             });
         }
-        let disposal = if facts.neighbours == Ok(Disposal::Untrack) { Disposal::Untrack } else { self.disposal };
+        // A prune can wait for the contents, but the deletion of an Application must end.
+        let leaves_contents = self.action == DeleteAction::Cascade && facts.foreign_contents.is_some();
+        let stays = leaves_contents || facts.neighbours == Ok(Disposal::Untrack);
+        let disposal = if stays { Disposal::Untrack } else { self.disposal };
         if blockers.is_empty() { Ok(Self { disposal, ..self }) } else { Err(blockers) }
     }
 }

@@ -1,7 +1,9 @@
 //! The sync state of one Application that must survive a restart, so that hooks and operations do not run twice. It is
 //! kept small and stored as JSON.
 
+mod earlier_lists;
 mod inventory;
+mod resources;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,14 +16,16 @@ use windlass_model::{
     ids::{Digest, Epoch, OperationId, Ordinal},
     job_checks::JobOutcome,
     manifest::ResourceKey,
-    postponed::PostponedPrune,
     status::HealthStatus,
     status::{OperationReason, SUPERSEDED, TERMINATED},
 };
 use windlass_protocol::message::{BundleRef, Cascade, Operation, OperationReport, SyncResultResource};
 
 pub(crate) use self::inventory::InventoryMap;
-pub use self::inventory::SavedInventory;
+pub use self::{
+    inventory::SavedInventory,
+    resources::{Origin, PruneHold, ResourceRecord, ResourceRecords, SwapStage},
+};
 use crate::{applied::Fingerprint, order::Phase, scope::SharedKey, site::SiteReleases, status::ResourceList};
 
 /// The maximum number of per-resource sync results to store. They are written with every resume point.
@@ -43,6 +47,9 @@ pub struct ResumePoint {
     /// The baselines that cannot be derived from the live objects. The name `baselines` was used for approximate ones.
     #[serde(rename = "exactBaselines", skip_serializing_if = "Vec::is_empty")]
     pub baselines: Vec<(SharedKey, Baseline)>,
+    /// The facts from earlier syncs that decide whether a resource may be deleted.
+    #[serde(flatten)]
+    pub resources: ResourceRecords,
     /// Whether [`Baseline::assumed`] has been set for the resources of the applied bundle.
     pub has_assumed_manifests: bool,
     /// Whether every resource has been searched for unapplied edits since the last upgrade or cutover that can reveal some.
@@ -75,47 +82,15 @@ pub struct ResumePoint {
     /// The changes that a rollback of the current rollout must undo.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undo: Option<RollbackChanges>,
-    /// The resources whose pruning was postponed because the rollout could still be rolled back.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub spared: BTreeSet<ResourceKey>,
-    /// The resources whose prune a sync has left out. Automated pruning repeats it once the cause has ended.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub waiting_prunes: BTreeSet<ResourceKey>,
-    /// The resources of a large prune. It still needs an approval once its sync has created other resources.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub large_prune: BTreeSet<ResourceKey>,
-    /// The data that a release replaces with empty copies. An approval must name it.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub replaced_claims: BTreeSet<ResourceKey>,
-    #[serde(skip_serializing_if = "SwapStage::is_none")]
-    pub data_swap: SwapStage,
     /// The prune approval that a sync of selected resources has left in the assignment. It covers no other resource.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partial_approval: Option<String>,
-    /// The resources that an earlier Windlass version had yet to prune. Only a user prunes them. For a resume point from
-    /// before 0.3.0, it is `None` until the cluster has been read.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub kept_since_upgrade: Option<BTreeSet<ResourceKey>>,
-    /// Whether `kept_since_upgrade` has the prunes that 0.3.0 made wait, and that later versions allow.
+    /// Whether [`PruneHold::Upgrade`] has been set for the prunes that 0.3.0 made wait, and that later versions allow.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_kept_waiting_prunes: bool,
-    /// The prunes that wait for a rollout, sorted by key. The hub reads them as [`windlass_model::postponed::PostponedPrunes`].
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub postponed_prunes: Vec<PostponedPrune>,
-    /// The pre-existing resources that a rollout took over. Until its revision is verified, pruning untracks them
-    /// instead of deleting them.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub adopted: BTreeSet<ResourceKey>,
-    /// The last good bundle at the time when the resources in `adopted` were taken over.
+    /// The last good bundle at the time when the resources with [`Origin::TakenOver`] were taken over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub adopted_after: Option<Digest>,
-    /// The resources that may have been in `adopted` when the agent lost its checkpoint. Only a user prunes them.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub maybe_adopted: BTreeSet<ResourceKey>,
-    /// Set from the loss of a checkpoint during a rollout until the cluster has been read. All resources but these are then
-    /// added to `maybe_adopted`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub not_adopted: Option<BTreeSet<ResourceKey>>,
     /// The resources that were already unhealthy before the latest revision was rolled out.
     #[serde(rename = "sickness", skip_serializing_if = "Option::is_none")]
     pub baseline_health: Option<BaselineHealth>,
@@ -137,12 +112,6 @@ pub struct ResumePoint {
     /// The hub's epoch of the last assignment.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<Epoch>,
-    /// The resources from before the hub's last restore that no released bundle has contained since.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub kept_after_restore: BTreeSet<ResourceKey>,
-    /// The resources with data that the hub has known of since this point was created. No other is pruned automatically.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub known_to_hub: Option<BTreeSet<ResourceKey>>,
     /// The releases between which the agent can roll back without a hub.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<SiteReleases>,
@@ -181,22 +150,6 @@ pub struct RebuildCheck {
     pub needs_cluster_age: bool,
     /// Whether rollout steps start the Application's syncs.
     pub is_synced_by_steps: bool,
-}
-
-/// The state of the approval of [`ResumePoint::replaced_claims`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SwapStage {
-    /// No sync waits. Windlass 0.3.0 may have created the copies without an approval.
-    #[default]
-    None,
-    Waiting,
-    Approved,
-}
-
-impl SwapStage {
-    fn is_none(&self) -> bool {
-        *self == Self::None
-    }
 }
 
 /// One run of a rollout check's Job.
@@ -378,6 +331,9 @@ pub struct RunningPoint {
     /// The error message of each hook that failed in this attempt, by run ID.
     #[serde(default)]
     pub failed: BTreeMap<String, String>,
+    /// The UIDs of the hooks with data that this operation has created. Its hook policies delete no other volume.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub created_hooks: BTreeSet<String>,
     /// The failure message of this attempt, kept while `SyncFail` hooks run and failed hooks are deleted.
     #[serde(default)]
     pub failure: Option<String>,

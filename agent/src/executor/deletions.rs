@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use serde_json::Value;
 use windlass_engine::{
     ActionId, Failure, FailureReason, GroupKind, Outcome, Packed, Propagation,
     may_delete::{ClusterFacts, DeletePermit},
     neighbours::{self, Disposal, Neighbour, Obstacle},
-    options::SyncOptions,
-    prune, tracking,
+    tracking,
 };
-use windlass_formats::time::Millis;
+use windlass_formats::{json, time::Millis};
 use windlass_model::{
     data_kinds::{is_container, may_own_data},
     deletion_cause::DeletionCause,
@@ -17,12 +17,8 @@ use windlass_model::{
     status::blocker::Reason,
 };
 
-use super::{
-    Executor, Key, TaskResult,
-    perform::{Performer, failure},
-    slot::Slot,
-};
-use crate::cluster::{ClusterError, ClusterPort, Freshness};
+use super::{Executor, Key, TaskResult, contents::ContentsCheck, perform::Performer, slot::Slot};
+use crate::cluster::Freshness;
 
 /// The delay before a deleted Application's resources are deleted. A user renames an Application by deleting one and
 /// creating another, in either order.
@@ -31,6 +27,8 @@ const RENAME_GRACE: Millis = Millis::from_secs(2);
 const REVIEW_INTERVAL: Millis = Millis::from_secs(5);
 /// The interval at which the contents of a Namespace or CRD are listed again. No watch covers them.
 const CONTENTS_INTERVAL: Millis = Millis::from_secs(30);
+/// The annotation that explains why a Namespace has outlasted its Application.
+const KEPT_ANNOTATION: &str = "windlass.io/kept";
 
 /// A reconciler's request to delete one object.
 pub(super) struct RequestedDeletion {
@@ -57,43 +55,38 @@ impl Contents {
     }
 }
 
-/// Returns whether a Namespace has a claim that is marked to stay. It may belong to a StatefulSet, or to an Application
-/// that is already gone.
-async fn has_kept_claim(port: &dyn ClusterPort, namespace: &ResourceKey) -> Result<bool, ClusterError> {
-    let discovery = port.discovery(Freshness::Cached).await?;
-    let Some(kind) = discovery.kind_of("", "persistentvolumeclaims") else { return Ok(false) };
-    let reduce = |object: Packed| object.without_content();
-    let claims = port.list_packed(discovery.find("", &kind.kind, None)?, &namespace.name, "", reduce).await?;
-    Ok(claims.iter().any(|claim| prune::outlives_application(claim, &SyncOptions::default())))
+/// Returns whether an object is part of the agent that runs in `namespace`. The chart and the plain manifests give all
+/// those objects the same prefix.
+fn is_part_of_agent(object: &ResourceKey, namespace: &str) -> bool {
+    if namespace.is_empty() {
+        return false;
+    }
+    let has_prefix = object.name.starts_with("windlass-agent");
+    match (object.group.as_str(), object.kind.as_str()) {
+        ("", "Namespace") => object.name == namespace,
+        // The claim of the checkpoint has a name of the user's choice.
+        ("", "PersistentVolumeClaim" | "Secret") => object.namespace == namespace,
+        ("rbac.authorization.k8s.io", _) => has_prefix,
+        _ => has_prefix && object.namespace == namespace,
+    }
 }
 
-/// Describes the claims of a Namespace, or the objects of a CRD, that are not being deleted.
-async fn foreign_contents(
-    port: &dyn ClusterPort,
-    container: &ResourceKey,
-    freshness: Freshness,
-) -> Result<Option<String>, Failure> {
-    let defined = container.name.split_once('.').filter(|_| !container.group.is_empty());
-    let (plural, group) = defined.unwrap_or(("persistentvolumeclaims", ""));
-    let namespace = if defined.is_some() { "" } else { &*container.name };
-    let counted = async {
-        let discovery = port.discovery(freshness).await?;
-        let Some(kind) = discovery.kind_of(group, plural) else { return Ok(0) };
-        let reduce = |object: Packed| object.without_content();
-        let objects = port.list_packed(discovery.find(group, &kind.kind, None)?, namespace, "", reduce).await?;
-        Ok::<_, ClusterError>(objects.iter().filter(|object| !tracking::is_terminating(*object)).count())
+/// Untracks a Namespace that stays because of its contents, and records the reason on it.
+async fn keep_namespace(
+    performer: &Performer,
+    (object, uid): (&ResourceKey, Option<&str>),
+    tracking_name: &str,
+    contents: &str,
+) -> Outcome<Packed> {
+    let application = &performer.application;
+    tracing::warn!(%application, %object, reason = contents, "keeping the Namespace of a deleted Application");
+    let reason = format!("Application {application} was deleted, and kept this Namespace: {contents}");
+    let patch = |live: &Value| {
+        let mut patch = tracking::untracking_patch(live, tracking_name)?;
+        json::set(&mut patch, &["metadata", "annotations", KEPT_ANNOTATION], Value::from(reason.as_str()));
+        Some(patch)
     };
-    let message = match counted.await {
-        Ok(0) => return Ok(None),
-        // The objects are not named, because they may be another tenant's.
-        Ok(_) => format!("its deletion would also delete other {plural}. Delete those first"),
-        Err(error) if error.is_not_found() => return Ok(None),
-        Err(error) => match failure(&error) {
-            outage if outage.reason == FailureReason::Unavailable => return Err(outage),
-            _ => format!("failed to check whether its deletion would also delete {plural}: {error}"),
-        },
-    };
-    Ok(Some(message))
+    performer.patch(object, uid, patch).await
 }
 
 impl Executor {
@@ -111,37 +104,29 @@ impl Executor {
             return self.finish_later(key, id, Outcome::Failed(Failure::new(FailureReason::NotYet, "")));
         }
         let mut facts = self.cluster_facts(key, slot, &object);
-        let ends_namespace = slot.ending && object.group.is_empty() && is_container(&object);
+        let check = self.contents_check(key, slot);
         let tracking_name = slot.reconciler.assignment().tracking_name.clone();
         let refuse = move |blockers| Outcome::Failed(Failure::blocked(blockers, permit));
         match permit.confirm(&facts).map(DeletePermit::disposal) {
             Err(blockers) => self.finish_later(key, id, refuse(blockers)),
             Ok(Disposal::Untrack) => {
-                tracing::info!(application = %key.0, %object, "not deleting the resource, because manifests in Git need it");
+                tracing::info!(application = %key.0, %object, "not deleting the resource, because manifests in Git or the agent itself need it");
                 self.untrack(key, id, performer, object, uid);
             }
             Ok(Disposal::Delete) => self.perform(key, id, async move {
-                if ends_namespace {
-                    match has_kept_claim(&*performer.port, &object).await.map_err(|error| failure(&error)) {
-                        Ok(true) => {
-                            let patch =
-                                move |live: &serde_json::Value| tracking::untracking_patch(live, &tracking_name);
-                            return performer.patch(&object, uid.as_deref(), patch).await;
-                        }
-                        Err(outage) if outage.reason == FailureReason::Unavailable => return Outcome::Failed(outage),
-                        // An agent that may not list claims has deployed none.
-                        Ok(false) | Err(_) => {}
-                    }
-                }
-                if permit.is_for_prune() && is_container(&object) {
+                if is_container(&object) {
                     // The agent has not discovered a kind of which no Application has resources.
-                    let freshness = if object.group.is_empty() { Freshness::Cached } else { Freshness::Fresh };
-                    facts.foreign_contents = match foreign_contents(&*performer.port, &object, freshness).await {
+                    let found = Box::pin(check.find_foreign(&*performer.port, &object, Freshness::Fresh)).await;
+                    facts.foreign_contents = match found {
                         Ok(contents) => contents,
                         Err(outage) => return Outcome::Failed(outage),
                     };
                 }
                 match permit.confirm(&facts) {
+                    Ok(permit) if permit.disposal() == Disposal::Untrack => {
+                        let contents = facts.foreign_contents.unwrap_or_default();
+                        keep_namespace(&performer, (&object, uid.as_deref()), &tracking_name, &contents).await
+                    }
                     Ok(permit) => acting.remove(&object, version.as_deref(), uid, propagation, (&cause, permit)).await,
                     Err(blockers) => refuse(blockers),
                 }
@@ -154,6 +139,7 @@ impl Executor {
         let Some(slot) = self.slots.get(key).filter(|slot| slot.review_at.is_some_and(|at| at <= now)) else { return };
         let free = slot.reconciler.blocked_prunes().filter(|(object, _)| self.disposal(key, object).is_ok());
         let free: Vec<(ResourceKey, Reason)> = free.map(|(object, reason)| (object.clone(), reason)).collect();
+        let check = Arc::new(self.contents_check(key, slot));
         let Some(slot) = self.slots.get_mut(key) else { return };
         let lists_contents = slot.contents_listed_at.is_none_or(|at| now.since(at) >= CONTENTS_INTERVAL);
         for (object, reason) in free {
@@ -162,8 +148,9 @@ impl Executor {
             } else if lists_contents {
                 slot.contents_listed_at = Some(now);
                 let (key, port) = (key.clone(), Arc::clone(&self.port));
+                let check = Arc::clone(&check);
                 self.tasks.spawn(async move {
-                    let is_empty = matches!(foreign_contents(&*port, &object, Freshness::Cached).await, Ok(None));
+                    let is_empty = matches!(check.find_foreign(&*port, &object, Freshness::Cached).await, Ok(None));
                     if is_empty { TaskResult::Emptied { key, container: object } } else { TaskResult::Nothing }
                 });
             }
@@ -188,12 +175,29 @@ impl Executor {
         }
     }
 
+    fn contents_check(&self, key: &Key, slot: &Slot) -> ContentsCheck {
+        // Kubernetes keeps the claims of a deleted StatefulSet. Only a preview is meant to leave nothing behind.
+        let is_preview = self.rules.deletion_waits.as_ref().is_some_and(|waits| waits.previews.contains(&key.1));
+        ContentsCheck {
+            deleted_application: slot.ending.then(|| slot.reconciler.assignment().tracking_name.clone()),
+            own_claims: if is_preview { slot.reconciler.claim_series().cloned().collect() } else { Vec::new() },
+            customizations: Arc::clone(&self.environment.customizations),
+        }
+    }
+
     /// Collects the cluster's facts about a resource, except for its contents, which need a request.
     fn cluster_facts(&self, key: &Key, slot: &Slot, object: &ResourceKey) -> ClusterFacts {
         let is_data = slot.reconciler.may_contain_data(object);
         // An object that this Application deletes in order to recreate it, such as a hook, is not moving to another one.
         let is_own = !slot.ending && slot.reconciler.has_own(object);
-        let neighbours = if is_own { Ok(Disposal::Delete) } else { self.disposal(key, object) };
+        let neighbours = if slot.ending && is_part_of_agent(object, &self.shared.own_namespace) {
+            // No agent would be left to finish the deletion, or to deploy anything else.
+            Ok(Disposal::Untrack)
+        } else if is_own {
+            Ok(Disposal::Delete)
+        } else {
+            self.disposal(key, object)
+        };
         let mut has_unknown_receiver = false;
         let mut is_kept_since_upgrade = false;
         // A resource that has found its receiver waits for no other.

@@ -85,10 +85,12 @@ impl Syncer {
     /// Drops the operation and the prunes that the backup had in progress. The next sync starts from the manifests.
     async fn forget_operation(&self, state: &State, name: &NamespacedName) -> anyhow::Result<()> {
         let stored = state.parent(name).and_then(|it| serde_json::from_str::<ResumePoint>(&it.resume).ok());
-        let is_busy =
-            |it: &ResumePoint| it.running.is_some() || it.attempt.is_some() || !it.postponed_prunes.is_empty();
+        let is_busy = |it: &ResumePoint| {
+            it.running.is_some() || it.attempt.is_some() || it.resources.postponed().next().is_some()
+        };
         let Some(stored) = stored.filter(is_busy) else { return Ok(()) };
-        let idle = ResumePoint { running: None, attempt: None, postponed_prunes: Vec::new(), ..stored };
+        let mut idle = ResumePoint { running: None, attempt: None, ..stored };
+        idle.resources.update_all(|_, record| record.postponed.take().is_some());
         let (resume, application, incarnation) = (serde_json::to_string(&idle)?, name.clone(), self.incarnation);
         self.propose(Command::KeepParent { application, uid: idle.uid, incarnation, resume }).await
     }

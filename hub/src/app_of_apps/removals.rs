@@ -80,7 +80,7 @@ pub(super) async fn resume_prunes(port: &HubApiAdapter, parent: &Reconciler, now
     let state = port.replica.state();
     let (mut due, mut waiting, mut unapproved) = (Vec::new(), Vec::new(), None);
     let mut approved = Vec::new();
-    for prune in parent.postponed_prunes().iter().filter(|_| !parent.is_ending()) {
+    for prune in parent.postponed_prunes().filter(|_| !parent.is_ending()) {
         let key = port::object_key(&prune.key).ok();
         if let Some(key) = &key
             && let Some(message) = missing_approval(parent, key)

@@ -285,7 +285,7 @@ impl ParentSync {
             || self.parts.lacks_detail
             || !self.failed.is_empty()
             || !self.unready.is_empty()
-            || !self.reconciler.postponed_prunes().is_empty()
+            || self.reconciler.postponed_prunes().next().is_some()
     }
 
     pub(super) const fn is_dirty(&self) -> bool {

@@ -23,10 +23,3 @@ pub struct PostponedPrune {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<Box<DeletionCause>>,
 }
-
-/// The field of a parent's saved sync progress that the rollout rules read.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct PostponedPrunes {
-    pub postponed_prunes: Vec<PostponedPrune>,
-}

@@ -1,5 +1,6 @@
 //! Tests how complete agents on simulated clusters recover from crashes and report failures.
 
+mod kept_data;
 mod time_of_day;
 mod unlabelled;
 

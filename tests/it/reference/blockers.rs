@@ -160,7 +160,7 @@ fn rule_row(rule: &Rule) -> [String; 3] {
         DeleteAction::Undo => Some("rollbacks"),
         DeleteAction::Cascade => Some("the Application's deletion"),
         DeleteAction::Recreate => Some("recreations"),
-        DeleteAction::Prune | DeleteAction::Rescue | DeleteAction::Explicit => None,
+        DeleteAction::Prune | DeleteAction::Rescue | DeleteAction::Hook | DeleteAction::Explicit => None,
     });
     let command = rule.overridden_by.command(&"NAME", &[]).map(|command| format!("`{command}`"));
     [format!("`{}`", rule.reason.as_str()), Vec::from_iter(actions).join(", "), command.unwrap_or_default()]

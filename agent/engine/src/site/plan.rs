@@ -76,7 +76,12 @@ impl SiteProgress {
             begun: running.or_else(|| point.attempt.as_ref().map(|attempt| attempt.digest)),
             last_requested: point.last_requested,
             releases: point.site.clone(),
-            kept: point.spared.iter().take(NAMED_KEPT_MAX).map(ToString::to_string).collect(),
+            kept: point
+                .resources
+                .held(crate::resume::PruneHold::Rollback)
+                .take(NAMED_KEPT_MAX)
+                .map(ToString::to_string)
+                .collect(),
         }
     }
 

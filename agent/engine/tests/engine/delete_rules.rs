@@ -6,6 +6,7 @@ use windlass_engine::{
     may_delete::{ClusterFacts, RULES},
     neighbours::{Disposal, Obstacle},
     options::OPTIONS_ANNOTATION,
+    resume::{Origin, PruneHold, SwapStage},
 };
 use windlass_formats::time::Millis;
 use windlass_model::{
@@ -91,12 +92,12 @@ fn with_cause(reason: Reason) -> Driver {
     let mut rules = ApplicationRules::default();
     let mut facts = FREE;
     match reason {
-        Reason::KeptAfterRestore => stored.kept_after_restore = [key()].into(),
-        Reason::MayBeTakenOver => stored.maybe_adopted = [key()].into(),
+        Reason::KeptAfterRestore => _ = stored.resources.hold(PruneHold::Restore, [&key()]),
+        Reason::MayBeTakenOver => stored.resources.note_origin(Origin::MayBeTakenOver, [&key()]),
         Reason::KeptForRollback => rules.keeps_data = true,
-        Reason::KeptSinceUpgrade => stored.kept_since_upgrade = Some([key()].into()),
+        Reason::KeptSinceUpgrade => _ = stored.resources.hold(PruneHold::Upgrade, [&key()]),
         Reason::LargePrune => manifests.truncate(1),
-        Reason::ReplacedClaim => stored.replaced_claims = [key()].into(),
+        Reason::ReplacedClaim => stored.resources.update(&key(), |it| it.swap = Some(SwapStage::Unapproved)),
         // The freeze begins while the sync waits, because it would otherwise stop the whole sync.
         Reason::UnknownReceiver | Reason::Frozen => rules.has_pending_prune = true,
         Reason::BrokenReceiver => rules.has_delayed_prune = true,

@@ -179,3 +179,19 @@ fn a_manual_sync_reports_the_data_that_it_kept_because_it_may_have_moved() {
     let reasons: Vec<_> = driver.status().sync_result.iter().filter_map(|result| result.skip_reason).collect();
     assert_eq!(reasons, [PruneSkipReason::MayHaveMoved]);
 }
+
+#[test]
+fn a_delayed_prune_names_the_commit_that_removed_the_resource() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.release(&[config("a", "1"), config("b", "1"), config("old", "1")]);
+    driver.run(MINUTE);
+    driver.reconciler.handle_rules(ApplicationRules { has_delayed_prune: true, ..ApplicationRules::default() });
+    let removal = driver.release(&[config("a", "1"), config("b", "1")]);
+    driver.run(MINUTE);
+    driver.release(&[config("a", "2"), config("b", "1")]);
+    driver.run(MINUTE);
+    assert_eq!(requested(&driver), []);
+    driver.reconciler.handle_rules(ApplicationRules::default());
+    driver.run(MINUTE);
+    assert_eq!(Vec::from_iter(requested(&driver).into_iter().map(|cause| cause.origin.revision)), [removal.short()]);
+}

@@ -7,6 +7,7 @@ mod baseline_health;
 mod claim_labels;
 mod comparison;
 mod confirmation;
+mod data_hooks;
 mod data_swap;
 mod delete_hooks;
 mod delete_rules;

@@ -34,7 +34,7 @@ fn prune_child(driver: &mut Driver, bundle: Option<BundleRef>) {
 
 /// Returns the reason in the sync's result, and whether the hub would prune once the gate opens.
 fn outcome(driver: &Driver) -> (Option<PruneSkipReason>, bool) {
-    let mut prunes = driver.reconciler.postponed_prunes().iter();
+    let mut prunes = driver.reconciler.postponed_prunes();
     let is_due = prunes.any(|prune| driver.reconciler.permit_postponed_prune(prune, driver.now).is_some());
     (driver.status().sync_result.iter().find_map(|result| result.skip_reason), is_due)
 }
@@ -70,6 +70,6 @@ fn a_commit_or_a_sync_that_has_the_resource_cancels_the_prune() {
         }
         driver.run(MINUTE);
         assert_eq!(outcome(&driver), (is_by_commit.then_some(PruneSkipReason::Cancelled), false));
-        assert!(driver.reconciler.postponed_prunes().is_empty());
+        assert!(driver.reconciler.postponed_prunes().next().is_none());
     }
 }

@@ -265,7 +265,7 @@ fn an_upgrade_releases_no_prune_that_was_waiting() {
     driver.release(&configs("kept", 2));
     driver.run(MINUTE);
     let stored = driver.disk.as_mut().unwrap();
-    (stored.kept_since_upgrade, stored.waiting_prunes) = (None, Default::default());
+    stored.resources = Default::default();
     driver.refuses = None;
     driver.restart();
     driver.run(HOUR);

@@ -8,15 +8,12 @@ use std::{
     sync::Arc,
 };
 
+use windlass_engine::resume::ResourceRecords;
 use windlass_hub_core::{
     app_of_apps::{self, DEPTH_MAX, ParentRecord},
     state::{ObjectKey, State},
 };
-use windlass_model::{
-    ids::NamespacedName,
-    postponed::{PostponedPrune, PostponedPrunes},
-    resource::Kind,
-};
+use windlass_model::{ids::NamespacedName, postponed::PostponedPrune, resource::Kind};
 
 use crate::planner::{
     Renders,
@@ -95,8 +92,8 @@ impl WantedRemovals {
         for (name, assignment) in state.assignments_of(app_of_apps::CLUSTER) {
             let Some(record) = state.parent(name).filter(|record| record.uid == assignment.uid) else { continue };
             let parsed = known.remove(name).filter(|(old, _)| Arc::ptr_eq(old, record)).unwrap_or_else(|| {
-                let saved: PostponedPrunes = serde_json::from_str(&record.resume).unwrap_or_default();
-                (Arc::clone(record), saved.postponed_prunes)
+                let saved: ResourceRecords = serde_json::from_str(&record.resume).unwrap_or_default();
+                (Arc::clone(record), saved.postponed().cloned().collect())
             });
             self.parents.insert(name.clone(), parsed);
         }

@@ -74,7 +74,7 @@ impl Bundles {
     pub(crate) fn kept_while_waiting<'a>(&self, inputs: &Inputs, record: &'a Record) -> Option<&'a BundleRef> {
         let has_freeze = inputs.rules.freeze.is_some() || !inputs.rules.frozen_owners.is_empty();
         let may_wait = has_freeze
-            || record.data_swap == crate::resume::SwapStage::Waiting
+            || record.resources.awaits_swap_approval()
             || self.is_release_undecryptable(inputs)
             || inputs.is_release_unverified(record);
         if !may_wait {

@@ -42,9 +42,6 @@ pub(crate) struct DataSwaps {
 impl DataSwaps {
     /// Finds the data that the released bundle would swap, before any sync of it starts.
     pub(crate) fn update(&mut self, view: View<'_>, record: &mut Record) {
-        if record.replaced_claims.is_empty() && record.data_swap != SwapStage::None {
-            record.edit().data_swap = SwapStage::None;
-        }
         if let Some(released) = &view.inputs.assignment.released
             && let Some(comparison) = view.bundles.comparison(released.digest)
         {
@@ -56,10 +53,9 @@ impl DataSwaps {
             }
         }
         let since = self.wait.take().and_then(|wait| wait.since);
-        if record.data_swap == SwapStage::Waiting {
+        if record.resources.awaits_swap_approval() {
             let now = || view.inputs.time.offset.apply(view.inputs.polled_at).rfc3339();
-            self.wait =
-                Some(Blocker { since: Some(since.unwrap_or_else(now)), ..blocker(view, &record.replaced_claims) });
+            self.wait = Some(Blocker { since: Some(since.unwrap_or_else(now)), ..blocker(view, &unapproved(record)) });
         }
     }
 
@@ -82,7 +78,7 @@ impl DataSwaps {
             if !is_deployed(view, record, &running.bundle) {
                 self.note(view, record, &running.bundle);
             }
-            if record.data_swap == SwapStage::Waiting { record.replaced_claims.clone() } else { BTreeSet::new() }
+            unapproved(record)
         } else {
             self.find(view, record, &running.bundle)
         };
@@ -92,7 +88,7 @@ impl DataSwaps {
         if approves_prune(requested) && old.iter().all(|key| names(requested, key)) {
             if is_released && !requested.dry_run {
                 let point = record.edit();
-                point.data_swap = SwapStage::Approved;
+                point.resources.set_swap_stage(SwapStage::Approved);
                 // A sync that failed for the lack of this approval must not stop automated sync.
                 point.attempt = None;
             }
@@ -112,10 +108,12 @@ impl DataSwaps {
 
     fn note(&self, view: View<'_>, record: &mut Record, released: &BundleRef) {
         let found = self.find(view, record, released);
-        if !found.is_subset(&record.replaced_claims) {
-            let point = record.edit();
-            point.replaced_claims.extend(found);
-            point.data_swap = SwapStage::Waiting;
+        if found.iter().any(|key| record.resources.get(key).swap.is_none()) {
+            let records = &mut record.edit().resources;
+            records.set_swap_stage(SwapStage::Waiting);
+            for key in &found {
+                records.update(key, |it| it.swap = Some(SwapStage::Waiting));
+            }
         }
     }
 
@@ -157,6 +155,11 @@ impl DataSwaps {
     }
 }
 
+/// Returns the old resources that an approval must name before a sync starts.
+fn unapproved(record: &Record) -> BTreeSet<ResourceKey> {
+    record.resources.keys(|it| it.swap == Some(SwapStage::Waiting)).cloned().collect()
+}
+
 /// Returns whether the cluster has a bundle in its destination. Without a rollout, a new namespace is no new release, and
 /// shows only in the resources that have yet to move.
 fn is_deployed(view: View<'_>, record: &Record, bundle: &BundleRef) -> bool {
@@ -186,7 +189,7 @@ fn only_prunes(view: View<'_>, requested: &Operation, bundle: &BundleRef) -> boo
 /// copies, so that the data survives a manifest that is rejected.
 pub(crate) fn is_approving(view: View<'_>, record: &Record, running: &RunningPoint) -> bool {
     let is_selective = matches!(&running.cause, Cause::Requested(it) if approves_prune(it) && !it.resources.is_empty());
-    is_selective && record.data_swap == SwapStage::Approved && !is_deployed(view, record, &running.bundle)
+    is_selective && record.resources.is_swap_approved() && !is_deployed(view, record, &running.bundle)
 }
 
 fn blocker(view: View<'_>, old: &BTreeSet<ResourceKey>) -> Blocker {

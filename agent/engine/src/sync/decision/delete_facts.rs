@@ -1,15 +1,18 @@
 //! Collects all facts that a reconciler has about a resource that it gives up.
 //!
-//! Invariant: [`collect`] is the only source of the facts for a prune or for the deletion of an Application.
+//! Invariant: [`collect`] is the only source of the facts for a prune, for the deletion of a hook, and for the deletion
+//! of an Application.
 
 use windlass_model::manifest::ResourceKey;
 
 use super::{freeze, hub_restore, lost_takeovers, rollback_grace::RollbackGrace};
 use crate::{
-    may_delete::{DeleteFacts, DeletionPermission},
+    hook::deletion::{self, HookDeletion, HookFacts},
+    may_delete::{Consent, DeleteAction, DeleteFacts, DeletePermit, DeletionPermission, may_delete},
+    metadata::Metadata as _,
     options::SyncOptions,
     prune,
-    resume::SwapStage,
+    resume::{Origin, PruneHold, SwapStage},
     sync::{comparison::view::View, inputs::record::Record},
 };
 
@@ -26,6 +29,8 @@ pub(crate) enum Occasion {
     Postponed,
     /// The Application is being deleted.
     Cascade,
+    /// A hook, or the Job of a check, is replaced or cleaned up.
+    Hook(HookDeletion),
 }
 
 /// The facts about a prune that follow from a sync's whole bundle and its request.
@@ -44,19 +49,18 @@ pub(crate) fn collect(
     key: &ResourceKey,
     occasion: Occasion,
 ) -> DeleteFacts {
-    let rules = &view.inputs.rules;
+    let (rules, stored) = (&view.inputs.rules, record.resources.get(key));
     let plan = match occasion {
         Occasion::Idle(plan) | Occasion::Planned(plan) => Some(plan),
-        Occasion::Due | Occasion::Postponed | Occasion::Cascade => None,
+        Occasion::Due | Occasion::Postponed | Occasion::Cascade | Occasion::Hook(_) => None,
     };
     let is_postponed = matches!(occasion, Occasion::Postponed);
     let is_running = matches!(occasion, Occasion::Planned(_) | Occasion::Due);
     // The hub's wait for a deleted Application is one of the cluster's facts.
-    let is_prune = !matches!(occasion, Occasion::Cascade);
+    let is_prune = !matches!(occasion, Occasion::Cascade | Occasion::Hook(_));
     // A postponed prune has passed the rules about earlier syncs, possibly with a consent that is no longer known.
     let has_history = is_prune && !is_postponed;
     let is_data = is_postponed || view.may_contain_data(key);
-    let is_replaced = record.replaced_claims.contains(key) && record.data_swap != SwapStage::Approved;
     DeleteFacts {
         is_data,
         option: option(view, record, key, occasion),
@@ -64,36 +68,55 @@ pub(crate) fn collect(
         is_kept_after_restore: has_history && hub_restore::is_kept(view, record, key),
         may_be_taken_over: has_history && lost_takeovers::is_kept(record, key),
         is_kept_for_rollback: has_history && grace.is_kept_for_rollback(view, record, key),
-        is_kept_since_upgrade: has_history && record.kept_since_upgrade.as_ref().is_some_and(|kept| kept.contains(key)),
+        is_kept_since_upgrade: has_history && stored.has(PruneHold::Upgrade),
         is_bundle_incomplete: plan.is_some_and(|plan| plan.is_bundle_incomplete)
             || (is_postponed && rules.has_render_failure),
         is_in_large_prune: plan.is_some_and(|plan| plan.is_in_large_prune),
-        is_replaced_data: has_history && is_replaced,
+        is_replaced_data: has_history && stored.swap.is_some_and(|stage| stage != SwapStage::Approved),
         is_frozen: match occasion {
             // A freeze may end before the prune is due.
             Occasion::Idle(_) | Occasion::Planned(_) => false,
+            // A hook belongs to work that the freeze has let start.
+            Occasion::Hook(_) => false,
             Occasion::Due => freeze::blocks_prunes(view.inputs, record),
             Occasion::Postponed => rules.freeze.is_some(),
             Occasion::Cascade => freeze::blocks_deletion(view.inputs, record),
         },
         has_unknown_receiver: is_prune && (rules.is_evaluating_receiver || (rules.has_pending_prune && is_data)),
         has_broken_receiver: is_prune && rules.has_delayed_prune && !rules.is_evaluating_receiver,
-        is_needed: is_running && record.adopted.contains(key),
+        is_needed: is_running && stored.origin == Origin::TakenOver,
     }
+}
+
+/// Returns the permit to delete a hook, or `None` if it must stay.
+pub(crate) fn permit_hook(
+    view: View<'_>,
+    record: &Record,
+    key: &ResourceKey,
+    trigger: HookDeletion,
+) -> Option<DeletePermit> {
+    let facts = collect(view, record, &RollbackGrace::default(), key, Occasion::Hook(trigger));
+    may_delete(&facts, DeleteAction::Hook, Consent::default()).ok()
 }
 
 /// Returns the result of a resource's own options, after any confirmation.
 fn option(view: View<'_>, record: &Record, key: &ResourceKey, occasion: Occasion) -> DeletionPermission {
-    if view.cache.is_of_argo_cd(key) {
+    // The refusal of requests that would change Argo CD covers its hooks.
+    if view.cache.is_of_argo_cd(key) && !matches!(occasion, Occasion::Hook(_)) {
         return DeletionPermission::Kept;
     }
     let Some(live) = view.cache.object(key) else { return DeletionPermission::Allowed };
     let of_policy = || SyncOptions::new(&view.inputs.assignment.policy.sync_options);
+    let is_taken_over = record.resources.get(key).origin == Origin::TakenOver;
     let (option, is_confirmed) = match occasion {
+        Occasion::Hook(trigger) => {
+            let is_new = record.running.as_ref().is_some_and(|running| running.created_hooks.contains(live.uid()));
+            return deletion::permission(&HookFacts { key, is_data: view.may_contain_data(key), is_new, trigger });
+        }
         Occasion::Postponed => return DeletionPermission::Allowed,
         Occasion::Idle(_) => (prune::prune_permission(live, &of_policy()), false),
         // The options of a resource that is only untracked protect nothing.
-        Occasion::Planned(_) | Occasion::Due if record.adopted.contains(key) => return DeletionPermission::Allowed,
+        Occasion::Planned(_) | Occasion::Due if is_taken_over => return DeletionPermission::Allowed,
         Occasion::Planned(_) | Occasion::Due => {
             (prune::prune_permission(live, &view.inputs.sync_options(record)), has_confirmation(view, record))
         }

@@ -23,6 +23,14 @@ pub(crate) fn of_prune(inputs: &Inputs, record: &Record, live: &Packed) -> Box<D
     let is_rollback =
         record.is_rolled_back_at_site() || (record.undo.is_some() && rollback::is_running(inputs, record));
     let mut cause = new(inputs, record, if is_rollback { DeletionReason::Rollback } else { DeletionReason::Prune });
+    let is_automatic = record.running.as_ref().is_some_and(|it| matches!(it.cause, Cause::Automatic | Cause::Heal(_)));
+    // Later commits may have been deployed while the prune waited.
+    if let Some(revision) = &record.resources.get(&live.key()).removed_by
+        && is_automatic
+        && !is_rollback
+    {
+        cause.origin.revision.clone_from(revision);
+    }
     cause.prune_approved = record.running.as_ref().is_some_and(|running| inputs.is_prune_approved(&running.bundle))
         || site_request::is_prune_approved(record);
     cause.confirmed_at = confirmation(inputs, record, live, "Prune");

@@ -13,9 +13,12 @@
 use windlass_model::{data_kinds::may_own_data, ids::Epoch, manifest::ResourceKey};
 use windlass_protocol::rules::LastReportedStatus;
 
-use crate::sync::{
-    comparison::view::View,
-    inputs::{live_cache::LiveCache, record::Record},
+use crate::{
+    resume::PruneHold,
+    sync::{
+        comparison::view::View,
+        inputs::{live_cache::LiveCache, record::Record},
+    },
 };
 
 /// Records the epoch of the current assignment. If it has changed, the resources that may contain data are protected.
@@ -26,15 +29,18 @@ pub(crate) fn note_epoch(cache: &LiveCache, record: &mut Record, epoch: Epoch) {
     record.save_if(!cache.inventory().is_empty());
     let record = record.edit_lazily();
     if record.epoch.replace(epoch).is_some() {
-        record.kept_after_restore = cache.inventory_keys().filter(|key| may_own_data(key)).cloned().collect();
+        record.resources.hold(PruneHold::Restore, cache.inventory_keys().filter(|key| may_own_data(key)));
     }
 }
 
 /// Records the resources with data that the manifests had before the agent lost its checkpoint. The extraneous ones stay
 /// protected, because the lost record may have protected them.
 pub(crate) fn recall_kept(record: &mut Record, last: &LastReportedStatus) {
-    let desired = last.resources.desired.iter().filter(|key| may_own_data(key)).cloned();
-    record.edit().known_to_hub.get_or_insert_default().extend(desired);
+    let records = &mut record.edit().resources;
+    records.tracks_hub = true;
+    for key in last.resources.desired.iter().filter(|key| may_own_data(key)) {
+        records.update(key, |it| it.is_known_to_hub = true);
+    }
 }
 
 /// Protects the resources with data that the released bundle lacks during a hold, and ends the protection of those that
@@ -42,32 +48,38 @@ pub(crate) fn recall_kept(record: &mut Record, last: &LastReportedStatus) {
 pub(crate) fn update(view: View<'_>, record: &mut Record) {
     let released = view.inputs.assignment.released.as_ref().and_then(|bundle| view.bundles.comparison(bundle.digest));
     let is_released = |key: &ResourceKey| released.is_some_and(|released| released.has(key));
+    let inventory = view.cache.inventory();
     record.update(|point| {
-        let Some((known, released)) = point.known_to_hub.as_mut().zip(released) else { return false };
+        let records = &mut point.resources;
+        let Some(released) = released.filter(|_| records.tracks_hub) else { return false };
         let desired = || released.with_data.iter().map(|key| &**key);
-        if known.iter().eq(desired()) {
+        if records.keys(|it| it.is_known_to_hub).eq(desired()) {
             return false;
         }
-        let count = known.len();
-        known.retain(|key| view.cache.inventory().contains_key(key) || released.has(key));
-        let retained = known.len();
-        known.extend(desired().cloned());
-        retained != count || known.len() != retained
+        let mut is_changed = records.update_all(|key, it| {
+            let is_gone = it.is_known_to_hub && !inventory.contains_key(key) && !released.has(key);
+            it.is_known_to_hub &= !is_gone;
+            is_gone
+        });
+        for key in desired() {
+            if !records.get(key).is_known_to_hub {
+                records.update(key, |it| it.is_known_to_hub = true);
+                is_changed = true;
+            }
+        }
+        is_changed
     });
     record.update(|point| {
-        let (kept, inventory) = (&mut point.kept_after_restore, view.cache.inventory());
-        let count = kept.len();
-        kept.retain(|key| inventory.contains_key(key) && !is_released(key));
-        let retained = kept.len();
-        if view.inputs.rules.is_held {
-            kept.extend(view.cache.inventory_keys().filter(|key| may_own_data(key) && !is_released(key)).cloned());
-        }
-        retained != count || kept.len() != retained
+        let ended = point.resources.release(PruneHold::Restore, |key| !inventory.contains_key(key) || is_released(key));
+        let lacking = view.cache.inventory_keys().filter(|key| may_own_data(key) && !is_released(key));
+        let has_new = view.inputs.rules.is_held && point.resources.hold(PruneHold::Restore, lacking);
+        has_new || !ended.is_empty()
     });
 }
 
 /// Returns whether a resource is protected from automatic pruning because of a restore.
 pub(crate) fn is_kept(view: View<'_>, record: &Record, key: &ResourceKey) -> bool {
-    let is_unknown = record.known_to_hub.as_ref().is_some_and(|known| !known.contains(key));
-    (is_unknown || record.kept_after_restore.contains(key)) && view.may_contain_data(key)
+    let stored = record.resources.get(key);
+    let is_unknown = record.resources.tracks_hub && !stored.is_known_to_hub;
+    (is_unknown || stored.has(PruneHold::Restore)) && view.may_contain_data(key)
 }

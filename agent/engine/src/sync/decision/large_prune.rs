@@ -15,7 +15,7 @@ use super::{
 use crate::{
     options::SyncOptions,
     prune::{self, DeletionPermission, PruneScope},
-    resume::{Cause, SwapStage},
+    resume::{Cause, PruneHold},
     sync::{
         comparison::{compare::Comparison, findings::ResourceComparison, view::View},
         inputs::{Inputs, record::Record},
@@ -35,14 +35,14 @@ impl LargePrune {
     /// Returns the part of the large prune of `bundle` that no stored approval covers.
     pub(crate) fn unapproved(view: View<'_>, record: &Record, bundle: &BundleRef) -> Self {
         let mut large = Self::measure(view, record, bundle);
-        let is_swap_approved = record.data_swap == SwapStage::Approved;
+        let is_swap_approved = record.resources.is_swap_approved();
         let is_whole = is_swap_approved || record.partial_approval != view.inputs.assignment.policy.prune_approval;
         if is_whole && view.inputs.is_prune_approved(bundle) {
             // Pipelines approve every prune, so data must be named.
             large.resources.retain(|key| view.may_contain_data(key));
         }
         if is_swap_approved {
-            large.resources.retain(|key| !record.replaced_claims.contains(key));
+            large.resources.retain(|key| record.resources.get(key).swap.is_none());
         }
         large
     }
@@ -69,7 +69,7 @@ impl LargePrune {
                 || (is_automatic && (hub_restore::is_kept(view, record, key) || lost_takeovers::is_kept(record, key)));
             if is_exempt {
                 managed = managed.saturating_sub(1);
-            } else if record.large_prune.contains(key) {
+            } else if record.resources.get(key).has(PruneHold::LargePrune) {
                 resources.insert(key.clone());
             } else if !was_measured(record, key) {
                 new.insert(key.clone());
@@ -125,9 +125,7 @@ impl LargePrune {
     /// Records the large prune of a sync that is about to create resources.
     pub(crate) fn note(view: View<'_>, record: &mut Record, bundle: &BundleRef) {
         let found = Self::unapproved(view, record, bundle).resources;
-        if !found.is_subset(&record.large_prune) {
-            record.edit().large_prune.extend(found);
-        }
+        record.update(|point| point.resources.hold(PruneHold::LargePrune, &found));
     }
 }
 
@@ -135,7 +133,7 @@ impl LargePrune {
 /// created the successor of a renamed resource.
 fn was_measured(record: &Record, key: &ResourceKey) -> bool {
     let cause = record.running.as_ref().map(|running| &running.cause);
-    record.waiting_prunes.contains(key) || matches!(cause, Some(Cause::Heal(keys)) if keys.contains(key))
+    record.resources.get(key).has(PruneHold::LeftOut) || matches!(cause, Some(Cause::Heal(keys)) if keys.contains(key))
 }
 
 /// Returns the resources that a sync creates, including those that its earlier attempts may have created.

@@ -12,7 +12,7 @@ use windlass_protocol::rules::LastReportedStatus;
 
 use super::rollback::digest;
 use crate::{
-    resume::RollbackChanges,
+    resume::{Origin, RollbackChanges},
     sync::{
         comparison::{observe, view::View},
         inputs::{Inputs, record::Record},
@@ -22,20 +22,20 @@ use crate::{
 /// Starts the protection for a reconciler without a resume point. `last` is its last status report, if the hub sent one.
 pub(crate) fn recall(inputs: &Inputs, record: &mut Record, last: Option<&LastReportedStatus>) {
     if let Some(last) = last {
-        record.edit().maybe_adopted.extend(last.resources.taken_over.iter().cloned());
+        record.edit().resources.note_origin(Origin::MayBeTakenOver, last.resources.taken_over.iter());
     }
     let Some(good) = inputs.rules.rollback_target else { return };
     let point = record.edit();
-    let own = point.not_adopted.get_or_insert_default();
+    point.resources.lacks_origins = true;
     let Some(last) = last else { return };
     // The report of a revision that has been verified since describes nothing to undo.
     if !last.resources.created.is_empty() && last.applied != Some(good) {
         let created: BTreeSet<ResourceKey> = last.resources.created.iter().cloned().collect();
-        own.extend(created.iter().cloned());
+        point.resources.note_origin(Origin::Own, &created);
         point.undo = Some(RollbackChanges { to: good, created, has_hooks: false, namespace: None });
     }
     if last.applied == Some(good) && last.operation.as_ref().is_none_or(|operation| operation.bundle == good) {
-        own.extend(last.resources.keys().cloned());
+        point.resources.note_origin(Origin::Own, last.resources.keys());
     }
 }
 
@@ -45,31 +45,38 @@ pub(crate) fn update(view: View<'_>, record: &mut Record) {
     let Some(released) = digest(view.inputs.assignment.released.as_ref()) else { return };
     let Some(comparison) = view.bundles.comparison(released) else { return };
     let is_verified = digest(view.inputs.assignment.last_good.as_ref()) == Some(released);
-    if let Some(own) = record.not_adopted.as_ref().filter(|_| observe::is_ready(view, record, released)) {
+    if record.resources.lacks_origins && observe::is_ready(view, record, released) {
         // The report may list a resource of the release from before its sync.
-        let is_own = |key: &ResourceKey| own.contains(key) && (!comparison.has(key) || was_created(record, key));
+        let is_own = |key: &ResourceKey| {
+            record.resources.get(key).origin == Origin::Own && (!comparison.has(key) || was_created(record, key))
+        };
         let found = view.cache.ours().map(|(key, _)| key).filter(|key| !is_own(key));
         let found: BTreeSet<ResourceKey> = found.cloned().collect();
-        let point = record.edit();
-        point.not_adopted = None;
-        point.maybe_adopted.extend(found);
+        let records = &mut record.edit().resources;
+        records.lacks_origins = false;
+        records.update_all(|_, it| it.clear_origin(Origin::Own));
+        records.note_origin(Origin::MayBeTakenOver, &found);
     }
+    let is_over = |key: &ResourceKey| !view.cache.inventory().contains_key(key) || (is_verified && comparison.has(key));
     record.update(|point| {
-        let (kept, inventory) = (&mut point.maybe_adopted, view.cache.inventory());
-        let count = kept.len();
-        kept.retain(|key| inventory.contains_key(key) && !(is_verified && comparison.has(key)));
-        kept.len() != count
+        let ends = |key: &ResourceKey, origin: Origin| origin == Origin::MayBeTakenOver && is_over(key);
+        point.resources.update_all(|key, it| ends(key, it.origin) && it.clear_origin(Origin::MayBeTakenOver))
     });
 }
 
 /// Returns whether a resource is protected from automatic pruning.
 pub(crate) fn is_kept(record: &Record, key: &ResourceKey) -> bool {
-    record.maybe_adopted.contains(key) || record.not_adopted.as_ref().is_some_and(|own| !own.contains(key))
+    match record.resources.get(key).origin {
+        Origin::MayBeTakenOver => true,
+        Origin::Unrecorded => record.resources.lacks_origins,
+        // A resource that is known to be taken over is only untracked.
+        Origin::Own | Origin::TakenOver => false,
+    }
 }
 
 /// Returns the origin of a resource for the status report, from which it is recalled.
 pub(crate) fn origin(record: &Record, key: &ResourceKey) -> Option<ResourceOrigin> {
-    if record.adopted.contains(key) || is_kept(record, key) {
+    if record.resources.get(key).origin == Origin::TakenOver || is_kept(record, key) {
         return Some(ResourceOrigin::MayBeTakenOver);
     }
     was_created(record, key).then_some(ResourceOrigin::Created)

@@ -12,7 +12,7 @@ use windlass_protocol::message::Operation as RequestedOperation;
 use super::{dependencies, freeze, rollback, site_rollback};
 use crate::{
     guards::{self, LocalFacts},
-    resume::{Cause, SwapStage},
+    resume::Cause,
     site::is_by_step,
     sync::{
         comparison::view::View,
@@ -91,7 +91,7 @@ impl<'a> PermitRequest<'a> {
                 && released.is_some_and(|bundle| inputs.rules.withdrawn.contains(&bundle)),
             is_undecryptable: self.view.bundles.is_release_undecryptable(inputs),
             // Self-heal follows the applied bundle, which differs from the released one unless only the namespace is new.
-            swaps_data: self.record.data_swap == SwapStage::Waiting
+            swaps_data: self.record.resources.awaits_swap_approval()
                 && (!matches!(self.intent, Intent::SelfHeal)
                     || rollback::digest(self.record.applied.as_ref()) == released),
         };
@@ -141,7 +141,7 @@ impl<'a> PermitRequest<'a> {
             // Rules arrive before their assignment, so a release from before a freeze may only look like a rollback.
             && !self.is_frozen()
             // So does a new destination namespace, because it keeps the bundle.
-            && self.record.data_swap != SwapStage::Waiting
+            && !self.record.resources.awaits_swap_approval()
     }
 
     fn is_window_closed(&self) -> bool {

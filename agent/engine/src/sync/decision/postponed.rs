@@ -29,8 +29,8 @@ pub(crate) fn update(view: View<'_>, record: &mut Record) {
     let is_dropped = |prune: &PostponedPrune| {
         synced.is_some_and(|comparison| comparison.has(&prune.key)) || is_wanted(view, prune) == Some(false)
     };
-    if record.postponed_prunes.iter().any(is_dropped) {
-        record.edit().postponed_prunes.retain(|prune| !is_dropped(prune));
+    if record.resources.postponed().any(is_dropped) {
+        record.edit().resources.update_all(|_, it| it.postponed.take_if(|prune| is_dropped(prune)).is_some());
     }
 }
 
@@ -41,7 +41,7 @@ pub(crate) fn mark_cancelled(view: View<'_>, record: &Record, results: &mut [Lis
         let (group, kind) = (result.group.clone(), result.kind.clone());
         let key = ResourceKey { group, kind, namespace: result.namespace.clone(), name: result.name.clone() };
         let is_kept = view.cache.get(&key).is_some_and(|live| !tracking::is_terminating(&live.object));
-        if is_kept && record.postponed_prunes.binary_search_by(|prune| prune.key.cmp(&key)).is_err() {
+        if is_kept && record.resources.get(&key).postponed.is_none() {
             result.skip_reason = Some(PruneSkipReason::Cancelled);
             CANCELLED_MESSAGE.clone_into(&mut result.message);
         }

@@ -27,7 +27,7 @@ use crate::{
     may_delete::{Consent, DeleteAction, may_delete},
     metadata::Metadata,
     prune,
-    resume::Cause,
+    resume::{Cause, PruneHold},
     sync::{
         comparison::{compare::Comparison, observe, view::View},
         inputs::{Inputs, record::Record},
@@ -86,11 +86,8 @@ impl PruneGuard {
             Reason::BrokenReceiver if !view.inputs.rules.has_delayed_prune => false,
             _ => blocker.resources.iter().any(is_left),
         });
-        record.update(|point| {
-            let lists = [&mut point.waiting_prunes, &mut point.large_prune, &mut point.replaced_claims].into_iter();
-            let forget = |keys: &mut BTreeSet<ResourceKey>| keys.extract_if(.., |key| !is_left(key)).count();
-            lists.chain(&mut point.kept_since_upgrade).map(forget).sum::<usize>() > 0
-        });
+        record.update(|point| point.resources.update_all(|key, it| !is_left(key) && it.forget_removal()));
+        note_removals(view, record, comparison, released);
         self.swaps.update(view, record);
         if self.swaps.wait().is_some() {
             // No sync has begun, and the approval of the swap also ends the other waits for an approval.
@@ -109,19 +106,23 @@ impl PruneGuard {
 
     /// Records the prunes that an earlier Windlass version kept, and that this one would carry out.
     fn keep_since_upgrade(&self, view: View<'_>, record: &mut Record, comparison: &Comparison, released: &BundleRef) {
-        let is_recorded = record.kept_since_upgrade.is_some() && record.has_kept_waiting_prunes;
+        let is_recorded = record.resources.tracks_waits && record.has_kept_waiting_prunes;
         if is_recorded || !observe::is_ready(view, record, released.digest) {
             return;
         }
         let was_due = view.inputs.prunes_automatically() && record.has_begun(released.digest);
         let mut due = if was_due { self.prunable(view, record, comparison, released) } else { BTreeSet::new() };
         // Since 0.3.0, the resume point lists the prunes that wait.
-        if record.kept_since_upgrade.is_some() {
-            due.retain(|key| record.waiting_prunes.contains(key) || record.large_prune.contains(key));
+        if record.resources.tracks_waits {
+            due.retain(|key| {
+                let stored = record.resources.get(key);
+                stored.has(PruneHold::LeftOut) || stored.has(PruneHold::LargePrune)
+            });
         }
         record.save_if(!due.is_empty());
         let point = record.edit_lazily();
-        point.kept_since_upgrade.get_or_insert_default().append(&mut due);
+        point.resources.hold(PruneHold::Upgrade, &due);
+        point.resources.tracks_waits = true;
         point.has_kept_waiting_prunes = true;
     }
 
@@ -158,7 +159,7 @@ impl PruneGuard {
     ) -> BTreeSet<ResourceKey> {
         let allowed = self.decide_all(view, record, comparison, bundle).filter(|(key, blockers)| {
             blockers.iter().all(|blocker| is_tried(record, key, blocker.reason))
-                && record.postponed_prunes.binary_search_by(|prune| prune.key.cmp(key)).is_err()
+                && record.resources.get(key).postponed.is_none()
         });
         allowed.map(|(key, _)| key.clone()).collect()
     }
@@ -182,14 +183,15 @@ impl PruneGuard {
         let is_receiver = |reason: Reason| reason.awaits_receiver() || reason == Reason::ReceiverLoading;
         for (key, blockers) in self.decide_all(view, record, comparison, target) {
             // After its rollout, data stays among the spared resources for as long as the hub's wait lasts.
-            let is_spared = record.spared.contains(key) && !rollback::is_possible(view.inputs, record);
+            let stored = record.resources.get(key);
+            let is_spared = stored.has(PruneHold::Rollback) && !rollback::is_possible(view.inputs, record);
             let is_harmless = |blocker: &Blocker| match blocker.reason {
                 // A user has already synced with `--prune`.
                 Reason::PruneDisabled => true,
                 Reason::KeptForRollback => is_spared,
                 reason => is_receiver(reason),
             };
-            let was_left_out = is_spared || record.waiting_prunes.contains(key);
+            let was_left_out = is_spared || stored.has(PruneHold::LeftOut);
             if was_left_out && blockers.iter().any(|it| is_receiver(it.reason)) && blockers.iter().all(is_harmless) {
                 found.insert(key);
             }
@@ -234,6 +236,16 @@ impl PruneGuard {
     }
 }
 
+/// Records the revision that has removed each resource, which a delayed prune gives as its cause.
+fn note_removals(view: View<'_>, record: &mut Record, comparison: &Comparison, released: &BundleRef) {
+    for (key, live) in view.cache.orphans(comparison) {
+        if record.resources.get(key).removed_by.is_none() && !tracking::is_terminating(&live.object) {
+            // Most prunes do not wait. Any other is saved with its hold.
+            record.edit_lazily().resources.update(key, |it| it.removed_by = Some(released.revision.clone()));
+        }
+    }
+}
+
 /// Returns the blocker of a pruned resource that still exists.
 fn termination_blocker(key: &ResourceKey, live: &impl Metadata) -> Blocker {
     if !prune::awaits_receiver(live) {
@@ -248,7 +260,7 @@ fn termination_blocker(key: &ResourceKey, live: &impl Metadata) -> Blocker {
 /// Returns whether a sync plans a prune despite this reason, and decides when the prune is due. It waits for a
 /// confirmation, and the first sync also for the hub, because most of its waits end within a second.
 pub(crate) fn is_tried(record: &Record, key: &ResourceKey, reason: Reason) -> bool {
-    reason == Reason::Confirmation || (reason.awaits_receiver() && !record.waiting_prunes.contains(key))
+    reason == Reason::Confirmation || (reason.awaits_receiver() && !record.resources.get(key).has(PruneHold::LeftOut))
 }
 
 /// Returns the consent that the running operation has for the prune of a resource.

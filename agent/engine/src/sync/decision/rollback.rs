@@ -8,7 +8,7 @@ use windlass_protocol::message::BundleRef;
 use crate::{
     packed::Packed,
     prune,
-    resume::{Cause, RollbackChanges},
+    resume::{Cause, Origin, RollbackChanges},
     site::NOT_INSTALLED,
     sync::{
         comparison::{placement, view::View},
@@ -73,9 +73,13 @@ fn note_adopted(view: View<'_>, record: &mut Record) {
     let is_verified = good.is_some() && good != record.adopted_after && good == digest(record.applied.as_ref());
     let is_given_back = |key: &ResourceKey| record.running.is_none() && !view.cache.inventory().contains_key(key);
     let is_over = |key: &&ResourceKey| is_verified || is_given_back(key);
-    for key in record.adopted.iter().filter(is_over).cloned().collect::<Vec<_>>() {
-        record.edit().adopted.remove(&key);
+    for key in taken_over(record).filter(is_over).cloned().collect::<Vec<_>>() {
+        record.edit().resources.update(&key, |it| it.clear_origin(Origin::TakenOver));
     }
+}
+
+fn taken_over(record: &Record) -> impl Iterator<Item = &ResourceKey> {
+    record.resources.keys(|it| it.origin == Origin::TakenOver)
 }
 
 /// Returns whether a rollback to `bundle` deletes this resource even without `prune`, because the failed revision
@@ -107,7 +111,7 @@ pub(crate) fn has_to_undo(view: View<'_>, record: &Record, bundle: Digest) -> bo
     let undo = record.undo.as_ref().filter(|undo| undo.is_undone_by(bundle, &view.inputs.assignment.namespace));
     let is_left = |key: &ResourceKey| view.bundles.comparison(bundle).is_some_and(|bundle| !bundle.desires(key));
     undo.is_some_and(|undo| undo.has_hooks || undo.created.iter().any(|key| undoes(view, record, bundle, key)))
-        || record.adopted.iter().any(is_left)
+        || taken_over(record).any(is_left)
 }
 
 /// Returns whether an operation was started by automated sync or by a rollout step, as opposed to a user.

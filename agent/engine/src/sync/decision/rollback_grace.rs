@@ -1,14 +1,17 @@
 //! Keeps resources with data while a rollback may need them, and for a short time afterwards.
 
-use std::{collections::BTreeSet, mem};
+use std::collections::BTreeSet;
 
 use windlass_formats::time::Millis;
 use windlass_model::manifest::ResourceKey;
 
 use super::rollback;
-use crate::sync::{
-    comparison::view::View,
-    inputs::{Inputs, record::Record, schedule::Schedule},
+use crate::{
+    resume::PruneHold,
+    sync::{
+        comparison::view::View,
+        inputs::{Inputs, record::Record, schedule::Schedule},
+    },
 };
 
 /// The delay before resources that were kept for a rollback are pruned, once a rollback is no longer possible. A new
@@ -31,7 +34,7 @@ impl RollbackGrace {
         let is_of_newest = target != rollback::digest(view.inputs.assignment.released.as_ref())
             && view.may_contain_data(key)
             && newest.is_none_or(|newest| newest.desires(key));
-        let has_grace = record.spared.contains(key) && !self.is_grace_over(view.inputs);
+        let has_grace = record.resources.get(key).has(PruneHold::Rollback) && !self.is_grace_over(view.inputs);
         is_of_newest || has_grace || (rollback::is_possible(view.inputs, record) && view.may_contain_data(key))
     }
 
@@ -49,12 +52,9 @@ impl RollbackGrace {
                 .filter(|_| view.inputs.prunes_automatically() && record.running.is_none());
             let Some(comparison) = released.and_then(|released| view.bundles.comparison(released)) else { return };
             let orphans = view.cache.orphans(comparison).map(|(key, _)| key);
-            let new: Vec<ResourceKey> =
-                orphans.filter(|key| view.may_contain_data(key) && !record.spared.contains(*key)).cloned().collect();
-            if !new.is_empty() {
-                record.edit().spared.extend(new);
-            }
-        } else if !record.spared.is_empty() {
+            let data = orphans.filter(|key| view.may_contain_data(key));
+            record.update(|point| point.resources.hold(PruneHold::Rollback, data));
+        } else if record.resources.held(PruneHold::Rollback).next().is_some() {
             let until = *self.spared_until.get_or_insert_with(|| now.plus(GRACE));
             if now < until {
                 schedule.wake(until);
@@ -65,6 +65,8 @@ impl RollbackGrace {
     /// Ends the protection of the resources that were kept for a rollback, and returns those that are `prunable`.
     pub(crate) fn take_spared(&mut self, record: &mut Record, prunable: &BTreeSet<ResourceKey>) -> Vec<ResourceKey> {
         self.spared_until = None;
-        mem::take(&mut record.edit().spared).intersection(prunable).cloned().collect()
+        let mut spared = record.edit().resources.release(PruneHold::Rollback, |_| true);
+        spared.retain(|key| prunable.contains(key));
+        spared
     }
 }

@@ -3,7 +3,7 @@
 //! Invariant: the resume point changes only through methods that state whether the change must be saved before the next
 //! action starts. Only a self-heal continues while the disk rejects that write, because repeating it is harmless.
 
-use std::{collections::BTreeSet, mem, ops::Deref};
+use std::{mem, ops::Deref};
 
 use windlass_formats::time::Millis;
 use windlass_model::ids::{Digest, OperationId};
@@ -12,7 +12,7 @@ use windlass_protocol::message::Operation as RequestedOperation;
 use super::schedule::Schedule;
 use crate::{
     action::{Failure, FailureReason},
-    resume::{Cause, DeletionStage, ResumePoint, RunningPoint, StopReason},
+    resume::{Cause, DeletionStage, ResourceRecords, ResumePoint, RunningPoint, StopReason},
     site::Confirmation,
 };
 
@@ -50,11 +50,9 @@ impl Record {
     /// Returns a record that continues from `point`, or an empty one for the Application with this UID.
     pub(crate) fn new(point: Option<ResumePoint>, uid: &str) -> Self {
         let is_blank = point.is_none();
-        let (known_to_hub, kept_since_upgrade) = (Some(BTreeSet::new()), Some(BTreeSet::new()));
         let blank = || ResumePoint {
             uid: uid.to_owned(),
-            known_to_hub,
-            kept_since_upgrade,
+            resources: ResourceRecords::blank(),
             has_kept_waiting_prunes: true,
             is_upgrade_checked: true,
             ..ResumePoint::default()

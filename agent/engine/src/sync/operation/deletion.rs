@@ -19,6 +19,7 @@ use windlass_protocol::message::Cascade;
 use super::runner::Operations;
 use crate::{
     action::{Action, FailureReason, Outcome, Propagation, Work},
+    claims::ClaimSeries,
     discovery::GroupKind,
     may_delete::{Consent, DeleteAction, DeletePermit, may_delete},
     metadata::Metadata as _,
@@ -59,6 +60,8 @@ pub(crate) struct Deletion {
     kept: BTreeSet<ResourceKey>,
     /// The attempt count, the next retry time and the last error of each resource whose request has failed.
     failures: BTreeMap<ResourceKey, (u32, Millis, String)>,
+    /// The claims of the StatefulSets, which may be gone by the time at which their Namespace is deleted.
+    claim_series: BTreeSet<ClaimSeries>,
     progress: DeletionProgress,
     /// Whether `progress` names the dependants that must be deleted first.
     awaits_dependants: bool,
@@ -112,6 +115,7 @@ impl Deletion {
             requested: BTreeMap::new(),
             kept: BTreeSet::new(),
             failures: BTreeMap::new(),
+            claim_series: BTreeSet::new(),
             awaits_dependants: false,
             progress: DeletionProgress::Pending(
                 "waiting for the live resources to be read from the cluster".to_owned(),
@@ -121,6 +125,10 @@ impl Deletion {
 
     pub(crate) const fn progress(&self) -> &DeletionProgress {
         &self.progress
+    }
+
+    pub(crate) fn claim_series(&self) -> impl Iterator<Item = &ClaimSeries> {
+        self.claim_series.iter()
     }
 
     /// Completes the deletion without touching a resource, as observe mode requires.
@@ -275,6 +283,12 @@ impl Deleter<'_> {
         }
         let kept = self.cache.ours().filter(|(key, _)| self.has_blocker(key, Reason::Protected));
         self.deletion.kept = kept.map(|(key, _)| key.clone()).collect();
+        // Each request leads to this function, and a StatefulSet is parsed only until the first one is accepted.
+        if self.deletion.requested.is_empty() {
+            for (_, live) in self.cache.ours().filter(|(_, live)| live.facts.has_claim_templates) {
+                self.deletion.claim_series.extend(ClaimSeries::of(&live.object.parse()));
+            }
+        }
     }
 
     fn decide(&self, key: &ResourceKey) -> Result<DeletePermit, Vec<Blocker>> {

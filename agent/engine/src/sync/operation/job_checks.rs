@@ -26,7 +26,7 @@ use self::job::{JobEnd, RequestedJob};
 use crate::{
     action::{Action, Failure, FailureReason, Outcome, Propagation, Work},
     discovery::GroupKind,
-    may_delete::DeletePermit,
+    hook::deletion::HookDeletion,
     metadata::Metadata as _,
     packed::Packed,
     resume::JobRun,
@@ -34,7 +34,7 @@ use crate::{
     sync::{
         comparison::{placement, pod_list, view::View},
         decision::{
-            freeze,
+            delete_facts, freeze,
             health_history::HealthHistory,
             permits::{Intent, PermitRequest},
         },
@@ -335,14 +335,9 @@ fn request_for_live_job(
         let may_delete =
             write_obstacle(view, record).is_none() && view.inputs.assignment.policy.permitted.check_key(&key).is_ok();
         let cause = Box::new(DeletionCause::new(DeletionReason::HookCleanup, DeletionOrigin::default()));
-        let work = Work::Delete {
-            key,
-            version: None,
-            uid: Some(uid),
-            propagation: Propagation::Background,
-            cause,
-            permit: DeletePermit::EXPLICIT,
-        };
+        let permit = delete_facts::permit_hook(view, record, &key, HookDeletion::Finished)?;
+        let work =
+            Work::Delete { key, version: None, uid: Some(uid), propagation: Propagation::Background, cause, permit };
         return may_delete.then_some((work, JobRequest::Delete));
     }
     let request = match job::end(live) {

@@ -420,6 +420,7 @@ fn record_start(
     };
     point.sequence = point.sequence.saturating_add(1);
     point.running = Some(RunningPoint {
+        created_hooks: BTreeSet::new(),
         sequence: point.sequence,
         run,
         cause,

@@ -12,6 +12,7 @@ use windlass_protocol::message::Assignment;
 
 use super::Reconciler;
 use crate::{
+    claims::ClaimSeries,
     hook::{self, Role},
     may_delete::{Consent, DeleteAction, DeletePermit, may_delete},
     packed::Packed,
@@ -111,9 +112,8 @@ impl Reconciler {
     }
 
     /// Returns the prunes that the cluster has postponed.
-    #[must_use]
-    pub fn postponed_prunes(&self) -> &[PostponedPrune] {
-        &self.record.postponed_prunes
+    pub fn postponed_prunes(&self) -> impl Iterator<Item = &PostponedPrune> {
+        self.record.resources.postponed()
     }
 
     /// Returns the permit for a postponed prune, if this Application lets the caller carry it out now.
@@ -156,6 +156,11 @@ impl Reconciler {
         let options = crate::options::SyncOptions::new(&self.inputs.assignment.policy.sync_options);
         let mut found = self.cache.ours().filter(|(key, _)| is_such(key));
         found.any(|(_, live)| crate::prune::outlives_application(&live.object, &options))
+    }
+
+    /// Returns the claims that Kubernetes creates for the StatefulSets of an Application that is being deleted.
+    pub fn claim_series(&self) -> impl Iterator<Item = &ClaimSeries> {
+        self.deletion.iter().flat_map(|deletion| deletion.claim_series())
     }
 
     /// Returns whether the Application itself is being deleted.

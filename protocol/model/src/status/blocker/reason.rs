@@ -179,7 +179,7 @@ reasons! {
     Confirmation, User, "", "the resource has the option Prune=confirm or Delete=confirm";
     ReceiverLoading, Wait, PRUNE_BLOCKED, "the agent does not have the manifests of another Application yet";
     KeptContents, Wait, PRUNE_BLOCKED, "the Namespace or CRD has a resource that an Application has not pruned";
-    ForeignContents, Wait, PRUNE_BLOCKED, "the Namespace has other claims, or the CRD has other objects";
+    ForeignContents, Wait, PRUNE_BLOCKED, "the Namespace has other data, or the CRD has other objects";
     Terminating, Wait, "", "the resource was pruned, and waits for its finalizers";
     RemovedFromGit, User, "", "Git no longer contains this Application, and its parent has not pruned it";
 }

@@ -147,7 +147,7 @@ impl Runner<'_> {
         let mut tasks = planner.tasks();
         self.deny_kept_values(&running.bundle, &mut tasks);
         if data_swap::is_approving(view_of!(self), self.record, running) {
-            let is_swapped = |task: &&mut Task| task.is_prune() && self.record.replaced_claims.contains(&*task.key);
+            let is_swapped = |task: &&mut Task| task.is_prune() && self.record.resources.get(&task.key).swap.is_some();
             tasks.iter_mut().filter(is_swapped).for_each(prunes::leave_to_next_sync);
         }
         Some(tasks)

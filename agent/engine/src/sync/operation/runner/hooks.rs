@@ -14,8 +14,7 @@ use crate::{
     action::{Action, Apply, ApplyMode, FailureReason, Outcome, Propagation, Work},
     extension::Extension,
     health::{self, HealthSource},
-    hook,
-    may_delete::DeletePermit,
+    hook::{self, deletion::HookDeletion},
     metadata::Metadata as _,
     order::Phase,
     packed::Packed,
@@ -23,7 +22,7 @@ use crate::{
     retries,
     sync::{
         comparison::view::view_of,
-        decision::{argo_cd, baseline_health, deletion_cause},
+        decision::{argo_cd, baseline_health, delete_facts, deletion_cause},
         inputs::{live_objects::Live, schedule::Purpose},
     },
     tracking,
@@ -31,7 +30,7 @@ use crate::{
 
 impl Runner<'_> {
     /// Returns the request that starts a hook, at most once per attempt. An object from this run is reused, and one
-    /// from an earlier run is deleted first if the policy requires it.
+    /// from an earlier run is deleted first if the policy requires it and it has no data.
     pub(super) fn issue_hook(&mut self, task: &mut Task, manifest: &Packed, run: &str, now: Millis) -> Option<Work> {
         let Apply { manifest: prepared, validation, .. } = self.issue_apply(task, manifest);
         // The request would be refused. A failed delete hook would block the deletion, and no commit could replace it.
@@ -49,7 +48,8 @@ impl Runner<'_> {
             return None;
         }
         // A failed delete hook is always replaced, because no later sync would remove it.
-        if !hook::delete_policy(manifest).before_creation && task.phase.is_of_sync() {
+        let policy = hook::delete_policy(manifest);
+        if !policy.before_creation && task.phase.is_of_sync() {
             return write(ApplyMode::ServerSide);
         }
         let uid = tracking::uid(live).to_owned();
@@ -61,6 +61,11 @@ impl Runner<'_> {
             }
             return None;
         }
+        let is_stated = policy.before_creation && !policy.is_default;
+        let trigger = if is_stated { HookDeletion::StatedReplacement } else { HookDeletion::DefaultReplacement };
+        let Some(permit) = delete_facts::permit_hook(view_of!(self), self.record, &task.key, trigger) else {
+            return write(ApplyMode::ServerSide);
+        };
         task.replacing = Some(uid.clone());
         let version = Some(task.version.to_string());
         let cause = deletion_cause::new(self.inputs, self.record, DeletionReason::HookReplacement);
@@ -70,7 +75,7 @@ impl Runner<'_> {
             uid: Some(uid),
             propagation: Propagation::Background,
             cause,
-            permit: DeletePermit::EXPLICIT,
+            permit,
         })
     }
 
@@ -158,15 +163,18 @@ impl Runner<'_> {
             }
             let Some(live) = self.cache.object(&task.key).filter(|live| is_from_run(live, run)) else { continue };
             let policy = hook::delete_policy(manifest);
-            let is_deleted = match task.state {
-                TaskState::Done => policy.succeeded,
-                TaskState::Failed => policy.failed,
-                TaskState::Pending | TaskState::InFlight(_) | TaskState::Applied => true,
-                TaskState::Skipped => false,
+            let trigger = match task.state {
+                TaskState::Done if policy.succeeded => HookDeletion::Finished,
+                TaskState::Failed if policy.failed => HookDeletion::Finished,
+                TaskState::Pending | TaskState::InFlight(_) | TaskState::Applied => HookDeletion::Interrupted,
+                TaskState::Done | TaskState::Failed | TaskState::Skipped => continue,
             };
-            if !is_deleted || task.is_cleaned_up || tracking::is_terminating(live) {
+            if task.is_cleaned_up || tracking::is_terminating(live) {
                 continue;
             }
+            let Some(permit) = delete_facts::permit_hook(view_of!(self), self.record, &task.key, trigger) else {
+                continue;
+            };
             if now < task.not_before {
                 self.schedule.wake(task.not_before);
                 waits = true;
@@ -178,7 +186,7 @@ impl Runner<'_> {
                 uid: Some(tracking::uid(live).to_owned()),
                 propagation: Propagation::Background,
                 cause: deletion_cause::new(self.inputs, self.record, DeletionReason::HookCleanup),
-                permit: DeletePermit::EXPLICIT,
+                permit,
             };
             task.note_request(&work);
             return Some(OperationStep::Act(self.schedule.start(work, purpose)));

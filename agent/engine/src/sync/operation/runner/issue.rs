@@ -162,7 +162,7 @@ impl Runner<'_> {
         (mode, options): (ApplyMode, &SyncOptions),
         bundle: Option<Digest>,
     ) -> Apply {
-        // A hook is always recreated, so it inherits nothing from the previous object.
+        // A hook is written as its manifest has it, and inherits nothing from the previous object.
         let known = self.cache.get(&task.key).filter(|_| !task.is_hook());
         let validation =
             if options.is(manifest, "Validate", "false") { Validation::Ignore } else { Validation::Strict };

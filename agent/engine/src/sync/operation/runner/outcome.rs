@@ -16,9 +16,10 @@ use crate::{
     metadata::Metadata as _,
     normalize,
     packed::Packed,
+    resume::Origin,
     retries,
     status::resource_name,
-    sync::comparison::namespace,
+    sync::comparison::{namespace, view::view_of},
     tracking,
 };
 
@@ -56,8 +57,8 @@ impl Runner<'_> {
             Outcome::Applied(object) if task.is_prune() => {
                 task.state = TaskState::Done;
                 let kept = if is_container(&task.key) { NEEDED_MESSAGE } else { MOVED_MESSAGE };
-                if self.record.adopted.contains(&*task.key) { UNTRACKED_MESSAGE } else { kept }
-                    .clone_into(&mut task.message);
+                let is_taken_over = self.record.resources.get(&task.key).origin == Origin::TakenOver;
+                if is_taken_over { UNTRACKED_MESSAGE } else { kept }.clone_into(&mut task.message);
                 self.cache.drop_from_inventory(&task.key);
                 self.cache.insert(object, &self.inputs.assessment(&*self.operations));
             }
@@ -100,6 +101,13 @@ impl Runner<'_> {
         }
         task.state = TaskState::Applied;
         task.was_written = true;
+        if task.is_hook()
+            && task.before.is_none()
+            && view_of!(self).may_contain_data(&task.key)
+            && let Some(running) = self.record.edit_running()
+        {
+            running.created_hooks.insert(object.uid().to_owned());
+        }
         if let (TaskWork::Apply { .. }, Some(running)) = (&task.work, &self.record.running) {
             let (bundle, is_partial) = (running.bundle.digest, task.keeps_unapplied_edits);
             self.operations

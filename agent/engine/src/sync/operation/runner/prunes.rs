@@ -27,7 +27,7 @@ use crate::{
     neighbours::Disposal,
     order::{self, Phase},
     prune,
-    resume::Cause,
+    resume::{Cause, PruneHold},
     sync::{
         comparison::view::view_of,
         decision::{
@@ -168,7 +168,8 @@ impl Runner<'_> {
         let wait = wait.map(|wait| (wait, wave_after_others(task, operation.tasks())));
         let Some(task) = operation.task_mut(index) else { return };
         if let Some((blocker, last_wave)) = wait {
-            let limit = if self.record.waiting_prunes.contains(&*task.key) { SHORT_WAIT_MAX } else { PRUNE_WAIT_MAX };
+            let was_left_out = self.record.resources.get(&task.key).has(PruneHold::LeftOut);
+            let limit = if was_left_out { SHORT_WAIT_MAX } else { PRUNE_WAIT_MAX };
             // Only the search for receivers is likely to end soon.
             let is_searching = blocker.reason == Reason::UnknownReceiver && !self.inputs.rules.awaits_repair;
             if is_searching && !has_waited(task, limit, now) {
@@ -200,7 +201,7 @@ impl Runner<'_> {
     fn prune_later(&mut self, task: &mut Task, blocker: &Blocker) {
         skip(task, blocker);
         if !self.record.is_dry_run() {
-            self.record.edit().waiting_prunes.insert(ResourceKey::clone(&task.key));
+            self.record.edit().resources.hold(PruneHold::LeftOut, [&*task.key]);
         }
     }
 
@@ -290,7 +291,7 @@ impl Runner<'_> {
             (task.needs_confirmation, task.message) = (true, "needs confirmation".to_owned());
         } else if blocker.reason == Reason::Frozen && self.inputs.prunes_automatically() {
             skip(task, blocker);
-            self.record.edit().spared.insert(ResourceKey::clone(&task.key));
+            self.record.edit().resources.hold(PruneHold::Rollback, [&*task.key]);
         } else {
             self.prune_later(task, blocker);
         }
@@ -314,11 +315,8 @@ impl Runner<'_> {
             cause: task.requested_deletion.take(),
         };
         // A user's request replaces an automatic one, which ends with `automated.prune`.
-        if is_requested || self.record.postponed_prunes.iter().all(|known| known.key != prune.key) {
-            let prunes = &mut self.record.edit().postponed_prunes;
-            prunes.retain(|known| known.key != prune.key);
-            let place = prunes.partition_point(|known| known.key < prune.key);
-            prunes.insert(place, prune);
+        if is_requested || self.record.resources.get(&task.key).postponed.is_none() {
+            self.record.edit().resources.update(&task.key, |it| it.postponed = Some(Box::new(prune)));
         }
     }
 

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     hook, quantity,
-    resume::RollbackChanges,
+    resume::{Origin, RollbackChanges},
     sync::{comparison::placement, decision::rollback, inputs::live_cache::CacheLookup},
     tracking::Owner,
 };
@@ -46,7 +46,7 @@ impl Runner<'_> {
                         if self.cache.get(&task.key).is_some_and(|live| live.owner != Owner::Ours) =>
                     {
                         point.adopted_after = Some(to);
-                        is_changed |= point.adopted.insert(ResourceKey::clone(&task.key));
+                        is_changed |= point.resources.update(&task.key, |it| it.raise_origin(Origin::TakenOver));
                     }
                     TaskWork::Hook { manifest, .. } if hook::is_configuration_only(manifest) => {
                         is_changed |= !mem::replace(&mut undo.has_hooks, true);

@@ -18,7 +18,7 @@ use super::Decider;
 use crate::{
     may_delete::Override,
     metadata::Metadata as _,
-    resume::{Attempt, Cause},
+    resume::{Attempt, Cause, PruneHold},
     sync::{
         comparison::{
             compare::Comparison,
@@ -75,7 +75,10 @@ impl Decider<'_> {
             // the history.
             let spares = automated.prune
                 && self.record.applied.as_ref().is_none_or(|applied| applied.digest != released.digest)
-                && self.cache.orphans(comparison).any(|(key, _)| self.record.spared.contains(key));
+                && self
+                    .cache
+                    .orphans(comparison)
+                    .any(|(key, _)| self.record.resources.get(key).has(PruneHold::Rollback));
             let is_owed = spares
                 || (!has_changes && self.has_resource_to_track(comparison, &released))
                 || self.needs_sync_without_diff(&released)
@@ -95,8 +98,8 @@ impl Decider<'_> {
             self.begin(Cause::Heal(vec![namespace]), released, now);
             return;
         }
-        let has_due_prune =
-            self.pruning.grace.is_grace_over(self.inputs) || !self.record.waiting_prunes.is_disjoint(&prunable);
+        let has_due_prune = self.pruning.grace.is_grace_over(self.inputs)
+            || prunable.iter().any(|key| self.record.resources.get(key).has(PruneHold::LeftOut));
         match self.check_guards(Intent::DelayedPrune, now) {
             Ok(permit) if succeeded && has_due_prune => self.prune_later(&prunable, released, permit, now),
             Ok(_) => self.decide_heal(released, &prunable, succeeded, now),
@@ -200,8 +203,7 @@ impl Decider<'_> {
         permit: ReleasePermit,
         now: Millis,
     ) {
-        let waited = self.record.edit().waiting_prunes.extract_if(.., |key| prunable.contains(key));
-        let mut keys: Vec<ResourceKey> = waited.collect();
+        let mut keys = self.record.edit().resources.release(PruneHold::LeftOut, |key| prunable.contains(key));
         if self.pruning.grace.is_grace_over(self.inputs) {
             keys.extend(self.pruning.grace.take_spared(self.record, prunable));
         }

@@ -1,0 +1,49 @@
+//! Recognizes the claims that Kubernetes has created for a StatefulSet. By default, only their names refer to it.
+
+use serde_json::Value;
+use windlass_formats::json;
+
+use crate::metadata::Metadata;
+
+/// The claims from one template of one StatefulSet, which are named `TEMPLATE-STATEFULSET-ORDINAL`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClaimSeries {
+    namespace: String,
+    prefix: String,
+}
+
+impl ClaimSeries {
+    /// Returns the series of each claim template of a StatefulSet.
+    pub fn of(workload: &Value) -> impl Iterator<Item = Self> {
+        let templates = json::at(workload, &["spec", "volumeClaimTemplates"]).and_then(Value::as_array);
+        templates.into_iter().flatten().map(|template| Self {
+            namespace: workload.namespace().to_owned(),
+            prefix: format!("{}-{}-", template.name(), workload.name()),
+        })
+    }
+
+    #[must_use]
+    pub fn contains(&self, claim: &impl Metadata) -> bool {
+        let ordinal = claim.name().strip_prefix(&self.prefix);
+        claim.namespace() == self.namespace && ordinal.is_some_and(|ordinal| ordinal.parse::<u32>().is_ok())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_series_has_only_the_numbered_claims_of_its_workload() {
+        let object = |namespace: &str, name: &str| json!({"metadata": {"namespace": namespace, "name": name}});
+        let mut workload = object("shop", "db");
+        workload["spec"] = json!({"volumeClaimTemplates": [{"metadata": {"name": "data"}}]});
+        let series = ClaimSeries::of(&workload).next().unwrap();
+        assert!(series.contains(&object("shop", "data-db-12")));
+        for (namespace, name) in [("blog", "data-db-0"), ("shop", "data-db-backup-0"), ("shop", "data-db-")] {
+            assert!(!series.contains(&object(namespace, name)), "{namespace}/{name}");
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Tests that the deletion of an Application takes neither other data nor the agent with it.
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+use windlass_agent::cluster::EmbeddedCluster;
+use windlass_engine::{DryRun, Metadata as _};
+use windlass_model::manifest::{self, ResourceKey};
+use windlass_protocol::message::Cascade;
+use windlass_tests::{Workdir, scenario};
+
+use crate::agent::{
+    hub::{FakeHub, FakeHubState},
+    lifecycle::automated,
+};
+
+fn object(kind: &str, namespace: &str, name: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name, "namespace": namespace}})
+}
+
+fn namespace(name: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})
+}
+
+fn claim(namespace: &str) -> Value {
+    let mut claim = object("PersistentVolumeClaim", namespace, "orders");
+    claim["spec"] = json!({"resources": {"requests": {"storage": "1Gi"}}});
+    claim
+}
+
+/// Returns an object unless it is gone or being deleted.
+fn live(cluster: &EmbeddedCluster, manifest: &Value) -> Option<Value> {
+    let found = cluster.with(|cluster| cluster.get(&ResourceKey::of(manifest)).map(|object| Value::clone(object)));
+    found.filter(|object| !object.is_terminating())
+}
+
+#[test]
+fn a_deleted_application_keeps_each_namespace_with_other_data() -> Result<()> {
+    scenario(async {
+        let (folder, cluster) = (Workdir::new("agent-kept-data")?, EmbeddedCluster::new(21));
+        let world = FakeHubState::new()?;
+        let hub = FakeHub::start(&world)?;
+        let mut manifests = ["own", "claims", "databases", "settings"].map(namespace).to_vec();
+        manifests.push(claim("own"));
+        let bundle = world.assign("shop", &manifests, automated());
+        let agent = hub.start_agent(folder.path(), &cluster);
+        world.receipt("shop", "the first sync", |receipt| receipt.applied == Some(bundle.digest)).await?;
+
+        let definition = json!({
+            "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+            "metadata": {"name": "databases.example.com"},
+            "spec": {
+                "group": "example.com", "scope": "Namespaced", "names": {"kind": "Database", "plural": "databases"},
+                "versions": [{"name": "v1"}],
+            },
+        });
+        let mut database = object("Database", "databases", "orders");
+        database["apiVersion"] = json!("example.com/v1");
+        for other in [&definition, &database, &claim("claims"), &object("ConfigMap", "settings", "notes")] {
+            windlass_tests::wait_until(windlass_tests::WAIT_DEADLINE, "an object of another tool", async || {
+                cluster.with(|cluster| cluster.apply(other, "kubectl", DryRun::No))?;
+                Ok(Some(()))
+            })
+            .await?;
+        }
+        world.end("shop", Cascade::Background);
+        world.ended("shop").await?;
+
+        for (name, data) in [("claims", claim("claims")), ("databases", database)] {
+            ensure!(live(&cluster, &data).is_some(), "the data in {name} was deleted");
+            let kept = live(&cluster, &namespace(name)).with_context(|| format!("{name} was deleted"))?;
+            let reason = manifest::annotation(&kept, "windlass.io/kept").unwrap_or_default();
+            ensure!(reason.contains("shop"), "{name} does not show why it was kept: {kept}");
+        }
+        for name in ["own", "settings"] {
+            ensure!(live(&cluster, &namespace(name)).is_none(), "{name} was kept without other data");
+        }
+        agent.stop().await
+    })
+}
+
+#[test]
+fn an_agent_does_not_delete_itself_with_its_application() -> Result<()> {
+    scenario(async {
+        let (folder, cluster) = (Workdir::new("agent-kept-self")?, EmbeddedCluster::new(22));
+        let world = FakeHubState::new()?;
+        let hub = FakeHub::start(&world)?;
+        let own = hub.agent_config(folder.path()).namespace;
+        let parts = [namespace(&own), object("ServiceAccount", &own, "windlass-agent")];
+        let other = object("ConfigMap", &own, "dashboard");
+        let bundle = world.assign("agent", &[parts.as_slice(), std::slice::from_ref(&other)].concat(), automated());
+        let agent = hub.start_agent(folder.path(), &cluster);
+        world.receipt("agent", "the first sync", |receipt| receipt.applied == Some(bundle.digest)).await?;
+        world.end("agent", Cascade::Background);
+        world.ended("agent").await?;
+        ensure!(parts.iter().all(|part| live(&cluster, part).is_some()), "the agent deleted a part of itself");
+        ensure!(live(&cluster, &other).is_none(), "the other resource was not deleted");
+        agent.stop().await
+    })
+}
