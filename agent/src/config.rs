@@ -54,6 +54,8 @@ pub struct Config {
     pub registry_certificate_file: Option<PathBuf>,
     /// The PEM file with the private key of that certificate.
     pub registry_key_file: Option<PathBuf>,
+    /// Whether the built-in registry may serve plain HTTP on a network address.
+    pub registry_allow_plaintext: bool,
     /// The HTTP endpoints that rollout checks may query, by name.
     pub endpoints: BTreeMap<String, EndpointConfig>,
     /// Whether users of the hub may open terminals in the Pods of Applications.
@@ -161,6 +163,7 @@ impl Config {
             listen_registry: None,
             registry_certificate_file: None,
             registry_key_file: None,
+            registry_allow_plaintext: false,
             endpoints: BTreeMap::new(),
             allow_exec: false,
             limits: Limits::default(),

@@ -144,6 +144,9 @@ pub struct Flags {
     /// PEM file with the private key of that certificate.
     #[arg(long, env = "WINDLASS_AGENT_REGISTRY_KEY_FILE", value_name = "FILE")]
     pub registry_key_file: Option<PathBuf>,
+    /// Serve the images without TLS on an address other than loopback.
+    #[arg(long, env = "WINDLASS_AGENT_REGISTRY_ALLOW_PLAINTEXT")]
+    pub registry_allow_plaintext: bool,
     /// HTTP endpoint that rollout checks may query, such as a Prometheus server (repeatable).
     #[arg(long = "endpoint", env = "WINDLASS_AGENT_ENDPOINTS", value_name = "NAME=URL", value_delimiter = ',')]
     pub endpoints: Vec<String>,
@@ -194,6 +197,7 @@ struct File {
     listen_registry: Option<SocketAddr>,
     registry_certificate_file: Option<PathBuf>,
     registry_key_file: Option<PathBuf>,
+    registry_allow_plaintext: bool,
     endpoints: BTreeMap<String, EndpointConfig>,
     allow_exec: bool,
     limits: BTreeMap<String, u64>,
@@ -270,6 +274,7 @@ impl Config {
             listen_registry: flags.listen_registry.or(file.listen_registry),
             registry_certificate_file: flags.registry_certificate_file.or(file.registry_certificate_file),
             registry_key_file: flags.registry_key_file.or(file.registry_key_file),
+            registry_allow_plaintext: flags.registry_allow_plaintext || file.registry_allow_plaintext,
             endpoints,
             allow_exec: flags.allow_exec || file.allow_exec,
             limits,

@@ -39,8 +39,8 @@ Examples:
   # Show what the installation would change
   windlass-agent install /media/usb --kubeconfig admin.conf --dry-run
 
-  # Serve the images to other nodes too
-  windlass-agent install /media/usb --kubeconfig admin.conf --listen-registry 10.0.0.10:7445
+  # Serve the images to other nodes too, in a trusted network
+  windlass-agent install /media/usb --kubeconfig admin.conf --listen-registry 10.0.0.10:7445 --registry-allow-plaintext
 
   # Push the images to the site's own registry instead
   windlass-agent install /media/usb --kubeconfig admin.conf --registry registry.plant-7.example:5000";
@@ -67,6 +67,9 @@ pub struct InstallArgs {
     /// Address on which the agent serves the images to the nodes (default: the kit's, or 127.0.0.1:7445).
     #[arg(long, value_name = "ADDR", conflicts_with_all = ["registry", "skip_images"])]
     listen_registry: Option<SocketAddr>,
+    /// Serve the images without TLS on an address other than loopback.
+    #[arg(long)]
+    registry_allow_plaintext: bool,
     /// Install all files below this directory, and neither create nor start a service.
     #[arg(long, value_name = "DIR")]
     prefix: Option<PathBuf>,

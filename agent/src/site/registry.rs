@@ -135,10 +135,26 @@ pub(crate) fn read_access(data: &Path) -> anyhow::Result<Option<RegistryAccess>>
     }
 }
 
+/// Refuses to start serving plain HTTP on a network address. A registry that already does continues, because its nodes are
+/// configured for it.
+fn check_plaintext(address: SocketAddr, stored: Option<&RegistryAccess>) -> anyhow::Result<()> {
+    let is_in_use = stored.is_some_and(|it| !it.has_tls && it.address.is_some_and(|known| known.ip() == address.ip()));
+    ensure!(
+        address.ip().is_loopback() || is_in_use,
+        "cannot serve images on {address} without TLS, because other hosts could read the password and replace images: set \
+         registry_certificate_file and registry_key_file, or registry_allow_plaintext"
+    );
+    Ok(())
+}
+
 /// Stores the registry's address, and creates its password on first use.
 fn record_address(config: &Config, address: Option<SocketAddr>) -> anyhow::Result<RegistryAccess> {
     let (data, has_tls) = (config.data.as_path(), config.registry_certificate_file.is_some());
-    let password = match read_access(data)? {
+    let stored = read_access(data)?;
+    if let Some(address) = address.filter(|_| !has_tls && !config.registry_allow_plaintext) {
+        check_plaintext(address, stored.as_ref())?;
+    }
+    let password = match stored {
         Some(stored) if (stored.address, stored.has_tls) == (address, has_tls) => return Ok(stored),
         Some(stored) => stored.password,
         None => {
@@ -263,4 +279,25 @@ async fn live_images(port: &dyn ClusterPort) -> anyhow::Result<BTreeSet<String>>
         }
     }
     Ok(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plaintext_on_a_network_address_continues_but_does_not_begin() {
+        let (network, loopback) = ("192.0.2.1:7445".parse().unwrap(), "127.0.0.1:7445".parse().unwrap());
+        let stored =
+            |address, has_tls| Some(RegistryAccess { address: Some(address), password: String::new(), has_tls });
+        for (address, stored, is_allowed) in [
+            (loopback, None, true),
+            (network, None, false),
+            (network, stored(loopback, false), false),
+            (network, stored(network, true), false),
+            (network, stored(network, false), true),
+        ] {
+            assert_eq!(check_plaintext(address, stored.as_ref()).is_ok(), is_allowed, "{address} after {stored:?}");
+        }
+    }
 }

@@ -170,6 +170,7 @@ networkPolicy:
   enabled: true
   apiFrom: []
   agentsFrom: []
+  # Must not be empty if the hubs serve plain HTTP. List only the proxy.
   httpFrom: []
   metricsFrom:
     - namespaceSelector: {}

@@ -45,7 +45,7 @@ pub(super) use self::{
     sign_in::{NOT_REVOCABLE, SignInRoute},
     throttle::network,
 };
-use crate::server::{context::ApiContext, entry::ApiServer, error::ApiError, serve::Remote};
+use crate::server::{context::ApiContext, entry::ApiServer, error::ApiError, proxies::ClientAddress, serve::Remote};
 
 /// The state of authentication: the credential store, the cached sign-in settings and the counts of recent failures.
 pub(super) struct Authenticator {
@@ -69,14 +69,14 @@ impl Authenticator {
 
     /// Counts an invalid credential from an address. Returns a 401 error, or a 429 error if the address has exceeded
     /// its limit.
-    fn count_failure(&self, address: Option<IpAddr>) -> ApiError {
+    fn count_failure(&self, address: Option<ClientAddress>) -> ApiError {
         let counted = address.map(|address| self.failures.count(network(address), Instant::now()));
         counted.and_then(Result::err).unwrap_or_else(ApiError::unauthorized)
     }
 
     /// Fails with HTTP 429 if an address has sent too many invalid credentials. Call it before contacting other hubs or
     /// the identity provider on that client's behalf.
-    fn admit(&self, address: Option<IpAddr>) -> Result<(), ApiError> {
+    fn admit(&self, address: Option<ClientAddress>) -> Result<(), ApiError> {
         address.map_or(Ok(()), |address| self.failures.admit(&network(address), Instant::now()))
     }
 }
@@ -168,7 +168,11 @@ impl ApiServer {
     }
 
     /// Verifies an account token, a project role token or an OIDC ID token. Returns `None` if the token is invalid.
-    async fn verify_token(&self, token: &str, address: Option<IpAddr>) -> Result<Option<VerifiedCredential>, ApiError> {
+    async fn verify_token(
+        &self,
+        token: &str,
+        address: Option<ClientAddress>,
+    ) -> Result<Option<VerifiedCredential>, ApiError> {
         let (vault, hash) = (&self.authenticator.vault, TokenHash::of(token));
         let local = Jwt::parse(token).filter(Jwt::is_local);
         let find = |state: &State, settings: &Settings| {
@@ -198,7 +202,7 @@ impl ApiServer {
     async fn session_of(
         &self,
         ticket: &Ticket,
-        address: Option<IpAddr>,
+        address: Option<ClientAddress>,
     ) -> Result<Option<(Session, Identity)>, ApiError> {
         let vault = &self.authenticator.vault;
         if ticket.until <= vault.now() {
@@ -215,7 +219,7 @@ impl ApiServer {
     /// issued the credential a moment ago.
     async fn look_up<T>(
         &self,
-        address: Option<IpAddr>,
+        address: Option<ClientAddress>,
         find: impl Fn(&State, &Settings) -> Option<T>,
     ) -> Result<Option<T>, ApiError> {
         let look = |state: Arc<State>| self.sign_in_settings(&state).map(|settings| find(&state, &settings));

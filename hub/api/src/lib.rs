@@ -97,6 +97,6 @@ pub use self::server::{
     concurrency::ApiLoad,
     context::{ApiContext, ApiLimits},
     entry::ApiServer,
-    proxies::TrustedProxies,
+    proxies::{ClientAddress, TrustedProxies},
     serve::{Remote, serve},
 };

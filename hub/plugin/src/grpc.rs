@@ -39,6 +39,11 @@ type RequestBody = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible
 pub enum CallError {
     #[error("cannot connect to its sidecar: {0}. Check that the sidecar is running")]
     Unreachable(String),
+    #[error(
+        "its address is on another host, and calls to plugins are not encrypted. Use a socket or a loopback address, or set \
+         plugins.allow_plaintext if a service mesh protects the connection"
+    )]
+    Plaintext,
     #[error("the connection to its sidecar failed: {0}. Check the sidecar's log")]
     Broken(String),
     #[error("it did not finish within {seconds} s (plugins.timeout_seconds){message}")]

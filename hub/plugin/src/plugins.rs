@@ -3,7 +3,7 @@
 //! Each plugin has its own limit on simultaneous calls, so a plugin that hangs cannot use up the calls of another.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
@@ -37,6 +37,8 @@ struct Inner {
     calls: Mutex<BTreeMap<String, Arc<Semaphore>>>,
     /// The plugins that have reported that they have no `discover` section, each with the time of the last check.
     without_discovery: Mutex<BTreeMap<String, Instant>>,
+    /// The plugins whose output a deployed Application has.
+    in_use: Mutex<BTreeSet<String>>,
     /// The archives that calls are using, by [`Repository::identity`].
     archives: Mutex<BTreeMap<String, Weak<SharedArchive>>>,
 }
@@ -92,6 +94,7 @@ impl Plugins {
             limits,
             calls: Mutex::default(),
             without_discovery: Mutex::default(),
+            in_use: Mutex::default(),
             archives: Mutex::default(),
         }))
     }
@@ -111,6 +114,18 @@ impl Plugins {
     #[must_use]
     pub fn contains(&self, plugin: &str) -> bool {
         self.0.settings.endpoints().contains_key(plugin)
+    }
+
+    /// Records that an Application depends on a plugin. Such a plugin needs no `allow_plaintext`, so that an upgrade stops
+    /// no Application.
+    pub fn note_in_use(&self, plugin: &str) {
+        lock(&self.0.in_use).insert(plugin.to_owned());
+    }
+
+    fn check_transport(&self, plugin: &str, endpoint: &Endpoint) -> Result<(), CallError> {
+        let is_allowed =
+            endpoint.is_local() || self.0.settings.allow_plaintext || lock(&self.0.in_use).contains(plugin);
+        if is_allowed { Ok(()) } else { Err(CallError::Plaintext) }
     }
 
     /// Returns the plugins that may have a `discover` section, in the order in which they are tried. Never waits for a
@@ -179,6 +194,8 @@ impl Plugins {
     }
 
     async fn check(&self, plugin: &str, endpoint: &Endpoint) -> Result<Configuration, CallError> {
+        // Every other call follows this one.
+        self.check_transport(plugin, endpoint)?;
         // These calls have their own limit, so that they do not wait for running commands.
         let _permit = self.calls_of(&format!("{plugin}/configuration")).acquire_owned().await;
         let call = Call { method: "CheckPluginConfiguration", timeout: CHECK_TIMEOUT, response_bytes_max: CHUNK_BYTES };
@@ -279,4 +296,33 @@ fn texts(message: &[u8], number: u32) -> Result<Vec<String>, WireError> {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// These checks send nothing.
+    #[test]
+    fn a_plugin_on_another_host_needs_consent_unless_it_is_in_use() {
+        let plugins = |allow_plaintext| {
+            Plugins::new(PluginSettings { allow_plaintext, ..PluginSettings::default() }, Limits::default())
+        };
+        let allows = |plugins: &Plugins, plugin: &str, address: &str| {
+            plugins.check_transport(plugin, &Endpoint::Tcp(address.to_owned())).is_ok()
+        };
+        let strict = plugins(false);
+        for (address, is_local) in [
+            ("localhost:1", true),
+            ("127.0.0.2:1", true),
+            ("[::1]:1", true),
+            ("192.0.2.1:1", false),
+            ("localhost.test:1", false),
+        ] {
+            assert_eq!(allows(&strict, "cue", address), is_local, "{address}");
+            assert!(allows(&plugins(true), "cue", address), "{address}");
+        }
+        strict.note_in_use("cue");
+        assert!(allows(&strict, "cue", "cue.test:1") && !allows(&strict, "vault", "vault.test:1"));
+    }
 }

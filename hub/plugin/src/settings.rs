@@ -1,6 +1,6 @@
 //! The `[plugins]` section of the hub's configuration, and the plugins that it names.
 
-use std::{collections::BTreeMap, os::unix::fs::FileTypeExt as _, path::PathBuf};
+use std::{collections::BTreeMap, net::SocketAddr, os::unix::fs::FileTypeExt as _, path::PathBuf};
 
 use serde::Deserialize;
 use windlass_formats::glob::{Dialect, Glob};
@@ -16,6 +16,8 @@ pub struct PluginSettings {
     pub socket_directory: Option<PathBuf>,
     /// Further plugins by name, each with an absolute socket path or `HOST:PORT`.
     pub addresses: BTreeMap<String, String>,
+    /// Whether an address may be on another host, although calls are neither encrypted nor authenticated.
+    pub allow_plaintext: bool,
     /// The time limit of one call.
     pub timeout_seconds: u64,
     /// The maximum number of simultaneous calls to one plugin.
@@ -29,6 +31,7 @@ impl Default for PluginSettings {
         Self {
             socket_directory: None,
             addresses: BTreeMap::new(),
+            allow_plaintext: false,
             timeout_seconds: 60,
             concurrency: 8,
             exclude: Vec::new(),
@@ -41,6 +44,18 @@ impl Default for PluginSettings {
 pub(crate) enum Endpoint {
     Socket(PathBuf),
     Tcp(String),
+}
+
+impl Endpoint {
+    /// Returns whether a call stays on this host.
+    pub(crate) fn is_local(&self) -> bool {
+        match self {
+            Self::Socket(_) => true,
+            Self::Tcp(address) => {
+                address.starts_with("localhost:") || address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
+            }
+        }
+    }
 }
 
 impl PluginSettings {

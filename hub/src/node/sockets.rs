@@ -86,10 +86,7 @@ fn bind_plain(config: &Config) -> anyhow::Result<Option<PlainListener>> {
         .with_context(|| format!("cannot listen for plain HTTP on {address}/tcp (listen_http)"))?;
     tracing::info!(%address, "serving the API without TLS");
     if config.api.trusted_proxies.is_empty() {
-        tracing::warn!(
-            "listen_http is set without trusted_proxies: the audit log will show the proxy's address, and all users \
-             behind the proxy will share one limit of failed logins"
-        );
+        tracing::warn!("listen_http is set without trusted_proxies: the audit log will show the proxy's address");
     }
     Ok(Some(listener))
 }

@@ -72,6 +72,20 @@ impl Host {
             listen_registry =
                 args.images.is_unset().then(|| args.listen_registry.or(kit.registry).unwrap_or(REGISTRY_DEFAULT));
         }
+        let registry_allow_plaintext = if keeps_settings {
+            config.registry_allow_plaintext || existing.others.contains_key("registry_allow_plaintext")
+        } else {
+            // The kit's author has accepted the kit's own address.
+            let exposed = listen_registry.filter(|address| !address.ip().is_loopback());
+            let is_accepted =
+                args.registry_allow_plaintext || config.registry_allow_plaintext || exposed == kit.registry;
+            ensure!(
+                exposed.is_none() || is_accepted,
+                "--listen-registry would serve the images without TLS, so other hosts could read the password and replace \
+                 images: pass --registry-allow-plaintext, or keep the default address and set up TLS in {file} afterwards"
+            );
+            exposed.is_some()
+        };
         if !control::is_served(&data).await? {
             listen_registry.map(RegistryListener::bind).transpose().context("pass another --listen-registry")?;
         }
@@ -88,6 +102,7 @@ impl Host {
                 listen_registry,
                 checkpoint_key_file,
                 registry_certificate_file,
+                registry_allow_plaintext,
                 ..config
             },
             admin,
@@ -116,6 +131,9 @@ impl Host {
         let mut settings =
             format!("air_gapped = true\ndata = {}\nkubeconfig = {}\n", quoted(&self.config.data), quoted(kubeconfig));
         settings.extend(self.config.listen_registry.map(|address| format!("listen_registry = \"{address}\"\n")));
+        if self.config.registry_allow_plaintext {
+            settings.push_str("registry_allow_plaintext = true\n");
+        }
         settings.extend(
             self.config.checkpoint_key_file.iter().map(|file| format!("checkpoint_key_file = {}\n", quoted(file))),
         );

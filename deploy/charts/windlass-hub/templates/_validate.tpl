@@ -34,6 +34,9 @@
 {{- fail "httpRoute.enabled needs httpRoute.host and httpRoute.parentRefs. Set them to the host name and to a Gateway's HTTPS listener" }}
 {{- end }}
 {{- end }}
+{{- if and (include "windlass-hub.servesHttp" .) $values.networkPolicy.enabled (not $values.networkPolicy.httpFrom) }}
+{{- fail "the plain HTTP port needs networkPolicy.httpFrom. Set it to the Pods of your Gateway or Ingress controller, such as [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: gateways}}}]" }}
+{{- end }}
 {{- if and $values.metrics.serviceMonitor.enabled (not $values.metrics.enabled) }}
 {{- fail "metrics.serviceMonitor.enabled needs metrics.enabled. Turn on both or neither" }}
 {{- end }}

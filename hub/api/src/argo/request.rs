@@ -1,9 +1,6 @@
 //! The context of a request to the Argo CD gateway, and the client with which handlers call the hub's Kubernetes API.
 
-use std::{
-    net::IpAddr,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::{body::Body, extract::Query as Pairs};
 use futures::future::BoxFuture;
@@ -23,6 +20,7 @@ use crate::{
         concurrency::Permit,
         entry::{ApiRequest, ApiServer},
         error::ApiError,
+        proxies::ClientAddress,
         response,
         serve::Remote,
     },
@@ -145,7 +143,7 @@ impl<'a> ArgoRequest<'a> {
         self.extensions.get::<super::grpc::GrpcProtocol>().is_some()
     }
 
-    pub(super) fn address(&self) -> Option<IpAddr> {
+    pub(super) fn address(&self) -> Option<ClientAddress> {
         self.extensions.get::<Remote>().map(|remote| remote.address)
     }
 

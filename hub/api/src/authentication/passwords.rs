@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     kubernetes::read::off_thread,
-    server::{entry::ApiServer, error::ApiError},
+    server::{entry::ApiServer, error::ApiError, proxies::ClientAddress},
     subresources::audit::SignInOutcome,
 };
 
@@ -74,7 +74,7 @@ impl ApiServer {
         &self,
         name: &str,
         secret: &str,
-        address: Option<IpAddr>,
+        address: Option<ClientAddress>,
     ) -> Result<VerifiedCredential, ApiError> {
         match self.verify_token(secret.trim(), address).await? {
             Some(proven) if proven.identity.name == name => Ok(proven),
@@ -86,7 +86,7 @@ impl ApiServer {
         &self,
         name: &str,
         given: &str,
-        address: Option<IpAddr>,
+        address: Option<ClientAddress>,
     ) -> Result<VerifiedCredential, ApiError> {
         let guesses = &self.authenticator.guesses;
         let (from, who) = (address.map(network), *blake3::hash(name.as_bytes()).as_bytes());

@@ -1,7 +1,5 @@
 //! The `/auth` endpoints, which create, renew and end sessions. Browsers use a cookie, and other clients use tokens.
 
-use std::net::IpAddr;
-
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header, request::Parts};
 use serde_json::{Value, json};
@@ -19,7 +17,7 @@ use super::{
     single_sign_on::{base_url, redirect_to_login, stored_sign_in_error},
 };
 use crate::{
-    server::{body, entry::ApiServer, error::ApiError, response, serve::Remote},
+    server::{body, entry::ApiServer, error::ApiError, proxies::ClientAddress, response, serve::Remote},
     subresources::audit::SignInOutcome,
 };
 
@@ -114,7 +112,7 @@ impl ApiServer {
         &self,
         name: &str,
         secret: &str,
-        address: Option<IpAddr>,
+        address: Option<ClientAddress>,
     ) -> Result<String, ApiError> {
         let vault = self.vault()?;
         let proven = self.verify_password_or_token(name, secret, address).await?;
@@ -132,7 +130,7 @@ impl ApiServer {
     pub(crate) async fn sign_out(
         &self,
         headers: &HeaderMap,
-        address: Option<IpAddr>,
+        address: Option<ClientAddress>,
     ) -> Result<Option<Session>, ApiError> {
         let vault = self.vault()?;
         let ticket = match bearer(headers) {
@@ -168,7 +166,7 @@ impl ApiServer {
         }
     }
 
-    async fn handle_sign_out(&self, parts: &Parts, address: Option<IpAddr>) -> Result<Response<Body>, ApiError> {
+    async fn handle_sign_out(&self, parts: &Parts, address: Option<ClientAddress>) -> Result<Response<Body>, ApiError> {
         let basis = self.sign_out(&parts.headers, address).await?.map(|session| session.basis);
         let settings = self.sign_in_settings(&self.context.replica.state())?;
         let url = match (basis, &settings.provider) {
@@ -184,7 +182,11 @@ impl ApiServer {
 
     /// Verifies the `username` and `password`, or the `token`, in a sign-in request. Session tickets are not accepted,
     /// because the new session would outlive the ticket's session.
-    async fn verify_credentials(&self, input: &Value, address: Option<IpAddr>) -> Result<VerifiedCredential, ApiError> {
+    async fn verify_credentials(
+        &self,
+        input: &Value,
+        address: Option<ClientAddress>,
+    ) -> Result<VerifiedCredential, ApiError> {
         match ["username", "password", "token"].map(|field| json::text(input, &[field])) {
             ["", _, ""] | [_, "", ""] => Err(ApiError::bad_request("specify either username and password, or token")),
             [name, password, ""] => self.verify_password_or_token(name, password, address).await,
@@ -197,7 +199,7 @@ impl ApiServer {
 
     /// Counts and audits a failed sign-in, and returns `why`. Once the address has exceeded its rate limit, it returns
     /// a 429 error and audits nothing.
-    pub(super) fn reject_sign_in(&self, address: Option<IpAddr>, why: ApiError) -> ApiError {
+    pub(super) fn reject_sign_in(&self, address: Option<ClientAddress>, why: ApiError) -> ApiError {
         let counted = self.authenticator.count_failure(address);
         if counted.code == StatusCode::TOO_MANY_REQUESTS {
             return counted;
@@ -209,7 +211,7 @@ impl ApiServer {
     pub(super) async fn begin_session(
         &self,
         proven: VerifiedCredential,
-        address: Option<IpAddr>,
+        address: Option<ClientAddress>,
     ) -> Result<(Session, Identity), ApiError> {
         let (settings, identity) = (self.sign_in_settings(&self.context.replica.state())?, proven.identity.clone());
         let full = || {
@@ -227,7 +229,7 @@ impl ApiServer {
         &self,
         old: &Ticket,
         purpose: Purpose,
-        address: Option<IpAddr>,
+        address: Option<ClientAddress>,
     ) -> Result<Option<(Ticket, Identity)>, ApiError> {
         let vault = self.vault()?;
         if self.session_of(old, address).await?.is_none() {
@@ -291,7 +293,11 @@ impl ApiServer {
 
     /// Returns a short-lived bearer token and a `refreshToken`. The request must contain a refresh token, a password or
     /// API token, or the result of a single sign-on flow.
-    async fn handle_token_request(&self, input: &Value, address: Option<IpAddr>) -> Result<Response<Body>, ApiError> {
+    async fn handle_token_request(
+        &self,
+        input: &Value,
+        address: Option<ClientAddress>,
+    ) -> Result<Response<Body>, ApiError> {
         let vault = self.vault()?;
         let [renewal, flow, state, code] = ["refreshToken", "flow", "state", "code"].map(|it| json::text(input, &[it]));
         let mut advice = (None, false);

@@ -1,8 +1,6 @@
 //! The redirects to and from the identity provider. The flow's state is encrypted and stored by the client, so any hub
 //! can finish a flow that another hub started, and unauthenticated clients cannot make a hub store anything.
 
-use std::net::IpAddr;
-
 use axum::body::Body;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use http::{HeaderValue, Response, StatusCode, header, request::Parts, uri::Authority};
@@ -20,7 +18,7 @@ use super::{
 };
 use crate::{
     kubernetes::query::Query,
-    server::{entry::ApiServer, error::ApiError, response},
+    server::{entry::ApiServer, error::ApiError, proxies::ClientAddress, response},
 };
 
 /// The time limit for signing in at the identity provider, long enough to enter a password and a second factor.
@@ -84,7 +82,7 @@ impl ApiServer {
     pub(super) async fn finish_browser_sso(
         &self,
         parts: &Parts,
-        address: Option<IpAddr>,
+        address: Option<ClientAddress>,
     ) -> Result<Response<Body>, ApiError> {
         let (vault, query) = (self.vault()?, Query::of(&parts.uri)?);
         if let Some(error) = query.get("error") {
@@ -116,7 +114,7 @@ impl ApiServer {
         sealed: &str,
         state: &str,
         code: &str,
-        address: Option<IpAddr>,
+        address: Option<ClientAddress>,
     ) -> Result<(VerifiedCredential, String), ApiError> {
         self.authenticator.admit(address)?;
         let now = self.vault()?.now();

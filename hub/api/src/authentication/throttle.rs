@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::server::error::ApiError;
+use crate::server::{error::ApiError, proxies::ClientAddress};
 
 /// The maximum number of tracked keys. Beyond it, the key with the fewest failures is evicted.
 const KEYS_MAX: usize = 10_000;
@@ -72,8 +72,8 @@ impl<K: Ord + Copy> Throttle<K> {
 
 /// Returns the address by which a client is rate-limited. IPv6 addresses are reduced to their /64 prefix, because one
 /// machine can use a whole /64.
-pub(crate) fn network(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
+pub(crate) fn network(client: ClientAddress) -> IpAddr {
+    match client.limited.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
         address @ IpAddr::V4(_) => address,
     }
@@ -88,7 +88,8 @@ mod tests {
     #[test]
     fn failures_are_bounded_by_network_and_window() {
         let (throttle, start) = (Throttle::new(3, WINDOW), Instant::now());
-        let passes = |address: &str, now| throttle.count(network(address.parse().unwrap()), now).is_ok();
+        let passes =
+            |address: &str, now| throttle.count(network(address.parse::<IpAddr>().unwrap().into()), now).is_ok();
         assert_eq!([1, 2, 3, 4].map(|host| passes(&format!("2001:db8::{host}"), start)), [true, true, true, false]);
         assert!(passes("2001:db8:1::1", start));
         assert!(passes("2001:db8::1", start + WINDOW));

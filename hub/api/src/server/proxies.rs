@@ -1,6 +1,7 @@
 //! Takes the client's address and the requested host from the `X-Forwarded-*` headers of trusted proxies.
 
 use std::{
+    fmt,
     net::{IpAddr, SocketAddr},
     sync::Arc,
 };
@@ -13,21 +14,57 @@ const FORWARDED_HOST: &str = "x-forwarded-host";
 
 /// The networks of the proxies whose `X-Forwarded-*` headers the hub accepts. By default there are none.
 #[derive(Clone, Debug, Default)]
-pub struct TrustedProxies(Arc<[IpNet]>);
+pub struct TrustedProxies {
+    networks: Arc<[IpNet]>,
+    /// Whether every peer is a proxy, although none is trusted.
+    is_behind_unknown_proxy: bool,
+}
+
+/// The address of a client. It is displayed as the address that the hub can vouch for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientAddress {
+    verified: IpAddr,
+    /// The address whose limits the request uses. An unknown proxy may have reported it.
+    pub(crate) limited: IpAddr,
+}
+
+impl From<IpAddr> for ClientAddress {
+    fn from(address: IpAddr) -> Self {
+        Self { verified: address, limited: address }
+    }
+}
+
+impl fmt::Display for ClientAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.verified.fmt(f)
+    }
+}
 
 impl TrustedProxies {
     #[must_use]
     pub fn new(networks: &[IpNet]) -> Self {
-        Self(networks.into())
+        Self { networks: networks.into(), is_behind_unknown_proxy: false }
+    }
+
+    /// Returns the rules for the listener without TLS, which only proxies use.
+    pub(super) fn for_plain_listener(self) -> Self {
+        Self { is_behind_unknown_proxy: self.networks.is_empty(), ..self }
     }
 
     fn contains(&self, address: IpAddr) -> bool {
-        self.0.iter().any(|network| network.contains(&address))
+        self.networks.iter().any(|network| network.contains(&address))
+    }
+
+    /// Like [`Self::resolve`], but keeps the users of an unknown proxy from sharing one limit of failed logins.
+    pub(super) fn client(&self, peer: IpAddr, headers: &mut HeaderMap) -> ClientAddress {
+        let verified = self.resolve(peer, headers);
+        let reported = if self.is_behind_unknown_proxy { hops(headers).next() } else { None };
+        ClientAddress { verified, limited: reported.unwrap_or(verified) }
     }
 
     /// Returns the client's address for a request from `peer`. If `peer` is a trusted proxy, also restores the `Host`
     /// header that the client sent, which the origin check and single sign-on need.
-    pub(super) fn resolve(&self, peer: IpAddr, headers: &mut HeaderMap) -> IpAddr {
+    fn resolve(&self, peer: IpAddr, headers: &mut HeaderMap) -> IpAddr {
         if !self.contains(peer) {
             return peer;
         }
@@ -36,10 +73,8 @@ impl TrustedProxies {
         }
         // Each proxy appends the address of its own peer. Everything to the left of the first untrusted address was
         // sent by the client, and can contain any bytes.
-        let lines = headers.get_all(FORWARDED_FOR).iter();
-        let hops = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).rev();
         let mut client = peer;
-        for hop in hops.map_while(parse_hop) {
+        for hop in hops(headers) {
             client = hop;
             if !self.contains(hop) {
                 break;
@@ -47,6 +82,12 @@ impl TrustedProxies {
         }
         client
     }
+}
+
+/// Returns the addresses in `X-Forwarded-For` from right to left, up to the first invalid one.
+fn hops(headers: &HeaderMap) -> impl Iterator<Item = IpAddr> {
+    let lines = headers.get_all(FORWARDED_FOR).iter();
+    lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).rev().map_while(parse_hop)
 }
 
 fn forwarded_host(headers: &HeaderMap) -> Option<HeaderValue> {
@@ -107,6 +148,22 @@ mod tests {
         ] {
             let (_, headers) = resolve(peer, &[("host", b"hub"), (FORWARDED_HOST, forwarded.as_bytes())]);
             assert_eq!(headers[header::HOST], expected);
+        }
+    }
+
+    #[test]
+    fn users_behind_an_unknown_proxy_have_their_own_limits_but_no_say_in_the_audit_log() {
+        let other = TrustedProxies::new(&["172.16.0.0/12".parse().unwrap()]);
+        for (proxies, limited) in [
+            (TrustedProxies::default().for_plain_listener(), "192.0.2.1"),
+            (TrustedProxies::default(), "10.0.0.1"),
+            (other.for_plain_listener(), "10.0.0.1"),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.append(FORWARDED_FOR, HeaderValue::from_static("192.0.2.7, 192.0.2.1"));
+            let client = proxies.client([10, 0, 0, 1].into(), &mut headers);
+            assert_eq!(crate::authentication::network(client).to_string(), limited);
+            assert_eq!(client.to_string(), "10.0.0.1");
         }
     }
 

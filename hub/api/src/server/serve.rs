@@ -1,10 +1,6 @@
 //! Serves HTTP/1.1 and HTTP/2 on a listener of the API, with connection limits, timeouts and graceful shutdown.
 
-use std::{
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::Router;
 use http::Request;
@@ -18,7 +14,7 @@ use tokio::{sync::Notify, task::JoinSet};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use windlass_transport::https::{ApiListener, ApiStream, ClientCertificate};
 
-use super::proxies::TrustedProxies;
+use super::proxies::{ClientAddress, TrustedProxies};
 
 /// The time limit for receiving a request's headers. It also closes idle HTTP/1.1 connections.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(60);
@@ -40,7 +36,7 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub struct Remote {
     /// The client's address, as reported by a trusted proxy if the request came through one.
-    pub address: IpAddr,
+    pub address: ClientAddress,
     /// The client certificate from the TLS handshake, if the client presented one.
     pub certificate: Option<Arc<ClientCertificate>>,
     /// Cancelled when the server shuts down, which ends watches.
@@ -49,6 +45,10 @@ pub struct Remote {
 
 /// Serves `router` until `shutdown` is cancelled, then gives requests in progress ten seconds to finish.
 pub async fn serve(mut listener: ApiListener, router: Router, proxies: TrustedProxies, shutdown: CancellationToken) {
+    let proxies = match listener {
+        ApiListener::Plain(_) => proxies.for_plain_listener(),
+        ApiListener::Tls(_) => proxies,
+    };
     let mut connections = JoinSet::new();
     // A terminal outlives its HTTP connection, and needs time to audit its end.
     let upgraded = TaskTracker::new();
@@ -98,13 +98,14 @@ async fn handle_connection(
         .max_send_buf_size(SEND_BUFFER_BYTES)
         .keep_alive_interval(PING_EVERY)
         .keep_alive_timeout(PING_TIME_MAX);
-    let peer = Remote { address: address.ip(), certificate: stream.client_certificate(), stopping: stopping.clone() };
+    let peer =
+        Remote { address: address.ip().into(), certificate: stream.client_certificate(), stopping: stopping.clone() };
     let router = TowerToHyperService::new(router);
     let activity = Arc::new(Notify::new());
     let notifier = Arc::clone(&activity);
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         notifier.notify_one();
-        let address = proxies.resolve(peer.address, request.headers_mut());
+        let address = proxies.client(address.ip(), request.headers_mut());
         request.extensions_mut().insert(Remote { address, ..peer.clone() });
         request.extensions_mut().insert(upgraded.clone());
         router.call(request)

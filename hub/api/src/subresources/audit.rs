@@ -1,8 +1,6 @@
 //! Endpoints that read the hash-chained audit log, either in full or only the decisions about Rollouts. Also records
 //! sign-in events.
 
-use std::net::IpAddr;
-
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
 use serde_json::json;
@@ -21,6 +19,7 @@ use crate::{
     server::{
         entry::{ApiRequest, ApiServer, require_method},
         error::ApiError,
+        proxies::ClientAddress,
         recorder::SIGN_IN,
         response,
     },
@@ -101,7 +100,7 @@ impl ApiServer {
 
     /// Audits the use of a revoked, expired or unknown token. All such events share one rate limit, separate from the
     /// one for wrong passwords.
-    pub(crate) fn audit_invalid_token(&self, address: Option<IpAddr>) {
+    pub(crate) fn audit_invalid_token(&self, address: Option<ClientAddress>) {
         self.recorder.enqueue(AuditEvent {
             subject: "token:unknown".to_owned(),
             address: address.map(|address| address.to_string()).unwrap_or_default(),
@@ -114,7 +113,7 @@ impl ApiServer {
 
     /// Audits a sign-in or sign-out. Pass an empty `name` if no such account exists, because the user may have typed a
     /// password into the name field.
-    pub(crate) fn audit_sign_in(&self, name: &str, address: Option<IpAddr>, outcome: SignInOutcome) {
+    pub(crate) fn audit_sign_in(&self, name: &str, address: Option<ClientAddress>, outcome: SignInOutcome) {
         let (verb, verdict) = match outcome {
             SignInOutcome::SignedIn => (SIGN_IN, AuditOutcome::Allowed),
             SignInOutcome::Refused => (SIGN_IN, AuditOutcome::Denied),

@@ -43,7 +43,8 @@ async fn set(hub: &Hub, key: &str, value: &str) {
 
 async fn call(hub: &Hub, line: &str, headers: &[(&str, &str)], body: Value) -> TestResponse {
     let (method, path) = line.split_once(' ').unwrap();
-    let remote = Remote { address: [127, 0, 0, 1].into(), certificate: None, stopping: CancellationToken::new() };
+    let address = std::net::IpAddr::from([127, 0, 0, 1]).into();
+    let remote = Remote { address, certificate: None, stopping: CancellationToken::new() };
     let request = Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, "application/json");
     let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
     read(hub.send(request.extension(remote).body(Body::from(body.to_string())).unwrap()).await).await

@@ -282,6 +282,7 @@ impl PluginWork {
         let mut candidates = shared.plugins.discovering();
         candidates.retain(|plugin| application.rules.plugins.contains(plugin));
         let runs = shared.replica.state().plugin_runs(application.application(), application.uid()).to_vec();
+        runs.iter().flat_map(|run| &run.plugins).for_each(|plugin| shared.plugins.note_in_use(plugin));
         if !calls.iter().flatten().any(|call| call.is_required || !candidates.is_empty() || !runs.is_empty()) {
             return Ok(None);
         }

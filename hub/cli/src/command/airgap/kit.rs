@@ -57,6 +57,9 @@ pub(crate) struct CreateKit {
     /// Address on which the agent will serve the images to the nodes [default: 127.0.0.1:7445]
     #[arg(long, value_name = "ADDR")]
     listen_registry: Option<SocketAddr>,
+    /// Let the agent serve the images without TLS on an address other than loopback
+    #[arg(long, requires = "listen_registry")]
+    registry_allow_plaintext: bool,
     #[command(flatten)]
     images: PullOptions,
 }
@@ -77,6 +80,11 @@ pub(super) async fn create(client: &Client, options: CreateKit, output: &mut Out
         options.agent_binary.display()
     );
     let registry = options.listen_registry.unwrap_or(REGISTRY_DEFAULT);
+    ensure!(
+        registry.ip().is_loopback() || options.registry_allow_plaintext,
+        "the agent would serve the images on {registry} without TLS, so other hosts could read the password and replace \
+         images: pass --registry-allow-plaintext, or omit --listen-registry and set registry_certificate_file at the site"
+    );
     let settings = built_in_settings(registry, false, &keys.registry_password());
     let (id, recipient) = (keys.id()?, keys.age_key()?.recipient().to_string());
     let request = |is_dry_run: bool| json!({"id": id, "recipient": recipient, "replaceAgent": options.replace_agent, "dryRun": is_dry_run});

@@ -1,0 +1,2 @@
+# error: the plain HTTP port needs networkPolicy.httpFrom
+http: {enabled: true}
