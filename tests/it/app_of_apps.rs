@@ -535,3 +535,103 @@ fn the_guides_platform_is_deployed() -> Result<()> {
         setting.until("mcp-server", |it| is(it, "/status/sync/status", "Synced")).await.map(drop)
     })
 }
+
+impl Fixture {
+    /// Trusts the project `default`, and creates the parent `platform` for the committed files.
+    async fn create_trusted_parent(&self) -> Result<()> {
+        let data = json!({"windlass.trustedProjects": "default"});
+        let settings =
+            json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"}, "data": data});
+        self.group
+            .request_until_accepted(Method::POST, "/api/v1/namespaces/argocd/configmaps", Some(&settings))
+            .await?;
+        self.group.request_until_accepted(Method::POST, APPLICATIONS, Some(&parent(&self.url()))).await?;
+        self.settled("platform").await.map(drop)
+    }
+
+    /// Commits the files, and makes the hub notice the commit.
+    async fn publish(&self, message: &str) -> Result<()> {
+        self.repository.commit(message)?;
+        let refresh = |it: &mut Value| {
+            json::set(it, &["metadata", "annotations", "argocd.argoproj.io/refresh"], json!("normal"));
+        };
+        self.edit(&format!("{APPLICATIONS}/platform"), refresh).await
+    }
+}
+
+fn has_condition_with(application: &Value, part: &str) -> Result<()> {
+    let mut conditions = application["status"]["conditions"].as_array().into_iter().flatten();
+    ensure!(conditions.any(|it| text(it, "/message").contains(part)), "no condition contains {part:?}");
+    Ok(())
+}
+
+#[test]
+fn a_resource_without_data_waits_for_the_child_that_the_same_commit_declares() -> Result<()> {
+    scenario(async {
+        let setting = Fixture::start().await?;
+        let (git, path) = (&setting.repository, format!("{APPLICATIONS}/platform"));
+        let map = |name: &str| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}}).to_string();
+        let declare = |name: &str| {
+            let mut child = parent(&setting.url());
+            (child["metadata"]["name"], child["spec"]["source"]["path"]) = (json!(name), json!(name));
+            child["spec"]["destination"]["namespace"] = json!("default");
+            git.write(&format!("apps/{name}.yaml"), &child.to_string())
+        };
+        declare("shop")?;
+        git.write("shop/stays.yaml", &map("stays"))?;
+        git.write("shop/moves.yaml", &map("moves"))?;
+        git.commit("one child")?;
+        setting.create_trusted_parent().await?;
+        setting.settled("shop").await?;
+        let before = setting.in_cluster("ConfigMap", "moves").context("the ConfigMap is missing")?;
+
+        // A parent without automated sync is as late as any wave.
+        setting.edit(&path, |it| it["spec"]["syncPolicy"] = json!({})).await?;
+        declare("blog")?;
+        git.remove("shop/moves.yaml")?;
+        git.write("blog/moves.yaml", &map("moves"))?;
+        setting.publish("a second child").await?;
+        setting.until("shop", |it| has_condition_with(it, "argocd/platform has synced")).await?;
+        setting.edit(&path, |it| it["spec"]["syncPolicy"] = json!({"automated": {}})).await?;
+        setting.settled("blog").await?;
+        let after = setting.in_cluster("ConfigMap", "moves").context("the ConfigMap was pruned")?;
+        is(&after, "/metadata/uid", text(&before, "/metadata/uid"))
+    })
+}
+
+#[test]
+fn a_parent_prunes_hub_settings_only_after_an_approval_and_never_deletes_them_with_itself() -> Result<()> {
+    scenario(async {
+        let setting = Fixture::start().await?;
+        let (group, git, path) = (&setting.group, &setting.repository, format!("{APPLICATIONS}/platform"));
+        let [pruned, kept] = ["argocd-tls-certs-cm", "argocd-ssh-known-hosts-cm"];
+        for name in [pruned, kept] {
+            let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}});
+            git.write(&format!("apps/{name}.yaml"), &map.to_string())?;
+        }
+        git.commit("settings")?;
+        setting.create_trusted_parent().await?;
+        let exists = async |name: &str| -> Result<bool> {
+            let (leader, path) = (group.leader().await.context("a leader")?, "/api/v1/namespaces/argocd/configmaps");
+            let response = group.api().send(leader, Method::GET, &format!("{path}/{name}"), None).await;
+            Ok(matches!(response, ApiResponse::Ok { .. }))
+        };
+
+        git.remove(&format!("apps/{pruned}.yaml"))?;
+        setting.publish("fewer settings").await?;
+        setting.until("platform", |it| has_condition_with(it, "deletes hub settings")).await?;
+        ensure!(exists(pruned).await?, "the settings were pruned without an approval");
+        let approval =
+            json!({"sync": {"prune": true, "syncOptions": [windlass_model::resource::APPROVE_PRUNE_OPTION]}});
+        setting.edit(&path, |it| json::set(it, &["operation"], approval.clone())).await?;
+        wait_until(WAIT_DEADLINE, "the approved prune", async || Ok((!exists(pruned).await?).then_some(()))).await?;
+
+        group.request_until_accepted(Method::DELETE, &path, None).await?;
+        wait_until(WAIT_DEADLINE, "the parent to be deleted", async || {
+            Ok(setting.application("platform").await?.is_none().then_some(()))
+        })
+        .await?;
+        ensure!(exists(kept).await?, "the settings were deleted with their parent");
+        Ok(())
+    })
+}

@@ -356,3 +356,32 @@ fn data_that_moves_into_a_remote_base_beside_a_plugin_is_not_pruned() -> Result<
         same(&live()?, "/metadata/uid", uid)
     })
 }
+
+#[test]
+fn a_resource_without_data_waits_for_the_plugin_that_takes_it_over() -> Result<()> {
+    scenario(async {
+        let Some(site) = PluginFixture::start(60).await? else { return Ok(()) };
+        let map = |name: &str| {
+            json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name, "namespace": "shop"}})
+                .to_string()
+        };
+        let generator = format!("while [ -e $SHARED/closed ]; do sleep 0.1; done\n{}", script("one"));
+        site.repository.write("shop/stays.yaml", &map("stays"))?;
+        site.repository.write("shop/moves.yaml", &map("moves"))?;
+        site.push("web/generate.sh", &generator)?;
+        site.create("shop", "default", Value::Null).await?;
+        site.create("web", "default", named()).await?;
+        site.deployed("web", "one").await?;
+        site.fleet.until("shop", |it| same(it, "/status/sync/status", "Synced")).await?;
+        let live = || site.agent.config_map("shop", "moves").context("the ConfigMap is missing");
+        let uid = live()?["metadata"]["uid"].clone();
+
+        let gate = site.sidecars.home.write("closed", "")?;
+        site.repository.git(&["rm", "shop/moves.yaml"])?;
+        site.push("web/generate.sh", &format!("{generator}echo ---\necho '{}'\n", map("moves")))?;
+        site.has_condition("shop", "PruneDelayed", "argocd/web").await?;
+        fs::remove_file(gate)?;
+        site.fleet.until("web", |_| same(&live()?, "/metadata/labels/windlass.io~1owner", "web")).await?;
+        same(&live()?, "/metadata/uid", uid)
+    })
+}

@@ -46,7 +46,7 @@ pub(super) fn refusal(
         let message = format!("cannot delete {key}, which contains this Application: remove its hook or Force option");
         return Some(Failure::new(FailureReason::Rejected, message));
     }
-    if let Some(message) = missing_approval(parent, key).filter(|_| encloses) {
+    if let Some(message) = missing_approval(state, parent, (key, encloses)) {
         return Some(Failure::new(FailureReason::Postponed, message));
     }
     let dependents = if propagation == Propagation::Orphan { Dependents::Kept } else { Dependents::Deleted };
@@ -62,17 +62,28 @@ pub(super) fn refusal(
     (hook::role(&state.object(key)?.value()) == Role::Resource).then(|| Failure::new(FailureReason::Postponed, message))
 }
 
-/// Returns why a parent may not prune itself or an object above it yet. That one prune can delete all of its children.
-fn missing_approval(parent: &Reconciler, key: &ObjectKey) -> Option<String> {
-    let (assignment, name) = (parent.assignment(), &parent.assignment().application);
-    let target = assignment.target.as_ref().map(|bundle| bundle.digest.to_string());
-    let is_approved = target.is_some() && assignment.policy.prune_approval == target;
-    (!is_approved).then(|| {
+/// Returns why a parent may not prune an object yet. Pruning itself or an object above it can delete all of its children, and
+/// hub settings leave Git as a side effect when Argo CD's chart is removed.
+fn missing_approval(state: &State, parent: &Reconciler, (key, encloses): (&ObjectKey, bool)) -> Option<String> {
+    let effect = if encloses {
+        "can delete this Application and all of its children"
+    } else if children::is_setting(state, key) {
+        "deletes hub settings"
+    } else {
+        return None;
+    };
+    let name = &parent.assignment().application;
+    (!is_approved(parent)).then(|| {
         format!(
-            "pruning {key} can delete this Application and all of its children: restore the manifest in Git, or run \
-             `windlass app sync {name} --prune --approve-prune`"
+            "pruning {key} {effect}: restore the manifest in Git, or run `windlass app sync {name} --prune --approve-prune`"
         )
     })
+}
+
+fn is_approved(parent: &Reconciler) -> bool {
+    let assignment = parent.assignment();
+    let target = assignment.target.as_ref().map(|bundle| bundle.digest.to_string());
+    target.is_some() && assignment.policy.prune_approval == target
 }
 
 /// Carries out the postponed prunes that are released. Returns the parent's condition for the others.
@@ -83,18 +94,15 @@ pub(super) async fn resume_prunes(port: &HubApiAdapter, parent: &Reconciler, now
     for prune in parent.postponed_prunes().filter(|_| !parent.is_ending()) {
         let key = port::object_key(&prune.key).ok();
         if let Some(key) = &key
-            && let Some(message) = missing_approval(parent, key)
+            && !is_approved(parent)
         {
-            match cycles::encloses(&state, &port.bundles, &parent.assignment().application, key).await {
-                Ok(false) => {}
-                Ok(true) => {
-                    unapproved = Some(message);
-                    continue;
-                }
-                Err(error) => {
-                    unapproved = Some(format!("failed to prune {key}: {error}"));
-                    continue;
-                }
+            let message = match cycles::encloses(&state, &port.bundles, &parent.assignment().application, key).await {
+                Ok(encloses) => missing_approval(&state, parent, (key, encloses)),
+                Err(error) => Some(format!("failed to prune {key}: {error}")),
+            };
+            if message.is_some() {
+                unapproved = message;
+                continue;
             }
         }
         approved.push((prune, key));

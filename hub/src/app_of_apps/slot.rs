@@ -243,7 +243,7 @@ impl ParentSync {
             Ok(encloses) => encloses,
             Err(error) => return Outcome::Failed(Failure::new(FailureReason::Unavailable, error.to_string())),
         };
-        if self.reconciler.is_ending() && (encloses || children::is_permanent(&state, &object)) {
+        if self.reconciler.is_ending() && (encloses || children::is_setting(&state, &object)) {
             tracing::info!(%application, %object, "keeping an object that contains the deleted Application or hub settings");
             self.spared.insert(object);
             return Outcome::Gone;

@@ -21,11 +21,18 @@ pub struct DeletionWaits {
     pub projects: BTreeSet<String>,
     /// The UIDs of the deleted Applications that keep all their data: they share a repository with a receiver, or were renamed.
     pub siblings: BTreeSet<String>,
+    /// The UIDs of those that share a repository with a new receiver, as in a rename. They keep their other resources too,
+    /// in every namespace.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub predecessors: BTreeSet<String>,
     /// The UIDs of the deleted Applications that keep nothing.
     pub exempt: BTreeSet<String>,
-    /// The UIDs of the deleted previews of pull requests. They keep only what an older agent has kept.
+    /// The UIDs of the deleted previews of pull requests. They keep only the data in `namespaces`.
     pub previews: BTreeSet<String>,
-    /// Whether the manifests of a preview are unknown. Only older agents have waited for one.
+    /// The destination namespaces of the previews with unknown manifests. Other Applications keep their data there.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub preview_namespaces: BTreeSet<String>,
+    /// Whether the manifests of a preview are unknown. Older agents have waited for one in every namespace.
     pub has_unknown_preview: bool,
     /// Whether these waits were converted from an earlier document, which names only the new receivers.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -65,19 +72,24 @@ impl DeletionWaits {
         key: &ResourceKey,
         permissions: &BTreeMap<String, Permitted>,
     ) -> Option<KeptResources> {
-        if self.exempt.contains(uid) || self.previews.contains(uid) {
+        if self.exempt.contains(uid) {
             return None;
-        }
-        let permits = |project: &String| permissions.get(project).is_none_or(|it| it.check_key(key).is_ok());
-        if key.namespace.is_empty() && self.projects.iter().any(permits) {
-            return Some(KeptResources::All);
         }
         // A Namespace would take the kept resources with it.
         let namespace = if key.group.is_empty() && key.kind == "Namespace" { &key.name } else { &key.namespace };
-        match self.namespaces.get(namespace) {
-            Some(kept) if !namespace.is_empty() => Some(*kept),
-            _ if self.siblings.contains(uid) => Some(KeptResources::Data),
-            _ => None,
+        let in_namespace = if namespace.is_empty() { None } else { self.namespaces.get(namespace).copied() };
+        if self.previews.contains(uid) {
+            return in_namespace.min(Some(KeptResources::Data));
+        }
+        let permits = |project: &String| permissions.get(project).is_none_or(|it| it.check_key(key).is_ok());
+        if key.namespace.is_empty() && self.projects.iter().any(permits) {
+            Some(KeptResources::All)
+        } else if self.predecessors.contains(uid) {
+            in_namespace.max(Some(KeptResources::AllForAnHour))
+        } else if self.siblings.contains(uid) || self.preview_namespaces.contains(namespace) {
+            in_namespace.max(Some(KeptResources::Data))
+        } else {
+            in_namespace
         }
     }
 }

@@ -44,7 +44,9 @@ fn a_plan_explains_moves_renames_duplicates_and_broken_dependencies() -> Result<
         ensure!(text.contains("db/data on west\n") && text.contains("/Destination argocd/db ="), "{text}");
 
         let (_, plan) = plan_edit(&fixture, |it| it["metadata"]["name"] = json!("renamed")).await?;
-        has_problem(&plan, "Warning", "db", "cannot guarantee")?;
+        ensure!(plan["summary"]["deleted"] == 1 && plan["summary"]["dataDeletions"] == 0, "{plan:#}");
+        let (_, text, _) = fixture.run_plan(&CHANGE).await?;
+        ensure!(text.contains("(moves to another Application)"), "{text}");
 
         let dependencies = json!({"windlass.io/depends-on": "db, typo"});
         let (code, plan) = plan_edit(&fixture, |it| it["metadata"]["annotations"] = dependencies).await?;

@@ -29,10 +29,6 @@ const PROBLEMS_MAX: usize = 200;
 const PROBLEM_OBJECTS_MAX: usize = 100;
 /// The maximum length of a message.
 const MESSAGE_CHARS_MAX: usize = 4_000;
-/// The warning for a deleted Application whose resources another Application gains.
-const RENAMED: &str = "another Application gains resources of this deleted one, as in a rename. The agent keeps \
-    them if that Application exists when the deletion starts. A plan cannot guarantee that, so it lists them as \
-    deleted. To keep them in any case, first merge a change that gives them the sync option Delete=false";
 
 /// The change to one Application.
 #[derive(Debug)]
@@ -189,22 +185,8 @@ impl PlanBuilder {
         Some(*index)
     }
 
-    fn warn_of_renames(&mut self) {
-        let is_renamed = |application: &&ChangedApplication| {
-            let mut deleted = application.resources.iter().filter(|it| it.action.is_deletion());
-            application.action == ApplicationAction::Delete
-                && deleted.any(|it| self.created.contains(&(application.cluster.clone(), it.key.clone())))
-        };
-        let names = self.plan.applications.iter().filter(is_renamed).filter_map(|it| it.name.split_once('/'));
-        let names: Vec<NamespacedName> = names.map(|(namespace, name)| NamespacedName::new(namespace, name)).collect();
-        for name in names {
-            self.add_findings(&ObjectKey::application(&name), vec![Finding::new(ProblemType::Warning, RENAMED)]);
-        }
-    }
-
     #[must_use]
-    pub fn finish(mut self) -> ChangePlan {
-        self.warn_of_renames();
+    pub fn finish(self) -> ChangePlan {
         let Self { mut plan, problems, created, .. } = self;
         plan.problems = problems.into_values().flat_map(BTreeMap::into_values).collect();
         let mut groups: Vec<(usize, PlanGroup)> = std::mem::take(&mut plan.groups).into_iter().enumerate().collect();
@@ -213,10 +195,9 @@ impl PlanBuilder {
         plan.groups = groups.into_iter().map(|(_, group)| group).collect();
         for application in &mut plan.applications {
             application.group = application.group.and_then(|old| positions.get(&old).copied());
-            // An agent does not prune a resource that another Application wants. A deletion gives no such guarantee.
-            let is_updated = application.action == ApplicationAction::Update;
+            // An agent does not prune a resource that another Application wants, and a deletion waits for new Applications.
             let cluster = application.previous_cluster.as_ref().unwrap_or(&application.cluster);
-            for resource in application.resources.iter_mut().filter(|it| is_updated && it.action.is_deletion()) {
+            for resource in application.resources.iter_mut().filter(|it| it.action.is_deletion()) {
                 if created.contains(&(cluster.clone(), resource.key.clone())) {
                     plan.summary.data_deletions -= usize::from(resource.endangers_data());
                     resource.action = ResourceAction::Move;

@@ -1,20 +1,27 @@
 //! Finds the Application to which a change may have moved resources, if the same change also broke that Application.
 //!
 //! For example, one commit moves a Service from `shop` to `blog`, and has a typo in the kustomization of `blog`. The
-//! Service then stays for a while. A later commit that removes a ConfigMap from `shop` does not wait for `blog`.
+//! Service then stays for a while. A later commit that removes a ConfigMap from `shop` does not wait for `blog`,
+//! unless it changes the files of `blog` too.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    ops::RangeInclusive,
+    time::Duration,
+};
 
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, command::TargetChange};
 use windlass_model::{ids::NamespacedName, sources};
 
 use super::{
     Applications, SourceResolution,
-    receivers::{Claim, Place, project_of},
+    receivers::{Claim, Contents, Delay, Place, Reach, Receiver, project_of},
 };
 
 /// The longest time for which a resource without data waits for a broken Application.
 pub const DELAY_MAX: Duration = Duration::from_secs(3_600);
+/// The number of failed changes that are remembered for one Application. A user fixes it with far fewer commits.
+const FAILED_CHANGES_MAX: usize = 100;
 
 /// The planning of one Application that first showed a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +30,8 @@ pub struct Evaluation {
     passes: RangeInclusive<u64>,
     /// The commits that the Application had not been planned at before.
     new_commits: Vec<String>,
+    /// Whether the sources could be read.
+    has_commit: bool,
 }
 
 impl Evaluation {
@@ -38,6 +47,7 @@ impl Evaluation {
         Self {
             passes: pass..=pass,
             new_commits: sources::split(revision).into_iter().filter(is_new).map(str::to_owned).collect(),
+            has_commit: !revision.is_empty(),
         }
     }
 
@@ -47,7 +57,8 @@ impl Evaluation {
     }
 
     /// Returns whether both are part of one change. A slow render or a new child can take a commit to a later pass.
-    fn is_same(&self, other: &Self) -> bool {
+    #[must_use]
+    pub fn is_same(&self, other: &Self) -> bool {
         other.passes.contains(self.passes.start())
             || self.new_commits.iter().any(|commit| other.new_commits.contains(commit))
     }
@@ -56,8 +67,8 @@ impl Evaluation {
 /// The Applications that have stopped rendering, or never rendered, since this hub became the leader.
 #[derive(Debug, Default)]
 pub struct Breakages {
-    /// The evaluation that first failed, by the UID of the Cluster and by Application.
-    clusters: BTreeMap<String, BTreeMap<NamespacedName, Evaluation>>,
+    /// The evaluation that first failed and those of later changes to its files, by the UID of the Cluster and by Application.
+    clusters: BTreeMap<String, BTreeMap<NamespacedName, VecDeque<Evaluation>>>,
 }
 
 impl Breakages {
@@ -65,8 +76,8 @@ impl Breakages {
     pub fn note(
         &mut self,
         (state, record): (&State, &ObjectRecord),
-        change: &TargetChange,
-        found: &SourceResolution,
+        (change, found): (&TargetChange, &SourceResolution),
+        has_changed_files: bool,
         pass: u64,
     ) {
         let Some(cluster) = &change.cluster else { return };
@@ -74,9 +85,11 @@ impl Breakages {
             if let Some(broken) = self.clusters.get_mut(cluster) {
                 broken.remove(&change.application);
             }
-        } else if !is_broken(state, &change.application, record) {
-            let evaluation = Evaluation::of(state, change, found, pass);
-            self.clusters.entry(cluster.clone()).or_default().insert(change.application.clone(), evaluation);
+        } else if has_changed_files || !is_broken(state, &change.application, record) {
+            let failed =
+                self.clusters.entry(cluster.clone()).or_default().entry(change.application.clone()).or_default();
+            failed.push_front(Evaluation::of(state, change, found, pass));
+            failed.truncate(FAILED_CHANGES_MAX);
         }
     }
 
@@ -91,7 +104,16 @@ impl Breakages {
     /// Returns whether an Application of the Cluster with this UID broke in the evaluation of a removal.
     #[must_use]
     pub fn has_candidate(&self, cluster: &str, removal: &Evaluation) -> bool {
-        self.clusters.get(cluster).is_some_and(|broken| broken.values().any(|it| it.is_same(removal)))
+        self.clusters.get(cluster).is_some_and(|broken| broken.values().flatten().any(|it| it.is_same(removal)))
+    }
+
+    /// Returns the Applications of the Cluster with this UID whose files failed to render in the evaluation of a removal.
+    /// The outage of a repository is left out, because the polls for the removal only happen to find it.
+    #[must_use]
+    pub fn failed_with(&self, cluster: &str, removal: &Evaluation) -> BTreeSet<ObjectKey> {
+        let broken = self.clusters.get(cluster).into_iter().flatten();
+        let failed = broken.filter(|(_, failed)| failed.iter().any(|it| it.has_commit && it.is_same(removal)));
+        failed.map(|(name, _)| ObjectKey::application(name)).collect()
     }
 
     /// Returns the Applications that are related to `place`, and broke in the evaluation that removed resources there.
@@ -102,14 +124,20 @@ impl Breakages {
         removal: &'a Evaluation,
     ) -> impl Iterator<Item = &'a NamespacedName> {
         let is_related = move |name: &&NamespacedName| {
-            let Some(record) = state.object(&ObjectKey::application(name)) else { return false };
+            let key = ObjectKey::application(name);
+            let Some(record) = state.object(&key) else { return false };
             let spec = record.spec().unwrap_or_default();
             let mut claim = Claim::of_spec(project_of(&spec), &spec);
             claim.add_owners(state, record);
-            claim.is_related(applications, place)
+            let changed_with = BTreeSet::from([key.clone()]);
+            let place = Place { contents: Contents::Stateless, changed_with, ..place.clone() };
+            let receiver =
+                Receiver { key, delay: Delay::Unrendered, reach: Reach::Cluster(place.cluster.clone()), claim };
+            receiver.awaited_in(applications, &place, Duration::ZERO).is_some()
         };
         let broken = self.clusters.get(&place.cluster).into_iter().flatten();
-        broken.filter(move |(_, evaluation)| evaluation.is_same(removal)).map(|(name, _)| name).filter(is_related)
+        let broken = broken.filter(move |(_, failed)| failed.iter().any(|it| it.is_same(removal)));
+        broken.map(|(name, _)| name).filter(is_related)
     }
 }
 
@@ -135,7 +163,16 @@ mod tests {
     const SHOP: &str = "https://git.example.com/shop";
 
     /// Returns whether a removal from `shop` in pass 5 at the commit `new` waits for an Application that fails.
-    fn waits((repository, namespace): (&str, &str), (pass, commit): (u64, &str), was_broken: bool) -> bool {
+    fn waits(receiver: (&str, &str), failure: (u64, &str), was_broken: bool) -> bool {
+        waits_after(receiver, failure, was_broken, false)
+    }
+
+    fn waits_after(
+        (repository, namespace): (&str, &str),
+        (pass, commit): (u64, &str),
+        was_broken: bool,
+        has_changed_files: bool,
+    ) -> bool {
         let mut hub = Hub::new();
         let spec = json!({"source": {"repoURL": repository}, "destination": {"name": "east", "namespace": namespace}});
         let body = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": "blog"}, "spec": spec});
@@ -148,7 +185,7 @@ mod tests {
         }
         let (state, mut breakages) = (&hub.state, Breakages::default());
         let at = |commit: &str| SourceResolution::Commit(commit.to_owned());
-        breakages.note((state, state.object(&key).unwrap()), &failure, &at(commit), pass);
+        breakages.note((state, state.object(&key).unwrap()), (&failure, &at(commit)), has_changed_files, pass);
         let removal = Evaluation::of(state, &change("shop", "shop", "v2", true), &at("new"), 5);
         let (cluster, repository) = (CLUSTER.to_owned(), RepositoryUrl::new(SHOP).identity());
         let place =
@@ -165,5 +202,6 @@ mod tests {
         assert!(!waits((other, "blog"), (5, "another"), false), "unrelated");
         assert!(!waits((SHOP, "blog"), (4, "old"), false), "broken by an earlier commit");
         assert!(!waits((SHOP, "blog"), (5, "new"), true), "already broken");
+        assert!(waits_after((SHOP, "blog"), (5, "new"), true, true), "already broken, and its files have changed");
     }
 }

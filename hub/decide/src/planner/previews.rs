@@ -1,5 +1,5 @@
-//! Recognizes the previews of pull requests. They are disposable, so they come and go without an approval, wait for no
-//! receiver, and are the receiver of no other Application.
+//! Recognizes the previews of pull requests. They are disposable, so they come and go without an approval. Only data
+//! that moves between a preview and another Application, within one namespace, waits for its receiver.
 
 use serde_json::Value;
 use windlass_hub_core::{ObjectRecord, State};

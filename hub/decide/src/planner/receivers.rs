@@ -1,11 +1,13 @@
-//! Decides which objects the deletion of data must wait for, because the data may have moved to them.
+//! Decides which objects a removal must wait for, because its resources may have moved to them. [`Receiver::awaited_in`] makes
+//! that decision for every prune, and for the deletions of ApplicationSets and parents.
 //!
 //! A resource reaches a cluster through one of its Applications, or through an Application that a parent or an
 //! ApplicationSet has yet to create or change. Each of these is a [`Receiver`] until the hub knows its newest manifests.
 //!
 //! Invariant: data waits for every related receiver whose project or author may deploy it, however long that takes. A
 //! receiver is related if it reads the data's repository or targets its namespace. An unrelated receiver delays the data
-//! only until its first evaluation after the removal, so that no broken or busy Application stops the prunes of all others.
+//! only until its first evaluation after the removal, unless the same change broke it, so that no broken or busy Application
+//! stops the prunes of all others. Other resources wait only for a related receiver that the same change may have reached.
 
 mod inputs;
 mod unsettled;
@@ -47,7 +49,18 @@ use super::{Applications, previews};
 /// the prunes of all others.
 const FOREIGN_WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// The location of data that is about to be deleted, and the repository of its manifest.
+/// The kind of resources that a [`Place`] loses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Contents {
+    /// Objects of the hub, or a child without data that its parent removes.
+    #[default]
+    Objects,
+    Data,
+    /// Resources that Git can restore, such as a Service.
+    Stateless,
+}
+
+/// The location of resources that are about to be deleted, and the repository of their manifests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     /// The UID of the Cluster.
@@ -58,8 +71,9 @@ pub struct Place {
     pub namespace: String,
     /// The project of the Application that has the data.
     pub project: String,
-    /// False for the objects of the hub, and for a child that its parent removes although it has no data.
-    pub has_data: bool,
+    pub contents: Contents,
+    /// The Applications that the removing change has broken, and the parents whose target it has changed.
+    pub changed_with: BTreeSet<ObjectKey>,
     /// The resources with data, which may be outside the destination namespace. `None` if they cannot be read.
     pub resources: Option<BTreeSet<ResourceKey>>,
     /// Whether the data's Application is deleted, as opposed to pruning the data.
@@ -82,11 +96,22 @@ impl Place {
         }
     }
 
-    /// Returns whether some of the data is in this namespace, or is that Namespace.
+    #[must_use]
+    pub fn has_data(&self) -> bool {
+        self.contents == Contents::Data
+    }
+
+    /// Returns whether this is the destination namespace, or one with some of the resources.
     fn has_namespace(&self, namespace: &str) -> bool {
+        (!namespace.is_empty() && self.namespace == namespace) || self.has_resource_in(namespace)
+    }
+
+    /// Returns whether one of the resources is in this namespace, or is that Namespace.
+    fn has_resource_in(&self, namespace: &str) -> bool {
         let is_in =
             |key: &ResourceKey| key.namespace == namespace || (key.kind == "Namespace" && key.name == namespace);
-        !namespace.is_empty() && (self.namespace == namespace || self.resources.iter().flatten().any(is_in))
+        !namespace.is_empty()
+            && self.resources.as_ref().map_or(self.namespace == namespace, |all| all.iter().any(is_in))
     }
 }
 
@@ -219,9 +244,13 @@ impl Claim {
     }
 
     /// Returns whether one change can move a resource from `place` to the receiver.
-    pub(super) fn is_related(&self, applications: &Applications, place: &Place) -> bool {
+    fn is_related(&self, applications: &Applications, place: &Place) -> bool {
         if self.involves_preview(place) {
-            return false;
+            // Previews share their repository with many Applications and are often broken, so only a namespace counts.
+            return self.is_preview != place.is_preview
+                && place.has_data()
+                && place.has_resource_in(&self.namespace)
+                && self.may_take(applications, place);
         }
         // The same commit may create the project.
         let lacks_project = || self.projects.iter().all(|project| applications.project(project).is_none());
@@ -232,7 +261,6 @@ impl Claim {
         (is_near && self.may_take(applications, place)) || (self.may_be_permitted(place) && is_meant())
     }
 
-    /// Nothing moves into a preview or out of one.
     const fn involves_preview(&self, place: &Place) -> bool {
         self.is_preview || place.is_preview
     }
@@ -367,13 +395,16 @@ impl Receiver {
         }
     }
 
-    /// Returns whether resources without data wait too, because the receiver has yet to be evaluated for their removal.
-    #[must_use]
-    pub fn delays_all_in(&self, applications: &Applications, place: &Place) -> bool {
-        self.delay == Delay::Evaluating && self.claim.is_related(applications, place)
+    /// Returns whether the change that removed the resources in `place` has also broken or declared the receiver.
+    fn is_changed_with(&self, place: &Place) -> bool {
+        match &self.delay {
+            Delay::UnsyncedBy(parent) => place.changed_with.contains(&ObjectKey::application(parent)),
+            Delay::Stopped | Delay::Unrendered => place.changed_with.contains(&self.key),
+            Delay::Evaluating | Delay::EvaluatingLaterChange => false,
+        }
     }
 
-    /// Returns the event that data in `place` must still wait for, `waited` after its removal was found.
+    /// Returns the event that the resources in `place` must still wait for, `waited` after their removal was found.
     #[must_use]
     pub fn awaited_in(&self, applications: &Applications, place: &Place, waited: Duration) -> Option<Awaited> {
         match &self.reach {
@@ -382,21 +413,30 @@ impl Receiver {
             Reach::Cluster(_) | Reach::Nowhere => return None,
         }
         let event = self.event();
+        // An evaluation ends by itself, and may show that the receiver reads the repository, for example as a remote base.
+        let may_be_reached = self.delay == Delay::Evaluating || self.is_changed_with(place);
+        if place.contents == Contents::Stateless {
+            return (may_be_reached && self.claim.is_related(applications, place)).then_some(event);
+        }
         let is_left_to_deletion = self.delay == Delay::Unrendered
-            && (!place.has_data
+            && (!place.has_data()
                 || (place.is_deleted
                     && self.claim.projects == [place.project.as_str()]
                     && self.claim.repositories.contains(&place.repository)));
-        if is_left_to_deletion || self.claim.involves_preview(place) {
+        if is_left_to_deletion {
             return None;
         }
-        // An evaluation ends by itself, and may show that the receiver reads the repository, for example as a remote base.
-        let counts_anyway = self.delay == Delay::Evaluating && place.has_data;
-        if self.claim.is_related(applications, place) || (counts_anyway && self.claim.may_take(applications, place)) {
+        if self.claim.is_related(applications, place) {
+            return Some(event);
+        }
+        if self.claim.involves_preview(place) {
+            return None;
+        }
+        if may_be_reached && place.has_data() && self.claim.may_take(applications, place) {
             return Some(event);
         }
         // Its evaluation may show that it can read the repository.
-        let may_matter = !place.has_data || self.claim.repositories.contains(&place.repository);
+        let may_matter = !place.has_data() || self.claim.repositories.contains(&place.repository);
         (may_matter && matches!(event, Awaited::Evaluation(_)) && waited < FOREIGN_WAIT_MAX).then_some(Awaited::Others)
     }
 }

@@ -4,6 +4,7 @@ mod rerendering;
 
 use std::{
     collections::BTreeSet,
+    path::Path,
     sync::{Arc, Mutex},
 };
 
@@ -43,12 +44,21 @@ pub(super) struct PlanResult {
     pub(super) removed: Option<RemovedKinds>,
     /// The room whose lack has made the Application fail.
     pub(super) awaited_room: Option<Room>,
+    /// Whether the Application was already failing, and fails again at a commit that changes its files.
+    pub(super) has_changed_files: bool,
 }
 
 impl PlanResult {
     /// Returns the result for an outcome without new manifests.
     fn unrendered(outcome: PlanOutcome<Polled>) -> Self {
-        Self { outcome, lease: None, rerendered: None, removed: Some(RemovedKinds::default()), awaited_room: None }
+        Self {
+            outcome,
+            lease: None,
+            rerendered: None,
+            removed: Some(RemovedKinds::default()),
+            awaited_room: None,
+            has_changed_files: false,
+        }
     }
 }
 
@@ -196,6 +206,7 @@ impl Planner {
             ResolvedSources::Commits { commits, errors } => (commits, errors),
         };
         let deployed = self.replica.state().assignment(name).and_then(|known| known.target.clone());
+        let failed_revision = failed_revision(&self.replica.state(), name, &record);
         let (sources, repositories) = (self.sources.clone(), Arc::clone(repositories));
         let is_accepted = self.waiting.accepts_deferred(name);
         Job::Render(Box::new(RenderJob {
@@ -208,11 +219,18 @@ impl Planner {
             repositories,
             commits,
             deployed,
+            failed_revision,
             errors,
             places,
             admission: Arc::clone(self.admission()),
         }))
     }
+}
+
+/// Returns the revision at which an Application fails to render, or `None` if it does not fail.
+fn failed_revision(state: &State, name: &NamespacedName, record: &ObjectRecord) -> Option<String> {
+    let inputs = state.status_inputs(name, &record.uid);
+    if inputs.is_failing() { inputs.revision().map(str::to_owned) } else { None }
 }
 
 /// The remaining planning work for one Application.
@@ -233,6 +251,8 @@ pub(super) struct RenderJob {
     commits: Vec<CommitId>,
     /// The Application's current target manifests.
     deployed: Option<BundleRef>,
+    /// The revision at which the Application currently fails.
+    failed_revision: Option<String>,
     outdated: Option<Box<OutdatedTarget>>,
     /// Whether the result is only for rollouts, and is not stored.
     is_paused: bool,
@@ -326,7 +346,14 @@ impl RenderJob {
         if !rendering.is_volatile {
             outcome.mark_stable();
         }
-        PlanResult { outcome, lease: rendering.lease, rerendered, removed, awaited_room: None }
+        PlanResult {
+            outcome,
+            lease: rendering.lease,
+            rerendered,
+            removed,
+            awaited_room: None,
+            has_changed_files: false,
+        }
     }
 
     /// Returns the result for a lasting failure. It can end the check of an upgrade, so that a user's fix does not wait.
@@ -337,7 +364,28 @@ impl RenderJob {
         {
             rerendered = outdated.report(effect);
         }
-        PlanResult { rerendered, ..self.finish(attempt) }
+        // Boxed, since it is rare and would otherwise enlarge the future of every Application.
+        let has_changed_files = Box::pin(self.has_changed_files()).await;
+        PlanResult { rerendered, has_changed_files, ..self.finish(attempt) }
+    }
+
+    /// Returns whether a source directory may differ from the one with which the Application has failed before.
+    async fn has_changed_files(&self) -> bool {
+        let Some(revision) = &self.failed_revision else { return false };
+        for ((source, last), commit) in self.render.sources.iter().zip(sources::split(revision)).zip(&self.commits) {
+            let Some(last) = CommitId::parse(last) else { continue };
+            if last == *commit || source.is_ref_only() {
+                continue;
+            }
+            let repository = self.repositories.source(source, &self.render.rules);
+            let Ok(Some(paths)) = self.sources.changes(&repository, &last, commit).await else { return true };
+            let directory = Path::new(source.path.trim_start_matches('/'));
+            let directory = directory.strip_prefix(".").unwrap_or(directory);
+            if paths.iter().any(|path| Path::new(path).starts_with(directory)) {
+                return true;
+            }
+        }
+        false
     }
 
     fn pending(self) -> PlanResult {

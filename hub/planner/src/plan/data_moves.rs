@@ -13,7 +13,11 @@ use std::{
 use tokio::time::Instant;
 use windlass_decide::{
     agents::rules::data_kinds,
-    planner::{Renders, receivers::Awaited},
+    planner::{
+        Renders,
+        breakages::{Breakages, Evaluation},
+        receivers::Awaited,
+    },
     settings::quotas::StoredContent,
 };
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, command::TargetChange};
@@ -43,6 +47,8 @@ const STORED_WITHIN: Duration = Duration::from_secs(60);
 pub(super) struct PendingPrune {
     uid: String,
     start: WaitStart,
+    /// `None` if an earlier leader found the removal.
+    evaluation: Option<Evaluation>,
     /// The Application's newest rendered bundle. Planning it again with the same namespace does not restart the wait.
     bundle: Option<Digest>,
     /// The destination namespace of that bundle.
@@ -55,6 +61,19 @@ pub(super) struct PendingPrune {
     awaited: Option<Awaited>,
     /// The Application of an earlier rollout step in which the same prune waits.
     earlier: Option<EarlierStep>,
+}
+
+impl PendingPrune {
+    /// Records the Applications that the removing change has broken. An awaited evaluation belongs to that change.
+    fn note_breakages(&mut self, state: &State, name: &NamespacedName, breakages: &Breakages, pass: u64) {
+        let (Some(evaluation), Some(awaited)) = (&mut self.evaluation, &self.awaited) else { return };
+        if matches!(awaited, Awaited::Evaluation(_) | Awaited::Others) {
+            evaluation.extend_to(pass);
+        }
+        if let Some(known) = state.on_agent(name) {
+            self.start.broken.extend(breakages.failed_with(&known.cluster, evaluation));
+        }
+    }
 }
 
 /// Returns the kinds of the resources that the bundle `old` has and `new` lacks, or `None` if in doubt.
@@ -175,13 +194,15 @@ fn children_of(state: &State, parent: &NamespacedName) -> Vec<ObjectKey> {
 impl Planner {
     /// Adds the condition `PrunePending` to a change while the Application must wait. Every change needs this call,
     /// because a change replaces all conditions. `found_at` is shared by the changes of a group, which share their polls.
+    /// `removal` is set if the change removes data.
     pub(super) fn postpone_data_pruning(
         &mut self,
         (state, record): (&State, &ObjectRecord),
         change: &mut TargetChange,
-        removes_data: bool,
+        removal: Option<Evaluation>,
         found_at: Instant,
     ) {
+        let removes_data = removal.is_some();
         let (name, bundle) = (&change.application, change.target.as_ref().map(|target| target.digest));
         let known = self.pending_prunes.get(name).filter(|known| known.uid == record.uid);
         let is_new = match known {
@@ -200,9 +221,11 @@ impl Planner {
                 None if known.is_none() && record.status_flags().has_pending_prune => Awaited::stored_in(record),
                 None => None,
             };
+            let broken = waiting.map(|it| it.start.broken.clone()).unwrap_or_default();
             let pending = PendingPrune {
                 uid: record.uid.clone(),
-                start: WaitStart { found: found_at, stored: stored.clone() },
+                start: WaitStart { found: found_at, stored: stored.clone(), broken },
+                evaluation: removal,
                 bundle,
                 namespace: change.namespace.clone(),
                 earlier_namespace: earlier.cloned().unwrap_or_default(),
@@ -255,6 +278,9 @@ impl Planner {
         }
         let (state, renderer) = (self.replica.state(), self.renderer.clone());
         let (mut all, mut outdated) = (std::mem::take(&mut self.pending_prunes), Vec::new());
+        for (name, pending) in &mut all {
+            pending.note_breakages(&state, name, &self.delayed_prunes.breakages, self.background.backlog.pass());
+        }
         let memory = std::mem::take(&mut self.prune_search);
         let mut search = ReceiverSearch::new(self, &state, repositories, memory);
         let is_stored = |name: &NamespacedName, pending: &PendingPrune| {

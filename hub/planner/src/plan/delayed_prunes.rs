@@ -1,5 +1,6 @@
 //! Gives an Application the condition `PruneDelayed` while the change that removed some of its resources has also
 //! [broken](windlass_decide::planner::breakages) a related Application, or has yet to be evaluated for one.
+//! That includes a child that a parent has yet to create or change for it.
 //!
 //! An ordinary removal gets no condition and causes no write. The condition carries its blocker, from which a new leader
 //! continues the wait.
@@ -14,14 +15,14 @@ use windlass_decide::{
     planner::{
         Applications, SourceResolution,
         breakages::{Breakages, DELAY_MAX, Evaluation, is_broken},
-        receivers::Awaited,
+        receivers::{Awaited, Contents},
         turns::Removal,
     },
     settings::quotas::StoredContent,
     status::blockers,
 };
 use windlass_formats::time::Millis;
-use windlass_hub_core::{ObjectKey, ObjectRecord, State, command::TargetChange};
+use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, command::TargetChange};
 use windlass_model::{
     ids::{Digest, NamespacedName},
     manifest::ResourceKey,
@@ -41,9 +42,31 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(60);
 /// The recent removals and breakages of this leader.
 #[derive(Debug, Default)]
 pub(super) struct DelayedPrunes {
-    breakages: Breakages,
+    pub(super) breakages: Breakages,
+    pub(super) parents: ChangedParents,
     removals: BTreeMap<NamespacedName, RecentRemoval>,
     pub(super) search: SearchMemory,
+}
+
+/// The newest target that this leader has planned for each parent, with the evaluation that produced it.
+#[derive(Debug, Default)]
+pub(super) struct ChangedParents(BTreeMap<NamespacedName, (Digest, Evaluation)>);
+
+impl ChangedParents {
+    /// Records a change if it gives a parent a new target. `state` is from before that change.
+    pub(super) fn note(&mut self, state: &State, change: &TargetChange, found: &SourceResolution, pass: u64) {
+        let Some(target) = &change.target else { return };
+        let stored = || state.assignment(&change.application).and_then(|known| Some(known.target.as_ref()?.digest));
+        if change.cluster.as_deref() == Some(app_of_apps::CLUSTER) && stored() != Some(target.digest) {
+            self.0.insert(change.application.clone(), (target.digest, Evaluation::of(state, change, found, pass)));
+        }
+    }
+
+    /// Returns the parents to which the change behind a removal has given a new target, each with that target.
+    pub(super) fn changed_with(&self, removal: &Evaluation) -> Vec<(&NamespacedName, Digest)> {
+        let same = self.0.iter().filter(|(_, (_, evaluation))| evaluation.is_same(removal));
+        same.map(|(name, (target, _))| (name, *target)).collect()
+    }
 }
 
 /// A change that has removed resources from an Application's target.
@@ -131,8 +154,14 @@ impl RecentRemoval {
             let record = state.object(&key).filter(|record| !record.deleting && !is_dropped(&key))?;
             return is_broken(state, &key.name, record).then_some(key.name);
         };
-        state.assignment(name).filter(|known| breakages.has_candidate(&known.cluster, evaluation))?;
-        let places = places_of(state, &ObjectKey::application(name), false, "");
+        let has_candidate = |cluster: &str| breakages.has_candidate(cluster, evaluation);
+        // A parent can have objects in the hub and resources in a cluster.
+        if !state.assignment(name).is_some_and(|known| has_candidate(&known.cluster))
+            && !state.on_agent(name).is_some_and(|known| has_candidate(&known.cluster))
+        {
+            return None;
+        }
+        let places = places_of(state, &ObjectKey::application(name), Contents::Stateless, "");
         let mut broken = places.iter().flat_map(|place| breakages.receivers((state, applications), place, evaluation));
         broken.find(|other| *other != name && !is_dropped(&ObjectKey::application(other))).cloned()
     }
@@ -186,10 +215,14 @@ impl DelayedPrunes {
         for (name, removal) in &mut self.removals {
             let Some(search) = removal.search.as_mut().filter(|search| search.awaited.is_some()) else { continue };
             // A receiver whose awaited evaluation fails was broken by the same change.
+            let mut parents = BTreeSet::new();
             if let Some(evaluation) = &mut removal.evaluation {
                 evaluation.extend_to(pass);
+                parents.extend(
+                    self.parents.changed_with(evaluation).into_iter().map(|(it, _)| ObjectKey::application(it)),
+                );
             }
-            let awaited = receivers.unevaluated(name, search.resources.as_ref(), search.since).await;
+            let awaited = receivers.unevaluated(name, search.resources.as_ref(), parents, search.since).await;
             if awaited != search.awaited && (awaited.is_none() || search.since.elapsed() >= NAMED_AFTER) {
                 search.awaited = awaited;
                 // The time in which a breakage is found starts only now.
@@ -208,9 +241,10 @@ impl DelayedPrunes {
         &mut self,
         (state, record): (&State, &ObjectRecord),
         (change, found): (&mut TargetChange, &SourceResolution),
+        has_changed_files: bool,
         pass: u64,
     ) {
-        self.breakages.note((state, record), change, found, pass);
+        self.breakages.note((state, record), (change, found), has_changed_files, pass);
         let name = &change.application;
         if record.status_flags().has_delayed_prune && !self.removals.contains_key(name) {
             let evaluation = Evaluation::of(state, change, found, pass);
@@ -228,6 +262,7 @@ impl DelayedPrunes {
         is_dropped: impl Fn(&ObjectKey) -> bool,
     ) -> (Vec<NamespacedName>, bool) {
         self.breakages.forget_deleted(state);
+        self.parents.0.retain(|name, _| state.object(&ObjectKey::application(name)).is_some());
         let waiting = self.removals.iter().filter(|(_, removal)| removal.receiver.is_some());
         let steps = WaitingSteps::of(state, waiting.map(|(name, _)| name.clone()).collect());
         let (mut outdated, mut may_follow) = (Vec::new(), false);

@@ -10,6 +10,7 @@ use tokio::{task::JoinSet, time::Instant};
 use windlass_decide::{
     planner::{
         self, Applications, SourceResolution,
+        breakages::Evaluation,
         tracker::{PlanOutcome, Planning},
         turns::Removal,
     },
@@ -24,6 +25,7 @@ use super::{
     applications::PlanResult,
     data_moves::{dropped_test, exposes_data},
     proposals::Proposals,
+    receivers::children,
     tracked_refs::Polled,
     turns::next_look,
 };
@@ -182,7 +184,9 @@ impl Planner {
 
     pub(super) async fn add_result(&mut self, commit: &mut GroupCommit, result: PlanResult) {
         let name = &result.outcome.name;
-        if let Some((change, _)) = &result.outcome.change {
+        if let Some((change, found)) = &result.outcome.change {
+            self.background.unrendered.remove(name);
+            self.delayed_prunes.parents.note(&commit.state, change, found, commit.pass);
             let has_new_namespace = change.target.is_some()
                 && commit.state.assignment(name).is_some_and(|known| known.namespace != change.namespace);
             let removes = has_new_namespace || result.removed.as_ref().is_none_or(|kinds| !kinds.is_empty());
@@ -192,6 +196,7 @@ impl Planner {
             }
         } else {
             self.background.backlog.keep_waiting(ObjectKey::application(name));
+            self.background.unrendered.insert(name.clone());
         }
         self.stage_result(commit, result).await;
     }
@@ -213,7 +218,7 @@ impl Planner {
     }
 
     async fn stage_result(&mut self, commit: &mut GroupCommit, result: PlanResult) {
-        let PlanResult { mut outcome, lease, rerendered, removed, awaited_room } = result;
+        let PlanResult { mut outcome, lease, rerendered, removed, awaited_room, has_changed_files } = result;
         commit.proposals.add_rerendered(rerendered);
         if self.waiting.accepts_deferred(&outcome.name) {
             outcome.await_sync(&commit.state);
@@ -221,14 +226,40 @@ impl Planner {
         if self.tracker.is_paused(&outcome.name) {
             commit.proposals.keep(lease);
         } else if let Some((mut change, found)) = outcome.change.take() {
-            self.delayed_prunes.note((&commit.state, &outcome.record), (&mut change, &found), commit.pass);
+            self.delayed_prunes.note(
+                (&commit.state, &outcome.record),
+                (&mut change, &found),
+                has_changed_files,
+                commit.pass,
+            );
             let removes_data = removed.is_none_or(|kinds| kinds.iter().any(|kind| commit.data_kinds.may_own(kind)))
                 || exposes_data(&self.renderer, &commit.state, &change).await;
-            self.postpone_data_pruning((&commit.state, &outcome.record), &mut change, removes_data, commit.started_at);
+            let removal = removes_data.then(|| Evaluation::of(&commit.state, &change, &found, commit.pass));
+            self.postpone_data_pruning((&commit.state, &outcome.record), &mut change, removal, commit.started_at);
             let to = if change.target.is_some() { &mut commit.proposals } else { &mut commit.failures };
             to.add(&outcome.record, change, &found, lease).await;
         }
         commit.outcomes.push((outcome, awaited_room));
+    }
+
+    /// Returns whether the change behind a removal also makes a parent create or change a child. `known` has the results for
+    /// the parents that were read before.
+    async fn declares_child(
+        &self,
+        context: (&State, &Applications),
+        removal: &Evaluation,
+        known: &mut BTreeMap<NamespacedName, bool>,
+    ) -> bool {
+        for (parent, target) in self.delayed_prunes.parents.changed_with(removal) {
+            if !known.contains_key(parent) {
+                let unsynced = children(&self.renderer, context, parent, target).await;
+                known.insert(parent.clone(), !unsynced.is_empty());
+            }
+            if known.get(parent) == Some(&true) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Records the results that remove resources without data. Data has its own search for receivers.
@@ -239,11 +270,14 @@ impl Planner {
         let state = &*commit.state;
         let names = results.iter().map(|result| result.outcome.name.clone()).collect();
         let unevaluated = self.unevaluated_repositories(state, &names);
-        let mut removals = Vec::new();
+        let (mut removals, mut parents) = (Vec::new(), BTreeMap::new());
         for PlanResult { outcome, removed, .. } in results {
             let Some((change, found)) = &outcome.change else { continue };
             let mut unchecked = None;
-            if unevaluated.include_one_of(&outcome.record) {
+            let evaluation = Evaluation::of(state, change, found, commit.pass);
+            if unevaluated.include_one_of(&outcome.record)
+                || self.declares_child((state, applications), &evaluation, &mut parents).await
+            {
                 unchecked = self.removal(state, change).await;
                 unchecked.take_if(|removal| removal.resources.iter().all(|key| commit.data_kinds.contains(key)));
             }
@@ -270,6 +304,9 @@ impl Planner {
         mut commit: GroupCommit,
     ) -> bool {
         let pruning = std::mem::take(&mut commit.pruning);
+        let is_living =
+            |name: &NamespacedName| commit.state.object(&ObjectKey::application(name)).is_some_and(|it| !it.deleting);
+        self.background.unrendered.retain(is_living);
         self.note_removals(&commit, applications, &pruning).await;
         for result in pruning {
             self.stage_result(&mut commit, result).await;

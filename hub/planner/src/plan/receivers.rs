@@ -3,13 +3,14 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
 use serde_json::Value;
 use tokio::time::Instant;
 use windlass_decide::planner::{
     Applications, previews,
-    receivers::{Awaited, Claim, Delay, Place, Reach, Receiver, Unsettled, project_of, unsynced_children},
+    receivers::{Awaited, Claim, Contents, Delay, Place, Reach, Receiver, Unsettled, project_of, unsynced_children},
     references::{RefSnapshot, SourceTypes as _},
     tracker::{RemoteInput, Tracker},
 };
@@ -17,7 +18,11 @@ use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, applications::is_skipped};
 use windlass_hub_state::repositories::Repositories;
 use windlass_model::{
-    application::project_or_default, data_kinds::DataKinds, ids::NamespacedName, manifest::ResourceKey, resource::Kind,
+    application::project_or_default,
+    data_kinds::DataKinds,
+    ids::{Digest, NamespacedName},
+    manifest::ResourceKey,
+    resource::Kind,
     status::ResourceStatus,
 };
 use windlass_source::{CommitId, Sources};
@@ -38,6 +43,8 @@ pub(super) struct WaitStart {
     pub(super) found: Instant,
     /// The wait of an earlier leader; see [`Awaited::stored_in`].
     pub(super) stored: Option<Awaited>,
+    /// The Applications that the same change has broken.
+    pub(super) broken: BTreeSet<ObjectKey>,
 }
 
 /// The receivers that the waits of one search still had, by the start of the wait. The next search continues from them.
@@ -108,11 +115,10 @@ impl<'a> ReceiverSearch<'a> {
         let (state, earlier_namespace) = (self.state, pruning.map_or("", |(_, namespace)| namespace));
         let stays = |previous_owner: &ObjectKey| pruning.is_some_and(|(name, _)| *name == previous_owner.name);
         let places = |previous_owner: &ObjectKey| {
-            let (all, is_deleted) = (
-                places_of(state, previous_owner, !bare.contains(previous_owner), earlier_namespace),
-                !stays(previous_owner),
-            );
-            all.into_iter().map(move |place| Place { is_deleted, ..place })
+            let contents = if bare.contains(previous_owner) { Contents::Objects } else { Contents::Data };
+            let is_deleted = !stays(previous_owner);
+            let all = places_of(state, previous_owner, contents, earlier_namespace);
+            all.into_iter().map(move |place| Place { is_deleted, changed_with: start.broken.clone(), ..place })
         };
         let awaited = self.awaited_in(previous_owners.iter().flat_map(places).collect(), previous_owners, start).await;
         let has_receivers = self.found.iter().any(|((_, since), all)| *since == found && !all.is_empty());
@@ -122,7 +128,7 @@ impl<'a> ReceiverSearch<'a> {
         // The destination namespaces usually decide, so the status reports are read only now.
         let mut exact = BTreeSet::new();
         for previous_owner in previous_owners {
-            for place in places(previous_owner).filter(|place| place.has_data) {
+            for place in places(previous_owner).filter(Place::has_data) {
                 let mut place =
                     Place { resources: self.reported_data(&previous_owner.name, stays(previous_owner)).await, ..place };
                 place.find_related_owners(state);
@@ -132,22 +138,28 @@ impl<'a> ReceiverSearch<'a> {
         self.awaited_in(exact, previous_owners, start).await.into_iter().chain(awaited).min()
     }
 
-    /// Returns the first related receiver that has not been evaluated since an Application removed `resources` at `found`.
+    /// Returns the event that `resources` without data wait for, which an Application has removed at `found`. The same change
+    /// has given `parents` a new target. `resources` is `None` if an earlier leader found the removal.
     pub(super) async fn unevaluated(
         &mut self,
         name: &NamespacedName,
         resources: Option<&BTreeSet<ResourceKey>>,
+        mut parents: BTreeSet<ObjectKey>,
         found: Instant,
     ) -> Option<Awaited> {
+        if resources.is_none() {
+            let all = self.state.assignments_of(app_of_apps::CLUSTER);
+            parents.extend(all.map(|(parent, _)| ObjectKey::application(parent)));
+        }
         let applications = Arc::clone(&self.applications);
         let own = ObjectKey::application(name);
         let mut awaited = None;
-        for place in places_of(self.state, &own, false, "") {
-            let place = Place { resources: resources.cloned(), ..place };
+        for place in places_of(self.state, &own, Contents::Stateless, "") {
+            let place = Place { resources: resources.cloned(), changed_with: parents.clone(), ..place };
             for reach in [Reach::AnyCluster, Reach::Cluster(place.cluster.clone())] {
-                let receivers = self.receivers(reach, found).await.iter();
-                let delaying = receivers.filter(|it| it.key != own && it.delays_all_in(&applications, &place));
-                awaited = delaying.map(Receiver::event).chain(awaited).min();
+                let others = self.receivers(reach, found).await.iter().filter(|it| it.key != own);
+                awaited =
+                    others.filter_map(|it| it.awaited_in(&applications, &place, Duration::ZERO)).chain(awaited).min();
             }
         }
         awaited
@@ -171,7 +183,7 @@ impl<'a> ReceiverSearch<'a> {
                 let receivers = self.receivers(reach, found).await.iter().filter(may_receive);
                 let event = |it: &Receiver| {
                     let is_continued =
-                        stored == Some(&it.key) && place.has_data && it.delay != Delay::EvaluatingLaterChange;
+                        stored == Some(&it.key) && place.has_data() && it.delay != Delay::EvaluatingLaterChange;
                     if is_continued { Some(it.event()) } else { it.awaited_in(&applications, &place, waited) }
                 };
                 awaited = receivers.filter_map(event).chain(awaited).min();
@@ -208,8 +220,9 @@ impl<'a> ReceiverSearch<'a> {
             }
             if key.0 == Reach::AnyCluster {
                 let state = self.state;
-                for (parent, _) in state.assignments_of(app_of_apps::CLUSTER) {
-                    found.extend(self.children(parent).await);
+                for (parent, known) in state.assignments_of(app_of_apps::CLUSTER) {
+                    let Some(target) = &known.target else { continue };
+                    found.extend(children(self.renderer, (state, &self.applications), parent, target.digest).await);
                 }
                 for (set, record) in state.objects(Kind::ApplicationSet, None).filter(|(_, set)| !set.deleting) {
                     found.extend(self.set(set, record, since).await);
@@ -313,27 +326,6 @@ impl<'a> ReceiverSearch<'a> {
         delays
     }
 
-    /// Returns the children that a parent has yet to create or change.
-    async fn children(&self, parent: &NamespacedName) -> Vec<Receiver> {
-        let Some(assignment) = self.state.assignment(parent) else { return Vec::new() };
-        let applied = assignment.receipt.as_ref().and_then(|receipt| receipt.applied);
-        let Some(target) = assignment.target.as_ref().filter(|target| Some(target.digest) != applied) else {
-            return Vec::new();
-        };
-        let Ok(target) = self.renderer.manifests(&target.digest).await else {
-            let key = ObjectKey::application(parent);
-            let spec = self.state.object(&key).and_then(|record| record.spec()).unwrap_or_default();
-            let mut claim = Claim::of_spec(project_of(&spec), &spec);
-            claim.extend_to_children(self.state, project_of(&spec));
-            return vec![creator(key, Delay::Stopped, claim)];
-        };
-        let applied = match applied {
-            Some(applied) => self.renderer.manifests(&applied).await.unwrap_or_default(),
-            None => Vec::new(),
-        };
-        unsynced_children(self.state, &self.applications, parent, &applied, &target)
-    }
-
     /// Returns an ApplicationSet as a receiver, unless its Applications have been generated since `since`.
     async fn set(&mut self, key: &ObjectKey, record: &ObjectRecord, since: Instant) -> Option<Receiver> {
         let (value, cache) = (record.value(), self.sets.get(key));
@@ -368,6 +360,31 @@ impl<'a> ReceiverSearch<'a> {
     }
 }
 
+/// Returns the children that a parent has yet to create or change for `target`.
+pub(super) async fn children(
+    renderer: &Renderer,
+    (state, applications): (&State, &Applications),
+    parent: &NamespacedName,
+    target: Digest,
+) -> Vec<Receiver> {
+    let applied = state.assignment(parent).and_then(|known| known.receipt.as_ref()?.applied);
+    if applied == Some(target) {
+        return Vec::new();
+    }
+    let Ok(target) = renderer.manifests(&target).await else {
+        let key = ObjectKey::application(parent);
+        let spec = state.object(&key).and_then(|record| record.spec()).unwrap_or_default();
+        let mut claim = Claim::of_spec(project_of(&spec), &spec);
+        claim.extend_to_children(state, project_of(&spec));
+        return vec![creator(key, Delay::Stopped, claim)];
+    };
+    let applied = match applied {
+        Some(applied) => renderer.manifests(&applied).await.unwrap_or_default(),
+        None => Vec::new(),
+    };
+    unsynced_children(state, applications, parent, &applied, &target)
+}
+
 /// Returns the delay that one reference causes. `polled` is `None` until its poll has finished.
 fn poll_delay(
     polled: Option<RefSnapshot<CommitId>>,
@@ -394,7 +411,7 @@ const fn creator(key: ObjectKey, delay: Delay, claim: Claim) -> Receiver {
 pub(super) fn places_of(
     state: &State,
     previous_owner: &ObjectKey,
-    has_data: bool,
+    contents: Contents,
     earlier_namespace: &str,
 ) -> Vec<Place> {
     let Some(record) = state.object(previous_owner).filter(|_| previous_owner.kind == Kind::Application) else {
@@ -406,13 +423,14 @@ pub(super) fn places_of(
     for known in
         state.assignment(&previous_owner.name).map(Arc::as_ref).into_iter().chain(state.on_agent(&previous_owner.name))
     {
-        let namespace = if known.cluster == app_of_apps::CLUSTER { "" } else { known.namespace.as_str() };
+        let is_in_hub = known.cluster == app_of_apps::CLUSTER;
+        let namespace = if is_in_hub { "" } else { known.namespace.as_str() };
         places.extend(record.repository_identities().iter().map(|repository| Place {
             cluster: known.cluster.clone(),
             repository: repository.clone(),
             namespace: namespace.to_owned(),
             project: project_or_default(record.project()).to_owned(),
-            has_data: has_data && known.cluster != app_of_apps::CLUSTER,
+            contents: if is_in_hub && contents == Contents::Data { Contents::Objects } else { contents },
             resources: Some(BTreeSet::new()),
             is_preview,
             ..Place::default()

@@ -352,7 +352,8 @@ impl Planner {
         let is_first_search = known.is_none();
         let start = known.unwrap_or_else(|| {
             let of_earlier_leader = if cache.last_run.is_none() { state.object(set) } else { None };
-            WaitStart { found: Instant::now(), stored: of_earlier_leader.and_then(|set| Awaited::stored_in(set)) }
+            let stored = of_earlier_leader.and_then(|set| Awaited::stored_in(set));
+            WaitStart { found: Instant::now(), stored, broken: BTreeSet::new() }
         });
         previous_owners.insert(set.clone());
         let mut search = ReceiverSearch::new(self, &state, repositories, memory.unwrap_or_default());

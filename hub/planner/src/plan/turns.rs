@@ -65,6 +65,8 @@ pub(super) struct Background {
     pub(super) reported: BTreeSet<NamespacedName>,
     /// The references of each Application that this pass has left waiting for a poll.
     pub(super) unpolled: BTreeMap<NamespacedName, Vec<RefKey>>,
+    /// The Applications whose last planning had no result, because a poll or a plugin has yet to finish.
+    pub(super) unrendered: BTreeSet<NamespacedName>,
     /// The generation of each unfinished Application whose restricting edits have been applied.
     restricted: BTreeMap<NamespacedName, u64>,
     /// By the digest of their inputs, each with the time at which a pass last asked for it.

@@ -43,7 +43,9 @@ impl Planner {
             let record = state.object(&ObjectKey::application(name));
             !self.tracker.is_paused(name) && record.is_some_and(|record| !self.tracker.is_planned(name, record))
         });
-        for name in background.backlog.applications().chain(background.unpolled.keys()).chain(new) {
+        for name in
+            background.backlog.applications().chain(background.unpolled.keys()).chain(&background.unrendered).chain(new)
+        {
             if let Some(record) = state.object(&ObjectKey::application(name)) {
                 identities.extend(record.repository_identities().iter().cloned());
             }

@@ -4,7 +4,7 @@ use windlass_formats::time::Millis;
 use windlass_model::ids::NamespacedName;
 
 use super::{Pass, jobs};
-use crate::{Guard, Member, MemberState, Track};
+use crate::{FailureReason, Guard, Member, MemberState, Track};
 
 impl Pass<'_> {
     pub(super) fn update_guards(&mut self) {
@@ -34,8 +34,10 @@ impl Pass<'_> {
         let is_observed = member.zip(rollout).is_some_and(|(member, rollout)| {
             member.is_late || member.state == MemberState::Deferred || !rollout.is_finished()
         });
-        let has_failed =
-            member.is_some_and(|member| member.failure.is_some() || member.hold.is_some()) && !has_succeeded;
+        // Health does not refute a failed check, so such a member keeps its data until it passes in a later rollout.
+        let failure = member.and_then(|member| member.failure.as_ref());
+        let has_failed = failure.is_some_and(|it| it.reason == FailureReason::Check)
+            || (member.is_some_and(|member| member.failure.is_some() || member.hold.is_some()) && !has_succeeded);
         let is_news = has_succeeded || !running.is_healthy;
         let is_healthy = is_news && !is_observed && !has_failed && self.report(application).is_healthy();
         if is_healthy {

@@ -150,6 +150,9 @@ fn decide<'a>(
         let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
         if is_preview(state, record) {
             waits.has_unknown_preview = true;
+            if !receiver.namespace.is_empty() {
+                waits.preview_namespaces.insert(receiver.namespace.clone());
+            }
             continue;
         }
         waits.keep_in(&receiver.namespace, receiver.kept);
@@ -161,9 +164,15 @@ fn decide<'a>(
             continue;
         }
         let mut is_sibling = sibling_test(state, cluster, record);
+        // The manifests of a new Application arrive within moments, unless it has an error.
+        let is_arriving = receiver.kept == KeptResources::All && !record.status_flags().has_error;
         for (name, record) in deleted {
-            if !waits.siblings.contains(&record.uid) && is_sibling(name, record) {
+            let known = if is_arriving { &waits.predecessors } else { &waits.siblings };
+            if !known.contains(&record.uid) && is_sibling(name, record) {
                 waits.siblings.insert(record.uid.clone());
+                if is_arriving {
+                    waits.predecessors.insert(record.uid.clone());
+                }
             }
         }
     }

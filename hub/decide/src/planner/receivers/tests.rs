@@ -19,7 +19,7 @@ fn place() -> Place {
         repository,
         namespace,
         project,
-        has_data: true,
+        contents: Contents::Data,
         resources: Some(BTreeSet::new()),
         ..Place::default()
     }
@@ -155,7 +155,7 @@ proptest! {
         let awaited = receiver.awaited_in(&applications, &place(), waited);
         let may_deploy = project == "default" || (cluster != "west" && matches!(namespace, "*" | "shop"));
         prop_assert_eq!(awaited.is_some(), may_deploy && counts);
-        prop_assert_eq!(receiver.awaited_in(&applications, &Place { has_data: false, ..place() }, waited), None);
+        prop_assert_eq!(receiver.awaited_in(&applications, &Place { contents: Contents::Objects, ..place() }, waited), None);
     }
 
     #[test]
@@ -371,5 +371,48 @@ fn a_new_leader_continues_only_the_wait_for_a_repair_or_a_sync() {
         let own = ObjectKey::application(&change.application);
         hub.activate(NamespacedName::new("argocd", "r"), own.clone(), change).unwrap();
         assert_eq!(Awaited::stored_in(hub.state.object(&own).unwrap()), is_continued.then_some(awaited));
+    }
+}
+
+#[test]
+fn a_service_waits_for_a_child_only_if_the_same_change_declares_it() {
+    let root = ObjectKey::new(Kind::Application, "argocd", "root");
+    let waits = |changed_with: BTreeSet<ObjectKey>| {
+        let place = Place { contents: Contents::Stateless, changed_with, ..place() };
+        waits_in(&place, None, None, child(SHOP, "web", "east", "web"))
+    };
+    assert!(waits(BTreeSet::from([root])));
+    assert!(!waits(BTreeSet::new()));
+}
+
+#[test]
+fn data_waits_for_an_unrelated_application_that_the_same_change_broke_if_that_may_deploy_it() {
+    let applications = with_tenant(&json!([{"name": "east", "namespace": "tenant"}]));
+    for delay in [Delay::Unrendered, Delay::Stopped] {
+        for (project, expected) in [("default", true), ("tenant", false)] {
+            let broken = receiver((project, OWN, "tenant"), delay.clone());
+            let place = Place { changed_with: BTreeSet::from([broken.key.clone()]), ..place() };
+            assert_eq!(broken.awaited_in(&applications, &place, LONG).is_some(), expected, "{project} {delay:?}");
+        }
+    }
+}
+
+#[test]
+fn data_moves_between_a_preview_and_another_application_only_within_its_namespace() {
+    let applications = with_tenant(&json!([]));
+    let claim =
+        ResourceKey { kind: "PersistentVolumeClaim".into(), namespace: "shop".into(), ..ResourceKey::default() };
+    for (from_preview, to_preview, namespace, expected) in [
+        (true, false, "shop", true),
+        (false, true, "shop", true),
+        (true, true, "shop", false),
+        (true, false, "blog", false),
+        (false, true, "blog", false),
+    ] {
+        let mut broken = receiver(("default", SHOP, namespace), Delay::Unrendered);
+        broken.claim.is_preview = to_preview;
+        let place = Place { is_preview: from_preview, resources: Some([claim.clone()].into()), ..place() };
+        let waits = broken.awaited_in(&applications, &place, LONG).is_some();
+        assert_eq!(waits, expected, "{from_preview} {to_preview} {namespace}");
     }
 }

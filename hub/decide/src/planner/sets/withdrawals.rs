@@ -7,12 +7,12 @@ use windlass_formats::json;
 use windlass_generate::{GeneratedApplication, GeneratorCount};
 use windlass_hub_core::{
     command::{Command, Withdrawal},
-    deletion_safeguard,
+    deletion_safeguard::{self, Budget, SafeguardSettings},
     state::{ObjectKey, ObjectRecord, State},
 };
 use windlass_model::{
     ids::{Digest, NamespacedName},
-    resource::{APPROVED_ANNOTATION, Kind},
+    resource::{APPROVED_ANNOTATION, AUTO_LABEL_CLUSTER_INFO_LABEL, KUBERNETES_VERSION_LABEL, Kind},
 };
 
 use crate::planner::previews;
@@ -105,6 +105,25 @@ impl<'a> Withdrawals<'a> {
             && (deleted.is_empty() || generated.iter().filter(is_new).all(|one| !deleted.contains(&deploys(&one.spec))))
     }
 
+    /// Returns a reason if the upgrade of a cluster may have caused one of `changes`. No commit and no user has named those.
+    fn cluster_upgrade(&self, changes: &[Withdrawal]) -> Option<String> {
+        let state = self.state;
+        let labelled_cluster = |change: &Withdrawal| {
+            let known = state.on_agent(&NamespacedName::new(self.key.name.namespace.as_str(), change.name.as_str()))?;
+            let name = state.cluster(&known.cluster)?.name.as_str();
+            let labels = &state.object(&ObjectKey::new(Kind::Cluster, "", name))?.labels;
+            (labels.get(AUTO_LABEL_CLUSTER_INFO_LABEL)? == "true").then_some(name)
+        };
+        let cluster = changes.iter().find_map(labelled_cluster)?;
+        let set = self.set.value();
+        if !mentions_version_label(set.get("spec")?) || SafeguardSettings::of(state, &set).budget == Budget::Unlimited {
+            return None;
+        }
+        Some(format!(
+            "the ApplicationSet uses the label {KUBERNETES_VERSION_LABEL}, which an upgrade of cluster {cluster} changes"
+        ))
+    }
+
     /// Returns the reason why the run is blocked, or `None` if it may proceed. `made` is the number of Applications
     /// that it would create.
     pub(super) fn objection(&self, made: usize) -> Option<String> {
@@ -113,6 +132,7 @@ impl<'a> Withdrawals<'a> {
         let mut reasons: Vec<String> = turned.collect();
         if !changes.is_empty() {
             reasons.extend(deletion_safeguard::approval_reasons(self.state, self.key, self.set, &changes, 0));
+            reasons.extend(self.cluster_upgrade(&changes));
         }
         let pause = deletion_safeguard::pause(self.state, self.key, &changes);
         if pause.is_none() && (reasons.is_empty() || self.is_approved()) {
@@ -158,5 +178,17 @@ impl<'a> Withdrawals<'a> {
             total = total.saturating_sub(changes.iter().filter(runs).count() as u64);
         }
         commands
+    }
+}
+
+/// Returns whether a selector or a template in `spec` uses the label with a cluster's Kubernetes version.
+fn mentions_version_label(spec: &Value) -> bool {
+    match spec {
+        Value::String(text) => text.contains(KUBERNETES_VERSION_LABEL),
+        Value::Array(items) => items.iter().any(mentions_version_label),
+        Value::Object(fields) => {
+            fields.iter().any(|(key, value)| key.contains(KUBERNETES_VERSION_LABEL) || mentions_version_label(value))
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
     }
 }

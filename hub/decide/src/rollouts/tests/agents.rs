@@ -28,6 +28,23 @@ fn an_agent_keeps_data_until_the_rollout_has_succeeded() {
 }
 
 #[test]
+fn a_member_that_failed_a_tolerated_check_keeps_its_data_until_it_passes() {
+    let mut site = site(&format!(r#"{{"steps": [{{"name": "all", "maxFailures": 1, {CHECKS}}}]}}"#));
+    for (revision, value, expected) in [("v2", "1", [true, false]), ("v3", "0", [false, false])] {
+        site.commit(revision);
+        for _ in 0..40 {
+            site.work(10);
+            site.report_check("a", value);
+            for name in ["b", "c", "d"] {
+                site.report_check(name, "0");
+            }
+        }
+        assert_eq!(site.runs(), [revision; 4].join(" "));
+        assert_eq!(["a", "b"].map(|name| site.rules(name).keeps_data), expected, "{revision}");
+    }
+}
+
+#[test]
 fn checks_run_on_healthy_members_and_decide_the_soak() {
     for (value, expected) in [("0", "v2 v2 v2 v2"), ("1", "v1 v1 v1 v1")] {
         let mut site = site(&CANARY.replace(r#""soak": "60s""#, CHECKS));

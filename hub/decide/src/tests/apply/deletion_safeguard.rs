@@ -155,6 +155,29 @@ impl Fleet {
 }
 
 #[test]
+fn a_deletion_that_a_cluster_upgrade_may_have_caused_needs_an_approval() {
+    use windlass_model::resource::{AUTO_LABEL_CLUSTER_INFO_LABEL, KUBERNETES_VERSION_LABEL};
+
+    for (label, is_automatic, left) in
+        [(KUBERNETES_VERSION_LABEL, "true", 20), (KUBERNETES_VERSION_LABEL, "false", 19), ("region", "true", 19)]
+    {
+        let (mut fleet, east) = (Fleet::new(20, json!({})), ObjectKey::new(Kind::Cluster, "", "east"));
+        let (mut set, mut cluster) = (fleet.set(), fleet.hub.state.object(&east).unwrap().value());
+        set["spec"]["generators"] = json!([{"clusters": {"selector": {"matchLabels": {label: "v1.31.2"}}}}]);
+        cluster["metadata"]["labels"] = json!({AUTO_LABEL_CLUSTER_INFO_LABEL: is_automatic});
+        for (key, value) in [(set_key(), set), (east, cluster)] {
+            let write = Write::Replace { key, part: Part::Main, body: value.to_string(), sealed: None };
+            fleet.hub.apply(Command::Write { writes: vec![write] }).unwrap();
+        }
+        fleet.generate(&names(19));
+        assert_eq!(fleet.living().len(), left, "{label} {is_automatic}");
+        fleet.annotate(APPROVED_ANNOTATION, &fleet.annotation(WITHHELD_ANNOTATION));
+        fleet.generate(&names(19));
+        assert_eq!(fleet.living().len(), 19);
+    }
+}
+
+#[test]
 fn a_run_beyond_the_budget_deletes_nothing_until_it_is_approved() {
     let mut fleet = Fleet::new(20, json!({}));
     let all = names(20);

@@ -98,3 +98,47 @@ fn a_renamed_application_keeps_its_data_for_the_new_one() {
         assert!(wait.is_none_or(|it| !it.include(false, Millis(0))));
     }
 }
+
+#[test]
+fn a_new_application_of_the_same_repository_may_take_over_resources_in_any_namespace() {
+    let service = ResourceKey { kind: "Service".into(), namespace: "db".into(), ..ResourceKey::default() };
+    let is_kept = |hub: &Hub| {
+        let rules = rules(hub);
+        rules
+            .deletion_waits
+            .unwrap()
+            .find("old", &service, &rules.projects)
+            .is_some_and(|it| it.include(false, Millis(0)))
+    };
+    assert!(!is_kept(&deleting(OTHER)));
+    let mut hub = deleting(SHOP);
+    assert!(is_kept(&hub), "not planned");
+    plan(&mut hub, Some("v1"));
+    assert!(is_kept(&hub), "not delivered");
+    hub.receipt(2, "new", "v1", HealthStatus::Healthy).unwrap();
+    assert!(!is_kept(&hub));
+}
+
+#[test]
+fn only_data_in_the_namespace_of_the_receiver_waits_if_one_side_is_a_preview() {
+    for (previews, expected) in [(&["old"][..], true), (&["new"][..], true), (&["old", "new"][..], false)] {
+        let (mut hub, set) = (Hub::new(), ObjectKey::new(Kind::ApplicationSet, "argocd", "pulls"));
+        let spec =
+            json!({"generators": [{"pullRequest": {"github": {"owner": "acme", "repo": "shop"}}}], "template": {}});
+        let body = json!({"kind": "ApplicationSet", "metadata": {"name": "pulls"}, "spec": spec});
+        hub.create(Kind::ApplicationSet, "argocd", "pulls", "pulls", body).unwrap();
+        for name in ["old", "new"] {
+            let mut metadata = json!({"name": name, "finalizers": [RESOURCES_FINALIZER]});
+            if previews.contains(&name) {
+                metadata["ownerReferences"] = windlass_hub_core::ownership::by_set(&set, "pulls");
+            }
+            let spec = json!({"destination": {"name": "east", "namespace": "web"}, "source": {"repoURL": SHOP}});
+            hub.create(Kind::Application, "argocd", name, name, json!({"metadata": metadata, "spec": spec})).unwrap();
+        }
+        hub.target("old", "old", "v1", true).unwrap();
+        hub.receipt(1, "old", "v1", HealthStatus::Healthy).unwrap();
+        hub.delete("old");
+        plan(&mut hub, None);
+        assert_eq!(kept(&hub, Millis(0)), [false, expected, false], "{previews:?}");
+    }
+}
