@@ -142,9 +142,12 @@ fn an_argo_cd_installation_is_checked_and_imported() -> Result<()> {
         let omitted = of_live.as_object_mut().and_then(|all| all.remove("argocd-cmd-params-cm"));
         ensure!(omitted.is_some() && of_live == of_file, "the export has {of_file}, but the cluster {of_live}");
 
-        import(&hub, &[&file, "--dry-run"]).await?;
+        let preview = crate::backup::run("windlass", &hub.kubeconfig, &["admin", "import", &file, "--dry-run"])?;
+        let is_offered = preview.err.contains("--trust default") && !preview.err.contains("is trusted");
+        ensure!(preview.code == 0 && is_offered, "{}", preview.err);
         ensure!(hub.look.find("namespaces", "", "team-a").await?.is_none(), "a dry run has written");
-        let imported = crate::backup::run("windlass", &hub.kubeconfig, &["admin", "import", &file])?;
+        let imported =
+            crate::backup::run("windlass", &hub.kubeconfig, &["admin", "import", &file, "--trust", "default"])?;
         ensure!(imported.code == 0 && imported.err.matches("jsonnet.enable").count() == 1, "{}", imported.err);
         hub.look.get("applications", "team-a", "own").await?;
         hub.look.get("clusters", "", "in-cluster").await?;

@@ -55,7 +55,8 @@ fn a_running_argo_cd_is_moved_without_a_restart_or_a_hook() -> Result<()> {
         let token = argo.project_token("shop", "ci").await?;
 
         let kubeconfig = plane.kubeconfig().display().to_string();
-        succeed(&hub, &["admin", "import", "--observe", "--argocd-kubeconfig", &kubeconfig]).await?;
+        succeed(&hub, &["admin", "import", "--observe", "--trust", "default", "--argocd-kubeconfig", &kubeconfig])
+            .await?;
         let site = Box::pin(start_read_only_agent(&hub, plane)).await?;
         let migration = Migration { argo, hub, site, repository, kubeconfig };
         Box::pin(migration.observe()).await?;

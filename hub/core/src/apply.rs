@@ -14,6 +14,7 @@ mod applications;
 mod audit;
 mod cluster_modes;
 mod dependencies;
+mod former_tenants;
 mod freezes;
 mod holds;
 mod idempotency;

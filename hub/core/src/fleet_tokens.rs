@@ -35,7 +35,7 @@ use crate::{
 pub const FLEET_TOKENS_MAX: usize = 256;
 /// The maximum number of requests of one token that await approval. Further agents retry until there is room.
 pub const PENDING_PER_TOKEN_MAX: usize = 1_000;
-/// The maximum number of names of removed Clusters that are remembered. The oldest is forgotten first.
+/// The maximum number of names of removed Clusters and projects that are remembered. The oldest is forgotten first.
 pub const REMOVED_NAMES_MAX: usize = 10_000;
 /// The Cluster annotation with the name of the fleet token that registered the Cluster.
 pub const FLEET_TOKEN_ANNOTATION: &str = "windlass.io/fleet-token";
@@ -130,7 +130,7 @@ pub(crate) struct FleetRecords {
     pub(crate) tokens: Map<String, FleetToken>,
     /// The pending and rejected requests, by agent key.
     pub(crate) requests: Map<Digest, ClusterRequest>,
-    /// The destination names of removed Clusters, with the time of the removal.
+    /// The destination names of removed Clusters, and each [`removed_project_name`], with the time of the removal.
     pub(crate) removed_names: Map<String, Millis>,
 }
 
@@ -174,7 +174,18 @@ pub fn awaiting_approval(cluster: &str, key: &Digest) -> String {
     format!("Cluster {cluster} awaits approval: run `windlass cluster approve {cluster} --key {}`", key.short())
 }
 
+/// Returns the entry of a project among the removed names. No Cluster has a slash in its name.
+pub(crate) fn removed_project_name(project: &str) -> String {
+    format!("AppProject/{project}")
+}
+
 impl State {
+    /// Returns the time at which a project with this name was last deleted.
+    #[must_use]
+    pub fn project_removal(&self, project: &str) -> Option<Millis> {
+        self.fleet.removed_names.get(removed_project_name(project).as_str()).map(|at| **at)
+    }
+
     /// Returns the fleet tokens, sorted by name.
     pub fn fleet_tokens(&self) -> impl Iterator<Item = (&String, &FleetToken)> {
         self.fleet.tokens.iter().map(|(name, token)| (name, &**token))

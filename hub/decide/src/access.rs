@@ -33,6 +33,7 @@ mod rights;
 mod routes;
 mod set_limits;
 pub mod sets;
+mod tenant_clusters;
 #[cfg(test)]
 mod tests;
 mod writes;

@@ -10,6 +10,7 @@
 mod cluster_limit;
 mod destination;
 mod global;
+mod inheritance;
 mod integrity;
 mod multi_source;
 mod plugins;
@@ -20,6 +21,7 @@ pub(crate) mod set_projects;
 mod tenant_limits;
 pub(crate) mod verification;
 pub mod windows;
+mod withheld_secrets;
 
 use std::fmt;
 
@@ -36,16 +38,18 @@ pub use self::cluster_limit::ClusterLimit;
 pub use self::destination::{ClusterEntry, DestinationError, Destinations, ResolvedDestination};
 pub(crate) use self::global::GLOBAL_PROJECTS;
 pub use self::global::{GlobalProjects, effective_spec};
+pub use self::inheritance::inheritance_error;
 pub use self::integrity::{IntegrityError, SourceRules};
 pub use self::plugins::{PLAN_PLUGINS_ANNOTATION, PLUGINS_ANNOTATION, PermittedPlugins};
-pub(crate) use self::private_clusters::is_private_project;
-pub use self::private_clusters::{PrivateClusters, deletion_refusal, has_opted_in, has_private_clusters, is_excluded};
+pub(crate) use self::private_clusters::project_privacy;
+pub use self::private_clusters::{PrivateClusters, has_opted_in, has_private_clusters, is_excluded};
 pub use self::repository::is_source_permitted;
 pub use self::set_projects::REFRESH_ANNOTATION as SET_REFRESH_ANNOTATION;
 pub(crate) use self::tenant_limits::mark_restricted_tenant;
 pub use self::tenant_limits::{
     PRIVATE_HOSTS_ANNOTATION, RESTRICTED_TENANT_ANNOTATION, limiting_list, private_hosts_of_namespace,
 };
+pub use self::withheld_secrets::WithheldSecrets;
 pub use windlass_model::chart_signatures::key_id;
 
 /// A project rule that an Application violates. Individual resources are checked by [`Permitted::check`].
@@ -146,7 +150,7 @@ pub fn check_application(
     let is_named = !destination.server.is_empty() || !destination.name.is_empty();
     if is_named && !is_destination_permitted(project_name, project, destination, namespace) {
         // Do not reveal the URL of another tenant's cluster.
-        let is_others = !destination.project.is_empty() && !is_project_scoped(project_name, destination);
+        let is_others = !destination.tenant().is_empty() && !is_project_scoped(project_name, destination);
         let is_by_name = destination.server.is_empty() || (is_others && spec.destination.server.is_empty());
         let server = if is_by_name { &destination.name } else { &destination.server };
         let message = format!(

@@ -350,10 +350,10 @@ fn of_parent(parents: &Parents<'_>, application: &Value) -> Option<Finding> {
     match parents.access(application) {
         ParentAccess::Sufficient => None,
         ParentAccess::NeedsTrust => Some(finding(
-            Support::Works,
+            Support::NeedsAction,
             format!(
-                "manages projects, settings or Applications of other projects, so the import trusts the project \
-                 {project}, as `windlass proj trust {project}` does"
+                "manages projects, settings or Applications of other projects, so its project needs trust, with which \
+                 everyone who deploys in it can administer the hub: import with `--trust {project}`"
             ),
         )),
         ParentAccess::Denied(denied) => Some(refusal(application, format!("its sync will fail: {denied}"))),

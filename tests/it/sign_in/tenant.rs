@@ -358,7 +358,8 @@ fn the_administrator_makes_the_clusters_of_an_existing_tenant_private() -> Resul
             ensure!(printed(&format!("proj lint {project}"))?.contains(remedy), "{project}");
         }
 
-        ensure!(printed(remedy)?.contains("argocd/base-kiosk"));
+        start(remedy)?.expect_failure(&["argocd/base-kiosk", "--yes"])?;
+        printed(&format!("{remedy} --yes"))?;
         let is_denied = |app: &Value| {
             ensure!(app["status"]["conditions"].to_string().contains("private cluster"), "{app}");
             Ok(())
@@ -366,7 +367,6 @@ fn the_administrator_makes_the_clusters_of_an_existing_tenant_private() -> Resul
         hub.look.until("applications", "argocd", "base-kiosk", is_denied).await?;
         let shown = printed("cluster get kiosk")?;
         ensure!(shown.contains("--tenant-clusters shop") && shown.contains("argocd/base-kiosk"), "{shown}");
-        start("proj delete shop --yes")?.expect_failure(&["cluster rm kiosk"])?;
         printed("cluster add till --project shop")?;
         printed("cluster add west")?;
         hub.look.until("applications", "argocd", "base-west", |_| Ok(())).await?;
@@ -374,10 +374,15 @@ fn the_administrator_makes_the_clusters_of_an_existing_tenant_private() -> Resul
 
         printed("proj set default --tenant-clusters shop")?;
         hub.look.until("applications", "argocd", "base-till", |_| Ok(())).await?;
-        let warned = printed("proj set default --dest till,*")?;
+        let warned = printed("proj set default --dest till,* --yes")?;
         ensure!(warned.contains("argocd/base-west") && !warned.contains("base-till"), "{warned}");
-        let warned = printed("proj create default --upsert --src * --dest west,*")?;
+        let warned = printed("proj create default --upsert --src * --dest west,* --yes")?;
         ensure!(warned.contains("argocd/base-till") && !warned.contains("base-west"), "{warned}");
+
+        ensure!(printed("proj delete shop --yes")?.contains("cluster rm kiosk"));
+        ensure!(printed("cluster get kiosk")?.contains("--annotation windlass.io/former-tenant="));
+        start(create)?.expect_failure(&["kiosk", "--inherit"])?;
+        printed(&format!("{create} --inherit"))?;
         Ok(())
     })
 }

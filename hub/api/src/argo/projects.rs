@@ -160,9 +160,6 @@ async fn delete(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     if count > 0 {
         return Err(ArgoError::invalid(format!("project is referenced by {count} applications")));
     }
-    if let Some(cluster) = projects::PrivateClusters::of(&state).names_in(name).first() {
-        return Err(ArgoError::invalid(projects::deletion_refusal(name, cluster)));
-    }
     gate.delete(&path, &json!({})).await?;
     Ok(request::json(&json!({})))
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use windlass_decide::{
     planner::cluster_secrets,
+    projects,
     settings::{
         self,
         validate::{Scope, prune, validate},
@@ -17,7 +18,7 @@ use windlass_hub_state::{calendar, clock::time_of_day};
 use windlass_model::{
     ids::StateRevision,
     manifest,
-    resource::{FieldError, Kind, SECRET_TYPE_LABEL},
+    resource::{FORMER_TENANT_ANNOTATION, FieldError, Kind, SECRET_TYPE_LABEL},
     schema::prune::suggest_field,
     views::ClusterRef,
     windows::{Moment, is_open, read},
@@ -119,6 +120,9 @@ pub(crate) fn check(
     errors.extend(immutable_changes(key, value, old));
     errors.extend(connected_kit(state, key, value));
     errors.extend(edited_values);
+    if old.is_none() {
+        errors.extend(inheritance_error((state, context), key, value));
+    }
     errors.extend(invalid_bandwidth(key, value, old));
     errors.extend(invalid_label_prefix(value, old).filter(|_| request.is_for_argo));
     errors.extend(invalid_connection_schedule(state, key, value, old));
@@ -156,6 +160,25 @@ pub(crate) fn check(
     Err(ApiError::bad_request(message))
 }
 
+fn inheritance_error((state, context): (&State, &ApiContext), key: &ObjectKey, new: &Value) -> Option<FieldError> {
+    projects::inheritance_error(state, (key, new), &|record| {
+        let mut secret = record.value();
+        context.sealer.join_secret(&mut secret, record.sealed.as_ref()?).ok()?;
+        Some(secret)
+    })
+}
+
+/// Returns a warning if a write omits the former tenant of a Cluster, which the hub then keeps.
+fn kept_former_tenant(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Option<String> {
+    let tenant = manifest::annotation(old?, FORMER_TENANT_ANNOTATION).filter(|it| !it.is_empty())?;
+    (key.kind == Kind::Cluster && manifest::annotation(new, FORMER_TENANT_ANNOTATION).is_none()).then(|| {
+        format!(
+            "{key} stays private, because it belonged to {tenant}: to share it, set the annotation {FORMER_TENANT_ANNOTATION} to \
+             an empty string"
+        )
+    })
+}
+
 /// Returns the error in the connection schedule of a Cluster or a cluster Secret, unless the stored object has it too.
 fn invalid_connection_schedule(state: &State, key: &ObjectKey, new: &Value, old: Option<&Value>) -> Option<FieldError> {
     let is_secret = key.kind == Kind::Secret && manifest::label(new, SECRET_TYPE_LABEL) == Some("cluster");
@@ -187,6 +210,7 @@ fn ineffective_settings(
         let before: BTreeSet<String> = all(old).into_iter().collect();
         warnings.retain(|warning| !before.contains(warning));
     }
+    warnings.extend(kept_former_tenant(key, new, old));
     let link = match (key.kind, old) {
         (Kind::Secret, _) => cluster_secrets::secret_warning(state, key, new),
         // Argo CD's gateway updates the Secret too.

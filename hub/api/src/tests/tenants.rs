@@ -10,6 +10,7 @@ mod parents;
 mod prunes;
 mod records;
 mod recovery;
+mod reused_names;
 mod visibility;
 
 use axum::body::Body;

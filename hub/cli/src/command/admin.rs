@@ -34,7 +34,7 @@ pub(crate) enum Admin {
     /// Create or update objects from an export of a hub or of Argo CD, or from a running Argo CD
     ///
     /// An import from Argo CD also carries over sync histories and tokens, creates the Namespaces of Applications and the
-    /// Cluster in-cluster, and trusts the projects of Applications that manage projects or settings. It prints a warning
+    /// Cluster in-cluster, and names the projects that need --trust to manage projects or settings. It prints a warning
     /// for everything that needs an action. To see those first, run `windlass migrate check`.
     ///
     /// A repeated import from Argo CD applies only what has changed there, and leaves cut-over clusters alone.

@@ -21,7 +21,6 @@ mod window;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use windlass_decide::projects;
 use windlass_model::{
     manifest,
     repository_settings::SecretType,
@@ -59,12 +58,12 @@ pub(crate) enum Proj {
     /// Change the settings of a project
     ///
     /// A flag that sets a list, such as --src or --dest, replaces the whole list. If Applications would lose their destination, the
-    /// command lists them, and asks for confirmation on a terminal.
+    /// command lists them, and needs a confirmation or --yes.
     Set(Box<create::Set>),
     /// Delete projects
     ///
-    /// A project cannot be deleted while Applications use it, or while it has private clusters. Its repository Secrets and other
-    /// clusters, and a tenant's hub namespace, are kept. The command prints how to delete them.
+    /// A project cannot be deleted while Applications use it. Its repository Secrets, its clusters and a tenant's hub namespace
+    /// are kept, and private clusters stay private. The command prints how to delete them.
     #[command(visible_alias = "rm")]
     Delete(Delete),
     /// Add a repository to the project's allowed sources
@@ -213,19 +212,12 @@ async fn delete(client: &Client, hub: &HubCommands, options: Delete, output: &mu
         }
         let body = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
         let address = path(Kind::AppProject, Some(&namespace), Some(&name));
-        if client.get(&address).await.is_ok_and(|project| projects::has_private_clusters(&project)) {
-            let clusters = client.list(Kind::Cluster, None, &Query::default()).await?;
-            if let Some(own) = clusters.iter().find(|cluster| ClusterRef::new(cluster).spec().project() == name) {
-                return Err(Failure::new(projects::deletion_refusal(&name, manifest::name(own))).into());
-            }
-        }
         let commands = Box::pin(cleanup_commands(client, hub, &address, &name)).await.join("\n  ");
         client.delete(&address, &body).await?;
         output.line(format!("project '{name}' deleted"))?;
         if !commands.is_empty() {
             output.print_message(format!(
-                "warning: Secrets or clusters of {name} remain on the hub, and a new project with that name would get them. To \
-                 delete them, run:\n  {commands}"
+                "Secrets or clusters of {name} remain on the hub. To delete them, run:\n  {commands}"
             ));
         }
     }

@@ -82,7 +82,7 @@ async fn a_project_is_trusted_only_for_a_write_that_the_hub_denies_and_argo_cd_p
         let spec = json!({"sourceRepos": ["*"], "destinations": [{"name": "*", "namespace": destination}]});
         let project = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": {"name": "ops"}, "spec": spec});
         let ended = check(&format!("{project}\n---\n{parent}")).await;
-        assert_eq!(ended.stdout.contains("the import trusts"), is_trusted, "{kind} {name} {destination}: {ended:?}");
+        assert_eq!(ended.stdout.contains("--trust ops"), is_trusted, "{kind} {name} {destination}: {ended:?}");
     }
 }
 

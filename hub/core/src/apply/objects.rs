@@ -92,6 +92,7 @@ impl Transaction {
                 self.legacy_check_replace(key, &old, &new)?;
                 self.check_group_keys(key, &old, &new)?;
                 self.note_group_write(key, &old, &mut new);
+                self.keep_clusters_private(key, &old, &mut new);
                 let project = |value| json::text(value, &["spec", "project"]);
                 if key.kind == Kind::Cluster && self.state.has(Feature::MovedClusters) && project(&old) != project(&new)
                 {
@@ -282,8 +283,9 @@ impl Transaction {
     /// Removes an object. The watch event contains its last content with the resource version of the deletion.
     pub(super) fn remove(&mut self, key: &ObjectKey) {
         let Some(previous) = self.state.object(key).cloned() else { return };
-        let revision = self.next_revision();
         let mut value = previous.value();
+        self.note_removed_project(key, &value);
+        let revision = self.next_revision();
         json::set(&mut value, &["metadata", "resourceVersion"], json!(revision.to_string()));
         let object = Arc::new(record(&value, revision, previous.sealed.clone()));
         self.state.remove_object(key);

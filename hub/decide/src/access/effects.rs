@@ -78,7 +78,10 @@ impl Authorizer<'_> {
                 .or(Permission::Granted(ProjectGrant::Project(project)))
                 .concealed("another cluster already has this name")
         });
-        let others = alias.into_iter().chain(existing).chain([self.on_taken(&name, &secret.server)]);
+        let has_server = self.state.objects(Kind::Cluster, None).any(|(_, record)| record.has_server(&secret.server));
+        let added = Vec::from_iter((!has_server).then_some(secret.server.as_str()));
+        let awaited = self.on_awaited(&secret.project, &name, &added);
+        let others = alias.into_iter().chain(existing).chain([self.on_taken(&name, &secret.server), awaited]);
         claims.and(Permission::All(others.collect()).or(listed))
     }
 

@@ -13,7 +13,8 @@ use windlass_model::{
     repository_settings::certificates::TLS_CERTS_CONFIG_MAP,
     resource::{
         CHECK_ENDPOINTS_ANNOTATION, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, DECISION_ANNOTATION, Decision,
-        Kind, OWN_CLUSTER_RESOURCES_ANNOTATION, PRIVATE_CLUSTERS_ANNOTATION, SETTINGS_CONFIG_MAP, TENANT_ANNOTATION,
+        INHERIT_ANNOTATION, Kind, OWN_CLUSTER_RESOURCES_ANNOTATION, PRIVATE_CLUSTERS_ANNOTATION, SETTINGS_CONFIG_MAP,
+        TENANT_ANNOTATION,
     },
     sops::GroupMembership,
 };
@@ -24,6 +25,7 @@ use super::{
     need::{Permission, Resource},
     objects::{Authorizer, NO_PROJECT, Verb, items, scoped, servers},
     sets,
+    tenant_clusters::on_former_tenant,
 };
 
 impl Authorizer<'_> {
@@ -190,6 +192,19 @@ impl Authorizer<'_> {
         }
     }
 
+    /// Returns the permission for the name and the URLs that a Cluster gains.
+    fn on_cluster_claims(&self, name: &str, old: &Value, new: &Value) -> Permission {
+        let project = json::text(new, &["spec", "project"]);
+        let added: Vec<&str> = servers(new).filter(|server| servers(old).all(|known| known != *server)).collect();
+        let each = added.iter().map(|server| {
+            Permission::to(Resource::Clusters, "create", scoped(project, server))
+                .and(on_claim(server))
+                .and(self.on_taken(name, server))
+        });
+        let of_name = old.is_null().then(|| on_claim(name));
+        Permission::All(each.chain(of_name).chain([self.on_awaited(project, name, &added)]).collect())
+    }
+
     /// Returns the extra permissions for a write's new references, such as owners, generators and cluster URLs.
     pub(super) fn on_reach(&self, key: &ObjectKey, old: &Value, new: &Value) -> Permission {
         let owners =
@@ -223,6 +238,7 @@ impl Authorizer<'_> {
             crate::projects::PRIVATE_HOSTS_ANNOTATION,
             OWN_CLUSTER_RESOURCES_ANNOTATION,
             PRIVATE_CLUSTERS_ANNOTATION,
+            INHERIT_ANNOTATION,
         ] {
             if manifest::annotation(old, annotation) != manifest::annotation(new, annotation) {
                 all.push(
@@ -240,16 +256,7 @@ impl Authorizer<'_> {
         all.push(match key.kind {
             Kind::ApplicationSet => self.on_generators(&key.name, old, new),
             Kind::AppProject => self.on_project_effects(key, old, new),
-            Kind::Cluster => {
-                let project = json::text(new, &["spec", "project"]);
-                let added = servers(new).filter(|server| servers(old).all(|known| known != *server));
-                let each = added.map(|server| {
-                    Permission::to(Resource::Clusters, "create", scoped(project, server))
-                        .and(on_claim(server))
-                        .and(self.on_taken(&key.name.name, server))
-                });
-                Permission::All(each.chain(old.is_null().then(|| on_claim(&key.name.name))).collect())
-            }
+            Kind::Cluster => self.on_cluster_claims(&key.name.name, old, new).and(on_former_tenant(old, new)),
             Kind::Secret if is_control => self.on_secret_effects(key, old, new).and(self.on_route(key, old, new)),
             Kind::ConfigMap if is_control && key.name.name == TLS_CERTS_CONFIG_MAP => self.on_authorities(old, new),
             Kind::ConfigMap if is_control && key.name.name == SETTINGS_CONFIG_MAP => on_trust(old, new),

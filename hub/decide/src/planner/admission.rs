@@ -3,18 +3,18 @@
 //! Invariant: this is the only implementation. The planner and `windlass plan` build it from the state. `windlass lint`,
 //! `migrate check` and `proj lint` build it from manifests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_hub_core::state::State;
+use windlass_hub_core::state::{ObjectKey, State};
 use windlass_model::{
-    ids::NamespacedName,
+    ids::{Digest, NamespacedName},
     manifest,
     permitted::{NotPermitted, Permitted},
     resource::{
-        AppProjectSpec, ApplicationSpec, ClusterSecret, Destination, Kind, SECRET_TYPE_LABEL, SETTINGS_CONFIG_MAP,
-        parse,
+        AppProjectSpec, ApplicationSpec, ClusterPrivacy, ClusterSecret, Destination, Kind, SECRET_TYPE_LABEL,
+        SETTINGS_CONFIG_MAP, parse,
     },
 };
 
@@ -22,7 +22,7 @@ use super::cluster_secrets;
 use crate::{
     projects::{
         self, ClusterEntry, ClusterLimit, Denial, DestinationError, Destinations, GLOBAL_PROJECTS, GlobalProjects,
-        ProjectRule, ResolvedDestination,
+        ProjectRule, ResolvedDestination, WithheldSecrets,
     },
     settings::{
         decode, kind_of,
@@ -42,6 +42,11 @@ pub struct Admission {
     pub(super) projects: BTreeMap<String, Result<AppProjectSpec, String>>,
     parameters: Parameters,
     control_namespace: String,
+    /// The names of the Clusters whose privacy is [assumed](ClusterPrivacy::Assumed).
+    assumed_private: BTreeSet<String>,
+    /// The Applications on those Clusters, with the Cluster's name and the bundles that it has. Without a hub this is unknown, and
+    /// every Application is taken to run there.
+    running: Option<BTreeMap<NamespacedName, (String, Vec<Digest>)>>,
 }
 
 /// The result of checking one Application.
@@ -56,6 +61,8 @@ pub struct AdmissionResult {
     pub no_agent: Option<String>,
     /// Whether the destination is permitted only if its unknown Cluster has a name or URL that the project lists.
     pub is_assumed: bool,
+    /// Set if the destination is a private cluster, and is permitted only because the Application already runs there.
+    pub withheld: Option<WithheldSecrets>,
 }
 
 impl Admission {
@@ -67,8 +74,20 @@ impl Admission {
         let projects = projects.map(|(key, record)| (key.name.name.clone(), globals.stored_spec(state, record)));
         let clusters = state.objects(Kind::Cluster, None);
         let clusters = clusters.map(|(key, record)| (key.name.name.clone(), record.value_without_status()));
-        let is_private = |project: &str| projects::is_private_project(state, project);
-        Self::new(state.control_namespace(), clusters, projects, is_private, Parameters::of(state))
+        let privacy = |project: &str| projects::project_privacy(state, project);
+        let admission = Self::new(state.control_namespace(), clusters, projects, privacy, Parameters::of(state));
+        let mut running = BTreeMap::new();
+        for cluster in &admission.assumed_private {
+            let Some(record) = state.object(&ObjectKey::new(Kind::Cluster, "", cluster.as_str())) else { continue };
+            for (name, assignment) in state.assignments_of(&record.uid) {
+                let bundles = [&assignment.target, &assignment.released, &assignment.last_good];
+                let delivered: Vec<Digest> = bundles.into_iter().flatten().map(|bundle| bundle.digest).collect();
+                if !delivered.is_empty() {
+                    running.insert(name.clone(), (cluster.clone(), delivered));
+                }
+            }
+        }
+        Self { running: Some(running), ..admission }
     }
 
     /// Returns the rules of a new hub to which `objects` have been applied, in this order. An object without a namespace is in
@@ -95,9 +114,10 @@ impl Admission {
         let find = |name: &str| written.get(name).map(|project| (*project).clone());
         let projects = written.iter().map(|(name, project)| ((*name).to_owned(), globals.merged_spec(project, find)));
         let parameters = Parameters::parse(control_namespace, &settings(PARAMETERS_CONFIG_MAP));
-        let is_private = |name: &str| written.get(name).is_some_and(|project| projects::has_private_clusters(project));
+        let privacy =
+            |name: &str| written.get(name).map_or(ClusterPrivacy::Shared, |it| ClusterPrivacy::of_project(it));
         let clusters = Self::clusters_in(control_namespace, objects);
-        let mut admission = Self::new(control_namespace, clusters, projects, is_private, parameters);
+        let mut admission = Self::new(control_namespace, clusters, projects, privacy, parameters);
         for secret in own(Kind::Secret).filter(|it| manifest::label(it, SECRET_TYPE_LABEL) == Some("repository")) {
             let field = |name: &str| match json::text(secret, &["stringData", name]) {
                 "" => json::at(secret, &["data", name]).map(decode).unwrap_or_default(),
@@ -116,7 +136,7 @@ impl Admission {
             of_kind(Kind::Cluster).map(|cluster| (manifest::name(cluster).to_owned(), cluster.clone())).collect();
         let plain = |server: &str| server.trim_end_matches('/').to_owned();
         let listed = clusters.values().flat_map(|cluster| ClusterEntry::of_object(cluster).servers);
-        let mut servers: std::collections::BTreeSet<String> = listed.map(|server| plain(&server)).collect();
+        let mut servers: BTreeSet<String> = listed.map(|server| plain(&server)).collect();
         let secrets = of_kind(Kind::Secret).filter(|it| ["", control_namespace].contains(&manifest::namespace(it)));
         for secret in secrets.filter_map(ClusterSecret::read) {
             let name = cluster_secrets::object_name(&secret);
@@ -133,7 +153,7 @@ impl Admission {
         control_namespace: &str,
         clusters: impl IntoIterator<Item = (String, Value)>,
         projects: impl Iterator<Item = (String, Value)>,
-        has_private_clusters: impl Fn(&str) -> bool,
+        project_privacy: impl Fn(&str) -> ClusterPrivacy,
         parameters: Parameters,
     ) -> Self {
         let (mut entries, mut limits) = (Vec::new(), BTreeMap::new());
@@ -141,9 +161,10 @@ impl Admission {
             if json::at(&cluster, &["spec", "namespaces"]).is_some() {
                 limits.insert(name.clone(), ClusterLimit::of_object(&cluster));
             }
-            let entry = ClusterEntry::of_object(&cluster);
-            entries.push(ClusterEntry { name, is_private: has_private_clusters(&entry.project), ..entry });
+            entries.push(ClusterEntry { name, ..ClusterEntry::of_object(&cluster) }.with_privacy(&project_privacy));
         }
+        let assumed = entries.iter().filter(|entry| entry.privacy == ClusterPrivacy::Assumed);
+        let assumed_private = assumed.map(|entry| entry.name.clone()).collect();
         let read = |spec: &Value| parse::<AppProjectSpec>("spec", spec).map(|it| it.value).map_err(|it| it.to_string());
         Self {
             destinations: Destinations::new(entries),
@@ -151,6 +172,8 @@ impl Admission {
             projects: projects.map(|(name, spec)| (name, read(&spec))).collect(),
             parameters,
             control_namespace: control_namespace.to_owned(),
+            assumed_private,
+            running: None,
         }
     }
 
@@ -207,7 +230,31 @@ impl Admission {
     #[must_use]
     pub fn check(&self, name: &NamespacedName, spec: &ApplicationSpec) -> AdmissionResult {
         let (destination, unresolved, no_agent) = self.resolve(&spec.destination);
-        AdmissionResult { no_agent, ..self.check_at(name, spec, destination, unresolved) }
+        let withheld = self.withheld_secrets(name, spec, &destination);
+        let is_private = destination.is_private && withheld.is_none();
+        let destination = ResolvedDestination { is_private, ..destination };
+        AdmissionResult { no_agent, withheld, ..self.check_at(name, spec, destination, unresolved) }
+    }
+
+    /// Returns the limit of an Application that already runs on a cluster whose assumed privacy would deny it.
+    fn withheld_secrets(
+        &self,
+        name: &NamespacedName,
+        spec: &ApplicationSpec,
+        cluster: &ResolvedDestination,
+    ) -> Option<WithheldSecrets> {
+        let (project, namespace) = (spec.project_name(), &spec.destination.namespace);
+        if !self.assumed_private.contains(&cluster.name)
+            || projects::is_destination_permitted(project, self.project(project)?, cluster, namespace)
+        {
+            return None;
+        }
+        let delivered = match &self.running {
+            Some(running) => running.get(name).filter(|(assigned, _)| *assigned == cluster.name)?.1.clone(),
+            None => Vec::new(),
+        };
+        let (project, tenant) = (project.to_owned(), cluster.tenant().to_owned());
+        Some(WithheldSecrets { project, cluster: cluster.name.clone(), tenant, delivered })
     }
 
     /// Like [`Self::check`], for input that need not have every Cluster. An unknown Cluster is assumed to exist. A destination
@@ -272,7 +319,7 @@ impl Admission {
         }
         let limit = self.limits.get(&destination.name).cloned().unwrap_or_default();
         let permitted = project.map(|project| limit.restrict(projects::permitted(project_name, project, &destination)));
-        AdmissionResult { destination, denials, permitted, no_agent: None, is_assumed: false }
+        AdmissionResult { destination, denials, permitted, no_agent: None, is_assumed: false, withheld: None }
     }
 }
 

@@ -146,7 +146,8 @@ impl Applications {
         if record.owners.iter().any(|owner| self.rolling.contains(owner)) {
             enable_automation_for_steps(&mut spec);
         }
-        let AdmissionResult { destination, denials, permitted, no_agent, .. } = self.admission.check(name, &spec);
+        let AdmissionResult { destination, denials, permitted, no_agent, withheld, .. } =
+            self.admission.check(name, &spec);
         let mut problems: Vec<Blocker> = denials.iter().map(|denial| invalid(denial.describe())).collect();
         let shares = destination.is_in_cluster();
         let project_name = spec.project_name();
@@ -179,6 +180,7 @@ impl Applications {
             has_listed_sources: !spec.sources.is_empty(),
             allows_unresolved_secrets: allows_unresolved_secrets(record),
             is_preview: false,
+            withheld,
             change,
             in_cluster,
         };

@@ -18,7 +18,9 @@ use windlass_model::{
     cluster_apis::{BLOB_FACT, FOLLOWED_FACT},
     cluster_values::PublishedValues,
     ids::{Digest, StateRevision},
-    resource::{Kind, PRIVATE_CLUSTERS_ANNOTATION, TENANT_CLUSTERS_ANNOTATION},
+    resource::{
+        FORMER_TENANT_ANNOTATION, Kind, PRIVATE_CLUSTERS_ANNOTATION, TENANT_ANNOTATION, TENANT_CLUSTERS_ANNOTATION,
+    },
     status::{AGENT_VERSION_FACT, API_VERSIONS_FACT, KUBERNETES_VERSION_FACT},
 };
 
@@ -105,7 +107,10 @@ impl ClusterCache {
         let value = record.value_without_status();
         let (view, limit) = (ClusterView::of_cluster(&value), ClusterLimit::of_object(&value));
         let same = known.filter(|known| known.uid == record.uid);
-        let place = |view: &ClusterView| (view.name.clone(), view.server.clone(), view.project.clone());
+        let place = |view: &ClusterView| {
+            let former_tenant = view.annotations.get(FORMER_TENANT_ANNOTATION).cloned();
+            (view.name.clone(), view.server.clone(), view.project.clone(), former_tenant)
+        };
         let is_paused = pause::is_paused(record);
         let views = same.is_none_or(|known| known.view != view);
         let destinations = same.is_none_or(|known| place(&known.view) != place(&view) || known.is_paused != is_paused);
@@ -193,7 +198,7 @@ impl ClusterCache {
                 let policy = windlass_model::chart_signatures::ChartPolicy::of_project(&record.value());
                 text.push_str(&format!("{policy:?}\n"));
             }
-            for annotation in [PRIVATE_CLUSTERS_ANNOTATION, TENANT_CLUSTERS_ANNOTATION] {
+            for annotation in [PRIVATE_CLUSTERS_ANNOTATION, TENANT_ANNOTATION, TENANT_CLUSTERS_ANNOTATION] {
                 if record.has_annotation(annotation) {
                     let patterns = app_of_apps::patterns(&record.value(), annotation);
                     text.push_str(&format!("{annotation} {patterns:?}\n"));

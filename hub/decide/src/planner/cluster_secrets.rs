@@ -22,7 +22,8 @@ use windlass_model::{
     manifest,
     resource::{
         AUTO_LABEL_CLUSTER_INFO_LABEL, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, ClusterMode, ClusterSecret,
-        IN_CLUSTER_NAME, IN_CLUSTER_SERVER, KUBERNETES_VERSION_LABEL, Kind, SECRET_TYPE_LABEL, SETTINGS_CONFIG_MAP,
+        FORMER_TENANT_ANNOTATION, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, KUBERNETES_VERSION_LABEL, Kind,
+        SECRET_TYPE_LABEL, SETTINGS_CONFIG_MAP,
     },
 };
 
@@ -256,10 +257,15 @@ pub fn cluster_warning(state: &State, key: &ObjectKey, old: &Value, new: &Value)
     ))
 }
 
-/// Returns either the annotations of a Cluster that contain the keys of key groups, or all others.
-fn annotations_where(cluster: &Value, is_group_key: bool) -> BTreeMap<String, String> {
+/// Returns whether the CLI or the hub writes an annotation to the Cluster, and not to its Secret.
+fn is_own_annotation(key: &str) -> bool {
+    key.starts_with(windlass_model::sops::GROUP_ANNOTATION_PREFIX) || key == FORMER_TENANT_ANNOTATION
+}
+
+/// Returns either the [own](is_own_annotation) annotations of a Cluster, or all others.
+fn annotations_where(cluster: &Value, is_own: bool) -> BTreeMap<String, String> {
     let all = json::at(cluster, &["metadata", "annotations"]).and_then(Value::as_object).into_iter().flatten();
-    let chosen = all.filter(|(key, _)| key.starts_with(windlass_model::sops::GROUP_ANNOTATION_PREFIX) == is_group_key);
+    let chosen = all.filter(|(key, _)| is_own_annotation(key) == is_own);
     chosen.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
 }
 
@@ -312,12 +318,10 @@ pub(super) fn new_cluster(secret: &ClusterSecret) -> Value {
 fn body(name: &str, secret: &ClusterSecret, mut value: Value) -> Value {
     // A renamed Secret does not rename its Cluster, so the Applications that name the Cluster keep their destination.
     let alias = if object_name(secret) == name { secret.name.clone() } else { json::text(&value, &ALIAS).to_owned() };
-    // The CLI writes the keys of key groups to the Cluster, not to its Secret.
-    let group_keys = annotations_where(&value, true);
-    let own =
-        secret.annotations.iter().filter(|(key, _)| !key.starts_with(windlass_model::sops::GROUP_ANNOTATION_PREFIX));
+    let own = annotations_where(&value, true);
+    let copied = secret.annotations.iter().filter(|(key, _)| !is_own_annotation(key));
     let mut annotations: BTreeMap<&str, &str> =
-        own.chain(&group_keys).map(|(key, value)| (key.as_str(), value.as_str())).collect();
+        copied.chain(&own).map(|(key, value)| (key.as_str(), value.as_str())).collect();
     annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
     annotations.remove(CLUSTER_MADE_ANNOTATION);
     annotations.remove(PARENT_ANNOTATION);

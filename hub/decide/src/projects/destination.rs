@@ -10,11 +10,12 @@ use windlass_hub_core::state::{ObjectKey, State};
 use windlass_model::{
     manifest,
     resource::{
-        CLUSTER_ALIAS_ANNOTATION, ClusterSpec, Destination, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, OWN_SCHEME,
+        CLUSTER_ALIAS_ANNOTATION, ClusterPrivacy, ClusterSpec, Destination, FORMER_TENANT_ANNOTATION, IN_CLUSTER_NAME,
+        IN_CLUSTER_SERVER, Kind, OWN_SCHEME,
     },
 };
 
-use super::private_clusters::is_private_project;
+use super::private_clusters::project_privacy;
 
 /// A destination that has been resolved to a Cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,11 +28,19 @@ pub struct ResolvedDestination {
     pub project: String,
     /// The Cluster's name in Argo CD if that differs from `name`, or else empty.
     pub alias: String,
-    /// Whether the Cluster's project has private clusters.
+    /// Whether other projects need an exact destination or an opt-in.
     pub is_private: bool,
+    /// The project that the Cluster has left and stays private for, or else empty.
+    pub former_tenant: String,
 }
 
 impl ResolvedDestination {
+    /// Returns the project whose name opts other projects in to a private cluster.
+    #[must_use]
+    pub fn tenant(&self) -> &str {
+        if self.former_tenant.is_empty() { &self.project } else { &self.former_tenant }
+    }
+
     /// Returns the destination's own fields, for use when it cannot be resolved.
     #[must_use]
     pub fn as_written(destination: &Destination) -> Self {
@@ -62,23 +71,33 @@ pub struct ClusterEntry {
     /// The cluster's Argo CD name if that is not a valid object name, or else empty. Applications may use it as their
     /// destination.
     pub alias: String,
-    /// Whether the Cluster's project has private clusters.
-    pub is_private: bool,
+    pub privacy: ClusterPrivacy,
+    /// The project that the Cluster has left and stays private for, or else empty.
+    pub former_tenant: String,
 }
 
 impl ClusterEntry {
-    /// Reads a Cluster object, which does not show whether it is private.
+    /// Reads a Cluster object, which does not show the privacy that it has through its project.
     #[must_use]
     pub fn of_object(cluster: &Value) -> Self {
         let spec = cluster.get("spec").and_then(|spec| ClusterSpec::deserialize(spec).ok()).unwrap_or_default();
-        let alias = manifest::annotation(cluster, CLUSTER_ALIAS_ANNOTATION).unwrap_or_default().to_owned();
+        let annotation = |name: &str| manifest::annotation(cluster, name).unwrap_or_default().to_owned();
+        let former_tenant = annotation(FORMER_TENANT_ANNOTATION);
         Self {
             name: manifest::name(cluster).to_owned(),
             servers: spec.servers,
             project: spec.project,
-            alias,
-            is_private: false,
+            alias: annotation(CLUSTER_ALIAS_ANNOTATION),
+            privacy: if former_tenant.is_empty() { ClusterPrivacy::Shared } else { ClusterPrivacy::Private },
+            former_tenant,
         }
+    }
+
+    /// Adds the privacy that `of_project` returns for the name of the Cluster's project.
+    #[must_use]
+    pub fn with_privacy(self, of_project: impl FnOnce(&str) -> ClusterPrivacy) -> Self {
+        let privacy = self.privacy.max(of_project(&self.project));
+        Self { privacy, ..self }
     }
 
     /// Returns the destination of an Application that names this Cluster.
@@ -92,7 +111,7 @@ impl ClusterEntry {
     pub fn stored(state: &State, name: &str) -> Self {
         let record = state.object(&ObjectKey::new(Kind::Cluster, "", name));
         let entry = record.map(|record| Self::of_object(&record.value_without_status())).unwrap_or_default();
-        Self { name: name.to_owned(), is_private: is_private_project(state, &entry.project), ..entry }
+        Self { name: name.to_owned(), ..entry }.with_privacy(|project| project_privacy(state, project))
     }
 }
 
@@ -206,7 +225,8 @@ fn resolved(cluster: &ClusterEntry, written: Option<&str>) -> ResolvedDestinatio
         name: cluster.name.clone(),
         project: cluster.project.clone(),
         alias: cluster.alias.clone(),
-        is_private: cluster.is_private,
+        is_private: cluster.privacy.is_private(),
+        former_tenant: cluster.former_tenant.clone(),
     }
 }
 
@@ -226,7 +246,8 @@ mod tests {
                 servers: vec!["https://a:6443".into(), "https://a2".into()],
                 project: "p".into(),
                 alias: "Old_A".into(),
-                is_private: true,
+                privacy: ClusterPrivacy::Private,
+                former_tenant: String::new(),
             },
             ClusterEntry { name: "in-cluster".into(), ..ClusterEntry::default() },
         ];
@@ -251,6 +272,7 @@ mod tests {
             project: "p".into(),
             alias: "Old_A".into(),
             is_private: true,
+            former_tenant: String::new(),
         };
         assert_eq!(index.resolve(&to("", "a")), Ok(expect));
         assert_eq!(index.resolve(&to("https://a:6443/", "")).map(|found| found.name), Ok("a".to_owned()));

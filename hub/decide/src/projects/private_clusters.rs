@@ -1,10 +1,12 @@
-//! Private clusters: those of a project with [`PRIVATE_CLUSTERS_ANNOTATION`].
+//! Private clusters: those that a tenant has or has had, unless an administrator shares them.
 //!
 //! A tenant chooses the names, URLs and labels of its clusters, so it could match any pattern and receive another project's
 //! manifests. Another project therefore reaches a private cluster only by its exact name or URL, or if it opts in.
 //!
 //! Cluster generators do not read such a cluster: see [`HiddenClusters`](super::set_projects::HiddenClusters). The result of
 //! the other generators is filtered here.
+
+use std::collections::BTreeMap;
 
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -13,8 +15,7 @@ use windlass_generate::GeneratorRun;
 use windlass_hub_core::state::{ObjectKey, ObjectRecord, State};
 use windlass_model::{
     application::project_or_default,
-    manifest,
-    resource::{AppProjectSpec, Destination, Kind, PRIVATE_CLUSTERS_ANNOTATION},
+    resource::{AppProjectSpec, ClusterPrivacy, Destination, FORMER_TENANT_ANNOTATION, Kind},
 };
 
 use super::{ClusterEntry, Destinations, ResolvedDestination, effective_spec, is_cluster_permitted, is_project_scoped};
@@ -22,16 +23,24 @@ use super::{ClusterEntry, Destinations, ResolvedDestination, effective_spec, is_
 /// Returns whether the clusters of an AppProject are private.
 #[must_use]
 pub fn has_private_clusters(project: &Value) -> bool {
-    manifest::annotation(project, PRIVATE_CLUSTERS_ANNOTATION) == Some("true")
+    ClusterPrivacy::of_project(project).is_private()
 }
 
-/// Like [`has_private_clusters`], for the stored project with this name.
-pub(crate) fn is_private_project(state: &State, name: &str) -> bool {
-    state.object(&state.control_key(Kind::AppProject, name)).is_some_and(|it| is_private_record(it))
-}
-
-fn is_private_record(project: &ObjectRecord) -> bool {
-    project.has_annotation_where(PRIVATE_CLUSTERS_ANNOTATION, |value| value == "true")
+/// Returns the privacy of the clusters of the project with this name.
+///
+/// A missing project may be a tenant that an earlier Windlass version has deleted, or one that is about to be created. If the
+/// hub has recorded the deletion, it has also marked the private clusters.
+pub(crate) fn project_privacy(state: &State, name: &str) -> ClusterPrivacy {
+    if name.is_empty() {
+        return ClusterPrivacy::Shared;
+    }
+    match state.object(&state.control_key(Kind::AppProject, name)) {
+        Some(project) => {
+            ClusterPrivacy::of_annotations(|key, value| project.has_annotation_where(key, |it| it == value))
+        }
+        None if state.project_removal(name).is_some() => ClusterPrivacy::Shared,
+        None => ClusterPrivacy::Assumed,
+    }
 }
 
 /// Returns whether a project lets its wildcard destinations match the private clusters of `tenant`.
@@ -50,7 +59,7 @@ pub(super) fn needs_exact_entry(name: &str, project: &AppProjectSpec, cluster: &
     cluster.is_private
         && !cluster.is_in_cluster()
         && !is_project_scoped(name, cluster)
-        && !has_opted_in(project, &cluster.project)
+        && !has_opted_in(project, cluster.tenant())
 }
 
 /// Returns whether an entry of `destinations` has the cluster's own name or URL.
@@ -69,15 +78,6 @@ pub fn is_excluded(name: &str, project: &AppProjectSpec, cluster: &ResolvedDesti
     needs_exact_entry(name, project, cluster) && !is_cluster_permitted(name, project, cluster)
 }
 
-/// Returns the reason why a project cannot be deleted while it has a private cluster.
-#[must_use]
-pub fn deletion_refusal(project: &str, cluster: &str) -> String {
-    format!(
-        "cannot delete project {project}, because its private cluster {cluster} would then receive the manifests and Secrets \
-         of other projects: run `windlass cluster rm {cluster}` first"
-    )
-}
-
 /// The private clusters of a hub.
 #[derive(Debug)]
 pub struct PrivateClusters<'a> {
@@ -87,22 +87,19 @@ pub struct PrivateClusters<'a> {
 }
 
 impl<'a> PrivateClusters<'a> {
-    /// Reads the hub's state. It reads no Cluster unless a project has private clusters.
+    /// Reads the hub's state. It parses only the Clusters that may be private.
     #[must_use]
     pub fn of(state: &'a State) -> Self {
-        let mut clusters = Vec::new();
-        if state.objects(Kind::AppProject, Some(state.control_namespace())).any(|(_, it)| is_private_record(it)) {
-            let owned = state.objects(Kind::Cluster, None).filter(|(_, it)| is_private_project(state, it.project()));
-            clusters.extend(owned.map(|(key, _)| ClusterEntry::stored(state, &key.name.name)));
-            clusters.retain(|cluster| cluster.is_private);
+        let (mut clusters, mut by_project) = (Vec::new(), BTreeMap::new());
+        for (key, record) in state.objects(Kind::Cluster, None) {
+            let project = record.project();
+            let privacy = *by_project.entry(project).or_insert_with(|| project_privacy(state, project));
+            if privacy.is_private() || record.has_annotation(FORMER_TENANT_ANNOTATION) {
+                clusters.push(ClusterEntry::stored(state, &key.name.name));
+            }
         }
+        clusters.retain(|cluster| cluster.privacy.is_private());
         Self { state, index: Destinations::new(clusters.iter().cloned()), clusters }
-    }
-
-    /// Returns the names of a project's private clusters.
-    #[must_use]
-    pub fn names_in(&self, project: &str) -> Vec<&str> {
-        self.clusters.iter().filter(|it| it.project == project).map(|it| it.name.as_str()).collect()
     }
 
     pub(super) fn entries(&self) -> &[ClusterEntry] {

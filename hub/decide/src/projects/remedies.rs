@@ -2,7 +2,7 @@
 
 use windlass_model::{
     repository_url::without_password,
-    resource::{AppProjectSpec, Destination},
+    resource::{AppProjectSpec, Destination, FORMER_TENANT_ANNOTATION},
 };
 
 use super::{ResolvedDestination, is_destination_permitted, is_project_scoped, is_source_permitted};
@@ -37,6 +37,13 @@ pub(super) fn for_destination(
     }
     let shared = ResolvedDestination { is_private: false, ..resolved.clone() };
     if resolved.is_private && is_destination_permitted(name, project, &shared, &written.namespace) {
+        if !resolved.former_tenant.is_empty() {
+            return format!(
+                "no wildcard matches the private cluster of a former tenant. If that tenant has lost its access to the cluster, \
+                 an administrator can share it with `windlass cluster set {} --annotation {FORMER_TENANT_ANNOTATION}=`",
+                if written.name == resolved.name { written.name.as_str() } else { "CLUSTER" }
+            );
+        }
         return format!(
             "no wildcard matches a tenant's private cluster. Delete the Application, or ask an administrator to send its \
              manifests and Secrets to that tenant with `{}`",

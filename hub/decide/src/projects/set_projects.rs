@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use windlass_formats::json;
 use windlass_generate::ClusterView;
-use windlass_hub_core::state::{ObjectRecord, State};
+use windlass_hub_core::state::{ObjectKey, ObjectRecord, State};
 use windlass_model::{
     ids::NamespacedName,
     manifest,
-    resource::{AppProjectSpec, CLUSTER_ALIAS_ANNOTATION, Kind, TENANT_CLUSTERS_ANNOTATION},
+    resource::{AppProjectSpec, CLUSTER_ALIAS_ANNOTATION, ClusterPrivacy, Kind, TENANT_CLUSTERS_ANNOTATION},
     secrets,
 };
 
@@ -58,7 +58,7 @@ pub fn own_clusters(state: &State, set: &Value, all: &[ClusterView]) -> Option<V
         let (server, alias, project) = (cluster.server.clone(), cluster.name.clone(), cluster.project.clone());
         let name = own_names.get(&alias).unwrap_or(&alias).clone();
         // `without_private_clusters` decides whether a private cluster can be hidden.
-        let destination = ResolvedDestination { server, name, project, alias, is_private: false };
+        let destination = ResolvedDestination { server, name, project, alias, ..ResolvedDestination::default() };
         own.iter().any(|(name, spec)| projects::is_cluster_permitted(name, spec, &destination))
     };
     let masked = masked_names(state);
@@ -88,7 +88,8 @@ pub fn without_private_clusters(state: &State, set: &Value, clusters: &[ClusterV
 /// The private clusters that the cluster generators of one ApplicationSet do not read.
 ///
 /// Invariant: a private cluster is an input of an ApplicationSet only after an opt-in. Its tenant could otherwise fail the
-/// generators, take the name of another cluster's Application, or make every change wait for an approval.
+/// generators, take the name of another cluster's Application, or make every change wait for an approval. The exception is a
+/// cluster whose privacy is assumed, for the ApplicationSets that already deploy to it.
 pub(crate) struct HiddenClusters<'a> {
     state: &'a State,
     private: PrivateClusters<'a>,
@@ -113,7 +114,8 @@ impl<'a> HiddenClusters<'a> {
         for entry in hidden.private.entries() {
             let cluster = entry.destination();
             let is_visible = cluster.is_in_cluster()
-                || tenants.is_some_and(|patterns| lists_tenant(patterns, &entry.project))
+                || tenants.is_some_and(|patterns| lists_tenant(patterns, cluster.tenant()))
+                || (entry.privacy == ClusterPrivacy::Assumed && deploys_to(state, set, &entry.name))
                 || named.iter().any(|(name, spec)| !projects::is_excluded(name, spec, &cluster));
             if !is_visible {
                 let shown = if entry.alias.is_empty() { &entry.name } else { &entry.alias };
@@ -140,6 +142,15 @@ impl<'a> HiddenClusters<'a> {
                 self.views.iter().any(|(_, name)| name == source)
             })
     }
+}
+
+/// Returns whether an Application of the ApplicationSet is assigned to the Cluster with this name.
+fn deploys_to(state: &State, set: &Value, cluster: &str) -> bool {
+    let Some(cluster) = state.object(&ObjectKey::new(Kind::Cluster, "", cluster)) else { return false };
+    let uid = json::text(set, &["metadata", "uid"]);
+    state.assignments_of(&cluster.uid).any(|(name, _)| {
+        state.object(&ObjectKey::application(name)).is_some_and(|it| it.owners.iter().any(|owner| owner == uid))
+    })
 }
 
 pub(crate) fn is_template(text: &str) -> bool {

@@ -4,21 +4,28 @@ use serde_json::{Value, json};
 use windlass_decide::{
     access::{authorize_run, sets::without_private_clusters},
     hubs::recovery::set_changes,
-    planner::{Admission, Applications, sets},
+    planner::{Admission, Applications, PreparedApplication, RenderedSources, sets},
 };
 use windlass_formats::time::Millis;
 use windlass_generate::{GenerateLimits, generate_again};
-use windlass_hub_core::{Command, ObjectKey};
+use windlass_hub_core::{
+    Command, ObjectKey, STATE_VERSION,
+    command::{PlannedChange, TargetChange, Write},
+};
 use windlass_model::{
-    ids::{NamespacedName, uuid_v4},
+    ids::{Digest, NamespacedName, uuid_v4},
+    kinds::ManifestKind,
     resource::{
-        ApplicationSetSpec, ApplicationSpec, Kind, PRIVATE_CLUSTERS_ANNOTATION, TENANT_CLUSTERS_ANNOTATION, parse,
+        ApplicationSetSpec, ApplicationSpec, FORMER_TENANT_ANNOTATION, Kind, PRIVATE_CLUSTERS_ANNOTATION, RolloutCause,
+        TENANT_ANNOTATION, TENANT_CLUSTERS_ANNOTATION, parse,
     },
 };
 
-use super::{BTreeMap, Hub, NoSources};
+use super::{BTreeMap, BundleRef, Hub, NoSources, observed};
 
 const PRIVATE: [&str; 3] = ["metadata", "annotations", PRIVATE_CLUSTERS_ANNOTATION];
+const TENANT: [&str; 3] = ["metadata", "annotations", TENANT_ANNOTATION];
+const FORMER_TENANT: [&str; 3] = ["metadata", "annotations", FORMER_TENANT_ANNOTATION];
 const OPTED_IN: [&str; 3] = ["metadata", "annotations", TENANT_CLUSTERS_ANNOTATION];
 
 fn spec(project: &str, cluster: &str) -> Value {
@@ -193,4 +200,87 @@ fn only_a_set_with_a_templated_project_opts_in_by_itself() {
         let (set, all) = (hub.state.object(&set).unwrap().value(), Applications::cluster_views(&hub.state));
         assert_eq!(without_private_clusters(&hub.state, &set, &all).is_some(), is_hidden, "{project} {tenants}");
     }
+}
+
+#[test]
+fn a_cluster_stays_private_after_its_tenant_until_an_administrator_shares_it() {
+    let kiosk = ObjectKey::new(Kind::Cluster, "", "kiosk");
+    for ending in ["deleted", "no tenant", "moved"] {
+        let (mut hub, shop, ops) = hub();
+        hub.apply(Command::RaiseVersion { version: STATE_VERSION });
+        hub.change(&shop, &TENANT, json!("true"));
+        assert!(!permits(&hub, "ops"), "a tenant needs no further annotation");
+        match ending {
+            "deleted" => hub.apply(Command::Write { writes: vec![Write::Delete { key: shop }] }),
+            "no tenant" => hub.change(&shop, &["metadata", "annotations"], json!({})),
+            _ => hub.change(&kiosk, &["spec"], json!({})),
+        }
+        assert!(!permits(&hub, "ops"), "{ending}");
+        hub.change(&kiosk, &["metadata", "annotations"], json!({}));
+        assert!(!permits(&hub, "ops"), "{ending}: a write without the annotation has shared the cluster");
+        hub.change(&ops, &OPTED_IN, json!("shop"));
+        assert!(permits(&hub, "ops"), "{ending}: the opt-in has ended");
+        hub.change(&ops, &OPTED_IN, json!(""));
+        hub.change(&kiosk, &FORMER_TENANT, json!(""));
+        assert!(permits(&hub, "ops"), "{ending}");
+    }
+}
+
+#[test]
+fn the_cluster_of_a_missing_project_is_private_unless_it_is_known_to_be_shared() {
+    for is_recorded in [false, true] {
+        let (mut hub, shop, _) = hub();
+        if is_recorded {
+            hub.apply(Command::RaiseVersion { version: STATE_VERSION });
+        }
+        hub.apply(Command::Write { writes: vec![Write::Delete { key: shop }] });
+        assert_eq!(permits(&hub, "ops"), is_recorded);
+    }
+}
+
+/// Returns the change for an Application whose sources render to one resource of this kind.
+fn planned(hub: &Hub, app: &ObjectKey, kind: &str, content: &str) -> TargetChange {
+    match Applications::new(&hub.state).prepare(&app.name, hub.state.object(app).unwrap()) {
+        PreparedApplication::Blocked(change) => *change,
+        PreparedApplication::Render(render) => render.finish(Ok(RenderedSources {
+            bundle: BundleRef::new(Digest::of(content.as_bytes()), "1".to_owned()),
+            kinds: ManifestKind::of_all(&[json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": "a"}})]),
+            ..observed()
+        })),
+    }
+}
+
+#[test]
+fn an_application_that_precedes_the_privacy_keeps_deploying_without_new_secrets() {
+    let (mut hub, shop, ops) = hub();
+    let template = json!({"metadata": {"name": "{{name}}"}, "spec": spec("ops", "{{name}}")});
+    let set = json!({"metadata": {"name": "base"}, "spec": {"generators": [{"clusters": {}}], "template": template}});
+    let set = hub.create(Kind::ApplicationSet, "argocd", &set);
+    assert_eq!(run(&mut hub, &set), ["eu", "kiosk"]);
+    let app = ObjectKey::new(Kind::Application, "argocd", "kiosk");
+    let (generation, change) = (hub.state.object(&app).unwrap().generation, planned(&hub, &app, "Secret", "old"));
+    hub.apply(Command::Activate {
+        rollout: app.name.clone(),
+        rollout_uid: "rollout".to_owned(),
+        owner: app.clone(),
+        cause: RolloutCause::Commit,
+        parts: 0,
+        changes: vec![PlannedChange { generation, replaces: None, change }],
+    });
+
+    hub.change(&shop, &TENANT, json!("true"));
+    for (kind, content, is_sent) in [("Secret", "old", true), ("ConfigMap", "new", true), ("Secret", "new", false)] {
+        let change = planned(&hub, &app, kind, content);
+        assert_eq!((change.target.is_some(), change.blockers.is_empty()), (is_sent, is_sent), "{change:?}");
+    }
+    assert!(!permits(&hub, "ops"), "a new Application reaches the cluster");
+    hub.create(Kind::Cluster, "", &json!({"metadata": {"name": "till"}, "spec": {"project": "shop"}}));
+    hub.change(&set, &["spec", "template", "spec", "source", "path"], json!("next"));
+    assert_eq!(run(&mut hub, &set), ["eu", "kiosk"]);
+
+    hub.change(&ops, &OPTED_IN, json!("shop"));
+    assert!(planned(&hub, &app, "Secret", "new").target.is_some());
+    hub.change(&ops, &OPTED_IN, json!(""));
+    hub.change(&shop, &PRIVATE, json!("true"));
+    assert!(planned(&hub, &app, "ConfigMap", "new").target.is_none());
 }

@@ -73,6 +73,8 @@ pub struct ImportRequest<'a> {
     pub overwrite: bool,
     /// The globs of `KIND/NAME` of the objects to create although they may have been deleted on the hub.
     pub create: &'a [String],
+    /// The projects that become trusted if they have a parent which needs that.
+    pub trust: &'a [String],
 }
 
 /// The reason why an object of the input is not written.

@@ -148,6 +148,8 @@ pub struct HubRules {
     pub revoked: BTreeSet<String>,
     /// The projects that become trusted.
     pub trusted: BTreeSet<String>,
+    /// The projects that need trust, and that the user has not confirmed.
+    pub unconfirmed: BTreeSet<String>,
     /// The revoked projects that have a parent which needs trust.
     pub still_revoked: BTreeSet<String>,
     /// The keys that `argocd-cm` gets unless it has them.
@@ -177,7 +179,7 @@ impl HubRules {
         is_unrecorded: bool,
         are_parents_cut_over: bool,
     ) -> Self {
-        let ImportRequest { installation, namespace, observe, overwrite, create } = request;
+        let ImportRequest { installation, namespace, observe, overwrite, create, trust } = request;
         let is_argo_cd = installation.is_argo_cd();
         let revoked =
             hub.control_object(Kind::ConfigMap, SETTINGS_CONFIG_MAP).map(revoked_projects).unwrap_or_default();
@@ -197,6 +199,7 @@ impl HubRules {
             is_unrecorded,
             revoked,
             trusted: BTreeSet::new(),
+            unconfirmed: BTreeSet::new(),
             still_revoked: BTreeSet::new(),
             settings,
             settings_id,
@@ -208,8 +211,12 @@ impl HubRules {
         if is_argo_cd && !are_parents_cut_over {
             let needed = rules.projects_to_trust(&Parents::of(installation), hub, steps);
             rules.still_revoked = &needed & &rules.revoked;
-            rules.trusted = &needed - &rules.revoked;
-            rules.trusted.retain(|project| overwrite || !record.has_addition(&trust_addition(project)));
+            let mut missing = &needed - &rules.revoked;
+            missing.retain(|project| overwrite || !record.has_addition(&trust_addition(project)));
+            let stored = hub.control_object(Kind::ConfigMap, SETTINGS_CONFIG_MAP);
+            let known = stored.map(|it| listed(it, TRUSTED_PROJECTS)).unwrap_or_default();
+            (rules.trusted, rules.unconfirmed) =
+                missing.into_iter().partition(|project| trust.contains(project) || known.contains(project));
         }
         rules
     }

@@ -88,6 +88,7 @@ impl FakeHub {
             observe,
             overwrite: self.overwrite,
             create: &self.create,
+            trust: &[],
         };
         let plan = plan(request, &self.hub, &self.record);
         self.record.start(plan.rules.is_unrecorded);

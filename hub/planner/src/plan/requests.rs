@@ -347,6 +347,7 @@ impl Planner {
                 }
                 let found = self.other_bundle((record, asked), render, (&named, since), repositories).await?;
                 let Some(bundle) = found else { return later() };
+                self.check_withheld_secrets(render, &bundle).await?;
                 let resolved = begin(Some(bundle.clone()), None)?;
                 self.check_rollback((record, asked), render, &bundle, &resolved).await?;
                 resolved.with_values(&requested, &status, bundle.digest)
@@ -363,6 +364,14 @@ impl Planner {
                 begin(requested.partial_bundle(&status, record)?, Some(commits))
             }
         }
+    }
+
+    /// Rejects a `bundle` with Secrets that the destination must not receive.
+    async fn check_withheld_secrets(&self, render: &RenderableApplication, bundle: &BundleRef) -> Result<(), String> {
+        let Some(withheld) = &render.withheld else { return Ok(()) };
+        let manifests = self.renderer.manifests(&bundle.digest).await.map_err(|error| error.to_string())?;
+        let kinds = windlass_model::kinds::ManifestKind::of_all(&manifests);
+        withheld.denial(&bundle.digest, &kinds).map_or(Ok(()), Err)
     }
 
     /// Rejects a rollback whose `bundle` the project denies, or that is not the one that an earlier Windlass version deployed.

@@ -13,10 +13,49 @@ pub const TENANT_ANNOTATION: &str = "windlass.io/tenant";
 pub const CHECK_ENDPOINTS_ANNOTATION: &str = "windlass.io/check-endpoints";
 /// The annotation with the kinds, as `GROUP/KIND` or `KIND`, that a project may also deploy to its project-scoped clusters.
 pub const OWN_CLUSTER_RESOURCES_ANNOTATION: &str = "windlass.io/own-cluster-resources";
-/// The annotation whose value `"true"` keeps the wildcard destinations of other projects from matching a project's clusters.
+/// The annotation, `"true"` or `"false"`, that sets the [`ClusterPrivacy`] of a project.
 pub const PRIVATE_CLUSTERS_ANNOTATION: &str = "windlass.io/private-clusters";
 /// The annotation with the tenants, as names or globs, whose private clusters a project's wildcard destinations match.
 pub const TENANT_CLUSTERS_ANNOTATION: &str = "windlass.io/tenant-clusters";
+/// The annotation of a Cluster with the name of the project that it has left, and for which it stays private. The hub sets it, and
+/// restores it if a write omits it. An administrator shares the cluster with an empty value.
+pub const FORMER_TENANT_ANNOTATION: &str = "windlass.io/former-tenant";
+/// The annotation whose value `"true"` gives a new AppProject the Secrets and Clusters of a deleted one with its name.
+pub const INHERIT_ANNOTATION: &str = "windlass.io/inherit";
+
+/// The extent to which a cluster is closed to the wildcard destinations of other projects, from least to most.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ClusterPrivacy {
+    #[default]
+    Shared,
+    /// No administrator has decided. The cluster is private, but Applications that already run there stay, without new Secrets.
+    Assumed,
+    Private,
+}
+
+impl ClusterPrivacy {
+    /// Returns the privacy of a project's clusters. `has` returns whether the project has an annotation with this value.
+    pub fn of_annotations(has: impl Fn(&str, &str) -> bool) -> Self {
+        if has(PRIVATE_CLUSTERS_ANNOTATION, "true") {
+            Self::Private
+        } else if has(TENANT_ANNOTATION, "true") && !has(PRIVATE_CLUSTERS_ANNOTATION, "false") {
+            Self::Assumed
+        } else {
+            Self::Shared
+        }
+    }
+
+    /// Returns the privacy of the clusters of an AppProject.
+    #[must_use]
+    pub fn of_project(project: &Value) -> Self {
+        Self::of_annotations(|name, value| crate::manifest::annotation(project, name) == Some(value))
+    }
+
+    #[must_use]
+    pub const fn is_private(self) -> bool {
+        !matches!(self, Self::Shared)
+    }
+}
 
 /// Returns whether an AppProject, or the manifest of its hub Namespace, is that of a tenant.
 #[must_use]

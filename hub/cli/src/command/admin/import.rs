@@ -69,6 +69,9 @@ pub(crate) struct Import {
     /// Create the matching objects although they were or may have been deleted on the hub; accepts globs, and can be repeated
     #[arg(long, value_name = "KIND/NAME")]
     create: Vec<String>,
+    /// Trust this project if its Applications manage projects or settings, so that its users can administer the hub; can be repeated
+    #[arg(long, value_name = "PROJECT")]
+    trust: Vec<String>,
     /// Delete Applications, ApplicationSets, AppProjects, Rollouts and RolloutPolicies that are not in the file; their
     /// deployed resources stay in the clusters
     #[arg(long)]
@@ -132,6 +135,7 @@ pub(super) async fn run(global: &Global, options: &Import, output: &mut Output) 
         observe: options.observe,
         overwrite: options.overwrite,
         create: &options.create,
+        trust: &options.trust,
     };
     let plan = plan::plan(request, &hub, &record);
     Box::pin(check_plan(&client, options, &plan, &hub)).await?;
@@ -150,6 +154,9 @@ pub(super) async fn run(global: &Global, options: &Import, output: &mut Output) 
         absent_namespaces: BTreeSet::new(),
         failures: plan.unknown.clone(),
     };
+    for project in options.trust.iter().filter(|project| !plan.rules.trusted.contains(*project)) {
+        output.print_message(format!("note: --trust {} changes nothing in this import", clean(project)));
+    }
     if is_argo_cd {
         importer.print_settings(&installation, output);
         // The import replaces the hub's copy of the signing key, which identifies the earlier tokens.
@@ -221,6 +228,13 @@ impl Importer<'_> {
             output.print_message(format!(
                 "Warning: the project {0} stays untrusted, so its Applications cannot manage projects or settings; to allow \
                  that again, run `windlass proj trust {0}`",
+                clean(project)
+            ));
+        }
+        for project in &rules.unconfirmed {
+            output.print_message(format!(
+                "Warning: the Applications of the project {0} cannot manage projects or settings, as they do in Argo CD. If \
+                 everyone who can deploy with it may administer the hub, repeat the import with `--trust {0}`",
                 clean(project)
             ));
         }

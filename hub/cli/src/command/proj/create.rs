@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_model::resource::Kind;
+use windlass_model::resource::{INHERIT_ANNOTATION, Kind};
 
 use super::{
     edit::{self, Change},
@@ -35,6 +35,9 @@ pub(crate) struct Create {
     /// Update the project if it already exists with a different spec
     #[arg(long)]
     upsert: bool,
+    /// Give the project the Secrets and clusters that a deleted project with the same name has left
+    #[arg(long)]
+    inherit: bool,
     /// Skip the confirmation prompt of --upsert
     #[arg(short, long)]
     yes: bool,
@@ -79,6 +82,9 @@ pub(super) async fn create(client: &Client, options: Create, output: &mut Output
         json::set(&mut wanted, &["spec"], json!({}));
     }
     options.spec.write(&mut wanted)?;
+    if options.inherit {
+        json::set(&mut wanted, &["metadata", "annotations", INHERIT_ANNOTATION], json!("true"));
+    }
     drop(json::remove(&mut wanted, &["status"]));
     let (namespace, name) = (
         json::text(&wanted, &["metadata", "namespace"]).to_owned(),
@@ -172,7 +178,7 @@ pub(super) async fn set(client: &Client, options: Set, output: &mut Output) -> R
     output.line(format!("project '{}' updated", options.name))
 }
 
-/// Lists the Applications that would lose their destination, and fails if the user then declines. A script is only warned.
+/// Lists the Applications that would lose their destination, and fails unless the user confirms the change.
 async fn confirm_invalidation(
     client: &Client,
     rules: &ProjectRules,
@@ -189,7 +195,7 @@ async fn confirm_invalidation(
         invalidated.join("\n  ")
     ));
     let name = json::text(changed, &["metadata", "name"]);
-    if is_confirmed || !output.is_interactive() || output.confirm(&format!("Change project '{name}' anyway?"))? {
+    if is_confirmed || output.confirm_deletion(&format!("Change project '{name}' anyway?"))? {
         return Ok(());
     }
     Err(Failure::new(format!("cancelled: project {name} was not changed")).into())

@@ -17,7 +17,7 @@ pub(super) struct SpecOptions {
     /// Allowed destination, such as https://192.0.2.1:6443,default or in-cluster,*; can be repeated
     #[arg(short, long, value_name = "SERVER,NAMESPACE")]
     dest: Vec<String>,
-    /// Keep the wildcard destinations of other projects from matching this project's clusters [default: true for a new tenant]
+    /// Keep the wildcard destinations of other projects from matching this project's clusters [default: true for a tenant]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     private_clusters: Option<bool>,
     /// Tenants whose private clusters this project's wildcard destinations match, as names or globs; '' for none

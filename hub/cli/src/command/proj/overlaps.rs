@@ -26,7 +26,8 @@ pub(super) fn find(project: &Value, others: &[Value], clusters: &[Value]) -> Vec
     let registered = clusters.iter().map(|it| {
         let cluster = ClusterEntry::of_object(it).destination();
         let owner = [project].into_iter().chain(others).find(|it| manifest::name(it) == cluster.project);
-        ResolvedDestination { is_private: owner.is_some_and(projects::has_private_clusters), ..cluster }
+        let is_private = cluster.is_private || owner.is_some_and(projects::has_private_clusters);
+        ResolvedDestination { is_private, ..cluster }
     });
     let mut reached: Vec<_> = registered.chain(spec.destinations.iter().map(ResolvedDestination::as_written)).collect();
     reached.retain(|cluster| projects::is_cluster_permitted(name, &spec, cluster));

@@ -11,7 +11,10 @@ use windlass_decide::{
 use windlass_model::{
     ids::NamespacedName,
     manifest,
-    resource::{AppProjectSpec, ApplicationSpec, Kind, SETTINGS_CONFIG_MAP, is_tenant, parse},
+    resource::{
+        AppProjectSpec, ApplicationSpec, ClusterPrivacy, FORMER_TENANT_ANNOTATION, Kind, SETTINGS_CONFIG_MAP,
+        is_tenant, parse,
+    },
 };
 
 use super::tenant::reaches_clusters_of;
@@ -86,23 +89,30 @@ async fn applications(
 
 /// Prints, for `cluster get`, why other projects leave a private Cluster out, and the Applications that have lost it.
 pub(crate) async fn show(client: &Client, cluster: &Value, output: &mut Output) -> Result<()> {
-    let shared = ClusterEntry::of_object(cluster).destination();
-    if shared.project.is_empty() || shared.is_in_cluster() {
+    let entry = ClusterEntry::of_object(cluster);
+    if entry.destination().tenant().is_empty() || entry.destination().is_in_cluster() {
         return Ok(());
     }
-    let (rules, tenant) = (ProjectRules::read(client).await?, shared.project.as_str());
-    if !rules.project(tenant).is_some_and(projects::has_private_clusters) {
+    let rules = ProjectRules::read(client).await?;
+    let entry = entry.with_privacy(|name| rules.project(name).map(ClusterPrivacy::of_project).unwrap_or_default());
+    let private = entry.destination();
+    if !private.is_private {
         return Ok(());
     }
+    let remedy = if private.former_tenant.is_empty() {
+        format!("windlass proj set PROJECT --tenant-clusters {}", private.tenant())
+    } else {
+        format!("windlass cluster set {} --annotation {FORMER_TENANT_ANNOTATION}=", private.name)
+    };
     output.field(
         "Private",
         &format!(
             "the wildcard destinations and ApplicationSets of other projects leave this cluster out, unless an administrator \
-             runs `windlass proj set PROJECT --tenant-clusters {tenant}`"
+             runs `{remedy}`"
         ),
     )?;
     let admission = rules.admission(std::slice::from_ref(cluster), None);
-    let private = ResolvedDestination { is_private: true, ..shared.clone() };
+    let shared = ResolvedDestination { is_private: false, ..private.clone() };
     let is_left_out = |name: &&str| {
         admission.project(name).is_some_and(|spec| {
             projects::is_cluster_permitted(name, spec, &shared) && projects::is_excluded(name, spec, &private)
@@ -115,7 +125,8 @@ pub(crate) async fn show(client: &Client, cluster: &Value, output: &mut Output) 
     output.field("Left out by", &left_out.join(", "))?;
     let stopped = applications(client, |_, spec| admission.is_excluded(spec)).await?;
     if !stopped.is_empty() {
-        output.field("Not updated", &stopped.join(", "))?;
+        let label = if entry.privacy == ClusterPrivacy::Assumed { "No new Secrets" } else { "Not updated" };
+        output.field(label, &stopped.join(", "))?;
     }
     Ok(())
 }
@@ -159,7 +170,7 @@ mod tests {
     #[test]
     fn an_exposed_tenant_is_named_for_either_project() {
         let mut all = [
-            json!({"metadata": {"name": "shop", "annotations": {TENANT_ANNOTATION: "true"}}, "spec": {}}),
+            json!({"metadata": {"name": "shop", "annotations": {TENANT_ANNOTATION: "true", PRIVATE_CLUSTERS_ANNOTATION: "false"}}, "spec": {}}),
             json!({"metadata": {"name": "ops"}, "spec": {"destinations": [{"name": "prod-*", "namespace": "*"}]}}),
             json!({"metadata": {"name": "bank"}, "spec": {"destinations": [{"name": "eu", "namespace": "*"}]}}),
         ];

@@ -123,14 +123,16 @@ impl Transaction {
         if !self.state.has(Feature::RemovedClusterNames) {
             return;
         }
+        destination_names(cluster).for_each(|name| self.remember_removed_name(name));
+    }
+
+    pub(in crate::apply) fn remember_removed_name(&mut self, name: &str) {
         let names = &mut self.state.fleet.removed_names;
-        for name in destination_names(cluster) {
-            if !names.contains_key(name) && names.size() >= REMOVED_NAMES_MAX {
-                let oldest = names.iter().min_by_key(|(_, at)| ***at).map(|(name, _)| name.clone());
-                names.remove_mut(&oldest.unwrap_or_default());
-            }
-            names.insert_mut(name.to_owned(), Arc::new(self.wall));
+        if !names.contains_key(name) && names.size() >= REMOVED_NAMES_MAX {
+            let oldest = names.iter().min_by_key(|(_, at)| ***at).map(|(name, _)| name.clone());
+            names.remove_mut(&oldest.unwrap_or_default());
         }
+        names.insert_mut(name.to_owned(), Arc::new(self.wall));
     }
 
     pub(in crate::apply) fn revoke_all_fleet_tokens(&mut self) {

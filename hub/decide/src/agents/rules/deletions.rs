@@ -53,7 +53,9 @@ fn project_and_destination(
     let cluster = projects::ClusterEntry::stored(state, &record.name);
     let written = json::text(&value, &["spec", "destination", "server"]).to_owned();
     let server = if written.is_empty() { cluster.servers.first().cloned().unwrap_or_default() } else { written };
-    let destination = ResolvedDestination { server, ..cluster.destination() };
+    // An Application that already runs on a cluster whose privacy is assumed keeps that destination.
+    let is_private = cluster.privacy == windlass_model::resource::ClusterPrivacy::Private;
+    let destination = ResolvedDestination { server, is_private, ..cluster.destination() };
     Some((name.to_owned(), project, destination))
 }
 

@@ -22,7 +22,7 @@ use crate::{
         denials::{denied_kinds, tenant_parent_rule},
         routes::ApplicationRoutes,
     },
-    projects::SourceRules,
+    projects::{SourceRules, WithheldSecrets},
 };
 
 /// An Application that has passed the project and destination checks and is ready to be rendered.
@@ -48,6 +48,8 @@ pub struct RenderableApplication {
     pub cluster_values: Option<PublishedValues>,
     /// Whether the destination is an air-gapped site that publishes values. They may then choose no image.
     pub has_site_values: bool,
+    /// Set if the destination must receive no new Secrets.
+    pub withheld: Option<WithheldSecrets>,
     pub(super) change: TargetChange,
     /// Set if the destination is `in-cluster`, where some manifests may be for the hub's own API.
     pub(super) in_cluster: Option<InCluster>,
@@ -143,6 +145,12 @@ impl RenderableApplication {
             {
                 let rule = tenant_parent_rule(&change.policy, &change.namespace);
                 change.blockers.push(invalid(rule.unwrap_or(error)));
+            }
+            Ok(observed)
+                if let Some(denial) =
+                    self.withheld.as_ref().and_then(|it| it.denial(&observed.bundle.digest, &observed.kinds)) =>
+            {
+                change.blockers.push(invalid(denial));
             }
             Ok(observed) => {
                 let denied = denied_kinds(&change.policy, &change.namespace, &observed.kinds);

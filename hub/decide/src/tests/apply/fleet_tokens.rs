@@ -204,9 +204,8 @@ fn destinations(state: &State) -> BTreeMap<(&'static str, bool), String> {
         ClusterEntry {
             name: key.name.name.clone(),
             servers: serde_json::from_value(value["spec"]["servers"].clone()).unwrap_or_default(),
-            project: String::new(),
-            is_private: false,
             alias: value["metadata"]["annotations"][CLUSTER_ALIAS_ANNOTATION].as_str().unwrap_or_default().to_owned(),
+            ..ClusterEntry::default()
         }
     }));
     let resolve = |(name, is_url): (&'static str, bool)| {
