@@ -23,6 +23,7 @@ use windlass_hub_state::trust::TrustConfig;
 use windlass_plugin::PluginSettings;
 use windlass_source::{Addresses, POLL_JITTER, POLL_PERIOD};
 
+pub(crate) use self::backup::AUTOMATIC_BACKUPS;
 pub(crate) use self::network::reachable;
 pub use self::{
     backup::{BackupSettings, S3Credentials, S3Settings},
@@ -251,6 +252,8 @@ pub struct Config {
     pub agent_silence: Duration,
     /// The settings for scheduled backups, or `None` if no schedule is configured.
     pub backup: Option<BackupSettings>,
+    /// The settings for the backups in the data directory, which apply unless a schedule is configured.
+    pub automatic_backup: Option<BackupSettings>,
     /// The `[backup.s3]` settings. A restore uses them even if no backups are scheduled.
     pub backup_s3: S3Settings,
     /// The interval of the planner's full pass (10 s), which catches any change whose notification was missed.
@@ -327,6 +330,7 @@ impl Config {
         let heartbeat = heartbeat(&file.raft)?;
         let operator_key_file =
             flags.operator_key_file.clone().or(file.operator_key_file).unwrap_or_else(|| data.join("operator.key"));
+        let automatic_backup = file.backup.automatic(&data);
         let (backup, backup_s3) = backup::resolve(file.backup)?;
         Ok(Self {
             listen_agents: network.listen_agents,
@@ -362,6 +366,7 @@ impl Config {
             agent_certificate,
             agent_silence,
             backup,
+            automatic_backup,
             backup_s3,
             plan_period: Duration::from_secs(10),
             data,
@@ -442,6 +447,8 @@ mod tests {
         for (section, expect) in [
             ("directory = '/b'", Err("0 3 * * *")),
             ("schedule = '0 3 * * *'", Err("backup.directory")),
+            ("", Ok("/x/automatic-backups")),
+            ("automatic = false", Ok("automatic_backup: None")),
             ("schedule = 'nightly'\ndirectory = '/b'", Err("invalid cron")),
             ("every_seconds = 0\ndirectory = '/b'", Err("backup.every_seconds")),
             ("every_seconds = 5\ndirectory = '/b'\nkeep = 0", Err("backup.keep")),

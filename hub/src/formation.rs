@@ -285,6 +285,7 @@ impl PodHub<'_> {
         self.secrets_due = Instant::now() + SECRETS_PERIOD;
         let mut result = credentials::copy_operator_key(&self.installation).await;
         if is_leader {
+            result = result.and(Box::pin(credentials::confirm_supplied_password(&self.installation, node)).await);
             result = result.and(Box::pin(credentials::enrol_in_cluster(&self.installation, node)).await);
         }
         if let Err(error) = result {

@@ -96,6 +96,7 @@ pub struct Node {
     /// The address on which the hub listens for other hubs.
     pub peers_address: SocketAddr,
     pub(crate) trust: Arc<Trust>,
+    pub(crate) sealer: Arc<Sealer>,
     fitness: Fitness,
     failure: watch::Receiver<Option<String>>,
     tasks: TaskTracker,
@@ -139,7 +140,13 @@ impl Node {
         };
         tasks.spawn(monitor.run(shutdown.clone()));
         Stage::serving(&replica, &tasks, &shutdown).spawn(keep_keys(keeper, shutdown.clone()));
-        tasks.spawn(follow_trust_bundle(Arc::clone(&trust), sealer, replica.clone(), listeners, shutdown.clone()));
+        tasks.spawn(follow_trust_bundle(
+            Arc::clone(&trust),
+            Arc::clone(&sealer),
+            replica.clone(),
+            listeners,
+            shutdown.clone(),
+        ));
         parts.spawn(config, sockets, &api_runtime, &tasks, &shutdown)?;
         let peers_address = peers.local_address()?;
         let mut hub = announcement(config, Some(node), hubs.clone());
@@ -163,6 +170,7 @@ impl Node {
             hubs,
             peers_address,
             trust,
+            sealer,
             fitness,
             failure,
             tasks,
@@ -276,7 +284,8 @@ impl Components {
         let registry = Arc::new(Registry::default());
         let backup_source =
             BackupSource { replica: replica.clone(), bundles: bundles.clone(), sealer: Arc::clone(sealer) };
-        let backups = config.backup.clone().map(|settings| Backups::new(backup_source.clone(), settings));
+        let schedule = config.backup.as_ref().or(config.automatic_backup.as_ref());
+        let backups = schedule.map(|settings| Backups::new(backup_source.clone(), settings.clone()));
         let backend = Arc::new(NodeBackend {
             backups: OnDemandBackups::new(backup_source),
             previews: Previews::new(limits.generation()),

@@ -21,6 +21,11 @@ use crate::fleet::{Hub, automated};
 /// The value in the Secret of [`Centre::commit`].
 pub(crate) const PASSWORD: &str = "hunter2-of-the-plant";
 
+/// Returns the key in the output of `windlass-agent report`.
+pub(crate) fn agent_key(printed: &str) -> Result<&str> {
+    printed.lines().find_map(|line| line.strip_prefix("Agent key: ")).context("the report names no key")
+}
+
 /// The hub, with a Git repository and a directory for the files that are carried.
 pub(crate) struct Centre {
     pub(crate) hub: Hub,
@@ -131,8 +136,8 @@ impl Centre {
     /// Writes a report at the site, and imports it at the hub.
     pub(crate) async fn carry_report(&self, plant: &Plant, flags: &[&str]) -> Result<String> {
         let file = self.files.join(format!("{}.report", plant.name));
-        plant.run(&[&["report", "-o", text(&file)?][..], flags].concat()).await?;
-        self.run(&["airgap", "import", text(&file)?]).await
+        let printed = plant.run(&[&["report", "-o", text(&file)?][..], flags].concat()).await?;
+        self.run(&["airgap", "import", text(&file)?, "--key", agent_key(&printed)?]).await
     }
 
     /// Carries reports until the hub shows the site's Application as Synced to `commit` and Healthy.

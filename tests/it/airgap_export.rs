@@ -79,7 +79,7 @@ impl Centre {
             report.inventory = SiteInventory::new(index.blobs.keys().copied(), []);
         }
         self.files.write("site.report", report.sign(&plant.key)?)?;
-        self.run("airgap import site.report").await.map(drop)
+        self.run(&format!("airgap import site.report --key {}", Digest(plant.key.public().digest()))).await.map(drop)
     }
 
     /// Replaces the previous export with a new one, and returns its directory and the command's output.

@@ -112,16 +112,22 @@ async fn enrol(courier: &Courier) -> Result<()> {
     let printed = courier.run("windlass cluster add plant --air-gapped").await?;
     let pin = printed.split_whitespace().find(|word| word.starts_with("sha256:")).context("no root pin")?;
     courier.expect("windlass-agent report --data data -o first", false, "--cluster and --root-pin").await?;
-    for (data, file) in [("data", "first"), ("other", "foreign")] {
-        courier.run(&format!("windlass-agent report --data {data} --cluster plant --root-pin {pin} -o {file}")).await?;
-    }
+    let first_key = async |data: &str, file: &str| {
+        let line = format!("windlass-agent report --data {data} --cluster plant --root-pin {pin} -o {file}");
+        anyhow::Ok(crate::airgap::agent_key(&courier.run(&line).await?)?.to_owned())
+    };
+    let (own, foreign) = (first_key("data", "first").await?, first_key("other", "foreign").await?);
     let text = fs::read_to_string(courier.files.join("first"))?;
     courier.files.write("edited", text.replace("\"number\": 1", "\"number\": 7"))?;
     courier.expect("windlass airgap import edited", false, "does not match its signature").await?;
     courier.expect("windlass airgap import first --key 000000000000", false, "is signed by the key").await?;
-    courier.expect("windlass airgap import foreign", true, "enrolled the agent").await?;
+    courier.expect("windlass airgap import foreign", false, "--key").await?;
+    courier.expect(&format!("windlass airgap import foreign --key {foreign}"), true, "enrolled the agent").await?;
     courier.expect("windlass airgap import first", false, "--replace-agent").await?;
-    courier.expect("windlass airgap import first --replace-agent", true, "enrolled the agent").await?;
+    courier.expect("windlass airgap import first --replace-agent", false, "--key").await?;
+    courier
+        .expect(&format!("windlass airgap import first --replace-agent --key {own}"), true, "enrolled the agent")
+        .await?;
     courier.expect("windlass airgap import foreign first", false, "report 1 is already imported").await?;
     same(&courier.hub.look.get("clusters", "", "plant").await?, "/status/phase", "AirGapped")
 }

@@ -216,6 +216,10 @@ impl Fixture {
             self.person(&format!("{} --username {name} --password {two}", self.login()))?.expect_success()?;
         }
         let old = self.admin("account generate-token -a robot")?;
+        let added = self.admin("account generate-token -a robot")?;
+        for token in [&old, &added] {
+            ensure!(self.user_info(token).await?["username"] == "robot");
+        }
         let new = self.admin("account generate-token -a robot --yes")?;
         self.refuses(&old).await.context("a primary token that was replaced")?;
         ensure!(self.user_info(&new).await?["username"] == "robot");

@@ -25,7 +25,8 @@ after(async () => {
 test("an air-gapped site shows the next step and the age of its report", async () => {
   const enrol = fleet.shell("windlass cluster add plant --air-gapped");
   await admin.waitForText("Awaits enrolment", "td");
-  fleet.shell(`${enrol.replace("/var/lib/windlass-agent", "./windlass-agent-plant")} && windlass airgap import plant.report`);
+  const printed = fleet.shell(enrol.replace("/var/lib/windlass-agent", "./windlass-agent-plant"));
+  fleet.shell(`windlass airgap import plant.report --key ${/^Agent key: (\w+)/m.exec(printed)?.[1]}`);
   fleet.commit("shop", workload("shop", "1"));
   await fleet.create(`${ARGO}/applications`, "Application", { name: "shop" }, { spec: fleet.spec("shop", "plant") });
   await admin.waitForText("Needs an export", "td");

@@ -62,5 +62,8 @@ pub(super) async fn run(args: ReportArgs, root_pin: Option<String>, control: &mu
     };
     let file = output.display();
     tokio::task::spawn_blocking(write).await?.with_context(|| format!("cannot write the report to {file}"))?;
-    Ok(format!("{summary}{warning}{removed}\nCarry {file} to the hub, and run `windlass airgap import` with it."))
+    Ok(format!(
+        "{summary}{warning}{removed}\nCarry {file} to the hub, and run `windlass airgap import` with it. To enrol this \
+         agent, send its key separately, and pass it with --key."
+    ))
 }

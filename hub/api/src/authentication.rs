@@ -1,5 +1,5 @@
 //! Authenticates a request by its bearer token, session cookie or client certificate, in that order. Errors never
-//! reveal why a credential was rejected.
+//! reveal why a credential was rejected, except that a restore has suspended it.
 //!
 //! An address that keeps sending invalid tokens gets HTTP 429. A valid token is always accepted, so that another client
 //! behind the same address cannot lock its owner out.
@@ -27,6 +27,7 @@ use windlass_hub_core::State;
 
 use self::{
     accounts::{
+        SUSPENSION_MESSAGE,
         jwt::Jwt,
         oidc::OidcError,
         sessions::{Purpose, Session, SessionCredential, Ticket, VerifiedCredential},
@@ -175,17 +176,25 @@ impl ApiServer {
     ) -> Result<Option<VerifiedCredential>, ApiError> {
         let (vault, hash) = (&self.authenticator.vault, TokenHash::of(token));
         let local = Jwt::parse(token).filter(Jwt::is_local);
-        let find = |state: &State, settings: &Settings| {
+        let resolve = |state: &State| {
             let imported = local.as_ref().and_then(|token| TokenHash::of_imported(vault, state, token));
-            let hash = imported.unwrap_or_else(|| hash.clone());
+            imported.unwrap_or_else(|| hash.clone())
+        };
+        let state = self.context.replica.state();
+        let settings = self.sign_in_settings(&state)?;
+        if !settings.suspended.is_empty() && resolve(&state).is_suspended(&settings) {
+            self.audit_invalid_token(address);
+            let error = self.authenticator.count_failure(address);
+            return Err(if error.code == StatusCode::UNAUTHORIZED { refusal(SUSPENSION_MESSAGE) } else { error });
+        }
+        let find = |state: &State, settings: &Settings| {
+            let hash = resolve(state);
             let (identity, expires_at) = hash.check(vault, state, settings)?;
             Some(VerifiedCredential { identity, expires_at, basis: SessionCredential::Token(hash) })
         };
         if hash.is_issued() || local.is_some() {
             return self.look_up(address, find).await;
         }
-        let state = self.context.replica.state();
-        let settings = self.sign_in_settings(&state)?;
         match (find(&state, &settings), &settings.provider) {
             (None, Ok(provider)) => match Box::pin(provider.accept(token, vault.now())).await {
                 Ok(grant) => Ok(VerifiedCredential::by_provider(provider, grant)),

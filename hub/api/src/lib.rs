@@ -41,6 +41,8 @@
 //! | the permissions that a request needs | `authorization/permission.rs`, `hub/decide/src/access/writes.rs` |
 //! | which users may see a notification | `subresources/notifications.rs` |
 //! | whether an issued or imported token is valid | `authentication/accounts/tokens.rs` |
+//! | which credentials a restore suspends | `authentication/accounts/suspensions.rs` |
+//! | whether a password belonged to a removed account | `authentication/accounts/password_owners.rs` |
 //! | how the hub authenticates to an identity provider | `authentication/accounts/oidc/exchange.rs` |
 //! | where a user's groups come from | `authentication/accounts/oidc/groups.rs` |
 //! | which requests and headers reach Dex | `authentication/dex.rs` |

@@ -7,6 +7,8 @@ use windlass_model::resource::Kind;
 /// The name of the accounts Secret. It is never exported or imported, because importing it would lock out the importing
 /// user.
 const ACCOUNTS: &str = "windlass-accounts";
+/// The ConfigMaps in which a hub lists the credentials that it refuses. Importing an older list would revive some.
+const CREDENTIAL_LISTS: [&str; 2] = ["windlass-account-passwords", "windlass-suspended-credentials"];
 /// The type of the Secrets in which a hub records the imports from Argo CD.
 pub(crate) const IMPORT_RECORD_TYPE: &str = "windlass.io/import-record";
 /// The paths of the fields that the hub manages, which are removed from exported objects.
@@ -28,8 +30,11 @@ pub fn strip(object: &mut Value) {
     }
 }
 
-/// Returns whether an object is a Secret with accounts, issued credentials or the record of imports.
+/// Returns whether an object stores accounts, issued or refused credentials, or the record of imports.
 pub fn is_accounts(object: &Value) -> bool {
+    if json::text(object, &["kind"]) == Kind::ConfigMap.info().name {
+        return CREDENTIAL_LISTS.contains(&json::text(object, &["metadata", "name"]));
+    }
     // Issued tokens and sessions are not valid on any other hub cluster, and neither is the record of imports.
     let is_issued = ["windlass.io/credentials", IMPORT_RECORD_TYPE].contains(&json::text(object, &["type"]));
     json::text(object, &["kind"]) == Kind::Secret.info().name

@@ -15,6 +15,12 @@ pub enum BackupError {
     /// The file is truncated, damaged, in a newer format, or not a backup.
     #[error(transparent)]
     Outside(#[from] Outside),
+    /// The data directory has too little free space for an automatic backup.
+    #[error(
+        "an automatic backup needs {needed} free bytes in the data directory, which has {available}: set a schedule and \
+         a destination in [backup], or set backup.automatic = false"
+    )]
+    NoRoom { needed: u64, available: u64 },
     /// The backup was encrypted with a different operator key.
     #[error(
         "the backup was encrypted with operator key {found}, but key {given} was provided: pass the matching key \

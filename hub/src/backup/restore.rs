@@ -19,7 +19,7 @@ use serde_json::json;
 use windlass_decide::hubs::recovery::RestoredCredentials;
 use windlass_formats::{json, time::Millis};
 use windlass_hub_api::accounts::{
-    ADMIN_ACCOUNT, AdminToken, new_accounts, open_accounts, token_hash, valid_credentials,
+    ADMIN_ACCOUNT, AdminToken, list_credentials, new_accounts, open_accounts, token_hash,
 };
 use windlass_hub_core::{
     Command, Envelope, State,
@@ -47,7 +47,7 @@ use super::{
     records::{End, Record, RecordReader},
 };
 use crate::{
-    config::Config,
+    config::{AUTOMATIC_BACKUPS, Config},
     group::announce::announcement,
     init::{RESTORING, write_kubeconfig},
 };
@@ -75,7 +75,7 @@ pub struct RestoreSummary {
     pub missing: u64,
     /// The new admin token and the path of its kubeconfig, if a new token was requested.
     pub admin: Option<(AdminToken, PathBuf)>,
-    /// The credentials from the backup that are valid.
+    /// The credentials from the backup that are valid or suspended.
     pub credentials: RestoredCredentials,
 }
 
@@ -140,7 +140,7 @@ pub fn restore(
     }
 }
 
-/// Checks that the data directory is empty, except for the operator key and the leftovers of an interrupted restore.
+/// Checks that the data directory is empty, except for the operator key, automatic backups and an interrupted restore.
 fn check_target(config: &Config) -> Result<(), BackupError> {
     let directory = &config.data;
     if let Some(identity) = Store::peek(&directory.join("store"))? {
@@ -157,7 +157,7 @@ fn check_target(config: &Config) -> Result<(), BackupError> {
         let path = entry.map_err(BackupError::file("list", directory))?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let ours = name == RESTORING || (interrupted && PARTS.contains(&name.as_str()));
-        if path != config.operator_key_file && name != "lost+found" && !ours {
+        if path != config.operator_key_file && name != "lost+found" && name != AUTOMATIC_BACKUPS && !ours {
             return Err(BackupError::NotEmpty { directory: directory.clone(), found: name });
         }
     }
@@ -213,6 +213,9 @@ fn fill<R: Read>(
             apply_command(sealer, &mut state, now, command)?;
         }
     }
+    for command in credentials::suspensions(&state, sealer, now)? {
+        apply_command(sealer, &mut state, now, command)?;
+    }
     let revokes = options.tokens == BackupTokens::Revoke;
     if revokes {
         for command in credentials::revocations(&state, sealer)? {
@@ -221,7 +224,7 @@ fn fill<R: Read>(
         state.revoke_join_tokens();
     }
     let is_replaced = |account: &str| if account == ADMIN_ACCOUNT { admin.is_some() } else { revokes };
-    let mut credentials = valid_credentials(&state, sealer, now)?;
+    let mut credentials = list_credentials(&state, sealer, now)?;
     credentials.primary_tokens.retain(|account| !is_replaced(account));
     let (epoch, revision) = (state.meta().epoch, state.meta().revision);
     let peer = Peer { name: hub.name, address: hub.address };

@@ -32,6 +32,8 @@ const OVERDUE_AFTER: Millis = Millis::from_secs(3_600);
 /// The key with the node ID of the hub whose directory has the only copy of the last backup. Once that hub is removed, a
 /// new backup is due.
 const ONLY_HUB: &str = "lastNode";
+/// The key that is set if the last backup was an automatic one, which delays no configured schedule.
+const AUTOMATIC: &str = "lastAutomatic";
 /// The keys that describe the failures since the last complete backup.
 const FAILURE_KEYS: [&str; 9] = [
     "attempts",
@@ -49,6 +51,7 @@ const FAILURE_KEYS: [&str; 9] = [
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ScheduleStatus {
     pub(super) last: Option<Millis>,
+    is_last_automatic: bool,
     /// The start of the newest incomplete backup that was stored since the last complete one.
     pub(super) last_incomplete: Option<Millis>,
     pub(super) attempts: u32,
@@ -70,6 +73,7 @@ impl ScheduleStatus {
         let is_lost = text(ONLY_HUB).parse().is_ok_and(|node| state.hub(node).is_none());
         Self {
             last: past("lastSuccess").filter(|_| !is_lost),
+            is_last_automatic: !text(AUTOMATIC).is_empty(),
             last_incomplete: past("lastIncomplete"),
             attempts: text("attempts").parse().unwrap_or_default(),
             next_attempt: past("lastFailure").and_then(|_| Millis::parse_rfc3339(text("nextAttempt"))),
@@ -86,7 +90,8 @@ impl ScheduleStatus {
 
     /// Returns the time of the next attempt.
     pub(super) fn next(&self, settings: &BackupSettings) -> Millis {
-        settings.schedule.due(self.last).max(self.next_attempt.unwrap_or_default())
+        let last = self.last.filter(|_| settings.is_automatic || !self.is_last_automatic);
+        settings.schedule.due(last).max(self.next_attempt.unwrap_or_default())
     }
 }
 
@@ -140,6 +145,12 @@ impl StatusUpdate {
     /// Records the hub that has the only copy of a complete backup.
     pub(super) fn only_on(mut self, node: Option<u64>) -> Self {
         self.0.insert(ONLY_HUB, node.map(|node| node.to_string()).unwrap_or_default());
+        self
+    }
+
+    /// Records whether a complete backup was an automatic one.
+    pub(super) fn with_origin(mut self, settings: &BackupSettings) -> Self {
+        self.0.insert(AUTOMATIC, if settings.is_automatic { "true".to_owned() } else { String::new() });
         self
     }
 

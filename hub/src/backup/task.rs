@@ -3,16 +3,17 @@
 //! Failures are logged and retried. Old backups are deleted only after a complete new one has been verified at every
 //! destination. An incomplete backup counts as a failure, but one is stored in each period of the schedule.
 
-use std::{sync::Arc, time::Duration};
+use std::{io, path::Path, sync::Arc, time::Duration};
 
 use tokio_util::sync::CancellationToken;
 use windlass_formats::{backoff::Backoff, time::Millis};
 use windlass_hub_state::wake;
 use windlass_model::backup::BackupError as Outside;
+use windlass_store::disk;
 
 use super::{
     Backup, BackupError, BackupSource, Summary,
-    destination::Destination,
+    destination::{Destination, blocking},
     retention::{self, Pruned},
     s3::S3,
     status::{ScheduleStatus, StatusUpdate},
@@ -23,6 +24,12 @@ use crate::config::BackupSettings;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The delays before a failed backup is retried.
 const RETRY: Backoff<Millis> = Backoff::doubling(Millis::from_secs(5), Millis::from_secs(1_800));
+
+/// The time for which a hub runs before its first automatic backup. A new hub has nothing to save yet, and a hub that
+/// keeps crashing must not replace the backups from before its damage.
+const AUTOMATIC_DELAY: Duration = Duration::from_secs(3_600);
+/// The free space that an automatic backup needs, as a multiple of its size, so that it never fills the hub's disk.
+const AUTOMATIC_ROOM_FACTOR: u64 = 10;
 
 /// The task that creates scheduled backups while this hub is the leader.
 #[derive(Clone, Debug)]
@@ -60,6 +67,9 @@ impl Backups {
 
     /// Creates a backup whenever one is due, until shutdown.
     pub async fn run(self, shutdown: CancellationToken) {
+        if self.settings.is_automatic {
+            shutdown.run_until_cancelled(tokio::time::sleep(AUTOMATIC_DELAY)).await;
+        }
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return,
@@ -101,6 +111,13 @@ impl Backups {
     /// Writes a backup to every destination, even if one fails.
     async fn save(&self, backup: &Arc<Backup>) -> SavedCopies {
         let mut copies = SavedCopies::default();
+        if let Some(directory) = self.settings.directory.clone().filter(|_| self.settings.is_automatic) {
+            let backup = Arc::clone(backup);
+            if let Err(error) = blocking(move || prepare_automatic(&directory, &backup)).await {
+                copies.fail("open the destination", &error);
+                return copies;
+            }
+        }
         let mut places: Vec<_> = self.settings.directory.clone().map(Destination::Directory).into_iter().collect();
         match self.settings.s3.as_ref().map(S3::open) {
             Some(Ok(s3)) => places.push(Destination::S3(Box::new(s3))),
@@ -144,6 +161,7 @@ impl Backups {
         let node = Some(replica.raft().identity().node).filter(|it| has_one_copy && replica.state().hub(*it).is_some());
         StatusUpdate::success(summary, &addresses, &pruned, self.settings.schedule.due(Some(now)))
             .only_on(node)
+            .with_origin(&self.settings)
             .with_made(&made, keep)
     }
 
@@ -169,6 +187,14 @@ impl Backups {
             .with_incomplete(now, missing, &addresses)
             .with_made(&status.made, self.settings.keep)
     }
+}
+
+/// Creates the directory of the automatic backups, and checks that its disk can spare the space for `backup`.
+pub(super) fn prepare_automatic(directory: &Path, backup: &Backup) -> Result<(), BackupError> {
+    disk::create_directory(directory)?;
+    let (_, summary) = backup.write(io::sink())?;
+    let (needed, available) = (summary.bytes.saturating_mul(AUTOMATIC_ROOM_FACTOR), disk::available_bytes(directory)?);
+    if available < needed { Err(BackupError::NoRoom { needed, available }) } else { Ok(()) }
 }
 
 /// Deletes the copy from an earlier, partly failed attempt at the destinations that have the new backup. Otherwise each

@@ -12,11 +12,11 @@ use crate::{
     config::{Config, Flags, S3Credentials, S3Settings},
 };
 
-/// The warning that follows the list of restored credentials.
-const REVOCATION_ADVICE: &str = "Warning: any of them may have been revoked since the backup, and so may the backup's \
-    passwords. To revoke the listed tokens and sessions, restore into an empty directory again with --revoke-tokens and \
-    --new-admin-token. To revoke an agent, run `windlass cluster rm NAME`. To revoke a project's access to the \
-    hub, run `windlass proj untrust NAME` before you resume its Applications.";
+/// The advice that follows the list of valid credentials.
+const REVOCATION_ADVICE: &str = "If the admin token has leaked or was replaced after the backup, run `windlass account \
+    generate-token --account admin --replace-primary`. If you have lost it, restore again with --new-admin-token. To \
+    revoke an agent, run `windlass cluster rm NAME`. To revoke a project's access to the hub, run `windlass proj untrust \
+    NAME` before you resume its Applications.";
 
 /// The first state version whose incidents name their installation.
 const NAMED_INCIDENTS_VERSION: u32 = 8;
@@ -40,7 +40,8 @@ pub(super) struct RestoreFlags {
     /// Replace the token of the `admin` account and write a new kubeconfig. By default the old token stays valid.
     #[arg(long)]
     new_admin_token: bool,
-    /// Revoke the backup's API, fleet and join tokens, its sessions, and the primary tokens of all accounts but `admin`.
+    /// Revoke the backup's API, fleet and join tokens, and the primary tokens of all accounts but `admin`. By default they
+    /// are suspended until you confirm them.
     #[arg(long)]
     revoke_tokens: bool,
     /// Remove all notification settings, queued messages and incidents. Use it for a test or a copy, which would otherwise
@@ -119,7 +120,7 @@ impl SourceFlags {
 /// Runs `windlass-hub restore`, and prints a summary and the next steps.
 pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow::Result<()> {
     let access = if flags.new_admin_token { AdminAccess::NewToken } else { AdminAccess::Keep };
-    let tokens = if flags.revoke_tokens { BackupTokens::Revoke } else { BackupTokens::Keep };
+    let tokens = if flags.revoke_tokens { BackupTokens::Revoke } else { BackupTokens::Suspend };
     let options = RestoreOptions { access, tokens, omits_notifications: flags.without_notifications };
     let (settings, source) = (flags.source.s3(&config), flags.source.backup);
     let serve = super::serve_command(&config);
@@ -155,6 +156,9 @@ pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow
         writeln!(talk, "\n{INCIDENT_ADVICE}")?;
     }
     writeln!(talk, "\nThese credentials from the backup are valid:\n{}\n{REVOCATION_ADVICE}", made.credentials)?;
+    if let Some(suspended) = made.credentials.describe_suspended() {
+        writeln!(talk, "\n{suspended}")?;
+    }
     writeln!(talk, "\nDo not start any hub of the old hub cluster again.")?;
     if std::env::var_os(crate::formation::STATEFUL_SET_VARIABLE).is_some() {
         writeln!(talk, "This Pod's hub starts automatically, or its log shows the command that starts it.")?;

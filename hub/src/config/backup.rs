@@ -1,6 +1,6 @@
 //! The `[backup]` section of the configuration: schedule, destinations and retention.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use windlass_formats::time::Millis;
@@ -12,6 +12,12 @@ const KEEP: usize = 30;
 /// The largest allowed value of `backup.every_seconds`: one year.
 const PERIOD_SECONDS_MAX: u64 = 31_536_000;
 
+/// The subdirectory of the data directory with the backups of a hub that has no schedule.
+pub(crate) const AUTOMATIC_BACKUPS: &str = "automatic-backups";
+/// The number of automatic backups to keep. It is small, because they share the disk with the hub's data.
+const AUTOMATIC_KEEP: usize = 3;
+const AUTOMATIC_PERIOD: Millis = Millis::from_secs(86_400);
+
 /// The validated schedule, destinations and retention of scheduled backups.
 #[derive(Clone, Debug)]
 pub struct BackupSettings {
@@ -22,6 +28,8 @@ pub struct BackupSettings {
     pub s3: Option<S3Settings>,
     /// The number of most recent backups to keep.
     pub keep: usize,
+    /// Whether these are the settings of a hub that has no configured schedule.
+    pub is_automatic: bool,
 }
 
 /// The location and credentials of an S3 bucket for backups.
@@ -72,6 +80,20 @@ pub(super) struct BackupFile {
     directory: Option<PathBuf>,
     keep: Option<usize>,
     s3: Option<S3File>,
+    automatic: Option<bool>,
+}
+
+impl BackupFile {
+    /// Returns the settings that apply unless a schedule is configured, or `None` if they are turned off.
+    pub(super) fn automatic(&self, data: &Path) -> Option<BackupSettings> {
+        self.automatic.unwrap_or(true).then(|| BackupSettings {
+            schedule: Schedule::Every(AUTOMATIC_PERIOD),
+            directory: Some(data.join(AUTOMATIC_BACKUPS)),
+            s3: None,
+            keep: AUTOMATIC_KEEP,
+            is_automatic: true,
+        })
+    }
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -126,7 +148,7 @@ pub(super) fn resolve(file: BackupFile) -> Result<(Option<BackupSettings>, S3Set
     if keep == 0 {
         return Err(bad("backup.keep", "must be at least 1, because 0 would delete each new backup".to_owned()));
     }
-    Ok((Some(BackupSettings { schedule, directory: file.directory, s3, keep }), settings_s3))
+    Ok((Some(BackupSettings { schedule, directory: file.directory, s3, keep, is_automatic: false }), settings_s3))
 }
 
 fn s3(file: S3File) -> Result<S3Settings, ConfigError> {

@@ -1,12 +1,13 @@
 //! Exchanges credentials with Kubernetes Secrets: the operator key, the admin's first credentials, and the join token
 //! of the `in-cluster` agent. None of them is ever logged.
 
-use std::{fs, io::ErrorKind, time::Duration};
+use std::{fs, io::ErrorKind, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, bail, ensure};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde_json::json;
 use windlass_formats::hex;
+use windlass_hub_api::accounts;
 use windlass_hub_core::{Command, ObjectKey, command::Write};
 use windlass_hub_state::{
     replica::millis,
@@ -118,6 +119,18 @@ pub(super) async fn finish_founding(installation: &Installation<'_>) -> anyhow::
     Ok(())
 }
 
+/// Confirms the restored password of `admin` if the operator has put it into the Secret of a new installation, which
+/// has no other way to log in. A Secret with a token remains from the founding, so its password may be outdated.
+pub(super) async fn confirm_supplied_password(installation: &Installation<'_>, node: &Node) -> anyhow::Result<()> {
+    if !accounts::has_suspensions(&node.replica.state()) {
+        return Ok(());
+    }
+    let secret = installation.namespace.read(&format!("{}-admin", installation.stateful_set)).await?;
+    let (Some(password), None) = (secret.get("password"), secret.get("token")) else { return Ok(()) };
+    let password = password.trim_end_matches(['\r', '\n']).to_owned();
+    Ok(accounts::confirm_admin_password(node.replica.clone(), Arc::clone(&node.sealer), password).await?)
+}
+
 /// Creates the Cluster `in-cluster`, and keeps a valid join token in the agent's Secret until an agent has enrolled.
 /// Deleting the Secret produces a new token.
 pub(super) async fn enrol_in_cluster(installation: &Installation<'_>, node: &Node) -> anyhow::Result<()> {
@@ -135,7 +148,9 @@ pub(super) async fn enrol_in_cluster(installation: &Installation<'_>, node: &Nod
     let Some(uid) = state.object(&key).map(|cluster| &cluster.uid) else { return Ok(()) };
     let is_enrolled = state.cluster(uid).is_some_and(|cluster| cluster.key.is_some());
     let needs_token = secret.get("token").is_none_or(|token| {
-        let stored = state.token(&Digest::of(token.as_bytes())).filter(|stored| stored.cluster == *uid);
+        let hash = Digest::of(token.as_bytes());
+        let stored =
+            state.token(&hash).filter(|it| it.cluster == *uid && !accounts::is_enrolment_suspended(&state, &hash));
         !is_enrolled && stored.is_none_or(|stored| stored.expires_at < now.plus(millis(AGENT_TOKEN_LIFE / 2)))
     });
     if needs_token {

@@ -10,6 +10,7 @@ use windlass_decide::{
     agents::replacements::{self, GuardedCommand, RequestOutcome},
     status::wording,
 };
+use windlass_hub_api::accounts::{SUSPENSION_MESSAGE, is_enrolment_suspended};
 use windlass_hub_core::{
     Command, ObjectKey, Rejection,
     audit::{AuditEvent, AuditOutcome},
@@ -141,6 +142,9 @@ async fn certify(
     };
     let command = command(Digest(key.digest()), serial);
     let state = gateway.replica.state();
+    if token_hash(&command).is_some_and(|hash| is_enrolment_suspended(&state, hash)) {
+        return refused(SUSPENSION_MESSAGE.to_owned(), Retry::Later);
+    }
     let growth = windlass_decide::settings::quotas::Growth::of_command(&state, &gateway.bundles, &command);
     if let Err(exceeded) = growth.check(&state, &gateway.bundles) {
         return refused(exceeded.to_string(), Retry::Later);
@@ -218,6 +222,14 @@ async fn request_existing_cluster(
         }
     }
     later(awaiting_approval(cluster, key))
+}
+
+/// Returns the hash of the join token or fleet token that a command redeems.
+fn token_hash(command: &Command) -> Option<&Digest> {
+    if let Command::RedeemToken { hash, .. } = command {
+        return Some(hash);
+    }
+    fleet_enrolment(command).map(|enrolment| &enrolment.hash)
 }
 
 fn fleet_enrolment(command: &Command) -> Option<&FleetEnrolment> {

@@ -16,7 +16,7 @@ function nextStep(cluster) {
   const [phase, airGap] = [phaseOf(cluster), airGapOf(cluster)];
   const importCommand = `windlass airgap import ${cluster.name}.report`;
   if (phase === "Revoked") return { label: phase, tone: "unknown" };
-  if (phase === "Pending") return { label: "Awaits enrolment", tone: "idle", command: importCommand };
+  if (phase === "Pending") return { label: "Awaits enrolment", tone: "idle", command: `${importCommand} --key AGENT_KEY` };
   if (tooOldProblem(cluster.object.status))
     return {
       label: "Needs an upgrade",

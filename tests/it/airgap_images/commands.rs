@@ -64,8 +64,9 @@ impl RoundTrip {
     async fn enrol(&self, repository: &GitRepo, site: &str, path: &str) -> Result<()> {
         let printed = self.run(&format!("windlass cluster add {site} --air-gapped")).await?;
         let command = printed.lines().find(|line| line.starts_with("windlass-agent ")).context("no command")?;
-        self.run(&command.replace("/var/lib/windlass-agent", &format!("windlass-agent-{site}"))).await?;
-        self.run(&format!("windlass airgap import {site}.report")).await?;
+        let printed = self.run(&command.replace("/var/lib/windlass-agent", &format!("windlass-agent-{site}"))).await?;
+        self.run(&format!("windlass airgap import {site}.report --key {}", crate::airgap::agent_key(&printed)?))
+            .await?;
         let application = json!({
             "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
             "metadata": {"name": path, "namespace": "argocd"},

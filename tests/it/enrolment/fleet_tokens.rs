@@ -93,6 +93,11 @@ fn agents_register_only_the_clusters_that_their_token_grants() -> Result<()> {
     })
 }
 
+fn logged_key(agent: &EnrollingAgent) -> Result<String> {
+    let log = agent.process.log()?;
+    Ok(log.split_once("--key ").and_then(|(_, rest)| rest.get(..12)).context("the agent logs no key")?.to_owned())
+}
+
 #[test]
 fn a_requested_cluster_exists_only_after_its_approval() -> Result<()> {
     scenario(async {
@@ -106,14 +111,14 @@ fn a_requested_cluster_exists_only_after_its_approval() -> Result<()> {
         ensure!(hub.look.list("clusters", "").await?.is_empty(), "a Cluster exists before its approval");
         ensure!(cluster(&hub, "requests -o name", 0).await? == "lab-1\nlab-2\nlab-3\n");
 
-        let log = agents[0].process.log()?;
-        let key = log.split_once("--key ").and_then(|(_, rest)| rest.get(..12)).context("the agent logs no key")?;
+        let key = logged_key(&agents[0])?;
+        cluster(&hub, "approve lab-1", 1).await?;
         cluster(&hub, &format!("approve lab-2 --key {key}"), 1).await?;
         cluster(&hub, &format!("approve lab-1 --key {key}"), 0).await?;
         cluster(&hub, "reject lab-2", 0).await?;
         agents[1].until_refused("was rejected").await?;
         cluster(&hub, "fleet-token revoke misspelt labs", 1).await?;
-        cluster(&hub, "approve lab-3", 1).await?;
+        cluster(&hub, &format!("approve lab-3 --key {}", logged_key(&agents[2])?), 1).await?;
         agents[2].until_refused("revoked").await?;
         hub.connected("lab-1").await?;
 
@@ -163,7 +168,7 @@ fn a_spare_gets_the_cluster_and_its_applications_after_an_approval() -> Result<(
         ensure!(conditions.contains("AgentPending") && conditions.contains("awaits approval"), "{conditions}");
         let explanation = hub.windlass(&["app", "explain", "till"]).await?.1;
         ensure!(explanation.contains("windlass cluster requests"), "{explanation}");
-        cluster(&hub, "approve store-7", 0).await?;
+        cluster(&hub, &format!("approve store-7 --key {}", logged_key(&first)?), 0).await?;
         for command in ["get store-7", "list"] {
             ensure!(!cluster(&hub, command, 0).await?.contains("awaits approval"), "{command}");
         }
@@ -172,8 +177,9 @@ fn a_spare_gets_the_cluster_and_its_applications_after_an_approval() -> Result<(
         let mut spare = EnrollingAgent::start(&token, "--cluster-name store-7")?;
         spare.process.wait_for_line("awaits approval", WAIT_DEADLINE).await?;
         ensure!(cluster(&hub, "requests", 0).await?.contains("still connected"));
-        cluster(&hub, "approve store-7", 1).await?;
-        cluster(&hub, "approve store-7 --replace-connected", 0).await?;
+        let approve = format!("approve store-7 --key {}", logged_key(&spare)?);
+        cluster(&hub, &approve, 1).await?;
+        cluster(&hub, &format!("{approve} --replace-connected"), 0).await?;
         spare.process.wait_for_line("enrolled with the hub", WAIT_DEADLINE).await?;
         first.process.wait_for_line("revoked", WAIT_DEADLINE).await?;
         wait_until(WAIT_DEADLINE, "the Secret in the spare's cluster", async || {

@@ -17,6 +17,11 @@ fn report_path(world: &World, report: &SiteReport) -> String {
     world.directory.join(format!("agent-{}-{}.report", report.site.agent, report.number)).display().to_string()
 }
 
+/// Returns the file with the key that the site's operator has sent for a report.
+fn key_path(world: &World, report: &SiteReport) -> String {
+    report_path(world, report) + ".key"
+}
+
 impl Plant {
     /// Registers the Cluster, and imports the first report of a new agent.
     pub(super) fn enrol(&mut self, world: &mut World) -> Result<()> {
@@ -51,13 +56,17 @@ impl Plant {
         let number = output.strip_prefix("Report ").and_then(|rest| rest.split(' ').next()?.parse().ok());
         let report = SiteReport { number: number.context("the report failed")?, site: world.history.plant().site };
         std::fs::rename(draft, report_path(world, &report))?;
+        let key =
+            output.lines().find_map(|line| line.strip_prefix("Agent key: ")).context("the report names no key")?;
+        std::fs::write(key_path(world, &report), key)?;
         self.reports.push(report.clone());
         Ok(report)
     }
 
     pub(crate) fn import_report(world: &mut World, report: &SiteReport, replaces_agent: bool) -> Result<()> {
-        let path = report_path(world, report);
-        let arguments = ["airgap", "import", &path].into_iter().chain(replaces_agent.then_some("--replace-agent"));
+        let (path, key) = (report_path(world, report), std::fs::read_to_string(key_path(world, report))?);
+        let arguments =
+            ["airgap", "import", &path, "--key", &key].into_iter().chain(replaces_agent.then_some("--replace-agent"));
         let is_accepted = run_at_hub(world, &Vec::from_iter(arguments))?.is_some();
         record(world, PlantEvent::Reported { report: report.clone(), is_accepted });
         Ok(())

@@ -1,13 +1,16 @@
 //! The storage of accounts and credentials. This file defines the Secret with the hash of each account's primary token,
 //! which is the only credential in a new hub cluster.
 
+pub(crate) mod fingerprints;
 mod inventory;
 pub(crate) mod jwt;
 pub(crate) mod oidc;
 pub(crate) mod password;
+pub(crate) mod password_owners;
 pub(crate) mod revocations;
 pub(crate) mod sessions;
 pub(crate) mod settings;
+pub(crate) mod suspensions;
 mod sweep;
 pub(crate) mod tokens;
 pub(crate) mod vault;
@@ -23,9 +26,13 @@ use windlass_hub_state::sealing::{SealError, Sealer};
 use windlass_model::{ids::Digest, resource::Kind};
 
 pub use self::{
-    inventory::{CredentialSecret, account_names, accounts_key, credential_secrets, open_accounts, valid_credentials},
+    inventory::{CredentialSecret, account_names, accounts_key, credential_secrets, list_credentials, open_accounts},
     password::PasswordError,
+    suspensions::{
+        SUSPENSION_MESSAGE, confirm_admin_password, has_suspensions, is_enrolment_suspended, suspend_credentials,
+    },
     sweep::sweep,
+    vault::VaultError,
 };
 use self::{
     password::PasswordHash,

@@ -5,13 +5,18 @@ use http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 use windlass_decide::access::{Identity, Origin, Permission, Resource};
 use windlass_formats::{json, percent};
-use windlass_hub_core::State;
+use windlass_hub_core::{
+    State,
+    audit::{AuditEvent, AuditOutcome},
+};
 
 use super::accounts::{
     ACCOUNTS_SECRET, ADMIN_ACCOUNT,
     password::PasswordHash,
+    password_owners,
     revocations::Revocations,
     settings::{Account, SETTINGS_SECRET, Settings, account_key},
+    suspensions::Suspensions,
     tokens::{Holder, TOKENS_MAX, Tokens},
     vault::Author,
 };
@@ -27,6 +32,8 @@ use crate::{
 /// The maximum number of attempts for a credential change that conflicts with concurrent writes.
 const ATTEMPTS_MAX: usize = 16;
 const ID_BYTES_MAX: usize = 64;
+/// The maximum number of confirmed credentials that one audit record names.
+const AUDITED_NAMES_MAX: usize = 20;
 /// The maximum lifetime of a token that expires: 100 years.
 const LIFE_SECONDS_MAX: u64 = 100 * 365 * 86_400;
 
@@ -214,7 +221,48 @@ impl ApiServer {
             (account_key(name, "passwordMtime"), Some(self.context.replica.time_of_day().rfc3339())),
         ];
         self.vault()?.edit(author(request), state, SETTINGS_SECRET, &changes).await?;
+        // The leader's next pass binds the password too, but only if the account still exists then.
+        let state = self.context.replica.state();
+        let settings = self.sign_in_settings(&state)?;
+        if let Err(error) = password_owners::record(self.vault()?, &state, &settings).await {
+            tracing::debug!(%error, "failed to bind a new password to its account; the leader will retry");
+        }
         Ok(json!({}))
+    }
+
+    /// Confirms the suspended credentials with these names, or all of them if `names` is `None`.
+    pub(crate) async fn confirm_credentials(
+        &self,
+        request: &ApiRequest,
+        names: Option<&[String]>,
+    ) -> Result<(), ApiError> {
+        if !request.has_permission(&Permission::administrators()) {
+            let message = "permission denied: only an administrator can confirm credentials";
+            return Err(ApiError::new(StatusCode::FORBIDDEN, "Forbidden", message));
+        }
+        let (vault, state) = (self.vault()?, self.newest_state().await?);
+        let suspensions = Suspensions::read(&state, &vault.sealer, vault.replica.time_of_day())?;
+        let suspended: Vec<String> = suspensions.names().cloned().collect();
+        let names = names.unwrap_or(&suspended);
+        if let Some(name) = names.iter().find(|name| !suspended.contains(name)) {
+            return Err(absent(format!(
+                "no credential {name:?} is suspended, so nothing was confirmed: see `windlass recovery review`"
+            )));
+        }
+        suspensions.confirm(vault, author(request), &state, names).await?;
+        if !names.is_empty() {
+            let audited: Vec<&str> = names.iter().take(AUDITED_NAMES_MAX).map(String::as_str).collect();
+            let event = AuditEvent {
+                subject: request.subject.clone(),
+                address: request.source.clone(),
+                verb: "confirm".to_owned(),
+                object: "restored credentials".to_owned(),
+                verdict: AuditOutcome::Allowed,
+                detail: format!("count: {}; names: {}", names.len(), audited.join(", ")),
+            };
+            self.recorder.record(event).await;
+        }
+        Ok(())
     }
 
     /// Creates a token for an account or a project role. The body is `{"id", "expiresIn"}`, and both fields are
@@ -279,7 +327,7 @@ impl ApiServer {
             (0, None) => return Err(absent(format!("token with id '{id}' does not exist"))),
             (0, Some(ADMIN_ACCOUNT)) => {
                 let message = "the primary (non-expiring) token of the account admin cannot be deleted; to replace \
-                     it, run `windlass account generate-token -a admin`";
+                     it, run `windlass account generate-token -a admin --replace-primary`";
                 return Err(ApiError::bad_request(message));
             }
             (0, Some(name)) => vault.edit(author(request), state, ACCOUNTS_SECRET, &[(name.to_owned(), None)]).await?,

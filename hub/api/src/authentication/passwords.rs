@@ -12,6 +12,8 @@ use windlass_decide::access::Identity;
 
 use super::{
     accounts::{
+        SUSPENSION_MESSAGE,
+        fingerprints::Fingerprint,
         password,
         sessions::{SessionCredential, VerifiedCredential},
     },
@@ -100,6 +102,8 @@ impl ApiServer {
         guesses.addresses.count(from, Instant::now())?;
         names.count(who, Instant::now())?;
         let (hash, given) = (settings.password(name).cloned(), given.to_owned());
+        let is_suspended =
+            hash.as_ref().is_some_and(|hash| settings.suspended.contains(&Fingerprint::of_password(name, hash)));
         let checked = off_thread(move || {
             let all = settings.accounts.values().filter_map(|account| account.password.as_ref());
             let is_right = password::verify(&given, hash.as_ref(), all);
@@ -114,6 +118,10 @@ impl ApiServer {
         };
         guesses.addresses.uncount(&from);
         names.uncount(&who);
+        if is_suspended {
+            self.audit_sign_in(name, address, SignInOutcome::Refused);
+            return Err(refusal(SUSPENSION_MESSAGE));
+        }
         let basis = SessionCredential::Password { account: name.to_owned(), fingerprint: hash.fingerprint() };
         Ok(VerifiedCredential { identity: Identity::account(name), basis, expires_at: None })
     }

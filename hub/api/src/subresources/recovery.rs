@@ -13,8 +13,8 @@ use tokio::time::{Instant, timeout_at};
 use windlass_decide::{
     access::{Authorizer, Permission, Resource, Verb},
     hubs::recovery::{
-        HeldItem, HeldSelection, Manifests, ObjectChange, Obstacle, RecoveryReview, ResumeConsent, Reviewer,
-        SelectionError, would_prune,
+        HeldItem, HeldSelection, Manifests, ObjectChange, Obstacle, RecoveryReview, RestoredCredentials, ResumeConsent,
+        Reviewer, SelectionError, would_prune,
     },
 };
 use windlass_engine::hook::{self, Role};
@@ -34,7 +34,7 @@ use windlass_model::{
 use windlass_protocol::message::Detail;
 
 use crate::{
-    authentication::accounts::valid_credentials,
+    authentication::accounts::list_credentials,
     kubernetes::read::off_thread,
     server::{
         backend::RunningManifests,
@@ -58,6 +58,10 @@ struct RecoveryRequest {
     all: bool,
     confirm_deletions: bool,
     force: bool,
+    /// Whether to confirm all suspended credentials.
+    confirm_credentials: bool,
+    /// The names of the suspended credentials to confirm.
+    credentials: Vec<String>,
 }
 
 /// The leases of the running manifests that a review has rendered again. They protect them from garbage collection.
@@ -69,19 +73,43 @@ impl ApiServer {
         let spec = self.recovery_request(request, body).await?;
         let state = self.newest_state().await?;
         let (mut review, _) = self.build_review(request, Arc::clone(&state), &spec.selection).await?;
-        if spec.selection == HeldSelection::default() && request.has_permission(&Permission::administrators()) {
-            let sealer = Arc::clone(&self.context.sealer);
-            review.credentials =
-                Some(off_thread(move || Ok(valid_credentials(&state, &sealer, time_of_day(&state))?)).await?);
+        if spec.selection == HeldSelection::default() {
+            review.credentials = self.credentials_for(request, state).await?;
         }
         respond(review).await
+    }
+
+    /// Lists the credentials if the caller is an administrator.
+    async fn credentials_for(
+        &self,
+        request: &ApiRequest,
+        state: Arc<State>,
+    ) -> Result<Option<RestoredCredentials>, ApiError> {
+        if !request.has_permission(&Permission::administrators()) {
+            return Ok(None);
+        }
+        let sealer = Arc::clone(&self.context.sealer);
+        off_thread(move || Ok(Some(list_credentials(&state, &sealer, time_of_day(&state))?))).await
     }
 
     /// Handles `POST /apis/windlass.io/v1alpha1/recovery/resume`.
     pub(crate) async fn resume_holds(&self, request: &ApiRequest, body: Body) -> Result<Response<Body>, ApiError> {
         let spec = self.recovery_request(request, body).await?;
-        if spec.all != (spec.selection == HeldSelection::default()) {
+        let has_selection = spec.selection != HeldSelection::default();
+        let has_credentials = spec.confirm_credentials || !spec.credentials.is_empty();
+        if (spec.all && has_selection) || !(spec.all || has_selection || has_credentials) {
             return Err(ApiError::bad_request("spec: set either `all` or a selection"));
+        }
+        if spec.confirm_credentials && !spec.credentials.is_empty() {
+            return Err(ApiError::bad_request("spec: set either `confirmCredentials` or `credentials`"));
+        }
+        if has_credentials {
+            let names = (!spec.confirm_credentials).then_some(spec.credentials.as_slice());
+            Box::pin(self.confirm_credentials(request, names)).await?;
+        }
+        if !spec.all && !has_selection {
+            let credentials = self.credentials_for(request, self.newest_state().await?).await?;
+            return respond(RecoveryReview { credentials, ..RecoveryReview::default() }).await;
         }
         let consent = ResumeConsent { confirms_deletions: spec.confirm_deletions, is_forced: spec.force };
         let state = self.newest_state().await?;
@@ -110,7 +138,8 @@ impl ApiServer {
             item.resumed = state.hold(&item.key).is_none();
             item.set_obstacle((!item.resumed).then_some(Obstacle::Outdated));
         }
-        respond(RecoveryReview { diffs: Vec::new(), ..review }).await
+        let credentials = if spec.all || has_credentials { self.credentials_for(request, state).await? } else { None };
+        respond(RecoveryReview { diffs: Vec::new(), credentials, ..review }).await
     }
 
     async fn recovery_request(&self, request: &ApiRequest, body: Body) -> Result<RecoveryRequest, ApiError> {

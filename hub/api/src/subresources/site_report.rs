@@ -156,10 +156,18 @@ impl ApiServer {
         if let Some(enrolled) = replaces.filter(|_| is_new && !replaces_agent) {
             return Err(conflict(format!(
                 "the report is signed by the key {}, but the key {} is enrolled for the cluster; if the site has a new \
-                 agent, pass --replace-agent",
+                 agent, pass --replace-agent, and its key with --key",
                 key.short(),
                 enrolled.short()
             )));
+        }
+        if is_new && !is_key_approved {
+            return Err(conflict(
+                "the report would enrol an agent, which then receives the cluster's Secrets, and any machine could have \
+                 written it; get the agent key that `windlass-agent report` printed from the site's operator, and pass it \
+                 with --key, in a CLI of the hub's version"
+                    .to_owned(),
+            ));
         }
         if is_new {
             self.propose_for_site(request, AirGapCommand::Enrol { cluster: uid, key, replaces }).await?;

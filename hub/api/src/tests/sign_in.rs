@@ -1,5 +1,7 @@
 //! Tests of local accounts, tokens and sessions, including credentials that must be rejected.
 
+mod revival;
+
 use axum::body::Body;
 use base64::{
     Engine as _,
@@ -130,9 +132,10 @@ async fn the_audit_log_records_token_ids_and_uses_of_revoked_tokens() {
 #[tokio::test]
 async fn a_password_without_an_account_causes_a_warning() {
     let hub = hub().await;
-    hub.merge(&format!("{CONFIG_MAPS}/argocd-cm"), &json!({"data": {"accounts.alice": null}})).await;
+    let data = json!({"accounts.bob.password": bcrypt::hash(PASSWORD, 4).unwrap()});
+    hub.merge(&format!("{SECRETS}/argocd-secret"), &json!({"stringData": data})).await;
     let listed = hub.get("/apis/windlass.io/v1alpha1/accounts").await;
-    assert!(listed.headers[header::WARNING].to_str().unwrap().contains("alice.password belongs to no account"));
+    assert!(listed.headers[header::WARNING].to_str().unwrap().contains("bob.password belongs to no account"));
 }
 
 #[tokio::test]

@@ -46,8 +46,8 @@ pub(crate) enum Account {
     CanI(CanI),
     /// Generate a token for an account
     ///
-    /// Without --id and --expires-in, the command replaces the account's primary token, if it has one. A primary token
-    /// never expires. If the account does not exist, it is created with a primary token.
+    /// The account's other tokens stay valid. Without --id and --expires-in, an account that does not exist is created
+    /// with a primary token, which never expires.
     GenerateToken(Generate),
     /// Revoke a token of an account
     DeleteToken(Delete),
@@ -98,6 +98,9 @@ pub(crate) struct Generate {
     account: Option<String>,
     #[command(flatten)]
     new: NewToken,
+    /// Revoke and replace the account's primary token, instead of adding a token
+    #[arg(long, conflicts_with_all = ["id", "expires_in"])]
+    replace_primary: bool,
     /// Replace the account's primary token without a confirmation prompt
     #[arg(short, long)]
     yes: bool,
@@ -202,15 +205,26 @@ async fn generate(client: &Client, options: Generate, output: &mut Output) -> Re
     let name = options.account.unwrap_or_else(|| own.clone());
     check_name(&name)?;
     let account = if options.new.is_plain() { find(client, &name).await? } else { None };
-    if !options.new.is_plain() || account.as_ref().is_some_and(|account| !has_primary_token(account)) {
+    let has_primary = account.as_ref().is_some_and(has_primary_token);
+    if options.replace_primary && !has_primary {
+        return Err(Failure::new(format!(
+            "account '{name}' has no primary token to replace: see `windlass account list`"
+        ))
+        .into());
+    }
+    let replaces = has_primary && (options.replace_primary || options.yes);
+    if !options.new.is_plain() || (account.is_some() && !replaces) {
         let made = options.new.issue(client, &at(&name, "/tokens")).await?;
+        if has_primary {
+            output.print_message(format!(
+                "added a token. The primary token of account '{name}' stays valid: to replace it, pass --replace-primary"
+            ));
+        }
         return output.line(json::text(&made, &["token"]));
     }
-    if account.is_some() {
-        let question = format!(
-            "This revokes and replaces the primary (non-expiring) token of account '{name}'; use --id to add a \
-                 token instead. Are you sure?"
-        );
+    if replaces {
+        let question =
+            format!("This revokes and replaces the primary (non-expiring) token of account '{name}'. Are you sure?");
         if !options.yes && !output.confirm(&question)? {
             output.print_message("cancelled: the token was not replaced");
             return Ok(());
@@ -220,10 +234,7 @@ async fn generate(client: &Client, options: Generate, output: &mut Output) -> Re
     let kept = STANDARD.encode(Digest::of(token.as_bytes()).to_string());
     store_primary_token_hash(client, &name, Some(&kept)).await?;
     if account.is_none() {
-        output.print_message(format!(
-            "created account '{name}'. Its token never expires. If argocd-secret has a password for this name, \
-             that password also logs in to the account"
-        ));
+        output.print_message(format!("created account '{name}'. Its token never expires"));
     }
     if name == own {
         output.print_message(

@@ -30,9 +30,9 @@ pub(crate) enum Recovery {
     /// Show what resuming the held Applications and ApplicationSets would change
     ///
     /// Deletions and downgrades come first, and equal diffs are shown once. The command exits with 0 if nothing is
-    /// held, 1 if something is held, and 20 on errors. An administrator also sees the credentials that are valid.
+    /// held, 1 if something is held, and 20 on errors. An administrator also sees the valid and suspended credentials.
     Review(Review),
-    /// Resume held Applications and ApplicationSets
+    /// Resume held Applications and ApplicationSets, and confirm suspended credentials
     ///
     /// Run `windlass recovery review` first to see what would change.
     ///
@@ -71,7 +71,9 @@ pub(crate) struct Review {
 
 #[derive(Args, Debug)]
 #[command(group(
-    ArgGroup::new("held").required(true).multiple(true).args(["all", "names", "appset", "cluster", "project", "selector"])
+    ArgGroup::new("held").required(true).multiple(true).args([
+        "all", "names", "appset", "cluster", "project", "selector", "credential", "confirm_credentials",
+    ])
 ))]
 pub(crate) struct Resume {
     #[command(flatten)]
@@ -85,6 +87,12 @@ pub(crate) struct Resume {
     /// Also resume the objects whose changes are unknown, or whose spec may be outdated
     #[arg(long)]
     force: bool,
+    /// Confirm the suspended password or token with this name, which the review shows; can be repeated
+    #[arg(long, value_name = "NAME")]
+    credential: Vec<String>,
+    /// Confirm all suspended passwords and tokens, including those that were revoked after the backup
+    #[arg(long, conflicts_with = "credential")]
+    confirm_credentials: bool,
     /// Print the result as JSON or YAML
     #[arg(short, long, value_enum)]
     output: Option<Document>,
@@ -139,14 +147,25 @@ async fn review(global: &Global, options: &Review, output: &mut Output) -> Resul
     }
     review.diffs().into_iter().for_each(|diff| warn_incomplete(diff.omitted(), &diff.groups(), output));
     warn_unlisted(review, output);
-    let credentials = json::at(&found, &["status", "credentials"]).filter(|_| options.output.is_none());
-    if let Some(credentials) = credentials.map(RestoredCredentials::deserialize).transpose()? {
+    if let Some(credentials) = credentials(&found)?.filter(|_| options.output.is_none()) {
         output.print_message(format!(
-            "\nA restore or a reverted data directory undoes revocations. Revoke again any of these that should not be \
-             valid:\n{credentials}"
+            "\nThese credentials are valid. Revoke again any that you revoked after the backup or snapshot:\n{credentials}\n\
+             To replace the admin token, run `windlass account generate-token --account admin --replace-primary`."
         ));
+        print_suspended(&credentials, output);
     }
     Ok(!items.is_empty())
+}
+
+/// Returns the credentials in a response, which only an administrator gets.
+fn credentials(response: &Value) -> Result<Option<RestoredCredentials>> {
+    Ok(json::at(response, &["status", "credentials"]).map(RestoredCredentials::deserialize).transpose()?)
+}
+
+fn print_suspended(credentials: &RestoredCredentials, output: &mut Output) {
+    if let Some(suspended) = credentials.describe_suspended() {
+        output.print_message(format!("\n{suspended}"));
+    }
 }
 
 /// Returns an object's warning and the message of its obstacle.
@@ -167,10 +186,15 @@ fn names(group: DiffGroupRef<'_>) -> String {
 }
 
 async fn resume(client: &Client, options: &Resume, output: &mut Output) -> Result<()> {
-    let spec = json!({
+    let mut spec = json!({
         "selection": options.selection.to_spec(client), "all": options.all,
         "confirmDeletions": options.confirm_deletions, "force": options.force,
     });
+    let confirms = options.confirm_credentials || !options.credential.is_empty();
+    if confirms {
+        json::set(&mut spec, &["confirmCredentials"], json!(options.confirm_credentials));
+        json::set(&mut spec, &["credentials"], json!(options.credential));
+    }
     let found = client.create(RESUME, &json!({"spec": spec})).await?;
     let review = RecoveryReviewRef::of(&found);
     let items = review.items();
@@ -178,7 +202,15 @@ async fn resume(client: &Client, options: &Resume, output: &mut Output) -> Resul
         Some(format) => output.document(format, &found)?,
         None => items.iter().try_for_each(|item| output.line(clean(&outcome(*item))))?,
     }
-    warn_unlisted(review, output);
+    if confirms {
+        output.print_message("The selected credentials are confirmed.");
+    }
+    if !confirms || !items.is_empty() {
+        warn_unlisted(review, output);
+    }
+    if let Some(credentials) = credentials(&found)?.filter(|_| options.output.is_none()) {
+        print_suspended(&credentials, output);
+    }
     match items.iter().filter(|item| !item.is_resumed()).count() {
         0 => Ok(()),
         held => Err(Failure::new(format!(

@@ -273,7 +273,11 @@ async fn accounts_have_one_primary_token_each() {
     assert!(token.starts_with("wla_") && token.trim().len() == 47, "{token}");
     let kept = hub.object(&place).unwrap()["data"]["ci"].as_str().unwrap().to_owned();
     assert!(kept.len() == 88 && !kept.contains(token.trim()), "{kept}");
-    assert_eq!(bad(&hub, "account generate-token --account ci").await.0, 2, "replacing a token needs --yes");
+    assert_eq!(
+        bad(&hub, "account generate-token --account ci --replace-primary").await.0,
+        2,
+        "replacing a token needs --yes"
+    );
     assert_ne!(good(&hub, "account generate-token --account ci --yes").await, token);
     assert_eq!(good(&hub, "account list -o name").await, "admin\nci\n");
     assert_eq!(bad(&hub, "account generate-token --account a/b").await.0, 2);

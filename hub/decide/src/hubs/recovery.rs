@@ -30,7 +30,7 @@ pub struct RecoveryReview {
     pub diffs: Vec<EffectDiff>,
     /// Whether the caller's permissions may hide held objects.
     pub partial: bool,
-    /// The valid credentials, for an administrator. No hub can tell which of them were revoked in a lost history.
+    /// The valid and suspended credentials, for an administrator. No hub can tell which of them were revoked in a lost history.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub credentials: Option<RestoredCredentials>,
 }

@@ -1,11 +1,8 @@
-//! Tests of the credentials that a restore lists and revokes.
+//! Tests of the credentials that a restore suspends and revokes.
 
 use windlass_decide::hubs::recovery::RestoredCredentials;
-use windlass_hub_api::accounts::{new_accounts, open_accounts};
-use windlass_hub_core::{
-    audit::{TOKEN_HOLDER_ANNOTATION, TOKEN_IDS_ANNOTATION},
-    fleet_tokens::{FleetCommand, FleetGrant},
-};
+use windlass_hub_api::accounts::{is_enrolment_suspended, new_accounts, open_accounts};
+use windlass_hub_core::fleet_tokens::{FleetCommand, FleetGrant};
 
 use super::*;
 
@@ -16,15 +13,19 @@ fn world() -> World {
     let accounts = [("admin", "wla_one"), ("deployer", "wla_two")];
     let write = new_accounts(&world.sealer, "argocd", "accounts".to_owned(), &accounts).unwrap();
     world.apply(Command::Write { writes: vec![write] });
-    let ids = json!({TOKEN_HOLDER_ANNOTATION: "ci", TOKEN_IDS_ANNOTATION: "leaked,nightly"});
-    for (name, kind, annotations) in [
-        ("windlass-tokens-1", "windlass.io/credentials", ids),
-        ("windlass-session-1", "windlass.io/credentials", json!({})),
-        ("windlass-tokens-mine", "Opaque", json!({})),
+    let tokens = ["leaked", "nightly"].map(|id| json!({"id": id, "issued_at": 1, "expires_at": null, "hash": id}));
+    let content = json!({"holder": {"Account": "ci"}, "tokens": tokens}).to_string();
+    for (name, kind, data) in [
+        ("windlass-tokens-1", "windlass.io/credentials", json!({"content": content})),
+        ("windlass-session-1", "windlass.io/credentials", json!({"content": "{}"})),
+        ("windlass-tokens-mine", "Opaque", json!({"mine": "yes"})),
     ] {
-        let metadata = json!({"name": name, "annotations": annotations});
-        let body = json!({"apiVersion": "v1", "kind": "Secret", "type": kind, "metadata": metadata});
-        world.create(Kind::Secret, "argocd", name, name, &body);
+        let metadata = json!({"name": name, "namespace": "argocd"});
+        let mut body =
+            json!({"apiVersion": "v1", "kind": "Secret", "type": kind, "metadata": metadata, "stringData": data});
+        let (key, sealed) = (ObjectKey::new(Kind::Secret, "argocd", name), world.sealer.split_secret(&mut body).ok());
+        let write = Write::Create { key, uid: name.to_owned(), body: body.to_string(), sealed };
+        world.apply(Command::Write { writes: vec![write] });
     }
     let access = json!({"name": "platform", "annotations": {windlass_hub_core::app_of_apps::HUB_OBJECTS: "*"}});
     let project = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": access, "spec": {}});
@@ -39,21 +40,32 @@ fn world() -> World {
     world
 }
 
-#[test]
-fn a_restore_lists_the_credentials_that_are_valid_again() {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_suspends_all_tokens_but_the_admin_token_and_ends_sessions() {
     let world = world();
     let (config, file) = (world.target("new"), world.file().0);
     let made = restore(&config, &world.sealer, file.as_slice(), RestoreOptions::default(), NOW).unwrap();
     let expected = [
-        "  primary tokens  admin, deployer",
-        "  API tokens      leaked (ci), nightly (ci)",
-        "  fleet tokens    stores",
-        "  join tokens     east",
+        "  primary tokens  admin",
+        "  API tokens      none",
+        "  fleet tokens    none",
+        "  join tokens     none",
         "  clusters        east",
         "  hub access      project platform",
-        "  login sessions  1",
+        "  login sessions  0",
     ];
     assert_eq!(made.credentials.to_string(), expected.join("\n"));
+    assert_eq!(
+        made.credentials.suspended,
+        ["fleet-token/stores", "join-token/east", "primary-token/deployer", "token/ci/leaked", "token/ci/nightly"]
+    );
+
+    let (state, raft) = started(&config).await;
+    for hash in [Digest([2; 32]), Digest([5; 32])] {
+        assert!(is_enrolment_suspended(&state, &hash) && !is_enrolment_suspended(&world.state, &hash));
+    }
+    assert!(!is_enrolment_suspended(&state, &Digest([1; 32])), "the enrolled agent may repeat its request");
+    raft.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,14 +4,14 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use super::*;
 use crate::{
-    backup::{destination::Destination, status::ScheduleStatus},
-    config::{BackupSettings, Schedule},
+    backup::{destination::Destination, status::ScheduleStatus, task::prepare_automatic},
+    config::{AUTOMATIC_BACKUPS, BackupSettings, Schedule},
 };
 
 const HOUR: Millis = Millis::from_secs(3_600);
 
 fn hourly() -> BackupSettings {
-    BackupSettings { schedule: Schedule::Every(HOUR), directory: None, s3: None, keep: 1 }
+    BackupSettings { schedule: Schedule::Every(HOUR), directory: None, s3: None, keep: 1, is_automatic: false }
 }
 
 /// Returns a state with this data in the status ConfigMap.
@@ -110,4 +110,24 @@ async fn a_directory_that_is_missing_or_full_is_explained() {
     let message = format!("{:#}", anyhow::Error::from(BackupError::file("write", "/backups/x")(source)));
     assert!(message.contains("/backups/x") && message.contains("backup.keep"), "{message}");
     assert_eq!(message.matches("os error").count(), 1, "the cause must appear once: {message}");
+}
+
+#[test]
+fn an_automatic_backup_delays_only_the_next_automatic_one() {
+    let state = with_status(&json!({"lastSuccess": NOW.rfc3339(), "lastAutomatic": "true"}));
+    let status = ScheduleStatus::of(&state, NOW);
+    assert_eq!(status.next(&BackupSettings { is_automatic: true, ..hourly() }), NOW.plus(HOUR));
+    assert_eq!(status.next(&hourly()), Millis(0));
+}
+
+#[tokio::test]
+async fn an_automatic_backup_can_be_restored_where_it_is() {
+    let world = World::new();
+    let (config, backup) = (world.target("new"), Arc::new(world.backup()));
+    let directory = config.data.join(AUTOMATIC_BACKUPS);
+    prepare_automatic(&directory, &backup).unwrap();
+    Destination::Directory(directory.clone()).save("last", &backup).await.unwrap();
+    let file = std::fs::File::open(directory.join("last")).unwrap();
+    restore(&config, &world.sealer, file, RestoreOptions::default(), NOW).unwrap();
+    assert!(directory.join("last").exists());
 }

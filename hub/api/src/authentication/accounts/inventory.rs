@@ -1,26 +1,51 @@
-//! Lists the valid credentials by name, for a restore and for the review that follows it.
+//! Lists the credentials by name, for a restore and for the review that follows it.
 
-use std::collections::BTreeSet;
+use std::fmt;
 
 use serde_json::Value;
 use windlass_decide::{access::trusted_projects, hubs::recovery::RestoredCredentials};
 use windlass_formats::{json, time::Millis};
-use windlass_hub_core::{
-    ObjectKey, State,
-    audit::{TOKEN_HOLDER_ANNOTATION, TOKEN_IDS_ANNOTATION},
-};
+use windlass_hub_core::{ObjectKey, State};
 use windlass_hub_state::sealing::{SealError, Sealer};
-use windlass_model::{manifest, resource::Kind};
+use windlass_model::resource::Kind;
+use windlass_source::Addresses;
 
-use super::{ACCOUNTS_SECRET, tokens, vault};
+use super::{
+    ACCOUNTS_SECRET,
+    fingerprints::{self, Fingerprint},
+    settings::{ENDED_PASSWORDS, PASSWORDS_CONFIG_MAP, SUSPENDED, SUSPENSIONS_CONFIG_MAP, Settings},
+    tokens::{self, Tokens},
+    vault,
+};
 
 /// A Secret that stores credentials. Deleting it revokes them.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CredentialSecret {
-    /// The API tokens of one account or project role, by ID.
-    Tokens { holder: String, ids: Vec<String> },
+    /// The API tokens of one account or project role.
+    Tokens,
     /// One login session.
     Session,
+}
+
+/// A password or a token. It is displayed as the name with which an administrator confirms it.
+pub(super) enum Credential {
+    Password(String),
+    PrimaryToken(String),
+    ApiToken { holder: String, id: String },
+    FleetToken(String),
+    JoinToken { cluster: String },
+}
+
+impl fmt::Display for Credential {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Password(account) => write!(f, "password/{account}"),
+            Self::PrimaryToken(account) => write!(f, "primary-token/{account}"),
+            Self::ApiToken { holder, id } => write!(f, "token/{holder}/{id}"),
+            Self::FleetToken(name) => write!(f, "fleet-token/{name}"),
+            Self::JoinToken { cluster } => write!(f, "join-token/{cluster}"),
+        }
+    }
 }
 
 /// Returns all Secrets that store API tokens or sessions.
@@ -28,49 +53,88 @@ pub enum CredentialSecret {
 pub fn credential_secrets(state: &State) -> Vec<(ObjectKey, CredentialSecret)> {
     let mut found = Vec::new();
     for (key, record) in state.objects(Kind::Secret, Some(state.control_namespace())) {
-        let secret = record.value();
-        if json::text(&secret, &["type"]) != vault::TYPE || key.name.name.starts_with(super::revocations::SECRET_PREFIX)
+        let name = &key.name.name;
+        if json::text(&record.value(), &["type"]) != vault::TYPE || name.starts_with(super::revocations::SECRET_PREFIX)
         {
             continue;
         }
-        let content = if key.name.name.starts_with(tokens::SECRET_PREFIX) {
-            let holder = manifest::annotation(&secret, TOKEN_HOLDER_ANNOTATION).unwrap_or(&key.name.name).to_owned();
-            let ids = manifest::annotation(&secret, TOKEN_IDS_ANNOTATION).unwrap_or_default().split_terminator(',');
-            CredentialSecret::Tokens { holder, ids: ids.map(str::to_owned).collect() }
-        } else {
-            CredentialSecret::Session
-        };
-        found.push((key.clone(), content));
+        let has_tokens = name.starts_with(tokens::SECRET_PREFIX);
+        found.push((key.clone(), if has_tokens { CredentialSecret::Tokens } else { CredentialSecret::Session }));
     }
     found
 }
 
-/// Lists the credentials that are valid at `now`.
-///
-/// # Errors
-/// Returns an error if the Secret with the primary tokens cannot be decrypted.
-pub fn valid_credentials(state: &State, sealer: &Sealer, now: Millis) -> Result<RestoredCredentials, SealError> {
-    let enrolled = state.clusters().filter(|(_, cluster)| cluster.key.is_some());
-    let usable = state.join_tokens().filter(|token| token.redeemed_by.is_none() && token.expires_at >= now);
-    let joinable: BTreeSet<&String> = usable.filter_map(|it| Some(&state.cluster(&it.cluster)?.name)).collect();
-    let mut all = RestoredCredentials {
-        primary_tokens: open_accounts(state, sealer)?.as_ref().map(account_names).unwrap_or_default(),
-        join_tokens: joinable.into_iter().cloned().collect(),
-        fleet_tokens: state.fleet_tokens().map(|(name, _)| name.clone()).collect(),
-        clusters: enrolled.map(|(_, cluster)| cluster.name.clone()).collect(),
-        trusted_projects: trusted_projects(state),
-        ..RestoredCredentials::default()
-    };
-    for (_, secret) in credential_secrets(state) {
-        match secret {
-            CredentialSecret::Tokens { holder, ids } => {
-                all.api_tokens.extend(ids.iter().map(|id| format!("{} ({holder})", id.escape_debug())));
-            }
-            CredentialSecret::Session => all.sessions += 1,
+/// Returns the passwords and tokens that have not expired at `now`, whether or not they are suspended.
+pub(super) fn credentials(
+    state: &State,
+    sealer: &Sealer,
+    now: Millis,
+) -> Result<Vec<(Credential, Fingerprint)>, SealError> {
+    let settings = Settings::read(state, sealer, &Addresses::default(), None)?;
+    let ended = fingerprints::read(state, PASSWORDS_CONFIG_MAP, ENDED_PASSWORDS);
+    let mut all = Vec::new();
+    for (account, password) in settings.passwords.iter().filter(|(_, password)| !ended.contains(*password)) {
+        all.push((Credential::Password(account.clone()), password.clone()));
+    }
+    for (name, account) in &settings.accounts {
+        if let Some(hash) = account.primary_token {
+            all.push((Credential::PrimaryToken(name.clone()), Fingerprint::of_token(&hash.to_hex())));
         }
     }
-    all.api_tokens.sort();
-    all.clusters.sort();
+    for (key, record) in state.objects(Kind::Secret, Some(state.control_namespace())) {
+        if !key.name.name.starts_with(tokens::SECRET_PREFIX) {
+            continue;
+        }
+        // The MAC is not checked, because its key may be one that only a running hub derives.
+        let content = vault::texts(sealer, record).unwrap_or_default().remove("content").unwrap_or_default();
+        let Ok(Tokens { holder, tokens }) = serde_json::from_str(&content) else { continue };
+        let holder = holder.identity().subject.escape_debug().to_string();
+        for token in tokens.iter().filter(|token| token.is_valid(now.as_secs())) {
+            let id = token.id.escape_debug().to_string();
+            all.push((Credential::ApiToken { holder: holder.clone(), id }, token.fingerprint()));
+        }
+    }
+    for (name, token) in state.fleet_tokens() {
+        all.push((Credential::FleetToken(name.clone()), Fingerprint::of_token(&token.hash.to_string())));
+    }
+    for token in state.join_tokens().filter(|token| token.redeemed_by.is_none() && token.expires_at >= now) {
+        if let Some(cluster) = state.cluster(&token.cluster) {
+            all.push((Credential::JoinToken { cluster: cluster.name.clone() }, Fingerprint::of_join_token(token)));
+        }
+    }
+    Ok(all)
+}
+
+/// Lists the credentials that are valid or suspended at `now`.
+///
+/// # Errors
+/// Returns an error if a Secret with credentials cannot be decrypted.
+pub fn list_credentials(state: &State, sealer: &Sealer, now: Millis) -> Result<RestoredCredentials, SealError> {
+    let enrolled = state.clusters().filter(|(_, cluster)| cluster.key.is_some());
+    let mut all = RestoredCredentials {
+        clusters: enrolled.map(|(_, cluster)| cluster.name.clone()).collect(),
+        trusted_projects: trusted_projects(state),
+        sessions: credential_secrets(state).iter().filter(|(_, secret)| *secret == CredentialSecret::Session).count(),
+        ..RestoredCredentials::default()
+    };
+    let suspended = fingerprints::read(state, SUSPENSIONS_CONFIG_MAP, SUSPENDED);
+    for (credential, fingerprint) in credentials(state, sealer, now)? {
+        if suspended.contains(&fingerprint) {
+            all.suspended.push(credential.to_string());
+            continue;
+        }
+        match credential {
+            Credential::Password(_) => {}
+            Credential::PrimaryToken(account) => all.primary_tokens.push(account),
+            Credential::ApiToken { holder, id } => all.api_tokens.push(format!("{id} ({holder})")),
+            Credential::FleetToken(name) => all.fleet_tokens.push(name),
+            Credential::JoinToken { cluster } => all.join_tokens.push(cluster),
+        }
+    }
+    for names in [&mut all.api_tokens, &mut all.join_tokens, &mut all.clusters, &mut all.suspended] {
+        names.sort();
+        names.dedup();
+    }
     Ok(all)
 }
 

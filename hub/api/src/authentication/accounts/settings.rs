@@ -14,6 +14,7 @@ use windlass_source::Addresses;
 
 use super::{
     ACCOUNTS_SECRET, ADMIN_ACCOUNT,
+    fingerprints::{self, Fingerprint, Fingerprints},
     oidc::{OidcConfig, OidcError, Provider},
     password::PasswordHash,
     vault::texts,
@@ -21,6 +22,12 @@ use super::{
 
 /// The name of Argo CD's Secret, which contains the password hashes.
 pub(crate) const SETTINGS_SECRET: &str = "argocd-secret";
+/// The ConfigMap whose list [`SUSPENDED`] has the credentials from a backup that await confirmation.
+pub(super) const SUSPENSIONS_CONFIG_MAP: &str = "windlass-suspended-credentials";
+pub(super) const SUSPENDED: &str = "suspended";
+/// The ConfigMap whose list [`ENDED_PASSWORDS`] has the passwords of removed accounts.
+pub(super) const PASSWORDS_CONFIG_MAP: &str = "windlass-account-passwords";
+pub(super) const ENDED_PASSWORDS: &str = "ended";
 /// The default session lifetime, as in Argo CD.
 const SESSION_SECONDS: u64 = 24 * 3_600;
 const SESSION_SECONDS_MAX: u64 = 366 * SESSION_SECONDS;
@@ -28,6 +35,10 @@ const SESSION_SECONDS_MAX: u64 = 366 * SESSION_SECONDS;
 /// A snapshot of the sign-in settings.
 pub(crate) struct Settings {
     pub(crate) accounts: BTreeMap<String, Account>,
+    /// All passwords in `argocd-secret` by the name of their account, which may not exist.
+    pub(super) passwords: BTreeMap<String, Fingerprint>,
+    /// The credentials from a backup that await confirmation.
+    pub(crate) suspended: Fingerprints,
     /// The session lifetime, from `users.session.duration`.
     pub(crate) session_seconds: u64,
     /// The regular expression that new passwords must match, from `passwordPattern`.
@@ -64,7 +75,9 @@ impl Settings {
     ) -> Result<Self, SealError> {
         let mut reader = SettingsReader { state, sealer, read: Vec::new(), problems: Vec::new() };
         let config = reader.config_map("argocd-cm");
-        let accounts = reader.accounts(&config)?;
+        let mut accounts = reader.accounts(&config)?;
+        let passwords = reader.passwords(&mut accounts);
+        let suspended = reader.fingerprints(SUSPENSIONS_CONFIG_MAP, SUSPENDED);
         let duration = config.get("users.session.duration").map(|text| Millis::parse_duration(text));
         let session_seconds = match duration.map(|duration| duration.map(Millis::as_secs)) {
             None => SESSION_SECONDS,
@@ -86,6 +99,8 @@ impl Settings {
         }
         Ok(Self {
             accounts,
+            passwords,
+            suspended,
             session_seconds,
             password_pattern: config.get("passwordPattern").cloned(),
             urls: urls.filter(|url| !url.is_empty()).collect(),
@@ -109,6 +124,9 @@ impl Settings {
     /// Returns the account whose primary token has this hash. The token of `admin` works even if `argocd-cm` disables
     /// that account, so that a lockout can be repaired.
     pub(crate) fn account_of(&self, hash: &blake3::Hash) -> Option<&str> {
+        if self.suspended.contains(&Fingerprint::of_token(&hash.to_hex())) {
+            return None;
+        }
         let mut found = None;
         // Compare every account, so that the timing reveals nothing. `blake3::Hash` compares in constant time.
         for (name, account) in &self.accounts {
@@ -175,14 +193,6 @@ impl<'a> SettingsReader<'a> {
             let account = accounts.entry(name.to_owned()).or_default();
             (account.has_login, account.has_api_key) = (words.contains(&"login"), words.contains(&"apiKey"));
         }
-        let secret = self.secret(SETTINGS_SECRET);
-        let holders = secret.keys().filter_map(|key| key.strip_prefix("accounts.")?.strip_suffix(".password"));
-        for name in holders.filter(|name| !accounts.contains_key(*name)) {
-            self.problems.push(format!(
-                "{SETTINGS_SECRET}: accounts.{name}.password belongs to no account. Remove the key, or a future \
-                 account with that name will inherit this password"
-            ));
-        }
         for (name, account) in &mut accounts {
             let key = account_key(name, "enabled");
             account.is_disabled = match config.get(&key).map(|text| text.trim().to_ascii_lowercase()).as_deref() {
@@ -195,13 +205,46 @@ impl<'a> SettingsReader<'a> {
                     true
                 }
             };
-            let key = account_key(name, "password");
-            match secret.get(&key).filter(|text| !text.is_empty()).map(|text| PasswordHash::parse(text)).transpose() {
-                Ok(password) => account.password = password,
-                Err(error) => self.problems.push(format!("{SETTINGS_SECRET}: {key}: {error}")),
-            }
         }
         Ok(accounts)
+    }
+
+    /// Gives each account its password, unless a removed account had it. Returns all stored passwords.
+    fn passwords(&mut self, accounts: &mut BTreeMap<String, Account>) -> BTreeMap<String, Fingerprint> {
+        let ended = self.fingerprints(PASSWORDS_CONFIG_MAP, ENDED_PASSWORDS);
+        let mut passwords = BTreeMap::new();
+        for (key, text) in self.secret(SETTINGS_SECRET) {
+            let Some(name) = key.strip_suffix(".password") else { continue };
+            let name = name.strip_prefix("accounts.").unwrap_or(name);
+            if text.is_empty() || key != account_key(name, "password") {
+                continue;
+            }
+            let hash = match PasswordHash::parse(&text) {
+                Ok(hash) => hash,
+                Err(error) => {
+                    self.problems.push(format!("{SETTINGS_SECRET}: {key}: {error}"));
+                    continue;
+                }
+            };
+            let fingerprint = Fingerprint::of_password(name, &hash);
+            match (accounts.get_mut(name), ended.contains(&fingerprint)) {
+                (Some(account), false) => account.password = Some(hash),
+                (Some(_), true) => self.problems.push(format!(
+                    "{SETTINGS_SECRET}: {key} is ignored, because it belonged to a removed account: set a new password \
+                     with `windlass account update-password --account {name}`"
+                )),
+                (None, false) => self.problems.push(format!(
+                    "{SETTINGS_SECRET}: {key} belongs to no account: add the account {name}, or remove the key"
+                )),
+                (None, true) => {}
+            }
+            passwords.insert(name.to_owned(), fingerprint);
+        }
+        passwords
+    }
+
+    fn fingerprints(&mut self, name: &str, list: &str) -> Fingerprints {
+        fingerprints::parse(&self.config_map(name).remove(list).unwrap_or_default())
     }
 
     fn provider(

@@ -1,7 +1,8 @@
 //! The leader's cleanup of ended sessions, and of the tokens of deleted accounts and project roles.
 //!
 //! These credentials are already invalid. Deleting them frees space, keeps a new role with the same name from
-//! inheriting tokens, and keeps a restored password from reviving its old sessions.
+//! inheriting tokens, and keeps a restored password from reviving its old sessions. The cleanup also ends the passwords
+//! of deleted accounts.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,7 +16,7 @@ use windlass_model::{
 use windlass_source::Addresses;
 
 use super::{
-    ACCOUNTS_SECRET,
+    ACCOUNTS_SECRET, password_owners,
     revocations::Revocations,
     sessions::{self, Session, SessionCredential},
     settings::{SETTINGS_SECRET, Settings},
@@ -48,7 +49,7 @@ pub async fn sweep(replica: Replica, sealer: Arc<Sealer>, shutdown: Cancellation
 #[derive(Default)]
 struct SweptRevisions {
     holders: Vec<StateRevision>,
-    passwords: [Option<StateRevision>; 2],
+    passwords: [Option<StateRevision>; 3],
 }
 
 async fn pass(vault: &Vault, swept: &mut SweptRevisions) -> Result<(), VaultError> {
@@ -71,11 +72,13 @@ async fn pass(vault: &Vault, swept: &mut SweptRevisions) -> Result<(), VaultErro
     }
     let passwords = [
         secret_key(&state, SETTINGS_SECRET),
+        secret_key(&state, ACCOUNTS_SECRET),
         ObjectKey::new(Kind::ConfigMap, state.control_namespace(), SETTINGS_CONFIG_MAP),
     ];
     let passwords = passwords.map(|key| state.object(&key).map(|record| record.revision));
     if passwords != swept.passwords {
         let settings = Settings::read(&state, &vault.sealer, &Addresses::default(), None)?;
+        password_owners::record(vault, &state, &settings).await?;
         let has_lost_password = |session: Session| {
             matches!(session.basis, SessionCredential::Password { .. })
                 && session.identity(vault, &state, &settings).is_none()

@@ -17,6 +17,7 @@ use windlass_hub_core::{
 use windlass_model::resource::Kind;
 
 use super::{
+    fingerprints::Fingerprint,
     jwt::{Claims, Jwt},
     settings::Settings,
     vault::{Author, Vault, VaultError, short_digest},
@@ -127,6 +128,10 @@ impl Token {
         self.signing_key.as_deref().is_some_and(|own| hash(own) == hash(signing_key))
     }
 
+    pub(super) fn fingerprint(&self) -> Fingerprint {
+        Fingerprint::of_token(&self.hash)
+    }
+
     pub(crate) fn is_valid(&self, now: u64) -> bool {
         self.expires_at.is_none_or(|end| now < end)
     }
@@ -207,8 +212,15 @@ impl TokenHash {
         self.place.is_some()
     }
 
+    pub(crate) fn is_suspended(&self, settings: &Settings) -> bool {
+        settings.suspended.contains(&Fingerprint::of_token(&self.hash))
+    }
+
     /// Returns the token's identity and expiry time, or `None` if the token is not currently valid.
     pub(crate) fn check(&self, vault: &Vault, state: &State, settings: &Settings) -> Option<(Identity, Option<u64>)> {
+        if self.is_suspended(settings) {
+            return None;
+        }
         let hash = blake3::Hash::from_hex(&self.hash).ok()?;
         if let Some(account) = settings.account_of(&hash) {
             return Some((Identity::account(account), None));

@@ -19,6 +19,8 @@ use windlass_hub_state::{
 };
 use windlass_model::resource::Kind;
 
+use super::fingerprints::{self, Fingerprints};
+
 /// The `type` of the Secrets that store tokens and sessions.
 pub(super) const TYPE: &str = "windlass.io/credentials";
 
@@ -41,8 +43,9 @@ impl Author<'_> {
     pub(crate) const HUB: Self = Self { subject: "hub", source: "sign-in" };
 }
 
+/// A failure to read or store credentials.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum VaultError {
+pub enum VaultError {
     #[error(transparent)]
     Seal(#[from] SealError),
     #[error(transparent)]
@@ -136,6 +139,22 @@ impl Vault {
             Some(record) => (vec![unchanged(&key, record)], Write::Replace { key, part: Part::Main, body, sealed }),
             None => (Vec::new(), Write::Create { key, uid: self.replica.new_uid()?, body, sealed }),
         };
+        let command = Command::Write { writes: vec![write] };
+        self.replica.propose(author.subject, author.source, preconditions, command).await?;
+        Ok(())
+    }
+
+    /// Stores lists of credentials in the ConfigMap `name`. Fails if that ConfigMap has changed since `state`.
+    pub(super) async fn put_fingerprints(
+        &self,
+        author: Author<'_>,
+        state: &State,
+        name: &str,
+        lists: &[(&str, &Fingerprints)],
+    ) -> Result<(), VaultError> {
+        let Some(write) = fingerprints::write(state, name, self.replica.new_uid()?, lists) else { return Ok(()) };
+        let key = state.control_key(Kind::ConfigMap, name);
+        let preconditions = Vec::from_iter(state.object(&key).map(|record| unchanged(&key, record)));
         let command = Command::Write { writes: vec![write] };
         self.replica.propose(author.subject, author.source, preconditions, command).await?;
         Ok(())

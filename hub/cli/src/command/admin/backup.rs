@@ -247,7 +247,7 @@ async fn list(client: &Client, options: &ListBackups, output: &mut Output) -> Re
     let Some(object) =
         client.find(&path(Kind::ConfigMap, Some(client.control_namespace().await?), Some(STATUS))).await?
     else {
-        let message = "no scheduled backup has run yet: to enable scheduled backups, set `schedule` and either `directory` \
+        let message = "no scheduled backup has run yet: to store backups outside of the data directory, set `schedule` and either `directory` \
              or `s3` in the [backup] section of the hub's configuration";
         return Err(Failure::new(message).into());
     };

@@ -25,7 +25,7 @@ pub(crate) struct Import {
     /// Files that `windlass-agent report` wrote
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Fail unless the report is signed by the agent key with this fingerprint; required to enrol an agent from a kit
+    /// Fail unless the report is signed by the agent key with this fingerprint; required to enrol an agent
     #[arg(long, value_name = "FINGERPRINT", value_parser = fingerprint)]
     key: Option<String>,
     /// Enrol the report's agent in place of the cluster's current agent, whose reports are then refused
@@ -71,8 +71,8 @@ async fn import(client: &Client, file: &Path, options: &Import) -> Result<String
     );
     let path = format!("{}/report", client::path(Kind::Cluster, None, Some(&cluster)));
     let mut request = json!({"report": text, "replaceAgent": options.replace_agent});
-    // The key approves the enrolment of an agent that a kit has installed.
-    if report.kit.is_some() && options.key.is_some() {
+    // The key approves the enrolment of a new agent.
+    if options.key.is_some() {
         json::set(&mut request, &["key"], json!(key));
     }
     let answer = client.create(&path, &request).await?;

@@ -194,7 +194,7 @@ async fn show_enrolment_by_file(client: &Client, name: &str, verb: &str, output:
     ));
     output.print_message(format!(
         "without a kit, start the agent with --air-gapped and run this command with its --data; then enrol the site \
-         with `windlass airgap import {name}.report`:"
+         with `windlass airgap import {name}.report --key KEY`, where KEY is the agent key that it prints:"
     ));
     output.line(format!(
         "windlass-agent report --data /var/lib/windlass-agent --cluster {name} --root-pin {} -o {name}.report",

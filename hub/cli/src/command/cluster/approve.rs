@@ -33,9 +33,10 @@ pub(crate) struct Decision {
     /// Names of the clusters
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Fail unless the agent's key has this fingerprint, which the agent logs and `windlass cluster requests` shows
+    /// Fail unless the agent's key has this fingerprint, which the agent logs; repeat it for several clusters. An approval
+    /// without a terminal requires it
     #[arg(long, value_name = "FINGERPRINT", value_parser = fingerprint)]
-    key: Option<String>,
+    key: Vec<String>,
 }
 
 #[derive(Args, Debug)]
@@ -72,6 +73,9 @@ pub(super) async fn request_notes(client: &Client, clusters: &[Value]) -> BTreeM
 pub(super) async fn approve(client: &Client, options: &Approval, output: &mut Output) -> Result<()> {
     let requests = reviewed_requests(client, &options.decision, "approve").await?;
     // Every confirmation comes first, so that a refusal approves nothing.
+    if options.decision.key.is_empty() {
+        requests.iter().try_for_each(|request| confirm_key(request, output))?;
+    }
     for request in requests.iter().filter(|request| is_set(request, "connected") && !options.replace_connected) {
         let name = list::plain_name(request);
         let question = format!("The request for cluster '{name}' {}. Revoke the connected agent?", message(request));
@@ -103,6 +107,19 @@ pub(super) async fn approve(client: &Client, options: &Approval, output: &mut Ou
     Ok(())
 }
 
+/// Fails unless the user confirms the key of a request at a prompt. Any holder of the fleet token can request a name.
+fn confirm_key(request: &Value, output: &mut Output) -> Result<()> {
+    let (name, key) = (list::plain_name(request), short(json::text(request, &["spec", "key"])));
+    if output.is_interactive() && output.confirm(&format!("Does your agent for cluster '{name}' log the key {key}?"))? {
+        return Ok(());
+    }
+    Err(Failure::new(format!(
+        "cannot approve cluster '{name}': the request may be from another agent, which would receive the cluster's \
+         Secrets; pass the key that your agent logs with --key"
+    ))
+    .into())
+}
+
 pub(super) async fn reject(client: &Client, options: &Decision, output: &mut Output) -> Result<()> {
     for request in reviewed_requests(client, options, "reject").await? {
         send(client, &request, ("reject", "rejected"), json!({}), output).await?;
@@ -119,7 +136,7 @@ async fn reviewed_requests(client: &Client, options: &Decision, verb: &str) -> R
             || format!("cannot {verb} cluster '{name}': no request awaits approval; see `windlass cluster requests`");
         let request = request.ok_or_else(|| Failure::new(missing()))?;
         let key = json::text(request, &["spec", "key"]);
-        if options.key.as_ref().is_some_and(|expected| !key.starts_with(expected.as_str())) {
+        if !options.key.is_empty() && !options.key.iter().any(|expected| key.starts_with(expected.as_str())) {
             return Err(Failure::new(format!(
                 "cannot {verb} cluster '{name}': the request is from another agent, whose key is {}",
                 short(key)

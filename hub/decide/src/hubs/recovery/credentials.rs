@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The maximum number of names of one kind that are printed.
 const NAMED_MAX: usize = 100;
 
-/// The credentials that are valid. It contains only names, and is displayed as one line for each kind.
+/// The names of a hub's credentials. It is displayed as one line for each kind of valid credential.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RestoredCredentials {
@@ -23,6 +23,28 @@ pub struct RestoredCredentials {
     pub clusters: Vec<String>,
     /// The projects whose parents may change the hub's settings.
     pub trusted_projects: Vec<String>,
+    /// The credentials from a backup that await confirmation, such as `token/ci/nightly`. No other list has them.
+    pub suspended: Vec<String>,
+}
+
+impl RestoredCredentials {
+    /// Returns the suspended credentials and the commands that confirm them, or `None` if there are none.
+    #[must_use]
+    pub fn describe_suspended(&self) -> Option<String> {
+        if self.suspended.is_empty() {
+            return None;
+        }
+        let mut lines: Vec<String> = self.suspended.iter().take(NAMED_MAX).map(|name| format!("  {name}")).collect();
+        if self.suspended.len() > NAMED_MAX {
+            lines.push(format!("  and {} more, which a review with `-o json` lists", self.suspended.len() - NAMED_MAX));
+        }
+        Some(format!(
+            "These credentials are suspended, because they may have been revoked after the backup:\n{}\nTo confirm some, \
+             run `windlass recovery resume --credential NAME`. To confirm all, first delete or replace those that were \
+             revoked, then pass --confirm-credentials.",
+            lines.join("\n")
+        ))
+    }
 }
 
 impl fmt::Display for RestoredCredentials {
