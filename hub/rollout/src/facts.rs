@@ -126,6 +126,11 @@ pub trait Fleet {
     /// Returns whether an Application waits for a version that its dependency has not received yet.
     fn awaits_release_of(&self, application: &NamespacedName, dependency: &NamespacedName) -> bool;
 
+    /// Returns whether an Application waits for a dependency that is unhealthy, or whose sync has failed.
+    fn awaits_recovery_of(&self, _application: &NamespacedName, _dependency: &NamespacedName) -> bool {
+        false
+    }
+
     /// Returns whether the policy of an Application's project orders several scopes.
     fn is_ordered(&self, _application: &NamespacedName) -> bool {
         false

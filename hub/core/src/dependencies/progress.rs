@@ -143,6 +143,12 @@ impl<'a> Dependant<'a> {
         self.has_unstarted_release() && self.progress(dependency) == DependencyProgress::Unreleased
     }
 
+    /// Returns whether the released bundle waits for a dependency that is unhealthy, or whose sync has failed.
+    pub fn awaits_recovery_of(&self, dependency: &NamespacedName) -> bool {
+        use DependencyProgress::{SyncFailed, Unhealthy};
+        self.has_unstarted_release() && matches!(self.progress(dependency), SyncFailed | Unhealthy(_))
+    }
+
     /// Returns the dependencies with their state.
     fn all_progress(&self) -> impl Iterator<Item = (&'a NamespacedName, DependencyProgress)> {
         self.requires().iter().map(|name| (name, self.progress(name)))

@@ -619,6 +619,10 @@ impl Fleet for HubFleet<'_> {
         Dependant::of(self.hub.state, application).is_some_and(|dependant| dependant.awaits_release_of(dependency))
     }
 
+    fn awaits_recovery_of(&self, application: &NamespacedName, dependency: &NamespacedName) -> bool {
+        Dependant::of(self.hub.state, application).is_some_and(|dependant| dependant.awaits_recovery_of(dependency))
+    }
+
     fn is_ordered(&self, application: &NamespacedName) -> bool {
         self.hub.orders.contains(self.hub.state, application)
     }

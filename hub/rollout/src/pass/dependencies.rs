@@ -43,15 +43,20 @@ impl Pass<'_> {
         })
     }
 
-    /// Returns whether the rollout `running` waits for a dependency that only the rollout `id` can update. It must then let
-    /// that one pass.
+    /// Returns whether the rollout `running` waits for a dependency that only the rollout `id` can update or fix. It must
+    /// then let that one pass, because no deadline ends such a wait.
     pub(super) fn needs_rollout(&self, running: RolloutId, id: RolloutId) -> bool {
         let is_queued = |id, name| self.scope.member(id, name).is_some_and(|it| it.state == MemberState::Waiting);
         let mut updating = self.scope.members(running).filter(|(_, member)| member.state == MemberState::Updating);
         updating.any(|(name, _)| {
-            let mut dependencies = self.fleet.dependencies(name).iter();
-            dependencies
-                .any(|it| is_queued(id, it) && !is_queued(running, it) && self.fleet.awaits_release_of(name, it))
+            let mut queued =
+                self.fleet.dependencies(name).iter().filter(|it| is_queued(id, *it) && !is_queued(running, *it));
+            queued.any(|dependency| {
+                // A dependency that `running` is still updating has a deadline.
+                let is_watched = self.scope.member(running, dependency).is_some_and(|it| it.is_in_progress());
+                self.fleet.awaits_release_of(name, dependency)
+                    || (!is_watched && self.fleet.awaits_recovery_of(name, dependency))
+            })
         })
     }
 

@@ -126,7 +126,10 @@ impl Pass<'_> {
         match member.state {
             MemberState::Failed if is_users_rollback => {}
             _ if is_users_rollback => self.fail(it, FailureReason::RolledBackByUser),
-            MemberState::Verified if is_newer && member.step < rollout.step && !member.is_late => {}
+            // Later reports are about the newer version, so none would end a scaling that began with this one.
+            MemberState::Verified if is_newer && member.step < rollout.step && !member.is_late => {
+                self.note_progress(it, MemberState::Verified, (member.since, None));
+            }
             _ if is_newer => self.set_state(id, name, MemberState::Superseded),
             // Another rollout has rolled the Application back to a version before this one.
             _ => self.set_state(id, name, MemberState::Quarantined),

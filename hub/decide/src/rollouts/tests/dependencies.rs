@@ -12,7 +12,10 @@ use windlass_hub_core::{
 };
 use windlass_model::{
     resource::{ApplicationSpec, Kind, RESOURCES_FINALIZER, ROLLOUT_POLICY_ANNOTATION, parse},
-    status::{HealthStatus::Healthy, conditions::DEPENDENCY_ERROR},
+    status::{
+        HealthStatus::{Degraded, Healthy},
+        conditions::DEPENDENCY_ERROR,
+    },
 };
 use windlass_protocol::dependencies::{ALLOW_DEPENDANTS_ANNOTATION, DEPENDS_ON_ANNOTATION, satisfies};
 
@@ -292,6 +295,21 @@ fn a_rollout_that_waits_lets_the_fix_of_its_dependency_pass() {
     site.push(&["a"], "v3");
     site.wait(60);
     assert_eq!(site.runs(), "v2 v1 v3 v1 v1 v1");
+}
+
+#[test]
+fn a_rollout_that_waits_for_an_unhealthy_dependency_lets_its_fix_pass() {
+    let mut site = site(CANARY);
+    site.add_dependants("fleet", "0a");
+    site.report("a", Degraded);
+    site.push(&["0a"], "v2");
+    site.wait(60);
+    assert_eq!(site.runs(), "v2 v1 v1 v1 v1 v1");
+    site.push(&["0a", "a"], "v3");
+    site.wait(60);
+    assert_eq!(site.content("a"), "v3");
+    site.work(200);
+    assert_eq!((site.runs().as_str(), site.progress_of("0a").as_str()), ("v3 v1 v3 v1 v1 v1", "Succeeded"));
 }
 
 #[test]

@@ -128,6 +128,19 @@ fn a_step_does_not_pass_while_it_scales_and_fails_if_that_never_ends() {
 }
 
 #[test]
+fn a_canary_that_gets_a_newer_version_while_it_scales_blocks_no_later_step() {
+    let mut site = site(CANARY);
+    site.commit("v2");
+    site.report("a", Healthy);
+    site.wait(70);
+    site.report("a", Progressing);
+    site.commit("v3");
+    assert_eq!(site.runs(), "v3 v2 v2 v2");
+    site.work(200);
+    assert_eq!(site.runs(), "v3 v3 v3 v3");
+}
+
+#[test]
 fn after_its_step_only_a_changed_resource_rolls_back() {
     let mut site = site(APPROVAL);
     site.commit("v1+nightly");
