@@ -12,6 +12,7 @@ pub(crate) mod decryption;
 mod deletions;
 mod dependencies;
 mod interest;
+mod key_secrets;
 mod last_statuses;
 mod loading;
 mod local_hold;
@@ -226,6 +227,7 @@ enum TaskResult {
     Outcome { key: Key, action: ActionId, outcome: Outcome<Packed> },
     Bundles(LoadedBatch),
     Saved(Result<(), CheckpointError>),
+    KeySecretsChecked(decryption::KeyVersions),
     SourcesChecked { key: Key, changed: Vec<windlass_model::ids::Digest> },
     Discovery { answer: Result<Arc<Discovery>, ClusterError>, asked: Option<(Key, ActionId)> },
     Forgotten { key: Key, ok: bool },
@@ -632,6 +634,7 @@ impl Executor {
             }
             TaskResult::Bundles(batch) => self.handle_bundles(batch),
             TaskResult::Saved(saved) => self.handle_saved(&saved, now),
+            TaskResult::KeySecretsChecked(current) => self.handle_key_secrets(&current),
             TaskResult::SourcesChecked { key, changed } => self.handle_checked_sources(&key, changed),
             TaskResult::Discovery { answer, asked } => self.handle_discovery(answer, asked, now),
             TaskResult::Forgotten { key, ok } => self.handle_forgotten(&key, ok),

@@ -16,6 +16,7 @@ use tracing_subscriber::{
     util::SubscriberInitExt as _,
 };
 use windlass_formats::printable;
+use windlass_model::repository_url::mask_passwords;
 
 use crate::config::LogFormat;
 
@@ -48,7 +49,7 @@ impl<'writer> FormatFields<'writer> for PrintableFields {
     fn format_fields<R: RecordFields>(&self, mut out: Writer<'writer>, fields: R) -> std::fmt::Result {
         let mut text = String::new();
         DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
-        out.write_str(&printable::escaped(&text))
+        out.write_str(&printable::escaped(&mask_passwords(&text)))
     }
 }
 
@@ -66,7 +67,7 @@ where
         let mut line = String::new();
         self.0.format_event(context, Writer::new(&mut line), event)?;
         let line = with_top_level_fields(&line).unwrap_or(line);
-        writeln!(out, "{}", printable::escaped(line.trim_end()))
+        writeln!(out, "{}", printable::escaped(&mask_passwords(line.trim_end())))
     }
 }
 

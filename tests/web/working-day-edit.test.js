@@ -233,6 +233,16 @@ function workingDay(user, project, namespace) {
     assert.equal(await user.page.locator("ins", { hasText: "user" }).count(), 0);
 
     await user.follow("Resources");
+    await editResource("Secret", "db");
+    await editYaml((text) => text.replace(/password: .*/, `password: ${btoa("late")}`));
+    const { resourceVersion } = (await liveObject("mail", "Secret")).metadata;
+    const secret = `kind=Secret&namespace=${project}-mail&resourceName=db`;
+    await fleet.api("PATCH", `${applications}/mail/managedresources?${secret}`, { data: { password: btoa("rotated") } });
+    await until(async () => (await liveObject("mail", "Secret")).metadata.resourceVersion !== resourceVersion);
+    await user.press("Save");
+    await user.waitForText("has changed since you opened it", "dialog [role=alert]");
+    await user.clickInDialog("Cancel");
+
     await editResource("Service", "mail");
     await editYaml((text) => text.replace("port: 80", "port: 81"));
     const target = `kind=Service&namespace=${project}-mail&resourceName=mail`;

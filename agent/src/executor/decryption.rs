@@ -8,10 +8,11 @@ use std::{
     time::Duration,
 };
 
+use serde_json::Value;
 use tokio::time::timeout;
 use windlass_encryption::Keyring;
 use windlass_engine::{Metadata as _, Packed};
-use windlass_formats::time::Millis;
+use windlass_formats::{json, time::Millis};
 use windlass_model::{
     ids::Digest,
     secret_references::remove_reserved_keys,
@@ -28,7 +29,10 @@ use crate::{
 /// The interval at which a bundle that could not be decrypted is tried again, because its key Secret may appear at any time.
 pub(super) const RETRY_INTERVAL: Millis = Millis::from_secs(10);
 /// The time allowed for reading one source of keys. Other bundles wait meanwhile.
-const KEY_DEADLINE: Duration = Duration::from_secs(10);
+pub(super) const KEY_DEADLINE: Duration = Duration::from_secs(10);
+
+/// The resource version of each key Secret. It is empty for a Secret that does not exist.
+pub(super) type KeyVersions = BTreeMap<KeySource, String>;
 
 /// The inputs that decide whether the values of an Application may be decrypted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,6 +62,29 @@ pub(super) struct EncryptedBundles {
     pub(super) digests: BTreeSet<Digest>,
     /// The time at which the bundles that failed are tried again.
     pub(super) retry_at: Option<Millis>,
+    /// The key Secrets with which `digests` were loaded.
+    pub(super) key_versions: KeyVersions,
+    /// The time at which those Secrets are read again.
+    pub(super) check_at: Option<Millis>,
+}
+
+impl EncryptedBundles {
+    /// Forgets the bundles and returns them, for the caller to unload.
+    pub(super) fn discard(&mut self) -> BTreeSet<Digest> {
+        self.key_versions.clear();
+        std::mem::take(&mut self.digests)
+    }
+}
+
+pub(super) async fn read_secret(port: &dyn ClusterPort, namespace: &str, name: &str) -> Result<Option<Value>, String> {
+    let discovery = port.discovery(Freshness::Cached).await.map_err(|error| error.to_string())?;
+    let resource = discovery.find("", "Secret", None).map_err(|error| error.to_string())?.clone();
+    let target = Target { resource, namespace: namespace.to_owned(), name: name.to_owned() };
+    port.get(&target).await.map_err(|error| error.to_string())
+}
+
+pub(super) fn version_of(secret: &Value) -> String {
+    json::text(secret, &["metadata", "resourceVersion"]).to_owned()
 }
 
 /// Returns whether a manifest refers to encrypted values, without parsing it.
@@ -72,11 +99,18 @@ pub(crate) struct Decrypter {
     identity: Arc<IdentityStorage>,
     own_keys: Option<Result<Keyring, String>>,
     keyrings: BTreeMap<KeySource, Result<Arc<Keyring>, String>>,
+    versions: KeyVersions,
 }
 
 impl Decrypter {
     pub(crate) const fn new(port: Option<Arc<dyn ClusterPort>>, identity: Arc<IdentityStorage>) -> Self {
-        Self { port, identity, own_keys: None, keyrings: BTreeMap::new() }
+        Self { port, identity, own_keys: None, keyrings: BTreeMap::new(), versions: BTreeMap::new() }
+    }
+
+    /// Returns the key Secrets of a context that have been read.
+    pub(super) fn key_versions(&self, context: &DecryptionContext) -> KeyVersions {
+        let read = context.policy.sources().filter_map(|(source, _)| self.versions.get_key_value(&source));
+        read.map(|(source, version)| (source.clone(), version.clone())).collect()
     }
 
     /// Replaces the agent's stored age keys.
@@ -127,11 +161,8 @@ impl Decrypter {
             }
             KeySource::Secret { namespace, name } => {
                 let port = self.port.as_ref().ok_or("it can be read only while the agent is running")?;
-                let discovery = port.discovery(Freshness::Cached).await.map_err(|error| error.to_string())?;
-                let resource = discovery.find("", "Secret", None).map_err(|error| error.to_string())?.clone();
-                let target = Target { resource, namespace: namespace.clone(), name: name.clone() };
-                let secret = port.get(&target).await.map_err(|error| error.to_string())?;
-                let secret = secret.ok_or("the Secret does not exist")?;
+                let secret = read_secret(&**port, namespace, name).await?.ok_or("the Secret does not exist")?;
+                self.versions.insert(source.clone(), version_of(&secret));
                 let mut keyring = Keyring::default();
                 keyring.add_secret(&secret).map_err(|error| error.to_string())?;
                 Ok(keyring)

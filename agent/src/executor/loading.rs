@@ -11,13 +11,15 @@ use windlass_engine::{
     Metadata as _, Packed,
     hook::{self, Role},
 };
+use windlass_formats::time::Millis;
 use windlass_model::{ids::Digest, manifest::ResourceKey};
 use windlass_protocol::{message::ResourceRef, session::DownloadingApplication};
 
 use self::loaded::LoadedManifests;
 use super::{
     Executor, Key, TaskResult, cgroup,
-    decryption::{self, Decrypter, DecryptionContext},
+    decryption::{self, Decrypter, DecryptionContext, KeyVersions},
+    key_secrets,
     memory::{BundleSize, MemoryExceeded, MemoryLedger, MemoryUse},
     secret_references::{self, ReferenceContext, SourceReader, Values},
 };
@@ -44,6 +46,8 @@ pub(super) struct Loader {
     should_retry: bool,
     /// Whether the ledger has changed since its use was last published.
     has_changed: bool,
+    /// The earliest time at which the key Secrets are read again.
+    pub(super) next_key_check: Option<Millis>,
 }
 
 impl Loader {
@@ -59,6 +63,7 @@ impl Loader {
             is_busy: false,
             should_retry: false,
             has_changed: true,
+            next_key_check: None,
         }
     }
 
@@ -107,6 +112,8 @@ struct LoadRequest {
     /// [`BundleSize::largest_tree`] as found by an earlier attempt, which saves reading the manifests again.
     known_tree: u64,
     context: DecryptionContext,
+    /// The key Secrets with which the bundle was decrypted.
+    key_versions: KeyVersions,
     /// Whether the bundle turned out to have encrypted values, or references to Secrets.
     is_encrypted: bool,
     sources: SourceReader,
@@ -119,6 +126,7 @@ impl LoadRequest {
     async fn resolve(&mut self, mut manifests: Vec<Packed>, decrypter: &mut Decrypter) -> Result<Vec<Packed>, String> {
         if manifests.iter().any(decryption::is_encrypted) {
             manifests = decrypter.decrypt(manifests, &self.context).await?;
+            self.key_versions = decrypter.key_versions(&self.context);
         }
         let resolved = self.sources.resolve(manifests).await;
         if let Err(error) = &resolved {
@@ -179,10 +187,11 @@ impl Executor {
         let is_due = encrypted.retry_at.take_if(|at| *at <= self.clock.now()).is_some();
         encrypted.digests.retain(|digest| reconciler.has_loaded(*digest) || reconciler.has_failed_to_load(*digest));
         if encrypted.digests.is_empty() {
+            encrypted.key_versions.clear();
             return;
         }
         if encrypted.context != DecryptionContext::new(&self.rules, reconciler.assignment()) {
-            std::mem::take(&mut encrypted.digests).into_iter().for_each(|digest| reconciler.unload_bundle(digest));
+            encrypted.discard().into_iter().for_each(|digest| reconciler.unload_bundle(digest));
         }
         for digest in encrypted.digests.iter().filter(|digest| is_due && reconciler.has_failed_to_load(**digest)) {
             if slot.loading.insert(*digest) {
@@ -269,6 +278,7 @@ impl Executor {
             is_ending: slot.ending,
             known_tree,
             context,
+            key_versions: KeyVersions::new(),
             is_encrypted: false,
         })
     }
@@ -283,7 +293,7 @@ impl Executor {
     }
 
     fn handle_bundle(&mut self, request: LoadRequest, result: LoadResult) {
-        let LoadRequest { key, digest, context, is_encrypted, sources, values, .. } = request;
+        let LoadRequest { key, digest, context, key_versions, is_encrypted, sources, values, .. } = request;
         self.review_encrypted_bundles(&key);
         self.review_references(&key);
         let Some(slot) = self.slots.get_mut(&key) else { return };
@@ -299,6 +309,11 @@ impl Executor {
             }
             slot.encrypted.context = context;
             slot.encrypted.digests.insert(digest);
+            // An older version stays, because another bundle may have been decrypted with it.
+            for (source, version) in key_versions {
+                slot.encrypted.key_versions.entry(source).or_insert(version);
+                slot.encrypted.check_at.get_or_insert_with(|| self.clock.now().plus(key_secrets::CHECK_INTERVAL));
+            }
             slot.references.accept(digest, sources.context, values, self.clock.now());
         }
         slot.is_admitted |= matches!(result, LoadResult::Whole(_));

@@ -201,7 +201,13 @@ impl Slot {
     /// Returns the time of this assignment's earliest timer.
     pub(super) fn next_wake(&self) -> Option<Millis> {
         let timers = [self.reconciler.poll_timeout(), self.report_at, Some(self.resync_at), self.encrypted.retry_at];
-        timers.into_iter().flatten().chain(self.references.check_at).chain(self.review_at).min()
+        timers
+            .into_iter()
+            .flatten()
+            .chain(self.references.check_at)
+            .chain(self.encrypted.check_at)
+            .chain(self.review_at)
+            .min()
     }
 }
 

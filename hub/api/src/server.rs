@@ -7,6 +7,7 @@ pub(crate) mod context;
 pub(crate) mod download;
 pub(crate) mod entry;
 pub(crate) mod error;
+pub(crate) mod masking;
 pub(crate) mod media;
 pub(crate) mod proxies;
 pub(crate) mod recorder;

@@ -244,14 +244,21 @@ impl Client {
         namespace: Option<&str>,
         query: &Query,
     ) -> Result<Vec<Value>, ApiError> {
+        let selector = query.selector.as_ref().map(|selector| format!("&labelSelector={}", percent::encode(selector)));
+        self.list_pages(kind, namespace, &selector.unwrap_or_default()).await
+    }
+
+    /// Lists all objects of a kind with the passwords in their URLs, which only an administrator gets.
+    pub(crate) async fn list_with_passwords(&self, kind: Kind) -> Result<Vec<Value>, ApiError> {
+        self.list_pages(kind, None, "&revealPasswords=true").await
+    }
+
+    async fn list_pages(&self, kind: Kind, namespace: Option<&str>, parameters: &str) -> Result<Vec<Value>, ApiError> {
         let path = path(kind, namespace, None);
         let info = kind.info();
         let (mut items, mut token) = (Vec::new(), String::new());
         loop {
-            let mut address = format!("{path}?limit={PAGE}");
-            if let Some(selector) = &query.selector {
-                address.push_str(&format!("&labelSelector={}", percent::encode(selector)));
-            }
+            let mut address = format!("{path}?limit={PAGE}{parameters}");
             if !token.is_empty() {
                 address.push_str(&format!("&continue={}", percent::encode(&token)));
             }

@@ -49,8 +49,8 @@ pub(crate) struct SopsFiles {
     /// `None` if encrypted files are left as they are.
     options: Option<SopsOptions>,
     files: BTreeMap<String, SopsFile>,
-    /// The decrypted Helm values, which no message may quote.
-    decrypted: Vec<String>,
+    /// The decrypted and other secret Helm values, which no message may quote.
+    concealed: Vec<String>,
 }
 
 fn refusal(error: impl ToString) -> Problem {
@@ -174,16 +174,21 @@ impl SopsFiles {
             HelmSecrets::Decrypt { keys, .. } => {
                 let decrypted = file.decrypt(&[&**keys]).map_err(here)?;
                 decrypted.check_namespace(namespace, false).map_err(here)?;
-                self.decrypted.extend(decrypted.secret_values());
+                self.concealed.extend(decrypted.secret_values());
                 Ok(decrypted.content().into())
             }
         }
     }
 
-    /// Removes decrypted values from a message, which a chart can fill with any of its values.
+    /// Adds values that [`Self::redact`] removes.
+    pub(crate) fn conceal(&mut self, values: Vec<String>) {
+        self.concealed.extend(values);
+    }
+
+    /// Removes secret values from a message, which a chart can fill with any of its values.
     pub(crate) fn redact(&self, message: &mut String) {
-        if !self.decrypted.is_empty() {
-            *message = windlass_model::secrets::redact(message, &[&json!({"values": self.decrypted})]);
+        if !self.concealed.is_empty() {
+            *message = windlass_model::secrets::redact(message, &[&json!({"values": self.concealed})]);
         }
     }
 

@@ -13,11 +13,10 @@ use std::{
 };
 
 use tokio::sync::watch;
-use windlass_model::ids::Digest;
+use windlass_model::{ids::Digest, repository_url::without_login};
 use windlass_render::{GitDirectory, MountedTree, Tree, is_signed_url, is_web_address};
 
 use super::{ChartTrust, CommitId, CommitTree, Origin, RefState, Repository, SourceError, Sources};
-use crate::credentials::repository::redact;
 
 /// Fetches and caches remote Kustomize resources and chart dependencies. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -108,7 +107,7 @@ impl Remotes {
                 Err(error) => unread = Some(error),
             }
         }
-        let absent = SourceError::NotFound { repository: redact(url) };
+        let absent = SourceError::NotFound { repository: without_login(url) };
         let Some(directory) = GitDirectory::parse(url) else { return Err(unread.unwrap_or(absent)) };
         if mounted.refer(url, &directory) {
             return Ok(None);
@@ -152,14 +151,14 @@ impl Remotes {
         let mut count = 0;
         while let Some((above, url, tree)) = open.pop() {
             let reading = tokio::task::spawn_blocking(move || tree.submodules());
-            let unreadable = |reason: String| SourceError::Protocol { repository: redact(&url), reason };
+            let unreadable = |reason: String| SourceError::Protocol { repository: without_login(&url), reason };
             let found = reading.await.map_err(|error| unreadable(error.to_string()))?;
             for submodule in found.map_err(|error| unreadable(error.to_string()))? {
                 count += 1;
                 if count > Self::SUBMODULES_MAX {
                     let allowed = u64::try_from(Self::SUBMODULES_MAX).unwrap_or(u64::MAX);
                     return Err(SourceError::TooLarge {
-                        repository: redact(&url),
+                        repository: without_login(&url),
                         limit: "the number of submodules",
                         allowed,
                     });

@@ -11,12 +11,23 @@ import { yaml } from "../lib/yaml.js";
 /** The maximum number of attempts to save an edit. A status update between the read and the patch makes one fail. */
 const SAVE_ATTEMPTS_MAX = 5;
 const EDIT_TYPE = "application/vnd.windlass.edit+json";
+/** The texts that the hub shows in place of a secret value, and of the password in a URL. */
+const MASKS = ["++++++++", "://***@"];
 
 /** Returns a live object as YAML, without the fields that change by themselves. @param {Api.Manifest} object */
 function editableYaml({ apiVersion, kind, metadata, status, ...rest }) {
   const { managedFields, uid, generation, creationTimestamp, resourceVersion, ...own } = metadata;
   const { "kubectl.kubernetes.io/last-applied-configuration": _, ...annotations } = own.annotations ?? {};
   return yaml({ apiVersion, kind, metadata: { ...own, annotations: own.annotations && annotations }, ...rest });
+}
+
+/** Returns whether anything but the status differs between two reads. @param {Api.Manifest} opened @param {Api.Manifest} now */
+function hasChanged(opened, now) {
+  const [before, after, text] = [opened.metadata, now.metadata, editableYaml(opened)];
+  if (after.uid !== before.uid || editableYaml(now) !== text) return true;
+  if (!MASKS.some((mask) => text.includes(mask))) return false;
+  // A mask hides a change of its value. A kind without a generation, such as Secret, has no status either.
+  return before.generation ? after.generation !== before.generation : after.resourceVersion !== before.resourceVersion;
 }
 
 /** Renders what will undo an edit. @param {ApplicationRow} app @param {Api.Application} fullApp @param {TreeNode} node */
@@ -50,7 +61,7 @@ async function openEditor(app, node) {
   async function save(edited) {
     let now = await read();
     for (let attempt = 1; ; attempt++) {
-      if (now.metadata.uid !== opened.metadata.uid || editableYaml(now) !== original)
+      if (hasChanged(opened, now))
         throw new Error(`${kind} ${name} has changed since you opened it. Nothing was saved. Copy your changes, and open it again.`);
       const { resourceVersion } = now.metadata;
       try {

@@ -91,15 +91,18 @@ function edit(existing) {
         field("Password or token", "password", { type: "password", autocomplete: "new-password", placeholder }),
       ),
       field("SSH private key", "sshPrivateKey", { rows: 3, placeholder }),
+      existing && checkbox("Remove the stored username, password and SSH key", "isCleared"),
       checkbox("Skip the connection test", "unchecked"),
     ],
     verb: "Save",
     check: existing ? undefined : check,
-    async run(values) {
+    async run({ isCleared, ...values }) {
       const hasNewCredentials = !existing || values.password || values.sshPrivateKey;
       if (hasNewCredentials && !values.unchecked) await check(values);
-      // An update clears the options that it omits, such as the proxy.
-      const body = { ...existing, ...withoutEmpty({ ...values, unchecked: "" }) };
+      // An update clears the options that it omits, such as the proxy, and only those credentials that are empty.
+      const cleared = isCleared ? { username: values.password ? values.username : "", password: "", sshPrivateKey: "" } : {};
+      const typed = withoutEmpty({ ...values, username: "", unchecked: "" });
+      const body = { ...existing, ...withoutEmpty({ username: values.username }), ...cleared, ...typed };
       const options = { body, query: { appProject: existing?.project } };
       if (existing) await api.argo("PUT", ["repositories", existing.repo], options);
       else await api.argo("POST", ["repositories"], { body, query: { validate: "false" } });

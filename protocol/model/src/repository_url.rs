@@ -15,27 +15,18 @@
 
 mod credential_scope;
 mod location;
+mod masking;
 #[cfg(test)]
 mod tests;
 
 use windlass_formats::percent;
 
-pub use self::credential_scope::CredentialScope;
-
-/// The end of a URL whose query is masked.
-pub const MASKED_QUERY: &str = "?***";
-
-/// Removes the user name and password from an HTTP or HTTPS URL, and masks its query, which can be a signature.
-#[must_use]
-pub fn without_password(url: &str) -> String {
-    if let Some((scheme @ ("http" | "https"), rest)) = url.split_once("://") {
-        let user = rest.split('/').next().and_then(|server| server.rsplit_once('@'));
-        let rest = user.and_then(|(user, _)| rest.get(user.len() + 1..)).unwrap_or(rest);
-        let (place, query) = rest.split_once('?').map_or((rest, ""), |(place, _)| (place, MASKED_QUERY));
-        return format!("{scheme}://{place}{query}");
-    }
-    url.to_owned()
-}
+pub use self::{
+    credential_scope::CredentialScope,
+    masking::{
+        MASKED_LOGIN, MASKED_QUERY, UnknownPassword, mask_passwords, restore_passwords, without_login, without_password,
+    },
+};
 
 /// The URL of a Git, Helm or OCI repository, as a user wrote it.
 ///

@@ -33,6 +33,13 @@ pub const GROUP_RECORD_PREFIX: &str = "windlass-key-group-";
 /// The maximum length of each AppProject annotation. It keeps the rules document of an agent within its limit.
 pub const ANNOTATION_BYTES_MAX: usize = 1024;
 
+/// Returns whether the `helm` options of a source list a value file that the hub would decrypt.
+#[must_use]
+pub fn has_encrypted_value_files(helm: &Value) -> bool {
+    let files = helm.get("valueFiles").and_then(Value::as_array).into_iter().flatten();
+    files.filter_map(Value::as_str).any(|name| name.contains("secrets") && name.contains("://"))
+}
+
 /// A place from which an agent reads private keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KeySource {

@@ -155,12 +155,19 @@ impl Installation {
         ensure!(site.look.find("secrets", "copy", "db").await?.is_none());
 
         self.repository.write("flux/db.yaml", &self.sops.encrypt("a.enc.yaml", secret("db", "flux", ""))?)?;
-        self.repository.commit_and_push("flux")?;
+        let flux = self.repository.commit_and_push("flux")?;
         self.deploy("flux", "tenant", "flux").await?;
         self.reports("flux", "the Secret does not exist").await?;
         let key = format!("--from-literal=age.agekey={}", ALICE.0);
         site.plane.kubectl(&["create", "secret", "generic", "keys", "-n", "default", &key]).await?;
         has_password(&site.look, "flux", "flux").await?;
+
+        // Deleting the key's Secret revokes the key, and restoring it ends that.
+        hub.settled("flux", &flux).await?;
+        site.plane.kubectl(&["delete", "secret", "keys", "-n", "default"]).await?;
+        self.reports("flux", "the Secret does not exist").await?;
+        site.plane.kubectl(&["create", "secret", "generic", "keys", "-n", "default", &key]).await?;
+        hub.settled("flux", &flux).await?;
 
         set_project(hub, "tenant", json!({"windlass.io/sops-shared-keys": "secret:default/keys"})).await?;
         self.reports("flux", "windlass_namespaces").await

@@ -12,7 +12,7 @@ use windlass_formats::{json, percent};
 use windlass_hub_core::{ObjectKey, ObjectRecord, status::reconciled_at};
 use windlass_hub_state::repositories::Repositories;
 use windlass_model::{
-    repository_url::RepositoryUrl,
+    repository_url::{RepositoryUrl, restore_passwords, without_password},
     resource::{Kind, REFRESH_ANNOTATION, RESOURCES_FINALIZER},
 };
 
@@ -24,7 +24,7 @@ use super::{
     listing, live, operations,
     request::{self, ArgoRequest, collection, object},
 };
-use crate::kubernetes::delete::CASCADE_OPTION;
+use crate::{kubernetes::delete::CASCADE_OPTION, server::error::ApiError};
 
 /// How long a `get` with `refresh` waits for the refresh to finish. After that, it returns the current Application.
 const REFRESH_TIME_MAX: Duration = Duration::from_secs(30);
@@ -86,8 +86,10 @@ impl Filter {
     fn is_from(&self, application: &Value) -> bool {
         let one = json::at(application, &["spec", "source"]).into_iter();
         let several = json::at(application, &["spec", "sources"]).and_then(Value::as_array).into_iter().flatten();
-        let wanted = RepositoryUrl::new(&self.repository);
-        one.chain(several).any(|source| RepositoryUrl::new(json::text(source, &["repoURL"])).is_same_entry(wanted))
+        // The logins are not compared, because a match would confirm a guessed password.
+        let wanted = without_password(&self.repository);
+        let mut urls = one.chain(several).map(|source| without_password(json::text(source, &["repoURL"])));
+        urls.any(|url| RepositoryUrl::new(&url).is_same_entry(RepositoryUrl::new(&wanted)))
     }
 }
 
@@ -329,6 +331,7 @@ async fn update(gate: &ArgoRequest<'_>, name: &str, application: &Value) -> Argo
     if let Some(spec) = named.get_mut("spec") {
         complete_spec(gate, &stored, spec);
     }
+    restore_passwords(&stored, &mut named).map_err(ApiError::from)?;
     validate(gate, &own, &named).await?;
     let updated = gate.change(&path, |existing| {
         copy_spec_and_metadata(existing, &named, false);
@@ -346,6 +349,7 @@ async fn update(gate: &ArgoRequest<'_>, name: &str, application: &Value) -> Argo
 async fn update_spec(gate: &ArgoRequest<'_>, name: &str, spec: &Value) -> ArgoResult {
     let mut application = fetch(gate, name).await?;
     let mut spec = spec.clone();
+    restore_passwords(application.get("spec").unwrap_or(&Value::Null), &mut spec).map_err(ApiError::from)?;
     complete_spec(gate, &application, &mut spec);
     super::tool_blocks::drop_emptied(application.get("spec").unwrap_or(&Value::Null), &mut spec);
     json::set(&mut application, &["spec"], spec.clone());

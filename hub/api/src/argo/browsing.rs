@@ -12,7 +12,11 @@ use windlass_decide::{
 };
 use windlass_formats::json;
 use windlass_hub_state::repositories::Repositories;
-use windlass_model::resource::{ApplicationSource, Kind, parse};
+use windlass_model::{
+    application::project as project_of,
+    repository_url::{MASKED_LOGIN, restore_passwords},
+    resource::{ApplicationSource, Kind, parse},
+};
 
 use super::{
     ArgoResult,
@@ -48,14 +52,27 @@ pub(super) async fn details(gate: &ArgoRequest<'_>, url: &str, input: &Value) ->
 async fn browse(
     gate: &ArgoRequest<'_>,
     application: (&str, &str),
-    source: ApplicationSource,
+    mut source: ApplicationSource,
     listing: RepositoryListing,
 ) -> ArgoResult {
+    if source.repo_url.contains(MASKED_LOGIN) {
+        source.repo_url = stored_url(gate, application.0, &source.repo_url).await?;
+    }
     let project = permitting_project(gate, application, &source.repo_url).await?;
     let reading = gate.api.context.backend.browse(&project, source, listing);
     let read = tokio::time::timeout(BROWSE_TIME_MAX, reading).await;
     let read = read.map_err(|_| ArgoError::new(Code::DeadlineExceeded, "timed out waiting for the repository"))?;
     Ok(request::json(&read.map_err(ApiError::from)?))
+}
+
+/// Returns the URL that the caller has read as `masked` in an Application of `project`.
+async fn stored_url(gate: &ArgoRequest<'_>, project: &str, masked: &str) -> Result<String, ArgoError> {
+    let mut applications = request::items(&mut gate.get(&request::collection(Kind::Application, "")).await?);
+    applications.retain(|application| project_of(application) == project);
+    let specs: Value = applications.iter().filter_map(|application| application.get("spec").cloned()).collect();
+    let mut url = Value::from(masked);
+    restore_passwords(&specs, &mut url).map_err(ApiError::from)?;
+    Ok(url.as_str().unwrap_or_default().to_owned())
 }
 
 /// Returns the project with whose credentials the caller may read `url`: `named`, or any of the caller's projects if that is

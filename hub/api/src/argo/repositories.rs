@@ -5,13 +5,10 @@ use axum::body::Body;
 use http::Method;
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_model::{
-    repository_settings::{
-        RepositoryEntry,
-        SecretType::{self, CredentialTemplate, Repository},
-        fields,
-    },
-    repository_url::RepositoryUrl,
+use windlass_model::repository_settings::{
+    RepositoryEntry,
+    SecretType::{self, CredentialTemplate, Repository},
+    fields,
 };
 
 use super::{
@@ -30,8 +27,7 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
             let (url, project) = (gate.query("repo").trim(), gate.query("appProject"));
             let mut found = secrets::list(gate, Repository).await?;
             found.retain(|entry| {
-                (url.is_empty() || RepositoryUrl::new(entry.url()).is_same_entry(RepositoryUrl::new(url)))
-                    && (project.is_empty() || entry.project() == project)
+                (url.is_empty() || entry.has_url(url)) && (project.is_empty() || entry.project() == project)
             });
             let items = with_states(gate, found).await;
             Ok(request::json(&json!({"metadata": {}, "items": items})))
@@ -122,7 +118,7 @@ async fn create(gate: &ArgoRequest<'_>, kind: SecretType, wanted: &Value) -> Arg
             secrets::create(gate, kind, wanted, &entries).await?
         }
         Some(known) if gate.flag("upsert") == Some(true) => {
-            test_new(gate, kind, wanted).await?;
+            test_new(gate, kind, &with_kept_credentials(known, wanted)).await?;
             secrets::update(gate, known, wanted).await?
         }
         Some(known) if known.equals_argo(wanted) => known.clone(),
@@ -133,6 +129,16 @@ async fn create(gate: &ArgoRequest<'_>, kind: SecretType, wanted: &Value) -> Arg
         }
     };
     Ok(request::json(&stored.to_argo()))
+}
+
+/// Returns the repository as an update would store it.
+fn with_kept_credentials(known: &RepositoryEntry, wanted: &Value) -> Value {
+    let mut updated = wanted.clone();
+    for (key, value) in known.kept_by_argo(wanted) {
+        json::set(&mut updated, &[&key], json!(value));
+    }
+    json::set(&mut updated, &["repo"], json!(known.url_with_new_query(wanted).unwrap_or_else(|| known.url())));
+    updated
 }
 
 /// Tests the connection to a repository before it is stored, as Argo CD does.

@@ -1,7 +1,7 @@
 //! Reads and writes the Secrets of repositories and credential templates, with the caller's permissions.
 
 use serde_json::{Value, json};
-use windlass_formats::{json, percent};
+use windlass_formats::percent;
 use windlass_model::{
     repository_settings::{RepositoryEntry, SecretType},
     resource::Kind,
@@ -37,11 +37,7 @@ pub(super) async fn update(
     wanted: &Value,
 ) -> Result<RepositoryEntry, ArgoError> {
     let path = object(Kind::Secret, gate.control_namespace(), &known.secret_name);
-    let mut patch = RepositoryEntry::patch_from_argo(wanted);
-    if let Some(url) = known.url_with_new_query(wanted) {
-        json::set(&mut patch, &["stringData", "url"], json!(url));
-    }
-    let updated = gate.merge(&path, &patch).await?;
+    let updated = gate.merge(&path, &known.patch_from_argo(wanted)).await?;
     Ok(RepositoryEntry::decode(known.secret_type, &updated))
 }
 

@@ -18,6 +18,7 @@ use windlass_hub_state::{calendar, clock::time_of_day};
 use windlass_model::{
     ids::StateRevision,
     manifest,
+    repository_url::restore_passwords,
     resource::{FORMER_TENANT_ANNOTATION, FieldError, Kind, SECRET_TYPE_LABEL},
     schema::prune::suggest_field,
     views::ClusterRef,
@@ -101,6 +102,10 @@ pub(crate) fn check(
         TargetPart::Status => Scope::Status,
     };
     let policy = request.query.field_validation()?;
+    // An Event may quote a masked URL.
+    if key.kind != Kind::Event {
+        restore_passwords(old.unwrap_or(&Value::Null), value)?;
+    }
     if let Some(old) = old {
         wording::restore_status(key.kind, old, value);
     }

@@ -11,13 +11,13 @@ use axum::body::Body;
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
-use windlass_model::ids::NamespacedName;
+use windlass_model::{ids::NamespacedName, repository_url::mask_passwords};
 
 use super::{
     derived_events::DerivedEvents, object::View, paging::Page, read::off_thread, selector::Selector,
     table::Presentation,
 };
-use crate::server::{concurrency::Permit, error::ApiError, response};
+use crate::server::{concurrency::Permit, entry::ApiRequest, error::ApiError, masking::reveals_passwords, response};
 
 /// The approximate size of one chunk. As in Kubernetes, a smaller list is neither streamed nor compressed.
 const CHUNK_BYTES: usize = 128 * 1024;
@@ -46,8 +46,9 @@ struct ListEncoder {
 }
 
 impl ListStream {
-    pub(crate) async fn response(self, headers: &HeaderMap) -> Result<Response<Body>, ApiError> {
-        let zip = accepts_gzip(headers);
+    pub(crate) async fn response(self, request: &ApiRequest) -> Result<Response<Body>, ApiError> {
+        // A compressed list is always masked.
+        let zip = accepts_gzip(&request.headers) && !reveals_passwords(request);
         let after = self.page.after.clone();
         let writing = ListEncoder { after, list: self, first: true, finished: false, gzip: None };
         let (mut writing, text) = off_thread(move || writing.encode_chunk()).await?;
@@ -165,7 +166,7 @@ impl ListEncoder {
     fn compress(mut self, text: String) -> Result<(Self, Bytes), ApiError> {
         let Some(mut gzip) = self.gzip.take() else { return Ok((self, text.into())) };
         let failed = |error: std::io::Error| ApiError::internal(format!("the list cannot be compressed: {error}"));
-        gzip.write_all(text.as_bytes()).map_err(failed)?;
+        gzip.write_all(mask_passwords(&text).as_bytes()).map_err(failed)?;
         if self.finished {
             return Ok((self, gzip.finish().map_err(failed)?.into()));
         }

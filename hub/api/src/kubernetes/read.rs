@@ -133,7 +133,7 @@ impl ApiServer {
             derived,
             _permit: request.permit.clone(),
         };
-        let mut response = lister.response(&request.headers).await?;
+        let mut response = lister.response(request).await?;
         freshness.label(&mut response);
         Ok(response)
     }

@@ -12,6 +12,7 @@ use windlass_decide::{
     hubs::fitness::Problem,
     settings::sub_path::SubPath,
 };
+use windlass_formats::percent;
 use windlass_hub_core::ObjectKey;
 use windlass_raft::Majority;
 
@@ -21,6 +22,7 @@ use super::{
     context::ApiContext,
     download,
     error::ApiError,
+    masking::{self, Unmasked},
     recorder::AuditRecorder,
     response,
     route::{PublicRoute, ResourceTarget, Review, Route, TargetPart},
@@ -154,7 +156,11 @@ impl ApiServer {
         };
         let account = request.account.clone();
         let wants_hubs = request.headers.contains_key(HUBS_HEADER);
+        let unmasked = Unmasked::of(&route, &request);
         let mut result = self.handle_authenticated(&route, request, slot, body).await;
+        if let (Some(unmasked), Ok(response)) = (unmasked, &mut result) {
+            response.extensions_mut().insert(unmasked);
+        }
         if wants_hubs && let Ok(response) = &mut result {
             let hubs = Box::pin(self.hubs_header()).await;
             response.headers_mut().extend(hubs.map(|hubs| (HUBS_HEADER, hubs)));
@@ -434,12 +440,15 @@ pub(crate) async fn respond(api: Arc<ApiServer>, request: Request<Body>) -> Resp
         }
         None => api.handle(parts, body).await,
     };
+    // The log masks a repository's URL in the path only if it is decoded.
+    let path = percent::decode(&path);
     let response = result.unwrap_or_else(|error| {
         if error.code.is_server_error() {
             tracing::warn!(%method, path, code = error.code.as_u16(), error = error.message, "request failed");
         }
         error.response()
     });
+    let response = masking::masked(response).await;
     let elapsed_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     tracing::debug!(%method, path, code = response.status().as_u16(), account, elapsed_ms, "request");
     if account.is_empty() { response } else { authorization::end_when_unauthorized(api, credentials, remote, response) }

@@ -5,7 +5,10 @@ use serde_json::{Value, json};
 use windlass_decide::status::wording;
 use windlass_hub_core::{ObjectKey, Rejection};
 use windlass_hub_state::{replica::CommandError, sealing::SealError};
-use windlass_model::resource::{FieldError, KindInfo};
+use windlass_model::{
+    repository_url::UnknownPassword,
+    resource::{FieldError, KindInfo},
+};
 use windlass_raft::ProposeError;
 
 use super::{backend::BackendError, response};
@@ -23,6 +26,12 @@ pub(crate) struct ApiError {
     /// errors.
     continued: String,
     retry_after_seconds: Option<u32>,
+}
+
+impl From<UnknownPassword> for ApiError {
+    fn from(error: UnknownPassword) -> Self {
+        Self::bad_request(error.to_string())
+    }
 }
 
 impl From<CommandError> for ApiError {

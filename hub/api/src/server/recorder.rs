@@ -5,16 +5,19 @@
 //! beyond the limit are only counted. Records are queued here while the hubs have no majority.
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, VecDeque},
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::{Duration, Instant},
 };
 
+use windlass_formats::percent;
 use windlass_hub_core::{
     Command,
     audit::{AuditEvent, AuditOutcome},
 };
 use windlass_hub_state::replica::{CommandError, Replica};
+use windlass_model::repository_url::mask_passwords;
 
 /// The maximum number of queued audit records. Further records are only logged and counted.
 const WAITING_MAX: usize = 10_000;
@@ -57,7 +60,13 @@ impl AuditRecorder {
     }
 
     /// Queues an audit record without waiting for it to be committed.
-    pub(crate) fn enqueue(self: &Arc<Self>, deed: AuditEvent) {
+    pub(crate) fn enqueue(self: &Arc<Self>, mut deed: AuditEvent) {
+        // A request's path contains a repository's URL in encoded form.
+        for text in [&mut deed.object, &mut deed.detail] {
+            if let Cow::Owned(masked) = mask_passwords(&percent::decode(text)) {
+                *text = masked;
+            }
+        }
         let mut queue = self.queue();
         queue.offer(deed.sanitized(), Instant::now());
         if !std::mem::replace(&mut queue.has_writer_task, true) {

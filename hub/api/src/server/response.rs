@@ -4,6 +4,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use serde_json::Value;
+use windlass_model::repository_url::mask_passwords;
 
 /// The maximum number of `Warning` headers in one response. Clients and servers limit the total size of headers.
 const WARNINGS_MAX: usize = 20;
@@ -52,8 +53,10 @@ pub(crate) fn warn(response: &mut Response<Body>, warnings: &[String]) {
         )
     });
     for warning in warnings.iter().take(shown).chain(&omitted) {
-        let text: String =
-            warning.chars().map(|char| if char.is_ascii() && !char.is_ascii_control() { char } else { '?' }).collect();
+        let text: String = mask_passwords(warning)
+            .chars()
+            .map(|char| if char.is_ascii() && !char.is_ascii_control() { char } else { '?' })
+            .collect();
         let text: String = text.chars().take(WARNING_BYTES_MAX).collect();
         let text = text.replace('\\', "\\\\").replace('"', "\\\"");
         if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{text}\"")) {

@@ -22,7 +22,10 @@ use windlass_formats::{
     log_text::{LogFilter, Matching},
 };
 use windlass_hub_core::ObjectKey;
-use windlass_model::{ids::NamespacedName, live_object::LiveObject, manifest::ResourceKey, resource::Kind, secrets};
+use windlass_model::{
+    ids::NamespacedName, live_object::LiveObject, manifest::ResourceKey, repository_url::MASKED_LOGIN, resource::Kind,
+    secrets,
+};
 use windlass_protocol::ask::{ActionOffer, AskError, AskFailure, AskRequest, LogLine, LogQuery, ObjectChange};
 
 use self::{access::AgentResponse, records::LINES_MAX};
@@ -326,6 +329,7 @@ impl ApiServer {
         change: ObjectChange,
     ) -> Result<(), ApiError> {
         require_kind_and_name(&object)?;
+        refuse_masked_urls(&object, &change)?;
         tracing::info!(
             subject = api_request.subject,
             application = %NamespacedName::new(namespace, name),
@@ -383,6 +387,24 @@ fn refuse_secret_reads(object: &ResourceKey, change: &ObjectChange) -> Result<()
         "cannot patch {object}: the JSON patch operations copy, move and test could reveal the values of a Secret. \
          Use add, replace or remove"
     )))
+}
+
+/// Rejects a patch that would store the mask in place of a URL's password.
+fn refuse_masked_urls(object: &ResourceKey, change: &ObjectChange) -> Result<(), ApiError> {
+    match change {
+        ObjectChange::Merge { patch } | ObjectChange::Strategic { patch } | ObjectChange::Operations { patch }
+            if patch.contains(MASKED_LOGIN) =>
+        {
+            Err(ApiError::bad_request(format!(
+                "cannot patch {object}: a changed value has a URL whose password is masked. Replace *** with the login, \
+                 or change the value in Git"
+            )))
+        }
+        ObjectChange::Merge { .. }
+        | ObjectChange::Strategic { .. }
+        | ObjectChange::Operations { .. }
+        | ObjectChange::Delete { .. } => Ok(()),
+    }
 }
 
 /// Parses the patch in a request body according to its `Content-Type`.

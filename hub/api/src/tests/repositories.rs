@@ -39,7 +39,7 @@ async fn secrets_with_any_name_are_updated_and_removed_and_keep_the_fields_of_th
         assert_eq!(secret_names(&hub, secret_type).await, [name]);
         let stored = hub.get(&format!("{SECRETS}/{name}")).await.body;
         let keys: Vec<&String> = stored["data"].as_object().unwrap().keys().collect();
-        assert_eq!(keys, ["type", "url", "useAwsIdentity", "username"]);
+        assert_eq!(keys, ["password", "type", "url", "useAwsIdentity", "username"]);
         assert_eq!(stored["data"]["username"], STANDARD.encode("ci"));
 
         let removed = hub.delete(&format!("{route}/{}", percent::encode(&format!("{URL}/"))), &json!({})).await;
@@ -119,4 +119,27 @@ async fn a_repository_without_credentials_reports_those_of_its_template() {
         let read = hub.get(&format!("/api/v1/repositories/{}", percent::encode(&url))).await;
         assert_eq!((read.code, &read.body["inheritedCreds"]), (200, &expected), "{url}");
     }
+}
+
+#[tokio::test]
+async fn saving_a_repository_as_it_was_read_keeps_and_shows_no_password() {
+    let hub = Hub::start().await;
+    let (url, proxy) = ("https://ci:hunter2@git.example/team", "http://ci:hunter2@proxy.example");
+    let repository = json!({"repo": url, "username": "ci", "password": "right", "proxy": proxy});
+    let mut shown = hub.post("/api/v1/repositories?validate=false", &repository).await.body;
+    assert_eq!((&shown["repo"], &shown["proxy"]), (&json!(URL), &json!("http://***@proxy.example")));
+
+    let secret = format!("{SECRETS}/{}", secret_names(&hub, "repository").await[0].as_str().unwrap());
+    let save = async |body: &Value| {
+        let path = format!("/api/v1/repositories/{}", percent::encode(URL));
+        let saved = hub.request("PUT", &path, "application/json", body.to_string()).await;
+        assert_eq!(saved.code, 200, "{}", saved.body);
+        hub.get(&secret).await.body["data"].clone()
+    };
+    let stored = save(&shown).await;
+    for (key, value) in [("url", url), ("proxy", proxy), ("password", "right")] {
+        assert_eq!(stored[key], STANDARD.encode(value), "{key}");
+    }
+    shown["password"] = json!("");
+    assert_eq!(save(&shown).await.get("password"), None);
 }

@@ -7,6 +7,7 @@ mod freezes;
 mod isolation;
 mod notifications;
 mod parents;
+mod passwords;
 mod prunes;
 mod records;
 mod recovery;

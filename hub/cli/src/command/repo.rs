@@ -4,7 +4,10 @@ use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
 use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
-use windlass_model::repository_settings::{RepositoryEntry, SecretType};
+use windlass_model::{
+    repository_settings::{RepositoryEntry, SecretType},
+    repository_url::without_password,
+};
 
 use super::repository::{self, Connection, CredentialOptions};
 use crate::{
@@ -65,9 +68,12 @@ pub(crate) struct Add {
     /// Enable Git LFS for the repository
     #[arg(long)]
     enable_lfs: bool,
-    /// Update the repository if it is already registered with different settings
+    /// Update the repository if it is already registered with different settings, and keep the credentials that you omit
     #[arg(long)]
     upsert: bool,
+    /// Remove the stored credentials that you omit
+    #[arg(long, requires = "upsert")]
+    clear_credentials: bool,
     /// Add the repository without checking the connection
     #[arg(long)]
     skip_check: bool,
@@ -157,7 +163,8 @@ impl Add {
 async fn add(client: &Client, mut options: Add, output: &mut Output) -> Result<()> {
     let kind = options.kind()?;
     options.project = client.project_or_tenant(&options.project).await?;
-    let url = options.url.trim();
+    let mut url = options.url.trim();
+    let shown = without_password(url);
     let mut fields = options.credentials.fields(url, output)?;
     let flags = [
         ("enableOCI", options.enable_oci),
@@ -167,6 +174,15 @@ async fn add(client: &Client, mut options: Add, output: &mut Output) -> Result<(
     ];
     fields.extend(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| (key.to_owned(), "true".to_owned())));
     fields.insert("type".to_owned(), kind.to_owned());
+    let entries = repository::entries(client, TYPE).await?;
+    let known = RepositoryEntry::matching(&entries, url, Some(&options.project)).into_iter().next();
+    if let Some(known) = known.filter(|_| options.upsert && !options.clear_credentials) {
+        fields.extend(known.kept_credentials(&fields));
+        // The stored URL can contain credentials too.
+        if url == shown && known.url() != known.shown_url() {
+            url = known.url();
+        }
+    }
     if !options.skip_check {
         let found = repository::check(client, url, &options.project, &fields).await?;
         if found.status != "Successful" {
@@ -180,24 +196,24 @@ async fn add(client: &Client, mut options: Add, output: &mut Output) -> Result<(
             fields.insert(key.to_owned(), value.to_owned());
         }
     }
-    let entries = repository::entries(client, TYPE).await?;
-    let verb = match RepositoryEntry::matching(&entries, url, Some(&options.project)).first() {
+    let verb = match known {
         None => repository::create(client, TYPE, &fields, &entries).await.map(|()| "added")?,
         Some(known) if known.has_data(&fields) => "unchanged",
         Some(known) if options.upsert => repository::replace(client, known, &fields).await.map(|()| "updated")?,
         Some(_) => {
             let message =
-                format!("repository {url} is already registered with different settings: pass --upsert to update it");
+                format!("repository {shown} is already registered with different settings: pass --upsert to update it");
             return Err(Failure::new(message).into());
         }
     };
-    output.line(format!("Repository '{url}' {verb}"))
+    output.line(format!("Repository '{shown}' {verb}"))
 }
 
 async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()> {
     let entries = repository::entries(client, TYPE).await?;
     for url in &options.urls {
         let entry = find(&entries, url, options.project.as_deref())?;
+        let url = without_password(url);
         if !options.yes && !output.confirm_deletion(&format!("Are you sure you want to remove repository '{url}'?"))? {
             output.print_message(format!("cancelled: repository {url} was not removed"));
             continue;
@@ -210,7 +226,8 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
 
 /// Returns the registered repository with this URL and, if specified, project. Fails unless exactly one matches.
 fn find<'a>(entries: &'a [RepositoryEntry], url: &str, project: Option<&str>) -> Result<&'a RepositoryEntry> {
-    match RepositoryEntry::matching(entries, url, project).as_slice() {
+    let (found, url) = (RepositoryEntry::matching(entries, url, project), without_password(url));
+    match found.as_slice() {
         [only] => Ok(only),
         [] => Err(Failure::new(format!("the repository {url} is not registered: see `windlass repo list`")).into()),
         several => {
@@ -261,7 +278,7 @@ impl DisplayOptions {
 fn show(entry: &RepositoryEntry, connection: &Connection, prefixes: &[RepositoryEntry]) -> Value {
     let inherited = !entry.has_credentials() && prefixes.iter().any(|prefix| entry.url().starts_with(prefix.url()));
     json!({
-        "repo": entry.url(), "type": entry.repository_type(), "name": entry.text("name"), "project": entry.project(),
+        "repo": entry.shown_url(), "type": entry.repository_type(), "name": entry.text("name"), "project": entry.project(),
         "username": entry.text("username"), "insecure": entry.flag("insecure"), "enableOCI": entry.flag("enableOCI"),
         "enableLfs": entry.flag("enableLfs"), "inheritedCreds": inherited, "hasCreds": entry.has_credentials(),
         "connectionState": {"status": connection.status, "message": connection.message},

@@ -3,7 +3,10 @@
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use windlass_model::repository_settings::{RepositoryEntry, SecretType};
+use windlass_model::{
+    repository_settings::{RepositoryEntry, SecretType},
+    repository_url::without_password,
+};
 
 use super::repository::{self, CredentialOptions};
 use crate::{
@@ -96,22 +99,24 @@ async fn add(client: &Client, mut options: Add, output: &mut Output) -> Result<(
     fields.extend(options.enable_oci.then(|| ("enableOCI".to_owned(), "true".to_owned())));
     fields.extend((!options.project.is_empty()).then(|| ("project".to_owned(), options.project.clone())));
     let entries = repository::entries(client, TYPE).await?;
+    let shown = without_password(url);
     let verb = match find(&entries, url, Some(&options.project)) {
         None => repository::create(client, TYPE, &fields, &entries).await.map(|()| "added")?,
         Some(known) if known.has_data(&fields) => "unchanged",
         Some(known) if options.upsert => repository::replace(client, known, &fields).await.map(|()| "updated")?,
         Some(_) => {
-            let message = format!("different credentials for {url} already exist: pass --upsert to replace them");
+            let message = format!("different credentials for {shown} already exist: pass --upsert to replace them");
             return Err(Failure::new(message).into());
         }
     };
-    output.line(format!("Repository credentials for '{url}' {verb}"))
+    output.line(format!("Repository credentials for '{shown}' {verb}"))
 }
 
 async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()> {
     let entries = repository::entries(client, TYPE).await?;
     for url in &options.urls {
-        let Some(entry) = find(&entries, url, options.project.as_deref()) else {
+        let (found, url) = (find(&entries, url, options.project.as_deref()), without_password(url));
+        let Some(entry) = found else {
             return Err(
                 Failure::new(format!("there are no credentials for {url}: see `windlass repocreds list -o wide`, and pass --project for those of a project")).into()
             );
@@ -132,7 +137,8 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
 /// to one for Git, and must not be replaced or removed.
 /// Without a project, it is the global one, or else the only one.
 fn find<'a>(entries: &'a [RepositoryEntry], url: &str, project: Option<&str>) -> Option<&'a RepositoryEntry> {
-    let all = || entries.iter().filter(move |entry| entry.url() == url);
+    let is_stored = entries.iter().any(|entry| entry.url() == url);
+    let all = || entries.iter().filter(move |entry| entry.url() == url || (!is_stored && entry.shown_url() == url));
     let only = all().next().filter(|_| project.is_none() && all().count() == 1);
     all().find(|entry| entry.project() == project.unwrap_or_default()).or(only)
 }
@@ -140,7 +146,7 @@ fn find<'a>(entries: &'a [RepositoryEntry], url: &str, project: Option<&str>) ->
 /// Returns a credential template in the format of Argo CD's `RepoCreds`, without secrets.
 fn show(entry: &RepositoryEntry) -> Value {
     json!({
-        "url": entry.url(), "username": entry.text("username"), "type": entry.text("type"), "project": entry.project(),
+        "url": entry.shown_url(), "username": entry.text("username"), "type": entry.text("type"), "project": entry.project(),
         "hasSSHCreds": !entry.text("sshPrivateKey").is_empty(), "hasTLSCreds": !entry.text("tlsClientCertData").is_empty(),
     })
 }

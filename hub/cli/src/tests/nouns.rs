@@ -249,6 +249,20 @@ async fn secrets_of_the_rest_api_are_updated_and_removed() {
 }
 
 #[tokio::test]
+async fn a_repository_shows_no_password_and_keeps_it_until_it_is_cleared() {
+    let hub = hub().await;
+    let url = "https://git.example/x";
+    let added = good(&hub, "repo add https://ci:hunter2@git.example/x --username u --password right").await;
+    assert_eq!(added, format!("Repository '{url}' added\n"));
+    for (flag, has_credentials) in [("--name renamed", true), ("--clear-credentials", false)] {
+        good(&hub, &format!("repo add {url} --upsert --skip-check {flag}")).await;
+        let listed: Value = serde_json::from_str(&good(&hub, "repo list --skip-check -o json").await).unwrap();
+        assert_eq!(listed.as_array().unwrap().len(), 1);
+        assert_eq!((&listed[0]["repo"], &listed[0]["hasCreds"]), (&json!(url), &json!(has_credentials)));
+    }
+}
+
+#[tokio::test]
 async fn a_credential_template_with_another_spelling_is_neither_replaced_nor_removed() {
     let hub = hub().await;
     good(&hub, "repocreds add https://git.example/team --username for-git --password right").await;

@@ -21,6 +21,7 @@ use windlass_model::{
         APPROVE_PRUNE_OPTION, ApplicationSpec, DELETION_APPROVED_ANNOTATION, Kind, NOT_MOVED_ANNOTATION,
         OVERRIDE_OPTION, REFRESH_ANNOTATION, SECRET_TYPE_LABEL, parse,
     },
+    sops::has_encrypted_value_files,
 };
 
 use super::{
@@ -168,6 +169,8 @@ impl Authorizer<'_> {
         };
         let why = if ["source", "sources", "manifests"].into_iter().any(is_other) {
             "the sync uses a different source than the Application".to_owned()
+        } else if names_revision(old, sync) && decrypts_helm_values(after) {
+            "the sync renders another revision with the Application's decrypted Helm values".to_owned()
         } else if sync.get("dryRun") == Some(&Value::Bool(true)) {
             return to("sync");
         } else if names_revision(old, sync) && (self.policy.switches.revisions_override || has_automated_sync(old)) {
@@ -185,6 +188,11 @@ impl Authorizer<'_> {
         let record = ObjectRecord { owners, ..ObjectRecord::unstored(application) };
         PolicyIndex::of(self.state).follows(key, &record, "")?.1
     }
+}
+
+fn decrypts_helm_values(application: &Value) -> bool {
+    let sources = items(json::at(application, &["spec", "sources"])).chain(json::at(application, &["spec", "source"]));
+    sources.filter_map(|source| source.get("helm")).any(has_encrypted_value_files)
 }
 
 impl super::Policy {

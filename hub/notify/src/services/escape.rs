@@ -8,6 +8,7 @@ use std::{borrow::Cow, ops::Range};
 use serde::de::IgnoredAny;
 use serde_json::Value;
 use windlass_formats::{percent, yaml};
+use windlass_model::repository_url::mask_passwords;
 
 /// The output of a Go template.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,6 +51,22 @@ impl Rendered {
         }
         pieces.extend(self.text.get(end..).map(Piece::Literal));
         pieces
+    }
+
+    /// Masks the passwords in the URLs that actions printed, such as an Application's `repoURL`.
+    pub(super) fn without_passwords(&self) -> Self {
+        let (mut text, mut actions) = (String::new(), Vec::new());
+        for piece in self.pieces() {
+            match piece {
+                Piece::Literal(literal) => text.push_str(literal),
+                Piece::Printed(printed) => {
+                    let start = text.len();
+                    text.push_str(&mask_passwords(printed));
+                    actions.push(start..text.len());
+                }
+            }
+        }
+        Self { text, actions }
     }
 
     /// Returns the output in `format`, or `None` if it is invalid even after escaping. `source` is the template.

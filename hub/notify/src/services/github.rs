@@ -6,6 +6,7 @@ mod status;
 
 use serde_json::{Map, Value, json};
 use windlass_formats::{json::at, percent, time::Millis};
+use windlass_model::repository_url::mask_passwords;
 
 pub(super) use self::status::extend_names;
 use self::{api::Api, status::Status};
@@ -120,7 +121,8 @@ fn find_source(app: &Value, is_wanted: impl Fn(&Value) -> bool) -> (&str, &str) 
 /// Sets the repository and the revision of a rendered part, unless its template specifies them.
 pub(super) fn add_defaults(part: &mut Map<String, Value>, app: &Value) {
     let own_url = part.non_empty("repoURLPath");
-    let named = own_url.map(|url| find_source(app, |source| source.text("repoURL") == url));
+    let named =
+        own_url.map(|url| find_source(app, |source| mask_passwords(source.text("repoURL")) == mask_passwords(url)));
     let (url, revision) = named.filter(|(url, _)| !url.is_empty()).unwrap_or_else(|| git_source(app));
     for (name, default) in [("repoURLPath", url), ("revisionPath", revision)] {
         if part.non_empty(name).is_none() {

@@ -253,7 +253,8 @@ impl Composer<'_> {
         if source.is_empty() {
             return Ok(Rendered::default());
         }
-        self.renderer.render(source).map_err(|reason| error(template, path, reason))
+        let rendered = self.renderer.render(source).map_err(|reason| error(template, path, reason))?;
+        Ok(rendered.without_passwords())
     }
 }
 

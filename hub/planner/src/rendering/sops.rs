@@ -11,7 +11,7 @@ use windlass_model::{
     manifest::ResourceKey,
     resource::Kind,
     secret_references::{REFERENCES_ANNOTATION, has_references},
-    sops::{FILES_FIELD, HELM_KEYS_LABEL},
+    sops::{FILES_FIELD, HELM_KEYS_LABEL, has_encrypted_value_files},
 };
 use windlass_render::{HelmSecrets, SopsOptions};
 
@@ -20,10 +20,8 @@ const NOT_IN_PREVIEWS: &str = "the hub does not decrypt Helm values for a previe
 
 /// Returns the SOPS settings for rendering an Application.
 pub(super) fn options(state: &State, sealer: &Sealer, application: &RenderableApplication) -> SopsOptions {
-    let mut files =
-        application.sources.iter().filter_map(|it| it.helm.as_ref()?.0.get("valueFiles")?.as_array()).flatten();
     let needs_keys =
-        files.any(|file| file.as_str().is_some_and(|name| name.contains("secrets") && name.contains("://")));
+        application.sources.iter().filter_map(|it| it.helm.as_ref()).any(|helm| has_encrypted_value_files(&helm.0));
     let helm = match (needs_keys, application.is_preview) {
         (false, _) => HelmSecrets::Refuse,
         // An unreviewed chart could print the values into any resource.

@@ -1,6 +1,7 @@
 //! Translates `spec.source.helm` into the arguments that Argo CD would pass to `helm template`.
 
 pub(super) mod origins;
+mod secret_values;
 mod value_files;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -135,7 +136,14 @@ pub(crate) fn render(
         let problems = resolve_missing(reader, root, &missing)?.into_iter().map(Problem::dependency).collect();
         return Err(RenderError { problems });
     }
-    let mut documents = documents_within(reader, chart, &given, &options)?;
+    let mut documents = match documents_within(reader, chart, &given, &options) {
+        Ok(documents) => documents,
+        Err(error) => {
+            let given = super::values::to_json(&windlass_template::go::Value::Map(given));
+            reader.sops.conceal(secret_values::find(&given));
+            return Err(error.into());
+        }
+    };
     manifest::reparse_as_printed(&mut documents)?;
     let mut manifests = Vec::new();
     for document in documents {

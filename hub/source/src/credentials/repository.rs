@@ -4,7 +4,10 @@
 use std::{fmt, path::PathBuf};
 
 use windlass_formats::percent;
-use windlass_model::{repository_url::RepositoryUrl, resource::ApplicationSource};
+use windlass_model::{
+    repository_url::{RepositoryUrl, without_login},
+    resource::ApplicationSource,
+};
 use windlass_outgoing::{PrivateHosts, Url, basic};
 
 use crate::{Access, SourceError, network::ssh};
@@ -176,7 +179,7 @@ impl Repository {
     }
 
     pub fn unverified(&self, reason: String) -> SourceError {
-        SourceError::Unverified { repository: redact(&self.url), reason }
+        SourceError::Unverified { repository: without_login(&self.url), reason }
     }
 
     pub(crate) fn parse(&self) -> Result<Remote, SourceError> {
@@ -186,7 +189,10 @@ impl Repository {
 
 impl fmt::Debug for Repository {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Repository").field("url", &redact(&self.url)).field("credentials", &self.credentials).finish()
+        f.debug_struct("Repository")
+            .field("url", &without_login(&self.url))
+            .field("credentials", &self.credentials)
+            .finish()
     }
 }
 
@@ -307,7 +313,7 @@ impl Remote {
 
     fn locate(repository: &Repository) -> Result<Self, SourceError> {
         let url = repository.registered_url.as_deref().unwrap_or(&repository.url).trim();
-        let refuse = |reason: &str| SourceError::Url { repository: redact(url), reason: reason.to_owned() };
+        let refuse = |reason: &str| SourceError::Url { repository: without_login(url), reason: reason.to_owned() };
         if url.is_empty() {
             return Err(refuse("the URL is empty"));
         }
@@ -365,7 +371,7 @@ impl Remote {
             location: RepositoryLocation::Local(path),
             credentials: None,
             access: Access::default(),
-            label: redact(url),
+            label: without_login(url),
             chart: None,
             project: String::new(),
             is_bare_user: false,
@@ -488,23 +494,5 @@ impl Remote {
             );
         }
         Fingerprint(*hasher.finalize().as_bytes())
-    }
-}
-
-/// Removes the `user:password@` part from a URL and masks its query. Also works on strings that are not valid URLs.
-pub(crate) fn redact(url: &str) -> String {
-    let start = url.find("://").map_or(0, |at| at + 3);
-    let (head, rest) = url.split_at(start);
-    let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-    // In a malformed URL, the password can contain a slash. In that case, cut at the last `@` of the whole string.
-    let cut = match rest.get(..end).and_then(|authority| authority.rfind('@')) {
-        Some(at) => Some(at),
-        None if start > 0 => rest.rfind('@').filter(|at| rest.get(..*at).is_some_and(|text| text.contains(':'))),
-        None => None,
-    };
-    let rest = cut.and_then(|at| rest.get(at + 1..)).unwrap_or(rest);
-    match rest.split_once('?') {
-        Some((path, _)) => format!("{head}{path}?***"),
-        None => format!("{head}{rest}"),
     }
 }

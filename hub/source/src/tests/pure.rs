@@ -2,7 +2,7 @@
 
 use crate::{
     CommitId, Credentials, Repository, SourceError,
-    credentials::repository::{RepositoryLocation, redact},
+    credentials::repository::RepositoryLocation,
     git::reference::{ListedRef, RefSelection, TargetRevision},
 };
 
@@ -85,9 +85,6 @@ fn a_push_affects_only_revisions_that_it_can_change() {
 #[test]
 fn secrets_are_redacted() {
     let url = "https://bob:hunter2@git.example.com/a/b.git";
-    assert_eq!(redact(url), "https://git.example.com/a/b.git");
-    assert_eq!(redact("https://bob:hun/ter2@host/a"), "https://host/a");
-    assert_eq!(redact("https://host/a@b"), "https://host/a@b");
     let repository = Repository::new(url).with_credentials(Credentials::Token("hunter3".to_owned()));
     let basic = Credentials::Basic { username: "bob".to_owned(), password: "hunter4".to_owned() };
     let parsed = repository.parse().unwrap();

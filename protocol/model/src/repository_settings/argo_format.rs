@@ -7,7 +7,7 @@ use super::{
     RepositoryEntry, SecretData, SecretType,
     fields::{self, Field, ValueType},
 };
-use crate::repository_url::{MASKED_QUERY, RepositoryUrl};
+use crate::repository_url::{MASKED_QUERY, RepositoryUrl, mask_passwords};
 
 impl SecretType {
     /// Returns the name of the URL field in Argo CD's type.
@@ -32,7 +32,7 @@ impl RepositoryEntry {
     /// Returns the entry as an object of Argo CD's API, without its confidential fields.
     #[must_use]
     pub fn to_argo(&self) -> Value {
-        let mut object = json!({self.secret_type.argo_url_field(): self.url(), "type": self.repository_type()});
+        let mut object = json!({self.secret_type.argo_url_field(): self.shown_url(), "type": self.repository_type()});
         for Field { key, value_type, .. } in fields::of_argo_api() {
             let text = self.text(key);
             let value = match value_type {
@@ -86,14 +86,28 @@ impl RepositoryEntry {
         (stored.is_same_entry(wanted) && ![stored.query(), MASKED_QUERY].contains(&wanted.query())).then_some(url)
     }
 
-    /// Returns the JSON merge patch that updates a Secret from an object of Argo CD's API. As in Argo CD, missing
-    /// options and credentials are cleared. The project and the type stay.
+    /// Returns the stored credentials that an update from an object of Argo CD's API keeps. An empty or null field
+    /// clears its credential.
     #[must_use]
-    pub fn patch_from_argo(object: &Value) -> Value {
-        let specified = specified_fields(object);
-        let keys = fields::of_argo_api().map(|field| field.key);
-        let missing = keys.filter(|key| !["project", "type"].contains(key) && !specified.contains_key(*key));
+    pub fn kept_by_argo(&self, object: &Value) -> SecretData {
+        let named = fields::of_argo_api().filter(|field| object.get(field.key).is_some());
+        let given = named.map(|field| (field.key.to_owned(), specified_value(field, object).unwrap_or_default()));
+        self.kept_credentials(&given.collect())
+    }
+
+    /// Returns the JSON merge patch that updates the Secret from an object of Argo CD's API. As in Argo CD, missing
+    /// options are cleared. The project, the type and the [kept credentials](Self::kept_by_argo) stay.
+    #[must_use]
+    pub fn patch_from_argo(&self, object: &Value) -> Value {
+        let (mut specified, kept) = (specified_fields(object), self.kept_by_argo(object));
+        let stays =
+            |key: &str| ["project", "type"].contains(&key) || specified.contains_key(key) || kept.contains_key(key);
+        let missing = fields::of_argo_api().map(|field| field.key).filter(|key| !stays(key));
         let cleared: Map<String, Value> = missing.map(|key| (key.to_owned(), Value::Null)).collect();
+        // Clients read the URL of a proxy with a mask for its password.
+        specified
+            .retain(|key, value| value.as_str() == self.text(key) || mask_passwords(self.text(key)) != value.as_str());
+        specified.extend(self.url_with_new_query(object).map(|url| ("url".to_owned(), url.to_owned())));
         json!({"data": cleared, "stringData": specified})
     }
 }

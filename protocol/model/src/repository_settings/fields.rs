@@ -77,6 +77,38 @@ const FIELDS: [Field; 31] = {
     ]
 };
 
+/// The fields of each way to log in over HTTP. A repository uses only one of them.
+pub(super) const LOGIN_METHODS: [&[&str]; 8] = [
+    &["username", "password"],
+    &["bearerToken"],
+    &["githubAppID", "githubAppInstallationID", "githubAppPrivateKey", "githubAppEnterpriseBaseUrl"],
+    &["gcpServiceAccountKey"],
+    &[
+        "azureServicePrincipalTenantId",
+        "azureServicePrincipalClientId",
+        "azureServicePrincipalClientSecret",
+        "azureActiveDirectoryEndpoint",
+    ],
+    &["useAwsIdentity"],
+    &["useGcpIdentity"],
+    &["useAzureWorkloadIdentity"],
+];
+
+/// The fields that name a server other than the repository's, each with the credential that is sent there.
+pub(super) const LOGIN_SERVERS: [(&str, &str); 2] = [
+    ("githubAppEnterpriseBaseUrl", "githubAppPrivateKey"),
+    ("azureActiveDirectoryEndpoint", "azureServicePrincipalClientSecret"),
+];
+
+/// Returns whether a field with this value is a secret or an identity to log in with.
+pub(super) fn selects_login(key: &str, value: &str) -> bool {
+    FIELDS.iter().filter(|field| field.key == key).any(|field| match field.value_type {
+        ValueType::Confidential => !value.is_empty(),
+        ValueType::Flag => value == "true",
+        ValueType::Text | ValueType::Number => false,
+    })
+}
+
 /// Returns the fields of Argo CD's API.
 pub(super) fn of_argo_api() -> impl Iterator<Item = Field> {
     FIELDS.into_iter().filter(|field| field.is_in_argo_api)

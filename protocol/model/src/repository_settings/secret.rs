@@ -9,7 +9,12 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 use windlass_formats::json;
 
-use crate::{repository_url::RepositoryUrl, resource::SECRET_TYPE_LABEL, secrets::MASK};
+use super::fields::{self, LOGIN_METHODS, LOGIN_SERVERS};
+use crate::{
+    repository_url::{RepositoryUrl, without_password},
+    resource::SECRET_TYPE_LABEL,
+    secrets::MASK,
+};
 
 /// The decoded `data` of a Secret.
 pub type SecretData = BTreeMap<String, String>;
@@ -112,15 +117,16 @@ impl RepositoryEntry {
     }
 
     /// Returns the entries for a URL in any of its spellings, and in `project` if one is specified. If some of them
-    /// have the URL's query, returns only those.
+    /// have the URL's login or query, returns only those.
     #[must_use]
     pub fn matching<'a>(entries: &'a [Self], url: &str, project: Option<&str>) -> Vec<&'a Self> {
-        let is_match = |entry: &&Self| {
-            RepositoryUrl::new(entry.url()).is_same_entry(RepositoryUrl::new(url))
-                && project.is_none_or(|project| entry.project() == project)
-        };
+        let is_match = |entry: &&Self| entry.has_url(url) && project.is_none_or(|project| entry.project() == project);
         let has_query = |entry: &Self| RepositoryUrl::new(entry.url()).query() == RepositoryUrl::new(url).query();
         let mut found: Vec<&Self> = entries.iter().filter(is_match).collect();
+        let has_login = |entry: &Self| RepositoryUrl::new(entry.url()).is_same_entry(RepositoryUrl::new(url));
+        if found.iter().any(|entry| has_login(entry)) {
+            found.retain(|entry| has_login(entry));
+        }
         if found.iter().any(|entry| has_query(entry)) {
             found.retain(|entry| has_query(entry));
         }
@@ -146,6 +152,39 @@ impl RepositoryEntry {
     #[must_use]
     pub fn url(&self) -> &str {
         self.text("url")
+    }
+
+    /// Returns the URL without the credentials that it can contain.
+    #[must_use]
+    pub fn shown_url(&self) -> String {
+        without_password(self.url())
+    }
+
+    /// Returns whether `url` is a spelling of the stored or the shown URL.
+    #[must_use]
+    pub fn has_url(&self, url: &str) -> bool {
+        let is_same = |own: &str| RepositoryUrl::new(own).is_same_entry(RepositoryUrl::new(url));
+        is_same(self.url()) || is_same(&self.shown_url())
+    }
+
+    /// Returns the stored credentials that an edit with the fields `given` keeps: those that it does not name, unless it
+    /// switches to another way to log in, or changes the server that receives them.
+    #[must_use]
+    pub fn kept_credentials(&self, given: &SecretData) -> SecretData {
+        let is_selected = |method: &[&str]| {
+            given.iter().any(|(key, value)| method.contains(&key.as_str()) && fields::selects_login(key, value))
+        };
+        let has_new_login = LOGIN_METHODS.into_iter().any(is_selected);
+        let is_kept = |key: &str| {
+            let is_replaced =
+                has_new_login && LOGIN_METHODS.into_iter().any(|method| method.contains(&key) && !is_selected(method));
+            let is_redirected = LOGIN_SERVERS.into_iter().any(|(server, credential)| {
+                credential == key && given.get(server).is_some_and(|new| new.trim() != self.text(server))
+            });
+            !given.contains_key(key) && !is_replaced && !is_redirected
+        };
+        let kept = fields::check_credentials().filter(|key| is_kept(key));
+        kept.filter_map(|key| Some((key.to_owned(), self.data.get(key)?.clone()))).collect()
     }
 
     /// Returns the project that may use the entry, or an empty string if every project may.
@@ -194,8 +233,8 @@ impl RepositoryEntry {
         self.data == *data
     }
 
-    /// Returns the Secret that replaces this entry with `data`. No old credential or insecure option remains, and the
-    /// write fails if the Secret has changed since it was read.
+    /// Returns the Secret that replaces this entry with `data`. The write fails if the Secret has changed since it
+    /// was read.
     #[must_use]
     pub fn replacement(&self, namespace: &str, data: &SecretData) -> Value {
         let mut secret = self.secret_type.secret(namespace, &self.secret_name, data);

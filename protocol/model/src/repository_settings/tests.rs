@@ -118,7 +118,23 @@ fn an_update_through_the_argo_api_clears_only_the_options_that_it_has() {
         "azureServicePrincipalClientSecret": null, "azureActiveDirectoryEndpoint": null,
     });
     let specified = json!({"username": "ci", "insecure": "false", "enableLfs": "true"});
-    assert_eq!(RepositoryEntry::patch_from_argo(&object), json!({"data": cleared, "stringData": specified}));
+    assert_eq!(entry("bare", &[]).patch_from_argo(&object), json!({"data": cleared, "stringData": specified}));
+}
+
+#[test]
+fn an_edit_keeps_the_credentials_that_it_neither_names_nor_replaces_nor_redirects() {
+    let basic = entry("basic", &[("username", "ci"), ("password", "p"), ("tlsClientCertKey", "k"), ("proxy", "x")]);
+    let app = entry("app", &[("githubAppID", "7"), ("githubAppPrivateKey", "k")]);
+    for (stored, edit, kept) in [
+        (&basic, json!({"name": "new"}), "password tlsClientCertKey username"),
+        (&basic, json!({"password": "new"}), "tlsClientCertKey username"),
+        (&basic, json!({"username": null, "password": ""}), "tlsClientCertKey"),
+        (&basic, json!({"bearerToken": "new"}), "tlsClientCertKey"),
+        (&app, json!({"githubAppID": 7, "useAzureWorkloadIdentity": false}), "githubAppPrivateKey"),
+        (&app, json!({"githubAppEnterpriseBaseUrl": "https://other.test"}), "githubAppID"),
+    ] {
+        assert_eq!(Vec::from_iter(stored.kept_by_argo(&edit).into_keys()).join(" "), kept, "{edit}");
+    }
 }
 
 #[test]

@@ -8,7 +8,10 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use windlass_formats::{json, yaml};
 use windlass_migrate::export::{is_accounts, strip};
-use windlass_model::resource::{KINDS, Kind};
+use windlass_model::{
+    repository_url::MASKED_LOGIN,
+    resource::{KINDS, Kind},
+};
 
 use crate::{
     client::{Client, Query},
@@ -22,7 +25,7 @@ pub(crate) struct Export {
     /// File to write, or - for standard output
     #[arg(short, long, value_name = "FILE", default_value = "-")]
     out: PathBuf,
-    /// Include Secrets, unencrypted
+    /// Include Secrets and the passwords in URLs, unencrypted
     #[arg(long)]
     with_secrets: bool,
 }
@@ -39,7 +42,12 @@ pub(super) async fn export(client: &Client, options: Export, output: &mut Output
     let mut secrets: usize = 0;
     // PlacementDecisions are skipped because they are copies and consist only of status.
     for info in KINDS.iter().filter(|info| !matches!(info.kind, Kind::Event | Kind::PlacementDecision)) {
-        for mut object in client.list(info.kind, None, &Query::default()).await? {
+        let objects = if options.with_secrets {
+            client.list_with_passwords(info.kind).await?
+        } else {
+            client.list(info.kind, None, &Query::default()).await?
+        };
+        for mut object in objects {
             if json::text(&object, &["kind"]) != info.name || is_accounts(&object) {
                 continue;
             }
@@ -60,6 +68,9 @@ pub(super) async fn export(client: &Client, options: Export, output: &mut Output
             .with_context(|| format!("cannot write {}", options.out.display()))?;
     }
     output.print_message(format!("exported {} objects", all.len()));
+    if !options.with_secrets && text.contains(MASKED_LOGIN) {
+        output.print_message("objects with a masked password in a URL cannot be imported; pass --with-secrets");
+    }
     if secrets > 0 {
         output.print_message(format!("skipped {secrets} Secrets; pass --with-secrets to export them unencrypted"));
     }
