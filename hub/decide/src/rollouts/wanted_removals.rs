@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use windlass_engine::resume::ResourceRecords;
+use serde::{Deserialize, de::IgnoredAny};
 use windlass_hub_core::{
     app_of_apps::{self, DEPTH_MAX, ParentRecord},
     state::{ObjectKey, State},
@@ -92,11 +92,31 @@ impl WantedRemovals {
         for (name, assignment) in state.assignments_of(app_of_apps::CLUSTER) {
             let Some(record) = state.parent(name).filter(|record| record.uid == assignment.uid) else { continue };
             let parsed = known.remove(name).filter(|(old, _)| Arc::ptr_eq(old, record)).unwrap_or_else(|| {
-                let saved: ResourceRecords = serde_json::from_str(&record.resume).unwrap_or_default();
-                (Arc::clone(record), saved.postponed().cloned().collect())
+                let saved: SavedProgress = serde_json::from_str(&record.resume).unwrap_or_default();
+                (Arc::clone(record), saved.into_postponed())
             });
             self.parents.insert(name.clone(), parsed);
         }
+    }
+}
+
+/// The part of a parent's resume point that has its postponed prunes. The engine writes it.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct SavedProgress {
+    resources: Vec<(IgnoredAny, SavedResource)>,
+    /// The form that 0.4.0 stored. It stays until the parent next saves its progress.
+    postponed_prunes: Vec<PostponedPrune>,
+}
+
+#[derive(Deserialize)]
+struct SavedResource {
+    postponed: Option<PostponedPrune>,
+}
+
+impl SavedProgress {
+    fn into_postponed(self) -> Vec<PostponedPrune> {
+        self.resources.into_iter().filter_map(|(_, resource)| resource.postponed).chain(self.postponed_prunes).collect()
     }
 }
 

@@ -62,7 +62,11 @@ impl Site {
     }
 
     fn postpone_prune(&mut self, kind: Kind, name: &str, uid: &str) {
-        self.save_parent(&json!({"postponedPrunes": [{"key": resource(kind, name), "uid": uid, "revision": "r2"}]}));
+        let mut point = windlass_engine::ResumePoint::default();
+        let prune = json!({"key": resource(kind, name), "uid": uid, "revision": "r2"});
+        let prune: windlass_model::postponed::PostponedPrune = serde_json::from_value(prune).unwrap();
+        point.resources.update(&prune.key.clone(), |record| record.postponed = Some(prune.into()));
+        self.save_parent(&json!(point));
     }
 }
 
