@@ -232,13 +232,7 @@ impl Config {
             let (name, value) = parse_limit(entry)?;
             limits.set(name, value)?;
         }
-        let mut endpoints = file.endpoints;
-        for entry in &flags.endpoints {
-            let named = entry.split_once('=').filter(|(name, _)| !name.trim().is_empty());
-            let invalid = || ConfigError::Invalid(format!("invalid endpoint {entry:?}: expected NAME=URL"));
-            let (name, url) = named.ok_or_else(invalid)?;
-            endpoints.entry(name.trim().to_owned()).or_default().url = url.trim().to_owned();
-        }
+        let endpoints = merge_endpoints(file.endpoints, &flags.endpoints)?;
         let in_cluster = flags.in_cluster || (file.in_cluster && flags.kubeconfig.is_none());
         let namespace = flags.namespace.or(file.namespace).unwrap_or_else(|| NAMESPACE_DEFAULT.to_owned());
         let config = Self {
@@ -331,6 +325,20 @@ fn parse_file(path: &PathBuf) -> Result<File, ConfigError> {
 
 fn read(path: &PathBuf) -> Result<String, ConfigError> {
     std::fs::read_to_string(path).map_err(|source| ConfigError::Read { path: path.clone(), source })
+}
+
+/// Returns the file's endpoints, with the URLs of the `NAME=URL` flags.
+fn merge_endpoints(
+    mut endpoints: BTreeMap<String, EndpointConfig>,
+    flags: &[String],
+) -> Result<BTreeMap<String, EndpointConfig>, ConfigError> {
+    for entry in flags {
+        let named = entry.split_once('=').filter(|(name, _)| !name.trim().is_empty());
+        let invalid = || ConfigError::Invalid(format!("invalid endpoint {entry:?}: expected NAME=URL"));
+        let (name, url) = named.ok_or_else(invalid)?;
+        endpoints.entry(name.trim().to_owned()).or_default().url = url.trim().to_owned();
+    }
+    Ok(endpoints)
 }
 
 fn merge_labels(

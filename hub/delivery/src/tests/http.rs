@@ -218,7 +218,7 @@ async fn a_pause_of_github_applies_to_all_recipients_of_the_installation() {
 async fn a_tenants_service_needs_a_listed_private_host() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let hook = webhook(&format!("http://{}/", listener.local_addr().unwrap()));
-    let sender = Sender::new(Addresses::default()).limited_to(Some(crate::PrivateHosts::new("chat.test")));
+    let sender = Sender::new(Addresses::default()).limited_to(Some(PrivateHosts::new("chat.test")));
     let outcome = sender.send(&delivery(&hook, "", &post()), &Certificates::new()).await;
     assert_fails(&outcome, "windlass.io/private-hosts");
 }
