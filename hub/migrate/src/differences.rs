@@ -10,6 +10,7 @@ use windlass_formats::json;
 use windlass_model::{
     application_status::ApplicationStatus,
     manifest::{self, OWNER_LABEL, ResourceKey, TRACKING_ANNOTATION},
+    repository_url::mask_passwords,
 };
 
 use crate::fields;
@@ -146,6 +147,8 @@ fn differing_fields(path: &str, theirs: &Value, ours: &Value, fields: &mut Vec<S
                 differing_fields(&format!("{path}[{index}]"), theirs, ours, fields);
             }
         }
+        // The hub masks the passwords in URLs.
+        (Value::String(theirs), Value::String(ours)) if mask_passwords(theirs) == ours.as_str() => {}
         _ => fields.push(path.to_owned()),
     }
 }
@@ -167,6 +170,14 @@ mod tests {
             vec![hub],
         )
         .join("\n")
+    }
+
+    #[test]
+    fn a_password_that_the_hub_masks_is_no_difference() {
+        let application = |url: &str| json!({"spec": {"source": {"repoURL": url}}});
+        let argo = application("https://ci:pw@git.test/a");
+        assert_eq!(of_specs(&argo, &application("https://***@git.test/a")), None);
+        assert!(of_specs(&argo, &application("https://***@git.test/b")).is_some());
     }
 
     #[test]

@@ -258,8 +258,11 @@ impl ListApps {
         let empty = Value::Null;
         let spec = app.get("spec").unwrap_or(&empty);
         let source = |field: &str, wanted: &Option<String>| {
-            let same =
-                |wanted: &String| view::sources(spec).iter().any(|source| json::text(source, &[field]) == wanted);
+            // The hub masks the password in a URL.
+            let same = |wanted: &String| {
+                let wanted = windlass_model::repository_url::mask_passwords(wanted);
+                view::sources(spec).iter().any(|source| wanted == json::text(source, &[field]))
+            };
             wanted.as_ref().is_none_or(same)
         };
         let destination = |names: &[String]| {

@@ -41,6 +41,11 @@ async fn with_retries<T, F: Future<Output = Result<T, ApiError>>>(attempt: impl 
     attempt().await
 }
 
+/// Returns the address at which an object has the passwords in its URLs. A mask would look like an edit on the hub.
+fn with_passwords(address: &str) -> String {
+    format!("{address}?revealPasswords=true")
+}
+
 async fn put_once(
     client: &Client,
     rules: &HubRules,
@@ -49,7 +54,7 @@ async fn put_once(
     is_dry: bool,
 ) -> Result<(Outcome, Vec<FieldNote>), ApiError> {
     let query = if is_dry { "?dryRun=All" } else { "" };
-    let live = client.find(address).await?;
+    let live = client.find(&with_passwords(address)).await?;
     let MergedObject { mut object, outcome, notes } = rules.merge(step, live.as_ref());
     match live {
         None => {
@@ -71,7 +76,7 @@ async fn put_once(
 
 /// Adds imported entries to an Application's history. Returns whether the history has changed.
 async fn put_history(client: &Client, address: &str, imported: &[Value], is_dry: bool) -> Result<bool, ApiError> {
-    let live = client.get(address).await?;
+    let live = client.get(&with_passwords(address)).await?;
     let Some(history) = merged_history(imported, ApplicationStatus::of(&live).history()) else { return Ok(false) };
     if is_dry {
         return Ok(true);
