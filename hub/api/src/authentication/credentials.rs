@@ -202,11 +202,10 @@ impl ApiServer {
         // The primary token may replace the current password. Other tokens may not, because they expire and a password
         // does not.
         if is_own(&request.identity, name) && settings.account_of(&blake3::hash(current.as_bytes())) != Some(name) {
-            self.verify_password(name, current, request.source.parse().ok()).await.map_err(|error| {
-                match error.code {
-                    StatusCode::UNAUTHORIZED => ApiError::bad_request("current password does not match"),
-                    _ => error,
-                }
+            let address = request.source.parse::<std::net::IpAddr>().ok().map(Into::into);
+            self.verify_password(name, current, address).await.map_err(|error| match error.code {
+                StatusCode::UNAUTHORIZED => ApiError::bad_request("current password does not match"),
+                _ => error,
             })?;
         }
         let (new, salt) = (json::text(input, &["newPassword"]).to_owned(), self.context.replica.random_bytes()?);
