@@ -292,6 +292,11 @@ impl Config {
         }
     }
 
+    /// Returns the settings of the backups that the leader creates.
+    pub(crate) fn active_backup(&self) -> Option<&BackupSettings> {
+        self.backup.as_ref().or(self.automatic_backup.as_ref())
+    }
+
     /// Reads the configuration file, if one is specified, and overrides its values with `flags`.
     ///
     /// # Errors

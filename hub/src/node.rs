@@ -284,8 +284,7 @@ impl Components {
         let registry = Arc::new(Registry::default());
         let backup_source =
             BackupSource { replica: replica.clone(), bundles: bundles.clone(), sealer: Arc::clone(sealer) };
-        let schedule = config.backup.as_ref().or(config.automatic_backup.as_ref());
-        let backups = schedule.map(|settings| Backups::new(backup_source.clone(), settings.clone()));
+        let backups = config.active_backup().map(|settings| Backups::new(backup_source.clone(), settings.clone()));
         let backend = Arc::new(NodeBackend {
             backups: OnDemandBackups::new(backup_source),
             previews: Previews::new(limits.generation()),
