@@ -212,9 +212,14 @@ impl World {
             };
         };
         let tracked = agent.cluster.objects().filter(|(_, live)| tracked_by(live) == record.tracking_name);
-        let leftover = tracked.count() > rendered.kinds.len();
+        let has_lost_inventory = self.clusters_with_leftovers.contains(&spec.destination.name);
+        // Without its inventory, an agent finds only the kinds that the bundle still has.
+        let is_unseen = |kind: &str| {
+            has_lost_inventory && sync == SyncStatus::Synced && rendered.kinds.iter().all(|it| it.kind != kind)
+        };
+        let leftover = tracked.filter(|(object, _)| !is_unseen(&object.kind)).count() > rendered.kinds.len();
         // An agent that loses its disk during a rollout keeps the resources that the rollout may have taken over.
-        let may_keep = state.is_tracked(&key.name) && self.clusters_with_leftovers.contains(&spec.destination.name);
+        let may_keep = state.is_tracked(&key.name) && has_lost_inventory;
         let prunes = automated.prune && !may_keep;
         let expected = if leftover && !prunes { SyncStatus::OutOfSync } else { SyncStatus::Synced };
         if sync != expected || health != HealthStatus::Healthy {
