@@ -353,7 +353,8 @@ fn of_parent(parents: &Parents<'_>, application: &Value) -> Option<Finding> {
             Support::NeedsAction,
             format!(
                 "manages projects, settings or Applications of other projects, so its project needs trust, with which \
-                 everyone who deploys in it can administer the hub: import with `--trust {project}`"
+                 everyone who deploys in it can administer the hub: import with `--trust {project}`, or run \
+                 `windlass proj trust {project}` afterwards"
             ),
         )),
         ParentAccess::Denied(denied) => Some(refusal(application, format!("its sync will fail: {denied}"))),
