@@ -107,12 +107,16 @@ impl Breakages {
         self.clusters.get(cluster).is_some_and(|broken| broken.values().flatten().any(|it| it.is_same(removal)))
     }
 
-    /// Returns the Applications of the Cluster with this UID whose files failed to render in the evaluation of a removal.
-    /// The outage of a repository is left out, because the polls for the removal only happen to find it.
+    /// Returns the Applications of the Cluster with this UID that the commit behind a removal may have broken, as through a
+    /// remote base. The polls for a removal also happen to find other commits and outages, which are left out.
     #[must_use]
     pub fn failed_with(&self, cluster: &str, removal: &Evaluation) -> BTreeSet<ObjectKey> {
-        let broken = self.clusters.get(cluster).into_iter().flatten();
-        let failed = broken.filter(|(_, failed)| failed.iter().any(|it| it.has_commit && it.is_same(removal)));
+        let is_caused = |failure: &Evaluation| {
+            let has_own_commit = failure.new_commits.iter().any(|commit| !removal.new_commits.contains(commit));
+            failure.has_commit && !has_own_commit && failure.is_same(removal)
+        };
+        let failed =
+            self.clusters.get(cluster).into_iter().flatten().filter(|(_, failed)| failed.iter().any(is_caused));
         failed.map(|(name, _)| ObjectKey::application(name)).collect()
     }
 
@@ -191,6 +195,22 @@ mod tests {
         let place =
             Place { cluster, repository, namespace: "shop".into(), project: "default".into(), ..Place::default() };
         breakages.receivers((state, &Applications::new(state)), &place, &removal).count() == 1
+    }
+
+    #[test]
+    fn a_failure_on_an_unrelated_commit_or_an_outage_is_not_attributed_to_a_removal() {
+        let at = |commits: &[&str], has_commit| Evaluation {
+            passes: 5..=5,
+            new_commits: commits.iter().map(|it| (*it).to_owned()).collect(),
+            has_commit,
+        };
+        for (failure, expected) in
+            [(at(&[], true), 1), (at(&["new"], true), 1), (at(&["own"], true), 0), (at(&[], false), 0)]
+        {
+            let broken = BTreeMap::from([(NamespacedName::new("argocd", "blog"), VecDeque::from([failure.clone()]))]);
+            let breakages = Breakages { clusters: BTreeMap::from([(CLUSTER.to_owned(), broken)]) };
+            assert_eq!(breakages.failed_with(CLUSTER, &at(&["new"], true)).len(), expected, "{failure:?}");
+        }
     }
 
     #[test]
