@@ -123,11 +123,10 @@ fn a_restore_or_a_reverted_hub_changes_nothing_until_a_user_resumes() {
 #[test]
 fn only_named_data_is_deleted_and_a_tenant_gets_no_secret() {
     let options = |seed| Options { trouble: Some(Trouble::Tenants), ..Options::new(seed) };
-    let runs = Vec::from_iter((1..=short_or_long(2, 24)).map(|seed| holds(&options(seed))));
+    let runs = Vec::from_iter((1..=8).map(|seed| holds(&options(seed))));
     assert!(runs.iter().all(|it| it.secrets_applied > 0 && it.tenant_checkpoints > 0), "a seed does not test Secrets");
     let is_thorough = |it: &Coverage| it.claims_deleted > 0 && it.tenants_deleted > 0;
-    // Any change to the agent's actions changes the trace of a seed.
-    assert!(runs.iter().any(is_thorough) || (3..=12).any(|seed| is_thorough(&holds(&options(seed)))));
+    assert!(runs.iter().any(is_thorough), "no seed deletes a claim and the tenant");
 
     let plants =
         [(Plant::SkipsBrokenFiles, "deleted data was named"), (Plant::ForgetsOwners, "tenants get no platform Secret")];
