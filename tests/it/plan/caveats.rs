@@ -44,7 +44,9 @@ fn a_plan_explains_moves_renames_duplicates_and_broken_dependencies() -> Result<
         ensure!(text.contains("db/data on west\n") && text.contains("/Destination argocd/db ="), "{text}");
 
         let (_, plan) = plan_edit(&fixture, |it| it["metadata"]["name"] = json!("renamed")).await?;
-        ensure!(plan["summary"]["deleted"] == 1 && plan["summary"]["dataDeletions"] == 0, "{plan:#}");
+        let deleted = plan["applications"].as_array().into_iter().flatten().filter(|it| it["action"] == "Delete");
+        let resources = deleted.filter_map(|it| it["resources"].as_array()).flatten();
+        ensure!(resources.map(|it| it["action"].as_str()).eq([Some("Move"); 2]), "{plan:#}");
         let (_, text, _) = fixture.run_plan(&CHANGE).await?;
         ensure!(text.contains("(moves to another Application)"), "{text}");
 
