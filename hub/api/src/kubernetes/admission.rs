@@ -169,7 +169,7 @@ fn inheritance_error((state, context): (&State, &ApiContext), key: &ObjectKey, n
     projects::inheritance_error(state, (key, new), &|record| {
         let mut secret = record.value();
         context.sealer.join_secret(&mut secret, record.sealed.as_ref()?).ok()?;
-        Some(secret)
+        json::at(&secret, &["data", "project"]).map(settings::decode)
     })
 }
 

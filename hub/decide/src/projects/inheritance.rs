@@ -10,18 +10,16 @@ use windlass_model::{
     resource::{FORMER_TENANT_ANNOTATION, FieldError, INHERIT_ANNOTATION, Kind, SECRET_TYPE_LABEL, is_tenant},
 };
 
-use crate::settings::decode;
-
 /// The maximum number of objects that the error names.
 const NAMED_MAX: usize = 5;
 
-/// Returns the error for a new AppProject that would get the Secrets or private Clusters of a deleted one. `unseal` returns a
-/// Secret with its `data`, or `None` if it cannot be decrypted, in which case no project can use it.
+/// Returns the error for a new AppProject that would get the Secrets or private Clusters of a deleted one. `project_of` returns
+/// the encrypted field `project` of a Secret, or `None` if it cannot be read, in which case no project can use the Secret.
 #[must_use]
 pub fn inheritance_error(
     state: &State,
     (key, project): (&ObjectKey, &Value),
-    unseal: &dyn Fn(&ObjectRecord) -> Option<Value>,
+    project_of: &dyn Fn(&ObjectRecord) -> Option<String>,
 ) -> Option<FieldError> {
     let (name, control) = (key.name.name.as_str(), state.control_namespace());
     let is_project = key.kind == Kind::AppProject && key.name.namespace == control;
@@ -34,8 +32,7 @@ pub fn inheritance_error(
         created_at.is_none_or(|at| at <= removed_at)
     };
     let is_scoped = |secret: &ObjectRecord| {
-        let names_it = |it: Value| json::at(&it, &["data", "project"]).is_some_and(|text| decode(text).trim() == name);
-        secret.labels.contains_key(SECRET_TYPE_LABEL) && unseal(secret).is_some_and(names_it)
+        secret.labels.contains_key(SECRET_TYPE_LABEL) && project_of(secret).is_some_and(|it| it.trim() == name)
     };
     let mut left = Vec::new();
     for (key, secret) in state.objects(Kind::Secret, None) {
