@@ -9,17 +9,12 @@ use windlass_test_host::{START_DEADLINE, wait_until};
 use crate::{
     blueprint::EAST,
     hub::path_of,
-    manifests::{ARGO, merged, open_project},
+    manifests::{ARGO, LODGER, REGISTRY, merged, open_project},
     repository::Repository,
     site::Site,
     teams::object,
     world::World,
 };
-
-/// The name of the tenant's project and cluster.
-pub(crate) const LODGER: &str = "lodger";
-/// The name of the platform's Secret, and of the project, ApplicationSet, namespace and label that deploy it.
-pub(crate) const REGISTRY: &str = "registry";
 
 fn project() -> Value {
     let fields = json!({"metadata": {"annotations": {"windlass.io/tenant": "true"}},

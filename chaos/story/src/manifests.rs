@@ -17,6 +17,10 @@ use crate::{
 
 /// The directory, project and namespace of the broken Applications that nobody repairs.
 pub(crate) const ATTIC: &str = "attic";
+/// The project and cluster of the tenant that must not get the platform's Secret.
+pub(crate) const LODGER: &str = "lodger";
+/// The name of the platform's Secret, and of the project, ApplicationSet, namespace and label that deploy it.
+pub(crate) const REGISTRY: &str = "registry";
 pub(crate) const ARGO: &str = "argoproj.io/v1alpha1";
 const POLICY_ANNOTATION: &str = "windlass.io/rollout-policy";
 const LOCAL_SERVER: &str = "https://kubernetes.default.svc";

@@ -34,7 +34,7 @@ pub(crate) struct Team {
 pub(crate) struct Teams {
     pub(crate) garden: Team,
     pub(crate) bank: Team,
-    /// The cluster of the [lodger](crate::lodger), which runs until the episode ends.
+    /// The cluster of the lodger, which runs until the episode ends.
     pub(crate) _lodger: Site,
 }
 

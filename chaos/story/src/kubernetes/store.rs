@@ -8,8 +8,7 @@ use tokio::sync::watch;
 use crate::{
     blueprint::{BROKEN_FOR_USERS, Field, Slot, is_broken},
     history::{Event, Recorder},
-    lodger::REGISTRY,
-    manifests::{merge, merged},
+    manifests::{REGISTRY, merge, merged},
     views::{number, text},
     worker::PodSpec,
 };

@@ -1,7 +1,7 @@
 //! Checks that the platform's Secret stays out of a tenant's cluster.
 
 use super::{Promise, Record, Timing, Violation};
-use crate::{history::Event, lodger::LODGER};
+use crate::{history::Event, manifests::LODGER};
 
 pub(super) const PROMISE: Promise = Promise {
     name: "platform-secret",

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::{
     blueprint::FIRST_CLUSTERS,
     hub::CLUSTERS,
-    manifests::{ARGO, ATTIC, claim, config_map, merged, open_project, typo},
+    manifests::{ARGO, ATTIC, REGISTRY, claim, config_map, merged, open_project, typo},
     repository::Repository,
     site::Site,
     teams::object,
@@ -22,7 +22,7 @@ pub(crate) const KIOSK: &str = "kiosk";
 /// Returns whether an Application belongs to the attic, the kiosk, the bakery or the registry, which the promises about the
 /// shop ignore.
 pub(crate) fn is_bystander(name: &str) -> bool {
-    [ATTIC, KIOSK, super::bakery::BAKERY, crate::lodger::REGISTRY].into_iter().any(|prefix| name.starts_with(prefix))
+    [ATTIC, KIOSK, super::bakery::BAKERY, REGISTRY].into_iter().any(|prefix| name.starts_with(prefix))
 }
 
 fn application(name: &str, project: &str, (url, path): (&str, &str), (cluster, namespace): (&str, &str)) -> Value {
