@@ -160,6 +160,10 @@ impl ResourceRecords {
         self.keys(move |record| record.has(hold))
     }
 
+    pub(crate) fn kept_for_rollback(&self) -> impl Iterator<Item = &ResourceKey> {
+        self.held(PruneHold::Rollback)
+    }
+
     /// Returns the prunes that wait for a rollout, sorted by key.
     pub fn postponed(&self) -> impl Iterator<Item = &PostponedPrune> {
         self.records.values().filter_map(|record| record.postponed.as_deref())

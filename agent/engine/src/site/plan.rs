@@ -76,12 +76,7 @@ impl SiteProgress {
             begun: running.or_else(|| point.attempt.as_ref().map(|attempt| attempt.digest)),
             last_requested: point.last_requested,
             releases: point.site.clone(),
-            kept: point
-                .resources
-                .held(crate::resume::PruneHold::Rollback)
-                .take(NAMED_KEPT_MAX)
-                .map(ToString::to_string)
-                .collect(),
+            kept: point.resources.kept_for_rollback().take(NAMED_KEPT_MAX).map(ToString::to_string).collect(),
         }
     }
 

@@ -54,7 +54,7 @@ impl RollbackGrace {
             let orphans = view.cache.orphans(comparison).map(|(key, _)| key);
             let data = orphans.filter(|key| view.may_contain_data(key));
             record.update(|point| point.resources.hold(PruneHold::Rollback, data));
-        } else if record.resources.held(PruneHold::Rollback).next().is_some() {
+        } else if record.resources.kept_for_rollback().next().is_some() {
             let until = *self.spared_until.get_or_insert_with(|| now.plus(GRACE));
             if now < until {
                 schedule.wake(until);
