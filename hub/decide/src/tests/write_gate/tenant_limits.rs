@@ -13,7 +13,8 @@ fn tenant() -> Value {
 
 /// Writes a project as an administrator. Returns whether it may run the plugin `vault`, and its private hosts.
 fn store_as_administrator(hub: &mut Hub, manifest: &Value) -> (bool, Option<String>) {
-    let written = hub.try_write(&Hub::user_rights(["*, *, *".to_owned()]), manifest).unwrap();
+    let written =
+        hub.try_write(&Hub::user_rights(["*, *, *".to_owned(), "hubs, update, *".to_owned()]), manifest).unwrap();
     hub.store_object(&written);
     let hosts = private_hosts_of_namespace(&hub.state, "bank");
     assert_eq!(SourceRules::of(&written).private_hosts, hosts);
