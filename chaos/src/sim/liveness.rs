@@ -217,9 +217,14 @@ impl World {
         let is_unseen = |kind: &str| {
             has_lost_inventory && sync == SyncStatus::Synced && rendered.kinds.iter().all(|it| it.kind != kind)
         };
-        let leftover = tracked.filter(|(object, _)| !is_unseen(&object.kind)).count() > rendered.kinds.len();
+        let seen = Vec::from_iter(tracked.map(|(object, _)| object.kind.as_str()).filter(|kind| !is_unseen(kind)));
+        let leftover = seen.len() > rendered.kinds.len();
+        // It also keeps a claim that the hub has not released since, because the hub may be older than that data.
+        let is_stateless = |kind: &str| kind != "PersistentVolumeClaim";
+        let has_only_claims_left = seen.iter().filter(|kind| is_stateless(kind)).count()
+            == rendered.kinds.iter().filter(|it| is_stateless(&it.kind)).count();
         // An agent that loses its disk during a rollout keeps the resources that the rollout may have taken over.
-        let may_keep = state.is_tracked(&key.name) && has_lost_inventory;
+        let may_keep = has_lost_inventory && (state.is_tracked(&key.name) || has_only_claims_left);
         let prunes = automated.prune && !may_keep;
         let expected = if leftover && !prunes { SyncStatus::OutOfSync } else { SyncStatus::Synced };
         if sync != expected || health != HealthStatus::Healthy {

@@ -217,7 +217,7 @@ impl Addresses {
         if is_private(address) && self.tenant_hosts.as_ref().is_some_and(|hosts| !hosts.allows(host, address)) {
             return Some(format!(
                 "requests to {host} are not allowed for this project: it is in a private network. An administrator can \
-                 add it to the project's annotation windlass.io/private-hosts"
+                 add it to the project's annotation windlass.io/private-hosts, which `windlass proj set --private-host` sets"
             ));
         }
         let known = self.private.as_ref().filter(|_| is_private(address))?;

@@ -4,6 +4,7 @@ use axum::body::Body;
 use http::{Method, Response, StatusCode};
 use serde_json::json;
 use windlass_formats::json;
+use windlass_hub_core::ObjectKey;
 use windlass_model::resource::{Kind, KindInfo};
 
 use crate::server::{
@@ -30,6 +31,9 @@ impl ApiServer {
             return Err(ApiError::bad_request("the body of the request is not an ApplicationSet"));
         }
         json::set(&mut set, &["metadata", "namespace"], json!(namespace));
+        let key = ObjectKey::new(Kind::ApplicationSet, namespace, json::text(&set, &["metadata", "name"]));
+        let project = ["spec", "template", "spec", "project"];
+        super::manifests::restore_preview(&self.context.replica.state(), &key, &mut set, &project)?;
         request.rights.restrict_set(&mut set);
         let made = self.context.backend.generate(namespace, set).await?;
         let mut response = response::json_text(StatusCode::OK, made.list);

@@ -3,11 +3,13 @@
 
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
-use serde_json::json;
+use serde_json::{Value, json};
 use windlass_decide::agents::rules::access::masked_annotations;
-use windlass_hub_core::ObjectKey;
+use windlass_formats::json;
+use windlass_hub_core::{ObjectKey, State};
 use windlass_model::{
-    application_status::ApplicationStatus, ids::NamespacedName, resource::Kind, secrets, status::conditions,
+    application_status::ApplicationStatus, ids::NamespacedName, repository_url::restore_passwords, resource::Kind,
+    secrets, status::conditions,
 };
 
 use crate::server::{
@@ -16,6 +18,22 @@ use crate::server::{
     error::ApiError,
     response,
 };
+
+/// Gives the masked URLs in an object that is only previewed their stored passwords. The request was authorized for the
+/// project at the path `project`, so a stored object of another project supplies none.
+pub(super) fn restore_preview(
+    state: &State,
+    key: &ObjectKey,
+    previewed: &mut Value,
+    project: &[&str],
+) -> Result<(), ApiError> {
+    let stored = state.object(key).map(|record| record.value_without_status()).unwrap_or_default();
+    let is_same = json::at(&stored, project) == json::at(previewed, project);
+    let (Some(spec), stored) = (previewed.get_mut("spec"), stored.get("spec").filter(|_| is_same)) else {
+        return Ok(());
+    };
+    Ok(restore_passwords(stored.unwrap_or(&Value::Null), spec)?)
+}
 
 impl ApiServer {
     /// Handles `.../applications/NAME/manifests`. `GET` returns the manifests of the stored Application, and `POST`
@@ -32,7 +50,8 @@ impl ApiServer {
         let revision = request.query.get("revision").unwrap_or_default();
         let mut items = if request.method == Method::POST {
             let bytes = self.read_body(body).await?;
-            let application = body::object(&request.headers, &bytes)?.value;
+            let mut application = body::object(&request.headers, &bytes)?.value;
+            restore_preview(&self.context.replica.state(), &key, &mut application, &["spec", "project"])?;
             backend.preview(&name, application, revision).await?
         } else {
             require_method(request, &Method::GET)?;

@@ -47,9 +47,9 @@ pub(crate) struct Add {
     url: String,
     #[command(flatten)]
     credentials: CredentialOptions,
-    /// Type of the repository
-    #[arg(long = "type", value_enum, default_value = "git")]
-    kind: Type,
+    /// Type of the repository [default: git]
+    #[arg(long = "type", value_enum)]
+    kind: Option<Type>,
     /// Display name of the repository; required for Helm repositories
     #[arg(long, default_value = "", hide_default_value = true)]
     name: String,
@@ -68,10 +68,10 @@ pub(crate) struct Add {
     /// Enable Git LFS for the repository
     #[arg(long)]
     enable_lfs: bool,
-    /// Update the repository if it is already registered with different settings, and keep the credentials that you omit
+    /// Update the repository if it is already registered with different settings, and keep the type, name, proxy and credentials that you omit
     #[arg(long)]
     upsert: bool,
-    /// Remove the stored credentials that you omit
+    /// Remove the stored credentials and proxy that you omit
     #[arg(long, requires = "upsert")]
     clear_credentials: bool,
     /// Add the repository without checking the connection
@@ -145,7 +145,7 @@ impl Add {
     /// Returns the repository type to store, or an error if it conflicts with the URL or the other flags.
     fn kind(&self) -> Result<&'static str, Failure> {
         let of_charts = self.enable_oci || self.insecure_oci_force_http;
-        match self.kind {
+        match self.kind.unwrap_or(Type::Git) {
             Type::Oci if self.url.trim().starts_with("oci://") => Ok("oci"),
             Type::Oci => Err(Failure::usage("the URL of an OCI repository must start with oci://")),
             Type::Helm if self.name.is_empty() => {
@@ -158,11 +158,35 @@ impl Add {
             Type::Git => Ok("git"),
         }
     }
+
+    /// Takes the type and the name from the entry that is updated, unless the user has given them.
+    fn inherit(&mut self, known: &RepositoryEntry) {
+        if self.name.is_empty() {
+            known.text("name").clone_into(&mut self.name);
+        }
+        if self.kind.is_none() {
+            self.kind = Type::from_str(known.repository_type(), true).ok();
+            if self.kind != Some(Type::Git) {
+                self.enable_oci |= known.flag("enableOCI");
+                self.insecure_oci_force_http |= known.flag("insecureOCIForceHttp");
+            }
+        }
+    }
 }
 
 async fn add(client: &Client, mut options: Add, output: &mut Output) -> Result<()> {
-    let kind = options.kind()?;
+    if !options.upsert {
+        options.kind()?;
+    }
     options.project = client.project_or_tenant(&options.project).await?;
+    let entries = repository::entries(client, TYPE).await?;
+    let known = RepositoryEntry::matching(&entries, options.url.trim(), Some(&options.project)).into_iter().next();
+    match known {
+        Some(known) if options.upsert => options.inherit(known),
+        None if options.upsert && options.project.is_empty() => refuse_wider_scope(&entries, options.url.trim())?,
+        Some(_) | None => {}
+    }
+    let kind = options.kind()?;
     let mut url = options.url.trim();
     let shown = without_password(url);
     let mut fields = options.credentials.fields(url, output)?;
@@ -174,10 +198,11 @@ async fn add(client: &Client, mut options: Add, output: &mut Output) -> Result<(
     ];
     fields.extend(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| (key.to_owned(), "true".to_owned())));
     fields.insert("type".to_owned(), kind.to_owned());
-    let entries = repository::entries(client, TYPE).await?;
-    let known = RepositoryEntry::matching(&entries, url, Some(&options.project)).into_iter().next();
     if let Some(known) = known.filter(|_| options.upsert && !options.clear_credentials) {
         fields.extend(known.kept_credentials(&fields));
+        for key in ["proxy", "noProxy"].into_iter().filter(|key| !known.text(key).is_empty()) {
+            fields.entry(key.to_owned()).or_insert_with(|| known.text(key).to_owned());
+        }
         // The stored URL can contain credentials too.
         if url == shown && known.url() != known.shown_url() {
             url = known.url();
@@ -207,6 +232,16 @@ async fn add(client: &Client, mut options: Add, output: &mut Output) -> Result<(
         }
     };
     output.line(format!("Repository '{shown}' {verb}"))
+}
+
+/// Fails if only a project has the repository. An update that omits `--project` would give its credentials to all projects.
+fn refuse_wider_scope(entries: &[RepositoryEntry], url: &str) -> Result<(), Failure> {
+    let Some(scoped) = RepositoryEntry::matching(entries, url, None).into_iter().next() else { return Ok(()) };
+    let (url, project) = (without_password(url), scoped.project());
+    Err(Failure::usage(format!(
+        "repository {url} is registered only for project {project}: pass --project {project} to update it, or omit --upsert to \
+         add it for all projects"
+    )))
 }
 
 async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()> {

@@ -263,6 +263,21 @@ async fn a_repository_shows_no_password_and_keeps_it_until_it_is_cleared() {
 }
 
 #[tokio::test]
+async fn a_new_password_changes_no_other_setting_and_no_scope() {
+    let hub = hub().await;
+    let add = "repo add https://charts.example --skip-check --username u";
+    good(&hub, &format!("{add} --password a --type helm --name charts --proxy http://proxy.example --project p")).await;
+    assert!(bad(&hub, &format!("{add} --password b --upsert")).await.1.contains("--project p"));
+    good(&hub, &format!("{add} --password b --upsert --project p")).await;
+    let listed: Value = serde_json::from_str(&good(&hub, "repo list --skip-check -o json").await).unwrap();
+    assert_eq!(listed.as_array().unwrap().len(), 1);
+    let kept = ["type", "name"].map(|field| listed[0][field].as_str().unwrap_or_default());
+    assert_eq!(kept, ["helm", "charts"]);
+    let same = format!("{add} --password b --type helm --name charts --proxy http://proxy.example --project p");
+    assert!(good(&hub, &same).await.contains("unchanged"));
+}
+
+#[tokio::test]
 async fn a_credential_template_with_another_spelling_is_neither_replaced_nor_removed() {
     let hub = hub().await;
     good(&hub, "repocreds add https://git.example/team --username for-git --password right").await;

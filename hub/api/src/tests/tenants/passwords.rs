@@ -45,6 +45,17 @@ async fn an_application_that_is_written_back_keeps_the_password_in_its_url() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_preview_gets_the_stored_password_only_in_its_own_project() {
+    let hub = hub_with_password().await;
+    let mut read = hub.allows("GET", SHOP, &Value::Null).await;
+    let path = format!("{SHOP}/manifests?revealPasswords=true");
+    // The backend of the tests returns the Application that it was asked to render.
+    assert_eq!(hub.post(&path, &read).await.body["items"][0]["spec"]["source"]["repoURL"], STORED);
+    read["spec"]["project"] = json!("default");
+    assert_eq!(hub.post(&path, &read).await.code, 400);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn syncing_another_revision_with_decrypted_values_needs_override() {
     let hub = Hub::shared(&["applications, get, shop/*", "applications, sync, shop/*"]).await;
     hub.merge(SHOP, &json!({"spec": {"source": {"helm": {"valueFiles": ["secrets://prod.yaml"]}}}})).await;

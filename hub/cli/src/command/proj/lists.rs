@@ -7,6 +7,7 @@ use anyhow::Result;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use windlass_formats::json;
+use windlass_model::repository_url::mask_passwords;
 
 use super::edit::{self, Change};
 use crate::{client::Client, failure::Failure, output::Output};
@@ -115,7 +116,7 @@ pub(crate) struct Orphaned {
 pub(super) async fn add_source(client: &Client, options: Source, output: &mut Output) -> Result<()> {
     let added = add(client, &options.project, "sourceRepos", json!(options.url)).await?;
     if added == Change::None {
-        output.line(format!("Source repository '{}' already allowed in project", options.url))?;
+        output.line(format!("Source repository '{}' already allowed in project", mask_passwords(&options.url)))?;
     }
     Ok(())
 }
@@ -123,7 +124,7 @@ pub(super) async fn add_source(client: &Client, options: Source, output: &mut Ou
 pub(super) async fn remove_source(client: &Client, options: Source, output: &mut Output) -> Result<()> {
     let removed = remove(client, &options.project, "sourceRepos", &json!(options.url)).await?;
     if removed == Change::None {
-        output.line(format!("Source repository '{}' does not exist in project", options.url))?;
+        output.line(format!("Source repository '{}' does not exist in project", mask_passwords(&options.url)))?;
     }
     Ok(())
 }
@@ -351,12 +352,17 @@ pub(super) async fn remove_orphaned(client: &Client, options: Orphaned) -> Resul
     .map(drop)
 }
 
+/// Returns an entry as the hub serves it, which is without the password of a URL.
+fn as_served(entry: &Value) -> Value {
+    entry.as_str().map_or_else(|| entry.clone(), |text| json!(mask_passwords(text)))
+}
+
 /// Adds an entry to the list `spec.<field>` of a project, unless it is already present.
 async fn add(client: &Client, project: &str, field: &str, entry: Value) -> Result<Change> {
     let mut change = Change::None;
     edit::project(client, project, |project| {
         let list = edit::list(project, field)?;
-        change = if list.contains(&entry) { Change::None } else { Change::Write };
+        change = if list.contains(&as_served(&entry)) { Change::None } else { Change::Write };
         if change == Change::Write {
             list.push(entry.clone());
         }
@@ -372,7 +378,7 @@ async fn remove(client: &Client, project: &str, field: &str, entry: &Value) -> R
     edit::project(client, project, |project| {
         let list = edit::list(project, field)?;
         let before = list.len();
-        list.retain(|known| known != entry);
+        list.retain(|known| *known != as_served(entry));
         change = if list.len() == before { Change::None } else { Change::Write };
         Ok(change)
     })

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
+use windlass_decide::projects::PRIVATE_HOSTS_ANNOTATION;
 use windlass_formats::json;
 use windlass_model::resource::{PRIVATE_CLUSTERS_ANNOTATION, TENANT_CLUSTERS_ANNOTATION};
 
@@ -23,6 +24,9 @@ pub(super) struct SpecOptions {
     /// Tenants whose private clusters this project's wildcard destinations match, as names or globs; '' for none
     #[arg(long, value_name = "TENANT", value_delimiter = ',')]
     tenant_clusters: Vec<String>,
+    /// Host, *.DOMAIN or CIDR range in a private network that a tenant's repositories, generators and notifications may use; can be repeated
+    #[arg(long, value_name = "HOST")]
+    private_host: Vec<String>,
     /// Allowed source repository; can be repeated
     #[arg(short, long, value_name = "URL")]
     src: Vec<String>,
@@ -96,7 +100,12 @@ impl SpecOptions {
         }
         let private = self.private_clusters.map(|it| it.to_string());
         let tenants = (!self.tenant_clusters.is_empty()).then(|| self.tenant_clusters.join(","));
-        for (annotation, value) in [(PRIVATE_CLUSTERS_ANNOTATION, private), (TENANT_CLUSTERS_ANNOTATION, tenants)] {
+        let hosts = (!self.private_host.is_empty()).then(|| self.private_host.join(","));
+        for (annotation, value) in [
+            (PRIVATE_CLUSTERS_ANNOTATION, private),
+            (TENANT_CLUSTERS_ANNOTATION, tenants),
+            (PRIVATE_HOSTS_ANNOTATION, hosts),
+        ] {
             if let Some(value) = value {
                 json::set(project, &["metadata", "annotations", annotation], json!(value));
                 given += 1;

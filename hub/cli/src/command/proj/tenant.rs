@@ -56,9 +56,6 @@ pub(super) struct TenantOptions {
     /// Cluster-scoped resource kind to allow only on the tenant's own clusters; can be repeated
     #[arg(long, value_name = "GROUP/KIND", requires = "tenant")]
     allow_own_cluster_resource: Vec<String>,
-    /// Host, *.DOMAIN or CIDR range in a private network that the tenant's repositories, generators and notifications may use; can be repeated
-    #[arg(long, value_name = "HOST", requires = "tenant")]
-    private_host: Vec<String>,
 }
 
 /// A new tenant, with what the hub's other objects mean for it.
@@ -243,10 +240,6 @@ fn add_defaults(project: &mut Value, options: &TenantOptions, uses_regex: bool) 
     if is_shared || !options.check_endpoint.is_empty() {
         let endpoints = json!([&options.check_endpoint[..], &[OWN_ENDPOINTS.to_owned()]].concat().join(","));
         json::set(project, &["metadata", "annotations", CHECK_ENDPOINTS_ANNOTATION], endpoints);
-    }
-    if !options.private_host.is_empty() {
-        let hosts = json!(options.private_host.join(","));
-        json::set(project, &["metadata", "annotations", projects::PRIVATE_HOSTS_ANNOTATION], hosts);
     }
     let kinds = |names: &[&str]| names.iter().map(|kind| json!({"group": "", "kind": kind})).collect::<Vec<_>>();
     // On a shared cluster, the administrator's limits must stay out of the tenant's reach.
