@@ -8,7 +8,7 @@ use windlass_model::version::ProductVersion;
 use windlass_tests::scenario;
 
 use super::released_hub;
-use crate::fleet::{AgentOptions, FleetBuilder, same};
+use crate::fleet::{AgentOptions, FleetBuilder};
 
 #[test]
 fn the_new_cli_checks_a_released_hub_for_too_old_agents() -> Result<()> {
@@ -18,7 +18,13 @@ fn the_new_cli_checks_a_released_hub_for_too_old_agents() -> Result<()> {
             AgentOptions { binary: Some(released.with_file_name("windlass-agent")), ..AgentOptions::default() };
         let mut fleet = FleetBuilder::new().hub_program(released).start_fleet(["east"], options).await?;
         let hub = &fleet.hub;
-        hub.look.until("clusters", "", "east", |it| same(it, "/status/facts/agentVersion", "0.4.0")).await?;
+        // The build of a release has its commit after the version.
+        let is_released = |cluster: &Value| {
+            let version = &cluster["status"]["facts"]["agentVersion"];
+            ensure!(version.as_str().is_some_and(|it| it.starts_with("0.4.0")), "the agent's version is {version}");
+            Ok(())
+        };
+        hub.look.until("clusters", "", "east", is_released).await?;
         let backup = hub.kubeconfig.with_file_name("before.windlass-backup").display().to_string();
         for line in
             [&["hub", "status", "--strict"][..], &["hub", "members", "-o", "wide"], &["admin", "backup", &backup]]
