@@ -92,8 +92,11 @@ impl ContentsCheck {
                 self.own_claims.iter().any(|series| series.contains(object))
                     || self.goes_anyway(port, discovery, object.parse()).await?
             } else {
-                // Controllers create such objects for every Pod or Certificate. An owner with data is checked itself.
-                self.is_deleted(object) || first_owner(&object.parse()).is_some()
+                // Controllers create such objects for every Pod or Certificate. An owner in the Namespace is checked itself.
+                let parsed = object.parse();
+                let owner =
+                    first_owner(&parsed).and_then(|it| discovery.find(it.group_version().0, it.kind(), None).ok());
+                owner.is_some_and(|owner| owner.namespaced) || self.goes_anyway(port, discovery, parsed).await?
             };
             if !is_covered {
                 return Ok(true);

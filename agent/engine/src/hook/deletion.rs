@@ -5,7 +5,7 @@ use windlass_model::{
     manifest::ResourceKey,
 };
 
-use crate::may_delete::DeletionPermission;
+use crate::{may_delete::DeletionPermission, metadata::Metadata, options::SyncOptions, prune};
 
 /// The custom kinds that run once, like a Job. Only a new object runs again.
 const RUNS: &[(&str, &[&str])] = &[
@@ -33,12 +33,21 @@ pub(crate) struct HookFacts<'a> {
     pub(crate) is_data: bool,
     /// Whether the running operation has created the object.
     pub(crate) is_new: bool,
+    /// The result of [`is_meant_to_stay`].
+    pub(crate) is_meant_to_stay: bool,
     pub(crate) trigger: HookDeletion,
+}
+
+/// Returns whether a hook is marked to stay, or is one that Helm would create only at the installation.
+pub(crate) fn is_meant_to_stay(live: &impl Metadata) -> bool {
+    let is_install = |event: &str| matches!(event.trim(), "pre-install" | "post-install");
+    prune::outlives_application(live, &SyncOptions::default())
+        || live.control_annotation("helm.sh/hook").is_some_and(|events| events.split(',').all(is_install))
 }
 
 /// Returns whether a hook may be deleted.
 pub(crate) fn permission(facts: &HookFacts<'_>) -> DeletionPermission {
-    let HookFacts { key, is_data, is_new, trigger } = *facts;
+    let HookFacts { key, is_data, is_new, is_meant_to_stay, trigger } = *facts;
     let is_run = RUNS.iter().any(|(group, kinds)| *group == key.group && kinds.contains(&key.kind.as_str()));
     let is_allowed = if is_container(key) {
         // The contents can belong to any Application.
@@ -47,7 +56,7 @@ pub(crate) fn permission(facts: &HookFacts<'_>) -> DeletionPermission {
         // Charts state `before-hook-creation` on `pre-install` claims too, which Helm never creates twice.
         is_new && trigger == HookDeletion::Finished
     } else if is_data && !is_run {
-        is_new || matches!(trigger, HookDeletion::StatedReplacement | HookDeletion::Finished)
+        is_new || (!is_meant_to_stay && matches!(trigger, HookDeletion::StatedReplacement | HookDeletion::Finished))
     } else {
         true
     };
@@ -57,6 +66,25 @@ pub(crate) fn permission(facts: &HookFacts<'_>) -> DeletionPermission {
 #[cfg(test)]
 mod tests {
     use super::{HookDeletion::*, *};
+
+    #[test]
+    fn a_database_from_the_installation_survives_its_policy() {
+        let key =
+            ResourceKey { group: "example.com".to_owned(), kind: "Database".to_owned(), ..ResourceKey::default() };
+        for (annotations, expected) in [
+            (serde_json::json!({"helm.sh/hook": "pre-install"}), DeletionPermission::Kept),
+            (
+                serde_json::json!({"helm.sh/hook": "pre-upgrade", "helm.sh/resource-policy": "keep"}),
+                DeletionPermission::Kept,
+            ),
+            (serde_json::json!({"helm.sh/hook": "pre-install,pre-upgrade"}), DeletionPermission::Allowed),
+        ] {
+            let is_meant_to_stay = is_meant_to_stay(&serde_json::json!({"metadata": {"annotations": annotations}}));
+            let facts =
+                HookFacts { key: &key, is_data: true, is_new: false, is_meant_to_stay, trigger: StatedReplacement };
+            assert_eq!(permission(&facts), expected);
+        }
+    }
 
     #[test]
     fn only_a_stated_policy_deletes_earlier_data() {
@@ -71,7 +99,7 @@ mod tests {
         ] {
             let key = ResourceKey { group: group.to_owned(), kind: kind.to_owned(), ..ResourceKey::default() };
             let allowed = |is_new| {
-                let facts = |trigger| HookFacts { key: &key, is_data: true, is_new, trigger };
+                let facts = |trigger| HookFacts { key: &key, is_data: true, is_new, is_meant_to_stay: false, trigger };
                 Vec::from_iter(all.into_iter().filter(|it| permission(&facts(*it)) == DeletionPermission::Allowed))
             };
             assert_eq!(allowed(false), if_old, "{kind}");

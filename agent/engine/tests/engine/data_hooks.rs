@@ -52,3 +52,12 @@ fn a_policy_deletes_only_the_claim_that_its_sync_has_created() {
     deploy(&mut driver, &scratch, "3");
     assert_eq!(uid(&driver, CLAIM), Some(first));
 }
+
+#[test]
+fn a_claim_that_moves_to_a_hook_of_another_application_is_still_wanted() {
+    let mut driver = Driver::new(None);
+    driver.release(&[as_hook(claim("data", "1Gi"), ""), hook("migrate", "PreSync", "ok")]);
+    driver.run(MINUTE);
+    let wants = |name: &str| driver.reconciler.desires(&|key| key.name == name);
+    assert_eq!((wants("data"), wants("migrate")), (Some(true), Some(false)));
+}

@@ -331,7 +331,10 @@ impl Bundles {
         is_match: &dyn Fn(&ResourceKey) -> bool,
     ) -> Option<bool> {
         if let Some(comparison) = self.comparison(digest) {
-            return Some(comparison.placed.keys().any(is_match));
+            // A hook takes over existing data, like a resource.
+            let hooks = comparison.placed.hooks.iter().map(|(item, _)| &*item.key);
+            let with_data = hooks.filter(|key| windlass_model::data_kinds::may_own_data(key));
+            return Some(comparison.placed.keys().chain(with_data).any(is_match));
         }
         let (keys, kinds) = self.oversized.get(&digest).zip(kinds)?;
         Some(keys.iter().any(|key| {

@@ -111,7 +111,8 @@ fn option(view: View<'_>, record: &Record, key: &ResourceKey, occasion: Occasion
     let (option, is_confirmed) = match occasion {
         Occasion::Hook(trigger) => {
             let is_new = record.running.as_ref().is_some_and(|running| running.created_hooks.contains(live.uid()));
-            return deletion::permission(&HookFacts { key, is_data: view.may_contain_data(key), is_new, trigger });
+            let (is_data, is_meant_to_stay) = (view.may_contain_data(key), deletion::is_meant_to_stay(live));
+            return deletion::permission(&HookFacts { key, is_data, is_new, is_meant_to_stay, trigger });
         }
         Occasion::Postponed => return DeletionPermission::Allowed,
         Occasion::Idle(_) => (prune::prune_permission(live, &of_policy()), false),
