@@ -59,6 +59,7 @@ pub mod access;
 pub mod agents;
 pub mod change_plan;
 pub mod hubs;
+mod moves;
 pub mod planner;
 pub mod projects;
 pub mod rollouts;

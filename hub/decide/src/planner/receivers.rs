@@ -1,5 +1,5 @@
-//! Decides which objects a removal must wait for, because its resources may have moved to them. [`Receiver::awaited_in`] makes
-//! that decision for every prune, and for the deletions of ApplicationSets and parents.
+//! Finds the objects that a removal must wait for, because its resources may have moved to them. [`Receiver::awaited_in`]
+//! applies the rule in `moves.rs` to every prune, and to the deletions of ApplicationSets and parents.
 //!
 //! A resource reaches a cluster through one of its Applications, or through an Application that a parent or an
 //! ApplicationSet has yet to create or change. Each of these is a [`Receiver`] until the hub knows its newest manifests.
@@ -23,6 +23,7 @@ use serde_json::Value;
 use windlass_formats::{
     glob::{self, Dialect},
     json,
+    time::Millis,
 };
 use windlass_hub_core::{
     ObjectKey, ObjectRecord, State,
@@ -44,6 +45,7 @@ use windlass_model::{
 
 pub use self::unsettled::Unsettled;
 use super::{Applications, previews};
+use crate::moves::{self, Doubt, Link, Previews};
 
 /// The longest wait for the evaluation of any other receiver. Without this limit, one tenant's slow repository would stop
 /// the prunes of all others.
@@ -243,15 +245,17 @@ impl Claim {
         self.readable.extend(read.filter(|it| self.repositories.contains(it)));
     }
 
+    fn has_link(&self, link: Link, applications: &Applications, place: &Place) -> bool {
+        match link {
+            Link::Source => self.is_related(applications, place),
+            _ if place.contents == Contents::Objects => false,
+            Link::Namespace => place.has_resource_in(&self.namespace) && self.may_take(applications, place),
+            Link::ClusterScope | Link::Permission => self.may_take(applications, place),
+        }
+    }
+
     /// Returns whether one change can move a resource from `place` to the receiver.
     fn is_related(&self, applications: &Applications, place: &Place) -> bool {
-        if self.involves_preview(place) {
-            // Previews share their repository with many Applications and are often broken, so only a namespace counts.
-            return self.is_preview != place.is_preview
-                && place.has_data()
-                && place.has_resource_in(&self.namespace)
-                && self.may_take(applications, place);
-        }
         // The same commit may create the project.
         let lacks_project = || self.projects.iter().all(|project| applications.project(project).is_none());
         let is_near = place.has_namespace(&self.namespace)
@@ -259,10 +263,6 @@ impl Claim {
             || place.related_owners.contains(&self.uid);
         let is_meant = || self.readable.contains(&place.repository) || (is_near && lacks_project());
         (is_near && self.may_take(applications, place)) || (self.may_be_permitted(place) && is_meant())
-    }
-
-    const fn involves_preview(&self, place: &Place) -> bool {
-        self.is_preview || place.is_preview
     }
 
     /// Returns whether the receiver's author could let it deploy to `place`.
@@ -413,27 +413,32 @@ impl Receiver {
             Reach::Cluster(_) | Reach::Nowhere => return None,
         }
         let event = self.event();
-        // An evaluation ends by itself, and may show that the receiver reads the repository, for example as a remote base.
-        let may_be_reached = self.delay == Delay::Evaluating || self.is_changed_with(place);
-        if place.contents == Contents::Stateless {
-            return (may_be_reached && self.claim.is_related(applications, place)).then_some(event);
-        }
         let is_left_to_deletion = self.delay == Delay::Unrendered
-            && (!place.has_data()
-                || (place.is_deleted
+            && (place.contents == Contents::Objects
+                || (place.has_data()
+                    && place.is_deleted
                     && self.claim.projects == [place.project.as_str()]
                     && self.claim.repositories.contains(&place.repository)));
         if is_left_to_deletion {
             return None;
         }
-        if self.claim.is_related(applications, place) {
-            return Some(event);
+        // An evaluation ends by itself, and may show that the receiver reads the repository, for example as a remote base.
+        let doubt = match self.delay {
+            Delay::Evaluating => Doubt::Arriving,
+            _ if self.is_changed_with(place) => Doubt::SameChange,
+            _ => Doubt::Standing,
+        };
+        let previews = Previews { owner: place.is_preview, receiver: self.claim.is_preview };
+        let is_stateless = place.contents == Contents::Stateless;
+        for link in [Link::Namespace, Link::Source, Link::Permission] {
+            // The planner ends the wait of stateless resources after an hour.
+            let is_kept = moves::kept(link, doubt, previews).is_some_and(|kept| kept.include(!is_stateless, Millis(0)));
+            if is_kept && self.claim.has_link(link, applications, place) {
+                return Some(event);
+            }
         }
-        if self.claim.involves_preview(place) {
+        if is_stateless || previews.owner || previews.receiver {
             return None;
-        }
-        if may_be_reached && place.has_data() && self.claim.may_take(applications, place) {
-            return Some(event);
         }
         // Its evaluation may show that it can read the repository.
         let may_matter = !place.has_data() || self.claim.repositories.contains(&place.repository);

@@ -1,4 +1,4 @@
-//! Decides which resources a deleted Application keeps, because they may have moved to an Application whose manifests
+//! Applies the rule in `moves.rs` to find the resources that a deleted Application keeps, because they may have moved to an Application whose manifests
 //! are unknown. For example, one commit renames a directory and breaks a file in it.
 //!
 //! Invariant: the agent's rules and the displayed blocker come from the same function of the replicated state. Nothing
@@ -14,7 +14,10 @@ use windlass_model::{
 use windlass_protocol::rules::{DeletionWaits, KeptResources};
 
 use super::{data_kinds, deletions, same_repository::sibling_test, successors::successor};
-use crate::planner::{awaiting_site_values, previews::is_preview};
+use crate::{
+    moves::{self, Doubt, Link, Previews},
+    planner::{awaiting_site_values, previews::is_preview},
+};
 
 /// The maximum number of unplanned Applications that are read to explain one wait. A new fleet has thousands for a moment.
 const EXPLAINED_UNASSIGNED_MAX: usize = 20;
@@ -26,7 +29,7 @@ pub struct UnknownReceivers(BTreeMap<NamespacedName, UnknownReceiver>);
 #[derive(Debug, PartialEq, Eq)]
 struct UnknownReceiver {
     namespace: String,
-    kept: KeptResources,
+    doubt: Doubt,
 }
 
 impl UnknownReceivers {
@@ -46,18 +49,18 @@ impl UnknownReceivers {
         let omitted = if is_site { awaiting_site_values(state, cluster) } else { BTreeSet::new() };
         for (name, assignment) in state.assignments_of(cluster) {
             let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
-            let kept = if assignment.target.is_none() && assignment.released.is_none() {
-                Some(KeptResources::AllForAnHour)
+            let doubt = if assignment.target.is_none() && assignment.released.is_none() {
+                Some(Doubt::NeverLoaded)
             } else if state.status_inputs(name, &record.uid).is_failing() {
-                Some(KeptResources::Data)
+                Some(Doubt::Standing)
             } else if record.deleting || is_skipped(record) || (is_site && !omitted.contains(name)) {
                 // A paused Application sends no report, and an export carries the manifests together with the rules.
                 None
             } else {
-                kept_until_reported(assignment)
+                doubt_until_reported(assignment)
             };
-            if let Some(kept) = kept {
-                found.insert(name.clone(), UnknownReceiver { namespace: assignment.namespace.clone(), kept });
+            if let Some(doubt) = doubt {
+                found.insert(name.clone(), UnknownReceiver { namespace: assignment.namespace.clone(), doubt });
             }
         }
         for (name, namespace) in incoming {
@@ -65,27 +68,27 @@ impl UnknownReceivers {
                 continue;
             };
             if state.assignment(&name).is_none() {
-                found.insert(name, UnknownReceiver { namespace: namespace.clone(), kept: KeptResources::All });
+                found.insert(name, UnknownReceiver { namespace: namespace.clone(), doubt: Doubt::Arriving });
             }
         }
         Self(found)
     }
 }
 
-/// Returns the wait for a rendered receiver. Rules arrive before manifests, so it lasts until the agent reports on those.
-fn kept_until_reported(assignment: &AssignmentRecord) -> Option<KeptResources> {
-    let Some(receipt) = &assignment.receipt else { return Some(KeptResources::All) };
+/// Returns the doubt about a rendered receiver. Rules arrive before manifests, so it lasts until the agent reports on those.
+fn doubt_until_reported(assignment: &AssignmentRecord) -> Option<Doubt> {
+    let Some(receipt) = &assignment.receipt else { return Some(Doubt::Arriving) };
     let target = assignment.target.as_ref()?.digest;
     match receipt.target {
         Some(reported) if reported == target => None,
-        Some(_) => Some(KeptResources::Data),
+        Some(_) => Some(Doubt::Standing),
         // The agent has the release and cannot load it, for example for a lack of memory. It checks that bundle itself.
         None if assignment.released.as_ref().is_some_and(|it| it.digest == target)
             && receipt.ordinal == assignment.ordinal =>
         {
             None
         }
-        None => Some(KeptResources::AllForAnHour),
+        None => Some(Doubt::NeverLoaded),
     }
 }
 
@@ -99,7 +102,7 @@ pub(super) fn of_cluster(state: &State, cluster: &str, incoming: &BTreeMap<Strin
             deleted.push((name, &**record));
         }
     }
-    let mut waits = decide(state, cluster, &UnknownReceivers::collect(state, cluster, incoming).0, &deleted);
+    let mut waits = collect_waits(state, cluster, &UnknownReceivers::collect(state, cluster, incoming).0, &deleted);
     let renamed = deleted.iter().filter(|deleted| deleted.1.deleting && successor(state, cluster, **deleted).is_some());
     waits.siblings.extend(renamed.map(|(_, record)| record.uid.clone()));
     Some(waits)
@@ -122,7 +125,7 @@ pub(crate) fn awaited_receiver(
     let resources = resources();
     let kinds = data_kinds(state);
     for (name, receiver) in &receivers {
-        let waits = decide(state, cluster, [(name, receiver)], &[deleted]);
+        let waits = collect_waits(state, cluster, [(name, receiver)], &[deleted]);
         let is_kept = |key: &ResourceKey| {
             waits
                 .find(&deleted.1.uid, key, &permissions)
@@ -136,7 +139,7 @@ pub(crate) fn awaited_receiver(
     None
 }
 
-fn decide<'a>(
+fn collect_waits<'a>(
     state: &State,
     cluster: &str,
     receivers: impl IntoIterator<Item = (&'a NamespacedName, &'a UnknownReceiver)>,
@@ -148,29 +151,32 @@ fn decide<'a>(
         DeletionWaits { exempt: exempt.collect(), previews: previews.collect(), ..DeletionWaits::default() };
     for (name, receiver) in receivers {
         let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
-        if is_preview(state, record) {
-            waits.has_unknown_preview = true;
-            if !receiver.namespace.is_empty() {
+        let has_error = receiver.doubt == Doubt::Arriving && record.status_flags().has_error;
+        let doubt = if has_error { Doubt::Refused } else { receiver.doubt };
+        // The agent narrows these waits for the Applications in `waits.previews`.
+        let previews = Previews { owner: false, receiver: is_preview(state, record) };
+        let kept = |link| moves::kept(link, doubt, previews);
+        waits.has_unknown_preview |= previews.receiver;
+        match kept(Link::Namespace) {
+            Some(kept) if !previews.receiver => waits.keep_in(&receiver.namespace, kept),
+            Some(_) if !receiver.namespace.is_empty() => {
                 waits.preview_namespaces.insert(receiver.namespace.clone());
             }
-            continue;
+            Some(_) | None => {}
         }
-        waits.keep_in(&receiver.namespace, receiver.kept);
-        if receiver.kept == KeptResources::All {
+        if kept(Link::ClusterScope).is_some() {
             waits.projects.insert(project_or_default(record.project()).to_owned());
         }
         // An Application that was created paused may belong to another controller, and stay that way.
-        if is_skipped(record) && state.assignment(name).is_none() {
-            continue;
-        }
+        let is_foreign = is_skipped(record) && state.assignment(name).is_none();
+        let Some(kept) = kept(Link::Source).filter(|_| !is_foreign) else { continue };
+        let keeps_all = kept > KeptResources::Data;
         let mut is_sibling = sibling_test(state, cluster, record);
-        // The manifests of a new Application arrive within moments, unless it has an error.
-        let is_arriving = receiver.kept == KeptResources::All && !record.status_flags().has_error;
         for (name, record) in deleted {
-            let known = if is_arriving { &waits.predecessors } else { &waits.siblings };
+            let known = if keeps_all { &waits.predecessors } else { &waits.siblings };
             if !known.contains(&record.uid) && is_sibling(name, record) {
                 waits.siblings.insert(record.uid.clone());
-                if is_arriving {
+                if keeps_all {
                     waits.predecessors.insert(record.uid.clone());
                 }
             }
