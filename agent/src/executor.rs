@@ -233,6 +233,7 @@ enum TaskResult {
     Forgotten { key: Key, ok: bool },
     Found { forgotten: Vec<UntrackedDeletion>, found: Result<FoundObjects, ClusterError> },
     Emptied { key: Key, container: windlass_model::manifest::ResourceKey },
+    KeptNamespace { key: Key, action: ActionId, outcome: Outcome<Packed>, name: String },
     Pulse(probe::ProbeResult),
     Unowned(Result<orphans::UnownedObjects, ClusterError>),
     Nothing,
@@ -604,7 +605,7 @@ impl Executor {
             if tombstone.cascade != Cascade::Orphan {
                 tracing::debug!(application = %key.0, "the deleted Application was never deployed by this agent; nothing to delete");
             }
-            self.shared.reporter().ended(&key.0, &key.1);
+            self.shared.reporter().ended(&key.0, &key.1, "");
             self.shared.reports.notify_one();
         }
     }
@@ -640,6 +641,12 @@ impl Executor {
             TaskResult::Forgotten { key, ok } => self.handle_forgotten(&key, ok),
             TaskResult::Found { forgotten, found } => self.handle_found(forgotten, found),
             TaskResult::Emptied { key, container } => self.handle_emptied(key, &container),
+            TaskResult::KeptNamespace { key, action, outcome, name } => {
+                if let Some(slot) = self.slots.get_mut(&key) {
+                    slot.kept_namespaces.insert(name);
+                }
+                self.handle_done(TaskResult::Outcome { key, action, outcome });
+            }
             TaskResult::Pulse(pulse) => self.handle_probe(pulse),
             TaskResult::Unowned(unowned) => self.handle_unowned(unowned),
             TaskResult::Nothing => {}
@@ -700,8 +707,9 @@ impl Executor {
             return;
         }
         tracing::info!(application = %key.0, "Application deletion finished");
+        let kept = self.slots.get(key).map(Slot::describe_kept).unwrap_or_default();
         self.remove(key);
-        self.shared.reporter().ended(&key.0, &key.1);
+        self.shared.reporter().ended(&key.0, &key.1, &kept);
         self.shared.reports.notify_one();
         if let Some(next) = self.waiting.remove(&key.0) {
             self.insert(next, None);

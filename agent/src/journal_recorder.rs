@@ -101,7 +101,7 @@ pub(crate) async fn update<'a>(
                     journal.record_check((application, *ordinal), (check, limits), answer.clone());
                 }
             }
-            Receipt::Ended { application, uid } | Receipt::EndFailed { application, uid, .. } => {
+            Receipt::Ended { application, uid, .. } | Receipt::EndFailed { application, uid, .. } => {
                 journal.record_deletion((application.clone(), uid.clone()), receipt.clone());
             }
             // A report reads these from the checkpoint.

@@ -259,13 +259,14 @@ impl Reporter {
     }
 
     /// Reports that the deletion of an Application has finished, and drops its queued status report.
-    pub(crate) fn ended(&mut self, application: &NamespacedName, uid: &str) {
+    pub(crate) fn ended(&mut self, application: &NamespacedName, uid: &str, kept: &str) {
         self.statuses.remove(application);
         self.sent_details.forget(application);
         if let Some(seq) = self.assignments.remove(application).and_then(|entry| entry.waiting) {
             self.remove(seq);
         }
-        self.push(Receipt::Ended { application: application.clone(), uid: uid.to_owned() }, None);
+        let kept = kept.chars().take(RECEIPT_MESSAGE_MAX).collect();
+        self.push(Receipt::Ended { application: application.clone(), uid: uid.to_owned(), kept }, None);
     }
 
     /// Reports, once, that the agent has an assignment that the hub no longer lists.
@@ -299,7 +300,7 @@ impl Reporter {
         for seq in done {
             let Some(waiting) = self.remove(seq) else { continue };
             match waiting.receipt {
-                Receipt::Ended { application, uid } => ended.push((application, uid)),
+                Receipt::Ended { application, uid, .. } => ended.push((application, uid)),
                 Receipt::V1(receipt) | Receipt::V2(receipt, _) => {
                     if let Some(entry) = self.assignments.get_mut(&receipt.application)
                         && entry.waiting == Some(seq)

@@ -293,7 +293,7 @@ impl Syncer {
         for receipt in receipts {
             let (Receipt::V1(AssignmentReceipt { application, uid, .. })
             | Receipt::V2(AssignmentReceipt { application, uid, .. }, _)
-            | Receipt::Ended { application, uid }
+            | Receipt::Ended { application, uid, .. }
             | Receipt::Orphaned { application, uid }
             | Receipt::Checked { application, uid, .. }
             | Receipt::EndFailed { application, uid, .. }) = &receipt;

@@ -144,7 +144,7 @@ fn from_agent(lines: &mut Lines) {
     let (ended, uid) = (application(), text("u1"));
     let receipts = vec![
         (ReceiptSeq(1), receipt()),
-        (ReceiptSeq(2), Receipt::Ended { application: ended.clone(), uid: uid.clone() }),
+        (ReceiptSeq(2), Receipt::Ended { application: ended.clone(), uid: uid.clone(), kept: String::new() }),
         (ReceiptSeq(3), Receipt::Orphaned { application: ended.clone(), uid: uid.clone() }),
         (ReceiptSeq(4), Receipt::EndFailed { application: ended, uid, message: text("forbidden") }),
     ];

@@ -113,24 +113,34 @@ impl Executor {
                 tracing::info!(application = %key.0, %object, "not deleting the resource, because manifests in Git or the agent itself need it");
                 self.untrack(key, id, performer, object, uid);
             }
-            Ok(Disposal::Delete) => self.perform(key, id, async move {
-                if is_container(&object) {
-                    // The agent has not discovered a kind of which no Application has resources.
-                    let found = Box::pin(check.find_foreign(&*performer.port, &object, Freshness::Fresh)).await;
-                    facts.foreign_contents = match found {
-                        Ok(contents) => contents,
-                        Err(outage) => return Outcome::Failed(outage),
-                    };
-                }
-                match permit.confirm(&facts) {
-                    Ok(permit) if permit.disposal() == Disposal::Untrack => {
-                        let contents = facts.foreign_contents.unwrap_or_default();
-                        keep_namespace(&performer, (&object, uid.as_deref()), &tracking_name, &contents).await
+            Ok(Disposal::Delete) => {
+                let (key, action) = (key.clone(), id);
+                self.tasks.spawn(async move {
+                    if is_container(&object) {
+                        // The agent has not discovered a kind of which no Application has resources.
+                        let found = Box::pin(check.find_foreign(&*performer.port, &object, Freshness::Fresh)).await;
+                        facts.foreign_contents = match found {
+                            Ok(contents) => contents,
+                            Err(outage) => {
+                                return TaskResult::Outcome { key, action, outcome: Outcome::Failed(outage) };
+                            }
+                        };
                     }
-                    Ok(permit) => acting.remove(&object, version.as_deref(), uid, propagation, (&cause, permit)).await,
-                    Err(blockers) => refuse(blockers),
-                }
-            }),
+                    let outcome = match permit.confirm(&facts) {
+                        Ok(permit) if permit.disposal() == Disposal::Untrack => {
+                            let contents = facts.foreign_contents.unwrap_or_default();
+                            let outcome =
+                                keep_namespace(&performer, (&object, uid.as_deref()), &tracking_name, &contents).await;
+                            return TaskResult::KeptNamespace { key, action, outcome, name: object.name };
+                        }
+                        Ok(permit) => {
+                            acting.remove(&object, version.as_deref(), uid, propagation, (&cause, permit)).await
+                        }
+                        Err(blockers) => refuse(blockers),
+                    };
+                    TaskResult::Outcome { key, action, outcome }
+                });
+            }
         }
     }
 

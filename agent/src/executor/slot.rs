@@ -66,6 +66,8 @@ pub(super) struct Slot {
     pub(super) review_at: Option<Millis>,
     /// The last time that such a check listed the contents of a Namespace or CRD.
     pub(super) contents_listed_at: Option<Millis>,
+    /// The Namespaces that the deletion of the Application has kept because of other data.
+    pub(super) kept_namespaces: BTreeSet<String>,
     /// The time of the next periodic full comparison.
     resync_at: Millis,
     resync: Millis,
@@ -111,6 +113,7 @@ impl Slot {
             wakes_at: None,
             review_at: None,
             contents_listed_at: None,
+            kept_namespaces: BTreeSet::new(),
             resync_at: now.plus(resync).plus(Millis(spread)),
             resync,
             logged_rollback: String::new(),
@@ -119,6 +122,11 @@ impl Slot {
             ending_since: None,
             forgetting: false,
         }
+    }
+
+    pub(super) fn describe_kept(&self) -> String {
+        let names: Vec<String> = self.kept_namespaces.iter().map(|name| format!("Namespace {name}")).collect();
+        names.join(", ")
     }
 
     /// Returns the latest time at which a change that happens at `now` should be reported.

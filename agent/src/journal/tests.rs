@@ -137,7 +137,8 @@ fn the_history_lists_each_deployment_once_with_its_first_report() {
 #[test]
 fn a_deletion_is_acknowledged_only_by_a_report_that_listed_it() {
     let (mut journal, key) = (Journal::default(), (shop(), "u".to_owned()));
-    journal.record_deletion(key.clone(), Receipt::Ended { application: shop(), uid: "u".to_owned() });
+    journal
+        .record_deletion(key.clone(), Receipt::Ended { application: shop(), uid: "u".to_owned(), kept: String::new() });
     assert!(journal.acknowledged_deletions(9).is_empty());
     assert_eq!(journal.list(3).len(), 1);
     assert!(journal.acknowledged_deletions(2).is_empty());

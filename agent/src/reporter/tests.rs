@@ -221,7 +221,7 @@ fn deletions_are_reported_once_and_returned_when_committed() {
     reporter.ending(&application, "u1", &DeletionProgress::Failing("forbidden".into()));
     reporter.ending(&application, "u1", &DeletionProgress::Failing("forbidden".into()));
     assert_eq!(reporter.len(), 2);
-    reporter.ended(&application, "u1");
+    reporter.ended(&application, "u1", "");
     let seq = ReceiptSeq(3);
     assert_eq!(reporter.committed(seq), [(application, "u1".to_owned())]);
     assert_eq!(reporter.len(), 0);

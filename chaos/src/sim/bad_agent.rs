@@ -66,6 +66,7 @@ impl World {
         let ended = |application: &NamespacedName, uid: &str| Receipt::Ended {
             application: application.clone(),
             uid: uid.to_owned(),
+            kept: String::new(),
         };
         match dice {
             0 => control(&AgentControl::Hello {
@@ -120,7 +121,10 @@ fn about_others(state: &State, dice: u64, skip: u64) -> Vec<Receipt> {
             .collect(),
         10 => {
             let living = about.map(|(application, record)| (application.clone(), record.uid.clone()));
-            living.chain(ended).map(|(application, uid)| Receipt::Ended { application, uid }).collect()
+            living
+                .chain(ended)
+                .map(|(application, uid)| Receipt::Ended { application, uid, kept: String::new() })
+                .collect()
         }
         _ => {
             let message = "it refuses".to_owned();

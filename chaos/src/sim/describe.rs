@@ -60,7 +60,7 @@ fn describe_receipts(batch: &ReceiptBatch) -> String {
         Receipt::V2(receipt, release) => {
             format!("{} {:?} {:?} by its release", receipt.application.name, receipt.sync, release.health)
         }
-        Receipt::Ended { application, uid } => {
+        Receipt::Ended { application, uid, .. } => {
             format!("{}/{} deleted", application.name, uid.get(..4).unwrap_or_default())
         }
         Receipt::Orphaned { application, .. } => format!("{} orphaned", application.name),

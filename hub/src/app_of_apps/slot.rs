@@ -439,7 +439,9 @@ impl ParentSync {
         let (application, uid) = (view.application.clone(), view.uid.clone());
         match &view.end {
             None => {}
-            Some(DeletionProgress::Done) => return Some((Receipt::Ended { application, uid }, None)),
+            Some(DeletionProgress::Done) => {
+                return Some((Receipt::Ended { application, uid, kept: String::new() }, None));
+            }
             Some(DeletionProgress::Failing(message)) if *message != self.reported_deletion_error => {
                 self.reported_deletion_error.clone_from(message);
                 return Some((Receipt::EndFailed { application, uid, message: message.clone() }, None));

@@ -21,7 +21,13 @@ pub enum Receipt {
     /// The Application's sync and health status.
     V1(AssignmentReceipt),
     /// The agent has finished deleting the Application from the cluster.
-    Ended { application: NamespacedName, uid: String },
+    Ended {
+        application: NamespacedName,
+        uid: String,
+        /// The description of the Namespaces that stay because of other data. It is empty if there are none.
+        #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+        kept: String,
+    },
     /// The agent has an Application that the hub's current epoch does not know, for example after a restore.
     Orphaned { application: NamespacedName, uid: String },
     /// The agent failed to delete the Application, for the reason in `message`.

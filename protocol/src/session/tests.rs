@@ -288,7 +288,8 @@ fn receipts_are_acknowledged_after_commit() {
     let (mut agent, mut hub) = pair(0);
     let (mut disk, mut state) = (Disk::default(), Hub::default());
     drive(&mut agent, &mut disk, &mut hub, &mut state).unwrap();
-    let receipt = Receipt::Ended { application: NamespacedName::new("argocd", "web"), uid: "u".to_owned() };
+    let receipt =
+        Receipt::Ended { application: NamespacedName::new("argocd", "web"), uid: "u".to_owned(), kept: String::new() };
     hub.handle_receipts(ReceiptUpload::Receipts { receipts: vec![(ReceiptSeq(7), receipt)] }).unwrap();
     let content = b"{}".to_vec();
     let (digest, total) = (Digest::of(&content), content.len() as u64);

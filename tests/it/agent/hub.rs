@@ -207,12 +207,13 @@ impl FakeHubState {
         .await
     }
 
-    /// Waits until the agent reports that it has finished deleting an Application.
-    pub(super) async fn ended(&self, name: &str) -> Result<()> {
+    /// Waits until the agent reports that it has finished deleting an Application, and returns what it kept.
+    pub(super) async fn ended(&self, name: &str) -> Result<String> {
         self.wait("the deletion of the Application", |state| {
-            let ended =
-                |receipt: &Receipt| matches!(receipt, Receipt::Ended { application, .. } if application.name == name);
-            state.receipts.iter().any(ended).then_some(())
+            state.receipts.iter().find_map(|receipt| match receipt {
+                Receipt::Ended { application, kept, .. } if application.name == name => Some(kept.clone()),
+                _ => None,
+            })
         })
         .await
     }

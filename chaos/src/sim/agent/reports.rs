@@ -44,7 +44,7 @@ impl Reports {
             self.waiting.remove(&seq);
         }
         self.failures.remove(application);
-        self.push(Receipt::Ended { application: application.clone(), uid: uid.to_owned() });
+        self.push(Receipt::Ended { application: application.clone(), uid: uid.to_owned(), kept: String::new() });
     }
 
     pub(super) fn orphaned(&mut self, application: &NamespacedName, uid: &str) {
@@ -81,7 +81,7 @@ impl Reports {
             }
         }
         let ended = done.into_values().filter_map(|receipt| match receipt {
-            Receipt::Ended { application, uid } => Some((application, uid)),
+            Receipt::Ended { application, uid, .. } => Some((application, uid)),
             Receipt::V1(_)
             | Receipt::V2(..)
             | Receipt::Orphaned { .. }

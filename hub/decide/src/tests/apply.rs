@@ -403,11 +403,27 @@ fn deletion_waits_for_the_agent() {
     assert_eq!(delta[0].tombstones.len(), 1);
     assert_eq!(delta[0].tombstones[0].cascade, Cascade::Background);
 
-    let ended = Receipt::Ended { application: NamespacedName::new("argocd", "web"), uid: "u1".to_owned() };
+    let ended =
+        Receipt::Ended { application: NamespacedName::new("argocd", "web"), uid: "u1".to_owned(), kept: String::new() };
     hub.receipts(1, ended).unwrap();
     let value = hub.object("web").expect("another finalizer keeps the object");
     assert_eq!(value["metadata"]["finalizers"], json!(["example.com/other"]));
     assert!(hub.state.cluster(CLUSTER).unwrap().tombstones.is_empty());
+}
+
+#[test]
+fn the_audit_log_says_once_what_a_deletion_kept() {
+    let mut hub = Hub::new();
+    hub.application("web", "u1", &[RESOURCES_FINALIZER]);
+    hub.target("web", "u1", "v1", true).unwrap();
+    hub.delete("web");
+    for number in [1, 2] {
+        let (application, kept) = (NamespacedName::new("argocd", "web"), "Namespace shop".to_owned());
+        hub.receipts(number, Receipt::Ended { application, uid: "u1".to_owned(), kept }).unwrap();
+    }
+    assert!(hub.object("web").is_none());
+    let records = hub.state.decisions_after(0).filter(|link| format!("{link:?}").contains("Namespace shop"));
+    assert_eq!(records.count(), 1);
 }
 
 #[test]
@@ -431,7 +447,8 @@ fn an_agent_that_lost_its_disk_gets_the_assignment_that_it_must_delete() {
     assert!(hub.state.bundles().any(|digest| digest == Digest::of(b"v1")), "the deployed bundle is kept");
     assert!(told(&hub, Generation(1)).is_empty(), "an agent with its disk already has the assignment");
 
-    let ended = Receipt::Ended { application: NamespacedName::new("argocd", "web"), uid: "u1".to_owned() };
+    let ended =
+        Receipt::Ended { application: NamespacedName::new("argocd", "web"), uid: "u1".to_owned(), kept: String::new() };
     hub.receipts(2, ended).unwrap();
     assert!(told(&hub, Generation::ZERO).is_empty());
 }
@@ -686,7 +703,7 @@ fn run(hub: &mut Hub, seq: &mut u64, step: &Step) {
         }
         Step::Ended(app) => {
             *seq += 1;
-            let ended = Receipt::Ended { application: key(*app).name, uid: uid(hub, *app) };
+            let ended = Receipt::Ended { application: key(*app).name, uid: uid(hub, *app), kept: String::new() };
             let _ = hub.receipts(*seq, ended);
         }
         Step::Tick(elapsed) => {

@@ -46,7 +46,8 @@ impl SiteReport {
 fn describe(status: &SiteStatus) -> Option<String> {
     let receipt = match &status.current {
         Receipt::V1(receipt) | Receipt::V2(receipt, _) => receipt,
-        Receipt::Ended { application, .. } => return Some(format!("{application}: deleted")),
+        Receipt::Ended { application, kept, .. } if kept.is_empty() => return Some(format!("{application}: deleted")),
+        Receipt::Ended { application, kept, .. } => return Some(format!("{application}: deleted, except for {kept}")),
         Receipt::EndFailed { application, message, .. } => {
             return Some(format!("{application}: the deletion fails: {message}"));
         }

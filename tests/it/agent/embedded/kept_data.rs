@@ -63,7 +63,8 @@ fn a_deleted_application_keeps_each_namespace_with_other_data() -> Result<()> {
             .await?;
         }
         world.end("shop", Cascade::Background);
-        world.ended("shop").await?;
+        let kept = world.ended("shop").await?;
+        ensure!(kept == "Namespace claims, Namespace databases", "the report names {kept:?}");
 
         for (name, data) in [("claims", claim("claims")), ("databases", database)] {
             ensure!(live(&cluster, &data).is_some(), "the data in {name} was deleted");

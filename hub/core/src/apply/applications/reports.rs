@@ -9,6 +9,7 @@ use windlass_protocol::message::{AssignmentReceipt, OperationReport, Receipt, Re
 use crate::{
     app_of_apps,
     apply::Transaction,
+    audit::{AuditEvent, AuditOutcome},
     command::{ENVELOPE_OBJECTS_MAX, Rejection},
     feature::Feature,
     state::{AssignmentRecord, ObjectKey, is_proven},
@@ -61,7 +62,7 @@ impl Transaction {
         match receipt {
             Receipt::V1(receipt) => self.receipt(cluster, receipt, None),
             Receipt::V2(receipt, release) => self.receipt(cluster, receipt, Some(release)),
-            Receipt::Ended { application, uid } => self.ended(cluster, application, uid),
+            Receipt::Ended { application, uid, kept } => self.ended(cluster, application, uid, kept),
             Receipt::Orphaned { application, uid } => self.orphaned(cluster, application, uid),
             Receipt::EndFailed { application, uid, message } => {
                 self.end_failed(cluster, application, uid, message);
@@ -144,7 +145,7 @@ impl Transaction {
         }
     }
 
-    fn ended(&mut self, cluster: &str, application: &NamespacedName, uid: &str) {
+    fn ended(&mut self, cluster: &str, application: &NamespacedName, uid: &str, kept: &str) {
         let Some(record) = self.state.cluster(cluster).cloned() else { return };
         let mut record = (*record).clone();
         let is_of = |tombstone: &Tombstone| tombstone.application == *application && tombstone.uid == uid;
@@ -156,6 +157,18 @@ impl Transaction {
         let is_ending = record.tombstones.values().any(is_of);
         let is_assigned = self.state.on_agent(application).is_some_and(|it| it.cluster == cluster && it.uid == uid);
         record.orphaned.remove(application);
+        // The Application is about to disappear, so only the audit log can say what has outlasted it.
+        if has_ended && !kept.is_empty() {
+            let event = AuditEvent {
+                subject: format!("agent:{}", record.name),
+                address: String::new(),
+                verb: "keep".to_owned(),
+                object: ObjectKey::application(application).to_string(),
+                verdict: AuditOutcome::Allowed,
+                detail: format!("kept with other data: {kept}"),
+            };
+            self.append(event.into_record(self.wall));
+        }
         self.put_cluster(cluster, record);
         if !is_ending {
             self.forget_ending(cluster, application, uid);

@@ -179,7 +179,11 @@ fn deletion_waits_for_the_hub_and_for_the_agent() {
     let mut hub = assigned();
     assign_part(&mut hub, 1, "part").unwrap();
     hub.delete("all");
-    let ended = || Receipt::Ended { application: NamespacedName::new("argocd", "all"), uid: "u".to_owned() };
+    let ended = || Receipt::Ended {
+        application: NamespacedName::new("argocd", "all"),
+        uid: "u".to_owned(),
+        kept: String::new(),
+    };
     lead(&mut hub, 1, 2, vec![ended()]).unwrap();
     assert!(hub.object("all").is_some(), "the agent has not finished deleting");
     assert!(hub.state.parent(&NamespacedName::new("argocd", "all")).is_none());

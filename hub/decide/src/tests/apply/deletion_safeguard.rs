@@ -426,7 +426,7 @@ fn undelete_recreates_a_deleted_application_from_its_last_bundle() {
     let uid = fleet.hub.state.withdrawn(&NamespacedName::new("argocd", "app-09")).unwrap().uid.clone();
     let still = fleet.undelete("app-09", "new");
     assert!(!still["metadata"]["deletionTimestamp"].is_null(), "the resources are already being deleted");
-    let ended = Receipt::Ended { application: NamespacedName::new("argocd", "app-09"), uid };
+    let ended = Receipt::Ended { application: NamespacedName::new("argocd", "app-09"), uid, kept: String::new() };
     fleet.hub.receipts(1, ended).unwrap();
     assert!(fleet.hub.object("app-09").is_none());
     let digest = Digest::of(b"v1");

@@ -5,7 +5,7 @@ use windlass_protocol::message::Delta;
 use super::*;
 
 fn ended() -> Receipt {
-    Receipt::Ended { application: NamespacedName::new("argocd", "web"), uid: "u1".to_owned() }
+    Receipt::Ended { application: NamespacedName::new("argocd", "web"), uid: "u1".to_owned(), kept: String::new() }
 }
 
 /// Returns a hub whose Application `web` has moved to another cluster and back.

@@ -81,7 +81,7 @@ fn a_site_without_applications_must_confirm_its_first_import() {
 fn a_site_is_not_up_to_date_until_it_has_finished_a_deletion() {
     let mut site = air_gapped(Site::without_policy(STATE_VERSION), "14d");
     let running = status(&site, Healthy, 1);
-    let ended = Receipt::Ended { application: app("a"), uid: site.receipt("a", Healthy).uid };
+    let ended = Receipt::Ended { application: app("a"), uid: site.receipt("a", Healthy).uid, kept: String::new() };
     site.delete(Kind::Application, "a");
     import_next(&mut site, running.clone());
     assert_awaits(&site, "the deletion of argocd/a");

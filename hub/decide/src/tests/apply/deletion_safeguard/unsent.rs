@@ -305,7 +305,8 @@ impl Model {
             Event::CollectGarbage => self.fleet.collect_garbage(),
             Event::FinishDeletions => {
                 for tombstone in self.fleet.hub.state.cluster(CLUSTER).unwrap().tombstones.clone().into_values() {
-                    let ended = Receipt::Ended { application: tombstone.application, uid: tombstone.uid };
+                    let ended =
+                        Receipt::Ended { application: tombstone.application, uid: tombstone.uid, kept: String::new() };
                     self.fleet.hub.receipts(self.fleet.hub.requests, ended).unwrap();
                 }
             }
