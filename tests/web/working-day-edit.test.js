@@ -68,7 +68,7 @@ before(async () => {
       destinations: [{ name: "berlin", namespace: `${name}-*` }],
       clusterResourceWhitelist: [{ group: "", kind: "Namespace" }],
     };
-    const annotations = name === "retail" ? { "windlass.io/tenant": "true" } : {};
+    const annotations = name === "retail" ? { "windlass.io/tenant": "true", "windlass.io/private-hosts": "127.0.0.1" } : {};
     await fleet.create(`${ARGO}/appprojects`, "AppProject", { name, annotations }, { spec });
     for (const repo of [chartsURL, `${chartsURL}/gone-${name}`])
       await fleet.api("POST", "/api/v1/repositories?validate=false", { repo, type: "helm", project: name });
