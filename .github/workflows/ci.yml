@@ -46,7 +46,7 @@ jobs:
     timeout-minutes: 120
     # Some peers are Debian packages. Tests create mount namespaces, and `--init` reaps the processes that they orphan.
     container:
-      image: docker.io/library/rust:1.95.0-bookworm
+      image: docker.io/library/rust:1.100.1-bookworm
       options: --privileged --init
     env:
       WINDLASS_TOOLS_CACHE: /opt/windlass-tools
@@ -64,11 +64,11 @@ jobs:
           apt-get install --yes --no-install-recommends gnupg iproute2 jq openssh-client procps python3-venv zstd
       - uses: actions/setup-go@v5
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
@@ -93,7 +93,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     container:
-      image: docker.io/library/rust:1.95.0-bookworm
+      image: docker.io/library/rust:1.100.1-bookworm
     steps:
       - uses: actions/checkout@v4
         with:

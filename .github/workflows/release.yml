@@ -29,7 +29,7 @@ jobs:
     timeout-minutes: 180
     # The images get the C library of this container. buildah creates mount namespaces.
     container:
-      image: docker.io/library/rust:1.95.0-bookworm
+      image: docker.io/library/rust:1.100.1-bookworm
       options: --privileged
     steps:
       - uses: actions/checkout@v4

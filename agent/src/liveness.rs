@@ -3,7 +3,6 @@
 //! The heartbeat depends on neither a hub nor the API server, because a restart would bring neither back.
 
 use std::{
-    convert::Infallible,
     fs::{self, File},
     io,
     path::Path,
@@ -32,7 +31,7 @@ pub fn is_hung(data: &Path) -> bool {
 }
 
 /// Writes heartbeats until the caller drops the future.
-pub(crate) async fn beat(data: &Path) -> Infallible {
+pub(crate) async fn beat(data: &Path) -> ! {
     let path = data.join(FILE);
     loop {
         // At the first start, the checkpoint has not created the directory yet.

@@ -1,6 +1,6 @@
 //! The agent's `/metrics`. They describe the agent's own view, so they also work while no hub is reachable.
 
-use std::{convert::Infallible, fmt, future::pending, sync::Arc};
+use std::{fmt, future::pending, sync::Arc};
 
 use tokio::sync::watch;
 use windlass_metrics::{Exporter, Exposition, LimitUse, MetricsListener};
@@ -21,7 +21,7 @@ pub(crate) struct AgentExporter {
 
 impl AgentExporter {
     /// Serves the metrics on `listener`, if there is one, until the caller drops the future.
-    pub(crate) async fn serve(self, listener: Option<MetricsListener>) -> Infallible {
+    pub(crate) async fn serve(self, listener: Option<MetricsListener>) -> ! {
         match listener {
             Some(listener) => listener.serve(self).await,
             None => pending().await,

@@ -3,7 +3,7 @@
 //! Each period of activity is a term. A term starts from the checkpoint, exactly as a new process does, and nothing of it
 //! outlives it except the hub's time.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use tokio::{
@@ -74,7 +74,7 @@ impl TermRunner {
     ///
     /// # Errors
     /// Fails if the checkpoint cannot be read or the executor fails.
-    pub(crate) async fn run(&self) -> anyhow::Result<Infallible> {
+    pub(crate) async fn run(&self) -> anyhow::Result<!> {
         loop {
             self.writer.until(|writer| writer.must_discard() || writer.role() == Role::Active).await;
             if self.writer.read(|writer, _| writer.must_discard()) {

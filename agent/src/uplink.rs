@@ -15,7 +15,7 @@ mod session;
 mod standby;
 mod uploads;
 
-use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::{
@@ -153,7 +153,7 @@ impl Uplink {
     ///
     /// # Errors
     /// Fails if the agent has never enrolled and cannot enrol, because it then has nothing to manage.
-    async fn run(&mut self, dialer: &Dialer, mut terms: watch::Receiver<Option<Term>>) -> anyhow::Result<Infallible> {
+    async fn run(&mut self, dialer: &Dialer, mut terms: watch::Receiver<Option<Term>>) -> anyhow::Result<!> {
         let mut record = match self.enrolled_identity(dialer).await {
             Ok(record) => record,
             Err(error) if !self.is_enrolled => return Err(error),
@@ -225,7 +225,7 @@ impl Uplink {
     }
 
     /// Keeps a session open for the executor of one term, reconnecting as needed.
-    async fn dial_on(&mut self, dialer: &Dialer, record: &mut IdentityRecord, term: Term) -> Infallible {
+    async fn dial_on(&mut self, dialer: &Dialer, record: &mut IdentityRecord, term: Term) -> ! {
         (self.shared, self.commands, self.position) = (term.shared, term.commands, term.position);
         self.has_proven_key = false;
         self.reload_identity(record).await;

@@ -61,7 +61,6 @@ enum Command {
 }
 
 /// Runs the selected command and returns a failure exit code if it finds a violation or cannot finish.
-#[must_use]
 pub fn run(arguments: &Arguments) -> ExitCode {
     match &arguments.command {
         #[cfg(feature = "simulation")]

@@ -83,7 +83,6 @@ struct Token {
 }
 
 /// Runs the parsed command and returns the exit code of the process.
-#[must_use]
 pub fn run(cli: Cli) -> ExitCode {
     let flags = match &cli.command {
         Subcommands::Init(flags) => flags.clone(),

@@ -50,11 +50,12 @@ impl Binaries {
         if let Some(dir) = env::var_os("WINDLASS_BIN_DIR") {
             return Ok(Self { dir: dir.into() });
         }
-        // <target>/<profile>/deps/it-<hash>
+        // <target>/<profile>/build/<package>/<hash>/out/it-<hash>
         let executable = env::current_exe().context("find this executable")?;
         let dir = executable
-            .parent()
-            .filter(|deps| deps.ends_with("deps"))
+            .ancestors()
+            .nth(4)
+            .filter(|build| build.ends_with("build"))
             .and_then(Path::parent)
             .context("this executable is not in a target directory: set WINDLASS_BIN_DIR")?;
         let target = dir.parent().context("a profile directory has a parent")?;

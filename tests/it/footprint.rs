@@ -10,7 +10,7 @@
 
 mod fleet;
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
@@ -89,7 +89,7 @@ async fn report(fleet: &Fleet, phase: &str, idle: u64, work: impl Future<Output 
     Ok(peak)
 }
 
-async fn sample(agent: &Process, peak: &mut u64) -> Infallible {
+async fn sample(agent: &Process, peak: &mut u64) -> ! {
     loop {
         *peak = anonymous_kib(agent).max(*peak);
         tokio::time::sleep(SAMPLE_INTERVAL).await;

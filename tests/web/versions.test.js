@@ -5,10 +5,6 @@ import { test } from "node:test";
 import { serviceNamer, widespreadFailures } from "../../hub/ui/lib/services.js";
 import { findRollbacks, parseImage, versionNamer } from "../../hub/ui/lib/versions.js";
 
-// Browsers have this function, but Node.js 20 does not.
-Map.groupBy ??= (items, keyOf) =>
-  [...items].reduce((all, item) => all.set(keyOf(item), [...(all.get(keyOf(item)) ?? []), item]), new Map());
-
 const app = (name, cluster, rest) => ({ name, cluster, namespace: "argocd", labels: {}, tone: "good", ...rest });
 
 test("every naming template gives one service per directory", () => {

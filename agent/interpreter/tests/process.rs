@@ -73,7 +73,8 @@ fn a_slow_expression_delays_only_its_project() {
     let poll = |scripts: &ScheduledScripts, project: &str, expression: &str| {
         scheduler.begin_round();
         scripts.begin_turn(project);
-        Some(scripts.paths(expression, &json!({"a": 1}))).filter(|_| !scripts.has_postponed())
+        let paths = scripts.paths(expression, &json!({"a": 1}));
+        (!scripts.has_postponed()).then_some(paths)
     };
     let finish = |scripts: &ScheduledScripts, project: &str, expression: &str| loop {
         match poll(scripts, project, expression) {

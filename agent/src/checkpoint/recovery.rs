@@ -3,7 +3,7 @@
 //! Invariant: from a failed disk operation until a test write has succeeded and the database is open again,
 //! [`Checkpoint::disk_error`] has the error. The readiness probe, the metrics and the Cluster's status all read it.
 
-use std::{convert::Infallible, io, time::Duration};
+use std::{io, time::Duration};
 
 use tokio::{
     sync::watch,
@@ -76,7 +76,7 @@ impl Checkpoint {
     ///
     /// # Errors
     /// Fails if only a restart of the agent can restore it.
-    pub(crate) async fn keep_writable(&self) -> Result<Infallible, CheckpointError> {
+    pub(crate) async fn keep_writable(&self) -> Result<!, CheckpointError> {
         let (mut errors, mut settle) = (self.disk_error(), Duration::ZERO);
         loop {
             let working_since = Instant::now();

@@ -1,7 +1,6 @@
 //! The agent's end of the control channel: a Unix socket in the data directory, for the agent's user and root.
 
 use std::{
-    convert::Infallible,
     fs::{self, File, Permissions},
     future::pending,
     io::{self, ErrorKind},
@@ -34,12 +33,12 @@ const CONNECTIONS_MAX: usize = 8;
 const ACCEPT_RETRY: Duration = Duration::from_secs(1);
 
 /// Serves commands until the caller drops the future. An agent that cannot create the socket works without it.
-pub(crate) async fn serve(site: &Site) -> Infallible {
+pub(crate) async fn serve(site: &Site) -> ! {
     let (listener, owner) = match bind(&site.config.data) {
         Ok(bound) => bound,
         Err(error) => {
             tracing::warn!(%error, "cannot create {SOCKET} in the data directory; subcommands need the agent stopped");
-            return pending().await;
+            pending::<!>().await
         }
     };
     let turn = Mutex::new(());

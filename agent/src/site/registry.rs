@@ -2,10 +2,7 @@
 //!
 //! Invariant: layers are removed only after both the stored releases and the cluster's workloads were read completely.
 
-use std::{
-    collections::BTreeSet, convert::Infallible, fmt, future::pending, io::ErrorKind, net::SocketAddr, path::Path,
-    time::Duration,
-};
+use std::{collections::BTreeSet, fmt, future::pending, io::ErrorKind, net::SocketAddr, path::Path, time::Duration};
 
 use anyhow::{Context as _, anyhow, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -107,7 +104,7 @@ impl BuiltInRegistry {
     }
 
     /// Serves the images until the caller drops the future.
-    pub(crate) async fn serve(self) -> Infallible {
+    pub(crate) async fn serve(self) -> ! {
         match self.0 {
             Some((listener, store, access, tls)) => listener.serve(store, &access.password, tls).await,
             None => pending().await,

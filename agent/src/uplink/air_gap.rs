@@ -3,7 +3,7 @@
 //! Invariant: the uplink does not run during an import, and reads the identity again afterwards. Neither can therefore
 //! overwrite the other's identity record or desired state.
 
-use std::{convert::Infallible, future::pending, sync::Arc};
+use std::{future::pending, sync::Arc};
 
 use serde_json::Value;
 use tokio::{
@@ -45,7 +45,7 @@ impl Uplink {
         dialer: &Dialer,
         terms: watch::Receiver<Option<Term>>,
         pause: &UplinkPause,
-    ) -> anyhow::Result<Infallible> {
+    ) -> anyhow::Result<!> {
         loop {
             let mut requests = pause.requests.subscribe();
             let _running = pause.running.read().await;

@@ -4,7 +4,7 @@
 //! hubs' names again, and uses a new socket. A TLS handshake with a trusted hub is enough, so hubs without a leader cause
 //! no rollback.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{future::pending, time::Duration};
 
 use anyhow::Context as _;
 use futures::future::select_ok;
@@ -33,8 +33,8 @@ impl Uplink {
 }
 
 /// Opens connections whenever the executor of `term` needs one, until the caller drops the future.
-pub(super) async fn run(term: Option<Term>, access: watch::Receiver<Option<HubAccess>>) -> Infallible {
-    let Some(term) = term else { return pending().await };
+pub(super) async fn run(term: Option<Term>, access: watch::Receiver<Option<HubAccess>>) -> ! {
+    let Some(term) = term else { pending::<!>().await };
     let mut is_needed = term.shared.awaits_connection.subscribe();
     while is_needed.wait_for(|is_needed| *is_needed).await.is_ok() {
         let opened_at = term.shared.time.clock().now();

@@ -1,7 +1,7 @@
 //! The hub connection of a standby process. It probes the hubs without displacing the active agent, and keeps the
 //! [`Writer`](windlass_engine::writer::Writer) consistent with the stored identity.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::time::{sleep, timeout};
@@ -37,7 +37,7 @@ const RELOAD_DEADLINE: Duration = Duration::from_secs(2);
 
 impl Uplink {
     /// Probes the hubs until the caller drops the future.
-    pub(super) async fn stand_by(&mut self, dialer: &Dialer, record: &mut IdentityRecord) -> Infallible {
+    pub(super) async fn stand_by(&mut self, dialer: &Dialer, record: &mut IdentityRecord) -> ! {
         // A revocation cancels the task that received it, so it is stored here.
         self.store_revocation(record).await;
         sleep(FIRST_PROBE).await;

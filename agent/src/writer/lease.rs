@@ -6,7 +6,7 @@
 
 mod object;
 
-use std::{convert::Infallible, fs, os::unix::fs::MetadataExt as _, path::Path, sync::Arc, time::Duration};
+use std::{fs, os::unix::fs::MetadataExt as _, path::Path, sync::Arc, time::Duration};
 
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde_json::{Value, json};
@@ -64,7 +64,7 @@ impl LeaseKeeper {
     }
 
     /// Acquires, renews or watches the Lease of the present identity.
-    pub(crate) async fn run(&mut self) -> Infallible {
+    pub(crate) async fn run(&mut self) -> ! {
         let writer = self.writer.clone();
         loop {
             writer.until(|writer| writer.cluster().is_some()).await;
@@ -104,7 +104,7 @@ impl LeaseKeeper {
         }
     }
 
-    async fn keep(&mut self, target: &Target) -> Infallible {
+    async fn keep(&mut self, target: &Target) -> ! {
         let writer = self.writer.clone();
         loop {
             writer.until(|writer| writer.role() != Role::Stopped || writer.is_lease_holder()).await;

@@ -3,7 +3,6 @@
 //! The agent locks the file, so that a file that a crashed process left behind does not make its successor Ready.
 
 use std::{
-    convert::Infallible,
     fs::{self, File, TryLockError},
     io::ErrorKind,
     path::{Path, PathBuf},
@@ -23,11 +22,7 @@ pub fn is_ready(data: &Path) -> bool {
 }
 
 /// Keeps the file up to date, and removes it when dropped. An agent with a `disk_error` is not Ready.
-pub(crate) async fn publish(
-    data: &Path,
-    writer: &SharedWriter,
-    mut disk_error: watch::Receiver<Option<String>>,
-) -> Infallible {
+pub(crate) async fn publish(data: &Path, writer: &SharedWriter, mut disk_error: watch::Receiver<Option<String>>) -> ! {
     let mut file = ReadyFile { path: data.join(FILE), locked: None };
     loop {
         let is_ready = writer.read(|writer, _| writer.is_ready());

@@ -88,7 +88,6 @@ impl ClusterArguments {
 }
 
 /// Runs the selected test and returns a failure exit code if it fails.
-#[must_use]
 pub(crate) fn run(arguments: &ClusterArguments) -> ExitCode {
     match scenario(perform(arguments)) {
         Ok(()) => ExitCode::SUCCESS,

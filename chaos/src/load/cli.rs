@@ -128,7 +128,6 @@ fn count_parser() -> RangedU64ValueParser<usize> {
 }
 
 /// Runs the selected load test and returns a failure exit code if it fails.
-#[must_use]
 pub(crate) fn run(arguments: &LoadArguments) -> ExitCode {
     match scenario(perform(arguments)) {
         Ok(()) => ExitCode::SUCCESS,

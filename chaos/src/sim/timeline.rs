@@ -79,7 +79,7 @@ impl Timeline {
     /// Appends a line to the trace.
     pub(crate) fn note(&mut self, line: fmt::Arguments<'_>) {
         let line = format!("{:>7} {line}", self.now.0);
-        for byte in line.bytes().chain([b'\n']) {
+        for byte in line.bytes().chain(*b"\n") {
             self.trace = (self.trace ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
         }
         if self.print {

@@ -29,7 +29,6 @@ pub struct LinksArguments {
 }
 
 /// Prints the selected rows as a Markdown table, and returns a failure exit code if one cannot be measured.
-#[must_use]
 pub(crate) fn run(arguments: &LinksArguments) -> ExitCode {
     match scenario(Box::pin(print_table(arguments))) {
         Ok(()) => ExitCode::SUCCESS,

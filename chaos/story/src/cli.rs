@@ -43,7 +43,6 @@ pub struct Arguments {
 }
 
 /// Plays a story, and returns a failure exit code if it breaks a promise or cannot finish.
-#[must_use]
 #[allow(clippy::print_stdout, reason = "the output of the program")]
 pub fn run(arguments: &Arguments) -> ExitCode {
     match perform(arguments) {

@@ -7,7 +7,6 @@ mod store;
 
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -169,7 +168,7 @@ impl Kubernetes {
         let lifetime = Duration::from_secs(number("timeoutSeconds").unwrap_or(WATCH_SECONDS));
         let end = tokio::time::timeout(lifetime, async move { is_down.wait_for(|is_down| *is_down).await.is_ok() });
         let lines = lines.filter(|lines| std::future::ready(!lines.is_empty())).take_until(end);
-        Body::from_stream(lines.map(Ok::<_, Infallible>)).into_response()
+        Body::from_stream(lines.map(Ok::<_, !>)).into_response()
     }
 }
 

@@ -225,8 +225,6 @@ pub(crate) fn is_namespace_flag_misused(given: &clap::ArgMatches) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
 
     #[test]

@@ -9,7 +9,10 @@ use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
 use sha2::{Digest as _, Sha256};
 use tar::{Builder, EntryType, Header};
-use windlass_formats::glob::{self, Dialect};
+use windlass_formats::{
+    glob::{self, Dialect},
+    hex,
+};
 use windlass_render::{EntryKind, Limits, Tree, TreeError};
 
 /// The files of one source at one commit.
@@ -91,7 +94,7 @@ pub(crate) fn pack(tree: &dyn Tree, exclude: &[String], limits: &Limits) -> Resu
         }
     }
     let content = builder.into_inner()?.finish()?;
-    Ok(Archive { checksum: format!("{:x}", Sha256::digest(&content)), content: content.into() })
+    Ok(Archive { checksum: hex::encode(&Sha256::digest(&content)), content: content.into() })
 }
 
 /// Returns the final target of a link, relative to the link. Returns `None` if the link dangles or leaves the

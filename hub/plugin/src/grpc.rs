@@ -2,7 +2,7 @@
 //!
 //! Dropping the call closes the connection, and the sidecar then ends the plugin's command.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt as _};
@@ -32,7 +32,7 @@ const MESSAGE_END_CHARS: usize = 1_500;
 /// The words with which `argocd-cmp-server` reports invalid YAML. The parser's message follows, and can quote a secret.
 const INVALID_OUTPUT: &str = "failed to unmarshal manifest";
 
-type RequestBody = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
+type RequestBody = StreamBody<BoxStream<'static, Result<Frame<Bytes>, !>>>;
 
 /// The reason why a call failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -136,7 +136,7 @@ pub(crate) fn empty_request() -> BoxStream<'static, Vec<u8>> {
     stream::iter([Vec::new()]).boxed()
 }
 
-fn data_frame(message: Vec<u8>) -> Result<Frame<Bytes>, Infallible> {
+fn data_frame(message: Vec<u8>) -> Result<Frame<Bytes>, !> {
     Ok(Frame::data(frame::encode(&message).into()))
 }
 

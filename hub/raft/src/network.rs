@@ -130,6 +130,7 @@ impl Client {
         decode_response(&self.link.call(request.encode(&self.envelope).into(), limit).await?)
     }
 
+    #[allow(clippy::result_large_err, reason = "openraft defines this error type")]
     async fn send(&self, vote: Vote, snapshot: Snapshot<Config>, limit: Duration) -> Result<Vote, SendError> {
         let file = snapshot.snapshot;
         let offer = Offer { vote, meta: snapshot.meta, length: file.length };

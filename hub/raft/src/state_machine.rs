@@ -202,6 +202,7 @@ fn run_without_worker<T>(work: impl FnOnce() -> T) -> T {
     if has_workers { tokio::task::block_in_place(work) } else { work() }
 }
 
+#[allow(clippy::result_large_err, reason = "openraft defines this error type")]
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, StorageError> {
     tokio::task::spawn_blocking(work)
         .await

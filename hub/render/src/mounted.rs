@@ -7,6 +7,7 @@ use std::{
 };
 
 use sha2::{Digest as _, Sha256};
+use windlass_formats::hex;
 use windlass_model::repository_url::MASKED_QUERY;
 
 use crate::{
@@ -172,7 +173,7 @@ impl Tree for MountedTree {
             None => self.base.object_id(path),
             Some((Mount::Tree(tree), rest)) => tree.object_id(rest),
             Some((Mount::Copy(of), rest)) => self.base.object_id(&inside(of, rest)),
-            Some((Mount::File(content), "")) => Ok(Some(format!("{:x}", Sha256::digest(content)))),
+            Some((Mount::File(content), "")) => Ok(Some(hex::encode(&Sha256::digest(content)))),
             Some((Mount::File(_), _)) => Ok(None),
         }?;
         let mut below = self.below(path).filter(|(_, rest)| !rest.is_empty()).peekable();
@@ -183,7 +184,7 @@ impl Tree for MountedTree {
         for (path, rest) in below {
             hasher.update(format!("\n{rest} {}", self.object_id(path)?.unwrap_or_default()));
         }
-        Ok(Some(format!("{:x}", hasher.finalize())))
+        Ok(Some(hex::encode(&hasher.finalize())))
     }
 
     fn without_links(&self, path: &str) -> Result<Option<String>, TreeError> {

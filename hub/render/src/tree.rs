@@ -5,6 +5,8 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
+use windlass_formats::hex;
+
 /// The type of a directory entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EntryKind {
@@ -162,7 +164,7 @@ impl Tree for MemoryTree {
         let mut hasher = Sha256::new();
         if let Some(content) = self.files.get(path) {
             hasher.update(content);
-            return Ok(Some(format!("{:x}", hasher.finalize())));
+            return Ok(Some(hex::encode(&hasher.finalize())));
         }
         let prefix = if path.is_empty() { String::new() } else { format!("{path}/") };
         let mut found = path.is_empty();
@@ -173,6 +175,6 @@ impl Tree for MemoryTree {
             hasher.update([0]);
             hasher.update(Sha256::digest(content));
         }
-        Ok(found.then(|| format!("{:x}", hasher.finalize())))
+        Ok(found.then(|| hex::encode(&hasher.finalize())))
     }
 }

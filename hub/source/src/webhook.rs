@@ -238,8 +238,8 @@ fn decode_hex(text: &str) -> Option<[u8; 32]> {
     }
     let value = |digit: u8| char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok());
     let mut out = [0; 32];
-    for (byte, pair) in out.iter_mut().zip(digits.chunks_exact(2)) {
-        let [high, low] = pair else { return None };
+    for (byte, pair) in out.iter_mut().zip(digits.as_chunks::<2>().0) {
+        let [high, low] = pair;
         *byte = value(*high)? * 16 + value(*low)?;
     }
     Some(out)

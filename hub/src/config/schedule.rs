@@ -34,7 +34,7 @@ impl Schedule {
     pub fn cron(pattern: &str) -> Result<Self, ScheduleError> {
         let bad = |reason: String| ScheduleError { pattern: pattern.to_owned(), reason };
         let cron = Cron::from_str(pattern).map_err(|error| bad(error.to_string()))?;
-        cron.find_next_occurrence(&Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC), false)
+        cron.find_next_occurrence(&Timestamp::UNIX_EPOCH.to_zoned_datetime(TimeZone::UTC), false)
             .map_err(|error| bad(error.to_string()))?;
         Ok(Self::Cron(Box::new(cron)))
     }
@@ -50,7 +50,7 @@ impl Schedule {
             Self::Cron(cron) => {
                 let never = Millis(u64::MAX);
                 let from = i64::try_from(last.0).ok().and_then(|last| Timestamp::from_millisecond(last).ok());
-                let Some(from) = from.map(|from| from.to_zoned(TimeZone::UTC)) else {
+                let Some(from) = from.map(|from| from.to_zoned_datetime(TimeZone::UTC)) else {
                     return never;
                 };
                 let next = cron.find_next_occurrence(&from, false).ok();

@@ -71,7 +71,7 @@ fn observe(state: &State, facts: &HubFacts) -> HubIncidents {
             continue;
         }
         for reason in ProblemReason::ALL.into_iter().filter(|reason| *reason != ProblemReason::Unreachable) {
-            let node = Some(node).filter(|_| !reason.is_cluster_wide());
+            let node = (!reason.is_cluster_wide()).then_some(node);
             let problem = problems.iter().find(|problem| problem.subject() == (reason, node));
             current.insert(Subject::HubProblem { node, reason: reason.name() }, problem.map(|it| it.message.clone()));
         }

@@ -4,7 +4,7 @@ use croner::{
     Cron, Direction,
     parser::{CronParser, Seconds, Year},
 };
-use jiff::{Timestamp, Zoned, tz::TimeZone};
+use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
 use windlass_formats::time::Millis;
 use windlass_model::{resource::SyncWindow, windows::Calendar};
 
@@ -21,9 +21,9 @@ impl CronCalendar {
             name => TimeZone::get(name).map_err(|_| format!("there is no time zone {name:?}"))?,
         };
         let from = i64::try_from(from.0).ok().and_then(|from| Timestamp::from_millisecond(from).ok());
-        let Some(from) = from.map(|from| from.to_zoned(zone)) else { return Ok(None) };
+        let Some(from) = from.map(|from| from.to_zoned_datetime(zone)) else { return Ok(None) };
         // A schedule that never matches, such as 30 February, has no occurrence.
-        let found: Option<Zoned> = match direction {
+        let found: Option<ZonedDateTime> = match direction {
             Direction::Forward => cron.find_next_occurrence(&from, false).ok(),
             Direction::Backward => cron.find_previous_occurrence(&from, false).ok(),
         };

@@ -152,7 +152,7 @@ fn is_of_number(next: char) -> bool {
 /// Splits off the longest non-empty prefix whose characters satisfy `fits`, and returns it with the rest.
 fn run(text: &str, fits: fn(char) -> bool) -> Option<(&str, &str)> {
     let (run, rest) = text.split_at(text.find(|next| !fits(next)).unwrap_or(text.len()));
-    Some((run, rest)).filter(|_| !run.is_empty())
+    (!run.is_empty()).then_some((run, rest))
 }
 
 /// Splits off the dot-separated identifiers that follow `sign`, and returns them (empty if none) with the rest.

@@ -2,7 +2,7 @@
 //!
 //! Invariant: no request changes the store, and a request without the credential learns nothing about its content.
 
-use std::{convert::Infallible, fmt, io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{fmt, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::stream;
@@ -89,7 +89,7 @@ impl RegistryListener {
     }
 
     /// Serves the store to the clients that have the password, until the caller drops the future.
-    pub async fn serve(self, store: ImageStore, password: &str, tls: Option<SingleCertificate>) -> Infallible {
+    pub async fn serve(self, store: ImageStore, password: &str, tls: Option<SingleCertificate>) -> ! {
         tracing::info!(address = %self.address, "serving images");
         let endpoint = Arc::new(Endpoint { store, authorization: Digest::of(authorization(password).as_bytes()), tls });
         let mut connections = JoinSet::new();

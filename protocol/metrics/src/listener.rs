@@ -1,7 +1,6 @@
 //! Serves `GET /metrics` over plain HTTP, and streams each response while a blocking thread writes it.
 
 use std::{
-    convert::Infallible,
     fmt,
     io::{self, Write as _},
     net::{IpAddr, SocketAddr},
@@ -84,7 +83,7 @@ impl MetricsListener {
     }
 
     /// Serves the metrics of `exporter` and of the process until the caller drops the future.
-    pub async fn serve<E: Exporter>(self, exporter: E) -> Infallible {
+    pub async fn serve<E: Exporter>(self, exporter: E) -> ! {
         tracing::info!(address = %self.address, "serving metrics");
         let endpoint = Arc::new(Endpoint {
             exporter: Arc::new(WithProcess { exporter, started: SystemTime::now() }),

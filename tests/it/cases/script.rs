@@ -137,10 +137,9 @@ impl Expectation {
             format!("anything but {wanted:?}")
         } else if let Some(wanted) = self.contains.as_ref().filter(|wanted| !text.contains(wanted.as_str())) {
             format!("a string that contains {wanted:?}")
-        } else if let Some(wanted) = self.count.filter(|wanted| text.split_whitespace().count() != *wanted) {
-            format!("{wanted} words")
         } else {
-            return None;
+            let wanted = self.count.filter(|wanted| text.split_whitespace().count() != *wanted)?;
+            format!("{wanted} words")
         };
         Some(format!("{} {} is {text:?}, expected {wanted}", self.get, self.path))
     }

@@ -206,7 +206,7 @@ impl FinalizerController {
                 if let Event::Cleanup(map) = event {
                     lock(&context.1).insert(map.name_any());
                 }
-                Ok::<_, std::convert::Infallible>(Action::await_change())
+                Ok::<_, !>(Action::await_change())
             })
             .await
         };
@@ -214,7 +214,7 @@ impl FinalizerController {
         let run = Controller::new(maps, config).run(reconcile, retry, context);
         let task = tokio::spawn(async move {
             // Errors are retried by the controller.
-            let _ = run.map(Ok::<_, std::convert::Infallible>).try_for_each(async |_| Ok(())).await;
+            let _ = run.map(Ok::<_, !>).try_for_each(async |_| Ok(())).await;
         });
         Self { cleaned, task }
     }

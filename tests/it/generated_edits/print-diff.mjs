@@ -2,7 +2,6 @@
 // Usage: node print-diff.mjs sync|rollout FILE
 
 import { readFileSync } from "node:fs";
-import { setFlagsFromString } from "node:v8";
 import { parseExact } from "../../../hub/ui/lib/exact-json.js";
 
 // The diff is a custom element, which needs only these parts of a browser to render.
@@ -20,9 +19,6 @@ function changedLines(content) {
   if (View) return changedLines(Object.assign(new View(), { props: content.attributes.props }).render());
   return ["del", "ins"].includes(content.tag) ? content.children : changedLines(content.children);
 }
-
-// Node.js 20 needs this flag to give a reviver the source text, as browsers do.
-if (process.version.startsWith("v20.")) setFlagsFromString("--harmony-json-parse-with-source");
 
 const [view, file] = process.argv.slice(2);
 const response = parseExact(readFileSync(file, "utf8"));

@@ -1,7 +1,7 @@
 // Pins Argo CD's model and built-in policy, and the casbin and globs that it evaluates them with.
 module windlass.io/windlass/tests/tools/casbin
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/argoproj/argo-cd/v3 v3.3.0

@@ -2,7 +2,7 @@
 // module versions, so a commit is pinned.
 module windlass.io/windlass/tests/tools/dex
 
-go 1.26
+go 1.27.0
 
 require (
 	ariga.io/atlas v0.36.2-0.20250730182955-2c6300d0a3e1 // indirect

@@ -1,7 +1,7 @@
 // Pins Flux's source and kustomize controllers, with which tests/compare/run compares Windlass.
 module windlass.io/windlass/tests/tools/flux
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	github.com/fluxcd/kustomize-controller

@@ -2,7 +2,7 @@
 // so that its versions are those of Argo CD.
 module windlass.io/windlass/tests/tools/gotemplate
 
-go 1.26
+go 1.27.0
 
 require (
 	github.com/Masterminds/sprig/v3 v3.3.0

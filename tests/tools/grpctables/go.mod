@@ -1,3 +1,3 @@
 module windlass.io/windlass/tests/tools/grpctables
 
-go 1.26.0
+go 1.27.0

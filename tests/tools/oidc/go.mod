@@ -1,7 +1,7 @@
 // Pins the identity provider of the tests. A module of its own, so that the other peers need not be built again when it changes.
 module windlass.io/windlass/tests/tools/oidc
 
-go 1.26.0
+go 1.27.0
 
 require github.com/zitadel/oidc/v3 v3.55.1
 

@@ -2,7 +2,7 @@
 // one module, so that client-go is compiled only once.
 module windlass.io/windlass/tests/tools/peers
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	github.com/bitnami-labs/sealed-secrets/cmd/controller

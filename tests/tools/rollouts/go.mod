@@ -1,7 +1,7 @@
 // Pins the controller of Argo Rollouts. The replacements are those of its own go.mod.
 module windlass.io/windlass/tests/tools/rollouts
 
-go 1.26.1
+go 1.27.0
 
 require github.com/argoproj/argo-rollouts v1.9.0
 

@@ -2,7 +2,7 @@
 // request. A module of its own, so that the other peers need not be built again when it changes.
 module windlass.io/windlass/tests/tools/s3
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/versity/versitygw/cmd/versitygw
 

@@ -22,7 +22,7 @@ fn check(record: &Record<'_>) -> Option<Violation> {
     history.commands.iter().filter(|command| command.request == Request::Plan).find_map(|command| {
         let plan: Value = serde_json::from_str(&command.output).ok()?;
         let is_complete = items(&plan, "/status/problems").iter().all(|problem| text(problem, "/type") == "Warning");
-        let changes = Some(planned_changes(&plan)).filter(|_| is_complete)?;
+        let changes = is_complete.then_some(planned_changes(&plan))?;
         if is_converged(history, command.began) {
             missing_change(record, command, &changes).or_else(|| false_change(history, command, &changes))
         } else {

@@ -3,7 +3,7 @@
 //! Invariant: a call has exactly the effect of the REST request that `windlass-grpc` translates it to. That request
 //! enters the server where a REST client's does, so authentication, limits, authorization and the audit log apply.
 
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -241,7 +241,7 @@ fn framed(protocol: GrpcProtocol, messages: Messages) -> Body {
             None => (protocol.trailers(&Status::default()), None),
         })
     });
-    Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>).fuse()))
+    Body::new(StreamBody::new(frames.map(Ok::<_, !>).fuse()))
 }
 
 /// Copies `kustomize.buildOptions` and `clusterValues` from a stored Application spec to a spec that arrived by gRPC. Protobuf cannot carry

@@ -153,7 +153,7 @@ pub(super) async fn settings(gate: &ArgoRequest<'_>) -> ArgoResult {
 /// Dispatches requests under `/api/v1/account`.
 pub(super) async fn accounts(gate: &ArgoRequest<'_>, path: &[&str], body: Body) -> ArgoResult {
     let who = gate.identity().await?;
-    let own = Some(who.subject.as_str()).filter(|_| who.origin == Origin::Account);
+    let own = (who.origin == Origin::Account).then_some(who.subject.as_str());
     let at = |name: &str, rest: &str| format!("{ACCOUNTS}/{}{rest}", percent::encode(name));
     let answer = match (gate.method.as_str(), path) {
         ("GET", []) => match (gate.get(ACCOUNTS).await, own) {

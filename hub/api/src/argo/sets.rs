@@ -1,7 +1,5 @@
 //! Argo CD's ApplicationSet endpoints.
 
-use std::convert::Infallible;
-
 use axum::body::Body;
 use bytes::Bytes;
 use http::Method;
@@ -139,7 +137,7 @@ async fn generate(gate: &ArgoRequest<'_>, input: &Value) -> ArgoResult {
     let namespace = gate.or_control(json::text(&set, &["metadata", "namespace"])).to_owned();
     let items = generated_items(gate, &namespace, set).await?;
     let pieces = [Bytes::from_static(b"{\"applications\":"), items, Bytes::from_static(b"}")];
-    let body = Body::from_stream(futures::stream::iter(pieces.map(Ok::<_, Infallible>)));
+    let body = Body::from_stream(futures::stream::iter(pieces.map(Ok::<_, !>)));
     Ok(request::json(&Value::Null).map(|_| body))
 }
 

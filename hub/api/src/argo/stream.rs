@@ -143,7 +143,7 @@ pub(super) fn respond(
             let Ok(value) = serde_json::from_slice::<Value>(&line) else { continue };
             if let Some(turned) = turn(value) {
                 let bytes = Bytes::from(write(&turned));
-                return Some((Ok::<_, std::convert::Infallible>(bytes), (lines, turn, write)));
+                return Some((Ok::<_, !>(bytes), (lines, turn, write)));
             }
         }
     });

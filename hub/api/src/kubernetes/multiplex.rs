@@ -5,7 +5,7 @@
 //! `watch`. A forbidden watch sends an error event and the others continue. When any other watch ends, the whole
 //! response ends. With `hubProblems=true`, the problems of the hubs are streamed as one more watch.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -88,8 +88,7 @@ impl ApiServer {
             watches.push(events.chain(stream::iter([None])).boxed());
         }
         let all = stream::select_all(watches).scan((), |(), piece| std::future::ready(piece)).fuse();
-        let all =
-            stream::unfold(all, async |mut all| Some((Ok::<_, Infallible>(next_coalesced(&mut all).await?), all)));
+        let all = stream::unfold(all, async |mut all| Some((Ok::<_, !>(next_coalesced(&mut all).await?), all)));
         let response = response::typed(StatusCode::OK, HeaderValue::from_static("application/json"), Bytes::new());
         Ok(response.map(|_| Body::from_stream(all)))
     }

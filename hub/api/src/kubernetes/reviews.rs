@@ -140,7 +140,7 @@ impl ReviewSubject<'_> {
             };
             let own = match info.kind {
                 Kind::Application if action == "rollback" => {
-                    Some(self.objects.on_rollback(Some(&named).filter(|_| !name.is_empty()), place))
+                    Some(self.objects.on_rollback((!name.is_empty()).then_some(&named), place))
                 }
                 Kind::Application if action == "approve" => None,
                 Kind::Rollout if action == "approve" && name.is_empty() => Some(somewhere.or(Permission::Somewhere(

@@ -129,7 +129,7 @@ impl ApiServer {
         tokio::spawn(watch.run(pieces));
         let events = futures::stream::unfold(sent, |mut sent: mpsc::Receiver<Bytes>| async move {
             let piece = sent.recv().await?;
-            Some((Ok::<Bytes, std::convert::Infallible>(piece), sent))
+            Some((Ok::<Bytes, !>(piece), sent))
         });
         let mut response = Response::new(Body::from_stream(events));
         *response.status_mut() = StatusCode::OK;

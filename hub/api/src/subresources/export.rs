@@ -1,7 +1,5 @@
 //! The endpoint that exports the desired state of an air-gapped Cluster.
 
-use std::convert::Infallible;
-
 use axum::body::Body;
 use futures::StreamExt as _;
 use http::{HeaderValue, Method, Response, StatusCode, header};
@@ -29,7 +27,7 @@ impl ApiServer {
         let bytes = self.read_body(body).await?;
         let input = body::optional_object(&request.headers, &bytes)?;
         let frames = backend.export((&request.subject, &request.source), cluster, input).await?;
-        let mut response = Response::new(Body::from_stream(frames.map(Ok::<_, Infallible>)));
+        let mut response = Response::new(Body::from_stream(frames.map(Ok::<_, !>)));
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
         Ok(response)
     }

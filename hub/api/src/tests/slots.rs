@@ -1,6 +1,6 @@
 //! Checks that a request takes its slot before its body is read.
 
-use std::{convert::Infallible, task::Poll};
+use std::task::Poll;
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -18,7 +18,7 @@ fn stalled(path: &str, media: &str) -> (Request<Body>, oneshot::Receiver<()>) {
         if let Some(sender) = sender.take() {
             let _ = sender.send(());
         }
-        Poll::<Option<Result<Bytes, Infallible>>>::Pending
+        Poll::<Option<Result<Bytes, !>>>::Pending
     });
     let request = Request::post(path).header(header::AUTHORIZATION, "Bearer admin-token");
     (request.header(header::CONTENT_TYPE, media).body(Body::from_stream(body)).unwrap(), receiver)

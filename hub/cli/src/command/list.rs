@@ -38,7 +38,7 @@ impl ListOptions {
     /// Lists the objects of a kind that match the namespace and selector flags.
     pub(crate) async fn fetch(&self, client: &Client, kind: Kind) -> Result<Vec<Value>, ApiError> {
         let own = if kind == Kind::AppProject { client.control_namespace().await? } else { client.namespace() };
-        let namespace = Some(own).filter(|_| !self.all_namespaces);
+        let namespace = (!self.all_namespaces).then_some(own);
         client.list(kind, namespace, &Query { selector: self.selector.clone() }).await
     }
 }

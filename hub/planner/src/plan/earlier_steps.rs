@@ -70,7 +70,7 @@ impl WaitingSteps {
                 return Some(known);
             }
         }
-        let (group, step) = Some(name).filter(|_| !self.earliest.is_empty()).and_then(|name| step_of(state, name))?;
+        let (group, step) = (!self.earliest.is_empty()).then_some(name).and_then(|name| step_of(state, name))?;
         let (earliest, other) = self.earliest.get(&group)?;
         (*earliest < step?).then(|| EarlierStep::new(other.clone()))
     }

@@ -3,7 +3,10 @@
 
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
-use windlass_formats::yaml::{Dialect, Node, json_float};
+use windlass_formats::{
+    hex,
+    yaml::{Dialect, Node, json_float},
+};
 
 use crate::error::Problem;
 
@@ -37,7 +40,7 @@ pub(super) fn suffix(node: &Node) -> Result<String, Problem> {
         }
     }
     text.push('}');
-    let digest = format!("{:x}", Sha256::digest(text.as_bytes()));
+    let digest = hex::encode(&Sha256::digest(text.as_bytes()));
     Ok(digest.chars().take(10).map(readable).collect())
 }
 

@@ -104,7 +104,7 @@ impl Content {
 
     fn of_bundle(digest: Digest) -> Self {
         let mut content = Self::default();
-        for (value, bytes) in content.0.iter_mut().zip(digest.0.chunks_exact(4)) {
+        for (value, bytes) in content.0.iter_mut().zip(digest.0.as_chunks::<4>().0) {
             *value = usize::from(u16::from_le_bytes([bytes[0], bytes[1]]));
         }
         content
@@ -126,7 +126,7 @@ impl Content {
     /// Returns the version without inputs.
     pub(crate) fn version(self, place: Place, commit: usize) -> Version {
         let mut digest = Digest([0; 32]);
-        for (bytes, value) in digest.0.chunks_exact_mut(4).zip(self.0) {
+        for (bytes, value) in digest.0.as_chunks_mut::<4>().0.iter_mut().zip(self.0) {
             bytes[..2].copy_from_slice(&u16::try_from(value).expect("runs are short").to_le_bytes());
         }
         let [.., namespace, label] = self.0;

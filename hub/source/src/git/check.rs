@@ -58,7 +58,7 @@ fn make(path: &Path) -> Result<gix::ThreadSafeRepository, String> {
         _ => {}
     }
     fs::create_dir_all(path).map_err(|error| error.to_string())?;
-    let options = gix::open::Options::isolated().with(gix::sec::Trust::Full);
+    let options = gix::open::Options::isolated().with_enforced_trust(gix::sec::Trust::Full);
     gix::ThreadSafeRepository::init_opts(path, gix::create::Kind::Bare, gix::create::Options::default(), options)
         .map_err(|error| describe(&error))
 }

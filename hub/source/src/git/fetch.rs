@@ -111,7 +111,7 @@ impl Server<'_> {
                     .prepare_fetch(gix::progress::Discard, options(false))?
                     .with_shallow(depth.shallow(mirror));
                 let refs = prepared.ref_map().remote_refs.clone();
-                prepared.receive(gix::progress::Discard, self.guard.interrupt())?;
+                prepared.receive(gix::progress::Discard, &|| self.guard.is_interrupted())?;
                 Ok(refs)
             })
         })?;
@@ -126,7 +126,7 @@ impl Server<'_> {
     ) -> Result<Vec<Ref>, SourceError> {
         let is_terse = Cell::new(false);
         let attempt = |mirror: &gix::Repository| {
-            let remote = mirror.remote_at_without_url_rewrite(self.url()?).and_then(|remote| {
+            let remote = mirror.remote_at_without_url_rewrite(self.remote.label.as_str()).and_then(|remote| {
                 remote
                     .with_fetch_tags(Tags::None)
                     .with_refspecs(specs.iter().map(|spec| BStr::new(spec.as_ref())), Direction::Fetch)

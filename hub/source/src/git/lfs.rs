@@ -10,6 +10,7 @@ use std::{
 use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+use windlass_formats::hex;
 use windlass_outgoing::{Failure, Method, Redirects, Request, StatusCode, Url, header};
 
 use super::{fetch::Server, mirror, resolve::Job};
@@ -56,7 +57,7 @@ impl Pointer {
     }
 
     fn matches_checksum(&self, content: &[u8]) -> bool {
-        format!("{:x}", Sha256::digest(content)) == self.oid
+        hex::encode(&Sha256::digest(content)) == self.oid
     }
 }
 

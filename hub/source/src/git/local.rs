@@ -27,7 +27,7 @@ impl<'a> LocalRepository<'a> {
     pub(crate) fn open(path: &Path, config: &SourceConfig, guard: &'a Guard) -> Result<Self, SourceError> {
         let options = gix::open::Options::isolated()
             // Reduced trust allows repositories that other users own, without trusting their configuration.
-            .with(Trust::Reduced)
+            .with_enforced_trust(Trust::Reduced)
             .config_overrides([format!("gitoxide.objects.allocLimit={}", config.max_object_bytes)]);
         let repository = gix::open_opts(path, options).map_err(|error| {
             if ["objectFormat", "sha256"].iter().all(|word| describe(&error).contains(word)) {
@@ -116,7 +116,7 @@ impl Copy<'_> {
     /// Copies a Git tree. Children are written first, so a tree that is already in the mirror is complete and can be
     /// skipped.
     fn tree(&mut self, id: gix::ObjectId, depth: usize) -> Result<(), SourceError> {
-        if self.mirror.has_object(id) {
+        if matches!(self.mirror.has_object(id), Ok(true)) {
             return Ok(());
         }
         self.source.guard.check()?;
@@ -141,7 +141,7 @@ impl Copy<'_> {
     }
 
     fn blob(&self, id: gix::ObjectId) -> Result<(), SourceError> {
-        if self.mirror.has_object(id) {
+        if matches!(self.mirror.has_object(id), Ok(true)) {
             return Ok(());
         }
         self.source.guard.check()?;

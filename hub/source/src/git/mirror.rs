@@ -331,14 +331,17 @@ impl Mirror {
     }
 
     fn options(&self, packs: u16) -> gix::open::Options {
-        gix::open::Options::isolated().with(Trust::Full).object_store_slots(Slots::Given(packs)).config_overrides([
-            format!("gitoxide.objects.allocLimit={}", self.max_object_bytes),
-            "committer.name=windlass".to_owned(),
-            "committer.email=windlass@localhost".to_owned(),
-            "core.logAllRefUpdates=false".to_owned(),
-            // Limit the threads that index a pack, so that Raft and agent connections still get CPU time.
-            "pack.threads=2".to_owned(),
-        ])
+        gix::open::Options::isolated()
+            .with_enforced_trust(Trust::Full)
+            .object_store_slots(Slots::Limit(packs))
+            .config_overrides([
+                format!("gitoxide.objects.allocLimit={}", self.max_object_bytes),
+                "committer.name=windlass".to_owned(),
+                "committer.email=windlass@localhost".to_owned(),
+                "core.logAllRefUpdates=false".to_owned(),
+                // Limit the threads that index a pack, so that Raft and agent connections still get CPU time.
+                "pack.threads=2".to_owned(),
+            ])
     }
 
     pub(crate) fn disk(&self, what: &str, error: &io::Error) -> SourceError {
@@ -409,7 +412,8 @@ impl Generation {
 
     /// Returns whether this generation contains the reference's commit and, if it has one, its annotated tag.
     pub(crate) fn contains_ref(&self, listed: &ListedRef) -> bool {
-        self.contains(&listed.target) && listed.tag.is_none_or(|tag| self.repository().has_object(tag))
+        self.contains(&listed.target)
+            && listed.tag.is_none_or(|tag| matches!(self.repository().has_object(tag), Ok(true)))
     }
 
     /// Marks this generation as damaged and wakes the pollers, which clone the mirror again.

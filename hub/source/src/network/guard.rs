@@ -88,9 +88,9 @@ impl Guard {
         &self.inner.label
     }
 
-    /// Returns the interrupt flag to pass to gix.
-    pub(crate) fn interrupt(&self) -> &AtomicBool {
-        &self.inner.interrupt
+    /// Returns whether gix must stop its work.
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.inner.interrupt.load(Ordering::Relaxed)
     }
 
     pub(crate) fn deadline(&self) -> Instant {

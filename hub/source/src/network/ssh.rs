@@ -79,7 +79,9 @@ impl HostCheck {
         preferred.kex.to_mut().extend([kex::ECDH_SHA2_NISTP256, kex::ECDH_SHA2_NISTP384]);
         // Use OpenSSH's range of group sizes. Some servers only have 2048-bit groups.
         let gex = GexParams::new(2048, 3072, 8192)?;
-        Ok(client::Config { preferred, gex, ..client::Config::default() })
+        let mut config = client::Config::default();
+        (config.preferred, config.gex) = (preferred, gex);
+        Ok(config)
     }
 }
 

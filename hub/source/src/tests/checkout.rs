@@ -66,8 +66,8 @@ async fn submodules_are_fetched_when_they_are_read_with_the_credentials_of_the_r
 async fn lfs_pointers_are_replaced_by_their_content() {
     let (work, (_dir, sources)) = (Work::new(), start());
     for (name, size) in [("large", 5), ("other", 5), ("lost", 4), ("huge", 1 << 30)] {
-        let oid = Sha256::digest(name);
-        work.commit(name, format!("version https://git-lfs.github.com/spec/v1\noid sha256:{oid:x}\nsize {size}\n"));
+        let oid = windlass_formats::hex::encode(&Sha256::digest(name));
+        work.commit(name, format!("version https://git-lfs.github.com/spec/v1\noid sha256:{oid}\nsize {size}\n"));
     }
     let store = async |headers: HeaderMap| if headers.contains_key("authorization") { "leak" } else { "large" };
     let store = serve(Router::new().fallback(store)).await;

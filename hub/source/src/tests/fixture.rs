@@ -168,7 +168,7 @@ async fn answer(State(state): State<Arc<ServerState>>, request: Request) -> Resp
         }
         Behaviour::DripAnswers => backend(&state.root, request).await,
         Behaviour::Silence => {
-            let nothing = futures::stream::pending::<Result<Bytes, std::convert::Infallible>>();
+            let nothing = futures::stream::pending::<Result<Bytes, !>>();
             (advertisement, Body::from_stream(nothing)).into_response()
         }
         Behaviour::Fail(status) => StatusCode::from_u16(status).unwrap().into_response(),
@@ -212,7 +212,7 @@ fn drip() -> Body {
     let bytes = futures::stream::unfold(state, |(mut ticks, mut length)| async {
         ticks.tick().await;
         let byte = length.next().copied().unwrap_or(b'x');
-        Some((Ok::<_, std::convert::Infallible>(Bytes::from(vec![byte])), (ticks, length)))
+        Some((Ok::<_, !>(Bytes::from(vec![byte])), (ticks, length)))
     });
     Body::from_stream(bytes)
 }

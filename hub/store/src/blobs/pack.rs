@@ -114,7 +114,9 @@ impl Pack {
             return Ok(Err("a file of the hub's manifest store has an index that does not match its checksum"));
         }
         let located: Option<Vec<_>> = footer
-            .chunks_exact(ENTRY_BYTES_USIZE)
+            .as_chunks::<ENTRY_BYTES_USIZE>()
+            .0
+            .iter()
             .map(|entry| decode(entry, number).filter(|(_, l)| l.offset + u64::from(l.length) <= start))
             .collect();
         let Some(located) = located else {

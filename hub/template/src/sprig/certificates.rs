@@ -13,7 +13,7 @@ use x509_cert::{
     Certificate as X509, TbsCertificate, Version,
     attr::AttributeTypeAndValue,
     der::{
-        Decode, Encode, EncodePem,
+        Decode, Encode, EncodePem, Tag, TagNumber,
         asn1::{Any, BitString, GeneralizedTime, Ia5String, ObjectIdentifier, OctetString, PrintableString, UtcTime},
         oid::AssociatedOid,
         pem::LineEnding,
@@ -27,6 +27,7 @@ use x509_cert::{
     },
     name::{Name, RdnSequence, RelativeDistinguishedName},
     serial_number::SerialNumber,
+    spki::{AlgorithmIdentifierOwned, SubjectPublicKeyInfoOwned},
     time::{Time, Validity},
 };
 
@@ -160,7 +161,7 @@ impl Request {
         call.session.random(&mut chance)?;
         let digest = Sha256::new().chain_update(chance).chain_update(not_before.to_be_bytes()).finalize();
         let request = || -> x509_cert::der::Result<Self> {
-            let validity = Validity { not_before: time(not_before)?, not_after: time(not_after)? };
+            let validity = Validity::new(time(not_before)?, time(not_after)?);
             let serial = SerialNumber::new(digest.get(..16).unwrap_or_default())?;
             Ok(Self { subject: common_name(name)?, names: Vec::new(), serial, validity, is_authority: false })
         };
@@ -184,8 +185,29 @@ impl Request {
         Ok(Self { names, ..Self::new(call, arguments.bytes(0), arguments.int(3))? })
     }
 
+    /// Encodes the `TBSCertificate` of RFC 5280, section 4.1.
+    fn to_der(
+        &self,
+        signature: &AlgorithmIdentifierOwned,
+        key: &SubjectPublicKeyInfoOwned,
+        parent: Option<&TbsCertificate>,
+    ) -> x509_cert::der::Result<Vec<u8>> {
+        let explicit = |number| Tag::ContextSpecific { constructed: true, number: TagNumber(number) };
+        let fields = [
+            tagged(explicit(0), &[Version::V3.to_der()?])?,
+            self.serial.to_der()?,
+            signature.to_der()?,
+            parent.map_or(&self.subject, TbsCertificate::subject).to_der()?,
+            self.validity.to_der()?,
+            self.subject.to_der()?,
+            key.to_der()?,
+            tagged(explicit(3), &[self.extensions(key.subject_public_key.raw_bytes(), parent)?.to_der()?])?,
+        ];
+        tagged(Tag::Sequence, &fields)
+    }
+
     /// Returns the certificate's X.509 extensions, in the order in which Go writes them.
-    fn extensions(&self, key: &[u8], parent: Option<&X509>) -> x509_cert::der::Result<Vec<Extension>> {
+    fn extensions(&self, key: &[u8], parent: Option<&TbsCertificate>) -> x509_cert::der::Result<Vec<Extension>> {
         let mut usage = KeyUsages::DigitalSignature | KeyUsages::KeyEncipherment;
         if self.is_authority {
             usage |= KeyUsages::KeyCertSign;
@@ -201,8 +223,8 @@ impl Request {
             extensions
                 .push(extension(false, &SubjectKeyIdentifier(OctetString::new(id.get(..20).unwrap_or_default())?))?);
         }
-        let parent = parent.map(|parent| &parent.tbs_certificate).filter(|parent| parent.subject != self.subject);
-        if let Some((_, SubjectKeyIdentifier(id))) = parent.map(TbsCertificate::get).transpose()?.flatten() {
+        let parent = parent.filter(|parent| *parent.subject() != self.subject);
+        if let Some((_, SubjectKeyIdentifier(id))) = parent.map(TbsCertificate::get_extension).transpose()?.flatten() {
             extensions
                 .push(extension(false, &AuthorityKeyIdentifier { key_identifier: Some(id), ..Default::default() })?);
         }
@@ -221,6 +243,10 @@ fn extension<E: AssociatedOid + Encode>(critical: bool, value: &E) -> x509_cert:
     Ok(Extension { extn_id: E::OID, critical, extn_value: OctetString::new(value.to_der()?)? })
 }
 
+fn tagged(tag: Tag, fields: &[Vec<u8>]) -> x509_cert::der::Result<Vec<u8>> {
+    Any::new(tag, fields.concat())?.to_der()
+}
+
 /// Issues a certificate signed by `parent`, or a self-signed one if there is no parent.
 fn issue(request: &Request, key: &PrivateKey, parent: Option<(&X509, &PrivateKey)>) -> Result<Value, Error> {
     let signer = parent.map_or(key, |(_, signer)| signer);
@@ -228,30 +254,17 @@ fn issue(request: &Request, key: &PrivateKey, parent: Option<(&X509, &PrivateKey
     let create = || -> Result<String, Error> {
         let signature = signer.algorithm()?;
         let public = key.public()?;
-        if parent.is_some_and(|parent| Ok(&parent.tbs_certificate.subject_public_key_info) != signer.public().as_ref())
-        {
+        let parent = parent.map(X509::tbs_certificate);
+        if parent.is_some_and(|parent| Ok(parent.subject_public_key_info()) != signer.public().as_ref()) {
             return Err("x509: provided PrivateKey doesn't match parent's PublicKey".into());
         }
-        let extensions = request.extensions(public.subject_public_key.raw_bytes(), parent).map_err(plain)?;
-        let tbs_certificate = TbsCertificate {
-            version: Version::V3,
-            serial_number: request.serial.clone(),
-            signature: signature.clone(),
-            issuer: parent.map_or(&request.subject, |parent| &parent.tbs_certificate.subject).clone(),
-            validity: request.validity,
-            subject: request.subject.clone(),
-            subject_public_key_info: public,
-            issuer_unique_id: None,
-            subject_unique_id: None,
-            extensions: Some(extensions),
+        let unsigned = request.to_der(&signature, &public, parent).map_err(plain)?;
+        let signed = BitString::from_bytes(&signer.sign(&unsigned)?).map_err(plain)?;
+        let encode = || {
+            let der = tagged(Tag::Sequence, &[unsigned, signature.to_der()?, signed.to_der()?])?;
+            X509::from_der(&der)?.to_pem(LineEnding::LF)
         };
-        let signed = signer.sign(&tbs_certificate.to_der().map_err(plain)?)?;
-        let certificate = X509 {
-            tbs_certificate,
-            signature_algorithm: signature,
-            signature: BitString::from_bytes(&signed).map_err(plain)?,
-        };
-        certificate.to_pem(LineEnding::LF).map_err(plain)
+        encode().map_err(plain)
     };
     let cert = create().map_err(uncreatable)?;
     Ok(Certificate { cert: cert.into_bytes(), key: key.to_pem()?.into_bytes() }.into())
@@ -283,16 +296,16 @@ fn time(seconds: i64) -> x509_cert::der::Result<Time> {
 
 fn common_name(name: &[u8]) -> x509_cert::der::Result<Name> {
     if name.is_empty() {
-        return Ok(RdnSequence::default());
+        return Ok(Name::default());
     }
     let name = std::str::from_utf8(name)?;
     let value = match PrintableString::new(name) {
         Ok(text) => Any::from(&text),
-        Err(_) => Any::new(x509_cert::der::Tag::Utf8String, name.as_bytes())?,
+        Err(_) => Any::new(Tag::Utf8String, name.as_bytes())?,
     };
     let mut part = RelativeDistinguishedName::default();
-    part.0.insert(AttributeTypeAndValue { oid: COMMON_NAME, value })?;
-    Ok(RdnSequence(vec![part]))
+    part.insert(AttributeTypeAndValue { oid: COMMON_NAME, value })?;
+    Ok(Name::hazmat_from_rdn_sequence(RdnSequence::from(vec![part])))
 }
 
 fn dns_name(name: &str) -> Result<GeneralName, Error> {

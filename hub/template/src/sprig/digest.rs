@@ -5,12 +5,13 @@
 
 use aes::{
     Aes256,
-    cipher::{BlockDecrypt as _, BlockEncrypt as _, KeyInit as _, generic_array::GenericArray},
+    cipher::{Array, BlockCipherDecrypt as _, BlockCipherEncrypt as _, KeyInit as _},
 };
 use blowfish::Blowfish;
 use hmac::{Hmac, Mac as _};
 use sha1::Sha1;
 use sha2::{Digest, Sha256, Sha512};
+use windlass_formats::hex;
 
 use super::{
     Entry,
@@ -46,7 +47,7 @@ const BLOCK: usize = 16;
 
 fn hexadecimal<D: Digest>(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     call.session.charge_steps(arguments.bytes(0).len() / 64)?;
-    ok(D::digest(arguments.bytes(0)).iter().map(|byte| format!("{byte:02x}")).collect::<String>())
+    ok(hex::encode(&D::digest(arguments.bytes(0))))
 }
 
 fn adler32(bytes: &[u8]) -> u32 {
@@ -122,7 +123,7 @@ fn derive_password(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, E
     let mut key = [0; 64];
     let parameters = scrypt::Params::new(15, 8, 2).map_err(|error| error.to_string())?;
     scrypt::scrypt(password, &scoped(user), &parameters, &mut key).map_err(|error| error.to_string())?;
-    let mut code = <Hmac<Sha256> as hmac::Mac>::new_from_slice(&key).map_err(|error| error.to_string())?;
+    let mut code = Hmac::<Sha256>::new_from_slice(&key).map_err(|error| error.to_string())?;
     code.update(&scoped(site));
     code.update(&counter.to_be_bytes());
     let seed = code.finalize().into_bytes();
@@ -187,7 +188,7 @@ fn cipher(password: &[u8]) -> Aes256 {
     for (place, byte) in key.iter_mut().zip(password) {
         *place = *byte;
     }
-    Aes256::new(&GenericArray::from(key))
+    Aes256::new(&Array::from(key))
 }
 
 fn mix(block: [u8; BLOCK], other: &[u8; BLOCK]) -> [u8; BLOCK] {
@@ -210,7 +211,7 @@ fn encrypt(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     call.session.random(&mut previous)?;
     let mut output = previous.to_vec();
     for block in text.as_chunks::<BLOCK>().0 {
-        let mut mixed = GenericArray::from(mix(*block, &previous));
+        let mut mixed = Array::from(mix(*block, &previous));
         cipher.encrypt_block(&mut mixed);
         previous = mixed.into();
         output.extend_from_slice(&previous);
@@ -236,7 +237,7 @@ fn decrypt(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let mut previous = *first;
     let mut output = Vec::with_capacity(bytes.len());
     for block in blocks {
-        let mut plain = GenericArray::from(*block);
+        let mut plain = Array::from(*block);
         cipher.decrypt_block(&mut plain);
         output.extend_from_slice(&mix(plain.into(), &previous));
         previous = *block;

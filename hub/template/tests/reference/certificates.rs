@@ -45,3 +45,19 @@ fn go_reads_private_keys() {
         assert_eq!(there.is_ok(), kind != "dsa", "{there:?}");
     }
 }
+
+/// A key that changed with a library would replace the CAs and Secrets of every chart during an upgrade.
+#[test]
+fn a_seed_gives_the_same_keys_and_certificates_in_every_release() {
+    let keys = ["rsa", "ecdsa", "ed25519", "dsa"].map(|kind| format!("{{{{ genPrivateKey {kind:?} }}}}"));
+    let certificates = CASES.iter().map(|case| format!("{case}{{{{ $it.Cert }}}}{{{{ $it.Key }}}}"));
+    // About a third of these discard random bytes between their two primes.
+    let authorities = r#"{{ range until 8 }}{{ (genCA "ca" 365).Key }}{{ end }}"#.to_owned();
+    let digests: Vec<String> = (keys.into_iter().chain(certificates).chain([authorities]))
+        .map(|template| blake3::hash(ours(&template, &[], &json!({})).unwrap().as_bytes()).to_hex()[..8].to_owned())
+        .collect();
+    assert_eq!(
+        digests.join(" "),
+        "af9df404 aea74d24 3ead372e 2c43f4fe c3498f7b c872b270 0076f30f c82fbb04 28f36c59 c5704504 11eae8d2 b67e0de3"
+    );
+}

@@ -39,7 +39,7 @@ pub(super) fn first(text: &str, options: &Options) -> Result<Option<Document>, E
     let mut loader = Loader::new(options);
     for event in Parser::new_from_str_with_options(text, parser_options(text)) {
         let (event, span) = event.map_err(|error| syntax(&error))?;
-        let is_end = matches!(event, Event::DocumentEnd);
+        let is_end = matches!(event, Event::DocumentEnd { .. });
         loader.handle(event, &span)?;
         if is_end {
             break;
@@ -144,30 +144,29 @@ impl<'o> Loader<'o> {
     fn handle(&mut self, event: Event<'_>, span: &Span) -> Result<(), Error> {
         let at = Position::of(span);
         match event {
-            Event::DocumentStart(..) => {
+            Event::DocumentStart { .. } => {
                 self.document_line = 0;
                 self.anchors.clear();
                 self.duplicates.clear();
                 self.replaced.clear();
                 Ok(())
             }
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar { value, style, anchor_id: anchor, tag, .. } => {
                 self.begin(at)?;
                 let tag = tag.as_deref().map(tag_name);
                 // The parser reports an omitted value as `~`.
-                let absent = style == ScalarStyle::Plain && text == "~" && span.is_empty();
-                let text = if absent { String::new() } else { text.into_owned() };
+                let text = if style.is_omitted() { String::new() } else { value.into_owned() };
                 let scalar = self.scalar(text, style, tag.as_deref(), at)?;
                 let bytes = scalar.text.len();
                 self.bytes = self.bytes.saturating_add(bytes);
                 self.finish(Node::Scalar(scalar), Measure { anchor, nodes: 1, bytes, height: 0 }, at)
             }
-            Event::SequenceStart(_, anchor, _) => self.open(anchor, at, Content::Sequence(Vec::new())),
-            Event::MappingStart(_, anchor, _) => {
-                self.open(anchor, at, Content::Mapping { entries: Vec::new(), key: None, merges: Vec::new() })
+            Event::SequenceStart { anchor_id, .. } => self.open(anchor_id, at, Content::Sequence(Vec::new())),
+            Event::MappingStart { anchor_id, .. } => {
+                self.open(anchor_id, at, Content::Mapping { entries: Vec::new(), key: None, merges: Vec::new() })
             }
-            Event::SequenceEnd | Event::MappingEnd => self.close(),
-            Event::Alias(anchor) => self.alias(anchor, at),
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => self.close(),
+            Event::Alias { anchor_id, .. } => self.alias(anchor_id, at),
             _ => Ok(()),
         }
     }
@@ -350,11 +349,11 @@ impl<'o> Loader<'o> {
 
     fn scalar(&self, text: String, style: ScalarStyle, tag: Option<&str>, at: Position) -> Result<Scalar, Error> {
         let style = match style {
-            ScalarStyle::Plain => Style::Plain,
-            ScalarStyle::SingleQuoted => Style::SingleQuoted,
-            ScalarStyle::DoubleQuoted => Style::DoubleQuoted,
-            ScalarStyle::Literal => Style::Literal,
-            ScalarStyle::Folded => Style::Folded,
+            ScalarStyle::SingleQuoted { .. } => Style::SingleQuoted,
+            ScalarStyle::DoubleQuoted { .. } => Style::DoubleQuoted,
+            ScalarStyle::Literal { .. } => Style::Literal,
+            ScalarStyle::Folded { .. } => Style::Folded,
+            _ => Style::Plain,
         };
         let found = if style == Style::Plain { Tag::from(&resolve(&text, self.options.dialect)) } else { Tag::Str };
         let (tag, style) = match tag {

@@ -122,20 +122,18 @@ struct Open {
 impl Builder<'_> {
     fn handle(&mut self, event: Event<'_>, mut place: SourceRange) -> Result<(), Error> {
         let content = match event {
-            Event::Scalar(text, style, ..) => {
-                let block = matches!(style, ScalarStyle::Literal | ScalarStyle::Folded);
+            Event::Scalar { value, style, .. } => {
+                let block = matches!(style, ScalarStyle::Literal { .. } | ScalarStyle::Folded { .. });
                 if block {
                     self.end_block(&mut place);
                 }
-                let absent = style == ScalarStyle::Plain && text == "~" && place.line == place.end_line;
-                let absent = absent && place.column == place.end_column;
-                let text = if absent { String::new() } else { text.into_owned() };
+                let text = if style.is_omitted() { String::new() } else { value.into_owned() };
                 OutlineContent::Scalar { text, block }
             }
-            Event::Alias(_) => OutlineContent::Alias,
-            Event::SequenceStart(..) => return self.open(place, OutlineContent::Sequence(Vec::new())),
-            Event::MappingStart(..) => return self.open(place, OutlineContent::Mapping(Vec::new())),
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::Alias { .. } => OutlineContent::Alias,
+            Event::SequenceStart { .. } => return self.open(place, OutlineContent::Sequence(Vec::new())),
+            Event::MappingStart { .. } => return self.open(place, OutlineContent::Mapping(Vec::new())),
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 let Some(open) = self.stack.pop() else { return Ok(()) };
                 let place = covered(open.place, &open.content, place);
                 self.add(Outline { content: open.content, place });

@@ -223,7 +223,7 @@ impl UnauthenticatedAllowance {
     /// Deducts received bytes from the peer's allowance, and closes the connection if the allowance is exceeded.
     pub(crate) fn spend(&self, bytes: usize) -> Result<(), Closed> {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
-        let spent = self.bytes_left.fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| left.checked_sub(bytes));
+        let spent = self.bytes_left.try_update(Ordering::AcqRel, Ordering::Acquire, |left| left.checked_sub(bytes));
         spent.map(|_| ()).map_err(|_| {
             self.close("the client sent too many bytes for a connection without a certificate");
             Closed::Local

@@ -1,6 +1,6 @@
 // Command mergekeys generates the Rust table of list merge keys for strategic merge patches:
 //
-//	cd tests/tools/kustomize && GOTOOLCHAIN=go1.27.3 go run ./mergekeys > ../../../hub/render/src/kustomize/schema/generated.rs && cargo fmt
+//	cd tests/tools/kustomize && go run ./mergekeys > ../../../hub/render/src/kustomize/schema/generated.rs && cargo fmt
 //
 // The input is an API server's /openapi/v2 document. By default it is the Kubernetes 1.21.2 schema embedded in the
 // pinned kustomize, plus the schema of kustomizations. kustomize uses that version regardless of the cluster, so

@@ -202,7 +202,7 @@ impl SiteRollbacks {
         {
             let candidates = match record.edit().site.take() {
                 Some(old) => [
-                    Some(old.current).filter(|_| matches!(old.trial, ReleaseTrial::Soaking | ReleaseTrial::Verified)),
+                    matches!(old.trial, ReleaseTrial::Soaking | ReleaseTrial::Verified).then_some(old.current),
                     old.previous,
                 ],
                 None => [applied_version(record, &current), None],

@@ -60,7 +60,7 @@ pub(super) async fn list(
         });
     }
     let which = WatchParams { label_selector: options.selector.clone(), ..WatchParams::default() };
-    let namespace = Some(client.namespace()).filter(|_| !options.all_namespaces);
+    let namespace = (!options.all_namespaces).then_some(client.namespace());
     changes(client, (namespace, which), rollouts, options.output, output).await
 }
 

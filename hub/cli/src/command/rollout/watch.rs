@@ -64,7 +64,7 @@ pub(super) async fn run(client: &Client, options: Watch, output: &mut Output) ->
     let rollout = RolloutRef::new(&object);
     let (namespace, name) = client.qualified(&options.name);
     // If the user named a specific Rollout, newer Rollouts of its owner are ignored.
-    let owner = Some(options.name.as_str()).filter(|_| rollout.qualified_name() != format!("{namespace}/{name}"));
+    let owner = (rollout.qualified_name() != format!("{namespace}/{name}")).then_some(options.name.as_str());
     let (mut screen, mut finished_at) = (Screen::default(), None);
     loop {
         let polled = match explain::fetch(client, rollout).await {

@@ -211,7 +211,7 @@ impl HubProblem {
     /// Returns the identity of the problem: its reason, and its hub unless it belongs to the whole hub cluster.
     #[must_use]
     pub fn subject(&self) -> (ProblemReason, Option<u64>) {
-        (self.reason, Some(self.node).filter(|_| !self.reason.is_cluster_wide()))
+        (self.reason, (!self.reason.is_cluster_wide()).then_some(self.node))
     }
 
     /// Returns whether the problem is in the field `problems` of the hub `responder`. Clients fail on any entry of that

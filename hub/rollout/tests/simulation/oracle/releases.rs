@@ -216,7 +216,7 @@ impl Oracle {
                 Rule::CatchUp,
                 "{name} joins a change that was undone"
             );
-            let Some(failed_at) = Some(undone.place).filter(|_| undone.is_shared && !is_own) else { continue };
+            let Some(failed_at) = (undone.is_shared && !is_own).then_some(undone.place) else { continue };
             let is_faulty = |value: &usize| !undone.good.has(*value) && world.git.values[*value].fault.is_some();
             let mut culprits = undone.failed.values().filter(is_faulty);
             let is_new = |value: usize| content.has(value) && !history.succeeded.iter().any(|it| it.has(value));

@@ -42,7 +42,7 @@ impl Evaluator {
         for node in review.hubs.keys().copied() {
             subjects.insert(Subject::Hub(node));
             for reason in ProblemReason::ALL.into_iter().filter(|reason| *reason != ProblemReason::Unreachable) {
-                let node = Some(node).filter(|_| !reason.is_cluster_wide());
+                let node = (!reason.is_cluster_wide()).then_some(node);
                 subjects.insert(Subject::HubProblem { node, reason: reason.name() });
             }
         }

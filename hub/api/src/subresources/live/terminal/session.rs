@@ -1,6 +1,6 @@
 //! One open terminal: relays its input and output, and ends it when its user may no longer use it.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures::stream::{BoxStream, StreamExt as _};
 use http::Method;
@@ -98,7 +98,7 @@ impl AuthorizedTerminal {
         ending
     }
 
-    async fn relay_input(&self, link: &TerminalLink, receiver: &mut SocketReceiver) -> Result<Infallible, Ending> {
+    async fn relay_input(&self, link: &TerminalLink, receiver: &mut SocketReceiver) -> Result<!, Ending> {
         loop {
             let inputs = timeout(Duration::from_secs(IDLE_MINUTES * 60), receiver.next()).await;
             match self.deliver(link, &inputs.map_err(|_| Ending::Idle)??).await {
@@ -122,7 +122,7 @@ impl AuthorizedTerminal {
     }
 
     /// Repeats the checks that allowed the terminal, until one fails.
-    async fn watch_access(&self, link: &TerminalLink) -> Result<Infallible, Ending> {
+    async fn watch_access(&self, link: &TerminalLink) -> Result<!, Ending> {
         let (api, query, route) = (&self.api, &self.caller.query, route_of(&self.application));
         loop {
             let identity = Box::pin(api.identify_again(&self.caller.headers, self.remote.as_ref())).await;
@@ -146,7 +146,7 @@ impl AuthorizedTerminal {
 async fn relay_output(
     mut events: BoxStream<'static, Result<TerminalEvent, AskError>>,
     sender: &mut SocketSender,
-) -> Result<Infallible, Ending> {
+) -> Result<!, Ending> {
     let interrupted = || AskError::new(AskFailure::Unreachable, "the agent ended the terminal without an exit code");
     loop {
         let Ok(event) = timeout(PING_INTERVAL, events.next()).await else {

@@ -34,7 +34,7 @@ pub(super) async fn prepare(client: &Client, plan: &ImportPlan) -> Result<Vec<St
             };
             last_progress = tokio::time::Instant::now();
             // A Secret that was renamed keeps its Cluster, whose name the plan could not derive.
-            names.extend(Some(name).filter(|_| !plan.observed.is_empty()));
+            names.extend((!plan.observed.is_empty()).then_some(name));
         }
     }
     let describe = |server: &String| {
