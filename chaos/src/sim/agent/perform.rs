@@ -13,7 +13,7 @@ use windlass_model::{
 use super::Agent;
 use crate::{
     Plant,
-    invariants::{Deletions, InvariantViolation, ManualSync},
+    invariants::{Deletions, ManualSync},
     sim::{
         World,
         event::{Event, Key},
@@ -23,6 +23,15 @@ use crate::{
 };
 
 impl World {
+    /// Checks a write when it is sent, because a deletion may cancel its operation before it arrives.
+    pub(super) fn check_request(&mut self, name: &str, key: &Key, work: &Work) {
+        if let (Work::Apply(apply), Some(agent)) = (work, self.agents.get(name))
+            && apply.dry_run == DryRun::No
+        {
+            self.record_check(ManualSync::written(&self.history, key, agent.disk.resume.get(key)));
+        }
+    }
+
     /// Performs an agent's action when it reaches the API server or the disk.
     pub(crate) fn perform(&mut self, name: &str, incarnation: Incarnation, key: Key, action: Action) {
         let Some(agent) = self.agents.get_mut(name) else { return };
@@ -51,7 +60,7 @@ impl World {
             }
             Work::RefreshKinds => Outcome::Done,
             work => {
-                let outcome = self.request(name, &key, is_alive, work);
+                let outcome = self.request(name, &key, work);
                 if self.time.fault(profile.api_reply_lost) {
                     Outcome::Failed(Failure::new(FailureReason::Unavailable, "connection reset by peer"))
                 } else {
@@ -80,7 +89,7 @@ impl World {
         self.record_check(finding);
     }
 
-    fn request(&mut self, name: &str, key: &Key, is_alive: bool, work: Work) -> Outcome {
+    fn request(&mut self, name: &str, key: &Key, work: Work) -> Outcome {
         match work {
             Work::Observe { kind, keys, .. } => {
                 let Some(agent) = self.agents.get_mut(name) else { return Outcome::Done };
@@ -97,12 +106,10 @@ impl World {
                 if apply.dry_run != DryRun::No {
                     return Outcome::Applied(apply.manifest);
                 }
-                let finding = if is_alive { written(&self.history, agent, key) } else { Ok(()) };
                 let live = agent.cluster.apply(&apply.manifest);
                 self.coverage.applied += 1;
                 self.coverage.secrets_applied += u64::from(apply.key.kind == "Secret");
                 self.time.note(format_args!("agent {name} applies {} for {}", apply.key, key.0));
-                self.record_check(finding);
                 Outcome::Applied(Arc::new(live))
             }
             Work::Delete { key: object, uid, .. } => self.delete(name, key, &object, uid.as_deref()),
@@ -150,10 +157,6 @@ impl World {
         process.handle_outcome(key, id, outcome, now);
         self.pump(name);
     }
-}
-
-fn written(history: &crate::sim::History, agent: &Agent, key: &Key) -> Result<(), InvariantViolation> {
-    ManualSync::written(history, key, agent.disk.resume.get(key))
 }
 
 fn tracking_name(agent: &Agent, key: &Key) -> String {

@@ -342,6 +342,7 @@ impl World {
             agent.disk.forget(key);
         }
         for (key, action) in actions {
+            self.check_request(name, &key, &action.work);
             let delay = Millis(self.time.random.between(1, 40));
             let event = Event::Perform { agent: name.to_owned(), incarnation, key, action: Box::new(action) };
             self.time.after(delay, event);
