@@ -7,7 +7,11 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_model::{ids::Digest, job_checks::JOB_TEMPLATE_ANNOTATION, manifest};
+use windlass_model::{
+    ids::Digest,
+    job_checks::JOB_TEMPLATE_ANNOTATION,
+    manifest::{self, HOOK_RUN_ANNOTATION},
+};
 
 use crate::{metadata::Metadata, order::Phase};
 
@@ -15,9 +19,6 @@ use crate::{metadata::Metadata, order::Phase};
 pub const HOOK_ANNOTATION: &str = "argocd.argoproj.io/hook";
 /// Argo CD's delete policy annotation.
 pub const DELETE_POLICY_ANNOTATION: &str = "argocd.argoproj.io/hook-delete-policy";
-/// The annotation that identifies the sync attempt that created a hook. After a restart, the agent uses it to tell its
-/// current hook from an older one.
-pub const RUN_ANNOTATION: &str = "windlass.io/hook-run";
 /// The finalizer that keeps a hook until its result is saved. Without it, a Job with `ttlSecondsAfterFinished` could
 /// disappear and look as if it had never run.
 pub const FINALIZER: &str = "windlass.io/hook";
@@ -133,7 +134,7 @@ pub(crate) fn is_configuration_only(hook: &impl Metadata) -> bool {
 #[must_use]
 pub fn instance(manifest: &Value, run: &str) -> Value {
     let mut object = manifest.clone();
-    json::set(&mut object, &["metadata", "annotations", RUN_ANNOTATION], Value::from(run));
+    json::set(&mut object, &["metadata", "annotations", HOOK_RUN_ANNOTATION], Value::from(run));
     let mut finalizers = manifest::finalizers(manifest);
     finalizers.push(FINALIZER);
     json::set(&mut object, &["metadata", "finalizers"], Value::from(finalizers));

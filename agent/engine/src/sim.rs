@@ -282,7 +282,7 @@ impl SimulatedCluster {
             return Ok(Outcome::Gone);
         }
         let mut object = (*live).clone();
-        for annotation in [TRACKING_ANNOTATION, manifest::APPLIED_ANNOTATION, hook::RUN_ANNOTATION] {
+        for annotation in [TRACKING_ANNOTATION, manifest::APPLIED_ANNOTATION, manifest::HOOK_RUN_ANNOTATION] {
             json::remove(&mut object, &["metadata", "annotations", annotation]);
         }
         json::remove(&mut object, &["metadata", "labels", OWNER_LABEL]);

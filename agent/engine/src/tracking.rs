@@ -6,9 +6,11 @@
 
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_model::manifest::{APPLIED_ANNOTATION, OWNER_LABEL, ResourceKey, TRACKING_ANNOTATION};
+use windlass_model::manifest::{
+    APPLIED_ANNOTATION, HOOK_RUN_ANNOTATION, OWNER_LABEL, ResourceKey, TRACKING_ANNOTATION,
+};
 
-use crate::{hook::RUN_ANNOTATION, metadata::Metadata};
+use crate::metadata::Metadata;
 
 /// The prefix of all Windlass finalizers.
 const OWN_FINALIZERS: &str = "windlass.io/";
@@ -82,7 +84,7 @@ pub fn untracking_patch(live: &Value, application: &str) -> Option<Value> {
     let mut metadata = json!({
         "uid": json::text(live, &["metadata", "uid"]),
         "resourceVersion": json::text(live, &["metadata", "resourceVersion"]),
-        "annotations": {TRACKING_ANNOTATION: null, APPLIED_ANNOTATION: null, RUN_ANNOTATION: null},
+        "annotations": {TRACKING_ANNOTATION: null, APPLIED_ANNOTATION: null, HOOK_RUN_ANNOTATION: null},
         "labels": {OWNER_LABEL: null},
     });
     if let Some(Value::Array(finalizers)) = json::at(live, &["metadata", "finalizers"]) {

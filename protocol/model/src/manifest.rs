@@ -16,6 +16,9 @@ pub const ROUTE_ANNOTATION: &str = "windlass.io/route";
 pub const TRACKING_ANNOTATION: &str = "argocd.argoproj.io/tracking-id";
 /// The annotation with which an agent records the manifest that it last applied to an object.
 pub const APPLIED_ANNOTATION: &str = "windlass.io/applied";
+/// The annotation that identifies the sync attempt that created a hook. After a restart, the agent uses it to tell its
+/// current hook from an older one.
+pub const HOOK_RUN_ANNOTATION: &str = "windlass.io/hook-run";
 /// The label that lets agents filter their watches cheaply. It never proves that an Application owns a resource.
 pub const OWNER_LABEL: &str = "windlass.io/owner";
 /// The field manager name that Windlass uses for server-side apply.

@@ -10,7 +10,6 @@ use super::{
     pointer_step,
 };
 use crate::{
-    hook::RUN_ANNOTATION,
     normalize::{self, DEPTH_MAX},
     prepare,
 };
@@ -20,7 +19,7 @@ const ADDED_METADATA: [&str; 5] = [
     manifest::TRACKING_ANNOTATION,
     manifest::OWNER_LABEL,
     manifest::APPLIED_ANNOTATION,
-    RUN_ANNOTATION,
+    manifest::HOOK_RUN_ANNOTATION,
     normalize::LAST_APPLIED_ANNOTATION,
 ];
 

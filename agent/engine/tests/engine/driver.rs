@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde_json::{Value, json};
 use windlass_engine::{
     DryRun, Environment, Failure, FailureReason, LiveChange, Outcome, Packed, Reconciler, ResumePoint, StatusView,
-    Work, hook::RUN_ANNOTATION, resume::Cause, sim::SimulatedCluster, tracking,
+    Work, resume::Cause, sim::SimulatedCluster, tracking,
 };
 use windlass_formats::time::Millis;
 use windlass_model::{
@@ -419,7 +419,7 @@ impl Driver {
                 metadata.remove(field);
             }
             if let Some(annotations) = metadata.get_mut("annotations").and_then(Value::as_object_mut) {
-                annotations.remove(RUN_ANNOTATION);
+                annotations.remove(manifest::HOOK_RUN_ANNOTATION);
             }
             if let Some(status) = object.get_mut("status").and_then(Value::as_object_mut) {
                 status.remove("completionTime");

@@ -10,7 +10,7 @@ use windlass_hub_core::{
     state::{ObjectKey, State},
 };
 use windlass_model::{
-    manifest::{self, OWNER_LABEL, TRACKING_ANNOTATION},
+    manifest::{self, HOOK_RUN_ANNOTATION, OWNER_LABEL, TRACKING_ANNOTATION},
     resource::Kind,
 };
 
@@ -24,8 +24,7 @@ use super::{
 };
 use crate::{planner::adoption, settings};
 
-/// The annotation and the finalizers that the sync engine puts on hooks.
-const HOOK_RUN_ANNOTATION: &str = "windlass.io/hook-run";
+/// The finalizers that the sync engine puts on hooks.
 const HOOK_FINALIZERS: [&str; 2] = ["windlass.io/hook", "argocd.argoproj.io/hook-finalizer"];
 
 impl Authorizer<'_> {

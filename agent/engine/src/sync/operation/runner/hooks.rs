@@ -3,7 +3,11 @@
 
 use serde_json::Value;
 use windlass_formats::{json, time::Millis};
-use windlass_model::{deletion_cause::DeletionReason, manifest::ResourceKey, status::HealthStatus};
+use windlass_model::{
+    deletion_cause::DeletionReason,
+    manifest::{HOOK_RUN_ANNOTATION, ResourceKey},
+    status::HealthStatus,
+};
 
 use super::{
     Operation, OperationStep, RESOURCE_RETRIES_MAX, Runner,
@@ -42,7 +46,7 @@ impl Runner<'_> {
         }
         let write = |mode| Some(Work::Apply(new_apply(&task.key, prepared.clone(), mode, validation)));
         let Some(live) = self.cache.object(&task.key) else { return write(ApplyMode::Create) };
-        if live.control_annotation(hook::RUN_ANNOTATION) == Some(run) {
+        if live.control_annotation(HOOK_RUN_ANNOTATION) == Some(run) {
             task.state = TaskState::Applied;
             task.was_written = true;
             return None;
@@ -284,7 +288,7 @@ impl Runner<'_> {
 
 /// Returns whether a live hook was created by this run.
 pub(super) fn is_from_run(live: &Packed, run: &str) -> bool {
-    live.control_annotation(hook::RUN_ANNOTATION) == Some(run)
+    live.control_annotation(HOOK_RUN_ANNOTATION) == Some(run)
 }
 
 /// Updates a hook's task from the health of its live object.
