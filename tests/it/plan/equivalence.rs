@@ -92,6 +92,9 @@ async fn converge(fixture: &Fixture, content: &Content, commit: &str, count: usi
             if let Some(number) = name.strip_prefix('c') {
                 let namespace = format!("{name}-{}", content.children[number.parse::<usize>()?]);
                 ensure!(spec["destination"]["namespace"] == namespace, "{spec}");
+                // The two sources follow different references, which can advance one after the other.
+                let revisions = &application["status"]["sync"]["revisions"];
+                ensure!(*revisions == json!([commit, commit]), "{name}: {revisions}");
             } else if name.starts_with('s') {
                 let found = (spec["source"]["kustomize"].is_object(), metadata["labels"]["team"].is_string());
                 ensure!(found == (content.template == 1, content.template == 2), "{metadata} {spec}");
