@@ -64,7 +64,7 @@ async fn create_kit(centre: &Centre, sops: &Sops) -> Result<String> {
     })
     .await?;
     // The command copies the binary and never runs it.
-    fs::write(centre.files.join("binary"), b"\x7fELF WINDLASS_AGENT_LISTEN_REGISTRY")?;
+    fs::write(centre.files.join("binary"), b"\x7fELF WINDLASS_AGENT_LISTEN_REGISTRY _default/hosts.toml")?;
     write_kit(centre, &["-o", "drive"]).await?;
     ensure_refused(write_kit(centre, &["-o", "second"]).await, "already has the kit")?;
     Ok(commit)
