@@ -41,7 +41,15 @@ async fn until_canary(fleet: &Fleet, image: &str, phase: &str, step: u64) -> Res
     .await
 }
 
-async fn run_action(fleet: &Fleet, action: &str) -> Result<()> {
+/// Runs an action once the controller is idle. After a write, it replaces its cached canary, and so loses a newer patch.
+async fn run_action(fleet: &Fleet, controller: &Process, action: &str) -> Result<()> {
+    wait_until(WAIT_DEADLINE, "an idle controller", async || {
+        let get = ["get", "-n", "shop", "rollout/web", "-o", "jsonpath={.metadata.resourceVersion}"];
+        let version = format!("resourceVersion={} ", fleet.first()?.plane.kubectl(&get).await?.trim());
+        let is_idle = |line: &str| line.contains("No status changes") && line.contains(&version);
+        Ok(controller.log()?.lines().any(is_idle).then_some(()))
+    })
+    .await?;
     let (code, printed) = fleet.hub.windlass(&["app", "actions", "run", "shop", action, "--kind", "Rollout"]).await?;
     ensure!(code == 0, "{action}: {printed}");
     Ok(())
@@ -59,7 +67,7 @@ fn a_paused_canary_waits_for_its_actions_and_an_abort_rolls_back() -> Result<()>
         // The controller would listen on all interfaces, and keeps running if it cannot.
         command.args(["--leader-elect=false", "--metricsPort=-1", "--healthzPort=-1", "--kubeconfig"]);
         command.arg(plane.kubeconfig()).env("POD_NAMESPACE", "default");
-        let _controller = Process::start("argo-rollouts", home.path(), command)?.into_peer();
+        let controller = Process::start("argo-rollouts", home.path(), command)?.into_peer();
         push_canary(&repository, "web:1")?;
         create_gated(&fleet, &repository, json!({"minReady": "0s"})).await?;
         until_phase(&fleet, "Succeeded", 1).await?;
@@ -68,21 +76,21 @@ fn a_paused_canary_waits_for_its_actions_and_an_abort_rolls_back() -> Result<()>
         until_canary(&fleet, "web:2", "Paused", 1).await?;
         fleet.hub.until("shop", |application| same(application, "/status/health/status", "Suspended")).await?;
         until_phase(&fleet, "Progressing", 1).await?;
-        run_action(&fleet, "resume").await?;
+        run_action(&fleet, &controller, "resume").await?;
         until_canary(&fleet, "web:2", "Paused", 3).await?;
-        run_action(&fleet, "skip-current-step").await?;
+        run_action(&fleet, &controller, "skip-current-step").await?;
         until_canary(&fleet, "web:2", "Paused", 5).await?;
-        run_action(&fleet, "promote-full").await?;
+        run_action(&fleet, &controller, "promote-full").await?;
         until_phase(&fleet, "Succeeded", 2).await?;
         let stable = until_canary(&fleet, "web:2", "Healthy", 6).await?["status"]["stableRS"].clone();
 
         push_canary(&repository, "web:3")?;
         until_canary(&fleet, "web:3", "Paused", 1).await?;
-        run_action(&fleet, "abort").await?;
+        run_action(&fleet, &controller, "abort").await?;
         until_phase(&fleet, "RolledBack", 1).await?;
         same(&until_canary(&fleet, "web:2", "Healthy", 6).await?, "/status/stableRS", stable)?;
 
-        run_action(&fleet, "restart").await?;
+        run_action(&fleet, &controller, "restart").await?;
         wait_until(WAIT_DEADLINE, "the restart", async || {
             Ok(until_canary(&fleet, "web:2", "Healthy", 6).await?.pointer("/status/restartedAt").cloned())
         })
