@@ -2,6 +2,7 @@
 
 import { execFileSync, spawn } from "node:child_process";
 import { hash } from "node:crypto";
+import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { request } from "node:https";
@@ -34,18 +35,24 @@ const FIRST_PORT = 12_000;
 const PORTS = 8_000;
 let lastPort = Math.floor(Math.random() * PORTS);
 
+/** Returns whether a TCP server or UDP socket that is being bound gets its port, and releases the port. */
+async function canListen(socket) {
+  const isListening = await once(socket, "listening").then(
+    () => true,
+    () => false,
+  );
+  await new Promise((resolve) => socket.close(resolve));
+  return isListening;
+}
+
 async function freeAddress() {
   for (let attempt = 0; attempt < PORTS; attempt++) {
     lastPort = (lastPort + 1) % PORTS;
     const port = FIRST_PORT + lastPort;
-    const server = createServer().listen(port, "127.0.0.1");
-    try {
-      await once(server, "listening");
-    } catch {
-      continue;
-    }
-    await once(server.close(), "close");
-    return `127.0.0.1:${port}`;
+    // The hubs of other test files listen for their peers only on UDP.
+    const isFree =
+      (await canListen(createServer().listen(port, "127.0.0.1"))) && (await canListen(createSocket("udp4").bind(port, "127.0.0.1")));
+    if (isFree) return `127.0.0.1:${port}`;
   }
   throw new Error("no free port on the loopback interface");
 }
@@ -120,7 +127,13 @@ export class Fleet {
     const listen = `--listen-api ${address} --listen-agents ${address} --listen-peers ${peers}`;
     const flags = `--operator-key-file hub/operator.key --join ${status.hubs[0]} --token ${status.token}`;
     this.secondHub = this.#spawn(`windlass-hub serve --data ${this.folder}/second ${listen} ${flags}`);
-    await until(async () => (await this.api("GET", `${WINDLASS_API}/hubstatus`)).status.voters.length === 2);
+    try {
+      await until(async () => (await this.api("GET", `${WINDLASS_API}/hubstatus`)).status.voters.length === 2);
+    } catch (cause) {
+      throw new Error(`the second hub did not become a voter. The processes logged:\n${readFileSync(join(this.folder, "log"), "utf8")}`, {
+        cause,
+      });
+    }
     return `https://${address}`;
   }
 

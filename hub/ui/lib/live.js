@@ -111,8 +111,9 @@ export const clusters = new LiveList("clusters", summaryOf);
 export const rollouts = new LiveList("rollouts", summaryOf);
 /** @type {LiveList<Api.SummaryRows["applicationsets"], ApplicationSetRow>} */
 export const sets = new LiveList("applicationsets", summaryOf);
-applications.ownerState = ({ isParent, sync, revisions, blockers }) =>
-  isParent && (sync !== "Synced" || blockers.length > 0) ? JSON.stringify([sync, revisions, blockers]) : "";
+// A parent is OutOfSync before its report names the outdated children, and that report changes only the row's resource version.
+applications.ownerState = ({ isParent, sync, version, blockers }) =>
+  isParent && (sync !== "Synced" || blockers.length > 0) ? version : "";
 sets.ownerState = ({ object }) => {
   const isBehind = asArray(object.status?.conditions).some(({ type, status }) => type === "ResourcesUpToDate" && status === "False");
   return pendingApprovalId(object) ?? (isBehind ? "behind" : "");
