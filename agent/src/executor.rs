@@ -11,6 +11,7 @@ mod contents;
 pub(crate) mod decryption;
 mod deletions;
 mod dependencies;
+mod hub_wait;
 mod interest;
 mod key_secrets;
 mod last_statuses;
@@ -172,6 +173,8 @@ pub(crate) struct Executor {
     time: TimeOfDay,
     /// Whether the assignments have been told of a local hold.
     is_on_hold: bool,
+    /// The end of the wait for the first answer of a hub, while it lasts.
+    awaits_hub_until: Option<Instant>,
     environment: Arc<Environment>,
     rules: ClusterRules,
     /// The times of day for which no timetable in `rules` needs to be renewed.
@@ -255,6 +258,7 @@ impl Executor {
             clock: shared.time.clock(),
             time: TimeOfDay::default(),
             is_on_hold: false,
+            awaits_hub_until: None,
             loader: Loader::new(&limits),
             resume_queue: ResumeQueue::new(),
             scripts: ScriptQueue::new(),
@@ -291,6 +295,7 @@ impl Executor {
 
     /// Loads the rules, assignments and tombstones from a restored checkpoint.
     pub(crate) fn restore(&mut self, mut restored: RestoredState) {
+        self.awaits_hub_until = Some(Instant::now() + hub_wait::HUB_WAIT_MAX);
         let newest = restored.newest_position();
         (self.epoch, self.generation) = (newest.epoch, newest.generation);
         self.downloading = restored.downloading;
@@ -333,11 +338,13 @@ impl Executor {
             let provisional_until = self.shared.time.provisional_until();
             self.follow_time_of_day();
             self.follow_local_hold();
+            self.follow_hub_wait();
             self.renew_timetables();
             self.track_outage();
             self.pump();
             self.publish_usage(changes.len());
             let mut wake = if self.dirty.is_empty() { self.next_wake().min(garbage) } else { Instant::now() };
+            wake = self.awaits_hub_until.map_or(wake, |until| wake.min(until));
             if let Some(due) = self.watches.outage().filter(|_| self.outage_error.is_none()).and_then(Outage::due) {
                 wake = wake.min(self.clock.instant(due));
             }
@@ -406,6 +413,7 @@ impl Executor {
     fn handle_command(&mut self, command: Command) {
         match command {
             Command::Rules(rules) => self.handle_rules(*rules),
+            Command::HubAsked => self.end_hub_wait(),
             Command::SiteRollback(command) => self.handle_site_rollback(command),
             Command::HubReached { opened_at } => self.handle_hub_connection(opened_at),
             Command::Site(command) => self.handle_site_command(command),
@@ -572,6 +580,7 @@ impl Executor {
         let mut slot = Slot::new(assignment, resume, environment, now, resync);
         slot.reconciler.handle_time_of_day(self.time);
         slot.reconciler.handle_local_hold(self.is_on_hold);
+        slot.reconciler.handle_hub_wait(self.awaits_hub_until.is_some());
         slot.reconciler.handle_epoch(self.rules.unheld_epoch(self.epoch));
         slot.reconciler.handle_desired_version(self.epoch, self.generation);
         slot.reconciler.handle_rules(self.rules.of(&key.0, &key.1));

@@ -267,6 +267,10 @@ impl Uplink {
                 }
                 break;
             }
+            if matches!(next, NextAttempt::Wait) && backoff.failures() == 0 {
+                // This fails only if the term has ended.
+                let _ = self.commands.send(Command::HubAsked).await;
+            }
             if matches!(next, NextAttempt::Wait | NextAttempt::Reset) {
                 let delay = backoff.next_delay(self.number());
                 tracing::debug!(seconds = delay.as_secs_f32(), "waiting before reconnecting to a hub");

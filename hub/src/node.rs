@@ -351,7 +351,8 @@ impl Components {
         let serving = Stage::serving(&self.replica, tasks, shutdown);
         let planning = Stage::planning(&self.replica, tasks, shutdown);
         serving.spawn_gateway(self.gateway, sockets.agents);
-        planning.spawn(self.planner.rollout_loop().run(shutdown.clone()));
+        let agents = AgentRequests::new(self.replica.clone(), Arc::clone(&self.backend.registry));
+        planning.spawn(self.planner.rollout_loop().run(agents.roll_call(), shutdown.clone()));
         planning.spawn(self.planner.repair_renderer(self.bundles.clone()).run(shutdown.clone()));
         let copier = RenderCacheCopier::new(self.backend.renderer.clone());
         planning.spawn(copier.follow(self.replica.clone(), shutdown.clone()));

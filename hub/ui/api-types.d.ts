@@ -408,6 +408,8 @@ declare namespace Api {
     returned?: number;
     /** The Applications that a successful rollout did not verify, as `NAMESPACE/NAME`. */
     exceptions?: string[];
+    /** The results of the steps that have passed. */
+    evidence?: { step: string; result: string; at: string; summary: string }[];
     members?: number;
     /** The number of members that are synced and healthy at the new revision. */
     proven?: number;

@@ -222,6 +222,9 @@ pub struct ApplicationRules {
     /// The limits of a frozen Application.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub freeze: Option<FreezeRules>,
+    /// The last release that must not begin, because its rollout is paused or was aborted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub suspended: Option<Ordinal>,
     /// The frozen Applications of the cluster, filled in from [`ClusterRules::frozen_owners`].
     #[serde(skip)]
     pub frozen_owners: Arc<BTreeSet<String>>,
@@ -516,6 +519,7 @@ mod tests {
         let origin = DeletionOrigin { user: text(), owner: text(), revision: text(), approval: Some(approval()) };
         let outcome = windlass_model::job_checks::JobOutcome::Succeeded;
         ApplicationRules {
+            suspended: Some(Ordinal(4)),
             uid: "u".repeat(36),
             skip_reconcile: true,
             observes: true,

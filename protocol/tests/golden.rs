@@ -280,8 +280,14 @@ fn added(lines: &mut Lines) {
         );
     }
     let (health, new_health) = (HealthStatus::Degraded, HealthStatus::Healthy);
-    let release =
-        ReleaseHealth { health, worst_health: health, new_health, message: text("why"), is_unconfirmed: false };
+    let release = ReleaseHealth {
+        health,
+        worst_health: health,
+        new_health,
+        message: text("why"),
+        is_unconfirmed: false,
+        is_suspended: false,
+    };
     let receipt = Receipt::of(receipt().assignment().cloned().expect("it is of an assignment"), Some(release));
     lines.add("receipts.v2", &ReceiptUpload::Receipts { receipts: vec![(ReceiptSeq(1), receipt)] });
     lines.add("hub.time", &HubControl::Time { now: Millis(2_000) });

@@ -15,6 +15,7 @@ pub(crate) struct LocalFacts {
     pub(crate) is_on_local_hold: bool,
     pub(crate) is_unverified: bool,
     pub(crate) is_frozen: bool,
+    pub(crate) is_suspended: bool,
     pub(crate) awaits_dependency: bool,
     pub(crate) is_withdrawn: bool,
     pub(crate) is_undecryptable: bool,
@@ -37,8 +38,9 @@ pub(crate) fn collect(rules: &ApplicationRules, facts: LocalFacts) -> Guards {
         Guard::Quarantined => facts.is_withdrawn && !facts.is_sent_by_hub,
         Guard::Undecryptable => facts.is_undecryptable,
         Guard::DataSwap => facts.swaps_data,
+        Guard::RolloutDecision => facts.is_suspended,
         // The hub sends no version that one of these stops.
-        Guard::AgentTooOld | Guard::RolloutStep | Guard::RolloutDecision | Guard::UnverifiedImage => false,
+        Guard::AgentTooOld | Guard::RolloutStep | Guard::UnverifiedImage => false,
     })
 }
 
@@ -50,6 +52,7 @@ pub(crate) fn forecast(rules: &ApplicationRules) -> Guards {
         is_unverified: rules.unverified,
         // The plan lists a frozen release, and notes that it waits.
         is_frozen: false,
+        is_suspended: false,
         // These waits can end without an import, so the plan must show the release.
         is_window_closed: false,
         is_on_local_hold: false,

@@ -25,6 +25,8 @@ pub(crate) type AssignmentAccess = (Permitted, Option<SyncIdentity>);
 pub(crate) enum Command {
     /// Use these cluster rules, which are already stored in the checkpoint.
     Rules(Box<ClusterRules>),
+    /// Begin the releases that are waiting: a hub has sent the current state, or none could be reached.
+    HubAsked,
     /// Apply this change of desired state, which is already stored in the checkpoint. The set lists the Applications
     /// that it orphaned.
     Desired(Box<DesiredChange>, BTreeSet<NamespacedName>),

@@ -437,6 +437,7 @@ impl Session<'_> {
         if is_complete {
             self.report_progress().await?;
             if !std::mem::replace(&mut self.has_desired_state, true) {
+                self.command(Command::HubAsked).await?;
                 Box::pin(self.retire_kit_keys()).await?;
             }
         }

@@ -60,10 +60,16 @@ impl World {
         let mut controller = node.rollouts.controller.take().unwrap_or_else(|| Controller::new(&state));
         let next = Cell::new(u128::from_le_bytes(self.time.random.bytes16()));
         let new_uid = || uuid_v4(next.replace(next.get().wrapping_add(1)).to_le_bytes());
-        let Work { commands, comparisons, joins, questions } =
+        let Work { commands, comparisons, joins, questions, roll_call } =
             controller.pass(&state, &node.planner.tracker.renders, &NoCalendar, &new_uid);
         let unread = controller.images.take_unread();
-        let has_answers = !comparisons.is_empty() || !joins.is_empty() || !questions.is_empty() || !unread.is_empty();
+        let has_answers = !comparisons.is_empty()
+            || !joins.is_empty()
+            || !questions.is_empty()
+            || !unread.is_empty()
+            || !roll_call.is_empty();
+        // No simulated change cuts a cluster off.
+        roll_call.into_iter().for_each(|cluster| controller.reached(cluster, state.meta().now));
         // The simulated faults are all in changed resources.
         questions.into_iter().for_each(|question| controller.answered(question, true));
         // The controller decides nothing until it knows the comparisons, and the images of a failed change.

@@ -164,6 +164,8 @@ pub enum Feature {
     WiderRenderingChecks,
     /// The report of a finished deletion does not cover an Application that has returned to the cluster since.
     ReturnedApplications,
+    /// Terminating a sync that the agent has not begun takes its release back.
+    WithdrawnSyncs,
 }
 
 impl Feature {
@@ -249,7 +251,11 @@ impl Feature {
             | Self::ParentSettings
             | Self::PluginRemotes
             | Self::StepRollbacks => 8,
-            Self::NamedFields | Self::AgentVersions | Self::WiderRenderingChecks | Self::ReturnedApplications => 9,
+            Self::NamedFields
+            | Self::AgentVersions
+            | Self::WiderRenderingChecks
+            | Self::ReturnedApplications
+            | Self::WithdrawnSyncs => 9,
         }
     }
 }

@@ -92,6 +92,7 @@ struct ParsedStep {
     take: Option<Budget>,
     max_update: Option<Budget>,
     max_lost: Option<Budget>,
+    is_optional: bool,
     min_ready: Millis,
     rules: StepRules,
 }
@@ -232,6 +233,7 @@ impl ParsedStep {
             take: None,
             max_update: None,
             max_lost: None,
+            is_optional: false,
             min_ready: Millis(0),
             rules,
         }

@@ -43,7 +43,7 @@ use std::{collections::BTreeMap, fmt, ops::Bound, sync::Arc};
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use windlass_formats::time::Millis;
+use windlass_formats::{added, time::Millis};
 use windlass_ledger::fleet_map::{FleetKey, FleetMap, KeyWriter};
 use windlass_model::{
     audit::Link,
@@ -55,12 +55,12 @@ use windlass_model::{
 };
 use windlass_protocol::message::{Assignment, AssignmentPolicy, AssignmentReceipt, BundleRef, Operation, Tombstone};
 
-pub(crate) use self::specs::{PostponedChange, RequestedSettings, SpecRecord};
 pub(crate) use self::{
     body::{
         ApplicationBasis, ClusterBasis, ClusterCounters, CounterPositions, PartialStatus, StatusBasis, UnreadFields,
     },
     owners::{Origin, is_shared},
+    specs::{PostponedChange, RequestedSettings, SpecRecord},
 };
 pub use self::{
     body::{Body, KeptRevision},
@@ -253,6 +253,18 @@ pub struct AssignmentRecord {
     pub receipt: Option<AssignmentReceipt>,
     /// The Rollout that last changed `released`.
     pub rollout: Option<NamespacedName>,
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub displaced: Option<Box<Displaced>>,
+}
+
+/// The state that a requested sync has replaced. It returns if a user terminates the sync before the agent has begun it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Displaced {
+    /// The release that the sync has made. Any later one ends this record.
+    pub ordinal: Ordinal,
+    pub released: BundleRef,
+    /// The target at that time, with its quarantine.
+    pub target: (Digest, Option<QuarantineRecord>),
 }
 
 impl AssignmentRecord {

@@ -31,6 +31,7 @@ mod messages;
 mod objects;
 mod orders;
 mod outlook;
+mod passed_steps;
 mod peers;
 mod refusals;
 mod removals;
@@ -40,6 +41,7 @@ mod sites;
 pub mod step_coverage;
 mod view;
 mod wanted_removals;
+mod withdrawal;
 
 pub(crate) use self::{
     agents::{add_agent_rules, has_no_attributed_failure, site_rules},

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync as Map;
 use serde::{Deserialize, Serialize};
-use windlass_formats::time::Millis;
+use windlass_formats::{added, time::Millis};
 use windlass_model::ids::{Digest, NamespacedName, Ordinal};
 
 use self::index::ScopeIndex;
@@ -83,6 +83,9 @@ pub struct Deploy {
     pub syncs_manual: bool,
     /// Whether to start a sync in any case, because agents do not repeat a failed sync of the same manifests.
     pub repeats_sync: bool,
+    /// Whether it takes back a release that the agent has not begun, together with the sync that its step has requested.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub is_withdrawal: bool,
 }
 
 /// One record of a snapshot. This enum is stored, so only append variants.

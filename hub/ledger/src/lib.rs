@@ -17,6 +17,7 @@ mod checks;
 mod cluster_values;
 pub mod commits;
 mod cursor;
+mod evidence;
 pub mod fleet_map;
 mod ledger;
 mod member;
@@ -38,6 +39,7 @@ pub use self::{
     checks::{CHECK_RESULTS_MAX, CheckOutcome, CheckProgress, CheckRules},
     commits::CommitLog,
     cursor::Cursor,
+    evidence::{Evidence, PassedStep, StepResult, Witnesses},
     ledger::{Deploy, Ledger, Record, Scope, ScopeHeader, ScopeId, Write},
     member::{Failure, FailureReason, Member, MemberClass, MemberExtension, MemberState, QuarantineScope, Rejection},
     removal::{GateHistory, Removal, RemovalGates, RemovalRelease},

@@ -66,6 +66,9 @@ pub struct RolloutExtension {
     /// Whether the rollout is from before a hold, so that no cluster may get its change any more.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_outdated: bool,
+    /// The results of the steps with members that have passed, in order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub passed: Vec<crate::PassedStep>,
 }
 
 /// A step that passes without testing the change.
@@ -84,6 +87,8 @@ pub enum IdleReason {
     Empty,
     /// The step selects only Applications of other scopes, which the later steps wait for.
     Elsewhere,
+    /// The step selects no Application of the scope, and its policy allows that.
+    Optional,
 }
 
 /// The activity of a rollout.
@@ -180,6 +185,10 @@ pub enum Unverified {
     TooFew { verified: usize, of: usize },
     /// No verified Application reads a changed input that this Application of a later step reads.
     Input(NamespacedName),
+    /// The check with this name has run on no Application of the step.
+    Check(String),
+    /// The step selects no Application, so it cannot do what its gates are for.
+    NoApplication,
 }
 
 impl Wait {

@@ -38,6 +38,13 @@ impl Rules {
         self.checks.iter().any(|check| check.question.job().is_some())
     }
 
+    /// Returns whether a step with these rules blocks the later steps while it selects no Application. `is_tried` is whether an
+    /// earlier step has deployed the change. A typo in a selector must not remove a gate, or send a change everywhere at once.
+    #[must_use]
+    pub const fn blocks_if_empty(&self, is_tried: bool) -> bool {
+        !is_tried || self.approval || self.window.is_some() || self.soak.0 > 0 || !self.checks.is_empty()
+    }
+
     /// Returns whether a deletion needs a user. A step that updates nothing automatically deletes nothing automatically.
     #[must_use]
     pub fn needs_approval_to_delete(&self) -> bool {
@@ -118,6 +125,8 @@ pub enum Misconfiguration {
     NoLabel { label: String },
     /// `order` lists a value that no cluster has, and omits one that a cluster has.
     Order { label: String, unknown: String, omitted: String },
+    /// This step of a policy that only adds gates selects nothing, so its gates would apply nowhere.
+    AddedStep { name: String },
 }
 
 /// A policy applied to a list of Applications.
@@ -127,4 +136,15 @@ pub struct Plan {
     /// For each Application, the steps that could select it, in order. The last one is the step that it belongs to
     /// unless an earlier one takes it as a canary. The list is empty if no step selects it.
     pub selections: Vec<Vec<usize>>,
+}
+
+impl Plan {
+    /// Puts a step without Applications in front, at which a rollout stops for this mistake.
+    pub fn block(&mut self, mistake: Misconfiguration) {
+        let Some(first) = self.steps.first() else { return };
+        self.steps.insert(0, Step { take: None, misconfiguration: Some(mistake), ..first.clone() });
+        for step in self.selections.iter_mut().flatten() {
+            *step += 1;
+        }
+    }
 }

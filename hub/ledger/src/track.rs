@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use windlass_formats::time::Millis;
+use windlass_formats::{added, time::Millis};
 use windlass_model::ids::{Digest, Ordinal};
 use windlass_protocol::message::BundleRef;
 
@@ -124,6 +124,9 @@ pub struct Guard {
     pub min_ready: Option<Millis>,
     /// The rollout and step whose checks the agent runs.
     pub checks: Option<(RolloutId, usize)>,
+    /// The release that the agent must not begin, because its rollout is paused or was aborted.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub suspended: Option<Ordinal>,
 }
 
 impl Track {

@@ -80,6 +80,6 @@ pub use self::{
     owners::collect_owned,
     plan::Planner,
     repair::{RepairRenderer, repair_blobs},
-    rollouts::RolloutLoop,
+    rollouts::{RollCall, RolloutLoop},
     tick::tick,
 };

@@ -5,6 +5,7 @@
 //! them starts a pass, except the time while nothing waits for it, and statuses while no Application is gated or held.
 
 mod pace;
+mod roll_call;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -29,6 +30,9 @@ use windlass_rollout::{Comparison, KeptFields};
 
 use self::pace::{PassPace, REST_MIN};
 use crate::{joins::JoinRenderer, rendering::Renderer};
+
+use self::roll_call::Calls;
+pub use self::roll_call::RollCall;
 
 /// The delay before a pass is repeated if its commands were not applied, or if it ended abnormally.
 const RETRY: Duration = Duration::from_secs(1);
@@ -57,12 +61,12 @@ impl std::fmt::Debug for RolloutLoop {
 
 impl RolloutLoop {
     /// Drives rollouts while this hub is the leader, until shutdown.
-    pub async fn run(mut self, shutdown: CancellationToken) {
+    pub async fn run(mut self, is_there: RollCall, shutdown: CancellationToken) {
         let work = async {
             let mut wakeup = Wakeup::new(&self.replica);
             loop {
                 wakeup.until(|leadership| leadership.is_leader).await;
-                self.lead(&mut wakeup).await;
+                self.lead(&mut wakeup, &is_there).await;
                 let pause = if self.replica.is_leader() { RETRY } else { REST_MIN };
                 tokio::time::sleep(pause).await;
             }
@@ -71,22 +75,24 @@ impl RolloutLoop {
         shutdown.run_until_cancelled(work).await;
     }
 
-    async fn lead(&mut self, wakeup: &mut Wakeup) {
+    async fn lead(&mut self, wakeup: &mut Wakeup, is_there: &RollCall) {
+        let mut calls = Calls::default();
         let mut controller = Controller::new(&self.replica.state());
         let mut pace = PassPace::new();
         let (mut joining, mut rendering) = (BTreeSet::<(ObjectKey, RolloutId)>::new(), JoinSet::<Joined>::new());
         while self.replica.is_leader() {
             let (state, renders) = (self.replica.state(), self.renders.borrow_and_update().clone());
-            let replica = self.replica.clone();
+            let (replica, now) = (self.replica.clone(), state.meta().now);
             let pass = tokio::task::spawn_blocking(move || {
                 let began = Instant::now();
                 let work = controller.pass(&state, &renders, &CronCalendar, &|| replica.new_uid().unwrap_or_default());
                 (controller, work, began.elapsed())
             });
-            let Ok((back, Work { commands, comparisons, joins, questions }, took)) = pass.await else {
+            let Ok((back, Work { commands, comparisons, joins, questions, roll_call }, took)) = pass.await else {
                 return tracing::error!("the rollout controller ended abnormally; restarting it");
             };
             controller = back;
+            calls.ask(is_there, roll_call, now);
             for work in joins.into_iter().filter(|work| joining.insert((work.set.clone(), work.rollout))) {
                 rendering.spawn(render(self.joins.clone(), work));
             }
@@ -109,17 +115,23 @@ impl RolloutLoop {
             pace.rest(took, || wakeup.changed_at()).await;
             let deadline = delay.map(|delay| Instant::now() + delay);
             tokio::select! {
-                biased;
-                Some(joined) = rendering.join_next() => {
-                    let Ok((work, results)) = joined else {
-                        return tracing::error!("the task that renders Applications for a new cluster ended abnormally; restarting \
-                             the rollout controller");
-                    };
-                    joining.remove(&(work.set.clone(), work.rollout));
-                    controller.joined(&work, results);
-                }
-                () = self.wait_for_input(wakeup, &controller, deadline) => {}
-            }
+                            biased;
+                            Some(joined) = rendering.join_next() => {
+                                let Ok((work, results)) = joined else {
+                                    return tracing::error!("the task that renders Applications for a new cluster ended abnormally; restarting \
+                                         the rollout controller");
+                                };
+                                joining.remove(&(work.set.clone(), work.rollout));
+                                controller.joined(&work, results);
+                            }
+                            answers = calls.next_answers() => {
+                                for (cluster, asked_at) in answers {
+                                    controller.reached(cluster, asked_at);
+                                }
+                            }
+
+            () = self.wait_for_input(wakeup, &controller, deadline) => {}
+                        }
         }
     }
 

@@ -95,6 +95,28 @@ pub trait Fleet {
     /// Returns the worst state of these checks for an Application's current release.
     fn checks(&self, application: &NamespacedName, checks: &[CheckRules]) -> CheckState;
 
+    /// Returns whether a check that [`Self::checks`] lets pass has really run for an Application, or for its children.
+    fn has_run(&self, _application: &NamespacedName, _check: &CheckRules) -> bool {
+        true
+    }
+
+    /// Returns whether the policy lets a step select no Application.
+    fn is_optional(&self, _step: &crate::Step) -> bool {
+        false
+    }
+
+    /// Returns whether an Application's agent has answered a hub at this time or later. If not, the hub asks it.
+    fn has_answered_since(&self, _application: &NamespacedName, _since: Millis) -> bool {
+        true
+    }
+
+    /// Returns the bundle that an Application's agent last reported as applied, for whichever release.
+    fn applied(&self, application: &NamespacedName) -> Option<Digest>;
+
+    /// Returns whether an Application's agent is known not to have begun its release, and not to begin it: it has confirmed the
+    /// suspension, or no export has carried the release yet.
+    fn can_withdraw(&self, application: &NamespacedName) -> bool;
+
     /// Returns the latest result of each of these checks that runs a Job, by the name of the check.
     fn job_results(&self, _application: &NamespacedName, _checks: &[CheckRules]) -> BTreeMap<String, JobResult> {
         BTreeMap::new()

@@ -1,4 +1,4 @@
-//! Orders the scopes that follow one project's policy, such as one ApplicationSet for each environment.
+//! Orders the scopes of one project that follow the same policy, such as one ApplicationSet for each environment.
 //!
 //! Invariant: a step starts only when the other scopes have passed the earlier steps with its change. Two changes are
 //! the same if they have a commit or an input in common.
@@ -80,6 +80,9 @@ pub struct Order {
     origins: BTreeSet<usize>,
     /// For each dependency that a dependant is waiting for, the lowest rank of such a dependant.
     awaited: BTreeMap<NamespacedName, usize>,
+    /// Whether the scopes name the policy themselves. Each then waits only for the steps that it has no Application in, so that
+    /// separate services with the same policy stay independent.
+    is_named_by_scopes: bool,
 }
 
 /// The position of an Application in an [`Order`].
@@ -109,8 +112,8 @@ struct StepChange<'a> {
 impl Order {
     /// Returns the order of `peers`. `steps` are those that the policy has for all their Applications.
     #[must_use]
-    pub fn new(steps: Vec<Step>, peers: Vec<Peer<'_>>) -> Self {
-        let mut order = Self { steps, ..Self::default() };
+    pub fn new(steps: Vec<Step>, peers: Vec<Peer<'_>>, is_named_by_scopes: bool) -> Self {
+        let mut order = Self { steps, is_named_by_scopes, ..Self::default() };
         for (index, peer) in peers.into_iter().enumerate() {
             let mut ranks: BTreeMap<usize, Vec<&PeerApplication<'_>>> = BTreeMap::new();
             let mut selected = BTreeSet::new();
@@ -197,7 +200,7 @@ impl Order {
         }
         let awaited = changes.iter().filter_map(|(order, change)| order.awaited_step(change, lowest));
         let is_overtaken = |(order, change): &(&Self, StepChange<'_>)| {
-            let earlier = || order.progress.range(..lowest).map(|(_, index)| index);
+            let earlier = || order.earlier_ranks(change, lowest).map(|(_, index)| index);
             // A scope that was waited for may have gone straight to a newer commit, without recording this one.
             let may_be_skipped = || rollout.extension.awaited.is_some() && !earlier().any(|it| it.has_recorded(change));
             change.is_outdated && (earlier().any(|index| index.has_left_out(change)) || may_be_skipped())
@@ -232,10 +235,22 @@ impl Order {
         verified.into_keys().collect()
     }
 
+    /// Returns the ranks before `rank` that the scope of a change waits for.
+    fn earlier_ranks(
+        &self,
+        change: &StepChange<'_>,
+        rank: usize,
+    ) -> impl DoubleEndedIterator<Item = (&usize, &RankIndex)> {
+        let origin = |rank: &usize| self.steps.get(*rank).map(|step| step.origin);
+        let own = self.scopes.get(change.scope).and_then(|scope| self.ranks.get(scope));
+        let is_own = move |rank: &usize| own.into_iter().flatten().any(|own| origin(own) == origin(rank));
+        self.progress.range(..rank).filter(move |(rank, _)| !self.is_named_by_scopes || !is_own(rank))
+    }
+
     /// Returns the earliest of the steps before `rank` that have the most serious reason not to have passed.
     fn awaited_step(&self, change: &StepChange<'_>, rank: usize) -> Option<AwaitedStep> {
         let unpassed =
-            self.progress.range(..rank).rev().filter_map(|(rank, it)| Some((rank, it.obstacle(change, *rank)?)));
+            self.earlier_ranks(change, rank).rev().filter_map(|(rank, it)| Some((rank, it.obstacle(change, *rank)?)));
         let (rank, (scope, (state, rollout))) = unpassed.max_by_key(|(_, (_, (state, _)))| *state)?;
         let (scope, step) = (self.scopes.get(scope)?.clone(), self.steps.get(*rank)?.name.clone());
         Some(AwaitedStep { scope, step, rollout, state, since: Millis(0) })

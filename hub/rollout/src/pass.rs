@@ -10,6 +10,7 @@ mod canaries;
 mod catch_up;
 mod cluster_values;
 mod dependencies;
+mod evidence;
 mod failures;
 mod guards;
 mod holds;
@@ -37,6 +38,7 @@ mod tracks;
 mod transfers;
 mod undo;
 mod verification;
+mod withdrawal;
 
 use std::{
     cell::RefCell,
@@ -193,6 +195,7 @@ impl<'a> Pass<'a> {
         self.observe_members();
         self.record_job_results();
         self.handle_requests();
+        self.withdraw_releases();
         self.withdraw_approvals();
         self.update_removals();
         if self.scope.pause().is_none() {
@@ -371,7 +374,8 @@ impl<'a> Pass<'a> {
     /// Sends an Application's running version to its agent.
     fn deploy(&mut self, application: &NamespacedName, repeats_sync: bool) {
         let Some(facts) = self.facts(application) else { return };
-        let deploy = Deploy { replaces: facts.ordinal, syncs_manual: facts.is_governed, repeats_sync };
+        let deploy =
+            Deploy { replaces: facts.ordinal, syncs_manual: facts.is_governed, repeats_sync, is_withdrawal: false };
         self.deploys.insert(application.clone(), deploy);
         self.edit_track(application, |track| track.ordinal = facts.ordinal.next());
     }

@@ -15,10 +15,17 @@ use tokio::time::{Instant, timeout, timeout_at};
 use windlass_formats::{fair::FairPermit, json};
 use windlass_hub_api::{AgentResponseStream, ScopedRequest};
 use windlass_hub_core::{ObjectKey, State};
+use windlass_hub_planner::RollCall;
 use windlass_hub_state::replica::Replica;
-use windlass_model::resource::{ClusterPhase, Kind};
+use windlass_model::{
+    ids::NamespacedName,
+    resource::{ClusterPhase, Kind},
+};
 use windlass_protocol::{
-    ask::{AskControl, AskError, AskFailure, AskReply, AskRequest, FIRST_RESPONSE_SECONDS, PART_BYTES, STALL_SECONDS},
+    ask::{
+        AskControl, AskError, AskFailure, AskReply, AskRequest, AskScope, FIRST_RESPONSE_SECONDS, PART_BYTES,
+        RequestedApplication, STALL_SECONDS,
+    },
     codec::{self, Layout},
 };
 use windlass_raft::{LinkError, peers::PeerStream};
@@ -203,6 +210,21 @@ impl AgentRequests {
             }
             _ => Err(unreachable(&state, cluster)),
         }
+    }
+
+    /// Returns the function with which rollouts find out whether an agent is still there.
+    #[must_use]
+    pub fn roll_call(self) -> RollCall {
+        let agents = Arc::new(self);
+        Arc::new(move |cluster| {
+            let agents = Arc::clone(&agents);
+            Box::pin(async move {
+                // No Application has this name, so the agent answers without a request to its API server.
+                let of = RequestedApplication { application: NamespacedName::new("", ""), uid: String::new() };
+                let request = ScopedRequest { request: AskRequest::Tree { of }, scope: AskScope::default() };
+                agents.ask(&cluster, request).await.err().is_none_or(|error| error.reason == AskFailure::NotFound)
+            })
+        })
     }
 
     /// Handles a request that another hub forwarded for an agent connected to this hub. Returns encoded [`AskReply`]

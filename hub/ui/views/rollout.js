@@ -98,6 +98,7 @@ class Rollout extends View {
         memberCells(explanation),
         checks(asArray(explanation.checks)),
         waitingMembers(explanation),
+        passedSteps(asArray(stored.evidence)),
         asArray(explanation.decisions).includes("approve") && pendingChanges(this, found),
       ]),
       asArray(stored.decisions).length > 0 &&
@@ -237,6 +238,22 @@ function memberCells(explanation) {
   });
   const more = `Counted but not shown: ${count(explanation.more, "more Application")}. Applications that need attention are shown first.`;
   return members.length > 0 && section("Applications", h("div.card.members", {}, groups), explanation.more > 0 && h("p.dim", {}, more));
+}
+
+/** @param {{step: string, result: string, at: string, summary: string}[]} all */
+function passedSteps(all) {
+  return (
+    all.length > 0 &&
+    section(
+      "Evidence",
+      table(all, [
+        ["Passed step", (one) => one.step],
+        ["Result", (one) => one.result],
+        ["Time", (one) => time(one.at)],
+        ["Evidence", (one) => one.summary, "prose"],
+      ]),
+    )
+  );
 }
 
 /** @param {Api.CheckReport[]} all */

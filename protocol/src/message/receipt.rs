@@ -160,6 +160,9 @@ pub struct ReleaseHealth {
     /// Whether the release only lacks its agent's new connection to a hub. Read it with [`Self::awaits_connection`].
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
     pub is_unconfirmed: bool,
+    /// Whether the agent has not begun the release, and will not while its rules suspend it.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub is_suspended: bool,
 }
 
 impl ReleaseHealth {

@@ -8,6 +8,7 @@
 //! | `freeze` | | the syncs, prunes and deletions that a freeze blocks |
 //! | `dependencies`, `readiness` | | waiting for other Applications, and being ready for them |
 //! | `data_swap` | `DataSwaps` | the wait of a sync that would replace data with an empty copy |
+//! | `suspension` | | the releases that a pause or an abort keeps from beginning |
 //! | `site_request` | | the syncs and confirmations that a user requests at an air-gapped site |
 //! | `rebuild` | | whether a recalled sync ran in a cluster that has since been rebuilt |
 //! | `argo_cd` | | the refusal of every request that would change a skipped Argo CD |
@@ -60,3 +61,4 @@ pub(super) mod rollback_grace;
 mod site_checks;
 pub(super) mod site_request;
 pub(super) mod site_rollback;
+pub(super) mod suspension;

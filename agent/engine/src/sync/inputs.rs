@@ -57,6 +57,8 @@ pub(crate) struct Inputs {
     pub(crate) time: TimeOfDay,
     /// Whether a user at the site has put updates on hold.
     pub(crate) is_on_hold: bool,
+    /// Whether the agent has started, and has neither heard from a hub nor given up on reaching one.
+    pub(crate) awaits_hub: bool,
     /// The messages about Secrets that keep a value whose source is gone.
     pub(crate) reference_warnings: Vec<String>,
     /// The bundle, the Secret and the data key of each value whose source is gone.
@@ -79,6 +81,7 @@ impl Inputs {
             dependencies: DependencyStatuses::new(),
             time: TimeOfDay::default(),
             is_on_hold: false,
+            awaits_hub: false,
             reference_warnings: Vec::new(),
             kept_values: BTreeSet::new(),
             polled_at: Millis(0),

@@ -22,7 +22,7 @@ use windlass_model::{
         conditions,
     },
 };
-use windlass_protocol::message::{ComparisonState, OperationReport, SyncResultResource};
+use windlass_protocol::message::{ComparisonState, OperationReport, ReleaseHealth, SyncResultResource};
 
 use super::{
     comparison::{
@@ -41,6 +41,7 @@ use super::{
         pruning::PruneGuard,
         rollback,
         site_rollback::{self, SiteRollbacks, SyncProgress},
+        suspension,
     },
     inputs::{facts, live_cache::CacheLookup, record::Record, schedule::Schedule},
     operation::{
@@ -113,7 +114,7 @@ impl Reporter<'_> {
             health,
             worst_health: self.history.worst_with(health),
             message: self.message(comparison, &notable, &conditions, health),
-            release: self.history.release_health(self.view, self.record),
+            release: self.release_health(health),
             operation: self.site.report(self.record).or_else(|| self.operation_report()),
             is_retrying: self.operations.is_retrying(self.record),
             ended: self.operations.unreported().to_vec(),
@@ -187,6 +188,24 @@ impl Reporter<'_> {
 
     fn operation_report(&self) -> Option<OperationReport> {
         self.operations.report(self.view.inputs, self.record, self.schedule)
+    }
+
+    /// Returns the health that a rollout evaluates, with the confirmation of a suspended release.
+    fn release_health(&self, health: HealthStatus) -> Option<ReleaseHealth> {
+        let release = self.history.release_health(self.view, self.record);
+        if !suspension::is_confirmed(self.view.inputs, self.record) {
+            return release;
+        }
+        let (worst_health, message) = (self.history.worst_with(health), String::new());
+        let own = ReleaseHealth {
+            health,
+            worst_health,
+            new_health: health,
+            message,
+            is_unconfirmed: false,
+            is_suspended: true,
+        };
+        Some(ReleaseHealth { is_suspended: true, ..release.unwrap_or(own) })
     }
 
     /// Returns the images of the managed objects that the project permits.

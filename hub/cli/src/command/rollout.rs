@@ -96,7 +96,8 @@ pub(crate) enum Rollout {
     Rollback(rollback::Rollback),
     /// Stop a rollout without rolling back
     ///
-    /// Applications that already have the new revision keep it. No further Applications are updated.
+    /// Applications that have begun to apply the new revision keep it. No further Applications are updated, not even those that
+    /// wait for a sync window, a dependency or a connection.
     Abort(RolloutName),
     /// Restart a failed, rolled-back or aborted rollout from its first step
     Retry(RolloutName),

@@ -3,4 +3,5 @@
 mod lifecycle;
 mod quarantine;
 mod syncs;
+mod termination;
 mod transitions;

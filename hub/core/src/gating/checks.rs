@@ -114,11 +114,14 @@ fn read_job(path: &str, check: &PolicyCheck, problems: &mut Problems) -> CheckRu
         let message = "Too long: the names of checks and Job templates have at most 63 characters";
         problems.push(FieldError::new(format!("{path}.{field}"), message));
     }
-    if *check != (PolicyCheck { name: name.clone(), job: job.clone(), ..PolicyCheck::default() }) {
-        let message = "Invalid value: a check with a job has no query, path, endpoint, min, max or noData";
+    if *check
+        != (PolicyCheck { name: name.clone(), job: job.clone(), no_data: check.no_data, ..PolicyCheck::default() })
+    {
+        let message = "Invalid value: a check with a job has no query, path, endpoint, min or max";
         problems.push(FieldError::new(format!("{path}.job"), message));
     }
-    CheckRules { question: CheckDefinition::of_job(name, job), min: None, max: None, passes_without_data: false }
+    let passes_without_data = check.no_data == Some(NoData::Pass);
+    CheckRules { question: CheckDefinition::of_job(name, job), min: None, max: None, passes_without_data }
 }
 
 /// Returns `spec` with the field `job` of its checks made unknown, or `None` if the state version supports it. Until

@@ -52,10 +52,26 @@ impl Policy {
         plan
     }
 
-    /// Returns the `maxLost` of a rollout's step. If an edit has removed that step, the policy's last step stands in.
-    pub fn max_lost(&self, step: &Step) -> Option<Share> {
+    /// Returns the step from which a rollout's step comes. If an edit has removed it, the policy's last step stands in.
+    fn origin_of(&self, step: &Step) -> Option<&ParsedStep> {
         let by_name = self.steps.iter().find(|own| own.rules.name == step.name);
-        by_name.or_else(|| self.steps.get(step.origin)).or_else(|| self.steps.last())?.max_lost.map(share)
+        by_name.or_else(|| self.steps.get(step.origin)).or_else(|| self.steps.last())
+    }
+
+    pub fn max_lost(&self, step: &Step) -> Option<Share> {
+        self.origin_of(step)?.max_lost.map(share)
+    }
+
+    pub fn is_optional(&self, step: &Step) -> bool {
+        self.origin_of(step).is_some_and(|step| step.is_optional)
+    }
+
+    /// Returns the name of the first step with a gate that would apply nowhere if this policy only added its gates. `is_filled`
+    /// returns whether any Application passes a test of its Cluster's labels and its own.
+    pub fn unfilled_step(&self, is_filled: impl Fn(&dyn Fn(&Labels, &Labels) -> bool) -> bool) -> Option<&str> {
+        let mut gated =
+            self.steps.iter().filter(|step| step.selects() && !step.is_optional && step.gates().blocks_if_empty(true));
+        gated.find(|step| !is_filled(&|cluster, own| step.takes(cluster, own))).map(|step| step.rules.name.as_str())
     }
 
     /// Adds this policy's gates to every step of `plan` that could select one of the Applications that refer to it.

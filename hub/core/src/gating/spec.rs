@@ -202,6 +202,7 @@ impl ParsedStep {
             take: share(&format!("{path}.take"), &step.take, problems),
             max_update: share(&format!("{path}.maxUpdate"), &step.max_update, problems).or(defaults.max_update),
             max_lost: share(&format!("{path}.maxLost"), &step.max_lost, problems).or(defaults.max_lost),
+            is_optional: step.optional.unwrap_or(defaults.is_optional),
             min_ready: duration(&format!("{path}.minReady"), step.min_ready.as_ref(), problems)
                 .unwrap_or(defaults.min_ready),
             clusters: step.clusters,
@@ -290,12 +291,12 @@ fn closest_field(path: &str) -> Option<&'static str> {
     // The last part of the parent's path, without its list index.
     let fields = match parent.rsplit('.').next()?.split('[').next()? {
         "spec" => {
-            "steps maxUpdate approval window soak minReady maxFailures maxLost deadline unreachable onFailure checks \
+            "steps optional maxUpdate approval window soak minReady maxFailures maxLost deadline unreachable onFailure checks \
              confirmConnection requireVerifiedImages"
         }
         "steps" => {
             "name clusters applications groupBy order take maxUpdate approval window soak minReady maxFailures maxLost deadline \
-             unreachable onFailure checks"
+             unreachable onFailure checks optional"
         }
         "window" => "schedule duration timeZone",
         "checks" => "name query min max endpoint path noData job",

@@ -6,7 +6,7 @@ use windlass_hub_core::{ObjectKey, gating::PolicyIndex};
 use windlass_rollout::Render;
 
 use super::{Finding, PlannedChange, ProblemType};
-use crate::rollouts::images::{ImageChange, ImageReader, Pipelines};
+use crate::rollouts::images::{ImageChange, ImageReader, ImageRequirement, Pipelines};
 
 impl PlannedChange<'_> {
     /// Returns the warnings for each Application. They are valid only if `reader` has no unread bundles afterwards.
@@ -30,7 +30,8 @@ impl PlannedChange<'_> {
         for changes in groups.values() {
             let Some(first) = changes.first().map(|change| change.application) else { continue };
             let Some(pipeline) = pipelines.of(first) else { continue };
-            let is_strict = pipelines.is_required(changes.iter().map(|change| change.application));
+            let is_strict =
+                pipelines.requirement(changes.iter().map(|change| change.application)) == ImageRequirement::Strict;
             let checked = pipeline.new_images(changes).and_then(|new| {
                 let (found, cautions) = (pipeline.check(&new, None, true), pipeline.cautions(&new, is_strict));
                 Ok((found?, cautions?))
@@ -42,7 +43,7 @@ impl PlannedChange<'_> {
             };
             warnings.extend(cautions);
             for (name, finding) in found {
-                let effect = match pipelines.is_required([name].into_iter()) {
+                let effect = match pipelines.requirement([name].into_iter()).blocks(finding.state) {
                     true if finding.state.is_withdrawn() => {
                         "; the step will wait for an approval by a user with the permission override (requireVerifiedImages)"
                     }

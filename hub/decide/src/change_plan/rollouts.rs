@@ -84,7 +84,10 @@ impl PlanBuilder {
                     "step {} skips the check {check} on {names}, for lack of a Job annotated {JOB_TEMPLATE_ANNOTATION}: {job}",
                     step.name
                 );
-                self.warn(owner, message);
+                let is_everywhere = scope.members(id).all(|(name, member)| member.step != index || !has_job(name));
+                let stops = is_everywhere
+                    && step.rules.checks.iter().any(|it| it.question.name == *check && !it.passes_without_data);
+                self.warn(owner, if stops { format!("{message}, so the rollout stops there") } else { message });
             }
         }
     }
@@ -185,7 +188,10 @@ impl PlanBuilder {
             idle.map(|step| step.name.clone()).collect::<Vec<_>>()
         };
         for step in idle(IdleReason::Empty) {
-            self.warn(&owner, format!("step {step} selects none of its Applications, so it tests nothing"));
+            self.warn(
+                &owner,
+                format!("step {step} selects none of its Applications, so it tests nothing and may stop the rollout"),
+            );
         }
         let unaffected_steps = idle(IdleReason::Unaffected);
         self.plan.rollouts.push(PlanRollout { owner: owner.to_string(), steps, unaffected_steps });

@@ -8,7 +8,7 @@ use windlass_hub_core::{
     state::{ObjectKey, Wait, awaits_consent},
 };
 use windlass_model::{ids::NamespacedName, resource::Decision};
-use windlass_rollout::{Halt, MemberState, RolloutId, ScopeId, Stage, Wait as Reason};
+use windlass_rollout::{Halt, MemberState, RolloutId, ScopeId, Stage, Unverified, Wait as Reason};
 
 use super::{RolloutView, kept_changes::FAILURE_ADVICE};
 
@@ -138,6 +138,13 @@ impl<'a> RolloutView<'a> {
             Reason::Disconnected => manual("reconnect the clusters of the step"),
             Reason::LostClusters => Advice::Manual(self.loss_advice()),
             Reason::Unhealthy => manual("fix the Applications that are not healthy"),
+            Reason::Unverified(Unverified::NoApplication) => {
+                manual("correct the step's selectors and retry the rollout, or set optional: true on the step")
+            }
+            Reason::Unverified(Unverified::Check(_)) => manual(
+                "commit the check's Job template, give the child Applications a policy with the check, or set noData: pass on \
+the check and retry the rollout",
+            ),
             Reason::Unverified(_) => self.evidence_advice().map_or_else(
                 || manual("make an Application of the step available, for example by reconnecting its cluster"),
                 Advice::Manual,

@@ -67,6 +67,8 @@ pub(super) struct Memory {
     pub(super) led_since: Millis,
     pub(super) repetitions: BTreeMap<Comparison, KeptFields>,
     pub(super) answers: BTreeMap<HealthQuestion, bool>,
+    /// The time at which the latest question was asked that each cluster's agent has answered, by the cluster's UID.
+    pub(super) answered_at: BTreeMap<String, Millis>,
     /// The renders of new Applications, by their UID and the rollout whose recipe was used.
     pub(super) joins: BTreeMap<(String, RolloutId), JoinRender>,
     pub(super) removals: WantedRemovals,
@@ -83,6 +85,8 @@ pub struct Work {
     pub joins: Vec<JoinWork>,
     /// The questions to answer with [`Controller::answered`].
     pub questions: Vec<HealthQuestion>,
+    /// The UIDs of the clusters whose agents must be asked whether they are there. Report an answer with [`Controller::reached`].
+    pub roll_call: BTreeSet<String>,
 }
 
 /// New Applications that must be rendered from the recipe of one rollout.
@@ -103,6 +107,7 @@ impl Controller {
             led_since: state.meta().now,
             repetitions: BTreeMap::new(),
             answers: BTreeMap::new(),
+            answered_at: BTreeMap::new(),
             joins: BTreeMap::new(),
             removals: WantedRemovals::default(),
         };
@@ -137,7 +142,7 @@ impl Controller {
         let (policies, memory) = (&self.applications.policies, &self.memory);
         let deadlocked = &std::cell::OnceCell::new();
         let scopes = self.scopes(state);
-        let orders = &Orders::of(state, &scopes);
+        let orders = &Orders::of(state, policies, &scopes);
         let hub = Surroundings { state, renders, policies, calendar, memory, new_uid, has_windows, deadlocked, orders };
         let (mut is_joining, mut recorded_gates) = (false, BTreeSet::new());
         let (handing_over, is_ungated) = (handing_over(state, &scopes), scopes.is_empty());
@@ -175,6 +180,7 @@ impl Controller {
             is_joining |= !joins.is_empty() || scope.tracks().any(|(name, it)| it.is_joining && !awaits_values(name));
             work.comparisons.extend(comparisons);
             work.questions.extend(fleet.questions.take());
+            work.roll_call.extend(fleet.unanswered.take());
             work.joins.extend(self.join_work((id, &scope), joins));
             let is_outdated = || !images.changed.is_empty() || !objects::outdated_phases(state, id, &scope).is_empty();
             let transition = transition.or_else(|| is_outdated().then(|| Transition::empty(&scope)));
@@ -186,6 +192,9 @@ impl Controller {
         (self.recorded_gates, self.is_ungated) = (recorded_gates, is_ungated);
         if !is_joining {
             self.memory.joins.clear();
+        }
+        if work.roll_call.is_empty() && work.commands.is_empty() {
+            self.memory.answered_at.clear();
         }
         work
     }
@@ -255,6 +264,11 @@ impl Controller {
             self.memory.answers.clear();
         }
         self.memory.answers.insert(question, is_changed);
+    }
+
+    /// Records that a cluster's agent has answered a question, which was asked when the state's time was `asked_at`.
+    pub fn reached(&mut self, cluster: String, asked_at: Millis) {
+        self.memory.answered_at.insert(cluster, asked_at);
     }
 
     /// Returns the bundles whose manifests [`Self::compare_manifests`] needs.

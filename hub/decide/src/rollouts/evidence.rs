@@ -286,7 +286,8 @@ impl<'a> RolloutView<'a> {
         let passed = passed
             .filter(|_| !self.awaits_images())
             .map(|(_, name)| format!("step {name} passed because the change does not affect it"));
-        let empty = self.idle_steps(IdleReason::Empty).into_iter().map(|(_, name)| {
+        let empty = self.idle_steps(IdleReason::Empty).into_iter().filter(|(index, _)| *index != self.rollout.step);
+        let empty = empty.map(|(_, name)| {
             format!("warning: step {name} selects no Application of {} {}", self.scope_id.kind, self.scope_id.name)
         });
         Wait::new(passed.chain(empty).collect::<Vec<_>>().join("; "))

@@ -8,27 +8,28 @@ use std::{
 };
 
 use windlass_formats::time::Millis;
-use windlass_hub_core::rollouts::{MIGRATED_INPUTS_END, NOT_COMPARED, Observation, placement};
 use windlass_hub_core::{
     app_of_apps,
     dependencies::{self, Dependant},
-    gating::{Opening, PolicyIndex},
+    gating::{Opening, Policy, PolicyIndex},
+    rollouts::{MIGRATED_INPUTS_END, NOT_COMPARED, Observation, placement},
     state::{AssignmentRecord, ObjectKey, ObjectRecord, Owner, State, TriedOutcome, awaits_consent, has_sync_failed},
 };
 use windlass_model::{
     ids::{Digest, NamespacedName},
+    job_checks::JobOutcome,
     resource::{Kind, LabelSelector, StepWindow},
     status::{HealthStatus, SyncStatus},
     windows::Calendar,
 };
 use windlass_protocol::{
-    checks::JobResult,
+    checks::{CheckResult, JobResult},
     message::{AssignmentPolicy, BundleRef},
 };
 use windlass_rollout::{
     CheckProgress, CheckRules, CheckState, Comparison, Cursor, DependencyState, Facts, Fleet, ImageGate, ImageVersion,
-    JoinRender, Link, MAX_LOST, Order, PinnedRevision, Plan, Presence, Recipe, Render, Repetition, Report, RolloutId,
-    Scope, ScopeId, Share, Step, SyncRules, Track, Version,
+    JoinRender, Link, MAX_LOST, Misconfiguration, Order, PinnedRevision, Plan, Presence, Recipe, Render, Repetition,
+    Report, RolloutId, Scope, ScopeId, Share, Step, SyncRules, Track, Version,
 };
 
 use super::{
@@ -73,6 +74,10 @@ pub(super) struct HubFleet<'a> {
     pub(super) are_gates_recorded: bool,
     /// The questions that a rule has asked, and whose answers are not known.
     pub(super) questions: RefCell<BTreeSet<HealthQuestion>>,
+    /// The UIDs of the clusters whose agents a rule needs an answer from.
+    pub(super) unanswered: RefCell<BTreeSet<String>>,
+    /// The names of the checks that the children of each parent run, once a rule has needed them.
+    checks_of_children: OnceCell<BTreeMap<NamespacedName, BTreeSet<String>>>,
     pub(super) image_gate: &'a dyn Fn(RolloutId, usize) -> ImageGate,
     pub(super) images: &'a dyn Fn(&Version) -> BTreeSet<ImageVersion>,
     pub(super) image_records: &'a ImageRecords<'a>,
@@ -103,6 +108,8 @@ impl<'a> HubFleet<'a> {
             is_consistent,
             are_gates_recorded: false,
             questions,
+            unanswered: RefCell::default(),
+            checks_of_children: OnceCell::new(),
             image_gate: &|_, _| ImageGate::Open,
             images: &|_| BTreeSet::new(),
             image_records: &|_, _| BTreeSet::new(),
@@ -144,6 +151,24 @@ impl<'a> HubFleet<'a> {
         let uid = self.destination(name, self.applications.get(name));
         let cluster = uid.and_then(|uid| state.cluster(uid)).map_or("", |cluster| cluster.name.as_str());
         (labels_of(state, &ObjectKey::new(Kind::Cluster, "", cluster)), labels_of(state, &ObjectKey::application(name)))
+    }
+
+    /// Returns whether the scope, or the project of one of its members, has an Application whose labels `takes` accepts.
+    fn has_application(&self, member: &NamespacedName, takes: &dyn Fn(&Labels, &Labels) -> bool) -> bool {
+        let state = self.hub.state;
+        let project = state.object(&ObjectKey::application(member)).map(|record| record.project());
+        let others = state.objects(Kind::Application, None).filter(|(_, record)| Some(record.project()) == project);
+        self.applications
+            .keys()
+            .chain(others.map(|(key, _)| &key.name))
+            .map(|name| self.labels(name))
+            .any(|(cluster, own)| takes(cluster, own))
+    }
+
+    /// Returns the policy that the scope follows now.
+    fn policy(&self) -> Option<Policy> {
+        let (name, _) = self.applications.iter().find(|(_, facts)| facts.is_governed)?;
+        self.hub.policies.policy_for(self.hub.state, name).ok()
     }
 
     /// Returns the UID of the cluster that an Application's target goes to.
@@ -490,7 +515,14 @@ impl Fleet for HubFleet<'_> {
         };
         let own = |name: &NamespacedName| labels_of(state, &ObjectKey::application(name));
         let mut plan = policy.sized(self.applications.keys().map(own)).plan(&members, &exists);
-        added.iter().for_each(|(policy, named)| policy.add_gates(&mut plan, &members, named));
+        for (policy, named) in &added {
+            policy.add_gates(&mut plan, &members, named);
+        }
+        let unfilled =
+            added.iter().find_map(|(policy, _)| policy.unfilled_step(|takes| self.has_application(first, takes)));
+        if let Some(name) = unfilled {
+            plan.block(Misconfiguration::AddedStep { name: name.to_owned() });
+        }
         Some(plan)
     }
 
@@ -531,9 +563,41 @@ impl Fleet for HubFleet<'_> {
     }
 
     fn max_lost(&self, step: &Step) -> Share {
-        let governed = self.applications.iter().find(|(_, facts)| facts.is_governed);
-        let policy = governed.and_then(|(name, _)| self.hub.policies.policy_for(self.hub.state, name).ok());
-        policy.and_then(|policy| policy.max_lost(step)).unwrap_or(MAX_LOST)
+        self.policy().and_then(|policy| policy.max_lost(step)).unwrap_or(MAX_LOST)
+    }
+
+    fn is_optional(&self, step: &Step) -> bool {
+        self.policy().is_some_and(|policy| policy.is_optional(step))
+    }
+
+    fn has_run(&self, application: &NamespacedName, check: &CheckRules) -> bool {
+        let state = self.hub.state;
+        if state.assignment(application).is_some_and(|record| record.cluster == app_of_apps::CLUSTER) {
+            let checks = self.checks_of_children.get_or_init(|| super::jobs::checks_of_children(state));
+            return checks.get(application).is_some_and(|names| names.contains(&check.question.name));
+        }
+        check_progress(state, application, std::slice::from_ref(check)).any(|(_, progress)| match progress.latest {
+            Some((_, CheckResult::Job(job))) => job.outcome == JobOutcome::Succeeded,
+            Some((_, result)) => *result != CheckResult::NoData,
+            None => false,
+        })
+    }
+
+    fn has_answered_since(&self, application: &NamespacedName, since: Millis) -> bool {
+        let Some(record) = self.hub.state.assignment(application) else { return true };
+        let has_answered = self.hub.memory.answered_at.get(&record.cluster).is_some_and(|at| *at >= since);
+        if !has_answered {
+            self.unanswered.borrow_mut().insert(record.cluster.clone());
+        }
+        has_answered
+    }
+
+    fn applied(&self, application: &NamespacedName) -> Option<Digest> {
+        self.hub.state.assignment(application)?.receipt.as_ref()?.applied
+    }
+
+    fn can_withdraw(&self, application: &NamespacedName) -> bool {
+        super::withdrawal::can_withdraw(self.hub.state, application)
     }
 
     fn is_undone(&self, application: &NamespacedName) -> bool {

@@ -1,9 +1,9 @@
 //! Checks the images of open rollouts on the leader, for their warnings and for the gate `requireVerifiedImages`.
 //!
-//! Only the leader reads the manifests, so it stores the findings in the Rollout's status. A warning delays no rollout.
+//! Only the leader reads the manifests, so it stores the findings in the Rollout's status.
 
 use std::{
-    cell::RefCell,
+    cell::{LazyCell, RefCell},
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -14,7 +14,7 @@ use windlass_hub_core::state::{State, Wait};
 use windlass_model::ids::NamespacedName;
 use windlass_rollout::{ImageGate, Member, MemberState, Rollout, RolloutId, Scope, ScopeId, Stage};
 
-use super::{RolloutView, controller::ApplicationEntry};
+use super::{RolloutView, controller::ApplicationEntry, images::ImageRequirement};
 use crate::rollouts::images::{
     Image, ImageChange, ImageFinding, ImageGap, ImageIndex, ImageNotes, ImageQuery, Pipelines,
 };
@@ -84,7 +84,7 @@ impl<'a> ImageChecks<'a> {
         self.settled.take()
     }
 
-    /// Returns the gate of a rollout's step. Only a policy that requires verified images waits for the check.
+    /// Returns the gate of a rollout's step. RollingSync without a policy does not wait for the check.
     pub(super) fn gate(
         &self,
         images: &ScopeImages,
@@ -93,8 +93,10 @@ impl<'a> ImageChecks<'a> {
     ) -> ImageGate {
         match images.gates.get(&step) {
             Some(gate) => *gate,
-            None if self.pipelines.is_required(members.iter().map(|(name, _)| *name)) => ImageGate::Unknown,
-            None => ImageGate::Open,
+            None if self.pipelines.requirement(members.iter().map(|(name, _)| *name)) == ImageRequirement::None => {
+                ImageGate::Open
+            }
+            None => ImageGate::Unknown,
         }
     }
 
@@ -147,13 +149,17 @@ impl<'a> ImageChecks<'a> {
                 has_started || new.is_empty(),
             ))
         });
-        let is_gated = || !has_started && self.pipelines.is_required(scope.tracks().map(|(name, _)| name));
+        let requirement = LazyCell::new(|| match has_started {
+            true => ImageRequirement::None,
+            false => self.pipelines.requirement(scope.tracks().map(|(name, _)| name)),
+        });
         let (mut found, is_final) = match checked {
             Ok(checked) => checked,
             Err(ImageGap::Unread) => return None,
             Err(ImageGap::Unreadable) => {
                 // Deleting the policy must not open its gate.
-                let unchecked = is_gated() || (!has_started && stored.blocked_step == Some(rollout.step));
+                let unchecked = *requirement == ImageRequirement::Strict
+                    || (!has_started && stored.blocked_step == Some(rollout.step));
                 let (blocked_step, findings) = (unchecked.then_some(rollout.step), stored.findings);
                 let (needs_override, reads_history) = (unchecked && stored.needs_override, unchecked && reads_history);
                 return Some((ImageNotes { findings, unchecked, blocked_step, needs_override, reads_history }, false));
@@ -161,7 +167,8 @@ impl<'a> ImageChecks<'a> {
         };
         let is_due =
             |name: &NamespacedName| scope.member(id, name).is_some_and(|it| it.selection.contains(&rollout.step));
-        let blocked_step = (found.iter().any(|(name, _)| is_due(name)) && is_gated()).then_some(rollout.step);
+        let is_blocked = found.iter().any(|(name, it)| is_due(name) && requirement.blocks(it.state));
+        let blocked_step = is_blocked.then_some(rollout.step);
         let needs_override =
             blocked_step.is_some() && found.iter().any(|(name, it)| is_due(name) && it.state.is_withdrawn());
         let reads_history = blocked_step.is_some() && reads_history;

@@ -37,7 +37,7 @@ pub use self::{
 };
 pub(crate) use self::{
     notes::ImageFinding,
-    pipeline::{ImageChange, Pipelines},
+    pipeline::{ImageChange, ImageRequirement, Pipelines},
     retention::rollouts_to_keep,
     version::may_declare,
 };

@@ -1,12 +1,12 @@
 //! The results of Job checks, and the messages about them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
-    app_of_apps,
+    ObjectKey, app_of_apps,
     rollouts::requested_checks,
-    state::{State, Wait},
+    state::{Owner, State, Wait},
 };
 use windlass_model::{ids::NamespacedName, job_checks::JobOutcome};
 use windlass_protocol::checks::{CheckResult, JobResult};
@@ -49,8 +49,7 @@ pub(super) fn job_results(
 ) -> BTreeMap<String, JobResult> {
     let is_parent = state.assignment(application).is_some_and(|record| record.cluster == app_of_apps::CLUSTER);
     if is_parent {
-        let why = if is_parent { "the hub syncs this Application, and runs no Jobs" } else { "it has no Job template" };
-        let skipped = JobResult::new("", JobOutcome::Skipped, why);
+        let skipped = JobResult::new("", JobOutcome::Skipped, "the hub syncs this Application, and runs no Jobs");
         let jobs = checks.iter().filter(|check| check.question.job().is_some());
         return jobs.map(|check| (check.question.name.clone(), skipped.clone())).collect();
     }
@@ -59,6 +58,23 @@ pub(super) fn job_results(
         _ => None,
     });
     results.collect()
+}
+
+/// Returns the names of the checks in the newest rollouts of each parent's children. A parent has no agent to run a check, so
+/// only these can test its change.
+pub(super) fn checks_of_children(state: &State) -> BTreeMap<NamespacedName, BTreeSet<String>> {
+    let parent_of = |key: &ObjectKey| state.object(key)?.parent(state.control_namespace());
+    let mut checks = BTreeMap::<NamespacedName, BTreeSet<String>>::new();
+    for (id, scope) in state.ledger().scopes() {
+        let Some((_, newest)) = scope.rollouts().next_back() else { continue };
+        let names = || newest.steps.iter().flat_map(|step| &step.rules.checks).map(|check| check.question.name.clone());
+        let of_members = scope.tracks().filter_map(|(name, _)| parent_of(&ObjectKey::application(name)));
+        let parents: BTreeSet<&NamespacedName> = of_members.chain(parent_of(&Owner::from(id).key)).collect();
+        for parent in parents {
+            checks.entry(parent.clone()).or_default().extend(names());
+        }
+    }
+    checks
 }
 
 impl JobReport {

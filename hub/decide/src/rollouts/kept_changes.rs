@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use windlass_formats::json;
 use windlass_hub_core::state::{ObjectKey, State};
 use windlass_model::{ids::NamespacedName, resource::Kind};
-use windlass_rollout::{KeptChange, Member, MemberClass, MemberState, Scope};
+use windlass_rollout::{KeptChange, Member, MemberClass, MemberState, Outcome, Scope, Stage};
 
 use super::{RolloutView, controller::Memory, messages::some};
 
@@ -29,6 +29,9 @@ pub(super) struct ApprovalRequest {
     fields: Vec<String>,
     /// Whether a user has rolled back the change.
     needs_override: bool,
+    /// Whether a user has aborted the change.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_aborted: bool,
 }
 
 impl ApprovalRequest {
@@ -42,6 +45,8 @@ impl ApprovalRequest {
             rollout: rollout.map(ToString::to_string).unwrap_or_default(),
             fields: compared.map(|it| it.paths.clone()).unwrap_or_default(),
             needs_override: first.is_by_user,
+            is_aborted: !first.is_by_user
+                && scope.rollout(first.rollout).is_some_and(|it| matches!(it.stage, Stage::Ended(Outcome::Aborted(_)))),
         })
     }
 
@@ -62,7 +67,7 @@ impl RolloutView<'_> {
 
     /// Returns whether the pending approval would deploy a change that has failed.
     pub(super) fn approval_repeats_failure(&self) -> bool {
-        self.approval_request().is_some_and(|request| !request.needs_override)
+        self.approval_request().is_some_and(|request| !request.needs_override && !request.is_aborted)
     }
 
     pub(super) fn approval_request(&self) -> Option<ApprovalRequest> {
@@ -72,13 +77,15 @@ impl RolloutView<'_> {
     /// Returns the clause that explains an approval for a kept change, or an empty string.
     pub(super) fn kept_change_reason(&self) -> String {
         let request = self.approval_request();
-        let Some(ApprovalRequest { application, applications, rollout, fields, needs_override }) = request else {
+        let Some(ApprovalRequest { application, applications, rollout, fields, needs_override, is_aborted }) = request
+        else {
             return String::new();
         };
         let more = if applications > 1 { format!(" and {} more", applications - 1) } else { String::new() };
         let fields = if fields.is_empty() { String::new() } else { format!(" ({})", fields.join(", ")) };
         let (what, permission) = match needs_override {
             true => ("a part of the change that a user rolled back", "; approving it needs the permission override"),
+            false if is_aborted => ("the whole change that a user aborted", ""),
             false => ("the whole change that failed", ""),
         };
         format!(", because {application}{more} would get {what} in rollout {rollout}{fields}{permission}")

@@ -105,12 +105,17 @@ impl RolloutView<'_> {
                 names.extend(member.cluster().and_then(|uid| self.state.cluster(uid)).map(|it| it.name.as_str()));
             }
         }
-        let listed = names.iter().copied().take(NAMED_MAX).collect::<Vec<_>>().join(", ");
-        match names.len() {
-            0 => None,
-            1 => Some(format!("cluster {listed}")),
-            2..=NAMED_MAX => Some(format!("clusters {listed}")),
-            count => Some(format!("clusters {listed} and {} more", count - NAMED_MAX)),
-        }
+        list_clusters(&names)
+    }
+}
+
+/// Formats the names as "cluster A" or "clusters A, B, C and 2 more". Returns `None` if there are none.
+pub(super) fn list_clusters(names: &BTreeSet<&str>) -> Option<String> {
+    let listed = names.iter().copied().take(NAMED_MAX).collect::<Vec<_>>().join(", ");
+    match names.len() {
+        0 => None,
+        1 => Some(format!("cluster {listed}")),
+        2..=NAMED_MAX => Some(format!("clusters {listed}")),
+        count => Some(format!("clusters {listed} and {} more", count - NAMED_MAX)),
     }
 }

@@ -60,7 +60,7 @@ impl RolloutView<'_> {
             let paused = Wait::new(format!("paused by {}, so no new rollout starts", pause.by));
             return self.wait_of_stage().and(&self.offer(paused, Decision::Resume, ""));
         }
-        self.offer(Wait::new(format!("paused by {}{}", pause.by, self.still_applying())), Decision::Resume, "")
+        self.offer(Wait::new(format!("paused by {}{}", pause.by, self.unrecalled())), Decision::Resume, "")
     }
 
     /// Adds the command for a decision, if the rollout accepts it now.
@@ -109,9 +109,9 @@ impl RolloutView<'_> {
             Stage::Ended(Outcome::Retried) => Wait::new("the change is being retried in a new rollout"),
             Stage::Ended(Outcome::Aborted(by)) => {
                 let why = format!(
-                    "{by} aborted the rollout: updated Applications keep the change, and the remaining ones get it only \
-                     when a later commit changes their manifests without reverting it{}",
-                    self.still_applying()
+                    "{by} aborted the rollout: updated Applications keep the change, and a later commit that keeps it \
+                     needs an approval for the others{}",
+                    self.unrecalled()
                 );
                 self.offer(Wait::new(why), Decision::Retry, "starts a new rollout of the change")
             }
@@ -242,6 +242,13 @@ impl RolloutView<'_> {
                     self.offer(wait, Decision::Retry, "starts again once you have corrected the policy or the labels");
                 self.offer(wait, Decision::Skip, "continues the rollout without this step's test")
             }
+            Reason::Unverified(unverified @ Unverified::NoApplication) => {
+                let wait = Wait::new(unverified_reason(&step, unverified));
+                let wait =
+                    self.offer(wait, Decision::Retry, "starts again once you have corrected the policy or the labels");
+                self.offer(wait, Decision::Skip, "continues the rollout without this step")
+            }
+            Reason::Unverified(unverified @ Unverified::Check(_)) => or_skip(unverified_reason(&step, unverified)),
             Reason::Unverified(unverified) => {
                 or_skip(format!("{}{}", unverified_reason(&step, unverified), self.unverified_hint()))
             }
@@ -416,6 +423,9 @@ impl RolloutView<'_> {
                 )
             }
             Some(Misconfiguration::NoCluster) | None => "no cluster matches the step's cluster selector".to_owned(),
+            Some(Misconfiguration::AddedStep { name }) => format!(
+                "step {name} of a RolloutPolicy that adds gates selects no Application; check its selectors, or mark it as optional"
+            ),
         }
     }
 
@@ -477,23 +487,6 @@ impl RolloutView<'_> {
             self.members().filter(|(_, it)| it.step == self.rollout.step && it.state == MemberState::Verified);
         let found = checked.find_map(|(name, _)| Some(format!("{name}: {}", failing_check(self.state, name, checks)?)));
         found.unwrap_or_else(|| "the step's checks are returning results again".to_owned())
-    }
-
-    /// Returns a suffix that names the updated Applications whose agents have not applied the change yet. Pausing or
-    /// aborting does not cancel those updates.
-    fn still_applying(&self) -> String {
-        let is_behind = |name: &NamespacedName| {
-            let record = self.state.assignment(name);
-            record.is_some_and(|it| {
-                it.receipt.as_ref().and_then(|receipt| receipt.applied)
-                    != it.released.as_ref().map(|bundle| bundle.digest)
-            })
-        };
-        let behind = self.members().filter(|(name, member)| member.state == MemberState::Updating && is_behind(name));
-        let names = some(behind.map(|(name, _)| name));
-        names
-            .map(|names| format!("; the change that was already rolled out to {names} is still being applied"))
-            .unwrap_or_default()
     }
 
     /// Returns a newer commit for which no rollout can start, with the reason. It is reported on the newest rollout,
@@ -569,6 +562,10 @@ fn unverified_reason(step: &str, unverified: &Unverified) -> String {
         Unverified::Input(name) => {
             format!("{step} could not test a changed file or parameter that Application {name} uses in a later step")
         }
+        Unverified::Check(name) => format!(
+            "{step}: check {name} has run on no Application, because none has its Job template, or has an agent to run it"
+        ),
+        Unverified::NoApplication => format!("{step} selects no Application, so it cannot test the change"),
     }
 }
 

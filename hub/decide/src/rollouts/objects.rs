@@ -8,10 +8,10 @@ use std::{
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_hub_core::rollouts::{RolloutObject, TransitionPart};
 use windlass_hub_core::{
     command::{Command, ENVELOPE_BYTES_MAX},
     ownership::projects_label,
+    rollouts::{RolloutObject, TransitionPart},
     state::{ObjectKey, State},
 };
 use windlass_model::{
@@ -21,8 +21,8 @@ use windlass_model::{
 };
 use windlass_protocol::codec;
 use windlass_rollout::{
-    Event, EventKind, IdleReason, MemberState, Outcome, Rollout, RolloutId, Scope, ScopeId, Stage, Transition, Wait,
-    Write,
+    Event, EventKind, IdleReason, MemberState, Outcome, Rollout, RolloutId, Scope, ScopeId, Stage, Transition,
+    Unverified, Wait, Write,
 };
 
 use super::{
@@ -237,6 +237,7 @@ impl RolloutView<'_> {
         set("repository", Some(repository).filter(|it| !it.is_empty()).map(Value::from));
         set(kept_changes::FIELD, self.approval_request().map(|request| json!(request)));
         set(ImageNotes::FIELD, self.image_notes().map(|notes| json!(notes)));
+        set("evidence", Some(self.passed_steps()).filter(|it| !it.is_empty()).map(|it| json!(it)));
         set("pausedBy", self.pause().map(|pause| json!(pause.by)));
         set("waitingFor", rollout.is_open().then(|| json!(waiting_for(&rollout.stage, &rollout.wait))));
         set(
@@ -333,6 +334,7 @@ fn shown_repositories(repositories: &str) -> String {
 pub(super) const fn waiting_for(stage: &Stage, wait: &Wait) -> WaitingFor {
     match (stage, wait) {
         (Stage::Halted(_), _) | (_, Wait::PeerStopped | Wait::Misconfigured) => WaitingFor::Decision,
+        (_, Wait::Unverified(Unverified::NoApplication | Unverified::Check(_))) => WaitingFor::Decision,
         (_, Wait::Approval) => WaitingFor::Approval,
         (_, Wait::Window) => WaitingFor::Window,
         (_, Wait::Busy(_) | Wait::Peer) => WaitingFor::Rollout,

@@ -1,4 +1,4 @@
-//! Finds the scopes that one project's policy orders, and collects the facts for their [`Order`].
+//! Finds the scopes of a project that one policy orders, and collects the facts for their [`Order`].
 
 use std::{
     cell::OnceCell,
@@ -8,11 +8,11 @@ use std::{
 use serde_json::Value;
 use windlass_hub_core::{
     dependencies::Dependant,
-    gating::{Policy, named_by},
+    gating::{Policy, PolicyIndex, named_by},
     state::{ObjectKey, State},
 };
 use windlass_model::{ids::NamespacedName, resource::Kind};
-use windlass_rollout::{Fleet as _, Order, Peer, PeerApplication, PinnedRevision, Render, Scope, ScopeId};
+use windlass_rollout::{Fleet as _, IdleReason, Order, Peer, PeerApplication, PinnedRevision, Render, Scope, ScopeId};
 
 use super::{
     controller::ApplicationEntry,
@@ -25,11 +25,16 @@ pub(super) type ScopeMembers<'a> = BTreeMap<&'a ScopeId, Vec<(&'a NamespacedName
 /// The orders of all projects, for one pass. Each is computed when a step first needs it.
 #[derive(Default)]
 pub(super) struct Orders<'a> {
-    /// The projects that have a policy and several scopes.
-    projects: BTreeMap<&'a str, ProjectOrder<'a>>,
+    groups: BTreeMap<GroupKey<'a>, ProjectOrder<'a>>,
+    /// The policy of each scope that names one itself, and is ordered.
+    named: BTreeMap<&'a ScopeId, NamespacedName>,
+    policies: Option<&'a PolicyIndex>,
     /// For a plan, the scopes as they would be after the change.
     previewed: Option<&'a BTreeMap<ScopeId, Scope>>,
 }
+
+/// A project, with the policy that its scopes name if it has none of its own.
+type GroupKey<'a> = (&'a str, Option<NamespacedName>);
 
 #[derive(Default)]
 struct ProjectOrder<'a> {
@@ -40,15 +45,29 @@ struct ProjectOrder<'a> {
 }
 
 impl<'a> Orders<'a> {
-    pub(super) fn of(state: &State, scopes: &ScopeMembers<'a>) -> Self {
-        let mut projects: BTreeMap<&'a str, ProjectOrder<'a>> = BTreeMap::new();
+    pub(super) fn of(state: &State, policies: &'a PolicyIndex, scopes: &ScopeMembers<'a>) -> Self {
+        let (mut groups, mut named) = (BTreeMap::<GroupKey<'a>, ProjectOrder<'a>>::new(), BTreeMap::new());
         for (id, members) in scopes.iter().filter(|_| scopes.len() > 1) {
-            for &(name, entry) in members.iter().filter(|(_, entry)| entry.owner.is_some()) {
-                projects.entry(entry.object.project()).or_default().scopes.entry(*id).or_default().push((name, entry));
+            let mut governed = members.iter().filter(|(_, entry)| entry.owner.is_some()).peekable();
+            let own = governed.peek().and_then(|(name, _)| policies.of_application(state, name)?.1);
+            for &(name, entry) in governed {
+                let project = entry.object.project();
+                let key = if policy_name(state, project).is_some() {
+                    (project, None)
+                } else if own.is_some() {
+                    (project, own.clone())
+                } else {
+                    continue;
+                };
+                groups.entry(key).or_default().scopes.entry(*id).or_default().push((name, entry));
             }
+            named.extend(own.map(|policy| (*id, policy)));
         }
-        projects.retain(|name, project| project.scopes.len() > 1 && policy_name(state, name).is_some());
-        Self { projects, previewed: None }
+        // Scopes that name a policy themselves need an order only if one of them leaves a step to the others.
+        groups.retain(|(_, policy), group| {
+            group.scopes.len() > 1 && (policy.is_none() || group.scopes.keys().any(|id| has_unfilled_step(state, id)))
+        });
+        Self { groups, named, policies: Some(policies), previewed: None }
     }
 
     /// Returns the orders as they will be once the planner has committed its results and `scopes` are stored.
@@ -56,12 +75,18 @@ impl<'a> Orders<'a> {
         Self { previewed: Some(scopes), ..self }
     }
 
-    fn project(&self, state: &State, application: &NamespacedName) -> Option<(&'a str, &ProjectOrder<'a>)> {
-        if self.projects.is_empty() {
+    fn project(&self, state: &State, application: &NamespacedName) -> Option<(&GroupKey<'a>, &ProjectOrder<'a>)> {
+        if self.groups.is_empty() {
             return None;
         }
-        let record = state.object(&ObjectKey::application(application))?;
-        self.projects.get_key_value(record.project()).map(|(name, project)| (*name, project))
+        let project = state.object(&ObjectKey::application(application))?.project();
+        let mut groups = self.groups.iter().filter(|((name, _), _)| *name == project).peekable();
+        if groups.peek()?.0.1.is_none() {
+            return groups.next();
+        }
+        let scope = ScopeId::from(&self.policies?.of_application(state, application)?.0);
+        let policy = self.named.get(&scope);
+        groups.find(|((_, named), _)| named.as_ref() == policy)
     }
 
     pub(super) fn contains(&self, state: &State, application: &NamespacedName) -> bool {
@@ -95,9 +120,15 @@ impl<'a> Orders<'a> {
         project.order.get_or_init(|| self.compute(hub, name, &project.scopes)).as_ref()
     }
 
-    fn compute(&self, hub: Surroundings<'_>, project: &str, scopes: &ScopeMembers<'_>) -> Option<Order> {
+    fn compute(
+        &self,
+        hub: Surroundings<'_>,
+        (project, named): &GroupKey<'_>,
+        scopes: &ScopeMembers<'_>,
+    ) -> Option<Order> {
         let state = hub.state;
-        let record = state.object(&ObjectKey { kind: Kind::RolloutPolicy, name: policy_name(state, project)? })?;
+        let name = named.clone().or_else(|| policy_name(state, project))?;
+        let record = state.object(&ObjectKey { kind: Kind::RolloutPolicy, name })?;
         let policy = Policy::read(record.value().get("spec").unwrap_or(&Value::Null)).ok()?;
         let fleets = scopes.iter().map(|(id, members)| {
             let fleet = HubFleet::new(hub, id, members);
@@ -122,8 +153,14 @@ impl<'a> Orders<'a> {
             let scope = previewed.or_else(|| state.ledger().scope(id)).unwrap_or(&empty);
             peers.push(Peer { id, scope, is_consistent: fleet.is_consistent(), applications: applications.collect() });
         }
-        Some(Order::new(plan.steps, peers))
+        Some(Order::new(plan.steps, peers, named.is_some()))
     }
+}
+
+/// Returns whether the newest rollout of a scope has found a step that selects none of the scope's Applications.
+fn has_unfilled_step(state: &State, id: &ScopeId) -> bool {
+    let newest = state.ledger().scope(id).and_then(|scope| scope.rollouts().rfind(|(_, it)| it.name.is_some()));
+    newest.is_some_and(|(_, it)| it.extension.idle_steps.iter().any(|step| step.reason != IdleReason::Unaffected))
 }
 
 fn policy_name(state: &State, project: &str) -> Option<NamespacedName> {

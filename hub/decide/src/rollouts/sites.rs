@@ -69,8 +69,7 @@ impl RolloutView<'_> {
         let record = self.state.assignment(name)?;
         let (site, cluster) = self.state.offline_site(&record.cluster).zip(self.state.cluster(&record.cluster))?;
         let rules = self.rollout.rules(member.step)?;
-        let epoch = self.state.meta().epoch;
-        let is_exported = site.export.is_some_and(|it| it.epoch == epoch && it.generation >= record.changed_at);
+        let is_exported = super::withdrawal::is_exported(self.state, record);
         let receipt = record.receipt.as_ref().filter(|it| it.ordinal == record.ordinal && record.operation.is_none());
         let (cluster, is_enrolled) = (&cluster.name, cluster.key.is_some());
         let import = |why: String| Wait::new(why).or("windlass airgap import FILE".to_owned(), "imports a report");

@@ -12,11 +12,8 @@ use windlass_hub_core::{
     gating::{Policy, named_by},
     state::{ObjectKey, ObjectRecord, State},
 };
-use windlass_model::{
-    ids::NamespacedName,
-    repository_url::RepositoryUrl,
-    resource::{Kind, ROLLOUT_POLICY_ANNOTATION},
-};
+use windlass_model::{ids::NamespacedName, repository_url::RepositoryUrl, resource::Kind};
+use windlass_rollout::Step;
 
 /// The maximum number of ApplicationSets that one is compared with. It bounds the cost of listing all of them.
 const COMPARED_MAX: usize = 32;
@@ -26,8 +23,9 @@ type Labels = BTreeMap<String, String>;
 /// The steps of a policy that select at least one of some Applications.
 #[derive(Clone, Debug, Default)]
 pub struct StepCoverage {
-    /// The name of each step in the policy's spec.
-    names: BTreeMap<usize, String>,
+    /// The steps in the policy's spec, by their index.
+    steps: BTreeMap<usize, Step>,
+    optional: BTreeSet<usize>,
     filled: BTreeSet<usize>,
 }
 
@@ -39,16 +37,38 @@ impl StepCoverage {
         let selected = plan.selections.iter().flatten().filter_map(|step| plan.steps.get(*step));
         let filled = selected.map(|step| step.origin).collect();
         // Of the groups of one step, the last has the step's own name.
-        let mut names: BTreeMap<usize, String> = plan.steps.into_iter().map(|step| (step.origin, step.name)).collect();
+        let mut steps: BTreeMap<usize, Step> = plan.steps.into_iter().map(|step| (step.origin, step)).collect();
         // The implicit last step is usually empty.
-        names.pop_last();
-        Self { names, filled }
+        steps.pop_last();
+        let optional = steps.values().filter(|step| policy.is_optional(step)).map(|step| step.origin).collect();
+        Self { steps, optional, filled }
     }
 
-    /// Returns the index and name of each step that selects no Application.
+    /// Returns the index and name of each step that selects no Application, unless it is optional.
     pub fn empty_steps(&self) -> impl Iterator<Item = (usize, &str)> {
-        let empty = self.names.iter().filter(|(index, _)| !self.filled.contains(*index));
-        empty.map(|(index, name)| (*index, name.as_str()))
+        let empty =
+            self.steps.iter().filter(|(index, _)| !self.filled.contains(*index) && !self.optional.contains(*index));
+        empty.map(|(index, step)| (*index, step.name.as_str()))
+    }
+
+    /// Returns whether rollouts stop at an empty step.
+    #[must_use]
+    pub fn blocks_at(&self, index: usize) -> bool {
+        let is_tried = self.filled.first().is_some_and(|first| *first < index);
+        Some(&index) < self.filled.last()
+            && self.steps.get(&index).is_some_and(|step| step.rules.blocks_if_empty(is_tried))
+    }
+
+    /// Returns whether no step selects Applications of both.
+    #[must_use]
+    pub fn is_disjoint(&self, other: &Self) -> bool {
+        self.filled.is_disjoint(&other.filled)
+    }
+
+    /// Returns whether a step selects one of the Applications.
+    #[must_use]
+    pub fn fills(&self, index: usize) -> bool {
+        self.filled.contains(&index)
     }
 
     /// Returns the empty steps that come before a step with Applications.
@@ -62,7 +82,7 @@ impl StepCoverage {
         let (_, step) = self.skipped_steps().find(|(index, _)| other.filled.contains(index))?;
         Some(format!(
             "the rollouts do not wait for step {step} of {other_name}, although both follow the same RolloutPolicy: put \
-             both into one AppProject, and move the annotation {ROLLOUT_POLICY_ANNOTATION} there"
+             both into one AppProject"
         ))
     }
 }
@@ -72,7 +92,6 @@ struct SetPolicy {
     name: NamespacedName,
     project: String,
     repositories: BTreeSet<String>,
-    is_of_project: bool,
 }
 
 impl SetPolicy {
@@ -80,13 +99,13 @@ impl SetPolicy {
         let (first, record) = state.applications_owned_by(&set.uid, &key.name.namespace).next()?;
         let project = state.control_key(Kind::AppProject, record.project());
         let of_project = state.object(&project).and_then(|record| named_by(&project, record));
-        let is_of_project = of_project.is_some();
+
         let name = of_project.or_else(|| named_by(key, set)).or_else(|| named_by(first, record))?;
         let spec = record.spec()?;
         let urls = spec.get("sources").and_then(Value::as_array).into_iter().flatten().chain(spec.get("source"));
         let repositories =
             urls.map(|source| RepositoryUrl::new(json::text(source, &["repoURL"])).normalized()).collect();
-        Some(Self { name, project: record.project().to_owned(), repositories, is_of_project })
+        Some(Self { name, project: record.project().to_owned(), repositories })
     }
 }
 
@@ -122,15 +141,13 @@ fn warning_among<'a>(
     coverage.skipped_steps().next()?;
     let others = all.filter(|(other, ..)| *other != key);
     let unordered = others.filter(|(.., other)| {
-        let is_ordered = own.is_of_project && own.project == other.project;
-        other.name == own.name && !other.repositories.is_disjoint(&own.repositories) && !is_ordered
+        other.name == own.name && !other.repositories.is_disjoint(&own.repositories) && own.project != other.project
     });
-    unordered.take(COMPARED_MAX).find_map(|(key, set, other)| {
-        // The reader may have no access to another project.
-        let is_visible = other.project == own.project;
-        let name = if is_visible { key.to_string() } else { "an ApplicationSet of another project".to_owned() };
-        coverage.unordered_warning(&coverage_of(state, &policy, key, set), &name)
-    })
+    // The reader may have no access to the other project.
+    let name = "an ApplicationSet of another project";
+    unordered
+        .take(COMPARED_MAX)
+        .find_map(|(key, set, _)| coverage.unordered_warning(&coverage_of(state, &policy, key, set), name))
 }
 
 fn coverage_of(state: &State, policy: &Policy, key: &ObjectKey, set: &ObjectRecord) -> StepCoverage {

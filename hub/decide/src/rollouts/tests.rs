@@ -21,6 +21,7 @@ mod jobs;
 mod losses;
 mod neighbours;
 mod order;
+mod passed_steps;
 mod placement;
 mod policies;
 mod removals;
@@ -36,6 +37,7 @@ mod users;
 mod verdicts;
 mod views;
 mod visible_changes;
+mod withdrawal;
 
 use serde_json::json;
 use windlass_hub_core::{Command, ObjectKey, Rejection, STATE_VERSION};

@@ -224,7 +224,9 @@ impl<'a> RolloutView<'a> {
         shown.extend(self.removals().map(|(_, member)| member.step));
         let last = shown.last().copied().unwrap_or_default();
         let is_blocking = |(index, step): &(usize, &windlass_rollout::Step)| {
-            step.misconfiguration.is_some() || (*index == self.rollout.step && step.take.is_some())
+            let is_empty =
+                self.rollout.wait == windlass_rollout::Wait::Unverified(windlass_rollout::Unverified::NoApplication);
+            step.misconfiguration.is_some() || (*index == self.rollout.step && (step.take.is_some() || is_empty))
         };
         shown.extend(self.rollout.steps.iter().enumerate().take(last).filter(is_blocking).map(|(index, _)| index));
         shown.into_iter().collect()

@@ -20,13 +20,13 @@ pub(super) static UNSELECTED_STEP: Rule = Rule::new(
     "policy/unselected-step",
     Severity::Warning,
     "A step of a RolloutPolicy selects no Application of the ApplicationSet, project or Application that names the \
-     policy. The step passes at once, so it tests nothing.",
+     policy. The step tests nothing, and rollouts may stop there. Correct its selectors, or mark it as optional.",
 );
 pub(super) static UNORDERED_SETS: Rule = Rule::new(
     "policy/unordered-sets",
     Severity::Warning,
-    "ApplicationSets that name a RolloutPolicy individually do not wait for each other, so one for production deploys a \
-     commit together with one for staging. Only the policy of a shared AppProject orders them.",
+    "ApplicationSets of different projects do not wait for each other, even if they follow the same RolloutPolicy. Put \
+     those for staging and for production into one AppProject.",
 );
 
 /// The Applications that pass the steps of a policy together, with the object that names the policy.
@@ -48,6 +48,10 @@ impl Followers<'_, '_> {
             Some((cluster.copied().or_else(|| (!policy.reads_clusters()).then_some(&none))?, &application.labels))
         });
         Some(StepCoverage::of(policy, &members.collect::<Option<Vec<_>>>()?))
+    }
+
+    fn project(&self) -> Option<&str> {
+        self.applications.first().map(|application| application.spec.project_name())
     }
 
     fn has_sets(&self) -> bool {
@@ -76,12 +80,22 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
                 let place = group.document.at(&ANNOTATION).place();
                 findings.push(Finding::new(rule, group.document.file, place, message));
             };
-            for (_, step) in coverage.empty_steps() {
-                let message =
-                    format!("step {step} of RolloutPolicy {} selects no Application of {title}", name(document));
-                report(&UNSELECTED_STEP, message);
+            let neighbours = || groups.iter().filter(|(_, other, _)| other.project() == group.project());
+            // A neighbour that also has the later steps is another service, and not another environment of this one.
+            let is_left_to_other =
+                |index: usize| neighbours().any(|(.., it)| it.fills(index) && it.is_disjoint(coverage));
+            for (index, step) in coverage.empty_steps().filter(|(index, _)| !is_left_to_other(*index)) {
+                let is_filled = neighbours().any(|(.., it)| it.fills(index));
+                let effect = if coverage.blocks_at(index) && !is_filled { ", so its rollouts stop there" } else { "" };
+                let policy = name(document);
+                report(
+                    &UNSELECTED_STEP,
+                    format!("step {step} of RolloutPolicy {policy} selects no Application of {title}{effect}"),
+                );
             }
-            let mut others = groups.iter().filter(|(_, other, _)| group.has_sets() && other.has_sets());
+            let is_unordered =
+                |other: &Followers<'_, '_>| group.has_sets() && other.has_sets() && other.project() != group.project();
+            let mut others = groups.iter().filter(|(_, other, _)| is_unordered(other));
             if let Some(warning) = others.find_map(|(title, _, other)| coverage.unordered_warning(other, title)) {
                 report(&UNORDERED_SETS, format!("{title}: {warning}"));
             }

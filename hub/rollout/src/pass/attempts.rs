@@ -12,14 +12,14 @@ use crate::{
     RolloutId, Rules, Track, Version,
 };
 
-/// A member whose version needs an approval, because it keeps a change that was rolled back.
+/// A member whose version needs an approval, because it keeps a change that was rolled back or aborted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeptChange {
     pub application: NamespacedName,
     /// The rollout of the earlier change.
     pub rollout: RolloutId,
     pub is_by_user: bool,
-    /// Whether the change failed and other Applications read it too.
+    /// Whether the change was aborted, or failed and is read by other Applications too.
     pub is_shared: bool,
     /// The comparison that shows the kept fields, if the change is in the Application's own manifests.
     pub comparison: Option<Comparison>,
@@ -109,7 +109,13 @@ impl Pass<'_> {
         let (rollout, track) = self.scope.rollout(id).zip(self.scope.track(application))?;
         let version = member.version.as_deref().filter(|version| !track.runs(version))?;
         let Some(Block { rollout: earlier, .. }) = self.objection(application, version, Some(id)) else {
-            let is_first = (0..member.step).all(|step| rollout.idle_reason(step) == Some(IdleReason::Empty));
+            if !rollout.is_emergency()
+                && let Some(aborted) = self.kept_abort(id, application, version)
+            {
+                return Some(aborted);
+            }
+            let is_first = (0..member.step)
+                .all(|step| matches!(rollout.idle_reason(step), Some(IdleReason::Empty | IdleReason::Optional)));
             if rollout.is_emergency() || (is_first && !self.carries_own_failure(id, application, member)) {
                 return None;
             }
@@ -122,6 +128,20 @@ impl Pass<'_> {
         let comparison = rejected.and_then(|(rejection, bad)| Comparison::of(Some(rejection.good), bad, version));
         let application = application.clone();
         Some(KeptChange { application, rollout: earlier, is_by_user: true, is_shared: false, comparison })
+    }
+
+    /// Returns the change that an abort has kept from an Application, if a later version still has all of it.
+    fn kept_abort(&self, id: RolloutId, application: &NamespacedName, version: &Version) -> Option<KeptChange> {
+        let running = self.scope.track(application)?.running()?.version.key();
+        self.open_quarantines(id, application).into_iter().find_map(|(rollout, member)| {
+            let aborted = member.version.as_deref().filter(|_| member.hold == Some(QuarantineScope::Exact))?;
+            let comparison = Comparison::of(Some(running), aborted, version)?;
+            if self.compare(comparison) != Repetition::All {
+                return None;
+            }
+            let (application, comparison) = (application.clone(), Some(comparison));
+            Some(KeptChange { application, rollout, is_by_user: false, is_shared: true, comparison })
+        })
     }
 
     /// Returns the members of the current step that may not be updated without an approval.

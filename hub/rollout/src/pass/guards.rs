@@ -16,8 +16,8 @@ impl Pass<'_> {
             let block = track.pending().and_then(|target| {
                 self.block(name, target, None).or_else(|| self.unapproved_objection((track.last, name), target, None))
             });
-            let block = block.or_else(|| self.undone_block(name, track));
-            let guard = self.guard(name, track);
+            let block = block.or_else(|| self.undone_block(name, track)).or_else(|| self.suspended_block(name, track));
+            let guard = Guard { suspended: self.suspension(name, track), ..self.guard(name, track) };
             if (&guard, block) != (&track.guard, track.block) {
                 self.edit_track(name, |track| (track.guard, track.block) = (guard, block));
             }
@@ -87,6 +87,7 @@ impl Pass<'_> {
             keeps_data: !running.is_settled,
             min_ready: rules.map(|rules| rules.min_ready).filter(|time| *time > Millis(0)),
             checks: member.filter(|_| is_checked).or(repeating).map(|member| (track.reached, member.step)),
+            suspended: None,
         }
     }
 }

@@ -1,13 +1,42 @@
-//! Records the steps of a policy that pass without testing a change, so that the status can give the reason.
+//! Finds the steps of a policy that have no member, and decides whether they may pass without testing the change.
 
 use std::collections::BTreeSet;
 
 use windlass_model::ids::NamespacedName;
 
 use super::Pass;
-use crate::{IdleReason, IdleStep, Order, RolloutId, Step};
+use crate::{IdleReason, IdleStep, Order, Rollout, RolloutId, Rules, Step};
 
 impl Pass<'_> {
+    /// Returns whether the current step selects no Application, and must not pass that way.
+    pub(super) fn lacks_applications(&mut self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> bool {
+        let Some(step) = rollout.steps.get(rollout.step) else { return false };
+        // Argo CD's RollingSync passes an empty step.
+        if rollout.is_plain() || rollout.idle_reason(rollout.step) != Some(IdleReason::Empty) {
+            return false;
+        }
+        let has_joined = self.scope.member_classes(id).any(|(class, _)| class.step == rollout.step);
+        // The change is also tried if an earlier step has nothing to do with it, or has tried it in another scope.
+        let is_tried = (0..rollout.step).any(|earlier| {
+            self.scope.member_classes(id).any(|(class, _)| class.step == earlier)
+                || matches!(rollout.idle_reason(earlier), Some(IdleReason::Unaffected | IdleReason::Elsewhere))
+        });
+        if has_joined || !rules.blocks_if_empty(is_tried) || self.fleet.is_optional(step) {
+            return false;
+        }
+        // The scope that fills the step may have been created, or ordered, after the rollout started.
+        let order = self.scope.members(id).next().and_then(|(name, _)| self.fleet.order(name));
+        let is_elsewhere = order.is_some_and(|order| order.origins().contains(&step.origin));
+        if is_elsewhere {
+            self.edit_rollout(id, |rollout| {
+                for idle in rollout.extension.idle_steps.iter_mut().filter(|idle| idle.name == step.name) {
+                    idle.reason = IdleReason::Elsewhere;
+                }
+            });
+        }
+        !is_elsewhere
+    }
+
     /// Records the policy steps that select no member of a new rollout.
     pub(super) fn note_idle_steps(&mut self, id: RolloutId) {
         let Some(rollout) = self.rollout(id) else { return };
@@ -26,6 +55,7 @@ impl Pass<'_> {
             let reason = match (filled.contains(&step.origin), elsewhere.contains(&step.origin)) {
                 (true, _) => IdleReason::Unaffected,
                 (false, true) => IdleReason::Elsewhere,
+                (false, false) if self.fleet.is_optional(step) => IdleReason::Optional,
                 (false, false) => IdleReason::Empty,
             };
             IdleStep { name: step.name.clone(), reason }

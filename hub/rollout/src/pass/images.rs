@@ -1,4 +1,4 @@
-//! Keeps a step from starting with images that the earlier step has not verified, if its policy requires that.
+//! Keeps a step from starting with images that the earlier step has not verified.
 
 use windlass_formats::time::Millis;
 use windlass_model::resource::Decision;
@@ -16,6 +16,10 @@ impl Pass<'_> {
         let wait = match self.fleet.image_gate(id, rollout.step) {
             ImageGate::Open => return None,
             ImageGate::Closed => Wait::Approval,
+            // Nothing comes before the first step, so it need not wait for the check, unless it draws canaries from later ones.
+            ImageGate::Unknown if rollout.step == 0 && rollout.steps.first().is_some_and(|it| it.take.is_none()) => {
+                return None;
+            }
             ImageGate::Unknown => rollout.wait.clone(),
         };
         let is_due = |it: &Member| {

@@ -72,7 +72,7 @@ impl Pass<'_> {
         let scope = self.scope.clone();
         let mut found = Vec::new();
         for (id, rollout) in scope.rollouts().rev().filter(|(id, _)| scope.recipe(*id).is_some()) {
-            let is_aborted = matches!(rollout.stage, Stage::Ended(Outcome::Aborted(_))) && rollout.quarantine.is_some();
+            let is_aborted = super::withdrawal::is_aborted(rollout);
             let is_relevant = |step: &usize| rollout.is_open() || rollout.offers(*step) || is_aborted;
             let Some(step) = step_of(rollout, home).filter(is_relevant) else {
                 continue;

@@ -142,6 +142,19 @@ impl Pass<'_> {
         }
     }
 
+    /// Returns the wait of a running step whose change has since failed in an earlier step of another scope.
+    pub(super) fn stop_for_failed_peer(&mut self, id: RolloutId, rollout: &Rollout) -> Option<Wait> {
+        let awaited = match self.precedence(id, rollout) {
+            Precedence::Awaits(awaited) if awaited.state == PeerState::Stopped => Some(awaited),
+            Precedence::Awaits(_) | Precedence::Free | Precedence::Overtaken | Precedence::Unknown => None,
+        };
+        let is_stopped = awaited.is_some();
+        if is_stopped || rollout.wait == Wait::PeerStopped {
+            self.edit_rollout(id, |rollout| rollout.extension.awaited = awaited);
+        }
+        if is_stopped { Some(Wait::PeerStopped) } else { None }
+    }
+
     /// Returns the wait of a step that has not started, and ends its rollout if it is overtaken. `gate` is the wait
     /// for the step's own gates, which are asked for last.
     pub(super) fn keep_order(&mut self, id: RolloutId, rollout: &Rollout, gate: Option<Wait>) -> Option<Wait> {

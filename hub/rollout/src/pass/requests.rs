@@ -100,7 +100,7 @@ impl Pass<'_> {
     }
 
     fn skip(&mut self, id: RolloutId, rollout: &Rollout) {
-        if rollout.stage == Stage::Waiting && rollout.wait == Wait::PeerStopped {
+        if matches!(rollout.stage, Stage::Waiting | Stage::Running) && rollout.wait == Wait::PeerStopped {
             return self.edit_rollout(id, |rollout| {
                 (rollout.extension.unordered_step, rollout.wait) = (Some(rollout.step), Wait::Updating);
             });
@@ -146,9 +146,13 @@ impl Pass<'_> {
     fn abort(&mut self, id: RolloutId, rollout: &Rollout, by: &str) {
         self.end_own_pause(rollout);
         let is_left = |member: &Member| matches!(member.state, MemberState::Waiting | MemberState::Deferred);
-        for (name, member) in self.members(id, |member| is_left(member) && member.hold.is_none()) {
+        for (name, member) in self.members(id, |member| member.hold.is_none()) {
             let has_owner = member.origin != id && self.scope.rollout(member.origin).is_some_and(|it| it.is_open());
-            if !has_owner {
+            let running = self.scope.track(&name).and_then(|track| track.running());
+            if running.is_some_and(|entry| entry.rollout == id && !entry.is_manual) && !self.report(&name).is_applied {
+                // `withdraw_releases` quarantines the member once its agent is known not to have begun.
+                self.open_quarantine(id, &Inputs::default());
+            } else if is_left(&member) && !has_owner {
                 self.edit_member(id, &name, |member| member.hold = Some(QuarantineScope::Exact));
                 self.open_quarantine(id, &Inputs::default());
             }

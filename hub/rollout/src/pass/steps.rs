@@ -9,7 +9,8 @@ use windlass_model::{
 
 use super::{EventKind, Pass};
 use crate::{
-    Cause, Link, Member, MemberState, Outcome, Rollout, RolloutId, Rules, Stage, StepRun, Wait, permits::SendPermit,
+    Cause, Link, Member, MemberState, Outcome, PassedStep, Rollout, RolloutId, Rules, Stage, StepResult, StepRun, Wait,
+    permits::SendPermit,
 };
 
 impl Pass<'_> {
@@ -54,25 +55,36 @@ impl Pass<'_> {
             self.edit_rollout(id, |rollout| rollout.stage = Stage::Waiting);
             return true;
         }
-        let wait = self.dependency_wait(id).or_else(|| match rollout.stage {
-            Stage::Waiting => {
-                let gate = self.gate(id, &rollout, rules).or_else(|| self.removal_gate(id, &rollout, rules));
-                self.keep_order(id, &rollout, gate).or_else(|| self.obstacle(id, &rollout))
-            }
-            _ => self
-                .release_step(id, &rollout, rules)
-                .or_else(|| self.misplaced_removal(id, &rollout))
-                .or_else(|| self.verify_step(id, &rollout, rules)),
-        });
-        match wait {
-            Some(wait) => {
-                self.record_wait(id, &rollout, wait);
-                return false;
-            }
-            None if rollout.stage == Stage::Waiting => self.start_step(id, &rollout),
-            None => self.pass_step(id, &rollout),
+        let progress = match rollout.stage {
+            _ if let Some(wait) = self.dependency_wait(id) => Err(wait),
+            Stage::Waiting => self.try_start_step(id, &rollout, rules),
+            _ => self.run_step(id, &rollout, rules).map(|result| self.pass_step(id, &rollout, result)),
+        };
+        if let Err(wait) = progress {
+            self.record_wait(id, &rollout, wait);
+            return false;
         }
         true
+    }
+
+    fn try_start_step(&mut self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> Result<(), Wait> {
+        let gate = self.gate(id, rollout, rules).or_else(|| self.removal_gate(id, rollout, rules));
+        if let Some(wait) = self.keep_order(id, rollout, gate).or_else(|| self.obstacle(id, rollout)) {
+            return Err(wait);
+        }
+        self.start_step(id, rollout);
+        Ok(())
+    }
+
+    fn run_step(&mut self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> Result<StepResult, Wait> {
+        let wait = self
+            .stop_for_failed_peer(id, rollout)
+            .or_else(|| self.release_step(id, rollout, rules))
+            .or_else(|| self.misplaced_removal(id, rollout));
+        match wait {
+            Some(wait) => Err(wait),
+            None => self.verify_step(id, rollout, rules),
+        }
     }
 
     fn record_wait(&mut self, id: RolloutId, rollout: &Rollout, wait: Wait) {
@@ -254,7 +266,7 @@ impl Pass<'_> {
         running.is_some_and(|entry| entry.is_settled && member.deploys(&entry.version))
     }
 
-    fn pass_step(&mut self, id: RolloutId, rollout: &Rollout) {
+    fn pass_step(&mut self, id: RolloutId, rollout: &Rollout, result: StepResult) {
         for (name, member) in self.members(id, |it| it.step == rollout.step && it.state == MemberState::Verified) {
             self.confirm(&name, &member, false);
         }
@@ -268,7 +280,13 @@ impl Pass<'_> {
         if has_members && self.scope.members(id).any(|(_, member)| member.step > rollout.step) {
             self.event(id, EventKind::StepPassed);
         }
+        let passed = PassedStep { step: rollout.step, at: self.fleet.wall(), result };
         self.edit_rollout(id, |rollout| {
+            // `rollout verify` makes a step pass a second time.
+            rollout.extension.passed.retain(|earlier| earlier.step < passed.step);
+            if has_members || matches!(passed.result, StepResult::Waived(_)) {
+                rollout.extension.passed.push(passed);
+            }
             (rollout.stage, rollout.wait, rollout.run) = (Stage::Waiting, Wait::Updating, StepRun::default());
             rollout.step += 1;
         });

@@ -6,8 +6,8 @@ use windlass_model::ids::NamespacedName;
 
 use super::{EventKind, Pass, restriction::has_unknown_rules, transfers::Copies};
 use crate::{
-    Cursor, Entry, Facts, MemberState, Outcome, ReleaseSpec, Render, Rollout, RolloutId, SyncRules, Track, Version,
-    Write,
+    Block, BlockCause, Cursor, Entry, Facts, MemberState, Outcome, ReleaseSpec, Render, Rollout, RolloutId, SyncRules,
+    Track, Version, Write,
 };
 
 impl Pass<'_> {
@@ -124,6 +124,16 @@ impl Pass<'_> {
         if track.runs(&released) {
             return;
         }
+        // A user has terminated a sync before the agent began it, so the Application has never left its version.
+        if let [.., previous, undone] = track.history.as_slice()
+            && undone.is_manual
+            && !undone.is_healthy
+            && previous.version.is_same(&released)
+            && self.fleet.applied(application) == Some(released.bundle.digest)
+            && !facts.is_excluded()
+        {
+            return self.edit_track(application, |track| drop(track.history.pop()));
+        }
         let is_waiting = |(id, rollout): &(RolloutId, &Arc<Rollout>)| {
             let member = self.scope.member(*id, application).filter(|member| member.deploys(&released));
             member.is_some_and(|member| match member.state {
@@ -170,6 +180,15 @@ impl Pass<'_> {
         Arc::new(version.with_rules(rules))
     }
 
+    /// Returns whether Git still has the manifests for which a rollout was rolled back.
+    fn still_blocks_its_cause(&self, id: RolloutId) -> bool {
+        let block = Some(Block { rollout: id, cause: BlockCause::Same });
+        self.scope.members(id).any(|(name, member)| {
+            let track = self.scope.track(name).filter(|track| track.block == block);
+            track.and_then(|track| track.pending()).is_some_and(|target| member.deploys(target))
+        })
+    }
+
     /// Hands Applications whose policy was removed back to ordinary syncing, once no rollout is updating them.
     pub(super) fn release_ungoverned(&mut self) {
         for (name, facts) in self.fleet.applications().iter().filter(|(_, facts)| !facts.is_governed) {
@@ -190,8 +209,9 @@ impl Pass<'_> {
                 }
             }
             let is_blocked = track.pending().is_some_and(|target| {
-                self.objection(name, target, None).is_some()
-                    || (!has_new_commit && self.block(name, target, None).is_some())
+                // An Application that joined after a rollback is no member of any rollout with the failed commit.
+                let is_unfixed = |block: Block| !has_new_commit || self.still_blocks_its_cause(block.rollout);
+                self.objection(name, target, None).is_some() || self.block(name, target, None).is_some_and(is_unfixed)
             });
             if !unfinished.is_empty() || is_blocked || self.deploys.contains_key(name) {
                 continue;

@@ -7,38 +7,55 @@ use windlass_model::ids::NamespacedName;
 
 use super::Pass;
 use crate::{
-    CheckState, Halt, Input, Inputs, Link, Member, MemberState, Render, Rollout, RolloutId, Rules, Stage, Unverified,
-    Wait,
+    CheckState, Halt, Input, Inputs, Link, Member, MemberState, Render, Rollout, RolloutId, Rules, Stage, StepResult,
+    Unverified, Wait,
 };
 
 /// The time that reconnected agents get to report their status before a soak can end.
 const RECONNECT_GRACE: Millis = Millis::from_secs(10);
 
 impl Pass<'_> {
-    /// Returns why the current step has not passed yet.
-    pub(super) fn verify_step(&mut self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> Option<Wait> {
+    /// Returns the result with which the current step passes.
+    ///
+    /// # Errors
+    /// Returns why the step has not passed yet.
+    pub(super) fn verify_step(&mut self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> Result<StepResult, Wait> {
         let is_later = |member: &Member| member.step > rollout.step && member.state == MemberState::Waiting;
         let has_later = self.scope.members(id).any(|(_, member)| is_later(member));
         let is_misconfigured = rollout.steps.get(rollout.step).is_some_and(|step| step.misconfiguration.is_some());
         let uncovered = if rollout.run.is_skipped { Vec::new() } else { self.uncovered(id, rollout) };
         if !rollout.run.is_skipped {
             if is_misconfigured && has_later {
-                return Some(Wait::Misconfigured);
+                return Err(Wait::Misconfigured);
+            }
+            if has_later && self.lacks_applications(id, rollout, rules) {
+                return Err(Wait::Unverified(Unverified::NoApplication));
             }
             if let Some(too_few) = self.too_few(id, rollout, has_later) {
-                return Some(Wait::Unverified(too_few));
+                return Err(Wait::Unverified(too_few));
             }
             let is_reachable = |name| self.facts(name).is_some_and(|it| it.link != Link::Lost && !it.is_deferred());
             if let Some(name) = uncovered.iter().find(|name| is_reachable(name)) {
-                return Some(Wait::Unverified(Unverified::Input(name.clone())));
+                return Err(Wait::Unverified(Unverified::Input(name.clone())));
             }
         }
         let wait = if rollout.run.is_promoted { None } else { self.soak(id, rollout, rules) };
+        let result = match wait {
+            None => self.step_result(id, rollout, rules).map_err(Wait::Unverified)?,
+            // A user should not have to sit through the soak to learn that a check has not run.
+            Some(Wait::Soak(_))
+                if !rules.checks.is_empty()
+                    && let Err(unverified) = self.step_result(id, rollout, rules) =>
+            {
+                return Err(Wait::Unverified(unverified));
+            }
+            Some(wait) => return Err(wait),
+        };
         // Unreachable clusters must not block the others, and must not get an unverified change when they return.
-        for name in uncovered.iter().filter(|_| wait.is_none()) {
+        for name in &uncovered {
             self.set_state(id, name, MemberState::Excluded);
         }
-        wait
+        Ok(result)
     }
 
     fn too_few(&self, id: RolloutId, rollout: &Rollout, has_later: bool) -> Option<Unverified> {
@@ -182,6 +199,9 @@ impl Pass<'_> {
         if is_overdue && checks != CheckState::Within {
             self.enter(id, Stage::Halted(Halt::ChecksStalled));
         }
-        stall.or_else(|| (now < end).then_some(Wait::Soak(end)))
+        if stall.is_none() && (now < end || self.may_have_unnoticed_loss(id, rollout, healthy_since, end)) {
+            return Some(Wait::Soak(end));
+        }
+        stall
     }
 }

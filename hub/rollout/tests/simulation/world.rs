@@ -342,6 +342,19 @@ impl Fleet for World {
         false
     }
 
+    fn applied(&self, _: &NamespacedName) -> Option<windlass_model::ids::Digest> {
+        None
+    }
+
+    fn can_withdraw(&self, _: &NamespacedName) -> bool {
+        false
+    }
+
+    // A random policy does not depend on the clusters that the fleet has.
+    fn is_optional(&self, _: &windlass_rollout::Step) -> bool {
+        true
+    }
+
     fn now(&self) -> Millis {
         self.now
     }

@@ -11,7 +11,7 @@ use super::{FieldError, LabelSelector};
 pub const ROLLOUT_POLICY_ANNOTATION: &str = "windlass.io/rollout-policy";
 /// The RolloutPolicy annotation whose value `false` lets ApplicationSets and parents delete Applications without a rollout.
 pub const GATE_DELETIONS_ANNOTATION: &str = "windlass.io/gate-deletions";
-/// The field of a RolloutPolicy's `spec` that makes a step wait until an earlier one has verified its new images.
+/// The field of a RolloutPolicy's `spec` whose value `false` lets a step deploy images that an earlier one has not verified.
 pub const REQUIRE_VERIFIED_IMAGES: &str = "requireVerifiedImages";
 /// The field of a RolloutPolicy's `spec` with its [`ConfirmConnection`].
 pub const CONFIRM_CONNECTION: &str = "confirmConnection";
@@ -92,6 +92,9 @@ pub struct PolicyStep {
     /// The number of Applications in the step, as a number or a percentage of the fleet such as `10%`.
     #[serde(skip_serializing_if = "Value::is_null")]
     pub take: Value,
+    /// Whether the step may select no Application.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub optional: Option<bool>,
     /// The maximum number of Applications to update at once, as a number or a percentage of the step.
     #[serde(skip_serializing_if = "Value::is_null")]
     pub max_update: Value,

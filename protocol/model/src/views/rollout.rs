@@ -117,6 +117,23 @@ view! {
         why: &'a str = "why",
         finished_at: &'a str = "finishedAt",
         decisions: Vec<DecisionRef<'a>> = "decisions",
+        /// Returns the results of the steps that have passed.
+        evidence: Vec<PassedStepRef<'a>> = "evidence",
+    }
+}
+
+view! {
+    /// An entry of a Rollout's `status.evidence`.
+    pub struct PassedStepRef<'a> {
+        step: &'a str = "step",
+        /// Returns `Verified`, `Waived` or `Untested`.
+        result: &'a str = "result",
+        at: &'a str = "at",
+        revision: &'a str = "revision",
+        applications: u64 = "applications",
+        clusters: Vec<&'a str> = "clusters",
+        checks: Vec<&'a str> = "checks",
+        summary: &'a str = "summary",
     }
 }
 

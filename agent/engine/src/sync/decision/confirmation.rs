@@ -269,6 +269,7 @@ pub(crate) fn adjust_status(record: &Record, status: &mut StatusView) {
             _ => (CONNECTION_AWAITED.to_owned(), true),
         };
         status.release = Some(ReleaseHealth {
+            is_suspended: false,
             health,
             worst_health: worst_health.max(health),
             new_health: health,

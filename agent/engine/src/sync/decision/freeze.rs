@@ -9,6 +9,7 @@ use windlass_model::{
 };
 use windlass_protocol::message::{BundleRef, Cascade, Operation as RequestedOperation};
 
+use super::suspension;
 use crate::{
     resume::Cause,
     sync::{
@@ -28,10 +29,7 @@ fn permits_release(inputs: &Inputs, record: &Record) -> bool {
 
 /// Returns whether a freeze blocks the first sync of the released bundle.
 pub(crate) fn blocks_release(inputs: &Inputs, record: &Record) -> bool {
-    let Some(released) = inputs.assignment.released.as_ref().map(|bundle| bundle.digest) else { return false };
-    let is_started = record.applied.as_ref().is_some_and(|applied| applied.digest == released)
-        || record.attempt.as_ref().is_some_and(|attempt| attempt.digest == released);
-    !permits_release(inputs, record) && (!is_started || record.placement_change.is_some())
+    !permits_release(inputs, record) && !suspension::has_begun(inputs, record)
 }
 
 pub(crate) fn blocks_request(inputs: &Inputs, requested: &RequestedOperation) -> bool {

@@ -9,7 +9,7 @@ use windlass_model::{
 };
 use windlass_protocol::message::Operation as RequestedOperation;
 
-use super::{dependencies, freeze, rollback, site_rollback};
+use super::{dependencies, freeze, rollback, site_rollback, suspension};
 use crate::{
     guards::{self, LocalFacts},
     resume::Cause,
@@ -85,6 +85,7 @@ impl<'a> PermitRequest<'a> {
                 && (!matches!(self.intent, Intent::Release) || self.has_unattempted_release()),
             is_unverified: self.signature_problem().is_some(),
             is_frozen: self.is_frozen() || self.frozen_takeover().is_some(),
+            is_suspended: self.is_suspended(),
             awaits_dependency: self.dependency().is_some(),
             // A confirmation belongs to a sync that has already started.
             is_withdrawn: !matches!(self.intent, Intent::SiteConfirmation)
@@ -113,6 +114,7 @@ impl<'a> PermitRequest<'a> {
             Guard::Frozen if self.is_frozen() => Some(Blocker::new(reason, freeze::FROZEN)),
             Guard::Frozen => self.frozen_takeover(),
             Guard::Dependency => self.dependency(),
+            Guard::RolloutDecision => Some(suspension::blocker(self.view.inputs)),
             _ => Some(Blocker::of(reason)),
         }
     }
@@ -196,6 +198,20 @@ impl<'a> PermitRequest<'a> {
             | Intent::DelayedPrune
             | Intent::JobCheck => inputs.rules.freeze.is_some(),
         }
+    }
+
+    /// A user's own sync is the way to deploy a suspended release, and a rollback never waits.
+    fn is_suspended(&self) -> bool {
+        let is_of_rollout = match self.intent {
+            Intent::Release | Intent::Supersede => true,
+            Intent::Request(requested) => is_by_step(requested),
+            Intent::SiteSync(_)
+            | Intent::SiteConfirmation
+            | Intent::SelfHeal
+            | Intent::DelayedPrune
+            | Intent::JobCheck => false,
+        };
+        is_of_rollout && !self.is_rollback() && suspension::blocks_release(self.view.inputs, self.record)
     }
 
     fn frozen_takeover(&self) -> Option<Blocker> {

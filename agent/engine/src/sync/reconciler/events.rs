@@ -129,6 +129,11 @@ impl Reconciler {
         self.inputs.is_on_hold = is_on_hold;
     }
 
+    /// Starts or ends the wait for a hub's answer after the agent has started. No release begins meanwhile.
+    pub const fn handle_hub_wait(&mut self, awaits_hub: bool) {
+        self.inputs.awaits_hub = awaits_hub;
+    }
+
     /// Supplies the status of the awaited Applications, and returns whether it has changed.
     pub fn handle_dependencies(&mut self, statuses: DependencyStatuses) -> bool {
         mem::replace(&mut self.inputs.dependencies, statuses) != self.inputs.dependencies

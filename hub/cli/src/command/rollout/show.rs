@@ -221,8 +221,21 @@ async fn page(client: &Client, rollout: RolloutRef<'_>, output: &mut Output) -> 
         output.line("")?;
         output.table(&pipeline)?;
     }
+    if let Some(evidence) = evidence(rollout) {
+        output.line("")?;
+        output.table(&evidence)?;
+    }
     members(client, rollout, explanation, output).await?;
     super::jobs::print_logs(client, explanation, output).await
+}
+
+/// Returns a table of the steps that have passed, with the evidence for each.
+fn evidence(rollout: RolloutRef<'_>) -> Option<Table> {
+    let (passed, mut table) = (rollout.status().evidence(), Table::new(&["PASSED STEP", "RESULT", "TIME", "EVIDENCE"]));
+    for step in &passed {
+        table.row([step.step(), step.result(), step.at(), step.summary()].map(str::to_owned));
+    }
+    if passed.is_empty() { None } else { Some(table) }
 }
 
 /// Returns a table of the revisions that run in each step, that are being rolled out to it, and that wait for it.

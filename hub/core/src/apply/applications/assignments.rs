@@ -413,6 +413,7 @@ impl Transaction {
 
 fn new_assignment(change: &TargetChange, cluster: &str) -> AssignmentRecord {
     AssignmentRecord {
+        displaced: None,
         uid: change.uid.clone(),
         cluster: cluster.to_owned(),
         tracking_name: change.tracking_name.clone(),

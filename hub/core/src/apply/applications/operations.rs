@@ -92,8 +92,12 @@ impl Transaction {
             && self.state.has(Feature::ReleaseSpecs)
             && self.state.is_tracked(application);
         // For a sync that a rollout step started, the step has already chosen the bundle.
-        if !keeps_release && !operation.sync_options.iter().any(|option| option == BY_STEP_OPTION) {
+        if operation.terminate {
+            self.withdraw_sync(application, &mut record);
+        } else if !keeps_release && !operation.sync_options.iter().any(|option| option == BY_STEP_OPTION) {
+            let (before, displaced) = (record.clone(), self.displaced_by_sync(application, &record));
             self.decide_release(application, &mut record, &operation, is_rollback);
+            Self::note_displaced(&before, &mut record, displaced);
         }
         // The request may wait for weeks, and must not deploy or prune for a commit that its user has not seen.
         let pins = self.is_for_site(&record) && (operation.prune || record.policy.automated.is_none());

@@ -10,10 +10,10 @@ use windlass_formats::json;
 use windlass_ledger::{Action, CHECK_RESULTS_MAX, Deploy, Placement, Request, Scope, ScopeId, Track, Write};
 use windlass_model::{
     ids::{NamespacedName, Ordinal},
-    resource::{DECISION_ANNOTATION, Kind},
+    resource::{BY_STEP_OPTION, DECISION_ANNOTATION, Kind},
     status::HealthStatus,
 };
-use windlass_protocol::message::{AssignmentReceipt, Cascade, Receipt, ReleaseHealth};
+use windlass_protocol::message::{AssignmentReceipt, Cascade, Operation, Receipt, ReleaseHealth};
 
 use crate::{
     apply::{Transaction, within_limit},
@@ -245,8 +245,14 @@ impl Transaction {
         record.rollout = None;
         let syncs = deploy.repeats_sync || (deploy.syncs_manual && record.policy.automated.is_none());
         let released = record.released.clone();
+        let step_sync =
+            record.operation.as_ref().filter(|it| it.sync_options.iter().any(|option| option == BY_STEP_OPTION));
+        let termination = step_sync.map(|sync| Operation { terminate: true, ..(**sync).clone() });
         self.put_assignment(name, record);
-        if syncs {
+        if let Some(termination) = termination.filter(|_| deploy.is_withdrawal) {
+            // This cannot be rejected, because the assignment exists.
+            let _ = self.operate(name, &track.uid, &termination, "hub");
+        } else if syncs {
             let rollout = self.state.ledger().scope(scope).and_then(|scope| scope.rollout(track.reached)?.name.clone());
             self.sync_by_step(&rollout.unwrap_or_else(|| scope.name.clone()), name, &track.uid, released);
         }

@@ -108,7 +108,7 @@ impl Controller {
         let has_windows = state.objects(Kind::AppProject, None).any(|(_, project)| windows::has_any(project));
         let (policies, memory, members) = (&self.applications.policies, &self.memory, self.scopes(state));
         let (orders, deadlocked, new_uid) =
-            (&Orders::of(state, &members).assume(previewed), &OnceCell::new(), &String::new);
+            (&Orders::of(state, policies, &members).assume(previewed), &OnceCell::new(), &String::new);
         let hub = Surroundings { state, renders, policies, calendar, memory, new_uid, has_windows, deadlocked, orders };
         evaluate(hub, &members);
     }

@@ -33,7 +33,7 @@ pub(crate) struct Pipelines<'a> {
     pub(crate) planned: BTreeMap<&'a NamespacedName, &'a Version>,
     built: RefCell<BTreeMap<ObjectKey, Option<Rc<Pipeline<'a>>>>>,
     /// The policies with `requireVerifiedImages`.
-    strict: OnceCell<BTreeSet<&'a NamespacedName>>,
+    requirements: OnceCell<BTreeMap<&'a NamespacedName, ImageRequirement>>,
 }
 
 /// The steps of one policy with their Applications. A canary belongs to the step that it is drawn from.
@@ -60,25 +60,40 @@ type NewImage<'c, 'a> = (&'c ImageChange<'a>, usize, Image);
 
 impl<'a> Pipelines<'a> {
     pub(crate) fn new(state: &'a State, policies: &'a PolicyIndex, reader: &'a ImageReader<'a>) -> Self {
-        Self { state, policies, reader, planned: BTreeMap::new(), built: RefCell::default(), strict: OnceCell::new() }
+        Self {
+            state,
+            policies,
+            reader,
+            planned: BTreeMap::new(),
+            built: RefCell::default(),
+            requirements: OnceCell::new(),
+        }
     }
 
-    /// Returns whether the policy of an Application, or one that adds gates to it, has `requireVerifiedImages`.
-    pub(crate) fn is_required<'n>(&self, mut applications: impl Iterator<Item = &'n NamespacedName>) -> bool {
+    /// Returns the strictest requirement among the policies of these Applications, including those that add gates.
+    pub(crate) fn requirement<'n>(&self, applications: impl Iterator<Item = &'n NamespacedName>) -> ImageRequirement {
         let state = self.state;
-        let strict = self.strict.get_or_init(|| {
-            let is_strict = |spec: Value| spec.get(REQUIRE_VERIFIED_IMAGES) == Some(&Value::Bool(true));
-            let policies = state.objects(Kind::RolloutPolicy, None);
-            policies.filter(|(_, it)| it.spec().is_some_and(is_strict)).map(|(key, _)| &key.name).collect()
+        let requirements = self.requirements.get_or_init(|| {
+            let of = |spec: Option<Value>| match spec.and_then(|spec| spec.get(REQUIRE_VERIFIED_IMAGES)?.as_bool()) {
+                Some(true) => ImageRequirement::Strict,
+                None => ImageRequirement::Verified,
+                Some(false) => ImageRequirement::NotFailed,
+            };
+            state.objects(Kind::RolloutPolicy, None).map(|(key, it)| (&key.name, of(it.spec()))).collect()
         });
-        let mut seen = BTreeSet::new();
-        !strict.is_empty()
-            && applications.any(|name| {
-                let Some(record) = state.object(&ObjectKey::application(name)) else { return false };
-                let keys = [ObjectKey::application(name), state.control_key(Kind::AppProject, record.project())];
-                let keys = keys.into_iter().chain(self.scope_owner(name)).filter(|key| seen.insert(key.clone()));
-                keys.filter_map(|key| named_by(&key, state.object(&key)?)).any(|policy| strict.contains(&policy))
-            })
+        let Some(strictest) = requirements.values().max() else { return ImageRequirement::None };
+        let (mut seen, mut found) = (BTreeSet::new(), ImageRequirement::None);
+        for name in applications {
+            let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
+            let keys = [ObjectKey::application(name), state.control_key(Kind::AppProject, record.project())];
+            let keys = keys.into_iter().chain(self.scope_owner(name)).filter(|key| seen.insert(key.clone()));
+            let named = keys.filter_map(|key| requirements.get(&named_by(&key, state.object(&key)?)?));
+            found = named.fold(found, |found, requirement| found.max(*requirement));
+            if found == *strictest {
+                break;
+            }
+        }
+        found
     }
 
     fn scope_owner(&self, name: &NamespacedName) -> Option<ObjectKey> {
@@ -278,5 +293,24 @@ impl<'a> Pipeline<'a> {
             warnings.extend(clauses.into_iter().map(|clause| (change.application, format!("{subject}, {clause}"))));
         }
         gap.map_or(Ok(warnings), Err)
+    }
+}
+
+/// The images for which a step needs an approval, with the strictest last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ImageRequirement {
+    /// No RolloutPolicy applies.
+    None,
+    /// Those that have failed in an earlier step, or were rolled back there.
+    NotFailed,
+    /// Also those that an earlier step with their repository has not verified. This is the default.
+    Verified,
+    /// Also those that the hub cannot check.
+    Strict,
+}
+
+impl ImageRequirement {
+    pub(crate) fn blocks(self, state: ImageState) -> bool {
+        self >= Self::Verified || (self == Self::NotFailed && state.is_withdrawn())
     }
 }

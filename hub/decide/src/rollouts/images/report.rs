@@ -149,7 +149,8 @@ impl ImageReport {
         if all.iter().any(|evidence| evidence.gap.is_some()) {
             return Err(ReportError::Unreadable);
         }
-        Ok(Self { require_verified_images: pipelines.is_required(own.into_iter()), equivalent_repositories, steps })
+        let require_verified_images = pipelines.requirement(own.into_iter()) >= super::ImageRequirement::Verified;
+        Ok(Self { require_verified_images, equivalent_repositories, steps })
     }
 }
 

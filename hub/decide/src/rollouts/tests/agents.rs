@@ -86,6 +86,7 @@ fn resources_that_were_already_unhealthy_do_not_block_a_step() {
         new_health: Healthy,
         message: String::new(),
         is_unconfirmed: false,
+        is_suspended: false,
     };
     site.send("a", Receipt::V2(site.receipt("a", Degraded), release));
     site.wait(70);

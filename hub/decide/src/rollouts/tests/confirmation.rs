@@ -49,6 +49,7 @@ fn a_step_waits_for_the_confirmation_beyond_its_deadline() {
         new_health: health,
         message: CONNECTION_AWAITED.to_owned(),
         is_unconfirmed: false,
+        is_suspended: false,
     };
     site.send("a", Receipt::V2(site.receipt("a", HealthStatus::Healthy), release));
     site.wait(700);

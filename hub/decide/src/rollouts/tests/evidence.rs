@@ -178,6 +178,7 @@ fn the_status_names_the_steps_that_test_nothing() {
     site.push(&["b"], "v2");
     site.run();
     assert_eq!(["unaffectedSteps", "emptySteps"].map(|it| site.status_field(it)), [json!(["canary"]), json!(["qa"])]);
+    site.decide("skip");
     site.expect_message("step canary passed because the change does not affect it");
     site.expect_message("warning: step qa selects no Application of ApplicationSet argocd/fleet");
 }

@@ -95,14 +95,18 @@ fn the_blocker_ends_with_the_verification_or_an_approval() {
 }
 
 #[test]
-fn without_the_requirement_a_rollout_only_warns() {
-    let mut site = shop(&STRICT.replace("true", "false"));
-    // From here on, the steps share no file.
-    site.give(STAGING, "staging+web:1");
-    site.give(STAGING, "bad+web:2");
-    site.give(PRODUCTION, "web:2");
-    assert_eq!((site.content("b"), site.phase().as_str()), ("web:2", "Succeeded"));
-    assert!(site.message().contains("web:2, which has failed in step staging"), "{}", site.message());
+fn by_default_an_unverified_image_waits_and_a_failed_one_always_does() {
+    for (setting, staging, runs) in
+        [("null", "staging+web:1", "web:1"), ("false", "staging+web:1", "web:2"), ("false", "bad+web:2", "web:1")]
+    {
+        let mut site = shop(&STRICT.replace("true", setting));
+        // From here on, the steps share no file.
+        site.give(STAGING, "staging+web:1");
+        site.give(STAGING, staging);
+        site.give(PRODUCTION, "web:2");
+        assert_eq!(site.content("b"), runs, "{setting} {staging}");
+        assert!(site.message().contains("web:2, which"), "{}", site.message());
+    }
 }
 
 #[test]
@@ -157,6 +161,7 @@ fn only_a_degraded_workload_withdraws_a_version_and_another_commit_does_not_rest
         new_health: Healthy,
         message: String::new(),
         is_unconfirmed: false,
+        is_suspended: false,
     };
     site.send("a", Receipt::V2(site.degraded_object(0), release));
     assert!(!site.admits("web:2"));
@@ -177,6 +182,7 @@ fn a_long_broken_workload_does_not_withdraw_the_images_of_the_others() {
         new_health: Healthy,
         message: String::new(),
         is_unconfirmed: false,
+        is_suspended: false,
     };
     site.send("a", Receipt::V2(site.degraded_object(1), release));
     assert_eq!((site.in_staging("web:2"), site.in_staging("legacy:1")), (Verified, Failed));

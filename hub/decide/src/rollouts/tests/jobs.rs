@@ -67,7 +67,7 @@ fn shown(site: &Site) -> Vec<JobOutcome> {
 fn one_job_decides_the_step_and_its_result_stays_visible() {
     for (outcome, runs) in [
         (JobOutcome::Succeeded, "v2 v2 v2 v2"),
-        (JobOutcome::Skipped, "v2 v2 v2 v2"),
+        (JobOutcome::Skipped, "v2 v1 v1 v1"),
         (JobOutcome::Failed, "v1 v1 v1 v1"),
         (JobOutcome::Running, "v2 v1 v1 v1"),
         (JobOutcome::NoResult, "v2 v1 v1 v1"),
@@ -76,7 +76,7 @@ fn one_job_decides_the_step_and_its_result_stays_visible() {
         report(&mut site, outcome);
         site.restart_from_snapshot();
         assert_eq!((site.runs().as_str(), shown(&site)), (runs, vec![outcome]));
-        assert_eq!(site.message().contains("check test was skipped on argocd/a"), outcome == JobOutcome::Skipped);
+        assert_eq!(site.message().contains("check test has run on no Application"), outcome == JobOutcome::Skipped);
     }
 }
 
@@ -191,8 +191,9 @@ fn verify_after_a_rollback_points_to_retry() {
 }
 
 #[test]
-fn a_skip_is_recorded_in_a_step_without_a_soak() {
-    let policy = CANARY.replace(r#""soak": "60s""#, &format!(r#""minReady": "0s", {CHECKS}"#));
+fn a_check_that_may_run_nowhere_is_recorded_as_skipped() {
+    let checks = CHECKS.replace(r#""job""#, r#""noData": "pass", "job""#);
+    let policy = CANARY.replace(r#""soak": "60s""#, &format!(r#""minReady": "0s", {checks}"#));
     let mut site = site(&policy);
     site.commit("v2");
     site.work(60);
@@ -229,7 +230,7 @@ fn plan_warnings(site: &Site, templates: &[&str]) -> Vec<String> {
 #[test]
 fn a_plan_warns_of_a_missing_template() {
     let site = with_job_check("rollback");
-    let skipped = "step canary skips the check test on argocd/a, for lack of a Job annotated windlass.io/check: smoke";
+    let skipped = "step canary skips the check test on argocd/a, for lack of a Job annotated windlass.io/check: smoke, so the rollout stops there";
     assert_eq!(plan_warnings(&site, &["other"]), [skipped]);
     assert_eq!(plan_warnings(&site, &["smoke"]), Vec::<String>::new());
 }

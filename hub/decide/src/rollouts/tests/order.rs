@@ -395,7 +395,7 @@ fn a_waiting_step_gains_the_gates_of_an_edited_policy_and_loses_none() {
 }
 
 #[test]
-fn a_set_that_skips_the_step_of_another_has_a_warning_unless_their_project_orders_them() {
+fn a_set_that_skips_the_step_of_another_waits_for_it_or_has_a_warning_in_another_project() {
     let mut project = Project::per_environment();
     let warnings = |site: &Site| {
         ["test", "live"].map(|name| {
@@ -412,13 +412,19 @@ fn a_set_that_skips_the_step_of_another_has_a_warning_unless_their_project_order
     }
     assert_eq!(warnings(&project.site), [None, None]);
     project.site.follow(Kind::AppProject, "shop", None);
+    assert_eq!(warnings(&project.site), [None, None]);
+
+    project.commit(["v2"; 4]);
+    assert_eq!(project.runs_after(0), "v2 v1 v1 v2");
+    assert!(project.message("live").contains("waits for step staging of ApplicationSet argocd/test"));
+
+    for name in &NAMES[1..] {
+        project.site.edit(Kind::Application, name, |it| it["spec"]["project"] = json!("default"));
+    }
     let [test, live] = warnings(&project.site);
-    let names: Vec<_> = crate::rollouts::step_coverage::unordered_sets(project.site.state())
-        .into_iter()
-        .map(|set| set.name.clone())
-        .collect();
-    assert_eq!(names, ["live"]);
-    assert!(test.is_none() && live.unwrap().contains("step staging of ApplicationSet argocd/test"));
+    let unordered = crate::rollouts::step_coverage::unordered_sets(project.site.state());
+    assert_eq!(unordered, [&app("live")]);
+    assert!(test.is_none() && live.unwrap().contains("step staging of an ApplicationSet of another project"));
 }
 
 /// Returns the plan for giving the Applications these contents. An empty content stays as it is.
@@ -481,7 +487,7 @@ fn a_plan_names_the_steps_that_test_nothing() {
     let plan = plan(&project, ["", "p2", "", ""]);
     assert_eq!(plan.rollouts[0].unaffected_steps, ["staging"]);
     let warnings: Vec<&str> = plan.problems.iter().map(|problem| problem.message.as_str()).collect();
-    assert_eq!(warnings, ["step early selects none of its Applications, so it tests nothing"]);
+    assert_eq!(warnings, ["step early selects none of its Applications, so it tests nothing and may stop the rollout"]);
 }
 
 /// A project with its own record of what each commit changed, and of what each Application ran healthy.

@@ -192,6 +192,8 @@ fn a_rolled_back_change_stays_out_when_all_its_applications_are_replaced() {
     assert_eq!(site.content("e"), "-");
     site.commit("v3");
     site.work(200);
+    // The canary step has lost its Application.
+    site.decide("skip");
     assert_eq!(site.content("e"), "v3");
 }
 

@@ -49,6 +49,8 @@ pub(crate) struct Site {
     pub(crate) renders: Renders,
     /// The change that Git specifies for each Application.
     pub(crate) git: BTreeMap<String, TargetChange>,
+    /// The UIDs of the clusters whose connection is dead, although the hub has not noticed that.
+    pub(crate) mute: Vec<String>,
     /// Every bundle that was rendered.
     contents: BTreeMap<Digest, String>,
     uids: Cell<u64>,
@@ -61,7 +63,15 @@ pub(crate) fn app(name: &str) -> NamespacedName {
 impl Site {
     fn around(hub: Hub) -> Self {
         let (controller, uids) = (Controller::new(&hub.state), Cell::new(hub.requests << 20));
-        Self { hub, controller, renders: Renders::default(), git: BTreeMap::new(), contents: BTreeMap::new(), uids }
+        Self {
+            hub,
+            controller,
+            renders: Renders::default(),
+            git: BTreeMap::new(),
+            mute: Vec::new(),
+            contents: BTreeMap::new(),
+            uids,
+        }
     }
 
     /// Returns a site whose ApplicationSet `fleet` has no policy. Its Applications `a` to `d` are healthy on `v1`.
@@ -292,7 +302,10 @@ impl Site {
     /// Lets the leader work until it has nothing more to propose.
     pub(crate) fn run(&mut self) {
         for _ in 0..ROUNDS_MAX {
-            let Work { commands, comparisons, joins, questions } = self.pass();
+            let Work { commands, comparisons, joins, questions, mut roll_call } = self.pass();
+            roll_call.retain(|cluster| !self.mute.contains(cluster));
+            let now = self.state().meta().now;
+            roll_call.iter().for_each(|cluster| self.controller.reached(cluster.clone(), now));
             let commands: Vec<Command> = commands.into_iter().flatten().chain(self.planner_command()).collect();
             let unread = self.controller.images.take_unread();
             if unread.is_empty()
@@ -300,6 +313,7 @@ impl Site {
                 && comparisons.is_empty()
                 && joins.is_empty()
                 && questions.is_empty()
+                && roll_call.is_empty()
             {
                 return;
             }

@@ -69,6 +69,13 @@ fn situations() -> Vec<Site> {
         decision.into_iter().for_each(|decision| site.decide(decision));
         sites.push(site);
     }
+    let mut site = Site::new(STATE_VERSION, &checked);
+    site.commit("v2");
+    for _ in 0..10 {
+        site.work(10);
+        site.report_check("a", "0");
+    }
+    sites.push(site);
     let mut site = Site::new(STATE_VERSION, CANARY);
     site.set_reachable("d", false);
     site.commit("v2");

@@ -169,7 +169,8 @@ fn a_warning_about_a_skipped_step_follows_the_members_of_another_set() {
     let (mut site, mut cache) = (two_sets(), Cache::new());
     for name in NAMES {
         site.edit(Kind::Application, name, |value| {
-            value["spec"]["source"] = json!({"repoURL": "https://git.example/r"})
+            value["spec"]["source"] = json!({"repoURL": "https://git.example/r"});
+            value["spec"]["project"] = json!(if name.starts_with('0') { "default" } else { "other" });
         });
     }
     play(&mut site, &mut cache, &Event::Ring { name: "0a", is_canary: false });

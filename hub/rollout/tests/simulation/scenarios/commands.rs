@@ -25,13 +25,16 @@ fn skip_continues_without_a_failed_application() {
 }
 
 #[test]
-fn an_aborted_change_is_deployed_only_with_a_later_one() {
+fn an_aborted_change_is_deployed_only_with_a_later_one_and_an_approval() {
     let mut hub = staged(defaults(), defaults());
     let value = hub.push(&[(BASE, None)]);
     hub.command(Decision::Abort);
     hub.wait(60);
     hub.expect(value, "c0e0");
     hub.push(&[((Kind::Template, 0), None)]);
+    hub.wait(60);
+    hub.expect(value, "c0e0");
+    hub.command(Decision::Approve);
     hub.wait(60);
     hub.expect(value, ALL);
 }

@@ -48,11 +48,11 @@ fn a_paused_step_that_the_change_does_not_affect_passes() {
 }
 
 #[test]
-fn a_step_that_selects_nothing_is_recorded_as_empty() {
+fn an_optional_step_that_selects_nothing_is_recorded() {
     let policy = Policy::new(ScopeKind::ApplicationSet).step(Some(0), None, defaults()).step(None, None, defaults());
     let mut hub = fleet(policy, &[1, 1], 1);
     hub.push(&[(BASE, None)]);
-    assert_eq!(hub.newest().idle_reason(0), Some(IdleReason::Empty));
+    assert_eq!(hub.newest().idle_reason(0), Some(IdleReason::Optional));
 }
 
 #[test]

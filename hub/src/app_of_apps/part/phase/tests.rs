@@ -37,6 +37,7 @@ fn report(phase: OperationPhase, at: u64) -> OperationReport {
 pub(in crate::app_of_apps::part) fn part(digest: Digest) -> AssignmentRecord {
     let bundle = Some(BundleRef::new(digest, "r2".to_owned()));
     AssignmentRecord {
+        displaced: None,
         uid: "u".to_owned(),
         cluster: "c".to_owned(),
         tracking_name: "root".to_owned(),

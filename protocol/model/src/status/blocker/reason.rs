@@ -132,7 +132,7 @@ reasons! {
     RolloutStep, Wait, ROLLOUT_PENDING, "the revision waits for its rollout step",
         guard: RolloutStep = 11 => [AutomaticSync];
     RolloutDecision, User, ROLLOUT_PENDING, "the rollout waits for an approval, a resume, a manual sync or a valid policy",
-        guard: RolloutDecision = 12 => [AutomaticSync];
+        guard: RolloutDecision = 12 => [AutomaticSync, ManualSync, Supersede];
     UnverifiedImage, User, ROLLOUT_PENDING, "the rollout step waits until an earlier step has verified an image, or for an approval",
         guard: UnverifiedImage = 13 => [AutomaticSync];
     SyncPending, Wait, SYNC_PENDING, "the agent cannot start the sync yet";

@@ -12,7 +12,7 @@ fn policy(gated: &str, prefix: &str) -> Value {
         let selector = json!({"matchLabels": {"ring": ring}});
         json!({"name": format!("{prefix}{ring}"), "applications": selector, "approval": ring == gated})
     };
-    json!({"steps": [step(RINGS[0]), step(RINGS[1]), step(RINGS[2]), {"name": "rest"}]})
+    json!({"optional": true, "steps": [step(RINGS[0]), step(RINGS[1]), step(RINGS[2]), {"name": "rest"}]})
 }
 
 impl Site {

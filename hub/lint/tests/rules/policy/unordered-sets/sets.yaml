@@ -9,7 +9,7 @@ spec:
   template:
     metadata: {name: "live-{{env}}", labels: {env: "{{env}}"}}
     spec:
-      project: default
+      project: live
       source: {repoURL: https://git.example.com/fleet.git, path: shop}
       destination: {name: "{{env}}", namespace: shop}
 ---
