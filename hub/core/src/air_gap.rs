@@ -219,10 +219,17 @@ impl State {
 
     /// Returns what an air-gapped site has measured for an Application's current release.
     pub fn site_evidence(&self, application: &NamespacedName) -> Option<&SiteEvidence> {
+        let ordinal = self.assignment(application)?.ordinal;
+        self.last_site_evidence(application).filter(|evidence| evidence.ordinal == ordinal)
+    }
+
+    /// Returns what the site has last measured for an Application, for whichever release.
+    #[must_use]
+    pub fn last_site_evidence(&self, application: &NamespacedName) -> Option<&SiteEvidence> {
         let record = self.assignment(application)?;
         let SiteApplication { uid, evidence, .. } =
             self.offline_site(&record.cluster)?.applications.get(application)?;
-        (*uid == record.uid && evidence.ordinal == record.ordinal).then_some(evidence)
+        (*uid == record.uid).then_some(evidence)
     }
 
     /// Returns whether an Application's per-resource details are from an agent that has since been replaced at its site.

@@ -166,6 +166,8 @@ pub enum Feature {
     ReturnedApplications,
     /// Terminating a sync that the agent has not begun takes its release back.
     WithdrawnSyncs,
+    /// An ungated Rollout ends without the clusters that cannot be reached.
+    UnreachedMembers,
 }
 
 impl Feature {
@@ -255,7 +257,8 @@ impl Feature {
             | Self::AgentVersions
             | Self::WiderRenderingChecks
             | Self::ReturnedApplications
-            | Self::WithdrawnSyncs => 9,
+            | Self::WithdrawnSyncs
+            | Self::UnreachedMembers => 9,
         }
     }
 }

@@ -137,7 +137,8 @@ pub fn refusal(scope: &Scope, id: RolloutId, action: Action) -> Option<Refusal> 
         Decision::Skip => {
             let is_blocked = rollout.wait.is_blocked() || matches!(rollout.stage, Stage::Halted(_));
             let is_stuck = || scope.members(id).any(|(_, member)| member.is_stuck(rollout));
-            unless(is_blocked || rollout.wait == Wait::Checks || is_stuck(), Refusal::NothingStuck)
+            let lacks_evidence = matches!(rollout.wait, Wait::Checks | Wait::Unreachable | Wait::Drive);
+            unless(is_blocked || lacks_evidence || is_stuck(), Refusal::NothingStuck)
         }
     }
 }
@@ -229,7 +230,8 @@ fn refusal_to_roll_back(scope: &Scope, id: RolloutId, rollout: &Rollout, first: 
     let can_return = members().any(|(name, member)| {
         let Some((track, version)) = scope.track(name).zip(member.version.as_ref()) else { return false };
         let mut earlier = track.history.iter().filter(|entry| entry.rollout <= id && !entry.version.is_same(version));
-        scope.runs(id, name, member) && earlier.any(|entry| scope.can_restore(name, entry))
+        scope.runs(id, name, member)
+            && (earlier.any(|entry| scope.can_restore(name, entry)) || scope.missed_releases(name, id).next().is_some())
     });
     match rollout.stage {
         _ if can_return => None,

@@ -11,7 +11,8 @@ use windlass_model::ids::{Digest, NamespacedName, Ordinal};
 
 use self::index::ScopeIndex;
 use crate::{
-    Entry, Member, Pause, Recipe, Request, Rollout, RolloutId, Track, fleet_map::FleetMap, stored::StoredWrite,
+    Entry, Member, MemberState, Pause, Recipe, Request, Rollout, RolloutId, Track, fleet_map::FleetMap,
+    stored::StoredWrite,
 };
 
 /// The identity of the Applications that share their rollouts.
@@ -172,6 +173,20 @@ impl Scope {
     #[must_use]
     pub fn pause(&self) -> Option<(RolloutId, &Pause)> {
         self.rollouts().find_map(|(id, rollout)| Some((id, rollout.pause.as_ref()?)))
+    }
+
+    /// Returns the releases up to the rollout `newest` that an Application's step has passed without it, newest first. Each is
+    /// the entry that the Application would have.
+    pub fn missed_releases(&self, application: &NamespacedName, newest: RolloutId) -> impl Iterator<Item = Entry> {
+        self.rollouts().rev().filter(move |(id, _)| *id <= newest).filter_map(move |(id, rollout)| {
+            let member = self.member(id, application)?;
+            let is_missed = matches!(member.state, MemberState::Deferred | MemberState::Superseded)
+                && member.hold.is_none()
+                && member.failure.is_none()
+                && member.extension.rejection.is_none();
+            let version = member.version.clone().filter(|_| is_missed && rollout.offers(member.step))?;
+            Some(Entry { version, rollout: id, is_healthy: false, is_settled: false, is_manual: false })
+        })
     }
 
     /// Returns whether a rollback may return an Application to a version: it ran healthy, and has not been undone.

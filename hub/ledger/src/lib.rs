@@ -41,7 +41,10 @@ pub use self::{
     cursor::Cursor,
     evidence::{Evidence, PassedStep, StepResult, Witnesses},
     ledger::{Deploy, Ledger, Record, Scope, ScopeHeader, ScopeId, Write},
-    member::{Failure, FailureReason, Member, MemberClass, MemberExtension, MemberState, QuarantineScope, Rejection},
+    member::{
+        Failure, FailureReason, LinkHistory, Member, MemberClass, MemberExtension, MemberState, QuarantineScope,
+        Rejection,
+    },
     removal::{GateHistory, Removal, RemovalGates, RemovalRelease},
     rollout::{
         Cause, DecisionRecord, Halt, IdleReason, IdleStep, Outcome, Pause, Rollout, RolloutExtension, RolloutId, Stage,

@@ -71,6 +71,20 @@ pub struct MemberExtension {
     /// an older checkpoint from creating that Job again.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub started_jobs: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "added::is_default")]
+    pub link: LinkHistory,
+}
+
+/// What a member's connection has shown about its version.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct LinkHistory {
+    /// Whether the cluster had recently gone silent, before it got the version.
+    pub was_unsteady: bool,
+    /// Whether a connection has ended after the agent had applied the version.
+    pub has_dropped: bool,
+    /// Whether the agent has connected again since. The version then does not cut it off.
+    pub has_returned: bool,
 }
 
 /// The properties by which a scope counts the members of a rollout. It is not stored.

@@ -164,7 +164,7 @@ pub enum Wait {
     Unhealthy,
     Misconfigured,
     Unverified(Unverified),
-    /// Only members on air-gapped clusters are in progress.
+    /// Only members on air-gapped clusters are in progress, and the policy has `unreachable: wait`.
     Reports,
     /// The reports of all those members are overdue, and the policy has `unreachable: wait`.
     ReportsOverdue,
@@ -176,6 +176,10 @@ pub enum Wait {
     PeerStopped,
     /// More clusters have gone silent with the change, or have undone it, than the step tolerates.
     LostClusters,
+    /// The step's clusters have just disconnected, so none has tested the change. A newer rollout can take the step.
+    Unreachable,
+    /// The same, for air-gapped sites that wait for a drive.
+    Drive,
 }
 
 /// The reason why a step that has nothing left to do is no evidence for the change.
@@ -281,7 +285,9 @@ impl Rollout {
     /// Returns whether the rollout is running a step that it can finish without help. Newer rollouts wait for it.
     #[must_use]
     pub fn is_active(&self) -> bool {
-        self.stage == Stage::Running && !self.wait.is_blocked() && self.wait != Wait::ManualSync
+        self.stage == Stage::Running
+            && !self.wait.is_blocked()
+            && !matches!(self.wait, Wait::ManualSync | Wait::Unreachable | Wait::Drive)
     }
 
     /// Returns whether a cluster that joins or returns in this step may get the rollout's change.

@@ -73,6 +73,9 @@ pub struct TrackExtension {
     /// The number of times that a user has requested new Jobs for the Application's checks.
     #[serde(skip_serializing_if = "is_zero")]
     pub job_reruns: u32,
+    /// The time at which the cluster was last found to be silent, to within a day.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub silent_at: Option<Millis>,
 }
 
 const fn is_zero(count: &u32) -> bool {

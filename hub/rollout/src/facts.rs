@@ -100,6 +100,11 @@ pub trait Fleet {
         true
     }
 
+    /// Returns whether a site's last report shows that `bundle` has passed these gates there, although it is no longer the release.
+    fn has_site_verified(&self, _application: &NamespacedName, _bundle: Digest, _rules: &crate::Rules) -> bool {
+        false
+    }
+
     /// Returns whether the policy lets a step select no Application.
     fn is_optional(&self, _step: &crate::Step) -> bool {
         false
@@ -264,6 +269,8 @@ pub struct SiteFacts {
     pub degraded_for: Millis,
     /// The time for which every check has passed.
     pub checked_for: Millis,
+    /// Whether an export has carried the release.
+    pub is_exported: bool,
 }
 
 /// The state of the connection to an Application's agent.

@@ -99,7 +99,9 @@ impl<'a> RolloutView<'a> {
         let manual = |text: &str| Advice::Manual(text.to_owned());
         let or_nothing = |obstacle: Option<Wait>| obstacle.map_or(Advice::Nothing, Advice::Elsewhere);
         match &self.rollout.wait {
-            Reason::Updating | Reason::Reports | Reason::ReportsOverdue if let Some(wait) = self.blocked_release() => {
+            Reason::Updating | Reason::Reports | Reason::ReportsOverdue | Reason::Drive
+                if let Some(wait) = self.blocked_release() =>
+            {
                 Advice::Elsewhere(wait)
             }
             Reason::Approval if self.awaits_images() => manual(
@@ -111,8 +113,9 @@ impl<'a> RolloutView<'a> {
             | Reason::ManualSync
             | Reason::Misconfigured
             | Reason::Reports
+            | Reason::Drive
             | Reason::ReportsOverdue => Advice::Command,
-            Reason::Window | Reason::Soak(_) | Reason::Checks => Advice::Nothing,
+            Reason::Window | Reason::Soak(_) | Reason::Checks | Reason::Unreachable => Advice::Nothing,
             Reason::Busy(other) => or_nothing(
                 Self::new(self.state, self.scope_id, self.scope, *other).and_then(|it| it.as_obstacle(examined)),
             ),
@@ -155,7 +158,8 @@ the check and retry the rollout",
     /// Returns the wait of a member whose release the hub keeps from its agent. The first members suffice, because only
     /// blocked ones stay in progress.
     fn blocked_release(&self) -> Option<Wait> {
-        let updating = self.members_where(|class| class.state == MemberState::Updating && !class.is_late);
+        let state = if self.rollout.wait == Reason::Drive { MemberState::Deferred } else { MemberState::Updating };
+        let updating = self.members_where(|class| class.state == state && !class.is_late);
         updating.take(EXAMINED_MAX).find_map(|(name, _)| {
             let wait = Wait::new(format!("{name} is blocked by {}", self.release_block(name)?));
             Some(wait.or(format!("windlass app get {name}"), "shows details"))

@@ -160,6 +160,7 @@ fn member_wait(
                 None => wait,
             }
         }
+        MemberState::Deferred if view.is_awaited_site(name, member) => view.site_wait(name, member).unwrap_or_default(),
         MemberState::Deferred => {
             let why = view
                 .inaction(name, member)

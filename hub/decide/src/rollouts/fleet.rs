@@ -29,7 +29,7 @@ use windlass_protocol::{
 use windlass_rollout::{
     CheckProgress, CheckRules, CheckState, Comparison, Cursor, DependencyState, Facts, Fleet, ImageGate, ImageVersion,
     JoinRender, Link, MAX_LOST, Misconfiguration, Order, PinnedRevision, Plan, Presence, Recipe, Render, Repetition,
-    Report, RolloutId, Scope, ScopeId, Share, Step, SyncRules, Track, Version,
+    Report, RolloutId, Rules, Scope, ScopeId, Share, Step, SyncRules, Track, Version,
 };
 
 use super::{
@@ -581,6 +581,10 @@ impl Fleet for HubFleet<'_> {
             Some((_, result)) => *result != CheckResult::NoData,
             None => false,
         })
+    }
+
+    fn has_site_verified(&self, application: &NamespacedName, bundle: Digest, rules: &Rules) -> bool {
+        super::sites::has_verified(self.hub.state, application, bundle, rules)
     }
 
     fn has_answered_since(&self, application: &NamespacedName, since: Millis) -> bool {

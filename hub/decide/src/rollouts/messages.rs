@@ -209,7 +209,10 @@ impl RolloutView<'_> {
             Reason::Dependency => self.stopped_by_dependency(&step),
             Reason::Updating if let Some(wait) = self.awaiting_dependencies(&step) => wait,
             Reason::EarlierStep | Reason::Updating => self.health_wait(&step),
-            Reason::Reports | Reason::ReportsOverdue => self.reports_wait(&step),
+            Reason::Reports | Reason::ReportsOverdue | Reason::Drive => self.reports_wait(&step),
+            Reason::Unreachable => {
+                or_skip(format!("{step} waits for one of its clusters to connect{}", self.unverified_hint()))
+            }
             Reason::ManualSync => self.manual_sync(&step),
             Reason::Soak(end) => {
                 let until = self.wall_at(*end);

@@ -239,7 +239,7 @@ impl RolloutView<'_> {
         set(ImageNotes::FIELD, self.image_notes().map(|notes| json!(notes)));
         set("evidence", Some(self.passed_steps()).filter(|it| !it.is_empty()).map(|it| json!(it)));
         set("pausedBy", self.pause().map(|pause| json!(pause.by)));
-        set("waitingFor", rollout.is_open().then(|| json!(waiting_for(&rollout.stage, &rollout.wait))));
+        set("waitingFor", self.waiting_for().map(|it| json!(it)));
         set(
             "exceptions",
             rollout.has_succeeded().then(|| list(&mut self.exceptions())).filter(|it| !it.is_empty()).map(Value::from),
@@ -253,6 +253,16 @@ impl RolloutView<'_> {
             decisions.map(|one| json!({"decision": one.action.as_str(), "by": one.by, "at": one.at.rfc3339()}));
         set("decisions", Some(decisions.collect::<Vec<_>>()).filter(|it| !it.is_empty()).map(Value::from));
         status
+    }
+
+    pub(super) fn waiting_for(&self) -> Option<WaitingFor> {
+        if self.rollout.is_open() {
+            Some(waiting_for(&self.rollout.stage, &self.rollout.wait))
+        } else if self.awaits_late_reports() {
+            Some(WaitingFor::Reports)
+        } else {
+            None
+        }
     }
 
     fn audit_record(&self, event: &Event) -> Decision {
@@ -343,8 +353,8 @@ pub(super) const fn waiting_for(stage: &Stage, wait: &Wait) -> WaitingFor {
         (_, Wait::Soak(_)) => WaitingFor::Soak,
         (_, Wait::Checks) => WaitingFor::Checks,
         (_, Wait::Dependency) => WaitingFor::Dependency,
-        (_, Wait::Reports | Wait::ReportsOverdue) => WaitingFor::Reports,
-        (_, Wait::Disconnected | Wait::Unverified(_)) => WaitingFor::Verification,
+        (_, Wait::Reports | Wait::ReportsOverdue | Wait::Drive) => WaitingFor::Reports,
+        (_, Wait::Disconnected | Wait::Unreachable | Wait::Unverified(_)) => WaitingFor::Verification,
     }
 }
 

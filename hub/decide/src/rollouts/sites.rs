@@ -5,9 +5,13 @@ use windlass_hub_core::{
     rollouts::requested_checks,
     state::{AssignmentRecord, State, Wait, has_sync_failed},
 };
-use windlass_model::{ids::NamespacedName, resource::Decision, status::HealthStatus};
+use windlass_model::{
+    ids::{Digest, NamespacedName},
+    resource::Decision,
+    status::HealthStatus,
+};
 use windlass_protocol::site_status::REPORT_DEADLINE_ANNOTATION;
-use windlass_rollout::{Member, MemberState, SiteFacts, Wait as Reason};
+use windlass_rollout::{CheckRules, CheckState, Member, MemberState, Rules, SiteFacts, Wait as Reason};
 
 use super::{
     RolloutView,
@@ -17,8 +21,12 @@ use super::{
 /// Returns the facts about an Application's site, or `None` if its status does not arrive in report files.
 pub(super) fn site_facts(state: &State, name: &NamespacedName, record: &AssignmentRecord) -> Option<SiteFacts> {
     let site = state.offline_site(&record.cluster)?;
-    let unmeasured =
-        SiteFacts { deadline: site.report_deadline(), reported_at: site.reported_at, ..SiteFacts::default() };
+    let unmeasured = SiteFacts {
+        deadline: site.report_deadline(),
+        reported_at: site.reported_at,
+        is_exported: super::withdrawal::is_exported(state, record),
+        ..SiteFacts::default()
+    };
     // The measurements describe the previous attempt until a requested sync has finished.
     let evidence = state.site_evidence(name).filter(|_| record.operation.is_none());
     // The hub can skip every check of the step, so that the site measures none.
@@ -36,10 +44,30 @@ pub(super) fn site_facts(state: &State, name: &NamespacedName, record: &Assignme
     }))
 }
 
+/// Returns whether a site's last report shows that a bundle has passed a step's soak and checks, for whichever release.
+pub(super) fn has_verified(state: &State, name: &NamespacedName, bundle: Digest, rules: &Rules) -> bool {
+    let receipt = state.assignment(name).and_then(|record| record.receipt.as_ref());
+    let Some((evidence, receipt)) = state.last_site_evidence(name).zip(receipt) else { return false };
+    let has_passed = |check: &CheckRules| {
+        evidence.checks.get(&check.question.name).is_some_and(|it| {
+            it.passed_for >= rules.soak
+                && check.progress(&it.results, evidence.observed_for).state == CheckState::Within
+        })
+    };
+    receipt.applied == Some(bundle)
+        && receipt.ordinal == evidence.ordinal
+        && receipt.health == HealthStatus::Healthy
+        && evidence.healthy_for >= rules.soak.max(rules.min_ready)
+        && rules.checks.iter().all(has_passed)
+}
+
 impl RolloutView<'_> {
     /// Returns the message of a step that waits only for air-gapped sites.
     pub(super) fn reports_wait(&self, step: &str) -> Wait {
-        let waiting = self.members().filter(|(_, member)| member.state == MemberState::Updating && !member.is_late);
+        let is_awaited = |it: &Member| {
+            matches!(it.state, MemberState::Updating | MemberState::Deferred) && it.step == self.rollout.step
+        };
+        let waiting = self.members().filter(|(_, member)| is_awaited(member));
         let mut waits = waiting.filter_map(|(name, member)| self.site_wait(name, member));
         let first = waits.next().unwrap_or_default();
         let more = Some(waits.count()).filter(|more| *more > 0).map(|more| format!(" ({more} more are waiting)"));
@@ -64,6 +92,20 @@ impl RolloutView<'_> {
         })
     }
 
+    /// Returns whether a member's site has its version for the next export, and no report has decided on it yet.
+    pub(super) fn is_awaited_site(&self, name: &NamespacedName, member: &Member) -> bool {
+        let has_version =
+            self.scope.track(name).zip(member.version.as_deref()).is_some_and(|(track, it)| track.runs(it));
+        let is_site = || self.state.assignment(name).is_some_and(|it| self.state.offline_site(&it.cluster).is_some());
+        member.state == MemberState::Deferred && has_version && is_site()
+    }
+
+    /// Returns whether a rollout that has succeeded has yet to hear from a site.
+    pub(super) fn awaits_late_reports(&self) -> bool {
+        self.rollout.has_succeeded()
+            && self.members_where(|class| class.is_late).any(|(name, it)| self.is_awaited_site(name, it))
+    }
+
     /// Returns what an updated member waits for, or `None` if its cluster is not air-gapped.
     pub(super) fn site_wait(&self, name: &NamespacedName, member: &Member) -> Option<Wait> {
         let record = self.state.assignment(name)?;
@@ -81,7 +123,7 @@ impl RolloutView<'_> {
             None => import(format!("cluster {cluster} has not reported on the exported change to {name}")),
             Some(receipt) => {
                 let facts = site_facts(self.state, name, record)?;
-                let needed = if member.is_late { rules.min_ready } else { rules.soak.max(rules.min_ready) };
+                let needed = rules.soak.max(rules.min_ready);
                 let (needed_text, healthy) = (needed.human_duration(), facts.healthy_for.human_duration());
                 let status = if facts.healthy_for == Millis(0) && receipt.health != HealthStatus::Healthy {
                     reported(self.state, name)
@@ -104,14 +146,14 @@ impl RolloutView<'_> {
                 .and(&wait),
             None => wait,
         };
-        let Some(since) = member.since.filter(|_| self.pause().is_none()) else { return Some(wait) };
+        let Some(since) = member.since.filter(|_| self.pause().is_none() && !rules.skips_unreachable) else {
+            return Some(wait);
+        };
         let (end, deadline) = (since.max(self.rollout.resumed_at).plus(site.report_deadline()), site.report_deadline());
         let limit = format!("{} ({REPORT_DEADLINE_ANNOTATION})", deadline.human_duration());
         if end <= self.state.meta().now {
             return Some(wait.and(&Wait::new(format!("the deadline of {limit} has passed"))));
         }
-        let end = self.wall_at(end);
-        let wait = wait.and(&Wait::new(format!("the deadline of {limit} ends at {}", end.rfc3339())));
-        Some(if rules.skips_unreachable { wait.until(end) } else { wait })
+        Some(wait.and(&Wait::new(format!("the deadline of {limit} ends at {}", self.wall_at(end).rfc3339()))))
     }
 }

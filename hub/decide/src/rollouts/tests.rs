@@ -7,6 +7,7 @@ mod air_gap;
 mod availability;
 mod cluster_values;
 mod confirmation;
+mod current_release;
 mod dependencies;
 mod evidence;
 mod fixes;

@@ -27,8 +27,11 @@ impl Pass<'_> {
         }
         let (mut size, mut fleet) = (0, 0);
         let (mut covered, mut clusters) = (BTreeSet::<Input>::new(), BTreeSet::<String>::new());
-        for (_, member) in self.scope.members(id) {
-            let is_live = matches!(member.state, MemberState::Waiting | MemberState::Updating | MemberState::Verified);
+        for (name, member) in self.scope.members(id) {
+            // A site that waits for its drive stays a canary. Otherwise the step would draw one site after the other.
+            let is_awaited = self.is_awaited_site(name, member) && self.facts(name).is_some_and(Facts::can_receive);
+            let is_live = is_awaited
+                || matches!(member.state, MemberState::Waiting | MemberState::Updating | MemberState::Verified);
             let counts = is_live || member.failure.is_some();
             fleet += usize::from(counts || member.state == MemberState::Deferred);
             size += usize::from(
@@ -97,6 +100,7 @@ impl Pass<'_> {
                 !member.is_first,
                 self.site(name).is_some(),
                 member.was_unhealthy,
+                self.has_unsteady_link(name),
             )
         });
         candidates

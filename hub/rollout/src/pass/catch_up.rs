@@ -21,10 +21,15 @@ impl Pass<'_> {
             else {
                 continue;
             };
+            // Without a policy, the Application has already moved on to the newest commit.
+            if !facts.is_governed && track.pending().is_none() {
+                continue;
+            }
             let Some(id) = self.offer(name, track) else { continue };
             let Some((rollout, member)) = scope.rollout(id).zip(scope.member(id, name)) else { continue };
             let Some((step, version)) = rollout.steps.get(member.step).zip(member.version.as_ref()) else { continue };
-            if self.awaits_evidence(name, member) || (rollout.is_open() && is_lost(member)) {
+            let is_observed = step.rules.skips_unreachable && self.is_awaited_site(name, member);
+            if self.awaits_evidence(name, member) || is_observed || (rollout.is_open() && is_lost(member)) {
                 continue;
             }
             let size = || scope.members(id).filter(|(_, other)| other.step == member.step).count();
@@ -80,7 +85,9 @@ impl Pass<'_> {
                 if is_verified {
                     self.confirm(&name, &member, rollout.has_succeeded());
                 }
-                if is_verified || !matches!(member.state, Updating | Verified | RollingBack | RollbackFailed) {
+                let is_open = matches!(member.state, Updating | Verified | RollingBack | RollbackFailed)
+                    || self.is_awaited_site(&name, &member);
+                if is_verified || !is_open {
                     self.edit_member(id, &name, |member| member.is_late = false);
                 } else {
                     has_late_members = true;

@@ -28,11 +28,13 @@ impl Pass<'_> {
     /// whether it has edited the track.
     fn note_unobserved_health(&mut self, application: &NamespacedName, track: &Track) -> bool {
         let Some(running) = track.running().filter(|entry| !entry.is_settled) else { return false };
-        let rollout = self.scope.rollout(track.reached);
-        let member = self.scope.member(track.reached, application).filter(|member| member.deploys(&running.version));
+        // A rollback can give an Application a release that it had missed.
+        let id = if track.is_rolled_back && !running.is_healthy { running.rollout } else { track.reached };
+        let rollout = self.scope.rollout(id);
+        let member = self.scope.member(id, application).filter(|member| member.deploys(&running.version));
         let has_succeeded = member.is_some() && rollout.is_some_and(|rollout| rollout.has_succeeded());
         let is_observed = member.zip(rollout).is_some_and(|(member, rollout)| {
-            member.is_late || member.state == MemberState::Deferred || !rollout.is_finished()
+            id == track.reached && (member.is_late || member.state == MemberState::Deferred || !rollout.is_finished())
         });
         // Health does not refute a failed check, so such a member keeps its data until it passes in a later rollout.
         let failure = member.and_then(|member| member.failure.as_ref());
@@ -67,13 +69,16 @@ impl Pass<'_> {
         let member = member.filter(|member| member.deploys(&running.version));
         let verifying = rollout.zip(member).filter(|(rollout, member)| {
             let is_released =
-                matches!(member.state, MemberState::Updating | MemberState::Verified | MemberState::Failed);
+                matches!(member.state, MemberState::Updating | MemberState::Verified | MemberState::Failed)
+                    || self.is_awaited_site(application, member);
             is_released && (member.is_late || (!rollout.is_finished() && member.step == rollout.step))
         });
         let rules = verifying.and_then(|(rollout, member)| rollout.rules(member.step));
         // An air-gapped site must get its checks in the same export as the release.
-        let has_checks = |member: &Member| member.state != MemberState::Updating || self.site(application).is_some();
-        let is_checked = verifying.is_some_and(|(_, member)| !member.is_late && has_checks(member))
+        let has_checks = |member: &Member| {
+            self.site(application).is_some() || (member.state != MemberState::Updating && !member.is_late)
+        };
+        let is_checked = verifying.is_some_and(|(_, member)| has_checks(member))
             && rules.is_some_and(|rules| !rules.checks.is_empty());
         let repeating = rollout.filter(|rollout| rollout.has_succeeded() && jobs::verified_at(rollout).is_some());
         let repeating = repeating.and_then(|_| self.scope.member(track.reached, application));

@@ -61,7 +61,7 @@ impl Pass<'_> {
         }
     }
 
-    /// Returns a new Application's records for the open rollouts that affect it and for the newest finished one that
+    /// Returns a new Application's records for the open rollouts that affect it and for the two newest finished ones that
     /// its step has passed, newest first. Returns `None` while a render is outstanding.
     fn memberships(
         &mut self,
@@ -70,7 +70,7 @@ impl Pass<'_> {
         inputs: &mut BTreeMap<RolloutId, RolloutInputs>,
     ) -> Option<Vec<(RolloutId, Member)>> {
         let scope = self.scope.clone();
-        let mut found = Vec::new();
+        let (mut found, mut finished) = (Vec::new(), 0);
         for (id, rollout) in scope.rollouts().rev().filter(|(id, _)| scope.recipe(*id).is_some()) {
             let is_aborted = super::withdrawal::is_aborted(rollout);
             let is_relevant = |step: &usize| rollout.is_open() || rollout.offers(*step) || is_aborted;
@@ -116,7 +116,9 @@ impl Pass<'_> {
             let change = change.iter().chain(old).collect();
             let state = if step < rollout.step { MemberState::Deferred } else { MemberState::Waiting };
             found.push((id, Member { state, change, ..Member::new(Some(version), id, vec![step]) }));
-            if rollout.is_finished() {
+            // The second one is the target of a rollback of the first.
+            finished += usize::from(rollout.is_finished());
+            if finished == 2 {
                 break;
             }
         }

@@ -5,19 +5,28 @@
 
 use std::collections::BTreeSet;
 
+use windlass_formats::time::Millis;
 use windlass_model::ids::NamespacedName;
 
 use super::{Pass, observe::Observed};
 use crate::{
-    Block, BlockCause, Comparison, Link, Member, MemberState, Presence, Repetition, Rollout, RolloutId, Share, Stage,
-    Track, Wait,
+    Block, BlockCause, Comparison, Facts, Link, Member, MemberState, Presence, Repetition, Rollout, RolloutId, Share,
+    Stage, Track, Wait,
     losses::{has_lost_clusters, is_lost, is_unsent, mark_lost},
     permits::SendPermit,
 };
 
+/// The time after a silence for which a cluster's link counts as unsteady.
+const UNSTEADY_FOR: Millis = Millis::from_secs(30 * 24 * 3600);
+/// The interval at which a lasting silence is recorded again.
+const SILENCE_PRECISION: Millis = Millis::from_secs(24 * 3600);
+
 impl Pass<'_> {
-    /// Records that a member was released while its cluster was offline, so that its silence is no loss.
+    /// Records the state of a member's link at its release. The silence of a cluster that was offline then is no loss.
     pub(super) fn note_unsent(&mut self, id: RolloutId, application: &NamespacedName) {
+        if self.has_unsteady_link(application) {
+            self.edit_member(id, application, |member| member.extension.link.was_unsteady = true);
+        }
         if self.is_away(application) && self.scope.rollout(id).is_some_and(|rollout| !rollout.is_plain()) {
             self.edit_member(id, application, |member| member.is_unsent = true);
         }
@@ -31,6 +40,7 @@ impl Pass<'_> {
             return true;
         }
         let now = self.now;
+        self.note_link(it);
         if self.is_undone(name) && self.is_exposed(rollout, name, member) {
             if self.fleet.presence(name) == Presence::Exempt {
                 self.set_state(id, name, MemberState::Skipped);
@@ -59,6 +69,34 @@ impl Pass<'_> {
         !has_outcome
     }
 
+    /// Records that a member's agent has lost its connection with the version applied, and that it has then opened a new one.
+    fn note_link(&mut self, it: Observed<'_>) {
+        let Observed { id, rollout, name, member, facts, .. } = it;
+        let link = member.extension.link;
+        if link.has_returned || member.step != rollout.step || !facts.report.is_applied {
+            return;
+        }
+        if link.has_dropped && facts.link == Link::Connected {
+            self.edit_member(id, name, |member| member.extension.link.has_returned = true);
+        } else if !link.has_dropped && self.is_missing(rollout, name, member) {
+            self.edit_member(id, name, |member| member.extension.link.has_dropped = true);
+        }
+    }
+
+    /// Records that an Application's cluster is silent, so that later rollouts know its link to be unsteady.
+    pub(super) fn note_silence(&mut self, application: &NamespacedName, track: &Track, facts: &Facts) {
+        let is_known = track.extension.silent_at.is_some_and(|at| self.now.since(at) < SILENCE_PRECISION);
+        if facts.link == Link::Lost && !is_known && self.fleet.presence(application) == Presence::Silent {
+            let now = self.now;
+            self.edit_track(application, |track| track.extension.silent_at = Some(now));
+        }
+    }
+
+    pub(super) fn has_unsteady_link(&self, application: &NamespacedName) -> bool {
+        let silent_at = self.scope.track(application).and_then(|track| track.extension.silent_at);
+        silent_at.is_some_and(|at| self.now.since(at) < UNSTEADY_FOR)
+    }
+
     fn observe_unsent(&mut self, it: Observed<'_>) {
         let Observed { id, rules, name, member, facts, .. } = it;
         let has_timed_out = facts.link == Link::Lost || self.is_overdue(it, member.since);
@@ -79,7 +117,7 @@ impl Pass<'_> {
         self.report(application).has_sync_failed && self.fleet.is_undone(application)
     }
 
-    fn runs_version(&self, application: &NamespacedName, member: &Member) -> bool {
+    pub(super) fn runs_version(&self, application: &NamespacedName, member: &Member) -> bool {
         let running = self.scope.track(application).and_then(|track| track.running());
         running.is_some_and(|entry| member.deploys(&entry.version))
     }
@@ -96,7 +134,11 @@ impl Pass<'_> {
     /// Returns whether a member of the current step has no session, and may have applied the change before it ended.
     fn is_missing(&self, rollout: &Rollout, application: &NamespacedName, member: &Member) -> bool {
         let is_watched = matches!(member.state, MemberState::Updating | MemberState::Verified) && !is_unsent(member);
-        if !is_watched || member.step != rollout.step || !self.is_away(application) {
+        if !is_watched
+            || member.extension.link.has_returned
+            || member.step != rollout.step
+            || !self.is_away(application)
+        {
             return false;
         }
         // No deadline runs while a sync window or a dependency keeps the agent from starting.
@@ -111,8 +153,10 @@ impl Pass<'_> {
     pub(super) fn loss_wait(&self, id: RolloutId, rollout: &Rollout) -> Option<Wait> {
         let mut lost = BTreeSet::new();
         let mut away = BTreeSet::new();
+        let mut has_unsteady_canary = false;
         for (name, member) in self.scope.members(id) {
             if is_lost(member) {
+                has_unsteady_canary |= member.is_canary() && member.extension.link.was_unsteady;
                 if self.is_undone(name) {
                     return Some(Wait::LostClusters);
                 }
@@ -125,7 +169,9 @@ impl Pass<'_> {
         if away.is_empty() {
             return None;
         }
-        let tolerated = self.tolerated_losses(id, rollout);
+        // One canary whose link has dropped before says little about the change, so the step draws another.
+        let skips = rollout.rules(rollout.step).is_some_and(|rules| rules.skips_unreachable);
+        let tolerated = self.tolerated_losses(id, rollout).max(usize::from(has_unsteady_canary && skips));
         if lost.len() > tolerated {
             Some(Wait::LostClusters)
         } else if away.len() > tolerated {

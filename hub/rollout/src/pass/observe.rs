@@ -13,6 +13,8 @@ use crate::{
 pub const DEGRADED_MAX: Millis = Millis::from_secs(30);
 /// The time that agents get to reconnect to a new leader before a deadline can expire.
 const NEW_LEADER_GRACE: Millis = Millis::from_secs(60);
+/// The time within which the agents of a failed hub have connected to another one.
+const RECONNECT_TIME: Millis = Millis::from_secs(30);
 /// The interval between attempts of a rollback whose sync has failed. The cause is often temporary.
 const ROLLBACK_RETRY_INTERVAL: Millis = Millis::from_secs(60);
 
@@ -41,6 +43,7 @@ impl Pass<'_> {
                 match member.state {
                     MemberState::Updating | MemberState::Verified | MemberState::Failed => self.observe_release(it),
                     MemberState::RollingBack | MemberState::RollbackFailed => self.observe_rollback(it),
+                    MemberState::Deferred if self.observe_awaited_site(it) => {}
                     MemberState::Deferred if self.has_deployed_while_frozen(it) => {
                         self.set_state(id, name, MemberState::Updating);
                     }
@@ -66,6 +69,12 @@ impl Pass<'_> {
                 }
             }
         }
+    }
+
+    /// Returns whether a step need not wait for a cluster. After a change of the leader, agents first get time to reconnect.
+    pub(super) fn is_unreachable(&self, facts: &Facts) -> bool {
+        facts.link == Link::Lost
+            || (facts.link == Link::Disconnected && self.fleet.led_since().plus(RECONNECT_TIME) <= self.now)
     }
 
     /// Returns whether a frozen member of the running step has finished a sync that began before the freeze.

@@ -66,6 +66,10 @@ impl Pass<'_> {
                 if self.retry_undone(id, rollout) {
                     return;
                 }
+                if crate::has_lost_clusters(rollout) {
+                    // The step goes on with other clusters, so the steps before it stay passed.
+                    return self.accept_losses(id);
+                }
                 self.lift_quarantine(id);
                 let is_stopped = rollout.wait.is_blocked() || matches!(rollout.stage, Stage::Halted(_));
                 if rollout.is_open() && is_stopped {

@@ -2,6 +2,11 @@
 //!
 //! Invariant: time that passes at the hub is no evidence about such a member. It is verified or fails only by durations
 //! that its site has measured, and the hub's clock only limits the wait for a report.
+//!
+//! A site gets each release of its step at once, for the next export. Unless the policy has `unreachable: wait`, it is then deferred
+//! until a report has an outcome, so it holds no step and no later rollout.
+
+use std::sync::Arc;
 
 use windlass_formats::time::Millis;
 use windlass_model::{ids::NamespacedName, status::HealthStatus};
@@ -10,7 +15,7 @@ use super::{
     Pass,
     observe::{DEGRADED_MAX, Observed},
 };
-use crate::{CheckState, FailureReason, Member, MemberState, RolloutId, SiteFacts, Wait};
+use crate::{CheckState, FailureReason, Member, MemberState, Outcome, Rollout, RolloutId, SiteFacts, Stage, Wait};
 
 impl Pass<'_> {
     pub(super) fn site(&self, application: &NamespacedName) -> Option<SiteFacts> {
@@ -19,7 +24,9 @@ impl Pass<'_> {
 
     pub(super) fn observe_site(&mut self, it: Observed<'_>, site: SiteFacts) {
         let Observed { id, rollout, rules, name, member, facts } = it;
-        let is_gating = member.step == rollout.step && !member.is_late && !rollout.run.is_promoted;
+        // A site that its step has left behind must still pass the step's soak and checks, on its own.
+        let is_gating =
+            member.is_late || member.step > rollout.step || (member.step == rollout.step && !rollout.run.is_promoted);
         let is_checked = is_gating && !rules.checks.is_empty();
         let checks = if is_checked { self.fleet.checks(name, &rules.checks) } else { CheckState::Within };
         let has_soaked = match member.state {
@@ -55,10 +62,71 @@ impl Pass<'_> {
         ];
         if let Some((_, reason)) = failures.into_iter().find(|(has_failed, _)| *has_failed) {
             self.fail(it, reason);
-        } else if member.state != MemberState::Updating || member.since.is_none() {
-            self.set_state(id, name, MemberState::Updating);
-        } else if rules.skips_unreachable && self.is_report_overdue(member, site, rollout.resumed_at) {
-            self.set_state(id, name, MemberState::Deferred);
+            return;
+        }
+        // A site that has passed its step and then reports a problem stops the later steps, as a connected cluster does.
+        let has_passed = member.step < rollout.step && !member.is_late && member.state != MemberState::Deferred;
+        let state = if rules.skips_unreachable && !has_passed { MemberState::Deferred } else { MemberState::Updating };
+        if member.state != state || member.since.is_none() {
+            self.set_state(id, name, state);
+        }
+    }
+
+    /// Evaluates a deferred member whose site has been given its version. Returns whether the member is such a one.
+    pub(super) fn observe_awaited_site(&mut self, it: Observed<'_>) -> bool {
+        let Observed { id, rollout, rules, name, member, facts } = it;
+        let Some((site, version)) = facts.site.zip(member.version.as_ref()).filter(|_| rules.skips_unreachable) else {
+            return false;
+        };
+        if self.is_awaited_site(name, member) {
+            // The evidence of an observed site is that another tool has deployed the version.
+            if facts.is_reporting() && (!facts.is_observed() || facts.report.is_healthy()) {
+                self.observe_site(it, site);
+            }
+            return true;
+        }
+        let is_overtaken = self.scope.track(name).is_some_and(|track| track.reached > id);
+        let is_gating = rollout.stage == Stage::Running && member.step == rollout.step;
+        // Commits can be more frequent than drives. If a report about an older one did not count, the step would never pass.
+        if is_overtaken && is_gating && self.fleet.has_site_verified(name, version.bundle.digest, rules) {
+            self.set_state(id, name, MemberState::Verified);
+        }
+        is_overtaken
+    }
+
+    /// Returns whether a member's site has its version for the next export, and no report has decided on it yet.
+    pub(super) fn is_awaited_site(&self, application: &NamespacedName, member: &Member) -> bool {
+        member.state == MemberState::Deferred
+            && self.site(application).is_some()
+            && self.runs_version(application, member)
+    }
+
+    /// Returns whether a rollout that waits for a drive must stay, because a report about it may still arrive for its later steps.
+    pub(super) fn has_drive_under_way(&self, id: RolloutId, rollout: &Rollout) -> bool {
+        let has_left = |(name, member): (&NamespacedName, &Arc<Member>)| {
+            let is_spared = self.scope.track(name).is_some_and(|track| track.reached > id);
+            member.step == rollout.step && self.site(name).is_some_and(|site| site.is_exported || is_spared)
+        };
+        rollout.wait == Wait::Drive
+            && self.scope.member_classes(id).any(|(class, _)| class.step > rollout.step)
+            && self.scope.members(id).any(has_left)
+    }
+
+    /// Lets the sites of a step that passes succeed or fail alone, and ends the older rollouts that still wait for them there.
+    pub(super) fn leave_sites_behind(&mut self, id: RolloutId, rollout: &Rollout) {
+        for (name, member) in self.members(id, |it| it.step == rollout.step && it.state == MemberState::Deferred) {
+            // A canary returns to its own step instead.
+            if self.is_awaited_site(&name, &member) && !member.is_canary() {
+                self.edit_member(id, &name, |member| member.is_late = true);
+                self.edit_rollout(id, |rollout| rollout.has_late_members = true);
+            }
+        }
+        let is_behind =
+            |other: &Rollout| other.is_open() && other.wait == Wait::Drive && other.step_name() == rollout.step_name();
+        for older in self.rollouts(is_behind).into_iter().filter(|older| *older < id) {
+            if self.scope.members(older).all(|(name, _)| self.scope.member(id, name).is_some()) {
+                self.end(older, Outcome::Superseded);
+            }
         }
     }
 

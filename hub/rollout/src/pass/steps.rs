@@ -189,7 +189,7 @@ impl Pass<'_> {
             drop(waiting);
             let has_work =
                 self.scope.members(id).any(|(_, it)| it.step == rollout.step && it.state == MemberState::Waiting);
-            if is_passed_over && has_work && self.shares_member(older, id) {
+            if is_passed_over && has_work && self.shares_member(older, id) && !self.has_drive_under_way(older, &other) {
                 self.end(older, Outcome::Superseded);
             }
         }
@@ -229,7 +229,7 @@ impl Pass<'_> {
         let mut left = 0;
         for (name, member) in waiting {
             let Some((version, facts)) = member.version.as_ref().zip(self.facts(&name)) else { continue };
-            let is_away = facts.is_deferred() || (facts.link == Link::Lost && rules.skips_unreachable);
+            let is_away = facts.is_deferred() || (self.is_unreachable(facts) && rules.skips_unreachable);
             let has_it = self.scope.track(&name).is_some_and(|track| track.runs(version));
             let has_room = !is_stopped && updating - unstarted + failed + tested.len() < most;
             let is_its_turn = has_it || (has_room && (member.is_first || has_led || !is_leading));
@@ -244,8 +244,13 @@ impl Pass<'_> {
                 self.set_state(id, &name, MemberState::Deferred);
             } else if let Some(permit) = SendPermit::for_step(guards, has_it) {
                 self.release(id, &name, version, permit);
-                is_leading |= member.is_first;
-                updating += 1;
+                if facts.site.is_some() && rules.skips_unreachable && !(has_it && facts.report.is_applied) {
+                    // The next export carries the version. Until a report returns, the site is like a cluster that is offline.
+                    self.set_state(id, &name, MemberState::Deferred);
+                } else {
+                    is_leading |= member.is_first;
+                    updating += 1;
+                }
             } else {
                 left += 1;
             }
@@ -271,6 +276,7 @@ impl Pass<'_> {
             self.confirm(&name, &member, false);
         }
         self.accept_losses(id);
+        self.leave_sites_behind(id, rollout);
         // A canary that did not verify the change returns to its own step, which must account for it.
         let is_unverified = |member: &Member| matches!(member.state, MemberState::Deferred | MemberState::Failed);
         for (name, _) in self.members(id, |it| it.step == rollout.step && it.is_canary() && is_unverified(it)) {

@@ -38,6 +38,9 @@ impl Pass<'_> {
                 }
                 Some(_) => {}
             }
+            if let Some(track) = track {
+                self.note_silence(name, track, facts);
+            }
             if facts.render == Render::Failed {
                 self.restrict_unrendered(name);
             }

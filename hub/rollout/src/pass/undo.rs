@@ -18,7 +18,7 @@ pub(super) enum Extent {
 
 impl Pass<'_> {
     /// Rolls a member back if it runs the rollout's version, a newer one that the rollout's quarantine blocks, or an
-    /// older one that `is_clean` rejects. It returns to the newest earlier version that it ran healthy and that
+    /// older one that `is_clean` rejects. It returns to the newest earlier release of its step that
     /// `is_clean` accepts. Returns whether it does.
     pub(super) fn undo_member(
         &mut self,
@@ -48,15 +48,31 @@ impl Pass<'_> {
             })
     }
 
-    /// Returns an Application to the newest version that it ran healthy and that `is_wanted` accepts.
+    /// Returns an Application to the newest release that has passed its step and that `is_wanted` accepts. That is not always
+    /// a version that it has run: its cluster may have been offline, or may have joined later.
     fn restore(&mut self, id: RolloutId, application: &NamespacedName, is_wanted: impl Fn(&Entry) -> bool) -> bool {
-        let earlier = self.scope.track(application).and_then(|track| track.history.split_last());
-        let is_good = |entry: &Entry| is_wanted(entry) && self.scope.can_restore(application, entry);
-        let place = earlier.and_then(|(_, earlier)| earlier.iter().rposition(is_good));
+        let Some((running, earlier)) = self.scope.track(application).and_then(|track| track.history.split_last())
+        else {
+            return false;
+        };
+        let place = earlier.iter().rposition(|entry| is_wanted(entry) && self.scope.can_restore(application, entry));
+        let known = place.and_then(|place| earlier.get(place));
+        let is_current = |missed: &Entry| {
+            is_wanted(missed)
+                && !missed.version.is_same(&running.version)
+                && self.block(application, &missed.version, Some(missed.rollout)).is_none()
+                && self.objection(application, &missed.version, Some(missed.rollout)).is_none()
+        };
+        let is_newer = |missed: &Entry| known.is_none_or(|known| missed.rollout > known.rollout);
+        let missed = self.scope.missed_releases(application, id).take_while(is_newer).find(is_current);
+        let missed = missed.filter(|it| known.is_none_or(|known| !known.version.is_same(&it.version)));
         let permit = self.facts(application).and_then(|facts| SendPermit::for_rollback(facts.guards));
-        let Some((place, _)) = place.zip(permit) else { return false };
+        if permit.is_none() || (place.is_none() && missed.is_none()) {
+            return false;
+        }
         self.edit_track(application, |track| {
-            track.history.truncate(place + 1);
+            track.history.truncate(place.map_or(0, |place| place + 1));
+            track.history.extend(missed);
             (track.is_rolled_back, track.extension.is_rolled_back_by_user) = (true, false);
         });
         self.deploy(application, false);

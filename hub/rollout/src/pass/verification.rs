@@ -1,14 +1,14 @@
 //! Decides whether a step whose members all have an outcome is evidence for the change.
 
-use std::{cell::LazyCell, collections::BTreeSet};
+use std::{cell::LazyCell, collections::BTreeSet, sync::Arc};
 
 use windlass_formats::time::Millis;
-use windlass_model::ids::NamespacedName;
+use windlass_model::{ids::NamespacedName, resource::Decision};
 
 use super::Pass;
 use crate::{
-    CheckState, Halt, Input, Inputs, Link, Member, MemberState, Render, Rollout, RolloutId, Rules, Stage, StepResult,
-    Unverified, Wait,
+    Action, CheckState, Facts, Halt, Input, Inputs, Link, Member, MemberState, Render, Rollout, RolloutId, Rules,
+    Stage, StepResult, Unverified, Wait, is_lost,
 };
 
 /// The time that reconnected agents get to report their status before a soak can end.
@@ -32,19 +32,28 @@ impl Pass<'_> {
                 return Err(Wait::Unverified(Unverified::NoApplication));
             }
             if let Some(too_few) = self.too_few(id, rollout, has_later) {
-                return Err(Wait::Unverified(too_few));
+                return Err(self.wait_for_unreachable(id, rollout).unwrap_or(Wait::Unverified(too_few)));
             }
             let is_reachable = |name| self.facts(name).is_some_and(|it| it.link != Link::Lost && !it.is_deferred());
             if let Some(name) = uncovered.iter().find(|name| is_reachable(name)) {
-                return Err(Wait::Unverified(Unverified::Input(name.clone())));
+                let untested = Wait::Unverified(Unverified::Input(name.clone()));
+                return Err(self.wait_for_unreachable(id, rollout).unwrap_or(untested));
             }
         }
-        let wait = if rollout.run.is_promoted { None } else { self.soak(id, rollout, rules) };
+        let earlier = self.result_before_retry(id, rollout, rules);
+        let wait = match &earlier {
+            _ if rollout.run.is_promoted => None,
+            // The Pods may be new, so `minReady` still applies.
+            Some(_) => self.soak(id, rollout, &Rules { soak: Millis(0), checks: Vec::new(), ..rules.clone() }),
+            None => self.soak(id, rollout, rules),
+        };
         let result = match wait {
+            None if let Some(earlier) = earlier => earlier,
             None => self.step_result(id, rollout, rules).map_err(Wait::Unverified)?,
             // A user should not have to sit through the soak to learn that a check has not run.
             Some(Wait::Soak(_))
-                if !rules.checks.is_empty()
+                if earlier.is_none()
+                    && !rules.checks.is_empty()
                     && let Err(unverified) = self.step_result(id, rollout, rules) =>
             {
                 return Err(Wait::Unverified(unverified));
@@ -58,9 +67,65 @@ impl Pass<'_> {
         Ok(result)
     }
 
+    /// Returns whether a deferred member only waits for a connection or a drive.
+    fn is_behind(&self, application: &NamespacedName, member: &Member) -> bool {
+        let is_away = |facts: &Facts| facts.link != Link::Connected && !facts.is_deferred() && !is_lost(member);
+        self.is_awaited_site(application, member) || self.facts(application).is_some_and(is_away)
+    }
+
+    /// Returns the wait of a step without evidence, if that is routine: it waits for a drive, or its clusters have only just
+    /// disconnected.
+    fn wait_for_unreachable(&self, id: RolloutId, rollout: &Rollout) -> Option<Wait> {
+        let mut wait = None;
+        for (name, member) in self.scope.members(id).filter(|(_, member)| member.step == rollout.step) {
+            if member.failure.is_some() || member.state == MemberState::Unrendered {
+                return None;
+            }
+            if self.is_awaited_site(name, member) {
+                wait = Some(Wait::Drive);
+            } else if member.state == MemberState::Deferred
+                && self.facts(name).is_some_and(|it| it.link == Link::Disconnected)
+            {
+                wait = wait.or(Some(Wait::Unreachable));
+            }
+        }
+        wait
+    }
+
+    /// Returns the evidence of a retried rollout that has passed the current step with the same versions and gates.
+    fn result_before_retry(&self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> Option<StepResult> {
+        let retry = Action::Decide(Decision::Retry);
+        let step = || self.scope.members(id).filter(|(_, member)| member.step == rollout.step);
+        let (first, _) = step().next()?;
+        let mut earlier = self.scope.rollouts().rev().filter(|(other, _)| *other < id);
+        let (other, retried) = earlier.find(|(other, _)| self.scope.member(*other, first).is_some())?;
+        // If a user has rolled back a rollout that had passed every step, no step is known to be right.
+        let has_stopped = retried.step < retried.steps.len();
+        let is_retried = has_stopped && retried.decisions.iter().any(|it| it.action == retry && it.refusal.is_none());
+        if !is_retried || retried.rules(rollout.step) != Some(rules) {
+            return None;
+        }
+        let has_passed = |(name, member): (&NamespacedName, &Arc<Member>)| {
+            let before = self.scope.member(other, name).zip(member.version.as_ref());
+            before.is_some_and(|(before, version)| {
+                before.step == member.step && before.failure.is_none() && before.deploys(version)
+            })
+        };
+        let passed = retried.extension.passed.iter().find(|passed| passed.step == rollout.step)?;
+        if step().all(has_passed) { Some(passed.result.clone()) } else { None }
+    }
+
     fn too_few(&self, id: RolloutId, rollout: &Rollout, has_later: bool) -> Option<Unverified> {
         let (mut verified, mut silent, mut unrendered, mut has_candidate) = (0, 0, 0, false);
         let mut excused = 0;
+        // A rollout ends without its unreachable clusters, provided that another one has the change.
+        let is_last = !self
+            .scope
+            .member_classes(id)
+            .any(|(class, _)| class.step > rollout.step && class.state != MemberState::Gone);
+        let may_leave_behind = is_last
+            && !rollout.is_plain()
+            && self.scope.member_classes(id).any(|(class, _)| class.state == MemberState::Verified);
         for (name, member) in self.scope.members(id) {
             match member.state {
                 MemberState::Waiting if member.step > rollout.step && member.selection.contains(&rollout.step) => {
@@ -74,6 +139,7 @@ impl Pass<'_> {
                 // Like an unreachable cluster, a cluster's values are no evidence against the change.
                 MemberState::Unrendered if has_later && self.fleet.has_new_or_missing_values(name) => excused += 1,
                 MemberState::Unrendered => unrendered += usize::from(has_later),
+                MemberState::Deferred if may_leave_behind && !member.is_canary() && self.is_behind(name, member) => {}
                 MemberState::Deferred => silent += 1,
                 // Deleting an Application is no evidence for the change.
                 MemberState::Gone => silent += usize::from(has_later || member.failure.is_some()),

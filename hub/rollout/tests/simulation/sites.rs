@@ -211,6 +211,8 @@ impl World {
             unhealthy_for: extend(it.unhealthy_for, !it.report.is_healthy()),
             degraded_for: it.degraded_for,
             checked_for: it.checked_for,
+            // The courier takes every release along, even if it then loses it.
+            is_exported: true,
         };
         let facts = self.application(name).1;
         (facts.report, facts.site) = (it.report, Some(site));

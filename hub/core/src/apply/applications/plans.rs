@@ -269,7 +269,7 @@ impl Transaction {
                 if let Some(target) = record.target.clone() {
                     self.release_bundle(&change.application, record, target, Some(name));
                 }
-                state = record.policy.automated.is_none().then_some(MemberState::Manual);
+                state = self.state_after_release(record);
             }
         }
         self.restrict_policy(&change.application, &mut draft.record, released.as_ref());

@@ -40,6 +40,7 @@ impl Transaction {
                 let ending = record.tombstones.values().map(|tombstone| tombstone.application.clone());
                 self.dirty_applications.extend(applications.chain(ending));
                 self.dirty_clusters.insert(cluster.clone());
+                self.leave_cluster_behind(cluster);
             }
         }
         Ok(())

@@ -136,20 +136,55 @@ impl Transaction {
             let mut record = (*record).clone();
             let Some(target) = record.target.clone() else { continue };
             self.release_bundle(&member.application, &mut record, target, Some(name));
-            if record.policy.automated.is_none() {
-                rollout.done.insert(member.application.clone(), MemberState::Manual);
+            if let Some(state) = self.state_after_release(&record) {
+                rollout.done.insert(member.application.clone(), state);
             }
             self.put_assignment(&member.application, record);
         }
         self.put_rollout(name, rollout);
     }
 
+    /// Returns the state of a member that has just been released, if its Rollout does not wait for it.
+    pub(in crate::apply) fn state_after_release(&self, record: &AssignmentRecord) -> Option<MemberState> {
+        if record.policy.automated.is_none() {
+            Some(MemberState::Manual)
+        } else if self.is_out_of_reach(&record.cluster) {
+            Some(MemberState::Unreached)
+        } else {
+            None
+        }
+    }
+
+    /// Returns whether an ungated Rollout ends without the Applications of a cluster.
+    fn is_out_of_reach(&self, cluster: &str) -> bool {
+        let state = &self.state;
+        state.has(Feature::UnreachedMembers)
+            && (state.silent(cluster).is_some()
+                || state.offline_site(cluster).is_some()
+                || state.between_connections(cluster).is_some())
+    }
+
+    /// Lets the ungated Rollouts of a cluster that has gone silent end without it.
+    pub(in crate::apply) fn leave_cluster_behind(&mut self, cluster: &str) {
+        let state = self.state.clone();
+        for (application, record) in state.assignments_of(cluster).filter(|_| state.has(Feature::UnreachedMembers)) {
+            let Some(name) = record.rollout.as_ref().filter(|_| self.is_out_of_reach(cluster)) else { continue };
+            if self.state.rollout(name).is_some_and(|it| !it.phase.is_final() && it.done.get(application).is_none()) {
+                self.note_members(name, vec![(application.clone(), MemberState::Unreached)]);
+            }
+        }
+    }
+
     /// Updates an Application's state in its ungated Rollout after a status report.
     pub(crate) fn progress_rollout(&mut self, application: &NamespacedName, record: &AssignmentRecord) {
         let (Some(name), Some(receipt)) = (&record.rollout, &record.receipt) else { return };
-        let Some(rollout) = self.state.rollout(name).cloned().filter(|rollout| !rollout.phase.is_final()) else {
-            return;
+        // A cluster that a Rollout has left behind still reports to it.
+        let is_awaited = |it: &Arc<RolloutRecord>| {
+            !it.phase.is_final()
+                || (self.state.has(Feature::UnreachedMembers)
+                    && it.done.get(application) == Some(MemberState::Unreached))
         };
+        let Some(rollout) = self.state.rollout(name).cloned().filter(is_awaited) else { return };
         let released = record.released.as_ref().map(|bundle| bundle.digest);
         let failed_operation = receipt.operation.as_ref().is_some_and(|operation| {
             Some(operation.bundle) == released
@@ -273,6 +308,12 @@ impl Transaction {
         };
         let has_moved = place(value.get("status")) != place(Some(&status));
         json::set(&mut value, &["status"], status);
+        if self.state.has(Feature::UnreachedMembers) && count(MemberState::Unreached) > 0 {
+            let behind = rollout.done.iter().filter(|(_, state)| *state == MemberState::Unreached);
+            let behind = behind.take(count(MemberState::Unreached).min(MEMBERS_LISTED_MAX));
+            json::set(&mut value, &["status", "exceptions"], behind.map(|(name, _)| name.to_string()).collect());
+            json::set(&mut value, &["status", "unreached"], json!(count(MemberState::Unreached)));
+        }
         if let Some(finished_at) = finished_at {
             json::set(&mut value, &["status", "finishedAt"], json!(finished_at));
         }
@@ -326,6 +367,9 @@ fn phase(rollout: &RolloutRecord) -> RolloutPhase {
         RolloutPhase::Degraded
     } else if is(MemberState::Superseded) + is(MemberState::Gone) == members {
         RolloutPhase::Superseded
+    } else if is(MemberState::Unreached) > 0 && is(MemberState::Proven) + is(MemberState::Manual) == 0 {
+        // No cluster has the change yet.
+        RolloutPhase::Progressing
     } else {
         RolloutPhase::Succeeded
     }

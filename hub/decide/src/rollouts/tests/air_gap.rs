@@ -91,7 +91,7 @@ fn only_a_soak_that_the_site_measured_passes_the_step() {
     site.commit("v2");
     site.work(900);
     assert_waits(&site, "windlass airgap export --cluster a");
-    assert_waits(&site, "the deadline of 14d");
+
     assert_eq!(site.object(&site.newest())["status"]["waitingFor"], "Reports");
     assert_eq!(cluster(&site)["status"]["airGap"]["needsExport"], true);
 
@@ -143,12 +143,11 @@ fn checks_travel_with_the_release_and_must_have_passed_for_the_soak() {
 }
 
 #[test]
-fn an_overdue_site_is_treated_as_unreachable_and_catches_up() {
+fn a_site_holds_no_step_unless_the_policy_waits_for_it() {
     let mut skipping = air_gapped(site(r#"{"steps": [{"name": "all"}]}"#), "10m");
     skipping.commit("v2");
-    skipping.work(580);
-    assert_eq!(skipping.phase(), "Progressing");
     skipping.work(50);
+    assert_eq!(skipping.object(&skipping.newest())["status"]["waitingFor"], "Reports");
     assert_eq!(skipping.phase(), "Succeeded");
     assert!(skipping.message().contains("without verifying"), "{}", skipping.message());
     report(&mut skipping, Degraded, 30);

@@ -155,10 +155,13 @@ impl Oracle {
         let most = if let Share::Count(count) = most { count } else { most.of(world.created) };
         let is_updating = |(name, application): &(&NamespacedName, &Application)| {
             let history = self.history(world, name);
-            history.releases.last().is_some_and(|last| {
-                let is_fresh = application.released != Some(last.content);
-                last.by == Some((claim.id, claim.step)) && last.is_late == claim.is_late && is_fresh
-            })
+            let holds_slot =
+                world.cluster(name).site.is_none() || !world.policy.steps[claim.step].rules.skips_unreachable;
+            holds_slot
+                && history.releases.last().is_some_and(|last| {
+                    let is_fresh = application.released != Some(last.content);
+                    last.by == Some((claim.id, claim.step)) && last.is_late == claim.is_late && is_fresh
+                })
         };
         let count = world.applications.iter().filter(is_updating).count();
         ensure!(count < most, claim.rule(Rule::Order), "{} exceeds maxUpdate", claim.name);

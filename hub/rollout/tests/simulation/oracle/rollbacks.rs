@@ -22,7 +22,15 @@ impl Oracle {
             Rule::Rollback,
             "RollingSync rolls {name} back"
         );
-        ensure!(history.healthy.contains_key(&good), Rule::Rollback, "{name} returns to {good:?}, never healthy");
+        let has_passed_its_step = before.rollouts().any(|(id, rollout)| {
+            let member = before.member(id, name).filter(|it| it.version.as_deref().map(Content::of) == Some(good));
+            member.is_some_and(|member| member.step < rollout.step && rollout.rollback_cause().is_none())
+        });
+        ensure!(
+            history.healthy.contains_key(&good) || has_passed_its_step,
+            Rule::Rollback,
+            "{name} returns to {good:?}, which has not passed its step"
+        );
         ensure!(is_commanded || self.paused_by.is_none(), Rule::Order, "{name} is rolled back during a pause");
         let is_revert = events.iter().any(|it| matches!(it.kind, EventKind::Entered(Stage::Undoing(Cause::Revert(_)))))
             && after.track(name).and_then(|track| track.target.as_deref()).map(Content::of) != Some(failed);

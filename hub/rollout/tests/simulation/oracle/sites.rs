@@ -20,10 +20,8 @@ impl Oracle {
                 }
                 let cluster = world.cluster(name);
                 if (old.state, new.state) == (MemberState::Updating, MemberState::Deferred) && old.since.is_some() {
-                    let due = old.since.zip(cluster.site.as_ref()).map(|(since, site)| since.plus(site.deadline));
-                    let is_overdue = world.policy.steps[old.step].rules.skips_unreachable && due <= Some(world.now);
-                    let is_held = cluster.away_since.is_some();
-                    ensure!(is_overdue || is_held, Rule::Site, "{name} is deferred before its report deadline");
+                    let may_wait = world.policy.steps[old.step].rules.skips_unreachable || cluster.away_since.is_some();
+                    ensure!(may_wait, Rule::Site, "{name} is deferred although its step waits for it");
                 }
             }
         }
