@@ -46,6 +46,7 @@ mod rules;
 mod secret_references;
 mod site_rollback;
 mod slow_scripts;
+mod suspension;
 mod time_of_day;
 mod timeouts;
 mod waiting_prunes;

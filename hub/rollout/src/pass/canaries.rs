@@ -61,9 +61,16 @@ impl Pass<'_> {
         }
         // An Application that an earlier change broke leads the step, even if the step was drawn before it broke.
         let needs_leader = !has_leader && candidates.first().is_some_and(|(_, member)| member.is_first);
-        let wanted = missing.max(usize::from(needs_leader)).min(candidates.len());
-        let mut drawn: BTreeSet<usize> = (0..wanted).collect();
-        for (_, member) in candidates.iter().take(wanted) {
+        // The step would pass without the report of a site, which would then have avoided the gates of its own step for nothing.
+        let spares_sites = rollout.rules(step).is_some_and(|rules| rules.skips_unreachable)
+            && (size > 0 || candidates.iter().any(|(name, _)| self.site(name).is_none()));
+        let fillers = candidates
+            .iter()
+            .enumerate()
+            .filter(|(index, (name, _))| (needs_leader && *index == 0) || !spares_sites || self.site(name).is_none());
+        let mut drawn: BTreeSet<usize> = BTreeSet::new();
+        for (index, (_, member)) in fillers.take(missing.max(usize::from(needs_leader))) {
+            drawn.insert(index);
             covered.extend(exercised(member));
             clusters.insert(cluster(member).to_owned());
         }

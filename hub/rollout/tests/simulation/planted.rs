@@ -82,7 +82,6 @@ fn each_planted_bug_breaks_its_invariant() {
         (Bug::DeletesDuringPause, Rule::Removal),
         (Bug::ToleratesAllLosses, Rule::Loss),
         (Bug::HidesObserveMode, Rule::Blame),
-        (Bug::ForgetsEarlierFailures, Rule::Blame),
     ] {
         let breaks = |seed: u64, bug| run(seed, bug, false).violation.is_some_and(|it| it.rule == rule);
         let seed = (0..SEEDS_MAX).find(|seed| breaks(*seed, Some(bug)) && !breaks(*seed, None));

@@ -259,6 +259,22 @@ fn a_rollback_of_staging_blocks_a_step_that_was_waiting_for_its_approval() {
 }
 
 #[test]
+fn a_rollback_of_staging_stops_a_step_that_has_started() {
+    let mut project = Project::per_environment();
+    project.edit_policy(|step| step["maxUpdate"] = json!(1));
+    project.commit(["v2"; 4]);
+    for _ in 0..120 {
+        if project.site.content("b") == "v1" {
+            project.site.work(1);
+        }
+    }
+    project.decide("test", "rollback");
+    project.site.work(120);
+    assert_eq!([project.site.content("b"), project.site.content("c")], ["v2", "v1"]);
+    assert!(project.message("live").contains("was rolled back"), "{}", project.message("live"));
+}
+
+#[test]
 fn a_rollback_of_one_staging_application_blocks_production_until_it_is_synced_again() {
     let mut project = Project::per_environment();
     project.edit_policy(|step| step["approval"] = json!(true));

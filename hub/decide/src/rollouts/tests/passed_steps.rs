@@ -68,3 +68,29 @@ fn a_short_soak_does_not_outrun_a_dead_connection() {
     site.run();
     assert_eq!(site.runs(), "v2 v2 v2 v2");
 }
+
+#[test]
+fn an_empty_step_blocks_in_a_policy_that_only_adds_gates() {
+    for (is_optional, expected) in [(false, "v1 v1 v1 v1"), (true, "v2 v2 v2 v2")] {
+        let mut site = site(r#"{"steps": [{"name": "fleet"}]}"#);
+        let typo = json!({"name": "typo", "applications": ring("canery"), "approval": true, "optional": is_optional});
+        site.create_policy("own", &json!({"steps": [typo, {"name": "others"}]}).to_string());
+        site.follow(Kind::Application, "b", Some("own"));
+        site.commit("v2");
+        site.work(120);
+        assert_eq!(site.runs(), expected);
+        assert_eq!(site.message().contains("step typo of a RolloutPolicy that adds gates"), !is_optional);
+    }
+}
+
+#[test]
+fn removing_the_policy_keeps_a_failed_commit_from_a_cluster_that_joined_later() {
+    let mut site = after_a_failure();
+    site.add("e");
+    site.commit("bad");
+    site.work(60);
+    site.follow(Kind::ApplicationSet, "fleet", None);
+    site.commit("bad");
+    site.work(60);
+    assert!(!site.runs().contains("bad"), "{}", site.runs());
+}

@@ -153,18 +153,19 @@ impl Oracle {
     fn check_max_update(&self, world: &World, claim: Claim<'_>) -> Checked {
         let Some(most) = world.policy.steps[claim.step].rules.max_update else { return Ok(()) };
         let most = if let Share::Count(count) = most { count } else { most.of(world.created) };
+        let holds_slot = |name: &NamespacedName| {
+            world.cluster(name).site.is_none() || !world.policy.steps[claim.step].rules.skips_unreachable
+        };
         let is_updating = |(name, application): &(&NamespacedName, &Application)| {
             let history = self.history(world, name);
-            let holds_slot =
-                world.cluster(name).site.is_none() || !world.policy.steps[claim.step].rules.skips_unreachable;
-            holds_slot
+            holds_slot(name)
                 && history.releases.last().is_some_and(|last| {
                     let is_fresh = application.released != Some(last.content);
                     last.by == Some((claim.id, claim.step)) && last.is_late == claim.is_late && is_fresh
                 })
         };
         let count = world.applications.iter().filter(is_updating).count();
-        ensure!(count < most, claim.rule(Rule::Order), "{} exceeds maxUpdate", claim.name);
+        ensure!(count < most || !holds_slot(claim.name), claim.rule(Rule::Order), "{} exceeds maxUpdate", claim.name);
         Ok(())
     }
 

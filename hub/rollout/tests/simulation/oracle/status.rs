@@ -140,7 +140,8 @@ impl Oracle {
         for (id, rollout) in scope.rollouts().filter(|(_, it)| it.is_open() && self.paused_by.is_none()) {
             if let (Stage::Waiting, Wait::Busy(other)) = (&rollout.stage, &rollout.wait) {
                 let is_related = scope.members(id).any(|(name, _)| scope.member(*other, name).is_some());
-                let is_running = scope.rollout(*other).is_some_and(|it| it.stage == Stage::Running);
+                let is_running =
+                    scope.rollout(*other).is_some_and(|it| it.stage == Stage::Running || it.wait == Wait::LostClusters);
                 ensure!(is_related && is_running, Rule::Independence, "R{} waits for R{}", id.0, other.0);
             }
             let draws = rollout.steps.get(rollout.step).is_some_and(|step| step.take.is_some());

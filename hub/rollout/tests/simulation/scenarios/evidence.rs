@@ -7,6 +7,8 @@ use super::{BASE, approval, canary, fleet, staged, tenant};
 use crate::{
     git::{Fault, Kind},
     hub::Hub,
+    oracle::Rule,
+    planted::Bug,
     policy::{Policy, ScopeKind, check, defaults},
     world::Mode,
 };
@@ -107,9 +109,10 @@ fn a_managed_cluster_is_preferred_as_the_canary() {
 }
 
 /// Returns a fleet whose new production cluster c2 has failed its first install.
-fn with_broken_tenant() -> Hub {
+fn with_broken_tenant(bug: Option<Bug>) -> Hub {
     let policy = Policy::new(ScopeKind::Project).step(Some(0), None, defaults()).step(None, None, defaults());
     let mut hub = fleet(policy, &[0, 1], 1);
+    hub.world.bug = bug;
     hub.add_broken_tenant(1);
     hub.render_all();
     hub.wait(60);
@@ -119,7 +122,7 @@ fn with_broken_tenant() -> Hub {
 
 #[test]
 fn a_broken_new_tenant_is_an_exception_of_every_shared_change_until_it_is_fixed() {
-    let mut hub = with_broken_tenant();
+    let mut hub = with_broken_tenant(None);
     for slot in [BASE, (Kind::Template, 0), BASE] {
         let value = hub.push(&[(slot, None)]);
         hub.wait(120);
@@ -134,9 +137,18 @@ fn a_broken_new_tenant_is_an_exception_of_every_shared_change_until_it_is_fixed(
     assert_eq!((hub.newest().has_succeeded(), hub.state(2)), (true, Some(MemberState::Verified)));
 }
 
+/// Random runs show this planted bug too rarely.
+#[test]
+fn the_oracle_notices_a_shared_change_that_is_blamed_for_a_broken_tenant() {
+    let mut hub = with_broken_tenant(Some(Bug::ForgetsEarlierFailures));
+    hub.push(&[(BASE, None)]);
+    (0..24).for_each(|_| hub.tick(5, || true));
+    assert_eq!(hub.violation.map(|violation| violation.rule), Some(Rule::Blame));
+}
+
 #[test]
 fn a_broken_tenant_does_not_hide_a_bad_shared_change() {
-    let mut hub = with_broken_tenant();
+    let mut hub = with_broken_tenant(None);
     let value = hub.push(&[(BASE, Some(Fault::DegradedOn(1)))]);
     hub.wait(200);
     hub.expect(value, "c2e0");
