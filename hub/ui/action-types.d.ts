@@ -5,6 +5,7 @@ declare namespace Api {
   type Action =
     | SyncAction
     | { type: "Decide"; rollout: ObjectName; decision: string }
+    | { type: "ApproveSwap"; rollout: ObjectName; resources: string[] }
     | { type: "Unfreeze"; freezes: string[] }
     | { type: "ApproveChanges"; applicationSet: ObjectName }
     | { type: "ConfirmDeletion"; application: ObjectName; notMoved: boolean }

@@ -54,6 +54,8 @@ interface ApplicationRow extends ListRow {
   /** Whether the Application deploys objects to the hub, such as other Applications. */
   isParent: boolean;
   blockers: (Api.BriefBlocker & { label: string })[];
+  /** The row as the hub sent it, if this one is marked because its cluster is disconnected. */
+  unmarked?: ApplicationRow;
   /** `Syncing`, `SyncFailed`, `Deleting` or the type of an error condition. Empty if none applies. */
   activity: string;
   createdAt: string;

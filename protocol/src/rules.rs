@@ -44,6 +44,9 @@ pub const RULES_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// An Application has only one of the two, so that 1,000 Applications fit into a document.
 pub const ORIGIN_TEXT_BYTES_MAX: usize = 70;
 
+/// The maximum size of all [`ApprovedSwap::resources`] together.
+pub const SWAP_BYTES_MAX: usize = 800;
+
 /// The settings and per-Application rules that the agent of one cluster must follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -225,6 +228,9 @@ pub struct ApplicationRules {
     /// The last release that must not begin, because its rollout is paused or was aborted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suspended: Option<Ordinal>,
+    /// The data that a user has allowed a rollout to replace with an empty copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub approved_swap: Option<Box<ApprovedSwap>>,
     /// The frozen Applications of the cluster, filled in from [`ClusterRules::frozen_owners`].
     #[serde(skip)]
     pub frozen_owners: Arc<BTreeSet<String>>,
@@ -248,6 +254,16 @@ pub struct FreezeRules {
     /// Whether a user has deleted the Application during the freeze.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub permits_deletion: bool,
+}
+
+/// The old resources that some bundles may replace with empty copies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ApprovedSwap {
+    /// Rules arrive before their assignment, so the approval must not extend to whichever bundle is released.
+    pub bundles: BTreeSet<Digest>,
+    /// The texts for [`ResourceKey::from_selector`], of at most [`SWAP_BYTES_MAX`] together.
+    pub resources: BTreeSet<String>,
 }
 
 /// A bundle that a rollout released after an approval.
@@ -520,6 +536,10 @@ mod tests {
         let outcome = windlass_model::job_checks::JobOutcome::Succeeded;
         ApplicationRules {
             suspended: Some(Ordinal(4)),
+            approved_swap: Some(Box::new(ApprovedSwap {
+                bundles: [bundle, Digest::of(b"newer")].into(),
+                resources: ["r".repeat(SWAP_BYTES_MAX)].into(),
+            })),
             uid: "u".repeat(36),
             skip_reconcile: true,
             observes: true,

@@ -287,6 +287,7 @@ fn added(lines: &mut Lines) {
         message: text("why"),
         is_unconfirmed: false,
         is_suspended: false,
+        unapproved_swap: None,
     };
     let receipt = Receipt::of(receipt().assignment().cloned().expect("it is of an assignment"), Some(release));
     lines.add("receipts.v2", &ReceiptUpload::Receipts { receipts: vec![(ReceiptSeq(1), receipt)] });

@@ -69,14 +69,9 @@ pub struct ConfirmArgs {
 
 /// Parses `GROUP:KIND:NAME`, where the name may be `NAMESPACE/NAME`.
 fn parse_resource(text: &str) -> Result<ResourceKey, String> {
-    let mut parts = text.splitn(3, ':');
-    let mut next = || parts.next().unwrap_or_default();
-    let (group, kind, name) = (next(), next(), next());
-    let (namespace, name) = name.split_once('/').unwrap_or(("", name));
-    if kind.is_empty() || name.is_empty() || text.contains(['*', '!']) {
-        return Err("expected GROUP:KIND:NAME without wildcards, such as :PersistentVolumeClaim:shop/orders".to_owned());
-    }
-    Ok(ResourceKey { group: group.into(), kind: kind.into(), namespace: namespace.into(), name: name.into() })
+    ResourceKey::from_selector(text).ok_or_else(|| {
+        "expected GROUP:KIND:NAME without wildcards, such as :PersistentVolumeClaim:shop/orders".to_owned()
+    })
 }
 
 /// Sends a request for the Application that a user has named. Returns its full name and the revision.

@@ -39,6 +39,7 @@ mod rollbacks;
 mod rule_limits;
 mod sites;
 pub mod step_coverage;
+mod swaps;
 mod view;
 mod wanted_removals;
 mod withdrawal;
@@ -50,10 +51,11 @@ pub(crate) use self::{
     controller::Preview,
     diff::diff_identity,
     explain::explain,
-    hotfixes::MERGE_ADVICE,
+    hotfixes::{MERGE_ADVICE, release_under_hotfix},
     messages::some,
     peers::scope_title,
     rule_limits::oversized_rules_message,
+    swaps::offer_rollout_approval,
 };
 pub use self::{
     applications::{ChangeGroup, is_aborted, is_tracked_at, step_of},

@@ -1,9 +1,10 @@
 //! The actions of users, and when a rollout accepts them.
 
 use serde::{Deserialize, Serialize};
+use windlass_formats::added;
 use windlass_model::{ids::NamespacedName, resource::Decision};
 
-use crate::{FailureReason, Halt, Member, MemberState, Outcome, Rollout, RolloutId, Scope, Stage, Wait};
+use crate::{FailureReason, Halt, Member, MemberState, Outcome, Rollout, RolloutId, Scope, Stage, Track, Wait};
 
 /// An action that a user can request for a rollout. This enum is stored, so only append variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,10 +16,15 @@ pub enum Action {
     RollBackStep(usize),
     /// Runs the Jobs of the current step again, or those of the step that has just passed, or of a succeeded rollout.
     Verify,
+    /// Lets every member replace the [`Request::resources`] with empty copies.
+    ApproveSwap,
 }
 
 /// The text that precedes the name of a step in the decision annotation.
 const STEP_PREFIX: &str = "rollback-step=";
+
+/// The text that precedes the comma-separated selectors of a swap in the decision annotation.
+const SWAP_PREFIX: &str = "approve-swap=";
 
 impl Action {
     /// Returns the actions of state version 7, which have no argument.
@@ -34,6 +40,7 @@ impl Action {
             Self::RollBackTo => "rollback-to",
             Self::RollBackStep(_) => "rollback-step",
             Self::Verify => "verify",
+            Self::ApproveSwap => "approve-swap",
         }
     }
 
@@ -58,6 +65,18 @@ impl Action {
         text.strip_prefix(STEP_PREFIX)
     }
 
+    /// Returns the selectors of the resources whose swap a decision annotation approves.
+    #[must_use]
+    pub fn swap_in(text: &str) -> Option<Vec<String>> {
+        Some(text.strip_prefix(SWAP_PREFIX)?.split(',').map(str::to_owned).collect())
+    }
+
+    /// Returns the decision annotation that approves a swap.
+    #[must_use]
+    pub fn text_for_swap(selectors: &[String]) -> String {
+        format!("{SWAP_PREFIX}{}", selectors.join(","))
+    }
+
     /// Returns the decision annotation that rolls back a step.
     #[must_use]
     pub fn text_for_step(name: &str) -> String {
@@ -71,6 +90,8 @@ pub struct Request {
     pub rollout: RolloutId,
     pub action: Action,
     pub by: String,
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub resources: Vec<String>,
 }
 
 /// The reason why an action would have no effect. This enum is stored, so only append variants.
@@ -108,6 +129,14 @@ pub fn refusal(scope: &Scope, id: RolloutId, action: Action) -> Option<Refusal> 
         Action::Decide(decision) => decision,
         Action::RollBackTo => return refusal_to_return(scope, id, rollout),
         Action::Verify => return refusal_to_verify(scope, id, rollout),
+        Action::ApproveSwap
+            if scope.members(id).any(|(name, _)| scope.track(name).is_some_and(|track| scope.may_swap(id, track))) =>
+        {
+            return None;
+        }
+        Action::ApproveSwap if rollout.is_finished() => return Some(Refusal::Finished),
+        Action::ApproveSwap if rollout.is_open() => return None,
+        Action::ApproveSwap => return Some(Refusal::AlreadyRollingBack),
         Action::RollBackStep(step) if !scope.steps_running(id).any(|it| it == step) => return Some(Refusal::NotInStep),
         Action::RollBackStep(step) => return refusal_to_roll_back(scope, id, rollout, step),
     };
@@ -158,6 +187,16 @@ impl Member {
 }
 
 impl Scope {
+    /// Returns whether an Application may still need the approval of a swap by a rollout. A later release includes the rollout's
+    /// change, so that is the case until the Application has completed one of them.
+    #[must_use]
+    pub fn may_swap(&self, id: RolloutId, track: &Track) -> bool {
+        let is_withdrawn =
+            |it: &Rollout| it.rollback_cause().is_some() || matches!(it.stage, Stage::Ended(Outcome::Aborted(_)));
+        let has_completed = track.settled().is_some_and(|entry| entry.rollout >= id) || !track.is_unsettled();
+        !has_completed && !self.rollout(id).is_some_and(|rollout| is_withdrawn(rollout))
+    }
+
     /// Returns the step of each member that runs a rollout's version, or is still returning from it.
     pub fn steps_running(&self, id: RolloutId) -> impl Iterator<Item = usize> + '_ {
         let is_back = |member: &Member| matches!(member.state, MemberState::RollingBack | MemberState::RollbackFailed);

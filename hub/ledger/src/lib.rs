@@ -32,7 +32,10 @@ mod version;
 mod waits;
 
 pub use windlass_model::resource::CheckState;
-pub use windlass_protocol::sync_rules::{IgnoreRule, IgnoredField, Relaxation, SyncRules};
+pub use windlass_protocol::{
+    rules::{ApprovedSwap, SWAP_BYTES_MAX},
+    sync_rules::{IgnoreRule, IgnoredField, Relaxation, SyncRules},
+};
 
 pub use self::{
     action::{Action, Refusal, Request, refusal},

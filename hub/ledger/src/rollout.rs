@@ -180,6 +180,8 @@ pub enum Wait {
     Unreachable,
     /// The same, for air-gapped sites that wait for a drive.
     Drive,
+    /// The agents of all members in progress wait for the approval of a swap of data.
+    Swap,
 }
 
 /// The reason why a step that has nothing left to do is no evidence for the change.
@@ -208,6 +210,7 @@ impl Wait {
                 | Self::Unverified(_)
                 | Self::ReportsOverdue
                 | Self::Dependency
+                | Self::Swap
         )
     }
 }
@@ -339,8 +342,8 @@ impl Rollout {
             (Stage::Ended(Outcome::Superseded | Outcome::Retried), _) => RolloutPhase::Superseded,
             (Stage::Ended(Outcome::Aborted(_)), _) => RolloutPhase::Aborted,
             (Stage::Halted(_) | Stage::Undoing(_), _) => RolloutPhase::Degraded,
+            (_, Wait::Approval | Wait::Window | Wait::Swap) => RolloutPhase::Paused,
             (_, wait) if wait.is_blocked() => RolloutPhase::Degraded,
-            (_, Wait::Approval | Wait::Window) => RolloutPhase::Paused,
             _ if is_paused => RolloutPhase::Paused,
             (_, Wait::Busy(_) | Wait::Peer) => RolloutPhase::Pending,
             _ => RolloutPhase::Progressing,

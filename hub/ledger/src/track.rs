@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use windlass_formats::{added, time::Millis};
 use windlass_model::ids::{Digest, Ordinal};
-use windlass_protocol::message::BundleRef;
+use windlass_protocol::{message::BundleRef, rules::ApprovedSwap};
 
 use crate::{Input, RolloutId, SyncRules, Version};
 
@@ -70,6 +70,9 @@ pub struct TrackExtension {
     /// Whether the scope's rollouts are from before the Application's hold, and have yet to be ended.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_outdated_rollouts: bool,
+    /// The selectors of the resources that may be replaced with empty copies, each with the rollout for which a user approved it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub approved_swaps: Vec<(RolloutId, String)>,
     /// The number of times that a user has requested new Jobs for the Application's checks.
     #[serde(skip_serializing_if = "is_zero")]
     pub job_reruns: u32,
@@ -130,6 +133,8 @@ pub struct Guard {
     /// The release that the agent must not begin, because its rollout is paused or was aborted.
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
     pub suspended: Option<Ordinal>,
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub approved_swap: Option<Box<ApprovedSwap>>,
 }
 
 impl Track {

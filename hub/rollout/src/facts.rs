@@ -105,6 +105,11 @@ pub trait Fleet {
         false
     }
 
+    /// Returns whether an Application's agent does not begin its release until a user approves a swap of data.
+    fn awaits_swap(&self, _application: &NamespacedName) -> bool {
+        false
+    }
+
     /// Returns whether the policy lets a step select no Application.
     fn is_optional(&self, _step: &crate::Step) -> bool {
         false

@@ -33,6 +33,7 @@ mod sites;
 mod stalls;
 mod start;
 mod steps;
+mod swaps;
 mod tightening;
 mod tracks;
 mod transfers;

@@ -3,7 +3,7 @@
 
 import * as api from "./api.js";
 import { expirePermissions } from "./rights.js";
-import { appOf, asArray, inventoryOf, keyOf, pendingApprovalId, summaryOf } from "./status.js";
+import { appOf, asArray, inventoryOf, keyOf, markedForCluster, pendingApprovalId, phaseOf, summaryOf } from "./status.js";
 import { redraw, refetchAll } from "./view.js";
 
 /** The time without data after which the watch connection is considered dead. The hub sends a bookmark every 30 s. */
@@ -80,6 +80,7 @@ class LiveList {
     this.isLoaded = true;
     this.isForbidden = !table;
     if (table) this.applyEvent("ADDED", table);
+    markDisconnected();
     redraw();
   }
 
@@ -95,6 +96,16 @@ class LiveList {
     }
     this.#all = this.#unsorted = undefined;
     if (this.#rows.size !== size) this.#order = undefined;
+  }
+
+  /** @param {(row: Row) => Row} replace */
+  replaceRows(replace) {
+    for (const [key, row] of this.#rows) {
+      const replacement = replace(row);
+      if (replacement === row) continue;
+      this.#rows.set(key, replacement);
+      this.#all = this.#unsorted = undefined;
+    }
   }
 
   /** @param {Row} row @param {boolean} isDeleted */
@@ -129,6 +140,7 @@ export let hubProblems;
 /** The problem that Applications are held after a restore. @type {Api.HubProblem | undefined} */
 export let heldProblem;
 let isFollowing = false;
+let hasMarkedRows = false;
 let drawnAt = 0;
 let isRedrawScheduled = false;
 let isRelistScheduled = false;
@@ -186,12 +198,20 @@ export function loadInventory(tag = inventoryTag) {
   return inventoryRequest;
 }
 
+/** Marks the Applications of disconnected clusters. The hub sends no event for them until the heartbeat timeout has expired. */
+function markDisconnected() {
+  const names = new Set(clusters.unsorted.filter((cluster) => phaseOf(cluster) === "Disconnected").map(({ name }) => name));
+  if (names.size > 0 || hasMarkedRows) applications.replaceRows((app) => markedForCluster(app, names.has(app.cluster)));
+  hasMarkedRows = names.size > 0;
+}
+
 /** Redraws immediately, or after a delay if the last redraw was less than `BATCH_MS` ago. This limits the work during a burst of events. */
 function redrawSoon() {
   if (isRedrawScheduled) return;
   isRedrawScheduled = true;
   const draw = () => {
     [isRedrawScheduled, drawnAt] = [false, performance.now()];
+    markDisconnected();
     redraw();
   };
   setTimeout(draw, drawnAt + api.BATCH_MS - performance.now());

@@ -39,7 +39,8 @@ const WAIT_REASONS = {
   "Sync failed": ["SyncFailed", "SyncRetrying"],
   "Rolled back": ["Quarantined", "RolledBackAtSite"],
   "Observe mode": ["ObserveMode"],
-  "Awaiting agent": ["AgentPending", "AgentDisconnected", "AgentTooOld"],
+  "Awaiting agent": ["AgentPending", "AgentTooOld"],
+  Disconnected: ["AgentDisconnected"],
   "Awaiting export": ["ExportNeeded"],
   "Spec behind Git": ["OwnerPending", "OwnerFailing", "OwnerPaused", "RemovedFromGit"],
   "Awaiting review": ["Held", "RenderingChanged", "UnappliedEdits"],
@@ -200,6 +201,10 @@ export function appOf({ cells }) {
   };
 }
 
+/** Returns whether a healthy Application only waits for the next export to its site, which is routine. @param {ApplicationRow} app */
+export const awaitsDrive = ({ health, blockers }) =>
+  health === "Healthy" && blockers.length > 0 && blockers.every(({ reason }) => reason === "ExportNeeded");
+
 /** @param {ApplicationRow} app */
 export const isFrozen = ({ blockers }) => blockers.some(({ reason }) => reason === "Frozen");
 
@@ -208,12 +213,15 @@ export function inventoryOf({ cells: [name, namespace, repositories, paths, imag
   return { key: keyOf({ name, namespace }), repositories, paths, images, revisions, step, stepIndex };
 }
 
-/**
- * Returns the phase of a cluster, or `Unreachable` if the heartbeat timeout of its agent has expired.
- * @param {ClusterRow} cluster @returns {string}
- */
-export function phaseOf({ object: { status } }) {
-  return status?.silentSince && status.phase !== "Revoked" ? "Unreachable" : (status?.phase ?? "Pending");
+/** @param {ClusterRow} cluster @returns {string} */
+export const phaseOf = ({ object: { status } }) => status?.phase ?? "Pending";
+
+/** Returns a row that is marked as outdated if its cluster is disconnected. @param {ApplicationRow} app @param {boolean} isDisconnected */
+export function markedForCluster(app, isDisconnected) {
+  if (!isDisconnected) return app.unmarked ?? app;
+  if (app.unmarked) return app;
+  const others = app.blockers.filter(({ reason }) => reason !== "AgentDisconnected");
+  return { ...app, unmarked: app, tone: worst([app.tone, "unknown"]), blockers: [...others, ...blockersOf("AgentDisconnected")] };
 }
 
 /** The oldest agent version that the hub sends changes to. */

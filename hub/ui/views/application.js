@@ -132,7 +132,7 @@ const shownReasons = (app) => [
  */
 function disconnectedNotice(app) {
   const cluster = live.clusters.find({ name: app.cluster });
-  const isDisconnected = cluster && phaseOf(cluster) === "Disconnected";
+  const isDisconnected = cluster && phaseOf(cluster) === "Disconnected" && !cluster.object.status?.silentSince;
   return (
     isDisconnected &&
     notice(

@@ -17,6 +17,7 @@ const TITLES = {
   SyncFailed: "A sync failed",
   DeletionBlocked: "The deletion is waiting",
   InvalidDependency: "The dependencies cannot be met",
+  Hotfix: "A hotfix runs in place of the latest revision",
   Quarantined: "The latest revision was rolled back or stopped",
   RenderingChanged: "An upgrade of Windlass changed the manifests",
   RolloutStep: "A change is waiting to be rolled out",

@@ -14,8 +14,8 @@ import { airGapFacts, airGapNotice } from "./sites.js";
 /** The explanation shown for each phase in which no agent is connected. @type {Record<string, string | undefined>} */
 const ADVICE = {
   Pending: "No agent has joined yet. Create a join command and run it on a host that can reach the cluster's API server.",
-  Disconnected: "If the agent is still running, it continues to self-heal, and it will receive new revisions when it reconnects.",
-  Unreachable: "Check that the agent is running and that it can reach the hubs over UDP or TCP.",
+  Disconnected:
+    "If the agent is still running, it continues to self-heal, and it will receive new revisions when it reconnects. Check that it can reach the hubs over UDP or TCP.",
   Revoked: "The agent's access has been revoked.",
 };
 

@@ -22,7 +22,18 @@ import {
 } from "../lib/parts.js";
 import { rooted } from "../lib/root.js";
 import { widespreadFailures } from "../lib/services.js";
-import { agentProblems, isOpen, phaseOf, TONE_TITLES, TONES, toneOf, tooOldProblem, worst, worstFirst } from "../lib/status.js";
+import {
+  agentProblems,
+  awaitsDrive,
+  isOpen,
+  phaseOf,
+  TONE_TITLES,
+  TONES,
+  toneOf,
+  tooOldProblem,
+  worst,
+  worstFirst,
+} from "../lib/status.js";
 import { memo } from "../lib/view.js";
 import { count, filterBySearch, labelPairs, number } from "../lib/words.js";
 import { appTable } from "./application-table.js";
@@ -122,7 +133,7 @@ const summarizeFleet = memo(
         .filter(Boolean)
         .sort((a, b) => b.localeCompare(a, "en", { numeric: true })),
       needAttention: apps
-        .filter(({ tone }) => tone !== "good" && tone !== "busy")
+        .filter((app) => app.tone !== "good" && app.tone !== "busy" && !awaitsDrive(app))
         .sort((a, b) => worstFirst(a, b) || (a.key < b.key ? -1 : 1)),
     };
   },

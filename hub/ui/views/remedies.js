@@ -80,6 +80,21 @@ export async function approveChanges(set, id) {
     throw new Error("The pending changes are no longer the ones shown. Nothing was approved. Review them again.");
 }
 
+/** @param {RolloutRow} rollout @param {string[]} resources @returns {Offer} */
+function swapOffer(rollout, resources) {
+  const body = [
+    h("p", {}, "Every Application of the rollout replaces these resources with empty copies. They can be pruned once it has succeeded."),
+    h(
+      "ul",
+      {},
+      resources.map((selector) => h("li", {}, h("code", {}, selector))),
+    ),
+  ];
+  const approve = () => api.annotate("rollouts", rollout, { "windlass.io/decision": `approve-swap=${resources.join(",")}` });
+  const isAllowed = may("approve", "rollouts", rollout);
+  return { label: "Approve the swap", isAllowed, open: (confirm) => confirm(`for rollout ${rollout.name}`, body, approve) };
+}
+
 /** @param {Api.Freeze[]} freezes @returns {Offer} */
 function unfreezeOffer(freezes) {
   const body = freezes.map((one) => h("p", {}, describeFreeze(one)));
@@ -111,6 +126,10 @@ export function offerOf(action) {
       /** @type {Offer["open"]} */
       const open = async (_, risk) => confirmDecision(found, await explain(found), action.decision, risk);
       return { label: known.label, isAllowed: may(known.permission, "rollouts", found), open };
+    }
+    case "ApproveSwap": {
+      const found = live.rollouts.find(action.rollout);
+      return found && swapOffer(found, action.resources);
     }
     case "Unfreeze": {
       const freezes = action.freezes.flatMap((id) => findFreeze(id) ?? []);

@@ -212,7 +212,7 @@ function stepProgress({ members: size, proven, onWay, failed, leftOut, gates, ma
     `${number(proven)} of ${number(size)} verified`,
     onWay && `${number(onWay)} in progress`,
     failed && `${number(failed)} failed`,
-    leftOut && `${number(leftOut)} skipped, blocked or unreachable`,
+    leftOut && `${number(leftOut)} skipped, blocked or disconnected`,
   ];
   const budget = typeof maxFailures === "number" && `${count(maxFailures, "failure")} allowed`;
   return [

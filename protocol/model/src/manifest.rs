@@ -19,6 +19,8 @@ pub const APPLIED_ANNOTATION: &str = "windlass.io/applied";
 /// The annotation that identifies the sync attempt that created a hook. After a restart, the agent uses it to tell its
 /// current hook from an older one.
 pub const HOOK_RUN_ANNOTATION: &str = "windlass.io/hook-run";
+/// The annotation with which a new resource names the old ones whose data it may replace with an empty copy.
+pub const REPLACES_ANNOTATION: &str = "windlass.io/replaces";
 /// The label that lets agents filter their watches cheaply. It never proves that an Application owns a resource.
 pub const OWNER_LABEL: &str = "windlass.io/owner";
 /// The field manager name that Windlass uses for server-side apply.
@@ -51,6 +53,33 @@ impl ResourceKey {
             namespace: namespace(manifest).to_owned(),
             name: name(manifest).to_owned(),
         }
+    }
+
+    /// Parses `GROUP:KIND:NAME` or `GROUP:KIND:NAMESPACE/NAME`, without wildcards. A name can contain colons.
+    #[must_use]
+    pub fn from_selector(selector: &str) -> Option<Self> {
+        let (group, rest) = selector.split_once(':')?;
+        let (kind, rest) = rest.split_once(':')?;
+        let (namespace, name) = rest.split_once('/').unwrap_or(("", rest));
+        if kind.is_empty() || name.is_empty() || selector.contains(['*', '!']) {
+            return None;
+        }
+        let [group, kind, namespace, name] = [group, kind, namespace, name].map(str::to_owned);
+        Some(Self { group, kind, namespace, name })
+    }
+
+    /// Returns the text that [`Self::from_selector`] parses.
+    #[must_use]
+    pub fn selector(&self) -> String {
+        let Self { group, kind, namespace, name } = self;
+        format!("{group}:{kind}:{namespace}{}{name}", if namespace.is_empty() { "" } else { "/" })
+    }
+
+    /// Returns whether this selector names `key`. Without a namespace, it does so in every namespace.
+    #[must_use]
+    pub fn selects(&self, key: &Self) -> bool {
+        (&self.group, &self.kind, &self.name) == (&key.group, &key.kind, &key.name)
+            && (self.namespace.is_empty() || self.namespace == key.namespace)
     }
 
     /// Returns the value of Argo CD's tracking annotation for this resource: `<app>:<group>/<Kind>:<ns>/<name>`.

@@ -47,6 +47,7 @@ impl Receipt {
         let mut whole = Self::V2(receipt, release);
         if let (true, Self::V2(_, release)) = (whole.encoded_len() > RECEIPT_BYTES_MAX, &mut whole) {
             release.message.clear();
+            release.unapproved_swap.iter_mut().for_each(Vec::clear);
         }
         whole
     }
@@ -163,6 +164,9 @@ pub struct ReleaseHealth {
     /// Whether the agent has not begun the release, and will not while its rules suspend it.
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
     pub is_suspended: bool,
+    /// Set while the release waits for the approval of a swap of data. It lists the selectors of the first old resources.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub unapproved_swap: Option<Vec<String>>,
 }
 
 impl ReleaseHealth {

@@ -190,10 +190,12 @@ impl Reporter<'_> {
         self.operations.report(self.view.inputs, self.record, self.schedule)
     }
 
-    /// Returns the health that a rollout evaluates, with the confirmation of a suspended release.
+    /// Returns the health that a rollout evaluates, with the confirmation of a suspended release and any wait for a swap.
     fn release_health(&self, health: HealthStatus) -> Option<ReleaseHealth> {
         let release = self.history.release_health(self.view, self.record);
-        if !suspension::is_confirmed(self.view.inputs, self.record) {
+        let is_suspended = suspension::is_confirmed(self.view.inputs, self.record);
+        let unapproved_swap = self.pruning.swaps.unapproved_selectors();
+        if !is_suspended && unapproved_swap.is_none() {
             return release;
         }
         let (worst_health, message) = (self.history.worst_with(health), String::new());
@@ -203,9 +205,10 @@ impl Reporter<'_> {
             new_health: health,
             message,
             is_unconfirmed: false,
-            is_suspended: true,
+            is_suspended: false,
+            unapproved_swap: None,
         };
-        Some(ReleaseHealth { is_suspended: true, ..release.unwrap_or(own) })
+        Some(ReleaseHealth { is_suspended, unapproved_swap, ..release.unwrap_or(own) })
     }
 
     /// Returns the images of the managed objects that the project permits.

@@ -4,10 +4,13 @@ use serde_json::{Value, json};
 use windlass_engine::{DryRun, options::OPTIONS_ANNOTATION};
 use windlass_formats::time::Millis;
 use windlass_model::{
-    manifest::ResourceKey,
+    manifest::{REPLACES_ANNOTATION, ResourceKey},
     status::{OperationPhase, SyncStatus, blocker::Reason},
 };
-use windlass_protocol::message::Automated;
+use windlass_protocol::{
+    message::Automated,
+    rules::{ApplicationRules, ApprovedSwap},
+};
 
 use crate::{
     driver::*,
@@ -159,4 +162,66 @@ fn a_new_namespace_waits_even_without_a_new_release() {
     approve(&mut driver, vec![key(CLAIM, "data")]);
     assert!(driver.cluster.iter().all(|(key, _)| key.namespace != "default"));
     assert_eq!((driver.status().sync, driver.status().blockers), (SyncStatus::Synced, Vec::new()));
+}
+
+/// Gives the agent the rules of a rollout in which a user has approved these selectors for the released bundle.
+fn approve_rollout(driver: &mut Driver, selectors: &[&str]) {
+    let bundles = driver.assignment.released.iter().map(|bundle| bundle.digest).collect();
+    let approval = ApprovedSwap { bundles, resources: selectors.iter().map(|it| (*it).to_owned()).collect() };
+    driver
+        .reconciler
+        .handle_rules(ApplicationRules { approved_swap: Some(Box::new(approval)), ..ApplicationRules::default() });
+}
+
+#[test]
+fn the_approval_of_a_rollout_must_name_every_old_resource_for_the_released_bundle() {
+    let claims = |suffix: &str| [claim(&format!("a{suffix}"), "1Gi"), claim(&format!("b{suffix}"), "1Gi")].to_vec();
+    let unapproved = |driver: &Driver| driver.status().release.and_then(|release| release.unapproved_swap);
+    let mut driver = synced(ALL, &[configs("settings", 6), claims("")].concat());
+    approve_rollout(&mut driver, &[":PersistentVolumeClaim:a", ":PersistentVolumeClaim:b"]);
+    driver.release(&[configs("settings", 6), claims("2")].concat());
+    driver.run(MINUTE);
+    assert_eq!(unapproved(&driver).unwrap().len(), 2);
+    approve_rollout(&mut driver, &[":PersistentVolumeClaim:a", ":PersistentVolumeClaim:other/b"]);
+    driver.run(MINUTE);
+    assert_eq!(
+        (unapproved(&driver).unwrap(), driver.writes()),
+        (vec![":PersistentVolumeClaim:default/b".to_owned()], Vec::new())
+    );
+    approve_rollout(&mut driver, &[":PersistentVolumeClaim:a", ":PersistentVolumeClaim:default/b"]);
+    driver.run(MINUTE);
+    assert_eq!((deletions(&mut driver).len(), unapproved(&driver)), (2, None));
+}
+
+#[test]
+fn an_annotation_on_the_new_resource_approves_only_the_swap_that_it_names() {
+    for (names, is_approved) in
+        [("old", true), ("other, :PersistentVolumeClaim:old", true), ("older", false), (":Secret:old", false)]
+    {
+        let mut driver = synced(ALL, &shop(claim("old", "1Gi")));
+        driver.release(&shop(annotated(claim("new", "1Gi"), REPLACES_ANNOTATION, names)));
+        driver.run(MINUTE);
+        assert_eq!(
+            (deletions(&mut driver) == ["old"], awaited(&driver).is_empty()),
+            (is_approved, is_approved),
+            "{names}"
+        );
+    }
+}
+
+#[test]
+fn repeating_an_approval_keeps_the_data_that_a_rollback_needs() {
+    let mut driver = synced(ALL, &shop(claim("old", "1Gi")));
+    let rollback_target = driver.assignment.released.as_ref().map(|bundle| bundle.digest);
+    driver.reconciler.handle_rules(ApplicationRules {
+        rollback_target,
+        keeps_data: true,
+        ..ApplicationRules::default()
+    });
+    driver.release(&shop(claim("new", "1Gi")));
+    driver.run(MINUTE);
+    for _ in 0..2 {
+        approve(&mut driver, vec![key(CLAIM, "old")]);
+        assert!(driver.live(CLAIM, "new").is_some() && driver.live(CLAIM, "old").is_some());
+    }
 }

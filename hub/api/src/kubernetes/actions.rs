@@ -27,6 +27,10 @@ pub(crate) enum SuggestedAction {
         rollout: NamespacedName,
         decision: Decision,
     },
+    ApproveSwap {
+        rollout: NamespacedName,
+        resources: Vec<String>,
+    },
     Unfreeze {
         freezes: Vec<String>,
     },
@@ -58,6 +62,16 @@ impl SuggestedAction {
             ["rollout", verb, name] => {
                 let decision = Decision::ALL.into_iter().find(|it| it.as_str() == verb)?;
                 Self::Decide { rollout: qualified(name)?, decision }
+            }
+            ["rollout", "approve", name, ref flags @ ..] => {
+                let selector = |pair: &[&str]| match *pair {
+                    ["--resource", selector] => Some(ResourceKey::from_selector(selector)?.selector()),
+                    _ => None,
+                };
+                Self::ApproveSwap {
+                    rollout: qualified(name)?,
+                    resources: flags.chunks(2).map(selector).collect::<Option<_>>()?,
+                }
             }
             ["unfreeze", ref ids @ ..] if !ids.is_empty() && !ids.iter().any(|id| id.starts_with('-')) => {
                 Self::Unfreeze { freezes: ids.iter().map(|id| (*id).to_owned()).collect() }
@@ -95,20 +109,11 @@ fn sync(application: NamespacedName, flags: &[&str]) -> Option<SuggestedAction> 
             "--force" => force = true,
             "--override" => sync_options.push(OVERRIDE_OPTION),
             "--approve-prune" => sync_options.push(APPROVE_PRUNE_OPTION),
-            "--resource" => resources.push(resource_of_selector(flags.next()?)?),
+            "--resource" => resources.push(ResourceKey::from_selector(flags.next()?)?),
             _ => return None,
         }
     }
     Some(SuggestedAction::Sync { application, prune, force, sync_options, resources })
-}
-
-/// Parses `GROUP:KIND:NAME` or `GROUP:KIND:NAMESPACE/NAME`. A name can contain colons.
-fn resource_of_selector(selector: &str) -> Option<ResourceKey> {
-    let (group, rest) = selector.split_once(':')?;
-    let (kind, rest) = rest.split_once(':')?;
-    let (namespace, name) = rest.split_once('/').unwrap_or(("", rest));
-    let [group, kind, namespace, name] = [group, kind, namespace, name].map(str::to_owned);
-    Some(ResourceKey { group, kind, namespace, name })
 }
 
 fn resource_of_flags(flags: &[&str]) -> Option<ResourceKey> {

@@ -28,7 +28,7 @@ pub(crate) fn blockers(output: &mut Output, app: &Value) -> Result<()> {
         let condition = blocker.reason.condition().filter(|kind| *kind != blocker.reason.as_str()).filter(is_set);
         let stops = match blocker.reason {
             // That depends on who rolled back, and on whether the sync would bring the change back.
-            Reason::Quarantined | Reason::RolloutDecision => {
+            Reason::Quarantined | Reason::Hotfix | Reason::RolloutDecision => {
                 "automatic syncs; a manual sync may need --override".to_owned()
             }
             reason => Vec::from_iter(reason.stopped_actions().iter().map(|it| it.as_str())).join(", "),
@@ -82,7 +82,12 @@ pub(super) fn conditions_and_waits(app: &Value) -> Vec<&str> {
         let mirror = reason.condition().filter(|kind| status.conditions().any(|it| it.kind() == *kind));
         let is_shown = match mirror {
             Some(_) => !error,
-            None => reason.stops_only_prunes() || reason.outdates_spec() || reason == Reason::OwnerPaused,
+            None => {
+                reason.stops_only_prunes()
+                    || reason.outdates_spec()
+                    || reason == Reason::OwnerPaused
+                    || reason == Reason::AgentDisconnected
+            }
         };
         if is_shown && waits.insert(reason.as_str()) {
             // An error can have a condition of the same type.

@@ -130,6 +130,13 @@ pub(crate) fn record_report(
         let mut entry = result.clone();
         json::set(&mut entry, &["deployStartedAt"], json!(times.started_at.rfc3339()));
         json::set(&mut entry, &["initiatedBy"], operation.get("initiatedBy").cloned().unwrap_or_default());
+        let requested = json::at(&operation, &["sync", "revision"])
+            .filter(|_| source.is_none() && Feature::NamedFields.is_in(standing.version));
+        let is_target =
+            standing.assignment.and_then(|it| it.target.as_ref()).is_some_and(|it| it.digest == report.bundle);
+        if let Some(requested) = requested.filter(|_| !is_target) {
+            json::set(&mut entry, &["requestedRevision"], requested.clone());
+        }
         super::cluster_values::mark_entry(status, &mut entry, report.bundle);
         append_history(status, value, entry, now);
         let known = standing.stored.zip(standing.assignment);

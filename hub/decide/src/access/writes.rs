@@ -143,6 +143,7 @@ impl Authorizer<'_> {
                 let step = windlass_hub_core::rollouts::Action::step_in(text);
                 let action = match Decision::parse(text).or_else(|| step.map(|_| Decision::Rollback)) {
                     Some(Decision::Pause | Decision::Rollback | Decision::Abort) => "rollback",
+                    None if windlass_hub_core::rollouts::Action::swap_in(text).is_some() => "approve",
                     Some(Decision::Approve) if !self.is_override_needed(&key.name) => "approve",
                     Some(
                         Decision::Approve

@@ -104,12 +104,18 @@ impl<'a> RolloutView<'a> {
             {
                 Advice::Elsewhere(wait)
             }
+            Reason::Updating | Reason::Reports | Reason::ReportsOverdue | Reason::Drive
+                if let Some(wait) = self.swap_wait() =>
+            {
+                Advice::Elsewhere(wait)
+            }
             Reason::Approval if self.awaits_images() => manual(
                 "commit the images to the earlier step and wait for its soak, or revert the commit. If that step already runs \
                      them, any change to its manifests verifies them",
             ),
             Reason::Approval if self.approval_repeats_failure() => manual(FAILURE_ADVICE),
             Reason::Approval
+            | Reason::Swap
             | Reason::ManualSync
             | Reason::Misconfigured
             | Reason::Reports

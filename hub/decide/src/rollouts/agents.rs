@@ -28,6 +28,7 @@ pub(crate) fn add_agent_rules(
         (rules.rollback_target, rules.keeps_data, rules.min_ready) =
             (guard.rollback_target, guard.keeps_data, guard.min_ready);
         rules.user_rollback = track.user_rollback();
+        rules.approved_swap.clone_from(&guard.approved_swap);
         // The agent's share of a parent counts its releases separately, and follows whatever the hub syncs.
         if state.assignment(application).is_some_and(|record| record.cluster == cluster) {
             rules.suspended = guard.suspended;

@@ -31,7 +31,7 @@ pub(crate) use self::preview::Preview;
 use super::{
     causes::HealthQuestion,
     fleet::{HubFleet, Surroundings},
-    holds,
+    holds, hotfixes,
     image_checks::{ImageChecks, ImageMemory},
     kept_fields, objects,
     orders::{Orders, ScopeMembers},
@@ -182,6 +182,9 @@ impl Controller {
             work.questions.extend(fleet.questions.take());
             work.roll_call.extend(fleet.unanswered.take());
             work.joins.extend(self.join_work((id, &scope), joins));
+            work.commands.extend(
+                Some(hotfixes::outdated_syncs(state, &scope)).filter(|it| !it.is_empty() && transition.is_none()),
+            );
             let is_outdated = || !images.changed.is_empty() || !objects::outdated_phases(state, id, &scope).is_empty();
             let transition = transition.or_else(|| is_outdated().then(|| Transition::empty(&scope)));
             work.commands.extend(transition.map(|it| objects::commands(hub, id, &scope, it, &images.changed)));

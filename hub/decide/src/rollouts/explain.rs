@@ -169,7 +169,7 @@ fn member_wait(
                 .unwrap_or_else(|| "the Application cannot be updated now".to_owned());
             let is_offered = view.rollout.is_open() || view.rollout.offers(member.step);
             Wait::new(if is_offered {
-                format!("{why}: the Application gets the change later, without a new approval")
+                format!("{why}: the Application gets the change later, and its step needs no new approval")
             } else {
                 why
             })

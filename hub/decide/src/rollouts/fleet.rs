@@ -566,6 +566,10 @@ impl Fleet for HubFleet<'_> {
         self.policy().and_then(|policy| policy.max_lost(step)).unwrap_or(MAX_LOST)
     }
 
+    fn awaits_swap(&self, application: &NamespacedName) -> bool {
+        super::swaps::unapproved(self.hub.state, application).is_some()
+    }
+
     fn is_optional(&self, step: &Step) -> bool {
         self.policy().is_some_and(|policy| policy.is_optional(step))
     }

@@ -2,16 +2,66 @@
 //!
 //! A hotfix is a revision that a user has synced, that was not the Application's target, and that it had not run before.
 
+use std::sync::Arc;
+
 use windlass_formats::json;
-use windlass_hub_core::state::{ObjectKey, Wait};
+use windlass_hub_core::{
+    Command, State,
+    command::BundleNotes,
+    state::{ObjectKey, Wait},
+};
 use windlass_model::{application_status::ApplicationStatus, ids::NamespacedName};
-use windlass_rollout::{Entry, Member, MemberState, rule_inputs};
+use windlass_rollout::{Entry, Member, MemberState, Scope, Track, Version, rule_inputs};
 
 use super::{RolloutView, kept_changes::may_be_kept_back, messages::some};
+use crate::planner::termination;
 
 /// The advice for a rollout that a hotfix keeps from an Application.
 pub(crate) const MERGE_ADVICE: &str = "merge the hotfix into the branch that the Application follows; if that branch has the \
                                        fix already, commit any change to the Application's manifests";
+
+/// Returns the revision that a hotfix has replaced, unless the Application's step has passed with the newest one since.
+pub(crate) fn release_under_hotfix<'a>(state: &'a State, application: &NamespacedName) -> Option<&'a str> {
+    let (_, scope, track) = state.ledger().track(application)?;
+    let (target, release) = track.target.as_ref().zip(track.history.iter().rfind(|entry| !entry.is_manual))?;
+    let is_current = release.version.is_same(target) || has_step_passed(scope, application, track);
+    (!is_current).then_some(&release.version.bundle.revision)
+}
+
+/// Returns the commands that terminate the syncs which still wait for their clusters, although a newer release has passed their
+/// step. A cluster that returns would otherwise deploy the older revision first.
+pub(super) fn outdated_syncs(state: &State, scope: &Scope) -> Vec<Command> {
+    let mut commands = Vec::new();
+    for (name, track) in scope.tracks().filter(|(_, track)| track.is_deferred) {
+        let Some(record) =
+            state.assignment(name).filter(|it| it.displaced.is_some() && state.has_no_session(&it.cluster))
+        else {
+            continue;
+        };
+        let is_requested =
+            record.operation.as_ref().is_some_and(|it| !it.terminate) && state.offline_site(&record.cluster).is_none();
+        // The target that the sync has replaced is no newer release.
+        let is_newer =
+            |target: &Arc<Version>| state.quarantine(&ObjectKey::application(name), &target.bundle.digest).is_none();
+        if is_requested && track.pending().is_some_and(is_newer) && has_step_passed(scope, name, track) {
+            let (application, uid) = (name.clone(), record.uid.clone());
+            commands.push(Command::Operate {
+                application,
+                uid,
+                operation: termination(),
+                notes: BundleNotes::default(),
+            });
+        }
+    }
+    commands
+}
+
+fn has_step_passed(scope: &Scope, application: &NamespacedName, track: &Track) -> bool {
+    let member = scope
+        .member(track.last, application)
+        .filter(|member| track.target.as_ref().is_some_and(|it| member.deploys(it)));
+    member.zip(scope.rollout(track.last)).is_some_and(|(member, rollout)| rollout.offers(member.step))
+}
 
 impl<'a> RolloutView<'a> {
     /// Returns the revision of the hotfix that an Application got in place of this rollout's version.

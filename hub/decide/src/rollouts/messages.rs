@@ -213,12 +213,18 @@ impl RolloutView<'_> {
             Reason::Unreachable => {
                 or_skip(format!("{step} waits for one of its clusters to connect{}", self.unverified_hint()))
             }
+            Reason::Swap => {
+                let wait = self.swap_wait().unwrap_or_else(|| Wait::new("a swap of data was approved"));
+                let wait = Wait { why: format!("{step}: {}", wait.why), ..wait };
+                self.offer(wait, Decision::Skip, "continues without those Applications")
+            }
             Reason::ManualSync => self.manual_sync(&step),
             Reason::Soak(end) => {
                 let until = self.wall_at(*end);
                 let soaks = self.rollout.rules(self.rollout.step).is_some_and(|rules| rules.soak > Millis(0));
                 let what = if soaks { "soaks" } else { "is watched for container restarts (minReady)" };
                 let wait = Wait::new(format!("{step} is healthy and {what} until {}", until.rfc3339())).until(until);
+                let wait = wait.and(&self.disconnected_in_step());
                 self.offer(wait, Decision::Promote, "ends the wait now")
             }
             Reason::Checks => {
@@ -256,6 +262,22 @@ impl RolloutView<'_> {
                 or_skip(format!("{}{}", unverified_reason(&step, unverified), self.unverified_hint()))
             }
         }
+    }
+
+    fn disconnected_in_step(&self) -> Wait {
+        let verified =
+            self.members_where(|class| class.step == self.rollout.step && class.state == MemberState::Verified);
+        let is_away = |name: &&NamespacedName| {
+            self.state.assignment(name).is_some_and(|it| {
+                self.state.has_no_session(&it.cluster) && self.state.offline_site(&it.cluster).is_none()
+            })
+        };
+        let names = some(verified.map(|(name, _)| name).filter(is_away));
+        Wait::new(
+            names
+                .map(|names| format!("the cluster of {names} is disconnected, so its health is outdated"))
+                .unwrap_or_default(),
+        )
     }
 
     fn health_wait(&self, step: &str) -> Wait {

@@ -343,7 +343,7 @@ fn shown_repositories(repositories: &str) -> String {
 /// Returns the value of `status.waitingFor`.
 pub(super) const fn waiting_for(stage: &Stage, wait: &Wait) -> WaitingFor {
     match (stage, wait) {
-        (Stage::Halted(_), _) | (_, Wait::PeerStopped | Wait::Misconfigured) => WaitingFor::Decision,
+        (Stage::Halted(_), _) | (_, Wait::PeerStopped | Wait::Misconfigured | Wait::Swap) => WaitingFor::Decision,
         (_, Wait::Unverified(Unverified::NoApplication | Unverified::Check(_))) => WaitingFor::Decision,
         (_, Wait::Approval) => WaitingFor::Approval,
         (_, Wait::Window) => WaitingFor::Window,

@@ -13,13 +13,20 @@ impl RolloutView<'_> {
     /// Returns the message that rejects the value.
     pub fn action(&self, text: &str) -> Result<Action, String> {
         let name = self.name;
+        if let Some(selectors) = Action::swap_in(text) {
+            let rejection = super::swaps::rejection(&selectors)
+                .map(|why| format!("cannot approve a swap in rollout {name}: {why}"));
+            return rejection.map_or(Ok(Action::ApproveSwap), Err);
+        }
         match (Action::parse_for(text, self.rollout), Action::step_in(text)) {
             (Some(action), _) => Ok(action),
             (None, Some(step)) => Err(format!("cannot roll back rollout {name}: it has no step {step:?}")),
             (None, None) => {
                 let valid = Action::all().chain([Action::Verify]).map(Action::as_str).collect::<Vec<_>>().join(", ");
-                let step = Action::text_for_step("STEP");
-                Err(format!("metadata.annotations.{DECISION_ANNOTATION}: {text:?}: must be one of {valid}, {step}"))
+                let (step, swap) = (Action::text_for_step("STEP"), Action::text_for_swap(&["RESOURCE".to_owned()]));
+                Err(format!(
+                    "metadata.annotations.{DECISION_ANNOTATION}: {text:?}: must be one of {valid}, {step}, {swap}"
+                ))
             }
         }
     }
@@ -31,7 +38,7 @@ impl RolloutView<'_> {
             Action::RollBackTo => None,
             Action::RollBackStep(step) => Some(step),
             Action::Decide(Decision::Rollback) => Some(0),
-            Action::Decide(_) | Action::Verify => return None,
+            Action::Decide(_) | Action::Verify | Action::ApproveSwap => return None,
         };
         self.scope.tracks().find_map(|(name, track)| {
             let (running, earlier) = track.history.split_last()?;
@@ -107,6 +114,7 @@ impl RolloutView<'_> {
             Action::Decide(decision) => decision.as_str(),
             Action::RollBackTo => "roll back to",
             Action::Verify => "verify",
+            Action::ApproveSwap => "approve a swap in",
         };
         format!("cannot {verb} rollout {}: {why}", self.name)
     }

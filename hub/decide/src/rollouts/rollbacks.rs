@@ -190,7 +190,7 @@ impl<'a> RolloutView<'a> {
         let accepted = self.rollout.decisions.iter().filter(|record| record.refusal.is_none());
         let first = accepted.filter_map(|record| match record.action {
             Action::RollBackStep(step) => Some(step),
-            Action::Decide(_) | Action::RollBackTo | Action::Verify => None,
+            Action::Decide(_) | Action::RollBackTo | Action::Verify | Action::ApproveSwap => None,
         });
         let first = first.min().filter(|first| self.scope.steps_running(self.id).any(|step| step < *first));
         first.map(|step| format!(" from step {} on", self.step_name(step))).unwrap_or_default()

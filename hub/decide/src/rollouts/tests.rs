@@ -32,6 +32,7 @@ mod site;
 mod specs;
 mod stalls;
 mod status;
+mod swaps;
 mod transitions;
 mod undeletion;
 mod users;

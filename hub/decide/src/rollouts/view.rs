@@ -159,13 +159,24 @@ impl<'a> RolloutView<'a> {
                 .version
                 .clone()
                 .filter(|to| self.scope.track(name).is_some_and(|track| to.extension.is_absent || !track.runs(to)))?;
-            let from = self.scope.track(name)?.running().map(|entry| Arc::clone(&entry.version));
+            let from = self.deployed_version(name).cloned();
             let (application, step) = (name.clone(), self.step_name(member.step).to_owned());
             let object = self.state.object(&ObjectKey::application(name));
             let keeps_resources = to.extension.is_absent && object.is_some_and(|it| !deletes_resources(it));
             Some(PendingChange { application, step, from, to, keeps_resources })
         });
         changes.collect()
+    }
+
+    /// Returns the version from which a change starts. A site may not have received its newest releases.
+    fn deployed_version(&self, name: &NamespacedName) -> Option<&Arc<Version>> {
+        let (track, record) = self.scope.track(name).zip(self.state.assignment(name))?;
+        let running = track.running().map(|entry| &entry.version);
+        if self.state.offline_site(&record.cluster).is_none() {
+            return running;
+        }
+        let applied = record.receipt.as_ref()?.applied?;
+        track.history.iter().map(|entry| &entry.version).rfind(|version| version.bundle.digest == applied).or(running)
     }
 
     /// Returns whether an edit of an Application or ApplicationSet started the rollout: the manifests or the destination

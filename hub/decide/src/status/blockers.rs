@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use windlass_hub_core::{
     ObjectKey, ObjectRecord, State, app_of_apps,
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
-    state::AssignmentRecord,
+    state::{AssignmentRecord, ClusterRecord},
     status_inputs::StatusInputs,
 };
 use windlass_model::{
@@ -24,6 +24,7 @@ use windlass_model::{
         blocker::{Blocker, Ending, Reason},
         conditions::{DELETION_ERROR, DELETION_PENDING},
     },
+    views::ClusterRef,
 };
 
 pub use self::{
@@ -155,12 +156,16 @@ pub fn collect(
         blockers.retain(|it| it.reason != Reason::RolloutStep);
     }
     merge_reported(&mut blockers, of_agent);
+    blockers.iter_mut().for_each(|blocker| crate::rollouts::offer_rollout_approval(state, name, blocker));
     if let Some(assignment) = inputs.assignment {
         let operation = of_operation(name, assignment).filter(|_| !is_operation_explained(assignment, &blockers));
         blockers.extend(operation);
         add_sync_wait(&mut blockers, (owners, name), &inputs, assignment);
     }
     if let Some(cluster) = inputs.cluster {
+        if !blockers.iter().any(|it| matches!(it.reason, Reason::AgentPending | Reason::AgentDisconnected)) {
+            blockers.extend(of_disconnection(state, cluster));
+        }
         name_agent_request(&mut blockers, state, &cluster.name);
     }
     if record.deleting {
@@ -176,6 +181,20 @@ pub fn collect(
     }
     blockers.sort_by_key(|blocker| blocker.reason);
     blockers
+}
+
+/// Returns the blocker that marks a status as outdated, from the moment that its Cluster is Disconnected.
+fn of_disconnection(state: &State, cluster: &ClusterRecord) -> Option<Blocker> {
+    if cluster.session.is_some() || cluster.key.is_none() {
+        return None;
+    }
+    let object = state.object(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str()))?;
+    if state.air_gap(&object.uid).is_some() || state.between_connections(&object.uid).is_some() {
+        return None;
+    }
+    let since = ClusterRef::new(&object.value()).status().last_transition_time()?.to_owned();
+    let message = format!("cluster {} is disconnected, and was last seen at {since}", cluster.name);
+    Some(Blocker { since: Some(since), ..of_cluster(Reason::AgentDisconnected, message, &cluster.name) })
 }
 
 /// Returns the message for a cluster without a connected agent, if a new agent awaits approval.
@@ -303,7 +322,7 @@ fn add_sync_wait(
     let found = match (offline, assignment.policy.automated) {
         _ if !is_out_of_sync && !is_requested => None,
         (Some(cluster), _) if !is_explained && (is_requested || !is_applied) && is_air_gapped => {
-            let export = format!("windlass airgap export --cluster {cluster} -o .");
+            let export = format!("windlass airgap export --cluster {cluster} -o export-{cluster}");
             Some(of_cluster(Reason::ExportNeeded, Reason::ExportNeeded.summary(), cluster).ended_by(export))
         }
         (Some(cluster), _) if !is_explained && (is_requested || !is_applied) => Some(of_cluster(

@@ -63,14 +63,18 @@ impl ComputedConditions for StatusInputs<'_> {
             || state.object(&ObjectKey::application(application)).is_some_and(|it| keeps_rejected_change(it));
         if let Some(held) = self.quarantine.filter(|_| !is_stored()) {
             let mut blocker = Blocker::new(Reason::Quarantined, rollback_message(self, held)).since(Some(held.at));
+            let mut command = format!("windlass app sync {application} --override");
             if is_value_rollback(self) {
                 blocker = blocker.with_remedy(FIX_VALUES);
             } else if hotfix_revision(self).is_some() {
-                let sync = format!("windlass app sync {application} --override");
-                blocker =
-                    blocker.with_remedy(crate::rollouts::MERGE_ADVICE).with_override(sync, "overwrites the hotfix");
+                if let Some(revision) = crate::rollouts::release_under_hotfix(state, application) {
+                    command = format!("windlass app rollback {application} {revision}");
+                }
+                blocker = Blocker { reason: Reason::Hotfix, ..blocker }
+                    .with_remedy(crate::rollouts::MERGE_ADVICE)
+                    .with_override(&command, "overwrites the hotfix");
             }
-            found.block(blocker.ended_by(format!("windlass app sync {application} --override")));
+            found.block(blocker.ended_by(command));
         }
         if let Some(target) = self.waiting.and(self.assignment).and_then(|record| record.target.as_ref()) {
             if self.is_rerendered {
@@ -164,7 +168,8 @@ fn hotfix_revision<'a>(inputs: &StatusInputs<'a>) -> Option<&'a str> {
     // A user may have synced the hotfix several times.
     let repeats = history.iter().rev().take_while(|entry| is_of(&released.revision, entry)).count();
     let earlier = history.get(..history.len() - repeats)?;
-    let is_new = repeats > 0 && !earlier.iter().any(|entry| is_of(&released.revision, entry));
+    let is_new =
+        (repeats > 0 || record.operation.is_some()) && !earlier.iter().any(|entry| is_of(&released.revision, entry));
     (is_new && !earlier.is_empty() && released.revision != target.revision).then_some(&released.revision)
 }
 

@@ -99,7 +99,7 @@ impl Pass<'_> {
 }
 
 /// Returns how many Applications are being updated in each step, by the step's name. Those that wait for a
-/// dependency are left out, because it may need their place.
+/// dependency are left out, because it may need their place. So are those that wait for a user.
 fn updating_by_step(scope: &Scope, fleet: &dyn Fleet) -> BTreeMap<String, usize> {
     let mut updating: BTreeMap<String, usize> = BTreeMap::new();
     // One cluster's values must not delay another cluster.
@@ -107,7 +107,9 @@ fn updating_by_step(scope: &Scope, fleet: &dyn Fleet) -> BTreeMap<String, usize>
     for (id, rollout) in rollouts.filter(|(_, it)| !it.is_finished() || it.has_late_members) {
         let members = scope.members(id).filter(|(_, member)| member.is_late || !rollout.is_finished());
         let updating_members = members.filter(|(_, member)| member.state == MemberState::Updating);
-        for (_, member) in updating_members.filter(|(name, _)| !fleet.dependency_state(name).delays_sync()) {
+        for (_, member) in
+            updating_members.filter(|(name, _)| !fleet.dependency_state(name).delays_sync() && !fleet.awaits_swap(name))
+        {
             *updating
                 .entry(rollout.steps.get(member.step).map(|it| it.name.clone()).unwrap_or_default())
                 .or_default() += 1;

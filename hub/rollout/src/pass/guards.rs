@@ -1,5 +1,7 @@
 //! Derives what agents and readers need to know about each Application from the rest of the scope.
 
+use std::sync::Arc;
+
 use windlass_formats::time::Millis;
 use windlass_model::ids::NamespacedName;
 
@@ -18,6 +20,8 @@ impl Pass<'_> {
             });
             let block = block.or_else(|| self.undone_block(name, track)).or_else(|| self.suspended_block(name, track));
             let guard = Guard { suspended: self.suspension(name, track), ..self.guard(name, track) };
+            let track = Arc::clone(track);
+            let guard = Guard { approved_swap: self.approved_swap(name, &track), ..guard };
             if (&guard, block) != (&track.guard, track.block) {
                 self.edit_track(name, |track| (track.guard, track.block) = (guard, block));
             }
@@ -92,7 +96,7 @@ impl Pass<'_> {
             keeps_data: !running.is_settled,
             min_ready: rules.map(|rules| rules.min_ready).filter(|time| *time > Millis(0)),
             checks: member.filter(|_| is_checked).or(repeating).map(|member| (track.reached, member.step)),
-            suspended: None,
+            ..Guard::default()
         }
     }
 }

@@ -187,6 +187,7 @@ impl Pass<'_> {
         let is_connected = facts.link == Link::Connected;
         let is_delayed = self.fleet.dependency_state(name).delays_sync();
         let is_suspended = is_delayed
+            || self.fleet.awaits_swap(name)
             || facts.is_waiting
             || (facts.has_attempted() && report.health == HealthStatus::Suspended)
             || (facts.delays_release() && !report.is_applied)

@@ -16,7 +16,7 @@ const EMERGENCY_STEP: &str = "emergency";
 
 impl Pass<'_> {
     pub(super) fn handle_requests(&mut self) {
-        for Request { rollout: id, action, by } in self.before.requests() {
+        for Request { rollout: id, action, by, resources } in self.before.requests() {
             let refusal = refusal(&self.scope, *id, *action);
             let record = DecisionRecord { action: *action, by: by.clone(), at: self.fleet.wall(), refusal };
             self.edit_rollout(*id, |rollout| {
@@ -26,6 +26,9 @@ impl Pass<'_> {
             if let Some(rollout) = self.rollout(*id).filter(|_| refusal.is_none()) {
                 self.event(*id, EventKind::Requested(*action, by.clone()));
                 self.carry_out(*id, &rollout, *action, by);
+                if *action == Action::ApproveSwap {
+                    self.approve_swap(*id, resources);
+                }
             }
         }
     }
@@ -77,6 +80,7 @@ impl Pass<'_> {
                 }
             }
             Action::Verify => self.verify_again(id, rollout),
+            Action::ApproveSwap => {}
             Action::Decide(Decision::Skip) => self.skip(id, rollout),
             Action::Decide(Decision::Abort) => self.abort(id, rollout, by),
             Action::Decide(Decision::Emergency) => self.merge_steps(id, rollout),

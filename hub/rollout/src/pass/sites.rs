@@ -136,9 +136,12 @@ impl Pass<'_> {
 
     /// Returns the wait of a step that has members in progress.
     pub(super) fn progress_wait(&self, id: RolloutId, resumed_at: Millis) -> Wait {
+        let updating = || self.scope.members(id).filter(|(_, it)| it.state == MemberState::Updating && !it.is_late);
+        if updating().next().is_some() && updating().all(|(name, _)| self.fleet.awaits_swap(name)) {
+            return Wait::Swap;
+        }
         let mut wait = Wait::Updating;
-        for (name, member) in self.scope.members(id).filter(|(_, it)| it.state == MemberState::Updating && !it.is_late)
-        {
+        for (name, member) in updating() {
             let Some(site) = self.site(name) else { return Wait::Updating };
             let is_overdue = wait != Wait::Reports && self.is_report_overdue(member, site, resumed_at);
             wait = if is_overdue { Wait::ReportsOverdue } else { Wait::Reports };

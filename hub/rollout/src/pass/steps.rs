@@ -9,7 +9,7 @@ use windlass_model::{
 
 use super::{EventKind, Pass};
 use crate::{
-    Cause, Link, Member, MemberState, Outcome, PassedStep, Rollout, RolloutId, Rules, Stage, StepResult, StepRun, Wait,
+    Cause, Member, MemberState, Outcome, PassedStep, Rollout, RolloutId, Rules, Stage, StepResult, StepRun, Wait,
     permits::SendPermit,
 };
 

@@ -185,7 +185,7 @@ impl Hub {
         if is_accepted {
             self.count(action.as_str());
             self.log(|_| format!("user: {} R{}", action.as_str(), rollout.0));
-            self.ledger.request(&self.id, Request { rollout, action, by: "user".to_owned() });
+            self.ledger.request(&self.id, Request { rollout, action, by: "user".to_owned(), resources: Vec::new() });
         }
         is_accepted
     }

@@ -331,7 +331,7 @@ impl Oracle {
             Action::Decide(Decision::Abort | Decision::Rollback) | Action::RollBackTo | Action::RollBackStep(_) => {
                 self.needs_help = true
             }
-            Action::Decide(Decision::Resume) | Action::Verify => {}
+            Action::Decide(Decision::Resume) | Action::Verify | Action::ApproveSwap => {}
         }
     }
 

@@ -351,7 +351,7 @@ impl Fleet for World {
     }
 
     // A random policy does not depend on the clusters that the fleet has.
-    fn is_optional(&self, _: &windlass_rollout::Step) -> bool {
+    fn is_optional(&self, _: &Step) -> bool {
         true
     }
 

@@ -87,6 +87,7 @@ pub(crate) fn release_health(
         message: restart.to_owned(),
         is_unconfirmed: false,
         is_suspended: false,
+        unapproved_swap: None,
     })
 }
 
@@ -121,7 +122,15 @@ fn health_without_exempt_resources(
     let (new_health, health) = (status(&new), status(&new).max(status(&touched)));
     let message = new.or(touched).map(|(key, it)| unhealthy_message(key, it.status, &it.message)).unwrap_or_default();
     let worst_health = worst_of_release.map_or(health, |worst| worst.max(health));
-    Some(ReleaseHealth { health, worst_health, new_health, message, is_unconfirmed: false, is_suspended: false })
+    Some(ReleaseHealth {
+        health,
+        worst_health,
+        new_health,
+        message,
+        is_unconfirmed: false,
+        is_suspended: false,
+        unapproved_swap: None,
+    })
 }
 
 /// Returns whether a wave ignores this resource's health during a rollout, because it was already unhealthy, its

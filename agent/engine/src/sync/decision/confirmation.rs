@@ -270,6 +270,7 @@ pub(crate) fn adjust_status(record: &Record, status: &mut StatusView) {
         };
         status.release = Some(ReleaseHealth {
             is_suspended: false,
+            unapproved_swap: None,
             health,
             worst_health: worst_health.max(health),
             new_health: health,

@@ -8,16 +8,21 @@ use std::collections::BTreeSet;
 
 use windlass_model::{
     data_kinds::is_claim,
-    manifest::ResourceKey,
+    ids::Digest,
+    manifest::{REPLACES_ANNOTATION, ResourceKey},
     status::blocker::{Blocker, RESOURCES_MAX, Reason},
 };
-use windlass_protocol::message::{BundleRef, Operation};
+use windlass_protocol::{
+    message::{BundleRef, Operation},
+    rules::SWAP_BYTES_MAX,
+};
 
 use super::{
     large_prune::{approves_prune, names},
     prune_blockers, rollback,
 };
 use crate::{
+    metadata::Metadata as _,
     prune::PruneScope,
     resume::{Cause, RunningPoint, SwapStage},
     sync::{
@@ -37,6 +42,8 @@ pub(crate) struct DataSwaps {
     /// them. After a restart, the set is empty until the released bundle is applied.
     left_behind: BTreeSet<ResourceKey>,
     wait: Option<Blocker>,
+    /// The old resources that no approval has named, while the sync waits.
+    unapproved: BTreeSet<ResourceKey>,
 }
 
 impl DataSwaps {
@@ -52,15 +59,27 @@ impl DataSwaps {
                 self.note(view, record, released);
             }
         }
+        let released = rollback::digest(view.inputs.assignment.released.as_ref());
+        self.unapproved = without_approved(view, released, waiting(record));
         let since = self.wait.take().and_then(|wait| wait.since);
         if record.resources.awaits_swap_approval() {
             let now = || view.inputs.time.offset.apply(view.inputs.polled_at).rfc3339();
-            self.wait = Some(Blocker { since: Some(since.unwrap_or_else(now)), ..blocker(view, &unapproved(record)) });
+            self.wait = Some(Blocker { since: Some(since.unwrap_or_else(now)), ..blocker(view, &self.unapproved) });
         }
     }
 
     pub(crate) const fn wait(&self) -> Option<&Blocker> {
         self.wait.as_ref()
+    }
+
+    /// Returns the selectors of as many unapproved resources as one approval can name, while the sync waits.
+    pub(crate) fn unapproved_selectors(&self) -> Option<Vec<String>> {
+        let mut bytes = 0;
+        let selectors = self.unapproved.iter().map(ResourceKey::selector).take_while(|selector| {
+            bytes += selector.len();
+            bytes <= SWAP_BYTES_MAX
+        });
+        self.wait.is_some().then(|| selectors.collect())
     }
 
     /// Decides whether a requested sync may write, and records its approval.
@@ -78,19 +97,17 @@ impl DataSwaps {
             if !is_deployed(view, record, &running.bundle) {
                 self.note(view, record, &running.bundle);
             }
-            unapproved(record)
+            waiting(record)
         } else {
             self.find(view, record, &running.bundle)
         };
+        let old = without_approved(view, Some(running.bundle.digest), old);
         if old.is_empty() {
-            return Ok(());
+            return early_approval(view, requested, &running.bundle).map_or(Ok(()), Err);
         }
         if approves_prune(requested) && old.iter().all(|key| names(requested, key)) {
             if is_released && !requested.dry_run {
-                let point = record.edit();
-                point.resources.set_swap_stage(SwapStage::Approved);
-                // A sync that failed for the lack of this approval must not stop automated sync.
-                point.attempt = None;
+                approve(record);
             }
             return Ok(());
         }
@@ -114,6 +131,11 @@ impl DataSwaps {
             for key in &found {
                 records.update(key, |it| it.swap = Some(SwapStage::Waiting));
             }
+        }
+        if record.resources.awaits_swap_approval()
+            && without_approved(view, Some(released.digest), waiting(record)).is_empty()
+        {
+            approve(record);
         }
     }
 
@@ -155,8 +177,55 @@ impl DataSwaps {
     }
 }
 
-/// Returns the old resources that an approval must name before a sync starts.
-fn unapproved(record: &Record) -> BTreeSet<ResourceKey> {
+fn approve(record: &mut Record) {
+    let point = record.edit();
+    point.resources.set_swap_stage(SwapStage::Approved);
+    // A sync that failed for the lack of this approval must not stop automated sync.
+    point.attempt = None;
+}
+
+/// Removes the old resources that a rollout's approval or an annotation in `bundle` names.
+fn without_approved(view: View<'_>, bundle: Option<Digest>, mut old: BTreeSet<ResourceKey>) -> BTreeSet<ResourceKey> {
+    let Some(bundle) = bundle.filter(|_| !old.is_empty()) else { return old };
+    let approval = view.inputs.rules.approved_swap.iter().filter(|approval| approval.bundles.contains(&bundle));
+    for selector in approval.flat_map(|approval| &approval.resources).filter_map(|it| ResourceKey::from_selector(it)) {
+        old.retain(|key| !selector.selects(key));
+    }
+    let Some(comparison) = view.bundles.comparison(bundle) else { return old };
+    // An annotation that has done its work stays in Git, and must not approve a later swap.
+    for (new, _) in comparison.unsynced() {
+        let item = comparison.placed.items.get(new);
+        let Some(names) = item.and_then(|item| item.manifest.control_annotation(REPLACES_ANNOTATION)) else { continue };
+        for name in names.split(',').map(str::trim) {
+            let mut named = ResourceKey::from_selector(name)
+                .unwrap_or_else(|| ResourceKey { name: name.to_owned(), ..new.clone() });
+            if !old.remove(&named) && named.namespace.is_empty() {
+                named.namespace.clone_from(&new.namespace);
+                old.remove(&named);
+            }
+        }
+    }
+    old
+}
+
+/// Returns the message that refuses the approval of a swap whose revision still waits for its rollout step. It would sync the
+/// running revision, and approve nothing.
+fn early_approval(view: View<'_>, requested: &Operation, bundle: &BundleRef) -> Option<String> {
+    let target = view.inputs.assignment.target.as_ref().filter(|_| approves_prune(requested))?;
+    let (running, newer) = view.bundles.comparison(bundle.digest).zip(view.bundles.comparison(target.digest))?;
+    let is_early = |key: &&ResourceKey| names(requested, key) && !newer.desires(key) && view.may_contain_data(key);
+    let early = running.placed.keys().find(is_early)?;
+    Some(format!(
+        "nothing was approved: revision {}, which removes {early}, has not been released to this Application yet. To approve \
+         its swap in advance, run `windlass rollout approve {} --resource {}`",
+        target.revision,
+        view.inputs.assignment.application,
+        early.selector()
+    ))
+}
+
+/// Returns the old resources of a swap that waits.
+fn waiting(record: &Record) -> BTreeSet<ResourceKey> {
     record.resources.keys(|it| it.swap == Some(SwapStage::Waiting)).cloned().collect()
 }
 
@@ -186,10 +255,12 @@ fn only_prunes(view: View<'_>, requested: &Operation, bundle: &BundleRef) -> boo
 }
 
 /// Returns whether the running operation is the approval of a swap. It leaves the prunes to the sync that creates the
-/// copies, so that the data survives a manifest that is rejected.
+/// copies, so that the data survives a manifest that is rejected. While a rollback may need the data, repeating it prunes nothing.
 pub(crate) fn is_approving(view: View<'_>, record: &Record, running: &RunningPoint) -> bool {
     let is_selective = matches!(&running.cause, Cause::Requested(it) if approves_prune(it) && !it.resources.is_empty());
-    is_selective && record.resources.is_swap_approved() && !is_deployed(view, record, &running.bundle)
+    is_selective
+        && record.resources.is_swap_approved()
+        && (view.inputs.rules.keeps_data || !is_deployed(view, record, &running.bundle))
 }
 
 fn blocker(view: View<'_>, old: &BTreeSet<ResourceKey>) -> Blocker {

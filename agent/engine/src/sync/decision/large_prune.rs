@@ -153,8 +153,5 @@ pub(crate) fn approves_prune(requested: &Operation) -> bool {
 
 /// Returns whether an operation names a resource with `--resource`.
 pub(crate) fn names(requested: &Operation, key: &ResourceKey) -> bool {
-    requested.resources.iter().any(|named| {
-        (&named.group, &named.kind, &named.name) == (&key.group, &key.kind, &key.name)
-            && (named.namespace.is_empty() || named.namespace == key.namespace)
-    })
+    requested.resources.iter().any(|named| named.selects(key))
 }

@@ -74,7 +74,5 @@ pub(crate) fn approval_at_site(view: View<'_>, resources: &[ResourceKey]) -> Str
 
 /// Returns the values of `--resource` for these resources.
 fn selectors(resources: &[ResourceKey]) -> impl Iterator<Item = String> {
-    resources.iter().take(NAMED_MAX).map(|ResourceKey { group, kind, namespace, name }| {
-        format!("{group}:{kind}:{namespace}{}{name}", if namespace.is_empty() { "" } else { "/" })
-    })
+    resources.iter().take(NAMED_MAX).map(ResourceKey::selector)
 }

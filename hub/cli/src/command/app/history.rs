@@ -108,10 +108,12 @@ fn tables(entries: &[&Value], output: &mut Output) -> Result<()> {
         let revisions: Vec<&str> = view::items(entry, &["revisions"]).filter_map(Value::as_str).collect();
         for (index, source) in view::sources(entry).into_iter().enumerate() {
             let own = revisions.get(index).copied().unwrap_or_else(|| json::text(entry, &["revision"]));
-            let target = json::text(source, &["targetRevision"]);
+            // A hotfix is not on the branch that the source follows.
+            let requested = Some(json::text(entry, &["requestedRevision"])).filter(|it| !it.is_empty());
+            let target = requested.unwrap_or_else(|| json::text(source, &["targetRevision"]));
             let revision = match view::short(own) {
                 "" => target.to_owned(),
-                own if own == target => own.to_owned(),
+                own if own == view::short(target) => own.to_owned(),
                 own => format!("{target} ({own})"),
             };
             let revision = format!("{revision}{}", varying_values(entries, entry));

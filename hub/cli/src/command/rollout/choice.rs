@@ -72,6 +72,11 @@ impl Candidates {
         self.iter().find(|it| awaits_approval(*it)).or_else(|| self.unfinished().next()).or_else(|| self.latest())
     }
 
+    /// Returns the rollout in which `approve --resource` approves a swap.
+    pub(super) fn next_to_swap(&self) -> Option<RolloutRef<'_>> {
+        self.unfinished().find(|it| it.status().waiting_for() == WaitingFor::Decision).or_else(|| self.current())
+    }
+
     /// Returns the rollout that `rollback --to` returns to, among those of one revision.
     pub(super) fn rollback_target(&self) -> Option<RolloutRef<'_>> {
         self.iter()

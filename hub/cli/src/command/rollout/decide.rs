@@ -4,6 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use windlass_decide::rollouts::images::ImageNotes;
+use windlass_hub_core::rollouts::Action;
 use windlass_model::{
     resource::{DECISION_ANNOTATION, Decision},
     views::{ExplanationRef, RolloutRef},
@@ -16,6 +17,7 @@ use super::{
 };
 use crate::{
     client::{ApiError, Client},
+    failure::Failure,
     output::{Output, clean},
 };
 
@@ -26,13 +28,50 @@ pub(crate) struct Approve {
     /// Approve the rollout with this commit ID, revision or name, instead of the newest that waits for an approval
     #[arg(long)]
     revision: Option<String>,
+    /// Instead of a step, approve that this resource is replaced with an empty copy, in all steps (repeatable)
+    #[arg(long = "resource", value_name = "GROUP:KIND:NAME")]
+    resources: Vec<String>,
 }
 
-pub(super) async fn approve(client: &Client, Approve { of, revision }: Approve, output: &mut Output) -> Result<()> {
+pub(super) async fn approve(
+    client: &Client,
+    Approve { of, revision, resources }: Approve,
+    output: &mut Output,
+) -> Result<()> {
+    if !resources.is_empty() {
+        return approve_swap(client, (&of.name, revision.as_deref()), &resources, output).await;
+    }
     let Some(revision) = revision else { return run(client, &of, Decision::Approve, output).await };
     let matching = candidates_or_fail(client, &of.name).await?.with_revision(&of.name, &revision)?;
     let rollout = matching.next_to_approve().ok_or_else(|| no_rollout(client, &of.name))?;
     decide(client, (&of.name, rollout), Decision::Approve, output).await
+}
+
+async fn approve_swap(
+    client: &Client,
+    (named, revision): (&str, Option<&str>),
+    resources: &[String],
+    output: &mut Output,
+) -> Result<()> {
+    let mut candidates = candidates_or_fail(client, named).await?;
+    if let Some(revision) = revision {
+        candidates = candidates.with_revision(named, revision)?;
+    }
+    let rollout = candidates.next_to_swap().ok_or_else(|| no_rollout(client, named))?;
+    if !is_numbered(rollout) {
+        return Err(Failure::new(format!(
+            "cannot approve a swap in rollout {}, because it has no RolloutPolicy or steps: set the annotation windlass.io/replaces on \
+             the new resource, or run `windlass app sync --prune --approve-prune --resource` for each Application",
+            rollout.qualified_name()
+        )).into());
+    }
+    announce(client, named, rollout, output);
+    send(client, rollout, &Action::text_for_swap(resources)).await?;
+    output.line(clean(&format!(
+        "rollout {} may replace {} with empty copies",
+        rollout.qualified_name(),
+        resources.join(", ")
+    )))
 }
 
 /// Sends a decision to the named rollout, or to the rollout of the named owner for which it makes sense.

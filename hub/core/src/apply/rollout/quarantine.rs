@@ -43,7 +43,14 @@ impl Transaction {
         let track = self.state.ledger().track(application).map(|(_, _, track)| track.clone());
         let leaves_step = (self.legacy_is_in_step(record) || track.is_some())
             && record.released.as_ref().is_some_and(|released| released.digest != chosen.digest);
-        if is_back && (record.policy.automated.is_some() || leaves_step) {
+        // The return from a hotfix to the release that it has replaced says nothing against the target.
+        let last_release = track.as_ref().and_then(|track| track.history.iter().rfind(|entry| !entry.is_manual));
+        let ends_hotfix = self.state.has(Feature::WithdrawnSyncs)
+            && last_release.is_some_and(|entry| entry.version.bundle.digest == chosen.digest)
+            && record.released.as_ref().is_some_and(|it| ![chosen.digest, target.digest].contains(&it.digest));
+        if is_back && ends_hotfix {
+            self.state.quarantined.remove_mut(&(owner.clone(), target.digest));
+        } else if is_back && (record.policy.automated.is_some() || leaves_step) {
             let quarantine = manual_quarantine(record, target.revision, operation.initiated_by.clone(), self.wall);
             self.state.quarantined.insert_mut((owner.clone(), target.digest), Arc::new(quarantine));
         } else if is_back {

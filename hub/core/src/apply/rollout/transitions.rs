@@ -323,7 +323,9 @@ impl Transaction {
         };
         let (name, text) = (&key.name, text.as_str().unwrap_or_default());
         let found = self.state.ledger().find(name).filter(|_| self.state.has(Feature::StepRollbacks));
+        let swap = Action::swap_in(text).filter(|_| self.state.has(Feature::NamedFields));
         let action = match found.and_then(|(_, scope, id)| scope.rollout(id)) {
+            _ if swap.is_some() => Some(Action::ApproveSwap),
             Some(rollout) => Action::parse_for(text, rollout),
             None => Action::parse(text),
         };
@@ -345,7 +347,10 @@ impl Transaction {
             )));
         }
         let (scope, by) = (scope.clone(), self.subject.strip_prefix("user:").unwrap_or(&self.subject).to_owned());
-        self.state.gated_rollouts.ledger.request(&scope, Request { rollout, action, by });
+        self.state
+            .gated_rollouts
+            .ledger
+            .request(&scope, Request { rollout, action, by, resources: swap.unwrap_or_default() });
         self.put(key, value, None);
         Ok(())
     }

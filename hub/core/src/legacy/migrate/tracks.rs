@@ -34,12 +34,12 @@ pub(super) fn add(state: &State, name: &NamespacedName, record: &AssignmentRecor
     let rollback_target = rollback_target(state, &record.cluster, name);
     let checked = old.filter(|old| state.legacy.checked.contains_key(&(old.name.clone(), name.clone())));
     let guard = Guard {
-        suspended: None,
         last_good: record.last_good.clone(),
         rollback_target,
         keeps_data: rollback_target.is_some() && !is_settled,
         min_ready: None,
         checks: updated.zip(checked).map(|(id, old)| (id, old.record.step)),
+        ..Guard::default()
     };
     let mut is_deferred = false;
     for id in own {

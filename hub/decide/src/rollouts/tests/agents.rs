@@ -87,6 +87,7 @@ fn resources_that_were_already_unhealthy_do_not_block_a_step() {
         message: String::new(),
         is_unconfirmed: false,
         is_suspended: false,
+        unapproved_swap: None,
     };
     site.send("a", Receipt::V2(site.receipt("a", Degraded), release));
     site.wait(70);

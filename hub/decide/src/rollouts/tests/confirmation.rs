@@ -50,6 +50,7 @@ fn a_step_waits_for_the_confirmation_beyond_its_deadline() {
         message: CONNECTION_AWAITED.to_owned(),
         is_unconfirmed: false,
         is_suspended: false,
+        unapproved_swap: None,
     };
     site.send("a", Receipt::V2(site.receipt("a", HealthStatus::Healthy), release));
     site.wait(700);

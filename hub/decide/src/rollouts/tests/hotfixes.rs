@@ -1,7 +1,12 @@
 //! Tests of how rollouts describe a hotfix.
 
+use windlass_model::status::blocker::Reason;
+
 use super::{scopes::both_scopes, *};
-use crate::{rollouts::RolloutView, status::explain::StepState};
+use crate::{
+    rollouts::RolloutView,
+    status::{ComputedConditions as _, explain::StepState},
+};
 
 fn sync_revision(site: &mut Site, names: &[&str], content: &str) {
     for name in names {
@@ -64,4 +69,39 @@ fn a_rollback_and_an_early_sync_are_no_hotfixes() {
     site.commit("v4");
     site.work(100);
     assert!(site.phase() == "Paused" && !site.message().contains("hotfix"), "{}", site.message());
+}
+
+#[test]
+fn one_command_returns_from_a_hotfix_to_the_release_of_the_step() {
+    let mut site = site(APPROVAL);
+    site.commit("v2");
+    site.work(60);
+    sync_revision(&mut site, &["b"], "urgent");
+    let blockers = site.state().status_inputs(&app("b"), "b").findings(site.hub.clock).blockers;
+    let hotfix = blockers.iter().find(|blocker| blocker.reason == Reason::Hotfix).unwrap();
+    assert_eq!(hotfix.command.as_deref(), Some("windlass app rollback argocd/b commit-of-v1"));
+    sync_revision(&mut site, &["b"], "v1");
+    assert_eq!((site.runs().as_str(), site.condition("b", "Quarantined").as_str()), ("v2 v1 v1 v1", ""));
+    site.decide("approve");
+    site.work(200);
+    if site.phase() == "Paused" {
+        site.decide("approve");
+        site.work(200);
+    }
+    assert_eq!(site.runs(), "v2 v2 v2 v2");
+}
+
+#[test]
+fn a_hotfix_that_waits_for_its_cluster_is_dropped_when_a_newer_release_passes_the_step() {
+    let mut site = site(CANARY);
+    site.set_reachable("b", false);
+    site.start_sync("b", Site::operation(Some("urgent"), false)).unwrap();
+    site.work(200);
+    assert_ne!(site.content("b"), "v1");
+    site.commit("v2");
+    site.work(200);
+    assert_eq!(site.runs(), "v2 v1 v2 v2");
+    site.set_reachable("b", true);
+    site.work(60);
+    assert_eq!(site.runs(), "v2 v2 v2 v2");
 }

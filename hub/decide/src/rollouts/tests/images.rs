@@ -162,6 +162,7 @@ fn only_a_degraded_workload_withdraws_a_version_and_another_commit_does_not_rest
         message: String::new(),
         is_unconfirmed: false,
         is_suspended: false,
+        unapproved_swap: None,
     };
     site.send("a", Receipt::V2(site.degraded_object(0), release));
     assert!(!site.admits("web:2"));
@@ -183,6 +184,7 @@ fn a_long_broken_workload_does_not_withdraw_the_images_of_the_others() {
         message: String::new(),
         is_unconfirmed: false,
         is_suspended: false,
+        unapproved_swap: None,
     };
     site.send("a", Receipt::V2(site.degraded_object(1), release));
     assert_eq!((site.in_staging("web:2"), site.in_staging("legacy:1")), (Verified, Failed));

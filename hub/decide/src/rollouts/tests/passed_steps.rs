@@ -1,7 +1,6 @@
 //! Tests that a step passes only with evidence, and that its status shows it.
 
 use serde_json::json;
-use windlass_model::status::HealthStatus;
 
 use super::*;
 

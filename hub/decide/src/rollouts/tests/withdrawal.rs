@@ -1,6 +1,6 @@
 //! Tests that a release can be withdrawn until its agent begins it.
 
-use windlass_model::status::{HealthStatus, SyncStatus};
+use windlass_model::status::SyncStatus;
 use windlass_protocol::message::{AssignmentReceipt, Operation, Receipt, ReleaseHealth};
 
 use super::*;
@@ -29,6 +29,7 @@ fn report_waiting(site: &mut Site, before: &AssignmentReceipt, is_suspended: boo
         message,
         is_unconfirmed: false,
         is_suspended,
+        unapproved_swap: None,
     };
     site.send(&name, Receipt::of(receipt, Some(release)));
     site.run();

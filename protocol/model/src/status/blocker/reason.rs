@@ -108,6 +108,7 @@ reasons! {
     SyncRetrying, Error, "", "an attempt of the running sync has failed, and the sync is retried";
     Quarantined, User, QUARANTINED, "the revision was rolled back, or its rollout was aborted",
         guard: Quarantined = 10 => [AutomaticSync, ManualSync, SiteRequest];
+    Hotfix, User, QUARANTINED, "a user has synced a hotfix in place of the revision";
     RolledBackAtSite, User, ROLLED_BACK_AT_SITE, "the agent has rolled back the revision, at an air-gapped site or because it could no longer reach a hub";
     Paused, User, RECONCILE_SKIPPED, "the Application or its Cluster has the annotation skip-reconcile",
         guard: Paused = 0 => ReleaseAction::OF_AGENT;

@@ -25,6 +25,7 @@ pub(super) const fn of(reason: Reason) -> (&'static str, CommandRole) {
         Reason::SyncFailed => ("fix or revert the commit. If the cause is outside Git, remove it", Follows),
         Reason::SyncRetrying => ("fix or revert the commit, or remove the cause in the cluster", Follows),
         Reason::Quarantined => ("fix or revert the commit", Overrides("deploys a revision that has failed or was stopped, without any rollout step or approval")),
+        Reason::Hotfix => ("merge the hotfix", Overrides("overwrites the hotfix")),
         Reason::RolledBackAtSite => ("fix or revert the commit. If an outage was the cause, retry the rollout", Overrides("deploys the revision that the site has rolled back")),
         Reason::Paused => ("finish the work for which reconciliation was paused", Follows),
         Reason::Held => ("compare Git with the cluster in `windlass recovery review`, and correct Git or decide to resume", Overrides("deploys and prunes from the restored state, which may be older than the cluster")),

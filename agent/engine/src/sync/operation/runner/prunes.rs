@@ -96,7 +96,8 @@ impl TaskPlanner<'_> {
 pub(super) fn leave_to_next_sync(task: &mut Task) {
     task.state = TaskState::Skipped;
     task.skipped_for = Some(Reason::PruneDisabled);
-    "approved: the next sync creates the replacement, and then prunes this resource".clone_into(&mut task.message);
+    "approved: this resource is pruned once its replacement is deployed and no rollback needs it"
+        .clone_into(&mut task.message);
 }
 
 /// Lets the sync finish without a prune.
