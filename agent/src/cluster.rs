@@ -22,7 +22,7 @@ use tokio::{
     sync::{mpsc, watch},
     task::AbortHandle,
 };
-use windlass_engine::{Packed, Propagation, takeover::EDIT_MANAGER};
+use windlass_engine::{Metadata as _, Packed, Propagation, takeover::EDIT_MANAGER, tracking};
 use windlass_model::manifest::{self, ResourceKey};
 
 /// The agent's interface to a Kubernetes cluster. Implementations limit their own concurrency and apply a timeout to
@@ -70,6 +70,15 @@ pub trait ClusterPort: fmt::Debug + Send + Sync + 'static {
         Box::pin(async {
             let objects = self.list(resource, namespace, "").await?;
             Ok(objects.iter().map(|object| manifest::name(object).to_owned()).collect())
+        })
+    }
+
+    /// Returns at least the metadata of the objects of a type that have a tracking annotation and lack the owner label.
+    fn inherited<'a>(&'a self, resource: &'a ResourceType) -> BoxFuture<'a, Result<Vec<Packed>, ClusterError>> {
+        Box::pin(async {
+            let mut objects = self.list_packed(resource, "", "", std::convert::identity).await?;
+            objects.retain(is_inherited);
+            Ok(objects)
         })
     }
 
@@ -155,6 +164,10 @@ pub trait ClusterPort: fmt::Debug + Send + Sync + 'static {
         filter: ObjectFilter,
         changes: mpsc::Sender<Change>,
     ) -> WatchGuard;
+}
+
+fn is_inherited(object: &Packed) -> bool {
+    object.owner_label().is_none() && tracking::tracked_by(object).is_some()
 }
 
 /// Returns [`ClusterPort::facts`] after an attempt to discover the cluster's APIs, so that both can be reported together.

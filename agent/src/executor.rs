@@ -15,12 +15,14 @@ mod hub_wait;
 mod interest;
 mod key_secrets;
 mod last_statuses;
+mod leftovers;
 mod loading;
 mod local_hold;
 mod memory;
 pub(crate) mod merge;
 mod orphans;
 pub(crate) mod perform;
+mod preview_claims;
 mod probe;
 mod recreate;
 mod reports;
@@ -53,7 +55,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use windlass_engine::{
-    ActionId, Customizations, Environment, Outage, Outcome, Packed, ResumePoint, StatusView, sync::TimeOfDay,
+    ActionId, Customizations, Environment, Outage, Outcome, Packed, Reconciler, ResumePoint, StatusView,
+    sync::TimeOfDay,
 };
 use windlass_formats::time::Millis;
 use windlass_interpreter::Scripts;
@@ -236,7 +239,9 @@ enum TaskResult {
     Forgotten { key: Key, ok: bool },
     Found { forgotten: Vec<UntrackedDeletion>, found: Result<FoundObjects, ClusterError> },
     Emptied { key: Key, container: windlass_model::manifest::ResourceKey },
-    KeptNamespace { key: Key, action: ActionId, outcome: Outcome<Packed>, name: String },
+    Kept { key: Key, action: ActionId, outcome: Outcome<Packed>, object: windlass_model::manifest::ResourceKey },
+    PreviewClaims(Box<preview_claims::ClaimedWorkload>),
+    Leftovers { keys: Vec<Key>, found: Result<leftovers::Leftovers, ClusterError> },
     Pulse(probe::ProbeResult),
     Unowned(Result<orphans::UnownedObjects, ClusterError>),
     Nothing,
@@ -341,11 +346,13 @@ impl Executor {
             self.follow_hub_wait();
             self.renew_timetables();
             self.track_outage();
+            self.report_watch_failures();
             self.pump();
             self.publish_usage(changes.len());
             let mut wake = if self.dirty.is_empty() { self.next_wake().min(garbage) } else { Instant::now() };
             wake = self.awaits_hub_until.map_or(wake, |until| wake.min(until));
-            if let Some(due) = self.watches.outage().filter(|_| self.outage_error.is_none()).and_then(Outage::due) {
+            let outage = self.watches.outage().filter(|_| self.outage_error.is_none()).and_then(Outage::due);
+            for due in outage.into_iter().chain(self.watches.next_failure()) {
                 wake = wake.min(self.clock.instant(due));
             }
             tokio::select! {
@@ -605,7 +612,7 @@ impl Executor {
                 slot.ending_since = Some(self.clock.now());
             }
             // A repeated tombstone may change the cascade, if a user chose to orphan the remaining resources.
-            slot.reconciler.end(tombstone.cascade);
+            slot.end(tombstone.cascade);
             slot.retry_bundles();
             self.dirty.insert(key);
         } else if memory == CheckpointHistory::Lost {
@@ -625,8 +632,7 @@ impl Executor {
         self.interest.remove(key);
         self.resume_queue.remove(key);
         self.loader.retry_refused();
-        let needed = self.slots.values().flat_map(Slot::observed).cloned().collect();
-        self.watches.retain(&needed);
+        self.stop_unneeded_watches();
         if let Some((_, next)) = self.surplus.pop_first() {
             self.assign(next);
         }
@@ -650,9 +656,11 @@ impl Executor {
             TaskResult::Forgotten { key, ok } => self.handle_forgotten(&key, ok),
             TaskResult::Found { forgotten, found } => self.handle_found(forgotten, found),
             TaskResult::Emptied { key, container } => self.handle_emptied(key, &container),
-            TaskResult::KeptNamespace { key, action, outcome, name } => {
+            TaskResult::PreviewClaims(workload) => self.delete_with_claims(*workload),
+            TaskResult::Leftovers { keys, found } => self.handle_leftovers(keys, found),
+            TaskResult::Kept { key, action, outcome, object } => {
                 if let Some(slot) = self.slots.get_mut(&key) {
-                    slot.kept_namespaces.insert(name);
+                    slot.kept.insert(object);
                 }
                 self.handle_done(TaskResult::Outcome { key, action, outcome });
             }
@@ -677,6 +685,9 @@ impl Executor {
                 for (key, slot) in self.slots.iter_mut().filter(|_| !same) {
                     slot.reconciler.handle_kinds(Arc::clone(discovery.kinds()));
                     self.dirty.insert(key.clone());
+                }
+                if !same {
+                    self.leave_unserved_types(&discovery);
                 }
                 self.discovery = Some(discovery);
                 self.search();
@@ -728,7 +739,12 @@ impl Executor {
     fn handle_change(&mut self, change: Change) {
         let (resource, live) = match self.watches.handle(change, &mut self.tasks, self.clock.now()) {
             Some(WatchUpdate::Changed(resource, live)) => (resource, live),
-            Some(WatchUpdate::Restarted(resource)) => return self.refresh_unlabelled(&resource),
+            Some(WatchUpdate::Restarted(resource)) => {
+                return self.notify_watchers(&resource, Reconciler::refresh_unlabelled);
+            }
+            Some(WatchUpdate::Relisted(resource)) => {
+                return self.notify_watchers(&resource, Reconciler::handle_watch_restart);
+            }
             None => return,
         };
         let news = RoutedChange::new(&resource, &live);

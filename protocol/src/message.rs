@@ -533,7 +533,7 @@ pub struct LongMessage {
 #[serde(rename_all = "camelCase", default)]
 pub struct ComparisonState {
     /// Whether the report marks every resource with edits from before an upgrade or a cutover.
-    #[serde(rename = "checked", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(rename = "checked05", skip_serializing_if = "std::ops::Not::not")]
     pub is_upgrade_checked: bool,
     /// The fields from Git that other writers have changed, as the JSON of one `fieldsV1` set per resource.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -8,4 +8,5 @@ mod manifests;
 mod memory;
 mod platforms;
 mod port;
+mod versions;
 mod wrong_kubeconfig;

@@ -22,19 +22,22 @@ use serde_json::Value;
 use windlass_model::ids::Digest;
 
 pub(crate) use self::{
+    approximate::is_without_effect,
     claim_labels::has_claim_labels,
+    ignore::remove as remove_pointer,
     lists::{DuplicateKey, duplicate_keys, list_keys},
     replicas::{changes_replicas, has_no_replicas, leave_replicas, stops_at_zero},
     selectors::{SelectorHistory, selector_keys},
     unapplied::{can_omit_edits, without_unapplied_edits},
 };
 pub use self::{
-    claim_labels::keep_claim_labels,
+    claim_labels::keep_immutable_labels,
     ignore::{IgnoreRules, IgnoredFields},
     replicas::{REPLICAS, controls_replicas, keep_replicas},
     respect::WriteMethod,
 };
 use self::{fields::OwnedFields, walk::DiffWalker};
+use crate::normalize::pointer_step;
 
 /// The JSON pointer length, in bytes, at which a search stops descending.
 const POINTER_MAX: usize = 4096;
@@ -112,11 +115,6 @@ pub(crate) fn leftovers(desired: &Value, live: &Value, fields: &Value, precision
     let mut found = DiffWalker::run(desired, live, OwnedFields::of(&fields), DifferenceKind::Inherited, precision);
     found.retain(|difference| difference.kind == DifferenceKind::Inherited);
     found
-}
-
-/// Escapes a key as one step of a JSON pointer.
-fn pointer_step(key: &str) -> String {
-    key.replace('~', "~0").replace('/', "~1")
 }
 
 #[cfg(test)]

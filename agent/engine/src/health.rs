@@ -57,13 +57,18 @@ pub fn assess(live: &Value, extension: &dyn Extension) -> Option<(Health, Health
         ("batch", "Job") => workload::job(live),
         ("batch", "CronJob") => workload::cron_job(live),
         ("autoscaling", "HorizontalPodAutoscaler") => workload::autoscaler(live),
-        _ => match rules::assess(live) {
-            Some(health) => health,
-            None if kinds::is_built_in_group(group) => return None,
-            None => return conditions::generic(live).map(|health| (health, HealthSource::Conditions)),
-        },
+        _ => return assess_other(&conditions::without_outdated(live), group),
     };
     Some((health, HealthSource::Rule))
+}
+
+/// Returns the health of an object that is no workload.
+fn assess_other(live: &Value, group: &str) -> Option<(Health, HealthSource)> {
+    match rules::assess(live) {
+        Some(health) => Some((health, HealthSource::Rule)),
+        None if kinds::is_built_in_group(group) => None,
+        None => conditions::generic(live).map(|health| (health, HealthSource::Conditions)),
+    }
 }
 
 fn pending_deletion(live: &Value) -> String {

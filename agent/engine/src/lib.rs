@@ -32,7 +32,7 @@
 //! | whether an object's own options allow pruning | `prune.rs` |
 //! | whether a hook with data is replaced | `hook/deletion.rs` |
 //! | whether an object moved to another Application | `neighbours.rs` |
-//! | whether a rollback or a restore needs an object | `sync/decision/rollback_grace.rs`, `sync/decision/hub_restore.rs` |
+//! | whether a rollback or a restore needs an object | `sync/decision/rollback_grace.rs`, `sync/decision/hub_restore.rs`, `sync/decision/strays.rs` |
 //! | whether an air-gapped site rolls back, and to which version | `sync/decision/site_rollback.rs` |
 //! | whether a release is undone because no hub can be reached | `sync/decision/confirmation.rs` |
 //! | what an import changes at such a site | `site/plan.rs` |

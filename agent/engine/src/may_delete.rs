@@ -33,6 +33,10 @@ pub struct DeleteFacts {
     /// Whether neither the sync policy nor the request asks for pruning.
     pub is_prune_disabled: bool,
     pub is_kept_after_restore: bool,
+    /// Whether the data has returned to the cluster after its prune.
+    pub is_restored_data: bool,
+    /// Whether the resource left Git before Windlass took over from Argo CD.
+    pub is_leftover: bool,
     pub may_be_taken_over: bool,
     pub is_kept_for_rollback: bool,
     pub is_kept_since_upgrade: bool,
@@ -178,7 +182,7 @@ const PROTECTED: &[DeleteAction] =
 const CONFIRM: Override = Override::Command("confirm-deletion", "");
 
 /// All safeguards. A sync's result shows the first one that applies.
-pub const RULES: [Rule; 16] = [
+pub const RULES: [Rule; 18] = [
     rule(Reason::Protected, PROTECTED, Override::None, |it| it.option == DeletionPermission::Kept),
     rule(Reason::PruneDisabled, &[], Override::Prune, |it| it.is_prune_disabled),
     rule(Reason::KeptAfterRestore, &[], Override::Prune, |it| it.is_kept_after_restore),
@@ -186,6 +190,8 @@ pub const RULES: [Rule; 16] = [
     rule(Reason::KeptForRollback, &[], Override::Prune, |it| it.is_kept_for_rollback),
     rule(Reason::KeptSinceUpgrade, &[DeleteAction::Cascade], Override::Prune, |it| it.is_kept_since_upgrade)
         .or_in_cluster(|it| it.is_kept_since_upgrade),
+    rule(Reason::LeftByArgoCd, &[], Override::Prune, |it| it.is_leftover),
+    rule(Reason::RestoredData, &[], Override::Approval, |it| it.is_restored_data),
     rule(Reason::IncompleteBundle, UNDO, Override::None, |it| it.is_bundle_incomplete),
     rule(Reason::LargePrune, &[], Override::Approval, |it| it.is_in_large_prune),
     rule(Reason::ReplacedClaim, &[], Override::Approval, |it| it.is_replaced_data),

@@ -10,7 +10,7 @@ pub const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-co
 
 /// Returns the manifest without `status`, server-managed metadata and nulls, and with a Secret's `stringData` merged
 /// into `data`. The API server would also merge it, but would record ownership of a `stringData` field that is never
-/// returned.
+/// returned. A null label in a selector or a Pod template becomes empty.
 #[must_use]
 pub fn desired(manifest: &Value) -> Value {
     into_desired(manifest.clone())
@@ -23,6 +23,7 @@ pub(crate) fn into_desired(mut object: Value) -> Value {
         map.remove("status");
     }
     strip_metadata(&mut object);
+    fill_null_labels(&mut object);
     drop_nulls(&mut object, 0);
     if manifest::is_secret(&object) {
         fold_string_data(&mut object);
@@ -67,6 +68,67 @@ fn strip_metadata(object: &mut Value) {
             annotations.remove(manifest::APPLIED_ANNOTATION);
         }
     }
+}
+
+/// Gives the null labels of selectors the empty value, as server-side apply does, and returns their JSON pointers. Without the
+/// label, a selector would match more objects. Pod templates follow, so that a Service still selects its Pods.
+pub(crate) fn fill_null_labels(object: &mut Value) -> Vec<String> {
+    let mut found = Vec::new();
+    if let Value::Object(fields) = &*object {
+        // A Job's template is immutable, and no selector in Git needs its labels.
+        let has_template = manifest::kind(object) != "Job";
+        for (name, value) in fields.iter().filter(|(name, _)| !matches!(name.as_str(), "metadata" | "status")) {
+            find_null_labels(value, &mut vec![Step::Field(name)], has_template, &mut found);
+        }
+    }
+    for pointer in &found {
+        if let Some(label) = object.pointer_mut(pointer) {
+            *label = Value::from("");
+        }
+    }
+    found
+}
+
+/// One step of the path to a value.
+enum Step<'a> {
+    Field(&'a str),
+    Index(usize),
+}
+
+fn find_null_labels<'a>(value: &'a Value, path: &mut Vec<Step<'a>>, has_template: bool, found: &mut Vec<String>) {
+    let is_null_label = |map: &Map<String, Value>, name: &str| match path.as_slice() {
+        [.., Step::Field("matchLabels")] | [.., Step::Field("workloadSelector"), Step::Field("labels")] => true,
+        [.., Step::Field("template"), Step::Field("metadata"), Step::Field("labels")] => has_template,
+        // These are either maps of labels, or structures.
+        [.., Step::Field("selector" | "nodeSelector")] => {
+            !matches!(name, "matchLabels" | "matchExpressions" | "nodeSelectorTerms")
+                && map.values().all(|value| value.is_null() || value.is_string())
+        }
+        _ => false,
+    };
+    if let Value::Object(map) = value {
+        for (name, _) in map.iter().filter(|(name, value)| value.is_null() && is_null_label(map, name)) {
+            let steps = path.iter().map(|step| match step {
+                Step::Field(name) => pointer_step(name),
+                Step::Index(index) => index.to_string(),
+            });
+            found.push(format!("/{}/{}", Vec::from_iter(steps).join("/"), pointer_step(name)));
+        }
+    }
+    let fields = value.as_object().into_iter().flatten().filter(|(name, _)| !HELM_VALUES.contains(&name.as_str()));
+    let items = value.as_array().into_iter().flatten().enumerate().map(|(index, item)| (Step::Index(index), item));
+    for (step, inner) in fields.map(|(name, inner)| (Step::Field(name), inner)).chain(items) {
+        if path.len() < DEPTH_MAX && (inner.is_object() || inner.is_array()) {
+            path.push(step);
+            find_null_labels(inner, path, has_template, found);
+            path.pop();
+        }
+    }
+}
+
+/// Escapes a key as one step of a JSON pointer.
+pub(crate) fn pointer_step(key: &str) -> String {
+    key.replace('~', "~0").replace('/', "~1")
 }
 
 /// Removes null fields recursively. As with kubectl, null in a manifest means "not set". In Helm values it removes a

@@ -10,10 +10,10 @@ use windlass_model::status::{
 use crate::status::StatusView;
 
 /// How long the last observed status is still reported during an outage. An API server normally restarts faster than
-/// this.
-pub const STATUS_GRACE: Millis = Millis(45_000);
+/// this, and the hub has the report within 30 seconds.
+pub const STATUS_GRACE: Millis = Millis(27_000);
 
-/// The start time and first error of the current API server outage, if there is one.
+/// The start time and first error of the current outage of an API server or of one watch, if there is one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outage(Option<(Millis, String)>);
 
@@ -63,10 +63,10 @@ mod tests {
         let mut outage = Outage::default();
         assert_eq!((outage.due(), outage.error(Millis(u64::MAX))), (None, None));
         outage.begin("connection refused", Millis(1_000));
-        outage.begin("timeout", Millis(40_000));
-        assert_eq!(outage.error(Millis(45_999)), None);
-        assert_eq!(outage.due(), Some(Millis(46_000)));
-        assert_eq!(outage.error(Millis(46_000)), Some("connection refused"));
+        outage.begin("timeout", Millis(20_000));
+        assert_eq!(outage.error(Millis(27_999)), None);
+        assert_eq!(outage.due(), Some(Millis(28_000)));
+        assert_eq!(outage.error(Millis(28_000)), Some("connection refused"));
         outage.end();
         assert_eq!(outage.error(Millis(99_000)), None);
     }

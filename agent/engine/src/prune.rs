@@ -201,6 +201,8 @@ impl<'a> PruneForecast<'a> {
             is_in_large_prune: self.large.contains(key),
             is_needed: key.group.is_empty() && key.kind == "Namespace" && self.namespaces.contains(key.name.as_str()),
             is_kept_after_restore: NOT_CHECKED,
+            is_restored_data: NOT_CHECKED,
+            is_leftover: NOT_CHECKED,
             may_be_taken_over: NOT_CHECKED,
             is_kept_for_rollback: NOT_CHECKED,
             is_kept_since_upgrade: NOT_CHECKED,

@@ -102,6 +102,8 @@ pub fn may_recreate<O: Metadata>(facts: &RecreateFacts<'_, O>) -> Result<Recreat
         // Git still contains the resource, so it is neither pruned nor moved.
         is_prune_disabled: false,
         is_kept_after_restore: false,
+        is_restored_data: false,
+        is_leftover: false,
         may_be_taken_over: false,
         is_kept_for_rollback: false,
         is_kept_since_upgrade: false,

@@ -26,7 +26,10 @@ pub use self::{
     inventory::SavedInventory,
     resources::{Origin, PruneHold, ResourceRecord, ResourceRecords, SwapStage},
 };
-use crate::{applied::Fingerprint, order::Phase, scope::SharedKey, site::SiteReleases, status::ResourceList};
+use crate::{
+    applied::Fingerprint, discovery::GroupKind, order::Phase, scope::SharedKey, site::SiteReleases,
+    status::ResourceList,
+};
 
 /// The maximum number of per-resource sync results to store. They are written with every resume point.
 pub const RESULTS_KEPT_MAX: usize = 500;
@@ -52,9 +55,13 @@ pub struct ResumePoint {
     pub resources: ResourceRecords,
     /// Whether [`Baseline::assumed`] has been set for the resources of the applied bundle.
     pub has_assumed_manifests: bool,
-    /// Whether every resource has been searched for unapplied edits since the last upgrade or cutover that can reveal some.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    /// Whether every resource has been searched for unapplied edits since the last upgrade or cutover that can reveal some. A
+    /// release that finds new differences stores it under a new name, here and in the status report.
+    #[serde(rename = "isChecked05", skip_serializing_if = "std::ops::Not::not")]
     pub is_upgrade_checked: bool,
+    /// The kinds of all resources that have left Git.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub removed_kinds: BTreeSet<GroupKind>,
     /// The bundle of the last successful full sync.
     pub applied: Option<BundleRef>,
     /// The ID of the last requested operation that was started, so that it is not started again.
@@ -462,7 +469,7 @@ impl Baseline {
     }
 }
 
-/// The differences of one resource that an agent before 0.4.0 may have shown as Synced. An upgrade must not deploy them.
+/// The differences of one resource that an earlier agent may have shown as Synced. An upgrade must not deploy them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RevealedEdits {
@@ -470,7 +477,7 @@ pub struct RevealedEdits {
     pub has_removals: bool,
     /// The live replica count, if Git has another one.
     pub replicas: Option<i64>,
-    /// The fingerprints of the values that the API server has dropped, and of those that a merge has kept.
+    /// The fingerprints of the values that the API server or an earlier agent has dropped, and of those that a merge has kept.
     pub values: Vec<Fingerprint>,
 }
 

@@ -47,6 +47,8 @@ pub struct ResolvedManifest {
     pub wave: i64,
     /// The container images of a workload, for the sync result.
     pub images: Box<[String]>,
+    /// The JSON pointers of the labels that are null in Git. Agents before 0.5.0 applied the manifest without them.
+    pub(crate) null_labels: Box<[String]>,
     /// The reason why the manifest must not be applied, such as a project restriction or a missing namespace.
     pub denied: Option<String>,
     /// The project does not permit the object. Nothing that is reported may then depend on its live state.
@@ -212,7 +214,7 @@ fn resolve_manifest(
     place: &ResolveContext<'_>,
     share: &dyn Fn(ResourceKey) -> SharedKey,
 ) -> Option<ResolvedManifest> {
-    let (raw, manifest) = (packed.key(), packed.parse());
+    let (raw, mut manifest) = (packed.key(), packed.parse());
     let (_, version) = packed.group_version();
     let role = hook::role(packed);
     let generated = matches!(role, Role::Hook(_)) && !json::text(&manifest, &["metadata", "generateName"]).is_empty();
@@ -225,6 +227,7 @@ fn resolve_manifest(
     // As in Argo CD, an unknown kind is assumed to be namespaced.
     let scope = place.kinds.scope(&kind).or(defined).unwrap_or(Scope::Namespaced);
     let misshapen = manifest::malformed_secret_field(&manifest).map(|(_, words)| words);
+    let null_labels = normalize::fill_null_labels(&mut manifest).into();
     let object = desired_object(manifest, scope, place);
     let key = ResourceKey::of(&object);
     if place.customizations.excludes(&key.group, &key.kind) {
@@ -256,6 +259,7 @@ fn resolve_manifest(
         manifest: packed.repack(&object),
         wave: order::wave(packed),
         images: workload_images(&key, &object),
+        null_labels,
         source: (denied.is_none() && warning.is_none()).then(|| packed.clone()),
         denied,
         is_forbidden,

@@ -37,6 +37,7 @@
 //! |---|---|---|---|
 //! | a resource that is no longer in Git | `operation::runner::prunes` | `decide_prune` | `issue_prune` |
 //! | a resource of a deleted Application | `operation::deletion` | `next_removal` | `removal_request` |
+//! | a claim of a preview's StatefulSet | the agent's `preview_claims` | the StatefulSet's permit | `delete_with_claims` |
 //! | a hook of an earlier run | `operation::runner::hooks` | the hook's delete policy | `issue_hook` |
 //! | a finished or interrupted hook | `operation::runner::hooks` | the hook's delete policy | `clean_up_hooks` |
 //! | the Job of an earlier check | `operation::job_checks` | `request_for_live_job` | `JobChecks::poll` |

@@ -55,12 +55,41 @@ pub fn takeover(live: &Value, desired: &Value, reclaimed: Option<&Value>) -> Opt
     }
     kept.push(json!({"manager": FIELD_MANAGER, "operation": "Apply", "apiVersion": manifest::api_version(live),
         "fieldsType": "FieldsV1", "fieldsV1": ours}));
-    Some(json!({"metadata": {
+    let mut patch = managers_patch(live, kept);
+    json::set(&mut patch, &["metadata", "annotations", LAST_APPLIED_ANNOTATION], Value::Null);
+    Some(patch)
+}
+
+/// Returns the merge patch that moves all `managedFields` entries to the API version in which `live` was read, or `None` if they
+/// have it. Server-side apply converts the object to each entry's version, and fails if that version lacks one of its fields.
+#[must_use]
+pub fn version_migration(live: &Value) -> Option<Value> {
+    let version = manifest::api_version(live);
+    if entries(live).all(|entry| manifest::api_version(entry) == version) {
+        return None;
+    }
+    let mut migrated: Vec<Value> = Vec::new();
+    for entry in entries(live) {
+        let is_same = |known: &&mut Value| {
+            ["manager", "operation", "subresource"].iter().all(|field| known.get(field) == entry.get(field))
+        };
+        // The API server keeps one entry for each manager and version.
+        match migrated.iter_mut().find(is_same).and_then(|known| known.get_mut("fieldsV1")).zip(entry.get("fieldsV1")) {
+            Some((known, more)) => field_set::join(known, more),
+            None => migrated.push(entry.clone()),
+        }
+    }
+    migrated.iter_mut().for_each(|entry| json::set(entry, &["apiVersion"], Value::from(version)));
+    Some(managers_patch(live, migrated))
+}
+
+/// Returns a merge patch of `managedFields` that fails if the object has changed since it was read.
+fn managers_patch(live: &Value, entries: Vec<Value>) -> Value {
+    json!({"metadata": {
         "uid": text(live, &["metadata", "uid"]),
         "resourceVersion": text(live, &["metadata", "resourceVersion"]),
-        "managedFields": kept,
-        "annotations": {LAST_APPLIED_ANNOTATION: null},
-    }}))
+        "managedFields": Value::Array(entries),
+    }})
 }
 
 /// Returns whether an object has other evidence of earlier commits than Windlass's server-side apply. A sync replaces it if it

@@ -36,12 +36,12 @@ use tokio::{
 };
 use windlass_engine::{Metadata as _, Packed, Propagation, packed::CanonicalJson};
 use windlass_formats::{json, percent};
-use windlass_model::status::KUBERNETES_VERSION_FACT;
+use windlass_model::{manifest::TRACKING_ANNOTATION, status::KUBERNETES_VERSION_FACT};
 
 use self::{discovery::DiscoveryCache, list::PageEnd};
 use super::{
     Change, ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, ExecRequest, ExecSession, Freshness,
-    LogLines, LogRequest, ObjectFilter, ResourceType, Target, WatchGuard, Write, WriteOptions,
+    LogLines, LogRequest, ObjectFilter, ResourceType, Target, WatchGuard, Write, WriteOptions, is_inherited,
 };
 use crate::limits::Limits;
 
@@ -166,14 +166,19 @@ impl KubernetesCluster {
         }
     }
 
-    /// Lists the names of objects, using paginated metadata-only requests.
-    async fn list_names(&self, resource: &ResourceType, namespace: &str) -> Result<BTreeSet<String>, ClusterError> {
-        let (mut names, mut params) = (BTreeSet::new(), ListParams::default().limit(NAMES_PAGE));
+    /// Passes the metadata of each object to `take`, using paginated metadata-only requests.
+    async fn list_metadata(
+        &self,
+        resource: &ResourceType,
+        namespace: &str,
+        mut take: impl FnMut(CanonicalJson) + Send,
+    ) -> Result<(), ClusterError> {
+        let mut params = ListParams::default().limit(NAMES_PAGE);
         loop {
             let request = Request::new(collection(resource, namespace)).list_metadata(&params);
-            match self.read_page(request, |item| names.extend([Packed::from_json(&item).name().to_owned()])).await? {
+            match self.read_page(request, &mut take).await? {
                 PageEnd::Continue(token) => params = params.continue_token(&token),
-                PageEnd::Last { .. } => return Ok(names),
+                PageEnd::Last { .. } => return Ok(()),
             }
         }
     }
@@ -258,7 +263,29 @@ impl ClusterPort for KubernetesCluster {
         resource: &'a ResourceType,
         namespace: &'a str,
     ) -> BoxFuture<'a, Result<BTreeSet<String>, ClusterError>> {
-        Box::pin(self.list_names(resource, namespace))
+        Box::pin(async move {
+            let mut names = BTreeSet::new();
+            let take = |item: CanonicalJson| names.extend([Packed::from_json(&item).name().to_owned()]);
+            self.list_metadata(resource, namespace, take).await?;
+            Ok(names)
+        })
+    }
+
+    fn inherited<'a>(&'a self, resource: &'a ResourceType) -> BoxFuture<'a, Result<Vec<Packed>, ClusterError>> {
+        Box::pin(async move {
+            let mut objects = Vec::new();
+            let take = |item: CanonicalJson| {
+                if item.as_str().contains(TRACKING_ANNOTATION) {
+                    // The items have the kind PartialObjectMetadata.
+                    let mut object = Packed::from_json(&item).parse();
+                    json::set(&mut object, &["apiVersion"], Value::from(resource.api_version()));
+                    json::set(&mut object, &["kind"], Value::from(resource.kind.as_str()));
+                    objects.extend(Some(Packed::of(&object).without_content()).filter(is_inherited));
+                }
+            };
+            self.list_metadata(resource, "", take).await?;
+            Ok(objects)
+        })
     }
 
     fn free_request_slots(&self) -> Option<usize> {

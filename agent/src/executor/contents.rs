@@ -1,4 +1,4 @@
-//! Looks for the data that Kubernetes would delete with a Namespace or CRD, and that its deletion does not cover.
+//! Looks for the data that Kubernetes would delete with a Namespace, CRD or volume, and that its deletion does not cover.
 //!
 //! Invariant: a kind that cannot be listed counts as such data.
 
@@ -11,7 +11,7 @@ use windlass_engine::{
 };
 use windlass_formats::json;
 use windlass_model::{
-    data_kinds::is_claim,
+    data_kinds::{is_claim, is_volume},
     manifest::{ResourceKey, kinds::is_custom_group},
 };
 
@@ -46,6 +46,12 @@ impl ContentsCheck {
             Ok(discovery) => discovery,
             Err(error) => return unchecked("data", &error),
         };
+        if is_volume(container) {
+            return match bound_claim(port, &discovery, container).await {
+                Ok(claim) => claim.map_or(Ok(None), |claim| self.describe_claim(&claim)),
+                Err(error) => unchecked("the data of a claim", &error),
+            };
+        }
         for resource in self.kinds_in(&discovery, container) {
             match self.has_foreign(port, &discovery, container, resource).await {
                 Ok(false) => {}
@@ -56,6 +62,15 @@ impl ContentsCheck {
             }
         }
         Ok(None)
+    }
+
+    /// Describes a volume's claim, which stays. Fails while the same deletion has yet to delete the claim or to hand it over.
+    fn describe_claim(&self, claim: &Value) -> Result<Option<String>, Failure> {
+        let may_go = prune::delete_permission(claim, &SyncOptions::default()) != prune::DeletionPermission::Kept;
+        if may_go && self.is_deleted(claim) {
+            return Err(Failure::new(FailureReason::NotYet, ""));
+        }
+        Ok(Some("a claim that stays is bound to the volume".to_owned()))
     }
 
     /// Returns the kind that a CRD defines, or the kinds with data that a Namespace can contain.
@@ -131,6 +146,26 @@ impl ContentsCheck {
         }
         Ok(false)
     }
+}
+
+/// Returns the claim that is bound to a volume, unless it is gone or is being deleted.
+async fn bound_claim(
+    port: &dyn ClusterPort,
+    discovery: &Discovery,
+    volume: &ResourceKey,
+) -> Result<Option<Value>, ClusterError> {
+    let target = |kind: &str, namespace: &str, name: &str| {
+        let resource = discovery.find("", kind, None)?.clone();
+        Ok::<_, ClusterError>(Target { resource, namespace: namespace.to_owned(), name: name.to_owned() })
+    };
+    let live = port.get(&target(&volume.kind, "", &volume.name)?).await?.unwrap_or_default();
+    let [namespace, name, uid] =
+        ["namespace", "name", "uid"].map(|field| json::text(&live, &["spec", "claimRef", field]));
+    if name.is_empty() {
+        return Ok(None);
+    }
+    let claim = port.get(&target("PersistentVolumeClaim", namespace, name)?).await?;
+    Ok(claim.filter(|claim| !claim.is_terminating() && (uid.is_empty() || claim.uid() == uid)))
 }
 
 fn first_owner(object: &Value) -> Option<&Value> {

@@ -11,7 +11,7 @@ use windlass_engine::{
 };
 use windlass_formats::{json, time::Millis};
 use windlass_model::{
-    data_kinds::{is_container, may_own_data},
+    data_kinds::{is_container, is_volume, may_own_data},
     deletion_cause::DeletionCause,
     manifest::ResourceKey,
     status::blocker::Reason,
@@ -27,10 +27,11 @@ const RENAME_GRACE: Millis = Millis::from_secs(2);
 const REVIEW_INTERVAL: Millis = Millis::from_secs(5);
 /// The interval at which the contents of a Namespace or CRD are listed again. No watch covers them.
 const CONTENTS_INTERVAL: Millis = Millis::from_secs(30);
-/// The annotation that explains why a Namespace has outlasted its Application.
+/// The annotation that explains why a Namespace or volume has outlasted its Application.
 const KEPT_ANNOTATION: &str = "windlass.io/kept";
 
 /// A reconciler's request to delete one object.
+#[derive(Debug)]
 pub(super) struct RequestedDeletion {
     pub(super) object: ResourceKey,
     pub(super) version: Option<String>,
@@ -71,16 +72,43 @@ fn is_part_of_agent(object: &ResourceKey, namespace: &str) -> bool {
     }
 }
 
-/// Untracks a Namespace that stays because of its contents, and records the reason on it.
-async fn keep_namespace(
+/// Deletes an object, unless it has contents that its permit does not cover.
+async fn delete_unless_foreign(
+    (key, action): (Key, ActionId),
+    (performer, acting): (Performer, Performer),
+    RequestedDeletion { object, version, uid, propagation, cause, permit }: RequestedDeletion,
+    mut facts: ClusterFacts,
+    check: ContentsCheck,
+) -> TaskResult {
+    if is_container(&object) || is_volume(&object) {
+        // The agent has not discovered a kind of which no Application has resources.
+        match Box::pin(check.find_foreign(&*performer.port, &object, Freshness::Fresh)).await {
+            Ok(contents) => facts.foreign_contents = contents,
+            Err(outage) => return TaskResult::Outcome { key, action, outcome: Outcome::Failed(outage) },
+        }
+    }
+    let outcome = match permit.confirm(&facts) {
+        Ok(permit) if permit.disposal() == Disposal::Untrack => {
+            let (name, contents) = (check.deleted_application.unwrap_or_default(), facts.foreign_contents);
+            let outcome = keep(&performer, (&object, uid.as_deref()), &name, &contents.unwrap_or_default()).await;
+            return TaskResult::Kept { key, action, outcome, object };
+        }
+        Ok(permit) => acting.remove(&object, version.as_deref(), uid, propagation, (&cause, permit)).await,
+        Err(blockers) => Outcome::Failed(Failure::blocked(blockers, permit)),
+    };
+    TaskResult::Outcome { key, action, outcome }
+}
+
+/// Untracks a Namespace or volume that stays because of its contents, and records the reason on it.
+async fn keep(
     performer: &Performer,
     (object, uid): (&ResourceKey, Option<&str>),
     tracking_name: &str,
     contents: &str,
 ) -> Outcome<Packed> {
     let application = &performer.application;
-    tracing::warn!(%application, %object, reason = contents, "keeping the Namespace of a deleted Application");
-    let reason = format!("Application {application} was deleted, and kept this Namespace: {contents}");
+    tracing::warn!(%application, %object, reason = contents, "keeping a resource of a deleted Application");
+    let reason = format!("Application {application} was deleted, and kept this {}: {contents}", object.kind);
     let patch = |live: &Value| {
         let mut patch = tracking::untracking_patch(live, tracking_name)?;
         json::set(&mut patch, &["metadata", "annotations", KEPT_ANNOTATION], Value::from(reason.as_str()));
@@ -97,49 +125,28 @@ impl Executor {
         (performer, acting): (Performer, Performer),
         request: RequestedDeletion,
     ) {
-        let RequestedDeletion { object, version, uid, propagation, cause, permit } = request;
         let Some(slot) = self.slots.get(key) else { return };
         if slot.ending_since.is_some_and(|since| self.clock.now().since(since) < RENAME_GRACE) {
             // This short delay is not worth a message.
             return self.finish_later(key, id, Outcome::Failed(Failure::new(FailureReason::NotYet, "")));
         }
-        let mut facts = self.cluster_facts(key, slot, &object);
-        let check = self.contents_check(key, slot);
-        let tracking_name = slot.reconciler.assignment().tracking_name.clone();
-        let refuse = move |blockers| Outcome::Failed(Failure::blocked(blockers, permit));
+        let (object, permit) = (&request.object, request.permit);
+        let facts = self.cluster_facts(key, slot, object);
+        let has_own_claims =
+            slot.ending && self.is_preview(key) && GroupKind::new("apps", "StatefulSet").is_kind_of(object);
         match permit.confirm(&facts).map(DeletePermit::disposal) {
-            Err(blockers) => self.finish_later(key, id, refuse(blockers)),
+            Err(blockers) => self.finish_later(key, id, Outcome::Failed(Failure::blocked(blockers, permit))),
             Ok(Disposal::Untrack) => {
                 tracing::info!(application = %key.0, %object, "not deleting the resource, because manifests in Git or the agent itself need it");
-                self.untrack(key, id, performer, object, uid);
+                if let Some(slot) = self.slots.get_mut(key).filter(|slot| slot.ending && is_container(object)) {
+                    slot.kept.insert(object.clone());
+                }
+                self.untrack(key, id, performer, request.object, request.uid);
             }
+            Ok(Disposal::Delete) if has_own_claims => self.find_preview_claims((key.clone(), id), acting, request),
             Ok(Disposal::Delete) => {
-                let (key, action) = (key.clone(), id);
-                self.tasks.spawn(async move {
-                    if is_container(&object) {
-                        // The agent has not discovered a kind of which no Application has resources.
-                        let found = Box::pin(check.find_foreign(&*performer.port, &object, Freshness::Fresh)).await;
-                        facts.foreign_contents = match found {
-                            Ok(contents) => contents,
-                            Err(outage) => {
-                                return TaskResult::Outcome { key, action, outcome: Outcome::Failed(outage) };
-                            }
-                        };
-                    }
-                    let outcome = match permit.confirm(&facts) {
-                        Ok(permit) if permit.disposal() == Disposal::Untrack => {
-                            let contents = facts.foreign_contents.unwrap_or_default();
-                            let outcome =
-                                keep_namespace(&performer, (&object, uid.as_deref()), &tracking_name, &contents).await;
-                            return TaskResult::KeptNamespace { key, action, outcome, name: object.name };
-                        }
-                        Ok(permit) => {
-                            acting.remove(&object, version.as_deref(), uid, propagation, (&cause, permit)).await
-                        }
-                        Err(blockers) => refuse(blockers),
-                    };
-                    TaskResult::Outcome { key, action, outcome }
-                });
+                let check = self.contents_check(key, slot);
+                self.tasks.spawn(delete_unless_foreign((key.clone(), id), (performer, acting), request, facts, check));
             }
         }
     }
@@ -185,18 +192,25 @@ impl Executor {
         }
     }
 
+    /// Returns whether a deleted Application is a preview. Only a preview is meant to leave no claims of its StatefulSets behind.
+    fn is_preview(&self, key: &Key) -> bool {
+        self.rules.deletion_waits.as_ref().is_some_and(|waits| waits.previews.contains(&key.1))
+    }
+
     fn contents_check(&self, key: &Key, slot: &Slot) -> ContentsCheck {
-        // Kubernetes keeps the claims of a deleted StatefulSet. Only a preview is meant to leave nothing behind.
-        let is_preview = self.rules.deletion_waits.as_ref().is_some_and(|waits| waits.previews.contains(&key.1));
         ContentsCheck {
             deleted_application: slot.ending.then(|| slot.reconciler.assignment().tracking_name.clone()),
-            own_claims: if is_preview { slot.reconciler.claim_series().cloned().collect() } else { Vec::new() },
+            own_claims: if self.is_preview(key) {
+                slot.reconciler.claim_series().cloned().collect()
+            } else {
+                Vec::new()
+            },
             customizations: Arc::clone(&self.environment.customizations),
         }
     }
 
     /// Collects the cluster's facts about a resource, except for its contents, which need a request.
-    fn cluster_facts(&self, key: &Key, slot: &Slot, object: &ResourceKey) -> ClusterFacts {
+    pub(super) fn cluster_facts(&self, key: &Key, slot: &Slot, object: &ResourceKey) -> ClusterFacts {
         let is_data = slot.reconciler.may_contain_data(object);
         // An object that this Application deletes in order to recreate it, such as a hook, is not moving to another one.
         let is_own = !slot.ending && slot.reconciler.has_own(object);

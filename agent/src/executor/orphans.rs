@@ -16,7 +16,7 @@ use windlass_model::{
 };
 use windlass_protocol::{ask::TreeNode, rules::SyncIdentity};
 
-use super::{Executor, Key, TaskResult, slot::Slot};
+use super::{Executor, Key, TaskResult, search::skip_unlistable, slot::Slot};
 use crate::cluster::{ClusterError, ClusterPort, Discovery};
 
 /// The maximum number of orphaned resources that are kept for one Application. The condition counts all of them.
@@ -157,14 +157,8 @@ async fn scan(
             {
                 continue;
             }
-            match port.list_packed(resource, &namespace, "", |object| object.without_content()).await {
-                Ok(listed) => objects.extend(listed.into_iter().filter(|object| !has_owner(object))),
-                Err(error @ (ClusterError::Unreachable(_) | ClusterError::Timeout(_))) => return Err(error),
-                Err(error) if error.is_unauthorized() => return Err(error),
-                Err(error) => {
-                    tracing::debug!(kind = resource.kind, %error, "cannot list this kind; skipping it in the search for orphaned resources")
-                }
-            }
+            let listed = port.list_packed(resource, &namespace, "", |object| object.without_content()).await;
+            objects.extend(skip_unlistable(resource, listed)?.into_iter().filter(|object| !has_owner(object)));
         }
         drop_claims_of_stateful_sets(&mut objects);
         unowned.insert((namespace, user), objects);

@@ -13,7 +13,7 @@ use windlass_engine::{
     may_delete::DeletePermit,
     prepare,
     scope::{AUTOSCALERS, autoscaled},
-    takeover::takeover,
+    takeover::{takeover, version_migration},
 };
 use windlass_formats::{json, time::Millis};
 use windlass_model::{
@@ -210,6 +210,16 @@ impl Performer {
                         let mut object = object.clone();
                         prepare::clear_rolling_update(&mut object);
                         self.merge(target, &object, reclaimed, options).await
+                    }
+                    // A dry run cannot migrate the field managers, and a merge needs no conversion.
+                    Err(error) if is_of_older_version(&error) && options.dry_run => {
+                        self.merge(target, object, reclaimed, options).await
+                    }
+                    Err(error) if is_of_older_version(&error) => {
+                        let live = self.port.get_whole(target).await?;
+                        let Some(patch) = live.as_ref().and_then(version_migration) else { return Err(error) };
+                        self.port.write(target, Write::Merge(&patch), WriteOptions::default()).await?;
+                        self.port.write(target, Write::Apply(object), options).await
                     }
                     Err(error) if is_duplicate_port(&error) || is_former_strategy(&error) => {
                         self.apply_after(target, object, options, error).await
@@ -412,12 +422,21 @@ pub(crate) fn is_inconclusive(error: &ClusterError, live: &Value, object: &Value
         || is_duplicate_port(error)
         || is_former_strategy(error)
         || is_duplicate_key(error)
+        || is_of_older_version(error)
 }
 
 /// Returns whether server-side apply rejected a list whose entries have the same merge key. Client-side apply accepts
 /// such lists.
 fn is_duplicate_key(error: &ClusterError) -> bool {
     matches!(error, ClusterError::Refused { message, .. } if message.contains("duplicate entries for key"))
+}
+
+/// Returns whether server-side apply failed to convert the object to the API version of a `managedFields` entry.
+fn is_of_older_version(error: &ClusterError) -> bool {
+    let phrases = ["failed to convert merged object", "failed to convert new object", "failed to convert old object"];
+    // A manifest that does not fit its own version is a "new object (NAME)".
+    matches!(error, ClusterError::Refused { message, .. }
+        if phrases.iter().any(|phrase| message.contains(phrase)) && !message.contains("failed to convert new object ("))
 }
 
 fn is_unknown_field(error: &ClusterError) -> bool {

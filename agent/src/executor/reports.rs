@@ -17,7 +17,7 @@ impl Executor {
         slot.report_took = self.clock.now().since(begun);
         let is_unknown = view.sync == SyncStatus::Unknown || view.health == HealthStatus::Unknown;
         let is_reading = self.discovery.is_none() || !slot.loading.is_empty() || slot.reconciler.awaits_outcome();
-        let has_error = self.cluster_error.is_some() || self.outage_error.is_some();
+        let has_error = self.cluster_error.is_some() || self.outage_error.is_some() || slot.reconciler.has_lost_kind();
         if let Some(until) = slot.unknown.wait(is_unknown, is_reading && !has_error && !slot.ending, now) {
             slot.report_at = Some(until);
             return;

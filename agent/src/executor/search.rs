@@ -6,12 +6,12 @@ mod unlabelled;
 use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::time::sleep;
-use windlass_engine::{Metadata as _, ResumePoint, prepare::owner_label, resume::InventoryItem, tracking};
+use windlass_engine::{Metadata as _, Packed, ResumePoint, prepare::owner_label, resume::InventoryItem, tracking};
 use windlass_model::manifest::{OWNER_LABEL, ResourceKey};
 use windlass_protocol::message::{Assignment, Tombstone};
 
 use super::{DISCOVERY_RETRY, Executor, TaskResult, slot::Slot};
-use crate::cluster::{ClusterError, ClusterPort, Discovery};
+use crate::cluster::{ClusterError, ClusterPort, Discovery, ResourceType};
 
 /// The maximum number of Applications per search. Their owner labels are combined in one label selector.
 const LABELS_MAX: usize = 100;
@@ -142,17 +142,8 @@ async fn find(
     let selector = format!("{OWNER_LABEL} in ({})", labels.join(","));
     let mut found = FoundObjects::new();
     for resource in discovery.preferred().filter(|resource| resource.watchable) {
-        let objects = match port.list_packed(resource, "", &selector, |object| object.without_content()).await {
-            Ok(objects) => objects,
-            Err(error @ (ClusterError::Unreachable(_) | ClusterError::Timeout(_))) => return Err(error),
-            Err(error) if error.is_unauthorized() => return Err(error),
-            Err(error) => {
-                // If the agent may not list a kind, assume that it has not created such objects.
-                tracing::debug!(kind = resource.kind, %error, "cannot list this kind; skipping it in the search for resources of deleted Applications");
-                continue;
-            }
-        };
-        for object in &objects {
+        let listed = port.list_packed(resource, "", &selector, |object| object.without_content()).await;
+        for object in &skip_unlistable(resource, listed)? {
             let Some(name) = tracking::tracked_by(object).filter(|name| names.iter().any(|known| known == name)) else {
                 continue;
             };
@@ -161,4 +152,22 @@ async fn find(
         }
     }
     Ok(found)
+}
+
+/// Returns the objects that a search of all kinds has listed, or none if only this kind cannot be listed. The agent does not manage
+/// a kind that it may not list.
+pub(super) fn skip_unlistable(
+    resource: &ResourceType,
+    listed: Result<Vec<Packed>, ClusterError>,
+) -> Result<Vec<Packed>, ClusterError> {
+    match listed {
+        Err(error)
+            if !matches!(error, ClusterError::Unreachable(_) | ClusterError::Timeout(_))
+                && !error.is_unauthorized() =>
+        {
+            tracing::debug!(kind = resource.kind, %error, "cannot list this kind; skipping it in the search");
+            Ok(Vec::new())
+        }
+        listed => listed,
+    }
 }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use windlass_engine::{
-    ActionId, Environment, GroupKind, LiveChange, Metadata as _, Outcome, Packed, Reconciler, ResumePoint,
+    ActionId, Environment, GroupKind, Kinds, LiveChange, Metadata as _, Outcome, Packed, Reconciler, ResumePoint,
     hook::{self, Role},
     tracking::application_of_tracking_id,
 };
@@ -16,7 +16,7 @@ use windlass_model::{
     ids::Digest,
     manifest::{ResourceKey, TRACKING_ANNOTATION},
 };
-use windlass_protocol::message::Assignment;
+use windlass_protocol::message::{Assignment, Cascade, RECEIPT_MESSAGE_MAX};
 
 use super::{decryption::EncryptedBundles, secret_references::FollowedReferences, unknown_status::UnknownStatus};
 use crate::cluster::ResourceType;
@@ -66,8 +66,12 @@ pub(super) struct Slot {
     pub(super) review_at: Option<Millis>,
     /// The last time that such a check listed the contents of a Namespace or CRD.
     pub(super) contents_listed_at: Option<Millis>,
-    /// The Namespaces that the deletion of the Application has kept because of other data.
-    pub(super) kept_namespaces: BTreeSet<String>,
+    /// The Namespaces and volumes that the deletion of the Application has kept because of their contents.
+    pub(super) kept: BTreeSet<ResourceKey>,
+    /// The description of the resources that a deletion without cascading leaves in the cluster.
+    left: String,
+    /// Whether the search for resources that Argo CD has left has started.
+    pub(super) has_searched_leftovers: bool,
     /// The time of the next periodic full comparison.
     resync_at: Millis,
     resync: Millis,
@@ -113,7 +117,9 @@ impl Slot {
             wakes_at: None,
             review_at: None,
             contents_listed_at: None,
-            kept_namespaces: BTreeSet::new(),
+            kept: BTreeSet::new(),
+            left: String::new(),
+            has_searched_leftovers: false,
             resync_at: now.plus(resync).plus(Millis(spread)),
             resync,
             logged_rollback: String::new(),
@@ -124,9 +130,19 @@ impl Slot {
         }
     }
 
+    /// Starts the deletion of the Application, or changes its cascade.
+    pub(super) fn end(&mut self, cascade: Cascade) {
+        let count = self.reconciler.deployed_resources().count();
+        if cascade == Cascade::Orphan && self.left.is_empty() && count > 0 {
+            let names = describe(self.reconciler.deployed_resources());
+            self.left = if count == 1 { names } else { format!("{count} resources: {names}") };
+        }
+        self.reconciler.end(cascade);
+    }
+
+    /// Describes the resources that outlast the Application's deletion.
     pub(super) fn describe_kept(&self) -> String {
-        let names: Vec<String> = self.kept_namespaces.iter().map(|name| format!("Namespace {name}")).collect();
-        names.join(", ")
+        if self.left.is_empty() { describe(self.kept.iter()) } else { self.left.clone() }
     }
 
     /// Returns the latest time at which a change that happens at `now` should be reported.
@@ -163,10 +179,16 @@ impl Slot {
         if self.ending && !self.is_admitted { reduce_for_deletion } else { std::convert::identity }
     }
 
-    /// Records that a read of the live objects of `kind` has started, using the API version in `resource`.
-    pub(super) fn observe(&mut self, action: ActionId, kind: GroupKind, resource: ResourceType) {
-        self.observed.insert(kind.clone(), resource);
+    /// Records that a read of the live objects of `kind` has started, using the API version in `resource`. Returns whether that
+    /// replaces another version.
+    pub(super) fn observe(&mut self, action: ActionId, kind: GroupKind, resource: &ResourceType) -> bool {
+        let earlier = self.observed.insert(kind.clone(), resource.clone());
         self.observing.insert(action, (kind, Vec::new()));
+        earlier.is_some_and(|earlier| earlier != *resource)
+    }
+
+    pub(super) fn forget_absent_kinds(&mut self, kinds: &Kinds) {
+        self.observed.retain(|kind, _| !kinds.is_absent(kind));
     }
 
     /// Passes an action's outcome to the reconciler, followed by the watch events that were buffered during the action.
@@ -217,6 +239,22 @@ impl Slot {
             .chain(self.review_at)
             .min()
     }
+}
+
+/// Names as many resources as fit into a status report.
+fn describe<'a>(keys: impl Iterator<Item = &'a ResourceKey>) -> String {
+    // This leaves room for the count and for the end.
+    const LENGTH_MAX: usize = RECEIPT_MESSAGE_MAX - 30;
+    let mut text = String::new();
+    for ResourceKey { kind, namespace, name, .. } in keys {
+        let slash = if namespace.is_empty() { "" } else { "/" };
+        let next = format!("{}{kind} {namespace}{slash}{name}", if text.is_empty() { "" } else { ", " });
+        if !text.is_empty() && text.len() + next.len() > LENGTH_MAX {
+            return format!("{text} and more");
+        }
+        text.push_str(&next);
+    }
+    text
 }
 
 /// Reduces a live object to the metadata needed to delete it. Hooks keep their content, because their status determines

@@ -6,6 +6,8 @@
 //! to an object in order to watch it. An observation begins only after both have started. The second watch lists nothing, so after
 //! an interruption the objects without the label are read again ([`WatchUpdate::Restarted`]).
 //!
+//! While a watch fails, its assignments list the type every [`FAILURE_INTERVAL`]. Their resources become Unknown if that fails too.
+//!
 //! The API server scans all objects of a type for each list by label, so a new Application lists only the types of which a watch
 //! has seen an object with its label. If such an object appears later, the watch delivers it.
 
@@ -17,11 +19,16 @@ use std::{
 
 use futures::future::BoxFuture;
 use tokio::{sync::mpsc, task::JoinSet};
-use windlass_engine::{GroupKind, LiveChange, Metadata as _, Outage, Outcome, Packed};
+use windlass_engine::{
+    GroupKind, LiveChange, Metadata as _, Outage, Outcome, Packed, Reconciler, outage::STATUS_GRACE,
+};
 use windlass_formats::time::Millis;
 
-use super::{Executor, TaskResult, interest::Interest, perform};
-use crate::cluster::{Change, ClusterError, ClusterPort, ResourceType, WatchGuard};
+use super::{Executor, TaskResult, interest::Interest, perform, slot::Slot};
+use crate::cluster::{Change, ClusterError, ClusterPort, Discovery, ResourceType, WatchGuard};
+
+/// The interval at which the assignments are told of a failing watch. The second notice can make resources Unknown.
+const FAILURE_INTERVAL: Millis = Millis(STATUS_GRACE.0 / 2);
 
 /// A read of live objects that starts once the watches for its type are running.
 pub(super) struct PendingRead {
@@ -46,6 +53,8 @@ pub(super) enum WatchUpdate {
     Changed(ResourceType, LiveChange<Packed>),
     /// Changes to objects of this type that lack the owner label may have been missed.
     Restarted(ResourceType),
+    /// All objects of this type with the owner label have been reported again.
+    Relisted(ResourceType),
 }
 
 /// The watches of all assignments.
@@ -98,25 +107,34 @@ struct WatchState {
     _guard: WatchGuard,
     /// Whether the watch has started at least once.
     has_started: bool,
-    is_interrupted: bool,
+    failure: Option<WatchFailure>,
+}
+
+#[derive(Debug)]
+struct WatchFailure {
+    error: ClusterError,
+    /// The time at which the assignments are told next.
+    due: Millis,
 }
 
 impl WatchState {
     const fn new(guard: WatchGuard) -> Self {
-        Self { _guard: guard, has_started: false, is_interrupted: false }
+        Self { _guard: guard, has_started: false, failure: None }
     }
 
     fn start(&mut self, resource: &ResourceType) {
         self.has_started = true;
-        if std::mem::take(&mut self.is_interrupted) {
+        if self.failure.take().is_some() {
             tracing::info!(kind = %resource.kind, "the watch on this kind has recovered");
         }
     }
 
-    fn interrupt(&mut self, resource: &ResourceType, error: &ClusterError) {
-        if !std::mem::replace(&mut self.is_interrupted, true) {
+    fn interrupt(&mut self, resource: &ResourceType, error: &ClusterError, now: Millis) {
+        let due = self.failure.as_ref().map(|failure| failure.due).unwrap_or_else(|| {
             tracing::warn!(kind = %resource.kind, %error, "the watch on this kind failed; retrying");
-        }
+            now.plus(FAILURE_INTERVAL)
+        });
+        self.failure = Some(WatchFailure { error: error.clone(), due });
     }
 }
 
@@ -128,7 +146,7 @@ impl WatchedType {
     fn begin_pending(&mut self, tasks: &mut JoinSet<TaskResult>) {
         if self.has_started() {
             for pending in self.pending.drain(..) {
-                let may_exist = self.labelled.is_interrupted || self.owners.may_contain(&pending.owner);
+                let may_exist = self.labelled.failure.is_some() || self.owners.may_contain(&pending.owner);
                 tasks.spawn((pending.begin)(may_exist.then_some(pending.owner)));
             }
         }
@@ -170,8 +188,31 @@ impl Watches {
         if self.unauthorized.reason().is_some() {
             return Some(&self.unauthorized);
         }
-        (self.is_unresponsive || self.open.values().all(|watched| watched.labelled.is_interrupted))
+        (self.is_unresponsive || self.open.values().all(|watched| watched.labelled.failure.is_some()))
             .then_some(&self.outage)
+    }
+
+    /// Returns the time at which [`Self::take_failures`] must be called.
+    pub(super) fn next_failure(&self) -> Option<Millis> {
+        let states = self.open.values().flat_map(|watched| [&watched.labelled, &watched.unlabelled]);
+        states.filter_map(|state| Some(state.failure.as_ref()?.due)).min()
+    }
+
+    /// Returns the types whose watch has been failing for another interval, each with the error. It returns none during an outage
+    /// of the whole API server, which is reported anyway.
+    fn take_failures(&mut self, now: Millis) -> BTreeMap<ResourceType, ClusterError> {
+        let is_outage = self.outage().and_then(Outage::reason).is_some();
+        let mut due = BTreeMap::new();
+        for (resource, watched) in &mut self.open {
+            let failures = [&mut watched.labelled.failure, &mut watched.unlabelled.failure];
+            let failures: Vec<&mut WatchFailure> = failures.into_iter().flatten().collect();
+            let is_due = failures.iter().any(|failure| failure.due <= now);
+            for failure in failures.into_iter().filter(|_| is_due) {
+                failure.due = now.plus(FAILURE_INTERVAL);
+                due.extend((!is_outage).then(|| (resource.clone(), failure.error.clone())));
+            }
+        }
+        due
     }
 
     /// Returns why the agent cannot authenticate, if that is so.
@@ -179,10 +220,10 @@ impl Watches {
         self.unauthorized.reason()
     }
 
-    /// Records that the API server did not respond to a probe sent at `asked_at`.
-    pub(super) fn record_no_response(&mut self, error: &ClusterError, asked_at: Millis) {
+    /// Records that the API server did not respond to a probe, and has last responded to one at `since`.
+    pub(super) fn record_no_response(&mut self, error: &ClusterError, since: Millis) {
         self.is_unresponsive = true;
-        self.outage.begin(&error.to_string(), asked_at);
+        self.outage.begin(&error.to_string(), since);
     }
 
     /// Records that a request sent at `asked_at` failed with 401.
@@ -231,9 +272,10 @@ impl Watches {
                 self.outage.end();
                 self.accepted();
                 let watched = self.open.get_mut(&resource)?;
+                let is_restart = watched.has_started();
                 watched.labelled.start(&resource);
                 watched.begin_pending(tasks);
-                None
+                is_restart.then_some(WatchUpdate::Relisted(resource))
             }
             Change::UnlabelledStarted { resource } => {
                 let watched = self.open.get_mut(&resource)?;
@@ -247,13 +289,13 @@ impl Watches {
                     self.outage.begin(&error.to_string(), now);
                 }
                 let watched = self.open.get_mut(&resource)?;
-                watched.labelled.interrupt(&resource, &error);
+                watched.labelled.interrupt(&resource, &error, now);
                 watched.fail_pending(&error, tasks);
                 None
             }
             Change::UnlabelledInterrupted { resource, error } => {
                 let watched = self.open.get_mut(&resource)?;
-                watched.unlabelled.interrupt(&resource, &error);
+                watched.unlabelled.interrupt(&resource, &error, now);
                 watched.fail_pending(&error, tasks);
                 None
             }
@@ -262,12 +304,36 @@ impl Watches {
 }
 
 impl Executor {
-    /// Makes the assignments read again the objects of a type whose changes may have been missed.
-    pub(super) fn refresh_unlabelled(&mut self, resource: &ResourceType) {
+    /// Tells the assignments of the watches that keep failing.
+    pub(super) fn report_watch_failures(&mut self) {
+        for (resource, error) in self.watches.take_failures(self.clock.now()) {
+            let cause = format!("cannot watch {} in {}: {error}", resource.plural, resource.api_version());
+            self.notify_watchers(&resource, |reconciler, kind| reconciler.handle_watch_failure(kind, &cause));
+        }
+    }
+
+    /// Moves the assignments off the types that the cluster has stopped serving, without waiting for their watches to fail.
+    pub(super) fn leave_unserved_types(&mut self, discovery: &Discovery) {
+        for resource in self.watches.open.keys().cloned().collect::<Vec<_>>() {
+            if let Err(error) = discovery.find(&resource.group, &resource.kind, Some(&resource.version)) {
+                let cause = error.to_string();
+                self.notify_watchers(&resource, |reconciler, kind| reconciler.handle_watch_failure(kind, &cause));
+            }
+        }
+        self.slots.values_mut().for_each(|slot| slot.forget_absent_kinds(discovery.kinds()));
+        self.stop_unneeded_watches();
+    }
+
+    pub(super) fn stop_unneeded_watches(&mut self) {
+        self.watches.retain(&self.slots.values().flat_map(Slot::observed).cloned().collect());
+    }
+
+    /// Calls `notify` for the reconciler of each assignment that depends on the watch of a type.
+    pub(super) fn notify_watchers(&mut self, resource: &ResourceType, notify: impl Fn(&mut Reconciler, &GroupKind)) {
         let kind = GroupKind::new(&*resource.group, &*resource.kind);
         for (key, slot) in &mut self.slots {
             if slot.observed().any(|observed| observed == resource) {
-                slot.reconciler.refresh_unlabelled(&kind);
+                notify(&mut slot.reconciler, &kind);
                 self.dirty.insert(key.clone());
             }
         }
@@ -276,7 +342,6 @@ impl Executor {
 
 #[cfg(test)]
 mod tests {
-    use windlass_engine::outage::STATUS_GRACE;
     use windlass_model::manifest::{OWNER_LABEL, ResourceKey};
 
     use super::*;
@@ -311,6 +376,27 @@ mod tests {
         watches.handle(interrupted, &mut tasks, Millis(1));
         watches.observe(&resource, read("new"), &mut tasks);
         assert_eq!(Vec::from_iter(listed.try_iter()), [Some("new".to_owned())]);
+    }
+
+    #[tokio::test]
+    async fn a_watch_that_keeps_failing_is_reported_in_each_interval() {
+        let mut watches = Watches::new(Arc::new(EmbeddedCluster::new(1)), mpsc::channel(1).0, Interest::default());
+        let (resource, mut tasks) = (ResourceType::default(), JoinSet::new());
+        let begin = Box::new(|_| -> BoxFuture<'static, TaskResult> { Box::pin(async { TaskResult::Nothing }) });
+        let read = PendingRead { owner: String::new(), begin, fail: Box::new(|_| TaskResult::Nothing) };
+        watches.observe(&resource, read, &mut tasks);
+        let error = ClusterError::Refused { code: 403, reason: String::new(), message: "forbidden".to_owned() };
+        for now in [Millis(0), Millis(9_000)] {
+            let failure = Change::UnlabelledInterrupted { resource: resource.clone(), error: error.clone() };
+            watches.handle(failure, &mut tasks, now);
+        }
+        for due in [FAILURE_INTERVAL, STATUS_GRACE] {
+            assert_eq!(watches.next_failure(), Some(due));
+            assert_eq!(watches.take_failures(due), [(resource.clone(), error.clone())].into());
+            assert!(watches.take_failures(due).is_empty());
+        }
+        watches.handle(Change::UnlabelledStarted { resource }, &mut tasks, STATUS_GRACE);
+        assert_eq!(watches.next_failure(), None);
     }
 
     #[tokio::test]

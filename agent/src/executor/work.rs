@@ -238,7 +238,9 @@ impl Executor {
         self.interest.add(key, &keys);
         let owner = windlass_engine::prepare::owner_label(&slot.reconciler.assignment().tracking_name);
         let reduce = slot.reducer();
-        slot.observe(id, kind, resource.clone());
+        if slot.observe(id, kind, &resource) {
+            self.stop_unneeded_watches();
+        }
         let (failed_key, begun_key, begun_resource) = (key.clone(), key.clone(), resource.clone());
         let pending = PendingRead {
             owner,

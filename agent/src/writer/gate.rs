@@ -143,6 +143,10 @@ impl ClusterPort for GatedCluster {
         self.inner.list_packed(resource, namespace, selector, reduce)
     }
 
+    fn inherited<'a>(&'a self, resource: &'a ResourceType) -> BoxFuture<'a, Result<Vec<Packed>, ClusterError>> {
+        self.inner.inherited(resource)
+    }
+
     fn names<'a>(
         &'a self,
         resource: &'a ResourceType,

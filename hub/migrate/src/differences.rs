@@ -57,6 +57,11 @@ pub fn of_manifests(
     keys.into_iter().filter_map(describe).collect()
 }
 
+/// Returns whether Argo CD's sync status settles what the observing agent cannot know without dry runs.
+pub fn settles_unknown_status(argo: &Value, hub: &Value) -> bool {
+    fields::sync_status(argo) == "Synced" && fields::awaits_dry_runs(hub)
+}
+
 /// Returns the reason why two Applications have different sync statuses.
 pub fn sync_reason(argo: &Value, hub: &Value) -> String {
     let (application, is_hub) = if fields::sync_status(hub) == "Synced" { (argo, false) } else { (hub, true) };

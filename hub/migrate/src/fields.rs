@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_model::{application_status::ApplicationStatus, manifest};
+use windlass_model::{application_status::ApplicationStatus, manifest, status::conditions};
 
 /// Returns an object's name as `NAMESPACE/NAME`.
 pub(crate) fn qualified(object: &Value) -> String {
@@ -12,6 +12,15 @@ pub(crate) fn qualified(object: &Value) -> String {
 /// Returns the items of the array at `path`, or none if there is no array.
 pub(crate) fn items<'a>(value: &'a Value, path: &[&str]) -> impl Iterator<Item = &'a Value> {
     json::at(value, path).and_then(Value::as_array).into_iter().flatten()
+}
+
+/// Returns whether an Application is Unknown only for lack of dry runs. They follow the cutover, and any edit that they find waits
+/// for a manual sync.
+pub(crate) fn awaits_dry_runs(application: &Value) -> bool {
+    let has = |kind: &str| ApplicationStatus::of(application).conditions().any(|it| it.kind() == kind);
+    sync_status(application) == "Unknown"
+        && has(conditions::APPROXIMATE_COMPARISON)
+        && !has(conditions::COMPARISON_ERROR)
 }
 
 /// Returns an Application's sync status, or `Unknown` if it has none.

@@ -192,7 +192,7 @@ fn pending_change(application: &Value) -> Option<String> {
         return None;
     }
     let status = ApplicationStatus::of(application);
-    if status.sync().status() != Some(SyncStatus::Synced) {
+    if status.sync().status() != Some(SyncStatus::Synced) && !fields::awaits_dry_runs(application) {
         return Some(format!("the Application is {}, and its sync is automated", fields::sync_status(application)));
     }
     status.conditions().find(|it| BLOCKING_CONDITIONS.contains(&it.kind())).map(|it| it.message().to_owned())

@@ -55,11 +55,11 @@ const WAIT_REASONS = {
   "Sync running": ["SyncRunning"],
   "Deletion waiting": ["DeletionBlocked", "DeletionNotSent", "DeletionPending", "Terminating"],
   "Awaiting confirmation": ["Confirmation"],
-  "Awaiting prune": ["PruneDisabled"],
+  "Awaiting prune": ["PruneDisabled", "LeftByArgoCd"],
   "Prune blocked": [
     ...["DataSwap", "EmptyManifests", "Protected", "KeptAfterRestore", "MayBeTakenOver", "KeptForRollback", "KeptSinceUpgrade"],
     ...["IncompleteBundle", "LargePrune", "ReplacedClaim", "UnknownReceiver", "BrokenReceiver", "EarlierStep", "ReceiverLoading"],
-    ...["KeptContents", "ForeignContents"],
+    ...["KeptContents", "ForeignContents", "RestoredData"],
   ],
 };
 const WAIT_LABELS = new Map(Object.entries(WAIT_REASONS).flatMap(([label, reasons]) => reasons.map((reason) => [reason, label])));

@@ -15,6 +15,7 @@ const EXTERNAL_SECRET: &str = "ExternalSecret";
 
 /// The well-known custom kinds without data, by group. An empty list stands for all kinds of the group.
 const STATELESS: &[(&str, &[&str])] = &[
+    ("aquasecurity.github.io", &[]),
     ("argoproj.io", &["AnalysisTemplate", "ClusterAnalysisTemplate", "ClusterWorkflowTemplate", "Rollout"]),
     ("argoproj.io", &["CronWorkflow", "WorkflowTemplate"]),
     ("autoscaling.k8s.io", &["VerticalPodAutoscaler"]),
@@ -31,23 +32,27 @@ const STATELESS: &[(&str, &[&str])] = &[
     ("groupsnapshot.storage.k8s.io", &["VolumeGroupSnapshotClass"]),
     ("keda.sh", &[]),
     ("kyverno.io", &["ClusterPolicy", "Policy", "PolicyException"]),
+    ("kyverno.io", &["AdmissionReport", "BackgroundScanReport", "UpdateRequest"]),
     ("linkerd.io", &["ServiceProfile"]),
     ("monitoring.coreos.com", &["AlertmanagerConfig", "PodMonitor", "Probe", "PrometheusRule", "ScrapeConfig"]),
     ("monitoring.coreos.com", &["ServiceMonitor"]),
     ("monitoring.googleapis.com", &["ClusterPodMonitoring", "ClusterRules", "PodMonitoring", "Rules"]),
     ("networking.istio.io", &[]),
+    ("openreports.io", &[]),
     ("operator.victoriametrics.com", &["VMPodScrape", "VMProbe", "VMRule", "VMServiceScrape"]),
     ("policies.kyverno.io", &[]),
     ("policy.linkerd.io", &[]),
     ("policy.networking.k8s.io", &[]),
     ("projectcalico.org", &["GlobalNetworkPolicy", "NetworkPolicy"]),
     ("projectcontour.io", &["HTTPProxy"]),
+    ("reports.kyverno.io", &[]),
     ("route.openshift.io", &["Route"]),
     ("security.istio.io", &[]),
     ("snapshot.storage.k8s.io", &["VolumeSnapshotClass"]),
     ("telemetry.istio.io", &[]),
     ("traefik.containo.us", &[]),
     ("traefik.io", &[]),
+    ("wgpolicyk8s.io", &[]),
 ];
 
 /// The kinds that may contain data: volumes, claims, Namespaces, CRDs, and all custom kinds but the stateless ones.
@@ -94,8 +99,7 @@ impl DataKinds {
     pub fn is_data(&self, resource: &ResourceKey, spec_has_data: bool) -> bool {
         let (group, kind) = (resource.group.as_str(), resource.kind.as_str());
         if !is_custom_group(group) {
-            let is_volume = is_claim(resource) || (group, kind) == ("", "PersistentVolume");
-            return spec_has_data || is_volume || is_container(resource);
+            return spec_has_data || is_claim(resource) || is_volume(resource) || is_container(resource);
         }
         // These own other resources, so no setting makes them stateless.
         if group == "argoproj.io" && matches!(kind, "Application" | "ApplicationSet") {
@@ -155,6 +159,12 @@ pub fn is_claim(resource: &ResourceKey) -> bool {
     resource.group.is_empty() && resource.kind == "PersistentVolumeClaim"
 }
 
+/// Returns whether the resource is a PersistentVolume.
+#[must_use]
+pub fn is_volume(resource: &ResourceKey) -> bool {
+    resource.group.is_empty() && resource.kind == "PersistentVolume"
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -173,6 +183,7 @@ mod tests {
             ("", "monitoring.coreos.com/Prometheus", true),
             ("", "networking.istio.io/VirtualService", false),
             ("", "cert-manager.io/Certificate", false),
+            ("", "wgpolicyk8s.io/PolicyReport", false),
             ("", "networking.k8s.io/Ingress", false),
             ("", "gateway.networking.k8s.io/HTTPRoute", false),
             ("", "snapshot.storage.k8s.io/VolumeSnapshot", true),

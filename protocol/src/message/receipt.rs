@@ -24,7 +24,8 @@ pub enum Receipt {
     Ended {
         application: NamespacedName,
         uid: String,
-        /// The description of the Namespaces that stay because of other data. It is empty if there are none.
+        /// The description of the Namespaces and volumes that stay because of other data, or of all resources if the deletion did
+        /// not cascade. It is empty if there are none.
         #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
         kept: String,
     },

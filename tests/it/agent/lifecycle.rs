@@ -17,7 +17,7 @@ use super::hub::{FakeHub, FakeHubState};
 use crate::fleet::AgentTask;
 
 /// Starts an agent in the test process, on a real API server.
-fn start_agent(hub: &FakeHub, data: &Path, plane: &ControlPlane) -> AgentTask {
+pub(super) fn start_agent(hub: &FakeHub, data: &Path, plane: &ControlPlane) -> AgentTask {
     let cluster = ClusterConfig::Kubeconfig { path: Some(plane.kubeconfig()), context: None };
     AgentTask::start(Config { cluster, ..hub.agent_config(data) })
 }

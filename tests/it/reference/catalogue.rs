@@ -18,7 +18,7 @@ pub(super) struct CatalogueEntry {
 pub(super) const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
     CatalogueEntry {
         name: conditions::APPROXIMATE_COMPARISON,
-        meaning: "Some resources were [compared](sync.md#comparison) without a dry run, so a small difference may be missed.",
+        meaning: "Some resources were [compared](sync.md#comparison) without a dry run, and are Unknown unless they evidently differ.",
         next_step: "Wait for the dry runs, or resolve the cause that the message names. A sync makes the result exact.",
     },
     CatalogueEntry {
@@ -26,6 +26,11 @@ pub(super) const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
         meaning: "The source contains a resource that the resource exclusion settings ignore.",
         next_step: "Remove the resource from the source, or change `resource.exclusions` or `resource.inclusions` in \
                     `argocd-cm`.",
+    },
+    CatalogueEntry {
+        name: conditions::FORMER_CLUSTER_WARNING,
+        meaning: "The Application has [moved to another cluster](sync.md#destinations-and-projects), and left resources behind.",
+        next_step: "Delete the resources in the former cluster. The condition ends after 30 days, or with that Cluster.",
     },
     CatalogueEntry {
         name: conditions::ORPHANED_RESOURCE_WARNING,

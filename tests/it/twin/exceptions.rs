@@ -46,7 +46,6 @@ static EXCEPTIONS: &[Exception] = &[
     Exception::ending("repeated-by-apply", matchers::repeated_by_apply),
     Exception::new("flags-add-options", matchers::flags_add_options),
     Exception::ending("ignored-field", matchers::ignored_field),
-    Exception::ending("server-side-hotfix", matchers::server_side_hotfix),
     Exception::ending("refused-before-writing", matchers::refused_before_writing),
     Exception::ending("force-with-server-side", matchers::force_with_server_side),
     Exception::new("untracked-resources", matchers::untracked_resources),

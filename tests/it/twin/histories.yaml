@@ -71,3 +71,7 @@ untracked-resource:
   - application: {sync: automated}
   - hotfix: {by: replace, field: password.token, value: b25l}
   - commit: {password: null}
+server-side-hotfix:
+  - commit: {web.image: 'web:1'}
+  - application: {sync: self-heal}
+  - hotfix: {by: server-side-apply, field: web.debug, value: {value: all}}

@@ -288,17 +288,6 @@ pub(super) fn rewritten_value(evidence: &Evidence<'_>, difference: &Difference) 
         }
 }
 
-pub(super) fn server_side_hotfix(evidence: &Evidence<'_>, difference: &Difference) -> bool {
-    let Some(Step::Hotfix { by: HotfixMethod::ServerSideApply, field, .. }) = evidence.inputs.steps.last() else {
-        return false;
-    };
-    let is_first_sync = difference.aspect == Aspect::Operation && difference.windlass.is_null();
-    evidence.inputs.manifests.field(field).is_null()
-        && (is_in_field(difference, field)
-            || is_first_sync
-            || evidence.is_drift_only_in_argo_cd(difference, locate(field).0))
-}
-
 pub(super) fn refused_before_writing(evidence: &Evidence<'_>, difference: &Difference) -> bool {
     let Evidence { argo_cd, windlass, previous, .. } = evidence;
     let is_refused =

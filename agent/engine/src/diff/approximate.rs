@@ -29,6 +29,31 @@ pub(super) fn is_same_quantity(path: &[PathSegment<'_>], desired: &Value, live: 
     !is_text && is_quantity && quantity::equal(desired, live)
 }
 
+/// Returns whether a difference between the two objects cannot be an edit: the API server has only reformatted a quantity, or has
+/// added a default inside an atomic value.
+pub(crate) fn is_without_effect(pointer: &str, desired: &Value, live: &Value) -> bool {
+    let path: Vec<PathSegment<'_>> = pointer.split('/').skip(1).map(PathSegment::Key).collect();
+    match (desired.pointer(pointer), live.pointer(pointer)) {
+        (Some(desired), Some(live)) => is_same_quantity(&path, desired, live),
+        (None, Some(live)) => match ancestor(&path, 0) {
+            "status" | "creationTimestamp" => true,
+            field => ATOMIC_DEFAULTS.iter().any(|(name, default)| *name == field && live == default),
+        },
+        (_, None) => false,
+    }
+}
+
+/// The defaults in claim templates, field references, the ports of NetworkPolicies, and the rules of webhooks and bindings.
+const ATOMIC_DEFAULTS: [(&str, &str); 7] = [
+    ("apiVersion", "v1"),
+    ("kind", "PersistentVolumeClaim"),
+    ("volumeMode", "Filesystem"),
+    ("divisor", "0"),
+    ("protocol", "TCP"),
+    ("scope", "*"),
+    ("apiGroup", "rbac.authorization.k8s.io"),
+];
+
 /// Returns the name of the field that is `back` fields above the end of the path, or "".
 fn ancestor<'a>(path: &[PathSegment<'a>], back: usize) -> &'a str {
     let mut keys = path.iter().rev().filter_map(|step| match step {

@@ -93,13 +93,13 @@ impl IgnoredFields {
         &self,
         mut live: Value,
         manifest: &Value,
-        displaced: Option<&Value>,
+        (displaced, is_in_cluster): (Option<&Value>, bool),
         extension: &dyn Extension,
     ) -> Option<Value> {
         if !self.is_empty() {
             self.strip(&mut live.clone(), &mut live, extension).ok()?;
         }
-        EarlierFields::of(&live, manifest).to_reclaim(&live, manifest, displaced)
+        EarlierFields::of(&live, manifest, is_in_cluster).to_reclaim(&live, manifest, displaced)
     }
 
     /// Removes the ignored fields from the manifest and from the live object.
@@ -158,7 +158,7 @@ pub(super) fn selected(expression: &str, object: &Value, extension: &dyn Extensi
 }
 
 /// Removes the field or list element at a JSON pointer.
-pub(super) fn remove(value: &mut Value, pointer: &str) {
+pub(crate) fn remove(value: &mut Value, pointer: &str) {
     let Some((parent, last)) = pointer.rsplit_once('/') else { return };
     let last = last.replace("~1", "/").replace("~0", "~");
     match value.pointer_mut(parent) {

@@ -32,7 +32,8 @@ fn restore(name: &str, desired: &Value, live: &Value, owned: OwnedFields<'_>) ->
         Value::Object(live) if owned.is_known() || desired.is_object() => {
             let is_unapplied = |key: &str, value: &Value| {
                 !live.contains_key(key)
-                    && approximate::may_be_dropped(&[PathSegment::Key(name), PathSegment::Key(key)], value)
+                    && (value == ""
+                        || approximate::may_be_dropped(&[PathSegment::Key(name), PathSegment::Key(key)], value))
             };
             let wanted = desired.as_object().into_iter().flatten().filter(|(key, value)| !is_unapplied(key, value));
             let mut restored: Map<String, Value> = wanted.map(|(key, value)| (key.clone(), value.clone())).collect();

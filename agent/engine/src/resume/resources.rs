@@ -36,6 +36,10 @@ pub enum PruneHold {
     Upgrade,
     /// The resource is from before the hub's last restore, and no released bundle has contained it since.
     Restore,
+    /// The data has returned to the cluster after its prune. Only an approval by name prunes it again.
+    ClusterRestore,
+    /// The resource was found outside Git. If Windlass has never written it, only a user prunes it.
+    Leftover,
 }
 
 /// The approval of data that a release replaces with an empty copy. A later variant decides for the whole sync.

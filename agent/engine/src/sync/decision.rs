@@ -23,6 +23,7 @@
 //! | `rollback_grace` | `RollbackGrace` | resources with data that a rollback may need |
 //! | `hub_restore` | | resources with data after the hub is restored from a backup |
 //! | `lost_takeovers` | | resources that a rollout may have taken over before the checkpoint was lost |
+//! | `strays` | | resources that a restore of the cluster has brought back, or that Argo CD has left |
 //! | `postponed` | | prunes of an app-of-apps parent that wait for a rollout |
 //! | `deletion_cause` | | the commit or user, and the approvals, behind each deletion |
 //!
@@ -61,4 +62,5 @@ pub(super) mod rollback_grace;
 mod site_checks;
 pub(super) mod site_request;
 pub(super) mod site_rollback;
+pub(super) mod strays;
 pub(super) mod suspension;

@@ -29,6 +29,7 @@ use super::{
         pruning::PruneGuard,
         restarts::RestartChecks,
         site_rollback::{self, SiteRollbacks},
+        strays,
     },
     inputs::{
         Inputs,
@@ -260,10 +261,10 @@ impl Reconciler {
                 Outcome::Observed(objects) => {
                     self.cache.observed(&kind, action, objects, &self.inputs.assessment(&self.operations));
                 }
-                Outcome::Failed(failure) => self.cache.failed(&kind, action, failure.message, now),
+                Outcome::Failed(failure) => self.cache.failed(&kind, action, failure, now),
                 Outcome::Done | Outcome::Applied(_) | Outcome::Deleting | Outcome::Gone => {
-                    let message = "internal error: listing the resources returned an unexpected result".to_owned();
-                    self.cache.failed(&kind, action, message, now);
+                    let message = "internal error: listing the resources returned an unexpected result";
+                    self.cache.failed(&kind, action, Failure::new(FailureReason::Internal, message), now);
                 }
             },
             Purpose::Task { sequence, index, dry_run } => {
@@ -316,6 +317,8 @@ impl Reconciler {
         let Some(kinds) = self.observer.kinds() else { return };
         // During an operation, the planned resources are already saved, and the rest is saved when it finishes.
         self.record.save_if(self.cache.take_inventory_changed() && !self.operations.is_running());
+        let appeared = self.cache.take_appeared();
+        strays::hold_restored(view_of!(self), &mut self.record, &appeared);
         let mut changed = self.cache.take_changed();
         changed.extend(self.bundles.comparisons().flat_map(|comparison| comparison.postponed()).cloned());
         let has_new_bundle =
@@ -377,7 +380,9 @@ impl Reconciler {
         let jobs = self.record.job_runs.iter().map(|run| (&run.job, "v1"));
         let system = observe::rebuild_check_object(&self.record).map(Arc::new);
         let others = self.operations.task_objects().chain(jobs).chain(system.iter().map(|key| (key, "v1")));
-        NeededObjects::collect(view_of!(self), DueHooks::of(&self.record), others)
+        let mut needed = NeededObjects::collect(view_of!(self), DueHooks::of(&self.record), others);
+        needed.add_kinds(strays::watched_kinds(&self.inputs, &self.record, self.observer.kinds()));
+        needed
     }
 
     /// Returns the next request for Pods or for the Job of a check. These requests start only when nothing else can be done.

@@ -41,7 +41,7 @@ use super::{
         pruning::PruneGuard,
         rollback,
         site_rollback::{self, SiteRollbacks, SyncProgress},
-        suspension,
+        strays, suspension,
     },
     inputs::{facts, live_cache::CacheLookup, record::Record, schedule::Schedule},
     operation::{
@@ -163,7 +163,7 @@ impl Reporter<'_> {
             }
         }
         blockers.extend(wait.map(stopping));
-        blockers.extend(comparison.and_then(remarks::dropped_field));
+        blockers.extend(comparison.and_then(remarks::lasting_difference));
         // Unlike the operation's message, a blocker is not shortened in the middle.
         let retried = self.operations.is_retrying(self.record).then(|| self.operation_report()).flatten();
         blockers.extend(retried.map(|operation| {
@@ -258,6 +258,7 @@ impl Reporter<'_> {
         let unapplied = remark.and_then(remarks::unapplied_manifest);
         let status = match verdict {
             ResourceComparison::Synced if remark.is_some_and(Remark::is_out_of_sync) => SyncStatus::OutOfSync,
+            ResourceComparison::Synced if matches!(remark, Some(Remark::Approximate(_))) => SyncStatus::Unknown,
             ResourceComparison::Synced => SyncStatus::Synced,
             ResourceComparison::Missing | ResourceComparison::Different(_) | ResourceComparison::Shared(_) => {
                 SyncStatus::OutOfSync
@@ -370,18 +371,28 @@ impl Reporter<'_> {
     }
 
     fn sync_status(&self, comparison: &Comparison, resources: &[&ResourceStatus]) -> SyncStatus {
-        if !comparison.is_known() || !comparison.placed.complete || PruneGuard::has_unread_prune(self.view, comparison)
+        if !comparison.is_known()
+            || !comparison.placed.complete
+            || PruneGuard::unread_prune(self.view, comparison).is_some()
         {
             return SyncStatus::Unknown;
         }
         let waiting = self.pruning.awaiting_receiver(self.view, self.record, comparison);
         let is_ignored = |key: &ResourceKey| {
-            waiting.contains(key) || self.view.cache.object(key).is_some_and(prune::ignores_extraneous)
+            waiting.contains(key)
+                || strays::is_leftover(self.view, self.record, key)
+                || self.view.cache.object(key).is_some_and(prune::ignores_extraneous)
         };
         let differs = resources
             .iter()
             .any(|line| line.status == SyncStatus::OutOfSync && !(line.requires_pruning && is_ignored(&line.key())));
-        if differs { SyncStatus::OutOfSync } else { SyncStatus::Synced }
+        if differs {
+            SyncStatus::OutOfSync
+        } else if resources.iter().any(|line| line.status == SyncStatus::Unknown) {
+            SyncStatus::Unknown
+        } else {
+            SyncStatus::Synced
+        }
     }
 
     /// Returns a warning for each Secret with references that a failed sync has left behind. Updating it would apply a part
@@ -439,10 +450,17 @@ impl Reporter<'_> {
             let denied = comparison.placed.items.values().filter_map(|item| Some((item, item.denied.as_ref()?)));
             let refused = denied.filter(|(item, _)| self.view.cache.denial(item).is_some());
             found.extend(refused.map(|(_, denial)| Blocker::new(Reason::InvalidSpec, denial)));
+            if let Some(key) = PruneGuard::unread_prune(self.view, comparison)
+                && let Some(cause) = self.view.cache.unknown_cause(&GroupKind::of(key))
+            {
+                found.push(failed(format!("{}: {cause}", key.kind)));
+            }
             for (key, verdict) in comparison.unsynced() {
                 match verdict {
                     ResourceComparison::Unknown(UnknownReason::DryRun, _) => {}
-                    ResourceComparison::Unknown(_, reason) if self.view.cache.error(&GroupKind::of(key)).is_some() => {
+                    ResourceComparison::Unknown(_, reason)
+                        if self.view.cache.unknown_cause(&GroupKind::of(key)).is_some() =>
+                    {
                         found.push(failed(format!("{}: {reason}", key.kind)));
                     }
                     ResourceComparison::Unknown(_, reason) if self.view.cache.knows(key) => {

@@ -1,7 +1,7 @@
 //! Finds the fields that earlier commits have set, and among them those that a write must remove.
 //!
-//! The object shows most of them: in the `managedFields` entries of Windlass's and Argo CD's applies, and in the last-applied
-//! annotation. A hotfix takes a field out of those, so the resource's baseline remembers such *displaced* fields.
+//! The object shows most of them: in the `managedFields` entries of the applies by Windlass, Argo CD and kubectl, and in the
+//! last-applied annotation. A hotfix takes a field out of those, so the resource's baseline remembers such *displaced* fields.
 
 use serde_json::{Map, Value, json};
 use windlass_formats::json::{self, text};
@@ -10,7 +10,9 @@ use windlass_model::manifest;
 use super::{
     ARGO_INSTALLATION, ARGO_LABEL, annotated_manifest,
     field_set::{self, ITSELF, children, is_empty, non_empty, select},
-    managers::{applies, entries, is_argo_cd, is_our_apply, is_our_update, is_ours, owns_last_applied},
+    managers::{
+        applies, entries, is_argo_cd, is_kubectl_apply, is_our_apply, is_our_update, is_ours, owns_last_applied,
+    },
 };
 use crate::{normalize::LAST_APPLIED_ANNOTATION, quantity, tracking};
 
@@ -21,15 +23,17 @@ pub(crate) struct EarlierFields {
     applied: Value,
     /// The fields of a manifest that Windlass has created or replaced. They include defaults, so they prove no difference.
     updated: Value,
-    /// The fields of Argo CD's server-side apply, and those that still have their value from the last-applied annotation.
+    /// The fields of a server-side apply by Argo CD or kubectl, and those that still have their value from the last-applied
+    /// annotation.
     inherited: Value,
     /// The fields of all entries except that of Windlass's server-side apply.
     foreign: Value,
 }
 
 impl EarlierFields {
-    /// Remove the ignored fields from `live` first, so that no result contains them.
-    pub(crate) fn of(live: &Value, desired: &Value) -> Self {
+    /// Remove the ignored fields from `live` first, so that no result contains them. Unless the object `is_in_cluster`, kubectl's
+    /// server-side apply is no evidence: the hub's objects have no record from which an upgrade could tell old hotfixes from new.
+    pub(crate) fn of(live: &Value, desired: &Value, is_in_cluster: bool) -> Self {
         let applied = field_set::of_entries(entries(live).filter(|entry| is_our_apply(entry)));
         let mut foreign = field_set::of_entries(entries(live).filter(|entry| !is_our_apply(entry)));
         if json::at(live, &["spec", "replicas"]).is_some() && !has_replicas(&applied) {
@@ -37,6 +41,9 @@ impl EarlierFields {
             field_set::join(&mut foreign, &json!({"f:spec": {"f:replicas": {}}}));
         }
         let mut inherited = field_set::of_entries(entries(live).filter(|entry| is_argo_cd(entry) && applies(entry)));
+        if is_in_cluster {
+            field_set::join(&mut inherited, &hotfixed_fields(live));
+        }
         let mut updated = field_set::empty();
         match annotated_manifest(live) {
             Some(last) => {
@@ -125,6 +132,16 @@ fn with_known(mut fields: Value, live: &Value, known: Option<&Value>) -> Option<
 fn annotator_fields(live: &Value) -> Value {
     let annotator = entries(live).find(|entry| owns_last_applied(entry)).map(|entry| text(entry, &["manager"]));
     field_set::of_entries(entries(live).filter(|entry| Some(text(entry, &["manager"])) == annotator))
+}
+
+/// Returns the fields that only `kubectl apply --server-side` has set. An applied copy of the live object shares the fields of
+/// controllers with them.
+fn hotfixed_fields(live: &Value) -> Value {
+    let mut fields = field_set::leaves(&field_set::of_entries(entries(live).filter(|entry| is_kubectl_apply(entry))));
+    if !is_empty(&fields) {
+        field_set::subtract(&mut fields, &field_set::of_entries(entries(live).filter(|it| !is_kubectl_apply(it))));
+    }
+    fields
 }
 
 /// One field of a live object, and the same field of its manifest.

@@ -1,7 +1,7 @@
 //! Classifies the entries of an object's `managedFields`.
 //!
 //! The lists of names tell a user's selector key from a controller's, and refine an approximate comparison. They never decide
-//! whether a field that has left Git is removed.
+//! whether a field that Windlass has applied is removed.
 
 use serde_json::Value;
 use windlass_formats::json::{self, text};
@@ -65,6 +65,11 @@ pub(super) fn is_our_update(entry: &Value) -> bool {
 
 pub(super) fn is_argo_cd(entry: &Value) -> bool {
     is_whole(entry) && text(entry, &["manager"]) == ARGO_CD
+}
+
+/// Returns whether `kubectl apply --server-side` has made the entry, under its default field manager.
+pub(super) fn is_kubectl_apply(entry: &Value) -> bool {
+    is_whole(entry) && applies(entry) && text(entry, &["manager"]) == "kubectl"
 }
 
 pub(super) fn owns_last_applied(entry: &Value) -> bool {

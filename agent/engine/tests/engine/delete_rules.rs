@@ -49,6 +49,8 @@ const EFFECTS: &[(Reason, Option<Attempt>, bool)] = &[
     (Reason::MayBeTakenOver, Some(Attempt::Prune), false),
     (Reason::KeptForRollback, Some(Attempt::Prune), false),
     (Reason::KeptSinceUpgrade, Some(Attempt::Prune), true),
+    (Reason::LeftByArgoCd, Some(Attempt::Prune), false),
+    (Reason::RestoredData, Some(Attempt::ApproveByName), false),
     (Reason::IncompleteBundle, None, false),
     (Reason::LargePrune, Some(Attempt::ApproveByName), false),
     (Reason::ReplacedClaim, Some(Attempt::ApproveByName), false),
@@ -96,6 +98,12 @@ fn with_cause(reason: Reason) -> Driver {
         Reason::MayBeTakenOver => stored.resources.note_origin(Origin::MayBeTakenOver, [&key()]),
         Reason::KeptForRollback => rules.keeps_data = true,
         Reason::KeptSinceUpgrade => _ = stored.resources.hold(PruneHold::Upgrade, [&key()]),
+        Reason::RestoredData => _ = stored.resources.hold(PruneHold::ClusterRestore, [&key()]),
+        Reason::LeftByArgoCd => {
+            stored.resources.hold(PruneHold::Leftover, [&key()]);
+            let unlabelled = serde_json::json!({"metadata": {"labels": null}});
+            driver.cluster.patch(&key(), &unlabelled, "argocd-controller").unwrap();
+        }
         Reason::LargePrune => manifests.truncate(1),
         Reason::ReplacedClaim => stored.resources.update(&key(), |it| it.swap = Some(SwapStage::Unapproved)),
         // The freeze begins while the sync waits, because it would otherwise stop the whole sync.

@@ -59,6 +59,8 @@ pub(crate) struct Driver {
     pub(crate) hangs: Option<&'static str>,
     /// Whether API discovery gets no response until [`Self::time_out`] is called.
     pub(crate) is_discovery_slow: bool,
+    /// The kind whose lists are forbidden.
+    pub(crate) unlistable: Option<&'static str>,
     hanging: Vec<windlass_engine::ActionId>,
     /// The manifests that bundles share, by their text, as in the agent. With `None`, no bundle reuses any earlier result.
     pub(crate) loaded: Option<BTreeMap<String, Packed>>,
@@ -123,6 +125,7 @@ impl Driver {
             conflicts: None,
             hangs: None,
             is_discovery_slow: false,
+            unlistable: None,
             hanging: Vec::new(),
             loaded: Some(BTreeMap::new()),
             started: false,
@@ -314,6 +317,9 @@ impl Driver {
                 let mut apply = apply.clone();
                 admission(Arc::make_mut(&mut apply.manifest));
                 self.cluster.perform(&Work::Apply(apply))
+            }
+            (Work::Observe { kind, .. }, _) if self.unlistable == Some(&kind.kind) => {
+                Outcome::Failed(Failure::new(FailureReason::Forbidden, "listing is forbidden"))
             }
             (Work::Pods { .. }, _) if !self.pods.is_empty() => Outcome::Observed(self.pods.clone()),
             (Work::Apply(apply), _)

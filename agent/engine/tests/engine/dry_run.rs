@@ -210,3 +210,18 @@ fn a_resource_is_pruned_first_if_its_port_is_needed() {
     let driver = renamed(refuse, deployment("web2", "web:1"));
     assert!(driver.live("Deployment", "web").is_none(), "{:?}", driver.log);
 }
+
+#[test]
+fn a_custom_resource_is_not_refused_before_the_wave_that_may_install_its_definition() {
+    let widget = wave(json!({"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "one"}}), 1);
+    let mut driver = Driver::new(Some(ALL));
+    driver.release(&[deployment("operator", "operator:1"), widget]);
+    driver.run(Millis(10_000));
+    assert!(driver.live("Deployment", "operator").is_some(), "{:?}", driver.phase());
+    let definition = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": {"name": "widgets.example.com"}, "spec": {"group": "example.com", "scope": "Namespaced",
+        "names": {"kind": "Widget"}, "versions": [{"name": "v1"}]}});
+    driver.cluster.apply(&definition, "operator", windlass_engine::DryRun::No).unwrap();
+    driver.run(MINUTE);
+    assert_eq!(driver.phase().0, OperationPhase::Succeeded);
+}

@@ -40,3 +40,22 @@ fn fixtures_have_the_expected_health() {
         assert_eq!(found, expected, "{}", file.display());
     }
 }
+
+#[test]
+fn of_several_ready_conditions_the_newest_or_else_the_worst_decides() {
+    let ready = |status: &str, day: Option<u8>| {
+        let time = day.map(|day| format!("2026-01-0{day}T00:00:00Z"));
+        serde_json::json!({"type": "Ready", "status": status, "lastTransitionTime": time})
+    };
+    for (version, kind) in [("example.com/v1", "Database"), ("cert-manager.io/v1", "Certificate")] {
+        for (good, bad, is_healthy) in [(Some(1), Some(2), false), (Some(2), Some(1), true), (Some(2), None, false)] {
+            let (good, bad) = (ready("True", good), ready("False", bad));
+            for conditions in [[&good, &bad], [&bad, &good]] {
+                let live =
+                    serde_json::json!({"apiVersion": version, "kind": kind, "status": {"conditions": conditions}});
+                let (health, _) = health::assess(&live, &NoExtension).unwrap();
+                assert_eq!(health.status == windlass_model::status::HealthStatus::Healthy, is_healthy, "{live}");
+            }
+        }
+    }
+}

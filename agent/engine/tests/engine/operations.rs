@@ -350,7 +350,8 @@ fn a_manual_sync_reads_the_managed_namespace_without_another_event() {
             assert_eq!(driver.reconciler.poll_timeout(), Some(now), "the reconciler is not polled again");
             driver.reconciler.poll_action(now).unwrap()
         });
-        assert!(matches!(&action.work, Work::Observe { kind, .. } if kind.kind == "Namespace"));
+        let mut actions = std::iter::once(action).chain(std::iter::from_fn(|| driver.reconciler.poll_action(now)));
+        assert!(actions.any(|it| matches!(&it.work, Work::Observe { kind, .. } if kind.kind == "Namespace")));
     }
 }
 

@@ -105,7 +105,7 @@ fn a_failed_dry_run_repeats_no_job_and_withholds_no_edit() {
         driver.writes();
         driver.run(LONG);
         assert!(driver.tried.iter().any(|line| line.ends_with("failed")));
-        assert_eq!((driver.writes(), driver.status().sync), (vec![], SyncStatus::Synced));
+        assert_eq!((driver.writes(), driver.status().sync), (vec![], SyncStatus::Unknown));
         driver.cluster.faults.accept("Job", "migrate");
         let mut edited = forced(job("migrate:1"));
         edited["spec"]["template"]["spec"]["hostUsers"] = json!(false);

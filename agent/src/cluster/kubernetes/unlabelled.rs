@@ -17,13 +17,13 @@ use kube::{
 use serde::Deserialize;
 use tokio::{
     sync::mpsc,
-    time::{Instant, sleep, sleep_until, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 use windlass_model::manifest::{OWNER_LABEL, ResourceKey};
 
 use super::{
     KubernetesCluster, collection, translate,
-    watch::{FIRST_PAUSE, GRACE, PAUSE_MAX, pause_after},
+    watch::{GRACE, PAUSE_MAX, has_ended_early, pause_after},
 };
 use crate::cluster::{Change, ClusterError, ObjectFilter, ResourceType, Target};
 
@@ -75,18 +75,20 @@ impl UnlabelledWatch {
     }
 
     pub(super) async fn run(mut self) {
-        while let Err(error) = self.follow().await {
+        while !self.changes.is_closed() {
+            let error = self.follow().await.err();
             self.failures = self.failures.saturating_add(1);
-            let pause = pause_after(self.failures).max(error.pause().min(PAUSE_MAX));
+            let mut pause = pause_after(self.failures);
             // An expired resource version is routine: the watch only has to start again.
-            if error.code() != 410 {
+            if let Some(error) = error.filter(|error| error.code() != 410) {
+                pause = pause.max(error.pause().min(PAUSE_MAX));
                 self.send(Change::UnlabelledInterrupted { resource: self.resource.clone(), error }).await;
             }
             sleep(pause).await;
         }
     }
 
-    /// Reports changes from now on. Returns `Ok` once the receiver is gone.
+    /// Reports changes from now on. Returns `Ok` once the receiver is gone, or if the watch must start again.
     async fn follow(&mut self) -> Result<(), ClusterError> {
         let request = Request::new(collection(&self.resource, "")).list_metadata(&ListParams::default().limit(1));
         let list: PartialObject =
@@ -96,8 +98,9 @@ impl UnlabelledWatch {
         while !self.changes.is_closed() {
             let opened = Instant::now();
             self.follow_once(&mut version).await?;
-            // Limits the request rate if the server closes every watch at once.
-            sleep_until(opened + FIRST_PAUSE).await;
+            if has_ended_early(&self.cluster, opened) {
+                break;
+            }
         }
         Ok(())
     }

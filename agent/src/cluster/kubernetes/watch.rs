@@ -1,6 +1,6 @@
 //! Lists and then watches the objects of one type that have the owner label.
 //!
-//! After a 410, a timeout or a broken connection, it lists again. Lists are expensive for the API server, so the delay
+//! After a 410, a timeout, a broken connection or an early end, it lists again. Lists are expensive for the API server, so the delay
 //! grows while no event arrives between them.
 //!
 //! A watch with a label selector also reports DELETED when an object only loses the label. Each such event is therefore
@@ -40,7 +40,7 @@ pub(super) struct Watch {
 enum WatchEnd {
     /// The server closed the watch. It can be resumed from this `resourceVersion`.
     Closed(String),
-    /// The `resourceVersion` has expired, so a new list is needed.
+    /// The `resourceVersion` has expired or cannot be trusted, so a new list is needed.
     Expired,
     /// The request failed. Retry later with a new list.
     Failed(ClusterError),
@@ -98,7 +98,7 @@ impl Watch {
             }
         };
         for (key, uid) in before.into_objects(&self.resource) {
-            let change = self.check(key, uid).await;
+            let change = self.check(key, uid).await.map_err(WatchEnd::Failed)?;
             self.send(change).await?;
         }
         self.send(Change::Complete { resource: self.resource.clone() }).await?;
@@ -114,12 +114,9 @@ impl Watch {
         loop {
             let opened = Instant::now();
             match self.follow_once(version).await {
+                WatchEnd::Closed(_) if has_ended_early(&self.cluster, opened) => return WatchEnd::Expired,
                 WatchEnd::Closed(next) => version = next,
                 end => return end,
-            }
-            // Limit the request rate if the server closes the watch immediately.
-            if opened.elapsed() < FIRST_PAUSE {
-                sleep(FIRST_PAUSE).await;
             }
         }
     }
@@ -162,7 +159,10 @@ impl Watch {
                 WatchEvent::Deleted(object) => {
                     let object = pack_live(&self.resource, object);
                     object.resource_version().clone_into(&mut version);
-                    Some(self.check(object.key(), object.uid().to_owned()).await)
+                    match self.check(object.key(), object.uid().to_owned()).await {
+                        Ok(change) => Some(change),
+                        Err(error) => return WatchEnd::Failed(error),
+                    }
                 }
                 WatchEvent::Bookmark(bookmark) => {
                     version = bookmark.metadata.resource_version;
@@ -185,20 +185,26 @@ impl Watch {
     }
 
     /// Reads an object that no longer matches the label selector, to distinguish a deletion from a removed label.
-    async fn check(&mut self, key: ResourceKey, uid: String) -> Change {
-        self.known.remove(&key);
+    async fn check(&mut self, key: ResourceKey, uid: String) -> Result<Change, ClusterError> {
         let target =
             Target { resource: self.resource.clone(), namespace: key.namespace.clone(), name: key.name.clone() };
-        match self.cluster.get_object(&target).await {
-            Ok(Some(object)) => Change::Present { resource: self.resource.clone(), object },
-            // If the read fails, assume a deletion. The next full comparison corrects a wrong guess.
-            Ok(None) | Err(_) => Change::Gone { resource: self.resource.clone(), key, uid },
-        }
+        let found = self.cluster.get_object(&target).await?;
+        self.known.remove(&key);
+        Ok(match found {
+            Some(object) => Change::Present { resource: self.resource.clone(), object },
+            None => Change::Gone { resource: self.resource.clone(), key, uid },
+        })
     }
 
     fn pause(&self) -> Duration {
         pause_after(self.failures)
     }
+}
+
+/// Returns whether the server has closed a watch before its timeout, as it does when it stops. Its successor may have been
+/// restored, and would then accept the newer `resourceVersion` and report nothing.
+pub(super) fn has_ended_early(cluster: &KubernetesCluster, opened: Instant) -> bool {
+    opened.elapsed() + FIRST_PAUSE < cluster.shared.watch_deadline
 }
 
 /// Returns the delay after consecutive failures, which doubles each time. It needs no jitter because a cluster has one
@@ -208,7 +214,7 @@ pub(super) fn pause_after(failures: u32) -> Duration {
 }
 
 /// The delay before the first retry of a watch.
-pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(500);
+const FIRST_PAUSE: Duration = Duration::from_millis(500);
 /// The maximum delay between retries of a watch.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The extra time allowed after a watch's server-side timeout. If the watch is still open then, the connection is

@@ -103,6 +103,14 @@ pub(crate) async fn run(global: &Global, command: Audit, output: &mut Output) ->
     }
 }
 
+/// Returns the agents' descriptions of the resources that the deletion of an object has kept, from the time `since` on.
+pub(super) async fn kept_resources(client: &Client, deleted: &str, since: Millis) -> Result<Vec<String>> {
+    let query = format!("{RECORDS}subject=agent:&since={}&object={}&", since.0, percent::encode(deleted));
+    let mut links = fetch(client, &query).await?;
+    links.retain(|link| input(&link.decision, "verb") == "keep" && object(&link.decision) == deleted);
+    Ok(links.iter().map(|link| input(&link.decision, "changed").to_owned()).collect())
+}
+
 async fn list(client: &Client, options: ListRecords, output: &mut Output) -> Result<()> {
     let [since, last] =
         [options.since.map(|since| since.0), options.tail].map(|number| number.map(|number| number.to_string()));

@@ -1,7 +1,10 @@
 //! The blockers and conditions of an Application that follow from the current state.
 
+use std::collections::BTreeMap;
+
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{
+    app_of_apps,
     state::{ObjectKey, QuarantineRecord},
     status::cluster_values::{has_deployed, of_bundle},
     status_inputs::StatusInputs,
@@ -15,6 +18,7 @@ use windlass_model::{
         conditions,
     },
 };
+use windlass_protocol::message::Cascade;
 use windlass_rollout::Sources;
 
 use super::blockers::of_cluster;
@@ -106,6 +110,7 @@ impl ComputedConditions for StatusInputs<'_> {
         found.block_all(windlass_hub_core::dependencies::blocker(state, application));
         found.conditions.extend(state.notification_conditions(application));
         found.block_all(values_blocker(self));
+        found.conditions.extend(former_clusters(self, now));
         found
     }
 }
@@ -222,6 +227,32 @@ fn age_condition(inputs: &StatusInputs<'_>, now: Millis) -> Option<Condition> {
     let message = format!("the status is {age} old: {}", absence.message(&cluster.name));
     let last_transition_time = Some(absence.last_contact.rfc3339());
     Some(Condition { last_transition_time, ..Condition::new(conditions::STATUS_OUTDATED, message) })
+}
+
+/// The time for which an Application lists the resources in a former cluster. No agent reports their deletion.
+const FORMER_CLUSTER_TIME: Millis = Millis::from_secs(30 * 86_400);
+
+/// Returns a warning for each cluster in which the Application has left resources by moving away.
+fn former_clusters(inputs: &StatusInputs<'_>, now: Millis) -> Vec<Condition> {
+    let Some(((state, name), record)) = inputs.stored.zip(inputs.assignment) else { return Vec::new() };
+    let mut left: BTreeMap<&String, &str> = BTreeMap::new();
+    for (uid, cluster) in state.clusters_deleting(name).filter(|(uid, _)| *uid != app_of_apps::CLUSTER) {
+        if cluster.tombstones.values().any(|it| it.uid == record.uid && it.cascade == Cascade::Orphan) {
+            left.insert(uid, "its agent has not listed them yet");
+        }
+    }
+    let recent = record.left_behind.iter().filter(|(_, (at, _))| now.since(*at) < FORMER_CLUSTER_TIME);
+    left.extend(recent.map(|(uid, (_, resources))| (uid, resources.as_str())));
+    left.retain(|uid, _| state.on_agent(name).is_some_and(|current| current.cluster != **uid));
+    let warning = |(uid, resources): (&String, &str)| {
+        let cluster = &state.cluster(uid)?.name;
+        let message = format!(
+            "the Application has moved, and no longer manages its resources in cluster {cluster} ({resources}). Delete \
+             those that you do not need"
+        );
+        Some(Condition::new(conditions::FORMER_CLUSTER_WARNING, message))
+    };
+    left.into_iter().filter_map(warning).collect()
 }
 
 fn rendering_changed(application: &NamespacedName, revision: &str) -> Blocker {

@@ -1,4 +1,4 @@
-//! Finds the resources that Argo CD tracks but Git no longer has. Windlass never sees them, so it would not prune them.
+//! Finds the resources that Argo CD tracks but Git no longer has. Windlass lists them, but prunes them only on request.
 
 use std::fmt;
 
@@ -69,6 +69,6 @@ pub(super) fn advice(application: &Value) -> Option<String> {
         None => format!("run `argocd app sync {name} --prune` before the cutover"),
     };
     Some(format!(
-        "has resources that are no longer in Git ({first}{others}), which Windlass would neither show nor prune: {step}"
+        "has resources that are no longer in Git ({first}{others}), which Windlass would not prune automatically: {step}"
     ))
 }

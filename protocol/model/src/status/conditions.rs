@@ -20,6 +20,7 @@ pub const DEPENDENCY_ERROR: &str = "DependencyError";
 /// The source contains a resource that the resource exclusion settings ignore.
 pub const EXCLUDED_RESOURCE_WARNING: &str = "ExcludedResourceWarning";
 /// Windlass only: a user has frozen the Application, so it is not updated, pruned or deleted automatically.
+pub const FORMER_CLUSTER_WARNING: &str = "FormerClusterWarning";
 pub const FROZEN: &str = "Frozen";
 /// Windlass only: the hub may be behind the agent, as after a restore, so it sends nothing for the Application.
 pub const HELD: &str = "Held";

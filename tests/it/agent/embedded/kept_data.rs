@@ -4,13 +4,17 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use windlass_agent::cluster::EmbeddedCluster;
 use windlass_engine::{DryRun, Metadata as _};
+use windlass_formats::time::Millis;
 use windlass_model::manifest::{self, ResourceKey};
-use windlass_protocol::message::Cascade;
+use windlass_protocol::{
+    message::Cascade,
+    rules::{ClusterRules, DeletionWaits},
+};
 use windlass_tests::{Workdir, scenario};
 
 use crate::agent::{
     hub::{FakeHub, FakeHubState},
-    lifecycle::automated,
+    lifecycle::{automated, deployment},
 };
 
 fn object(kind: &str, namespace: &str, name: &str) -> Value {
@@ -95,6 +99,47 @@ fn an_agent_does_not_delete_itself_with_its_application() -> Result<()> {
         world.ended("agent").await?;
         ensure!(parts.iter().all(|part| live(&cluster, part).is_some()), "the agent deleted a part of itself");
         ensure!(live(&cluster, &other).is_none(), "the other resource was not deleted");
+        agent.stop().await
+    })
+}
+
+#[test]
+fn a_deleted_preview_takes_its_own_claims_and_no_volume_of_another_claim() -> Result<()> {
+    scenario(async {
+        let (folder, cluster) = (Workdir::new("agent-kept-claims")?, EmbeddedCluster::new(23));
+        let world = FakeHubState::new()?;
+        let waits = DeletionWaits { previews: ["uid-shop".to_owned()].into(), ..DeletionWaits::default() };
+        let rules = ClusterRules { deletion_waits: Some(waits), ..ClusterRules::default() };
+        world.set_schedule(Millis::parse_rfc3339("2026-01-01T00:00:00Z").context("a time")?, rules.document()?);
+        let hub = FakeHub::start(&world)?;
+        let named = |name: &str| {
+            let mut claim = claim("default");
+            claim["metadata"]["name"] = json!(name);
+            claim
+        };
+        let volume = |claim: &str| {
+            json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": claim},
+                "spec": {"claimRef": {"namespace": "default", "name": claim}}})
+        };
+        let mut database = deployment("db:1");
+        database["kind"] = json!("StatefulSet");
+        database["spec"]["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}}]);
+        let bundle = world.assign("shop", &[database, named("own"), volume("own"), volume("theirs")], automated());
+        let agent = hub.start_agent(folder.path(), &cluster);
+        world.receipt("shop", "the first sync", |receipt| receipt.applied == Some(bundle.digest)).await?;
+        let mut marked = named("data-web-1");
+        marked["metadata"]["annotations"] = json!({"helm.sh/resource-policy": "keep"});
+        for other in [&named("theirs"), &named("data-web-0"), &marked] {
+            cluster.with(|cluster| cluster.apply(other, "kube-controller-manager", DryRun::No))?;
+        }
+        world.end("shop", Cascade::Background);
+        let kept = world.ended("shop").await?;
+        ensure!(kept == "PersistentVolume theirs", "the report names {kept:?}");
+        for (object, stays) in
+            [(volume("theirs"), true), (marked, true), (volume("own"), false), (named("data-web-0"), false)]
+        {
+            ensure!(live(&cluster, &object).is_some() == stays, "{object}");
+        }
         agent.stop().await
     })
 }

@@ -36,10 +36,11 @@ impl LiveCache {
 
     /// Returns whether every resource of a bundle exists and is permitted.
     pub(crate) fn has_all(&self, comparison: &Comparison) -> bool {
-        self.objects().confirm(&comparison.presence, || {
-            let mut seek = seeker(self.objects());
-            comparison.placed.items.iter().all(|(key, item)| !item.is_forbidden && seek(key).is_some())
-        })
+        !self.has_lost_kind()
+            && self.objects().confirm(&comparison.presence, || {
+                let mut seek = seeker(self.objects());
+                comparison.placed.items.iter().all(|(key, item)| !item.is_forbidden && seek(key).is_some())
+            })
     }
 
     /// Returns the resources of a bundle, sorted by key. It can omit those that exist and have no health.

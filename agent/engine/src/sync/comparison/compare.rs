@@ -205,7 +205,7 @@ impl Comparer<'_> {
             CacheLookup::Live(live) => live,
             CacheLookup::Absent => return (ResourceComparison::Missing, None),
             CacheLookup::Unknown => {
-                let reason = self.cache.error(&GroupKind::of(&item.key));
+                let reason = self.cache.unknown_cause(&GroupKind::of(&item.key));
                 let reason = reason.unwrap_or("the resource has not been read from the cluster yet");
                 return (ResourceComparison::Unknown(UnknownReason::Unread, reason.to_owned()), None);
             }

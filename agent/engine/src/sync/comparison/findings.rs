@@ -55,6 +55,9 @@ pub(crate) enum Remark {
     Unapplied(Fingerprint, Difference),
     /// The object lacks values of the manifest, and a write would not restore them. The fields exclude the replica count.
     Accepted(Acceptance, Difference),
+    /// The manifest asks for a Service with an address, and the API server keeps `clusterIP: None`.
+    Headless,
+    /// The comparison lacks its dry run. Unless it has found a difference anyway, the resource is shown as Unknown.
     Approximate(Doubt),
 }
 
@@ -65,6 +68,8 @@ pub(crate) struct Acceptance {
     pub(crate) replicas: Option<i64>,
     /// Whether the API server drops a field, usually because the CRD does not have it yet.
     pub(crate) has_dropped_field: bool,
+    /// Whether the object lacks a value, for that cause or because of a webhook or a feature gate.
+    pub(crate) lacks_value: bool,
 }
 
 /// The reason why a resource was compared without the dry run that it needs.
@@ -99,7 +104,7 @@ impl Difference {
 impl Remark {
     /// Returns whether the resource is shown as OutOfSync, although no automated sync writes it.
     pub(crate) const fn is_out_of_sync(&self) -> bool {
-        matches!(self, Self::Unapplied(..) | Self::Accepted(Acceptance { has_dropped_field: true, .. }, _))
+        matches!(self, Self::Unapplied(..) | Self::Headless | Self::Accepted(Acceptance { lacks_value: true, .. }, _))
     }
 
     /// Returns whether the resource has or may have unapplied edits, which only a user's sync writes.

@@ -54,7 +54,7 @@ pub(crate) struct NeededObjects(BTreeMap<GroupKind, NeededKind>);
 
 #[derive(Debug, Default)]
 struct NeededKind {
-    /// The API version of the last manifest of this kind, if there is one.
+    /// The API version of the first manifest of this kind, if there is one. The released bundle comes first.
     version: Option<String>,
     /// The keys, in any order and with repetitions.
     keys: Vec<SharedKey>,
@@ -70,7 +70,10 @@ impl NeededObjects {
     ) -> Self {
         let mut needed = Self::default();
         needed.add(view.cache.inventory().keys().map(|key| (key, "")));
-        for comparison in view.bundles.comparisons() {
+        let released = view.inputs.assignment.released.as_ref().and_then(|it| view.bundles.comparison(it.digest));
+        let others =
+            view.bundles.comparisons().filter(|it| released.is_none_or(|released| !std::ptr::eq(*it, released)));
+        for comparison in released.into_iter().chain(others) {
             let manifests = comparison.placed.items.values().map(|item| &**item).chain(hooks.select(comparison));
             needed.add(manifests.map(|manifest| (&manifest.key, &*manifest.version)));
         }
@@ -87,11 +90,18 @@ impl NeededObjects {
         while let Some(kind) = objects.peek().map(|(key, _)| GroupKind::of(key)) {
             let needed = self.0.entry(kind.clone()).or_default();
             while let Some((key, version)) = objects.next_if(|(key, _)| kind.is_kind_of(key)) {
-                if !version.is_empty() && needed.version.as_deref() != Some(version) {
+                if !version.is_empty() && needed.version.is_none() {
                     needed.version = Some(version.to_owned());
                 }
                 needed.keys.push(Arc::clone(key));
             }
+        }
+    }
+
+    /// Adds kinds of which no particular object is needed, so that any with the owner label is found.
+    pub(crate) fn add_kinds<'a>(&mut self, kinds: impl Iterator<Item = &'a GroupKind>) {
+        for kind in kinds {
+            self.0.entry(kind.clone()).or_default();
         }
     }
 
@@ -239,12 +249,14 @@ impl Observer {
                 cache.absent(&kind, &keys, context);
             } else if kinds.contains(&kind) {
                 let id = schedule.reserve_id();
-                if let Some(keys) = cache.request(&kind, &keys, id, now) {
+                let version = version.filter(|version| kinds.serves(&kind, version));
+                if let Some(keys) = cache.request(&kind, (version.as_deref(), &keys), id, now) {
                     let purpose = Purpose::Observe(kind.clone());
-                    let version = version.filter(|version| kinds.serves(&kind, version));
                     return Scan::Request(schedule.start_reserved(id, Work::Observe { kind, version, keys }, purpose));
                 }
                 self.retry_at = self.retry_at.into_iter().chain(cache.retry_at(&kind)).min();
+            } else {
+                cache.note_unavailable(&kind);
             }
         }
         Scan::Complete { has_new_absent_kind }
@@ -283,6 +295,12 @@ pub(crate) fn is_ready(view: View<'_>, record: &Record, digest: Digest) -> bool 
         && DueHooks::of(record).select(comparison).all(|hook| is_read(view.cache, &hook.key))
         && namespace_to_create(view.inputs).is_none_or(|key| is_read(view.cache, &key))
         && (record.is_deleting() || rebuild_check_object(record).is_none_or(|key| is_read(view.cache, &key)))
+}
+
+/// Returns a kind that awaits a demanded list, among those of a bundle and of the resources that it may prune.
+pub(crate) fn awaited_kind(view: View<'_>, digest: Digest) -> Option<&GroupKind> {
+    let desired = view.bundles.comparison(digest).into_iter().flat_map(|comparison| comparison.placed.keys());
+    view.cache.awaited_kind(desired.chain(view.cache.inventory_keys()))
 }
 
 /// Returns the key of the object that shows the cluster's age, while the check for a rebuilt cluster needs it.

@@ -51,11 +51,23 @@ pub(crate) struct Pair {
     /// Whether `key` is secret. Otherwise the fingerprint of a Secret's value would reveal it.
     has_key: bool,
     manual_selector_keys: Vec<FieldDifference>,
+    null_labels: Box<[String]>,
 }
 
 impl Criteria<'_> {
     pub(crate) fn fingerprint(&self, manifest: &Packed) -> Fingerprint {
         self.record_key.unwrap_or_default().fingerprint(manifest.text().as_bytes())
+    }
+
+    /// Returns the manifest that a record names. One without the item's null labels stands for the item, so that an upgrade does
+    /// not take them for a commit.
+    fn recorded(&self, item: &ResolvedManifest, recorded: Fingerprint) -> Fingerprint {
+        if item.null_labels.is_empty() {
+            return recorded;
+        }
+        let mut earlier = item.manifest.parse();
+        item.null_labels.iter().for_each(|pointer| diff::remove_pointer(&mut earlier, pointer));
+        if self.fingerprint(&Packed::of(&earlier)) == recorded { self.fingerprint(&item.manifest) } else { recorded }
     }
 
     /// Returns whether the objects are those of a cluster to which Windlass writes. The hub's own objects have no records.
@@ -89,7 +101,7 @@ impl Criteria<'_> {
         };
         let record = self.record_key.and_then(|key| key.record(&parsed));
         let is_written_by_us = takeover::entries(&parsed).any(takeover::is_ours);
-        diff::keep_claim_labels(&item.key, &mut desired, &parsed);
+        diff::keep_immutable_labels(&item.key, &mut desired, &parsed);
         ignored.strip(&mut desired, &mut parsed, self.extension)?;
         if let Some(label) = self.instance_label
             && !is_written_by_us
@@ -106,13 +118,18 @@ impl Criteria<'_> {
         let reclaims = has_other_writers && options::migrates(&item.manifest, &self.options);
         Ok(Pair {
             deployed: if is_written_by_us { None } else { Some(takeover::deployed_fields(&parsed)) },
-            earlier: if reclaims { Some(EarlierFields::of(&parsed, &desired)) } else { None },
+            earlier: if reclaims {
+                Some(EarlierFields::of(&parsed, &desired, self.record_key.is_some()))
+            } else {
+                None
+            },
             key: self.record_key.unwrap_or_default(),
             may_drop_fields: self.writes_to_cluster() && self.options.is(&item.manifest, "Validate", "false"),
             is_secret: secrets::is_secret_key(&item.key),
             has_key: self.record_key.is_some(),
             manifest: self.fingerprint(&item.manifest),
-            recorded: record.map(|record| record.manifest),
+            recorded: record.map(|record| self.recorded(item, record.manifest)),
+            null_labels: item.null_labels.clone(),
             desired,
             from_git,
             live: parsed,
@@ -126,11 +143,30 @@ impl Criteria<'_> {
 impl Pair {
     fn differences(&self, precision: Precision) -> Vec<FieldDifference> {
         let mut found = diff::compare(&self.desired, &self.live, self.deployed.as_ref(), precision);
+        // Windlass owns a selector as a whole, even if it never sent the label.
+        found.iter_mut().filter(|it| self.is_null_label(it)).for_each(|it| it.kind = DifferenceKind::Unowned);
         if let Some(shared) = self.earlier.as_ref().and_then(|earlier| earlier.shared(&self.live)) {
             found.extend(diff::leftovers(&self.desired, &self.live, &shared, precision));
         }
         found.extend(self.manual_selector_keys.iter().cloned());
         found
+    }
+
+    /// Returns whether the object lacks a label that is null in Git, or the map that has it.
+    fn is_null_label(&self, difference: &FieldDifference) -> bool {
+        let contains = |label: &String| {
+            label.strip_prefix(&difference.pointer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        };
+        difference.is_missing && self.null_labels.iter().any(contains)
+    }
+
+    /// Returns whether the object is a headless Service, although its manifest asks for an address. No write changes that.
+    pub(crate) fn stays_headless(&self) -> bool {
+        let has = |field: &str| json::at(&self.desired, &["spec", field]).is_some();
+        manifest::kind(&self.live) == "Service"
+            && json::text(&self.live, &["spec", "clusterIP"]) == "None"
+            && !has("clusterIP")
+            && !has("clusterIPs")
     }
 
     /// Returns the differences that the baseline accepts, and the others.
@@ -259,13 +295,14 @@ impl Pair {
         }
     }
 
-    /// Returns the differences that an agent before 0.4.0 may have shown as Synced.
+    /// Returns the differences that an earlier agent may have shown as Synced.
     pub(crate) fn revealed(&self, accepted: &[FieldDifference], others: &[FieldDifference]) -> RevealedEdits {
         let overridden = self.overridden();
         // A client-side merge kept the keys that had left a Secret.
         let kept =
             others.iter().filter(|it| it.kind == DifferenceKind::Leftover && self.recorded == Some(self.manifest));
-        let values = accepted.iter().chain(others).filter(|it| self.is_dropped(it)).chain(kept);
+        let values =
+            accepted.iter().chain(others).filter(|it| self.is_dropped(it) || self.is_null_label(it)).chain(kept);
         RevealedEdits {
             has_removals: others.iter().any(|it| it.kind == DifferenceKind::Inherited),
             replicas: if overridden.iter().any(FieldDifference::is_replica_count) { self.replicas() } else { None },
@@ -300,7 +337,7 @@ impl Pair {
     /// Updates the fields of earlier commits that the object cannot be relied on to show. `is_deployed` is whether the manifest
     /// is one of those commits.
     pub(crate) fn note_displaced(&mut self, is_deployed: bool, baseline: &mut Baseline) {
-        let earlier = self.earlier.get_or_insert_with(|| EarlierFields::of(&self.live, &self.desired));
+        let earlier = self.earlier.get_or_insert_with(|| EarlierFields::of(&self.live, &self.desired, self.has_key));
         let known = baseline.displaced.as_deref();
         let displaced = if is_deployed {
             earlier.displaced(&self.live, self.from_git.as_ref().unwrap_or(&self.desired), known)

@@ -2,7 +2,7 @@
 //!
 //! 1. The object's record names another manifest: it is OutOfSync, unless only ignored fields can have changed.
 //! 2. The object has no difference that its baseline does not accept: it is Synced.
-//! 3. The cluster is in observe mode: the comparison is approximate.
+//! 3. The cluster is in observe mode: the comparison is approximate, and Unknown if a difference may or may not be an edit.
 //! 4. The baseline may be incomplete: `managedFields` or a dry run complete it. A failed dry run proves no drift.
 //! 5. The manifest has counted as applied since before an upgrade or a cutover: the differences are unapplied edits or drift.
 //! 6. The object is OutOfSync.
@@ -92,7 +92,7 @@ impl ResourceCheck<'_> {
             return self.in_sync(&accepted);
         }
         if self.criteria.is_observed {
-            return Some(Finding(self.approximate(exact), Some(Remark::Approximate(Doubt::Observed))));
+            return Some(self.approximate(exact, Some(Remark::Approximate(Doubt::Observed))));
         }
         if self.may_have_unapplied_edits() {
             return self.compare_assumed(&exact, is_explained);
@@ -101,7 +101,7 @@ impl ResourceCheck<'_> {
             return Some(Finding(Some(self.difference(&exact)), self.suspected_autoscaler(&exact)));
         }
         match self.baselines.failure(key) {
-            Some(failure) => Some(Finding(self.without_dry_run(exact, failure), self.failed_dry_run())),
+            Some(failure) => Some(self.without_dry_run(exact, failure)),
             None if self.is_assumed() && self.evident().is_empty() => Some(QUEUED),
             None => None,
         }
@@ -168,7 +168,8 @@ impl ResourceCheck<'_> {
         if !self.is_deployed() || !drift.iter().any(FieldDifference::is_replica_count) {
             return None;
         }
-        let acceptance = Acceptance { replicas: Some(self.pair.replicas()?), has_dropped_field: false };
+        let acceptance =
+            Acceptance { replicas: Some(self.pair.replicas()?), has_dropped_field: false, lacks_value: false };
         Some(Remark::Accepted(acceptance, Difference::default()))
     }
 
@@ -178,17 +179,18 @@ impl ResourceCheck<'_> {
         Some(Remark::Approximate(Doubt::Failed(message, unapplied)))
     }
 
-    /// Returns the difference after the dry run has failed.
-    fn without_dry_run(&self, exact: Vec<FieldDifference>, failure: &DryRunFailure) -> Option<Difference> {
+    /// Returns the result after the dry run has failed.
+    fn without_dry_run(&self, exact: Vec<FieldDifference>, failure: &DryRunFailure) -> Finding {
+        let doubt = self.failed_dry_run();
         if failure.is_forbidden {
-            self.approximate(exact)
+            self.approximate(exact, doubt)
         } else if self.is_deployed() {
             let drift = self.proven_drift();
-            if drift.is_empty() { None } else { Some(self.difference(&drift)) }
+            Finding(if drift.is_empty() { None } else { Some(self.difference(&drift)) }, doubt)
         } else if self.is_takeover && !self.is_edited() {
-            self.approximate(exact)
+            self.approximate(exact, doubt)
         } else {
-            Some(self.difference(&exact))
+            Finding(Some(self.difference(&exact)), doubt)
         }
     }
 
@@ -245,18 +247,27 @@ impl ResourceCheck<'_> {
             // The commit may set a new replica count for a workload whose autoscaler is gone.
             return Some(Finding(None, Some(self.failed_dry_run()?)));
         }
+        let is_headless = self.pair.stays_headless();
+        if is_headless && self.may_have_unapplied_edits() {
+            let fields = Difference::of(["/spec/clusterIP"].into_iter());
+            return Some(Finding(None, Some(Remark::Unapplied(self.pair.manifest, fields))));
+        }
         if !self.criteria.is_observed {
             self.baselines.confirm(&self.item.key, self.pair.manifest);
+        }
+        if is_headless {
+            return Some(Finding(None, Some(Remark::Headless)));
         }
         if overridden.is_empty() {
             return Some(Finding(None, None));
         }
         overridden.retain(|difference| !difference.is_replica_count());
         let has_dropped_field = overridden.iter().any(|it| self.pair.is_dropped(it));
-        overridden.retain(|difference| difference.is_missing || !has_dropped_field);
+        let lacks_value = overridden.iter().any(|difference| difference.is_missing);
+        overridden.retain(|difference| difference.is_missing || !lacks_value);
         let replicas = if is_scaled { self.pair.replicas() } else { None };
         let fields = Difference::of(overridden.iter().map(|difference| difference.pointer.as_str()));
-        Some(Finding(None, Some(Remark::Accepted(Acceptance { replicas, has_dropped_field }, fields))))
+        Some(Finding(None, Some(Remark::Accepted(Acceptance { replicas, has_dropped_field, lacks_value }, fields))))
     }
 
     /// Remembers the fields from Git that other writers have changed or may change, so that a later commit can remove them.
@@ -275,8 +286,10 @@ impl ResourceCheck<'_> {
         }
     }
 
-    /// Returns the differences that need no dry run: evident ones, and those from what the other tool last applied.
-    fn approximate(&self, mut exact: Vec<FieldDifference>) -> Option<Difference> {
+    /// Returns the differences that need no dry run: evident ones, and those from what the other tool last applied. The `doubt`
+    /// is left out if the other tool's records explain all differences.
+    fn approximate(&self, mut exact: Vec<FieldDifference>, doubt: Option<Remark>) -> Finding {
+        let mut is_explained = true;
         let evident = self.evident();
         let live = self.live.object.parse();
         let comparable = |mut manifest: Value| {
@@ -292,9 +305,17 @@ impl ResourceCheck<'_> {
         } else {
             // A field set from server-side apply lists even the fields whose values the API server has dropped.
             let lists_all_fields = takeover::is_applied_server_side(&live);
+            is_explained = exact.iter().all(|it| {
+                let is_dropped = lists_all_fields && self.pair.live.pointer(&it.pointer).is_none();
+                is_dropped || diff::is_without_effect(&it.pointer, &self.pair.desired, &self.pair.live)
+            });
             exact.retain(|difference| lists_all_fields && difference.kind != DifferenceKind::Owned);
         }
-        (!exact.is_empty()).then(|| self.difference(&exact))
+        if exact.is_empty() {
+            Finding(None, doubt.filter(|_| !is_explained))
+        } else {
+            Finding(Some(self.difference(&exact)), doubt)
+        }
     }
 
     /// Returns the JSON pointers of the tracking metadata that the object must have and lacks. The label finds an object

@@ -5,7 +5,7 @@
 
 use windlass_model::manifest::ResourceKey;
 
-use super::{freeze, hub_restore, lost_takeovers, rollback_grace::RollbackGrace};
+use super::{freeze, hub_restore, lost_takeovers, rollback_grace::RollbackGrace, strays};
 use crate::{
     hook::deletion::{self, HookDeletion, HookFacts},
     may_delete::{Consent, DeleteAction, DeleteFacts, DeletePermit, DeletionPermission, may_delete},
@@ -61,11 +61,18 @@ pub(crate) fn collect(
     // A postponed prune has passed the rules about earlier syncs, possibly with a consent that is no longer known.
     let has_history = is_prune && !is_postponed;
     let is_data = is_postponed || view.may_contain_data(key);
+    let is_restored_data = has_history && stored.has(PruneHold::ClusterRestore);
+    let is_leftover = has_history && strays::is_leftover(view, record, key);
     DeleteFacts {
         is_data,
         option: option(view, record, key, occasion),
         is_prune_disabled: plan.is_some_and(|plan| plan.is_prune_disabled),
-        is_kept_after_restore: has_history && hub_restore::is_kept(view, record, key),
+        is_kept_after_restore: has_history
+            && !is_restored_data
+            && !is_leftover
+            && hub_restore::is_kept(view, record, key),
+        is_restored_data,
+        is_leftover,
         may_be_taken_over: has_history && lost_takeovers::is_kept(record, key),
         is_kept_for_rollback: has_history && grace.is_kept_for_rollback(view, record, key),
         is_kept_since_upgrade: has_history && stored.has(PruneHold::Upgrade),

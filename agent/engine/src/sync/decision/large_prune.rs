@@ -11,6 +11,7 @@ use windlass_protocol::message::{BundleRef, Operation};
 use super::{
     hub_restore, lost_takeovers,
     rollback::{self, is_of_release},
+    strays,
 };
 use crate::{
     options::SyncOptions,
@@ -66,7 +67,8 @@ impl LargePrune {
                 || tracking::is_terminating(&live.object)
                 || prune::generated_stem(key).is_some_and(|stem| generated.contains(&stem))
                 || rollback::undoes(view, record, bundle.digest, key)
-                || (is_automatic && (hub_restore::is_kept(view, record, key) || lost_takeovers::is_kept(record, key)));
+                || (is_automatic && (hub_restore::is_kept(view, record, key) || lost_takeovers::is_kept(record, key)))
+                || (is_automatic && strays::is_leftover(view, record, key));
             if is_exempt {
                 managed = managed.saturating_sub(1);
             } else if record.resources.get(key).has(PruneHold::LargePrune) {

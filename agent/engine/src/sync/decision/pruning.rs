@@ -22,6 +22,7 @@ use super::{
     large_prune::{LargePrune, approves_prune, names},
     prune_blockers, rollback,
     rollback_grace::RollbackGrace,
+    strays,
 };
 use crate::{
     may_delete::{Consent, DeleteAction, may_delete},
@@ -30,7 +31,7 @@ use crate::{
     resume::{Cause, PruneHold},
     sync::{
         comparison::{compare::Comparison, observe, view::View},
-        inputs::{Inputs, record::Record},
+        inputs::{Inputs, record::Record, walk::seeker},
     },
     tracking,
 };
@@ -199,17 +200,16 @@ impl PruneGuard {
         found
     }
 
-    /// Returns whether a resource whose prune may be waiting has not been read yet, as after a restart. The hub would
-    /// take a Synced report without that resource for its prune, and end the wait.
-    pub(crate) fn has_unread_prune(view: View<'_>, comparison: &Comparison) -> bool {
-        let rules = &view.inputs.rules;
+    /// Returns a resource that has left Git and is unknown, if it has existed or its prune may be waiting. A Synced report
+    /// would claim its prune, and the hub would end the wait.
+    pub(crate) fn unread_prune<'a>(view: View<'a>, comparison: &Comparison) -> Option<&'a ResourceKey> {
+        let may_wait = view.inputs.rules.has_pending_prune || view.inputs.rules.has_delayed_prune;
         let is_unread = |key: &ResourceKey| {
-            !view.cache.knows(key)
-                && !comparison.has(key)
-                && !comparison.excludes(key)
-                && comparison.placed.permitted.check_key(key).is_ok()
+            !view.cache.knows(key) && !comparison.desires(key) && comparison.placed.permitted.check_key(key).is_ok()
         };
-        (rules.has_pending_prune || rules.has_delayed_prune) && view.cache.inventory_keys().any(is_unread)
+        let mut seek = seeker(&comparison.placed.items);
+        let existed = view.cache.inventory().iter().filter(|(_, uid)| may_wait || !uid.is_empty());
+        existed.map(|(key, _)| &**key).find(|key| seek(key).is_none() && is_unread(key))
     }
 
     /// Records that the caller has refused a prune.
@@ -242,6 +242,7 @@ fn note_removals(view: View<'_>, record: &mut Record, comparison: &Comparison, r
         if record.resources.get(key).removed_by.is_none() && !tracking::is_terminating(&live.object) {
             // Most prunes do not wait. Any other is saved with its hold.
             record.edit_lazily().resources.update(key, |it| it.removed_by = Some(released.revision.clone()));
+            strays::note_removed_kind(record, key);
         }
     }
 }

@@ -1,4 +1,7 @@
 //! One Application's cache of live objects, with its inventory and the watch state of each kind.
+//!
+//! Invariants: a list replaces every object that was cached before it began, whatever the resource versions are. A lookup
+//! returns no object of a kind that has neither a working watch nor a fresh list.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +17,7 @@ use super::{
     walk::{lookup_sorted, seeker},
 };
 use crate::{
-    action::ActionId,
+    action::{ActionId, Failure, FailureReason},
     diff::SelectorHistory,
     discovery::GroupKind,
     extension::Extension,
@@ -45,6 +48,14 @@ pub(crate) struct LiveCache {
     /// The UIDs of recently deleted objects, so that a late response to an earlier write does not restore them in the
     /// cache.
     gone: BTreeMap<ResourceKey, String>,
+    /// The objects whose last event was discarded as outdated. A restored API server sends such events too.
+    contradicted: BTreeSet<ResourceKey>,
+    /// The kinds whose cached objects may be outdated, each with the cause.
+    lost: BTreeMap<GroupKind, String>,
+    /// The owned objects that have appeared without a write by this Application, or have stopped terminating.
+    appeared: BTreeSet<ResourceKey>,
+    /// Whether an owned object has lacked the owner label, as those do that Argo CD deployed.
+    has_inherited: bool,
     /// The namespace of the Argo CD whose components must not be deleted.
     argo_cd_namespace: Option<String>,
 }
@@ -66,6 +77,8 @@ pub(crate) enum CacheLookup<'a> {
 #[derive(Debug, Default)]
 struct Watch {
     requested: BTreeSet<SharedKey>,
+    /// The API version of the last request, unless it was left to the caller.
+    version: Option<String>,
     pending: Option<Request>,
     complete: bool,
     error: Option<String>,
@@ -82,6 +95,8 @@ struct Request {
     keys: BTreeSet<SharedKey>,
     /// The keys that changed while the request was in flight, for which its response may be outdated.
     touched: BTreeSet<ResourceKey>,
+    /// Whether a fresh read was demanded after the request had started.
+    is_outdated: bool,
 }
 
 impl LiveCache {
@@ -186,6 +201,15 @@ impl LiveCache {
         std::mem::take(&mut self.changed)
     }
 
+    /// Returns the owned objects that have appeared since the last call, although no sync was going to create them.
+    pub(crate) fn take_appeared(&mut self) -> BTreeSet<ResourceKey> {
+        std::mem::take(&mut self.appeared)
+    }
+
+    pub(crate) const fn has_inherited(&self) -> bool {
+        self.has_inherited
+    }
+
     /// Returns the live objects that this Application owns, sorted by key.
     pub(crate) fn ours(&self) -> impl Iterator<Item = (&ResourceKey, &Live)> {
         self.live.iter().filter(|(_, live)| live.owner == Owner::Ours).map(|(key, live)| (&**key, live))
@@ -237,6 +261,9 @@ impl LiveCache {
     }
 
     fn known<'a>(&self, key: &ResourceKey, live: Option<&'a Live>) -> CacheLookup<'a> {
+        if self.lost.keys().any(|kind| kind.is_kind_of(key)) {
+            return CacheLookup::Unknown;
+        }
         if let Some(live) = live {
             return CacheLookup::Live(live);
         }
@@ -264,6 +291,25 @@ impl LiveCache {
         self.kinds.get(kind)?.error.as_deref()
     }
 
+    /// Returns the reason why the objects of a kind are unknown, unless they only await their first list.
+    pub(crate) fn unknown_cause(&self, kind: &GroupKind) -> Option<&str> {
+        self.error(kind).or_else(|| self.lost.get(kind).map(String::as_str))
+    }
+
+    pub(crate) fn has_lost_kind(&self) -> bool {
+        !self.lost.is_empty()
+    }
+
+    /// Returns a kind of these objects that awaits a demanded list. A lost kind awaits none.
+    pub(crate) fn awaited_kind<'a>(&self, mut keys: impl Iterator<Item = &'a ResourceKey>) -> Option<&GroupKind> {
+        let is_awaited = |(kind, watch): &(&GroupKind, &Watch)| {
+            watch.stale && watch.complete && !watch.nonexistent && !self.lost.contains_key(*kind)
+        };
+        let awaited: Vec<&GroupKind> = self.kinds.iter().filter(is_awaited).map(|(kind, _)| kind).collect();
+        awaited.first()?;
+        keys.find_map(|key| awaited.iter().copied().find(|kind| kind.is_kind_of(key)))
+    }
+
     /// Returns whether this object was included in a completed or pending list request.
     pub(crate) fn was_requested(&self, key: &ResourceKey) -> bool {
         self.watches(key).any(|watch| {
@@ -276,7 +322,7 @@ impl LiveCache {
     pub(crate) fn request(
         &mut self,
         kind: &GroupKind,
-        keys: &BTreeSet<SharedKey>,
+        (version, keys): (Option<&str>, &BTreeSet<SharedKey>),
         action: ActionId,
         now: Millis,
     ) -> Option<Vec<ResourceKey>> {
@@ -284,6 +330,8 @@ impl LiveCache {
         if watch.nonexistent {
             *watch = Watch::default();
         }
+        // Another version of a kind can have other fields.
+        watch.stale |= watch.pending.is_none() && version.is_some() && version != watch.version.as_deref();
         if watch.complete && !watch.stale && keys.is_subset(&watch.requested) {
             // The objects that could not be read are no longer needed.
             watch.error = None;
@@ -292,7 +340,8 @@ impl LiveCache {
         if watch.pending.is_some() || now < watch.retry_at {
             return None;
         }
-        watch.pending = Some(Request { action, keys: keys.clone(), touched: BTreeSet::new() });
+        watch.version = version.map(str::to_owned);
+        watch.pending = Some(Request { action, keys: keys.clone(), touched: BTreeSet::new(), is_outdated: false });
         Some(owned_keys(keys).collect())
     }
 
@@ -317,6 +366,39 @@ impl LiveCache {
                 watch.stale = true;
                 watch.retry_at = Millis(0);
             }
+        }
+    }
+
+    /// Lists all kinds again. Unlike after [`Self::forget`], a list that has already started is not enough.
+    pub(crate) fn read_afresh(&mut self) {
+        self.forget(None);
+        for request in self.kinds.values_mut().filter_map(|watch| watch.pending.as_mut()) {
+            request.is_outdated = true;
+        }
+    }
+
+    /// Lists a kind in place of its watch. If no list has succeeded since the last call, its objects become unknown. They stay
+    /// cached, so that a running sync does not take them for deleted.
+    pub(crate) fn note_watch_failure(&mut self, kind: &GroupKind, cause: &str) {
+        let Some(watch) = self.kinds.get_mut(kind).filter(|watch| !watch.nonexistent) else { return };
+        self.version += 1;
+        if std::mem::replace(&mut watch.stale, true) && self.lost.insert(kind.clone(), cause.to_owned()).is_none() {
+            self.changed.extend(owned_keys(&watch.requested));
+            self.changed.extend(owned_keys(self.live.keys().filter(|key| kind.is_kind_of(key))));
+        }
+    }
+
+    /// Records that a kind which was read before cannot be requested now. No sync then waits for its list.
+    pub(crate) fn note_unavailable(&mut self, kind: &GroupKind) {
+        if let Some((watch, cause)) = self.kinds.get_mut(kind).zip(self.lost.get(kind)) {
+            watch.error.get_or_insert_with(|| cause.clone());
+        }
+    }
+
+    /// Lists a kind again if it is lost or its list has failed, or if the list of its restarted watch had older objects than the cache.
+    pub(crate) fn note_watch_restart(&mut self, kind: &GroupKind) {
+        if self.unknown_cause(kind).is_some() || self.contradicted.iter().any(|key| kind.is_kind_of(key)) {
+            self.observe_again(kind);
         }
     }
 
@@ -362,9 +444,11 @@ impl LiveCache {
         // Unlike `extend`, this leaves the nodes of the set full.
         watch.requested.append(&mut request.keys);
         watch.complete = true;
-        watch.stale = false;
+        watch.stale = request.is_outdated;
         watch.error = None;
         watch.attempts = 0;
+        self.lost.remove(kind);
+        self.contradicted.retain(|key| !kind.is_kind_of(key));
         let present: BTreeSet<ResourceKey> = objects.iter().map(Packed::key).collect();
         let lost: Vec<ResourceKey> = self
             .live
@@ -379,12 +463,15 @@ impl LiveCache {
             self.remove(&key, context);
         }
         for object in objects {
-            self.insert(object, context);
+            let key = object.key();
+            if !request.touched.contains(&key) || !self.is_outdated(&key, &object) {
+                self.store(key, object, context);
+            }
         }
     }
 
     /// Records that listing a kind failed. It is retried with a backoff that doubles from 1 s to 60 s.
-    pub(crate) fn failed(&mut self, kind: &GroupKind, action: ActionId, message: String, now: Millis) {
+    pub(crate) fn failed(&mut self, kind: &GroupKind, action: ActionId, failure: Failure, now: Millis) {
         let Some(watch) = self.kinds.get_mut(kind) else { return };
         if watch.pending.as_ref().is_none_or(|request| request.action != action) {
             return;
@@ -392,7 +479,11 @@ impl LiveCache {
         self.version += 1;
         // Mark the requested objects as changed, so that their status shows the error.
         self.changed.extend(watch.pending.take().iter().flat_map(|request| owned_keys(&request.keys)));
-        watch.error = Some(message);
+        // The watch still works after a single failure, and the caller reports an outage of the whole API server.
+        if watch.stale && watch.attempts > 0 && failure.reason != FailureReason::Unavailable {
+            self.lost.insert(kind.clone(), failure.message.clone());
+        }
+        watch.error = Some(failure.message);
         watch.retry_at = now.plus(retries::LIST.delay(watch.attempts));
         watch.attempts = watch.attempts.saturating_add(1);
         self.changed.extend(owned_keys(self.live.keys().filter(|key| kind.is_kind_of(key))));
@@ -405,6 +496,7 @@ impl LiveCache {
             return;
         }
         *watch = Watch { requested: keys.clone(), complete: true, nonexistent: true, ..Watch::default() };
+        self.lost.remove(kind);
         self.changed.extend(owned_keys(keys));
         for key in keys {
             self.remove(key, context);
@@ -418,21 +510,37 @@ impl LiveCache {
                 && known.object.resource_version() == object.resource_version()
                 && known.object == *object
         };
-        self.live.get(key).is_some_and(is_same) && self.watches(key).all(|watch| watch.pending.is_none())
+        self.live.get(key).is_some_and(is_same)
+            && !self.contradicted.contains(key)
+            && self.watches(key).all(|watch| watch.pending.is_none())
     }
 
     /// Adds or updates a live object, unless a newer version is cached.
     pub(crate) fn insert(&mut self, object: Packed, context: &AssessmentContext<'_>) {
         let key = object.key();
-        if let Some(watch) = self.kinds.get_mut(&GroupKind::of(&key))
-            && let Some(request) = &mut watch.pending
-        {
+        if self.is_outdated(&key, &object) {
+            self.contradicted.insert(key);
+        } else {
+            self.touch(&key);
+            self.store(key, object, context);
+        }
+    }
+
+    /// Returns whether the cache has a newer version of the object, or has seen its deletion.
+    fn is_outdated(&self, key: &ResourceKey, object: &Packed) -> bool {
+        self.gone.get(key).is_some_and(|uid| uid == tracking::uid(object))
+            || self.live.get(key).is_some_and(|known| is_older(object, &known.object))
+    }
+
+    /// Records a change that the response to a pending list may lack.
+    fn touch(&mut self, key: &ResourceKey) {
+        self.contradicted.remove(key);
+        if let Some(request) = self.kinds.get_mut(&GroupKind::of(key)).and_then(|watch| watch.pending.as_mut()) {
             request.touched.insert(key.clone());
         }
-        let is_late = self.gone.get(&key).is_some_and(|uid| uid == tracking::uid(&object));
-        if is_late || self.live.get(&key).is_some_and(|known| is_older(&object, &known.object)) {
-            return;
-        }
+    }
+
+    fn store(&mut self, key: ResourceKey, object: Packed, context: &AssessmentContext<'_>) {
         self.gone.remove(&key);
         let owner = tracking::owner(&object, context.tracking_name);
         let parsed = object.parse();
@@ -445,6 +553,12 @@ impl LiveCache {
         match &owner {
             Owner::Ours => {
                 let uid = tracking::uid(&object);
+                let is_revived =
+                    previous.is_some_and(|known| known.object.is_terminating() && known.object.uid() == uid);
+                if !object.is_terminating() && (is_revived || !self.inventory.contains_key(&key)) {
+                    self.appeared.insert(key.clone());
+                }
+                self.has_inherited |= object.owner_label().is_none();
                 if self.inventory.get(&key).is_none_or(|known| **known != *uid) {
                     // A new inventory key changes the set of objects to observe.
                     self.version += u64::from(self.inventory.insert(Arc::clone(&shared), uid.into()).is_none());
@@ -474,12 +588,8 @@ impl LiveCache {
     /// Removes a deleted object from the cache, unless `uid` shows that the cached object is a different one.
     pub(crate) fn gone(&mut self, key: &ResourceKey, uid: Option<&str>, context: &AssessmentContext<'_>) {
         let same = self.live.get(key).is_none_or(|live| uid.is_none_or(|uid| tracking::uid(&live.object) == uid));
-        if let Some(watch) = self.kinds.get_mut(&GroupKind::of(key))
-            && let Some(request) = &mut watch.pending
-        {
-            request.touched.insert(key.clone());
-        }
         if same {
+            self.touch(key);
             if self.gone.len() >= GONE_MAX {
                 self.gone.clear();
             }

@@ -303,6 +303,11 @@ impl Decider<'_> {
     pub(crate) fn begin_permitted(&mut self, cause: Cause, bundle: BundleRef, _: ReleasePermit, now: Millis) {
         match &cause {
             Cause::Requested(_) => {
+                if !is_of_release(&cause) {
+                    // Users sync when they doubt the status. This poll has already scanned for unread objects.
+                    self.cache.read_afresh();
+                    self.schedule.wake(now);
+                }
                 if !self.inputs.assignment.policy.namespace_labels.is_empty()
                     || !self.inputs.assignment.policy.namespace_annotations.is_empty()
                 {

@@ -22,7 +22,7 @@ use crate::{
     settings::Environment,
     sync::{
         comparison::{baselines::Baselines, placement, view::view_of},
-        decision::{hub_restore, lost_takeovers, rebuild, site_rollback},
+        decision::{hub_restore, lost_takeovers, rebuild, site_rollback, strays},
         inputs::{dependency_status::DependencyStatuses, time_of_day::TimeOfDay},
         operation::{deletion::Deletion, job_checks},
     },
@@ -86,6 +86,7 @@ impl Reconciler {
             // No UID is recalled, so only its tracking annotation makes a resource this Application's own.
             self.cache.intend(last.resources.inventory().cloned());
             hub_restore::recall_kept(&mut self.record, &last);
+            strays::hold_leftovers(&mut self.record, &last.resources.extraneous);
             rebuild::recall(&mut self.record, &last);
             self.history.recall(&last);
             let mut sent = self.inputs.assignment.target.iter().chain(&self.inputs.assignment.released);
@@ -236,8 +237,31 @@ impl Reconciler {
 
     /// Lists all observed kinds again, so that every resource is compared with fresh data.
     pub fn handle_refresh(&mut self) {
-        self.cache.forget(None);
+        self.cache.read_afresh();
         self.pods.recheck_services();
+    }
+
+    /// Lists a kind in place of its watch. Call this periodically while that watch fails: unless a list succeeds before the
+    /// next call, the resources become Unknown.
+    pub fn handle_watch_failure(&mut self, kind: &GroupKind, cause: &str) {
+        self.cache.note_watch_failure(kind, cause);
+    }
+
+    /// Records that the watch of a kind has started again, and has passed on all its objects. If some were older than the
+    /// cached ones, the API server may have been restored, and the kind is listed again.
+    pub fn handle_watch_restart(&mut self, kind: &GroupKind) {
+        self.cache.note_watch_restart(kind);
+    }
+
+    /// Supplies the objects without the owner label whose tracking annotation names this Application; see
+    /// [`Self::may_have_leftovers`].
+    pub fn handle_leftovers(&mut self, mut keys: Vec<ResourceKey>) {
+        let permitted = &self.inputs.assignment.policy.permitted;
+        keys.retain(|key| !self.cache.inventory().contains_key(key) && permitted.check_key(key).is_ok());
+        if !self.record.is_deleting() {
+            strays::hold_leftovers(&mut self.record, &keys);
+            self.cache.intend(keys);
+        }
     }
 
     /// Repeats the lists and dry runs that have failed, and the reads that no watch keeps current. Unlike

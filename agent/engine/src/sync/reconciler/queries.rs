@@ -158,6 +158,12 @@ impl Reconciler {
         found.any(|(_, live)| crate::prune::outlives_application(&live.object, &options))
     }
 
+    /// Returns the resources that the Application manages, without hooks and those that were never created.
+    pub fn deployed_resources(&self) -> impl Iterator<Item = &ResourceKey> {
+        let created = self.cache.inventory().iter().filter(|(_, uid)| !uid.is_empty()).map(|(key, _)| &**key);
+        created.filter(|key| self.cache.object(key).is_none_or(|live| hook::role(live) == Role::Resource))
+    }
+
     /// Returns the claims that Kubernetes creates for the StatefulSets of an Application that is being deleted.
     pub fn claim_series(&self) -> impl Iterator<Item = &ClaimSeries> {
         self.deletion.iter().flat_map(|deletion| deletion.claim_series())
@@ -185,6 +191,12 @@ impl Reconciler {
     #[must_use]
     pub fn awaits_outcome(&self) -> bool {
         self.schedule.in_flight().len() > 0
+    }
+
+    /// Returns whether a kind has neither a working watch nor a fresh list.
+    #[must_use]
+    pub fn has_lost_kind(&self) -> bool {
+        self.cache.has_lost_kind()
     }
 
     /// Returns whether a requested operation has finished and its result is saved, so that it can be reported.
@@ -227,6 +239,13 @@ impl Reconciler {
     #[must_use]
     pub fn awaits_kind(&self) -> bool {
         self.cache.has_absent_kind() && self.observer.lacks_kind(&self.needed_objects())
+    }
+
+    /// Returns whether Argo CD has deployed the Application, and so may have left resources that no watch reports. The caller
+    /// should search for them once, and call [`Self::handle_leftovers`].
+    #[must_use]
+    pub const fn may_have_leftovers(&self) -> bool {
+        self.cache.has_inherited()
     }
 
     /// Returns the Applications whose status the next poll needs.

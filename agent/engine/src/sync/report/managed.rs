@@ -86,7 +86,7 @@ impl ManagedObject {
 
     /// Adds the selector keys of controllers and the labels of claim templates to a manifest, as a sync does.
     pub fn keep_live_values(&self, manifest: &mut Value, live: &Value) {
-        diff::keep_claim_labels(&self.key, manifest, live);
+        diff::keep_immutable_labels(&self.key, manifest, live);
         if let Some((selectors, key)) = &self.selectors {
             selectors.keep(manifest, live, key.record(live).as_ref());
         }
@@ -98,7 +98,9 @@ impl ManagedObject {
         if !self.reclaims {
             return None;
         }
-        self.ignored.fields_to_reclaim(self.live.as_ref()?.parse(), manifest, self.displaced.as_deref(), extension)
+        // Only the objects of a cluster have a record key.
+        let evidence = (self.displaced.as_deref(), self.selectors.is_some());
+        self.ignored.fields_to_reclaim(self.live.as_ref()?.parse(), manifest, evidence, extension)
     }
 
     /// Returns the object as it is compared: without `status`, server-managed metadata and ignored fields. A jq

@@ -32,6 +32,15 @@ pub(super) fn describe(remark: &Remark) -> String {
             "the API server drops these fields: {}. Upgrade the CRD or the cluster, or remove them from Git",
             dropped.fields
         ),
+        Remark::Accepted(acceptance, dropped) if acceptance.lacks_value => format!(
+            "the API server or a webhook drops these fields: {}. Remove them from Git, add them to ignoreDifferences, or sync \
+             after you have changed the feature gate or the webhook",
+            dropped.fields
+        ),
+        Remark::Headless => {
+            "the Service keeps clusterIP: None, which Git does not have. To give it an address, delete it and sync"
+                .to_owned()
+        }
         Remark::Accepted(_, altered) if altered.fields.is_empty() => String::new(),
         Remark::Accepted(_, altered) => {
             format!("the API server or a webhook stores other values than the manifest has: {}", altered.fields)
@@ -41,14 +50,14 @@ pub(super) fn describe(remark: &Remark) -> String {
     }
 }
 
-/// Returns the blocker of an Application that is OutOfSync only for dropped fields. The hub would promise self-heal instead.
-pub(super) fn dropped_field(comparison: &Comparison) -> Option<Blocker> {
+/// Returns the blocker of an Application that is OutOfSync only for differences that no write removes. The hub would promise
+/// self-heal instead.
+pub(super) fn lasting_difference(comparison: &Comparison) -> Option<Blocker> {
     if !comparison.is_synced() {
         return None;
     }
     let mut remarks = comparison.remarks().iter();
-    let (key, remark) =
-        remarks.find(|(_, remark)| matches!(remark, Remark::Accepted(it, _) if it.has_dropped_field))?;
+    let (key, remark) = remarks.find(|(_, remark)| remark.is_out_of_sync() && !remark.needs_manual_sync())?;
     Some(Blocker::new(Reason::Drift, format!("{key}: {}", describe(remark))))
 }
 
@@ -58,7 +67,7 @@ pub(super) fn unapplied_manifest(remark: &Remark) -> Option<Box<str>> {
         Remark::Unapplied(manifest, _) | Remark::Approximate(Doubt::Failed(_, Some(manifest))) => {
             Some(manifest.to_string().into())
         }
-        Remark::Accepted(..) | Remark::Approximate(_) => None,
+        Remark::Accepted(..) | Remark::Headless | Remark::Approximate(_) => None,
     }
 }
 
@@ -82,7 +91,7 @@ pub(super) fn unapplied_edits(comparison: &Comparison, name: &str) -> Option<Blo
 pub(super) fn approximation(comparison: &Comparison) -> Option<Condition> {
     let doubts = comparison.remarks().iter().filter_map(|(key, remark)| match remark {
         Remark::Approximate(doubt) => Some((key, doubt)),
-        Remark::Unapplied(..) | Remark::Accepted(..) => None,
+        Remark::Unapplied(..) | Remark::Accepted(..) | Remark::Headless => None,
     });
     let approximate =
         doubts.min_by_key(|(_, doubt)| !matches!(doubt, Doubt::Failed(..))).map(|(key, doubt)| match doubt {

@@ -6,7 +6,7 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
-use windlass_formats::{json, percent};
+use windlass_formats::{json, percent, time::Millis};
 use windlass_model::{application_status::ApplicationStatus, manifest, resource::RESOURCES_FINALIZER};
 
 use super::{
@@ -15,8 +15,9 @@ use super::{
 };
 use crate::{
     client::{ApiError, Client},
+    command::audit,
     follow::Key,
-    output::Output,
+    output::{Output, clean},
     view,
 };
 
@@ -83,7 +84,7 @@ impl Delete {
 pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -> Result<()> {
     let apps = options.targets.fetch(client).await?;
     let what = if options.cascade_query().is_some() { "and all its resources" } else { "and leave its resources" };
-    let mut deleted: Vec<Key> = Vec::new();
+    let (mut deleted, mut with_containers): (Vec<Key>, Vec<&Value>) = (Vec::new(), Vec::new());
     for app in &apps {
         let name = view::qualified(app);
         if !options.yes && !output.confirm_deletion(&format!("Are you sure you want to delete {name} {what}?"))? {
@@ -120,6 +121,13 @@ pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -
                 "{name}: its health is unknown, so the deletion of its resources may be delayed: {silence}"
             ));
         }
+        if options.cascade_query().is_some() && has_container(app) {
+            if options.wait {
+                with_containers.push(app);
+            } else {
+                output.print_message(format!("{name}: {MAY_KEEP}; `--wait` or `windlass audit list` shows which"));
+            }
+        }
         deleted.push(key(app));
     }
     if options.wait && !deleted.is_empty() {
@@ -128,9 +136,32 @@ pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -
         for ((namespace, name), _) in waited.last.iter().filter(|(_, app)| app.is_none()) {
             output.line(format!("application '{namespace}/{name}' deleted"))?;
         }
+        for app in with_containers.into_iter().filter(|app| waited.last.get(&key(app)) == Some(&None)) {
+            print_kept(client, app, output).await;
+        }
         waited.ended?;
     }
     Ok(())
+}
+
+const MAY_KEEP: &str = "the deletion keeps each Namespace or volume that has other data";
+
+/// Returns whether the Application has a resource that its deletion may keep because of the contents.
+fn has_container(app: &Value) -> bool {
+    let resources = ApplicationStatus::of(app).resources();
+    resources.iter().any(|it| matches!(json::text(it, &["kind"]), "Namespace" | "PersistentVolume"))
+}
+
+/// Prints the resources that a finished deletion has kept. The Application is gone, so only the audit log has them.
+async fn print_kept(client: &Client, app: &Value, output: &mut Output) {
+    let (name, (namespace, own_name)) = (view::qualified(app), key(app));
+    let since = Millis::parse_rfc3339(json::text(app, &["metadata", "creationTimestamp"])).unwrap_or_default();
+    match audit::kept_resources(client, &format!("Application {namespace}/{own_name}"), since).await {
+        Ok(kept) => kept.iter().for_each(|kept| output.print_message(format!("{name}: {}", clean(kept)))),
+        Err(_) => {
+            output.print_message(format!("{name}: {MAY_KEEP}; an administrator can see which in `windlass audit list`"))
+        }
+    }
 }
 
 /// Deletes one Application. Only Argo CD's API can add the resources finalizer together with the deletion.

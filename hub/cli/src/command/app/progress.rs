@@ -22,8 +22,8 @@ use crate::{
 
 /// The condition types that never keep an Application from a state. Any other type may, also one from a newer hub.
 const HARMLESS_CONDITIONS: [&str; 7] = [
-    conditions::APPROXIMATE_COMPARISON,
     conditions::EXCLUDED_RESOURCE_WARNING,
+    conditions::FORMER_CLUSTER_WARNING,
     conditions::ORPHANED_RESOURCE_WARNING,
     conditions::REPEATED_RESOURCE_WARNING,
     conditions::SOURCE_WARNING,

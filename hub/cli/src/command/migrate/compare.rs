@@ -113,14 +113,13 @@ async fn compare(
         (Some(_), None) => return (name, vec!["the Application exists only in Argo CD".to_owned()]),
         (None, _) => return (name, vec!["the Application exists only in Windlass".to_owned()]),
     };
-    let statuses = [
-        ("sync status", view::sync_status(theirs), view::sync_status(ours)),
-        ("health", view::health(theirs), view::health(ours)),
-    ];
+    let our_sync = view::sync_status(if differences::settles_unknown_status(theirs, ours) { theirs } else { ours });
+    let statuses =
+        [("sync status", view::sync_status(theirs), our_sync), ("health", view::health(theirs), view::health(ours))];
     let differing = statuses.into_iter().filter(|(_, theirs, ours)| theirs != ours);
     let mut found: Vec<String> =
         differing.map(|(what, theirs, ours)| format!("{what}: {theirs} in Argo CD, {ours} in Windlass")).collect();
-    if let Some(line) = found.first_mut().filter(|_| view::sync_status(theirs) != view::sync_status(ours)) {
+    if let Some(line) = found.first_mut().filter(|_| view::sync_status(theirs) != our_sync) {
         *line = format!("{line}, because {}", differences::sync_reason(theirs, ours));
     }
     match Box::pin(manifests(argo, hub, ours)).await {

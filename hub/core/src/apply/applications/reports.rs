@@ -4,7 +4,7 @@ use windlass_model::{
     ids::{Incarnation, NamespacedName, ReceiptSeq},
     status::conditions,
 };
-use windlass_protocol::message::{AssignmentReceipt, OperationReport, Receipt, ReleaseHealth, Tombstone};
+use windlass_protocol::message::{AssignmentReceipt, Cascade, OperationReport, Receipt, ReleaseHealth, Tombstone};
 
 use crate::{
     app_of_apps,
@@ -153,12 +153,20 @@ impl Transaction {
         // generation, so it ends only the oldest tombstone.
         let may_return = self.state.has(Feature::ReturnedApplications) && cluster != app_of_apps::CLUSTER;
         let most = if may_return { 1 } else { usize::MAX };
-        let has_ended = record.tombstones.extract_if(.., |_, it| is_of(it)).take(most).count() > 0;
+        let cascade = record.tombstones.extract_if(.., |_, it| is_of(it)).take(most).last().map(|(_, it)| it.cascade);
+        let has_ended = cascade.is_some();
         let is_ending = record.tombstones.values().any(is_of);
         let is_assigned = self.state.on_agent(application).is_some_and(|it| it.cluster == cluster && it.uid == uid);
         record.orphaned.remove(application);
-        // The Application is about to disappear, so only the audit log can say what has outlasted it.
-        if has_ended && !kept.is_empty() {
+        if cascade == Some(Cascade::Orphan) {
+            let moved =
+                self.state.assignment(application).filter(|it| it.uid == uid && !is_assigned && !kept.is_empty());
+            if let Some(mut moved) = moved.map(|it| AssignmentRecord::clone(it)) {
+                moved.left_behind.insert(cluster.to_owned(), (self.wall, kept.to_owned()));
+                self.keep_assignment(application, moved);
+            }
+        } else if has_ended && !kept.is_empty() {
+            // The Application is about to disappear, so only the audit log can say what has outlasted it.
             let event = AuditEvent {
                 subject: format!("agent:{}", record.name),
                 address: String::new(),

@@ -52,6 +52,7 @@ pub(in crate::app_of_apps::part) fn part(digest: Digest) -> AssignmentRecord {
         changed_at: Generation::ZERO,
         receipt: None,
         rollout: None,
+        left_behind: Default::default(),
     }
 }
 

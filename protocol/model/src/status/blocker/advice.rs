@@ -124,6 +124,7 @@ fn is_passed_by(guard: Reason, sync: &str) -> bool {
         | Reason::UnverifiedImage => true,
         Reason::EmptyManifests
         | Reason::KeptAfterRestore
+        | Reason::LeftByArgoCd
         | Reason::MayBeTakenOver
         | Reason::KeptForRollback
         | Reason::KeptSinceUpgrade => sync.split_whitespace().any(|word| word == "--prune"),

@@ -167,6 +167,8 @@ reasons! {
     KeptForRollback, Wait, "", "a rollback or the newest commit needs the data",
         skip: KeptForRollback;
     KeptSinceUpgrade, User, PRUNE_BLOCKED, "the prune was waiting when Windlass was upgraded";
+    LeftByArgoCd, User, "", "the resource left Git before Windlass took over, and Argo CD has not pruned it";
+    RestoredData, User, PRUNE_BLOCKED, "the data has returned to the cluster after its prune, as after a restore of etcd";
     IncompleteBundle, Error, "", "a manifest or the resource exclusions are invalid, so Git may still contain the resource",
         skip: IncompleteBundle;
     LargePrune, User, SYNC_ERROR, "the sync would prune most of the Application's resources",
@@ -180,7 +182,7 @@ reasons! {
     Confirmation, User, "", "the resource has the option Prune=confirm or Delete=confirm";
     ReceiverLoading, Wait, PRUNE_BLOCKED, "the agent does not have the manifests of another Application yet";
     KeptContents, Wait, PRUNE_BLOCKED, "the Namespace or CRD has a resource that an Application has not pruned";
-    ForeignContents, Wait, PRUNE_BLOCKED, "the Namespace has other data, or the CRD has other objects";
+    ForeignContents, Wait, PRUNE_BLOCKED, "the Namespace has other data, the CRD has other objects, or the volume has a claim";
     Terminating, Wait, "", "the resource was pruned, and waits for its finalizers";
     RemovedFromGit, User, "", "Git no longer contains this Application, and its parent has not pruned it";
 }

@@ -48,8 +48,13 @@ impl Runner<'_> {
             }
             return self.finish(operation, OperationPhase::Error, message, now);
         }
-        if !observe::is_ready(view_of!(self), self.record, digest) {
-            operation.progress = Progress::plain("waiting for the live resources to be read from the cluster");
+        let is_manual = matches!(running.cause, Cause::Requested(_)) && !is_of_release(&running.cause);
+        let awaited = observe::awaited_kind(view_of!(self), digest).filter(|_| is_manual && !operation.resumed);
+        if awaited.is_some() || !observe::is_ready(view_of!(self), self.record, digest) {
+            operation.progress = match awaited.and_then(|kind| self.cache.error(kind)) {
+                Some(error) => Progress::plain(format!("waiting for the API server: {error}")),
+                None => Progress::plain("waiting for the live resources to be read from the cluster"),
+            };
             return OperationStep::Wait;
         }
         if let Some(problem) = self.bundles.comparison(digest).and_then(|comparison| comparison.placed.unplaced.clone())
@@ -66,6 +71,7 @@ impl Runner<'_> {
             self.operations.results.clear();
             return self.finish(operation, OperationPhase::Failed, message, now);
         }
+        self.mark_later_custom_resources(&mut tasks);
         restore_hook_results(&mut tasks, &running);
         if let Some(running) = &mut self.record.edit_lazily().running {
             running.has_old_placement = false;

@@ -6,14 +6,14 @@
 //! resource must not be pruned if its replacement is rejected. It is skipped if all resources are new and in one wave,
 //! or if only one changes.
 //!
-//! Only an invalid manifest fails the sync. A rejection that depends on the cluster's state (quotas, webhooks, ports)
-//! may be resolved by the time the resource is applied. Pruning is then postponed, unless it would resolve the
-//! conflict. A dry run that runs out of time ends those that could hang too, because the sync may repair the webhook.
+//! Only an invalid manifest fails the sync. A rejection that depends on the cluster's state (quotas, webhooks, ports, a CRD
+//! that an earlier wave may change) may be resolved by the time the resource is applied. Pruning is then postponed, unless it
+//! would resolve the conflict. A dry run that runs out of time ends those that could hang too, because the sync may repair the webhook.
 
 use std::collections::BTreeSet;
 
 use windlass_formats::time::Millis;
-use windlass_model::manifest::ResourceKey;
+use windlass_model::{kinds::is_custom_group, manifest::ResourceKey};
 
 use super::{
     DryRunProgress, Operation, OperationStep, Progress, RESOURCE_RETRIES_MAX, Runner,
@@ -23,6 +23,7 @@ use super::{
 use crate::{
     action::{ApplyMode, DryRun, Failure, FailureReason, Outcome, Work},
     discovery::GroupKind,
+    hook,
     packed::Packed,
     resume::Cause,
     retries,
@@ -56,6 +57,23 @@ impl Runner<'_> {
         tasks.sort_by_key(Task::stage);
         let open = tasks.iter().enumerate().filter(|(_, task)| waits(task)).map(|(index, _)| index).collect();
         DryRunProgress { open, in_flight: BTreeSet::new() }
+    }
+
+    /// Marks the custom resources that follow another write, which may make an operator change their CRD. A kind that is not
+    /// served at all is more often a mistake, so it must follow more than configuration.
+    pub(super) fn mark_later_custom_resources(&self, tasks: &mut [Task]) {
+        let runs_code = |task: &&Task| match &task.work {
+            TaskWork::Apply { manifest, .. } | TaskWork::Hook { manifest, .. } => {
+                !hook::is_configuration_only(manifest)
+            }
+            TaskWork::Namespace(_) | TaskWork::Prune => false,
+        };
+        let writes = || tasks.iter().filter(|task| task.acts() && !task.is_prune() && !is_namespace(&task.key));
+        let (first, first_code) = (writes().map(Task::stage).min(), writes().filter(runs_code).map(Task::stage).min());
+        for task in tasks.iter_mut().filter(|task| is_custom_group(&task.key.group)) {
+            let is_served = self.observer.serves(&GroupKind::of(&task.key), &task.version);
+            task.may_get_new_schema = if is_served { first } else { first_code }.is_some_and(|it| it < task.stage());
+        }
     }
 
     /// Returns whether the sync changes or prunes an existing resource together with other writes. A self-heal counts
@@ -141,6 +159,10 @@ impl Runner<'_> {
         if !is_served && self.inputs.sync_options(self.record).is(&manifest, "SkipDryRunOnMissingResource", "true") {
             return None;
         }
+        if !is_served && task.may_get_new_schema {
+            task.was_rejected_in_dry_run = true;
+            return None;
+        }
         if !self.is_served(task, &kind, now) {
             return None;
         }
@@ -189,6 +211,7 @@ impl Runner<'_> {
                 task.replacing = Some(RECREATE.to_owned());
                 operation.trial.open.insert(index);
             }
+            FailureReason::Invalid if task.may_get_new_schema => task.was_rejected_in_dry_run = true,
             FailureReason::Invalid => self.fail_task(task, failure),
             FailureReason::Unavailable => {
                 operation.trial.open.insert(index);

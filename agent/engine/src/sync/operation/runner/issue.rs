@@ -91,7 +91,7 @@ impl Runner<'_> {
     fn issue_dry(&self, task: &mut Task) -> Option<Work> {
         let kind = GroupKind::of(&task.key);
         let is_served = self.observer.serves(&kind, &task.version);
-        if !is_served && !task.is_hook() && self.is_being_defined(&kind) {
+        if !is_served && !task.is_hook() && (task.may_get_new_schema || self.is_being_defined(&kind)) {
             // As in Argo CD, a custom resource cannot be validated before its CRD exists.
             task.state = TaskState::Done;
             task.message = format!("{} created (dry run)", resource_name(&task.key));
@@ -114,8 +114,8 @@ impl Runner<'_> {
     }
 
     /// Returns whether the API server serves the task's kind. If it does not, discovery is repeated until a timeout
-    /// fails the task. The timeout is longer if the bundle contains the CRD or the resource has
-    /// `SkipDryRunOnMissingResource=true`.
+    /// fails the task. The timeout is longer if the bundle contains the CRD, an earlier wave may install it, or the
+    /// resource has `SkipDryRunOnMissingResource=true`.
     pub(super) fn is_served(&mut self, task: &mut Task, kind: &GroupKind, now: Millis) -> bool {
         let served = self.observer.serves(kind, &task.version);
         if served {
@@ -130,7 +130,9 @@ impl Runner<'_> {
             }
             TaskWork::Namespace(_) | TaskWork::Prune => false,
         };
-        let defined = comes || comparison.is_some_and(|comparison| comparison.placed.defines.contains_key(kind));
+        let defined = comes
+            || task.may_get_new_schema
+            || comparison.is_some_and(|comparison| comparison.placed.defines.contains_key(kind));
         let waited = now.since(since);
         // An older discovery may predate the CRD, and a new one can take seconds in a large cluster.
         let may_exist = defined || !self.observer.has_discovered_since(since);
@@ -191,7 +193,7 @@ impl Runner<'_> {
         let live = live.map(|live| live.object.parse());
         let live = live.as_ref();
         if let Some(live) = live.filter(|_| !matches!(mode, ApplyMode::Recreate(_))) {
-            diff::keep_claim_labels(&task.key, &mut object, live);
+            diff::keep_immutable_labels(&task.key, &mut object, live);
         }
         let has_kept_keys = self.finish_content(task, manifest, &mut object, live, (writing, respects));
         if let Some(live) = live.filter(|_| bundle.is_some()) {
@@ -276,8 +278,9 @@ impl Runner<'_> {
                 ignored.pointers.push(diff::REPLICAS.to_owned());
             }
             let extension = &*self.inputs.environment.extension;
+            let evidence = (displaced, self.inputs.environment.record_key.is_some());
             apply.reclaimed =
-                ignored.fields_to_reclaim(live.object.parse(), &apply.manifest, displaced, extension).map(Arc::new);
+                ignored.fields_to_reclaim(live.object.parse(), &apply.manifest, evidence, extension).map(Arc::new);
         }
         apply.may_be_scaled |= apply.reclaimed.as_deref().is_some_and(takeover::has_replicas);
         apply.takes_over = migrates && (live.facts.can_be_taken_over || apply.reclaimed.is_some());

@@ -159,9 +159,7 @@ impl Runner<'_> {
                 self.wait(task, &failure.message, now);
             }
             // The API server takes a moment to use the schema of an updated CRD.
-            FailureReason::Invalid | FailureReason::Rejected
-                if !dry_run && is_unknown_field(&failure.message) && self.redefines(&kind) =>
-            {
+            FailureReason::Invalid | FailureReason::Rejected if !dry_run && self.awaits_schema(task, &failure) => {
                 self.wait(task, &failure.message, now);
             }
             FailureReason::NotFound if dry_run && self.makes_namespace_of(task) => {
@@ -182,6 +180,10 @@ impl Runner<'_> {
             FailureReason::Invalid if self.may_recreate(task, &failure) => {
                 task.state = TaskState::Pending;
                 task.replacing = Some(RECREATE.to_owned());
+            }
+            FailureReason::Invalid if dry_run && (task.may_get_new_schema || self.redefines(&kind)) => {
+                task.state = TaskState::Done;
+                task.message = format!("valid only if this sync changes its CRD first (dry run): {}", failure.message);
             }
             FailureReason::Conflict
             | FailureReason::AlreadyExists
@@ -210,6 +212,11 @@ impl Runner<'_> {
     fn overwrites_ignored_fields(&self, task: &Task, predicted: &Packed) -> bool {
         let live = self.cache.object(&task.key).filter(|_| !self.bundles.ignore_rules().of(&task.key).is_empty());
         live.is_some_and(|live| normalize::stable(&live.parse()) != normalize::stable(&predicted.parse()))
+    }
+
+    /// Returns whether a resource has an unknown field that its CRD may be about to get.
+    fn awaits_schema(&self, task: &Task, failure: &Failure) -> bool {
+        is_unknown_field(&failure.message) && (task.may_get_new_schema || self.redefines(&GroupKind::of(&task.key)))
     }
 
     /// Returns whether this operation changes the CRD of a kind.

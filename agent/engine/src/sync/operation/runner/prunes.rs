@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_formats::time::Millis;
 use windlass_model::{
-    data_kinds::is_container,
+    data_kinds::{is_container, is_volume},
     manifest::ResourceKey,
     postponed::PostponedPrune,
     status::{
@@ -76,8 +76,8 @@ impl TaskPlanner<'_> {
             };
             let (_, version) = live.object.group_version();
             let mut task = Task::new(key.clone().into(), version.into(), Phase::Sync, wave, TaskWork::Prune);
-            if is_container(key) {
-                // A Namespace or CRD stays until the prunes of its contents have been issued.
+            if is_container(key) || is_volume(key) {
+                // A Namespace, CRD or volume stays until the prunes of its contents or claim have been issued.
                 task.rank = usize::MAX;
             }
             if let Some(blocker) = (self.keeps)(key, large.resources.contains(key)) {
@@ -107,7 +107,7 @@ fn skip(task: &mut Task, blocker: &Blocker) {
         // The first two messages are Argo CD's.
         Reason::Protected => "no prune".to_owned(),
         Reason::PruneDisabled => "requires pruning".to_owned(),
-        Reason::KeptAfterRestore | Reason::MayBeTakenOver | Reason::KeptForRollback => {
+        Reason::KeptAfterRestore | Reason::LeftByArgoCd | Reason::MayBeTakenOver | Reason::KeptForRollback => {
             format!("not pruned: {message}; sync with --prune to delete it")
         }
         Reason::IncompleteBundle => format!("not pruned: the bundle is incomplete: {message}"),

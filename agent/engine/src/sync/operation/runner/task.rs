@@ -61,6 +61,8 @@ pub(super) struct Task {
     pub(super) is_refused: bool,
     /// Whether the cluster rejected the dry run for a reason that may or may not persist, such as a quota.
     pub(super) was_rejected_in_dry_run: bool,
+    /// Whether this is a custom resource whose CRD an earlier wave or hook may install or change.
+    pub(super) may_get_new_schema: bool,
     /// Whether a write has run out of time.
     pub(super) has_timed_out: bool,
     /// The live object's UID and `resourceVersion` when the request was sent, or `None` if it did not exist.
@@ -165,6 +167,7 @@ impl Task {
             is_cleaned_up: false,
             is_refused: false,
             was_rejected_in_dry_run: false,
+            may_get_new_schema: false,
             has_timed_out: false,
             before: None,
             start_check: None,

@@ -1,0 +1,116 @@
+//! Deletes the claims of a preview's StatefulSets, which Kubernetes keeps. A namespace from `CreateNamespace=true` stays, so they
+//! would accumulate there.
+//!
+//! Invariant: the claims are deleted before their StatefulSet, which is the only record of them after a restart. Kubernetes keeps
+//! each claim until its Pod is gone.
+
+use windlass_engine::{
+    ActionId, Failure, FailureReason, Metadata as _, Outcome, Packed, Propagation,
+    claims::ClaimSeries,
+    neighbours::Disposal,
+    options::SyncOptions,
+    prune::{self, DeletionPermission},
+    tracking,
+};
+use windlass_formats::json;
+use windlass_model::manifest::ResourceKey;
+
+use super::{
+    Executor, Key, TaskResult,
+    deletions::RequestedDeletion,
+    perform::{Performer, failure},
+};
+use crate::cluster::{ClusterError, Target};
+
+/// The permitted deletion of a preview's StatefulSet, with the claims that Kubernetes has created for it.
+#[derive(Debug)]
+pub(super) struct ClaimedWorkload {
+    key: Key,
+    action: ActionId,
+    acting: Performer,
+    request: RequestedDeletion,
+    claims: Vec<Packed>,
+}
+
+impl Executor {
+    /// Starts the deletion of a preview's StatefulSet by listing its claims.
+    pub(super) fn find_preview_claims(
+        &mut self,
+        (key, action): (Key, ActionId),
+        acting: Performer,
+        request: RequestedDeletion,
+    ) {
+        self.tasks.spawn(async move {
+            let claims = match own_claims(&acting, &request.object).await.map_err(|error| failure(&error)) {
+                Ok(claims) => claims,
+                Err(refusal) if is_forbidden(&refusal, &request.object) => Vec::new(),
+                Err(failure) => return TaskResult::Outcome { key, action, outcome: Outcome::Failed(failure) },
+            };
+            TaskResult::PreviewClaims(Box::new(ClaimedWorkload { key, action, acting, request, claims }))
+        });
+    }
+
+    /// Deletes each claim that the StatefulSet's permit also covers with the cluster's facts, and then the StatefulSet.
+    pub(super) fn delete_with_claims(
+        &mut self,
+        ClaimedWorkload { key, action, acting, request, claims }: ClaimedWorkload,
+    ) {
+        let RequestedDeletion { object, version, uid, propagation, cause, permit } = request;
+        let Some(slot) = self.slots.get(&key) else { return };
+        let rules = self.rules.of(&key.0, &key.1);
+        let project = rules.permitted.as_ref().unwrap_or_else(|| &slot.reconciler.assignment().policy.permitted);
+        let mut permitted = Vec::new();
+        for claim in claims.into_iter().filter(|claim| project.check_key(&claim.key()).is_ok()) {
+            match permit.confirm(&self.cluster_facts(&key, slot, &claim.key())) {
+                Ok(permit) if permit.disposal() == Disposal::Delete => permitted.push((claim, permit)),
+                Ok(_) => {}
+                Err(blockers) => {
+                    return self.finish_later(&key, action, Outcome::Failed(Failure::blocked(blockers, permit)));
+                }
+            }
+        }
+        self.perform(&key, action, async move {
+            for (claim, permit) in permitted {
+                let (claim, uid) = (claim.key(), Some(claim.uid().to_owned()));
+                let outcome = acting.remove(&claim, None, uid, Propagation::Background, (&cause, permit)).await;
+                if matches!(&outcome, Outcome::Failed(refusal) if !is_forbidden(refusal, &object)) {
+                    return outcome;
+                }
+            }
+            acting.remove(&object, version.as_deref(), uid, propagation, (&cause, permit)).await
+        });
+    }
+}
+
+/// Returns whether the agent lacks the permission for claims, and logs that. The preview's deletion must end anyway.
+fn is_forbidden(failure: &Failure, workload: &ResourceKey) -> bool {
+    let is_forbidden = failure.reason == FailureReason::Forbidden;
+    if is_forbidden {
+        tracing::warn!(%workload, error = %failure, "cannot delete the claims of a preview's StatefulSet; they stay in the cluster");
+    }
+    is_forbidden
+}
+
+/// Returns the claims of a StatefulSet that no Application tracks, and that are not marked to stay.
+async fn own_claims(acting: &Performer, workload: &ResourceKey) -> Result<Vec<Packed>, ClusterError> {
+    let resource = acting.discovery.find(&workload.group, &workload.kind, None)?.clone();
+    let target = Target { resource, namespace: workload.namespace.clone(), name: workload.name.clone() };
+    let live = acting.own_port.get(&target).await?.unwrap_or_default();
+    let series: Vec<ClaimSeries> = ClaimSeries::of(&live).collect();
+    if series.is_empty() {
+        return Ok(Vec::new());
+    }
+    let resource = acting.discovery.find("", "PersistentVolumeClaim", None)?;
+    let mut claims = acting.own_port.list_packed(resource, &workload.namespace, "", std::convert::identity).await?;
+    claims.retain(|claim| {
+        series.iter().any(|series| series.contains(claim))
+            // An older claim has the data of another StatefulSet with this name.
+            && json::text(&claim.parse_fields(&["metadata"]), CREATED) >= json::text(&live, CREATED)
+            && tracking::tracked_by(claim).is_none()
+            && !claim.is_terminating()
+            && prune::delete_permission(claim, &SyncOptions::default()) == DeletionPermission::Allowed
+    });
+    Ok(claims)
+}
+
+const CREATED: &[&str] = &["metadata", "creationTimestamp"];
