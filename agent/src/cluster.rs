@@ -35,6 +35,11 @@ pub trait ClusterPort: fmt::Debug + Send + Sync + 'static {
     /// Returns the cluster's version and platform, which the hub shows in the Cluster's `status.facts`.
     fn facts(&self) -> BoxFuture<'_, Result<Value, ClusterError>>;
 
+    /// Returns whether the agent's permissions let it change every resource.
+    fn can_write(&self) -> BoxFuture<'_, Result<bool, ClusterError>> {
+        Box::pin(async { Ok(true) })
+    }
+
     /// Checks with one request that the API server responds. Returns whether discovery must be repeated.
     fn probe(&self) -> BoxFuture<'_, Result<bool, ClusterError>> {
         Box::pin(async { self.facts().await.map(|_| false) })
@@ -175,6 +180,18 @@ pub(crate) async fn read_facts(port: &dyn ClusterPort) -> Result<Value, ClusterE
     let facts = port.facts().await?;
     // The executor reports a failure, and the hub keeps the APIs that it knows.
     let _ = port.discovery(Freshness::Cached).await;
+    Ok(facts)
+}
+
+/// Returns the result of [`read_facts`], and for an observing agent whether it has the permissions for a cutover.
+pub(crate) async fn read_facts_in_mode(
+    port: &dyn ClusterPort,
+    observes: watch::Receiver<bool>,
+) -> Result<Value, ClusterError> {
+    let (mut facts, is_observing) = (read_facts(port).await?, *observes.borrow());
+    if is_observing && port.can_write().await.unwrap_or(false) {
+        windlass_formats::json::set(&mut facts, &[windlass_model::resource::CAN_WRITE_FACT], true.into());
+    }
     Ok(facts)
 }
 

@@ -20,6 +20,7 @@ use tracing_subscriber::{
     util::SubscriberInitExt as _,
 };
 use windlass_formats::printable;
+use windlass_model::repository_url::mask_passwords;
 
 use self::recent::RecentRecords;
 pub(crate) use self::recent::recent_records;
@@ -42,7 +43,7 @@ impl<'writer> FormatFields<'writer> for PrintableFields {
     fn format_fields<R: RecordFields>(&self, mut out: Writer<'writer>, fields: R) -> std::fmt::Result {
         let mut text = String::new();
         DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
-        out.write_str(&printable::escaped(&text))
+        out.write_str(&printable::escaped(&mask_passwords(&text)))
     }
 }
 
@@ -66,7 +67,7 @@ where
         let cluster = cluster.filter(|_| event.fields().all(|field| field.name() != "cluster"));
         let mut line = String::new();
         self.0.format_event(context, Writer::new(&mut line), event)?;
-        let line = printable::escaped(line.trim_end());
+        let line = printable::escaped(&mask_passwords(line.trim_end()));
         match line.strip_suffix('}').zip(cluster) {
             Some((members, cluster)) => writeln!(writer, "{members},\"cluster\":{cluster}}}"),
             None => writeln!(writer, "{line}"),

@@ -11,6 +11,7 @@ mod contact;
 mod enrol;
 mod outbox;
 mod registry;
+mod revert;
 mod review;
 pub(crate) mod rules;
 mod session;
@@ -28,7 +29,7 @@ use std::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use windlass_decide::agents::rules::{AffectedClusters, affected_clusters};
 use windlass_hub_core::{Effect, State};
-use windlass_hub_state::{blobs::Bundles, fitness::Fitness, replica::Replica, trust::Trust};
+use windlass_hub_state::{blobs::Bundles, fitness::Fitness, replica::Replica, sealing::Sealer, trust::Trust};
 use windlass_protocol::message::GoAway;
 use windlass_transport::{
     endpoint::{CloseCode, Connection, Listener, Peer},
@@ -42,6 +43,7 @@ pub use self::{
 };
 use self::{
     outbox::{Outbox, RaftCommandLog},
+    revert::RevertWatch,
     rules::RulesCache,
     too_old::TooOldLog,
 };
@@ -70,6 +72,7 @@ pub struct Gateway {
     outbox: Arc<Outbox>,
     rules: Arc<RulesCache>,
     too_old: Arc<TooOldLog>,
+    revert: Arc<RevertWatch>,
     /// Whether this hub has been without a leader for too long. No agents are admitted while it is set.
     cut_off: Arc<AtomicBool>,
 }
@@ -80,6 +83,7 @@ impl Gateway {
     pub fn new(
         replica: Replica,
         trust: Arc<Trust>,
+        sealer: Arc<Sealer>,
         bundles: Bundles,
         registry: Arc<Registry>,
         fitness: Fitness,
@@ -99,6 +103,7 @@ impl Gateway {
             outbox,
             rules: Arc::default(),
             too_old: Arc::default(),
+            revert: Arc::new(RevertWatch::new(sealer)),
             cut_off: Arc::default(),
         }
     }

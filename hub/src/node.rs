@@ -235,6 +235,22 @@ struct Components {
     notifications: NotificationCounters,
 }
 
+fn open_bundles(config: &Config, sealer: &Arc<Sealer>) -> anyhow::Result<Bundles> {
+    let limits = &config.limits;
+    let options = BlobOptions {
+        // The index of a large bundle is a blob too.
+        blob_bytes_max: limits.manifest_bytes.max(windlass_protocol::session::BLOB_BYTES_MAX),
+        batch_bytes_max: limits.bundle_bytes.saturating_mul(2),
+    };
+    let blobs = BlobStore::open(&config.data.join("blobs"), options)?;
+    let bundle_limits = BundleLimits {
+        resources: limits.bundle_resources,
+        manifest_bytes: limits.manifest_bytes,
+        bundle_bytes: limits.bundle_bytes,
+    };
+    Ok(Bundles::new(blobs, Arc::clone(sealer), bundle_limits))
+}
+
 impl Components {
     fn build(
         config: &Config,
@@ -245,18 +261,7 @@ impl Components {
         hubs: Vec<String>,
     ) -> anyhow::Result<Self> {
         let limits = &config.limits;
-        let options = BlobOptions {
-            // The index of a large bundle is a blob too.
-            blob_bytes_max: limits.manifest_bytes.max(windlass_protocol::session::BLOB_BYTES_MAX),
-            batch_bytes_max: limits.bundle_bytes.saturating_mul(2),
-        };
-        let blobs = BlobStore::open(&config.data.join("blobs"), options)?;
-        let bundle_limits = BundleLimits {
-            resources: limits.bundle_resources,
-            manifest_bytes: limits.manifest_bytes,
-            bundle_bytes: limits.bundle_bytes,
-        };
-        let bundles = Bundles::new(blobs, Arc::clone(sealer), bundle_limits);
+        let bundles = open_bundles(config, sealer)?;
         let sources = Sources::start(source_config(config));
         let (timeout, remotes) = (Duration::from_secs(limits.render_seconds), Remotes::new(sources.clone()));
         let now = || {
@@ -312,7 +317,15 @@ impl Components {
             diagnostics: api_backend::DiagnosticsLink::default(),
         });
         let fitness = backend.fitness.clone();
-        let gateway = Gateway::new(replica.clone(), Arc::clone(trust), bundles.clone(), registry, fitness, hubs);
+        let gateway = Gateway::new(
+            replica.clone(),
+            Arc::clone(trust),
+            Arc::clone(sealer),
+            bundles.clone(),
+            registry,
+            fitness,
+            hubs,
+        );
         let (replica, sealer, notifications) = (replica.clone(), Arc::clone(sealer), NotificationCounters::default());
         Ok(Self { replica, gateway, bundles, planner, backend, sealer, backups, notifications })
     }

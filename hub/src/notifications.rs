@@ -36,6 +36,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use windlass_delivery::{Addresses, Sender};
 use windlass_formats::time::Millis;
+use windlass_hub_api::accounts::review_notifications;
 use windlass_hub_core::{
     State,
     notifications::{Destination, Subject},
@@ -43,6 +44,7 @@ use windlass_hub_core::{
 use windlass_hub_state::{
     fitness::Fitness,
     replica::{CommandError, Replica, millis},
+    sealing::Sealer,
     wake,
 };
 use windlass_model::resource::Kind;
@@ -74,6 +76,7 @@ const REPETITION: &str = "incident-repeated";
 #[derive(Debug)]
 pub(crate) struct Notifier {
     replica: Replica,
+    sealer: Arc<Sealer>,
     fitness: Fitness,
     sources: Arc<HubSources>,
     courier: Courier,
@@ -105,10 +108,10 @@ impl Notifier {
         hub_timeout: Duration,
         counters: NotificationCounters,
     ) -> Self {
-        let fitness = backend.fitness.clone();
+        let (fitness, sealer) = (backend.fitness.clone(), Arc::clone(&backend.sealer));
         let (replica, sources) = (backend.replica.clone(), Arc::new(HubSources::new(backend)));
         let courier = Courier { sender: Arc::new(Sender::new(addresses)), repository: Arc::clone(&sources) as _ };
-        Self { replica, fitness, sources, courier, counters, hub_timeout }
+        Self { replica, sealer, fitness, sources, courier, counters, hub_timeout }
     }
 
     /// Runs until shutdown.
@@ -130,6 +133,10 @@ impl Notifier {
     async fn lead(&self) {
         // The previous leader's last batch must be applied, or its deliveries would be repeated.
         while self.replica.read_barrier().await.is_err() {
+            sleep(IDLE_PERIOD).await;
+        }
+        // Only a restore suspends notifications, so that cannot begin during a term.
+        while !matches!(review_notifications(self.replica.clone(), Arc::clone(&self.sealer)).await, Ok(false)) {
             sleep(IDLE_PERIOD).await;
         }
         let (start, mut revisions) = (Instant::now(), self.replica.live().revision());

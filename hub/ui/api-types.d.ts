@@ -468,6 +468,7 @@ declare namespace Api {
     revision: string;
     commit: string;
     containsBase: boolean | null;
+    merged: boolean;
     baseUnused: boolean;
     partial: boolean;
     summary: Record<"created" | "updated" | "deleted" | "dataDeletions" | "errors" | "approvalsRequired" | "notPlanned", number>;

@@ -10,6 +10,7 @@ mod object_lock;
 mod restore;
 mod runbook;
 mod scheduled;
+mod suspended;
 
 use std::{
     path::Path,

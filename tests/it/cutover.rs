@@ -160,6 +160,8 @@ impl Migration {
 
     async fn cut_over(&self) -> Result<()> {
         self.site.plane.kubectl(&["annotate", "-n", "argocd", "secret", "local", &format!("{PAUSE}=true")]).await?;
+        self.try_cutover(1, "has not reported full permissions").await?;
+        self.site.plane.apply(&succeed(&self.hub, &["migrate", "permissions"]).await?).await?;
         self.try_cutover(0, "is ready for the cutover").await?;
         commit_price(&self.repository, "2")?;
         self.try_cutover(1, "argocd/prices-north: the Application is OutOfSync").await?;
@@ -167,7 +169,6 @@ impl Migration {
         commit_price(&self.repository, "1")?;
         self.try_cutover(0, "is ready for the cutover").await?;
 
-        self.site.plane.apply(&succeed(&self.hub, &["migrate", "permissions"]).await?).await?;
         let before = self.workload_uids().await?;
         succeed(&self.hub, &["migrate", "cutover", CLUSTER, "--argocd-kubeconfig", &self.kubeconfig]).await?;
         ensure!(self.written_namespaces()?.is_empty(), "the agent wrote before anything had changed");
@@ -234,6 +235,7 @@ impl Migration {
     fn written_namespaces(&self) -> Result<BTreeSet<String>> {
         let mut requests = self.site.plane.agent_requests()?;
         requests.retain(|request| !["get", "list", "watch"].iter().any(|verb| request["verb"] == *verb));
+        requests.retain(|request| request["objectRef"]["resource"] != "selfsubjectaccessreviews");
         let namespaces = requests.iter().map(|request| request["objectRef"]["namespace"].as_str().unwrap_or_default());
         Ok(namespaces.filter(|namespace| *namespace != "windlass-system").map(str::to_owned).collect())
     }

@@ -37,6 +37,7 @@ mod downloads;
 mod edge_sites;
 mod embedded;
 mod enrolment;
+mod evidence;
 mod fair_share;
 mod fleet;
 mod formation;

@@ -243,6 +243,9 @@ fn a_discovered_source_is_never_rendered_without_its_plugin() -> Result<()> {
         site.push("README.md", "")?;
         site.has_condition("web", "ComparisonError", "plugin found has rendered this Application so far").await?;
         site.deployed("web", "found").await?;
+        site.push("new/web.yaml", &plain("plain"))?;
+        site.create("new", "default", Value::Null).await?;
+        site.has_condition("new", "ComparisonError", "plugin found may discover this source").await?;
         site.fleet.change("web", |it| it["metadata"]["annotations"] = json!({REFRESH: "hard"})).await?;
         site.deployed("web", "plain").await.map(drop)
     })

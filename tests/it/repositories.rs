@@ -185,6 +185,7 @@ async fn signed(desk: &Fixture) -> Result<()> {
     desk.shows(&format!("gpg get {ann}"), "BEGIN PGP PUBLIC KEY").await?;
     let history = hub.settled("signed", &good).await?["status"]["history"].take();
     desk.shows("app list", "made-app").await?;
+    with_a_remote_base(desk, (&gpg, &ann)).await?;
     desk.windlass(&format!("app sync signed --revision {unsigned}"))?.expect_failure(&["is not signed"])?;
     desk.windlass(&format!("app rollback signed {}", history[0]["id"]))?.expect_failure(&["is not signed"])?;
     paint(&repository, "grey", None)?;
@@ -205,6 +206,23 @@ async fn signed(desk: &Fixture) -> Result<()> {
     desk.windlass(&format!("proj remove-signature-key default {}", &ann[24..]))?.expect_success()?;
     desk.windlass("app sync signed")?.expect_success()?;
     desk.runs("signed", "black").await
+}
+
+/// Checks that a signed commit vouches for a pinned remote base, but not for the unsigned head of a branch.
+async fn with_a_remote_base(desk: &Fixture, (gpg, key): (&Gpg, &str)) -> Result<()> {
+    let (base, overlay) = (desk.fleet.repository("base")?, desk.fleet.repository("overlay")?);
+    overlay.git(&["config", "gpg.program", &gpg.program()?])?;
+    base.write("app/kustomization.yaml", "resources: [settings.yaml]")?;
+    let unsigned = paint(&base, "amber", None)?;
+    let include = |reference: &str| {
+        overlay.write("overlay/kustomization.yaml", &format!("resources: ['{}//app?ref={reference}']", base.url()))?;
+        paint(&overlay, "unused", Some(key))
+    };
+    include("main")?;
+    desk.fleet.hub.apply(&desk.fleet.application("based", &overlay, "overlay", json!({}))?).await?;
+    desk.shows("app get based", "Pin it with").await?;
+    include(&unsigned)?;
+    desk.shows("app manifests based", "amber").await
 }
 
 /// Removes a GPG key through Argo CD's REST API, and adds it again.

@@ -307,6 +307,18 @@ impl ClusterPort for KubernetesCluster {
         })
     }
 
+    fn can_write(&self) -> BoxFuture<'_, Result<bool, ClusterError>> {
+        Box::pin(async {
+            let attributes = serde_json::json!({"group": "*", "resource": "*", "verb": "patch"});
+            let review = serde_json::json!({"spec": {"resourceAttributes": attributes}}).to_string();
+            let request = Request::new("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews");
+            let request =
+                request.create(&PostParams::default(), review.into_bytes()).map_err(kube::Error::BuildRequest)?;
+            let answer: Value = self.bounded(self.client.request(request)).await?;
+            Ok(json::at(&answer, &["status", "allowed"]) == Some(&Value::Bool(true)))
+        })
+    }
+
     fn probe(&self) -> BoxFuture<'_, Result<bool, ClusterError>> {
         Box::pin(self.is_discovery_outdated())
     }

@@ -21,6 +21,7 @@ use windlass_formats::{
 use windlass_metrics::GaugeGuard;
 use windlass_model::{
     ids::ReceiptSeq,
+    resource::CAN_WRITE_FACT,
     status::{API_SERVER_ERROR, DISK_ERROR, TRANSPORT_FACT},
 };
 use windlass_protocol::{
@@ -43,7 +44,7 @@ use crate::{
     ask::RequestHandler,
     checkpoint::{Checkpoint, CheckpointError, Position},
     clock::{Clock, SessionTime},
-    cluster::read_facts,
+    cluster::read_facts_in_mode,
     cluster_values::{self, ValuesFollower},
     executor::Command,
     identity::IdentityRecord,
@@ -54,6 +55,8 @@ use crate::{
 const RENEWAL_CHECK: Duration = Duration::from_secs(10);
 /// The interval at which the cluster facts, such as the Kubernetes version, are read again.
 const FACTS_PERIOD: Duration = Duration::from_secs(300);
+/// The interval at which a read-only agent in observe mode checks its permissions, because a cutover waits for them.
+const PERMISSIONS_PERIOD: Duration = Duration::from_secs(10);
 /// The interval at which unchanged cluster facts are sent again. The hub does not acknowledge them, so this repairs a loss.
 const FACTS_REPEAT: Duration = Duration::from_secs(3600);
 /// The period over which agents randomly spread their certificate renewals after receiving new roots.
@@ -225,7 +228,8 @@ impl Session<'_> {
         let shared = Arc::clone(&self.uplink.shared);
         let hello_timeout = self.connection.scaled_timeout(HELLO_DEADLINE);
         let (hello_by, port) = (Instant::now() + hello_timeout, Arc::clone(&self.uplink.port));
-        let ask = async || timeout(FACTS_DEADLINE, read_facts(port.as_ref())).await;
+        let ask =
+            async || timeout(FACTS_DEADLINE, read_facts_in_mode(port.as_ref(), shared.observes.subscribe())).await;
         let facts = ask();
         tokio::pin!(facts);
         let (mut unseen, mut notice) = (shared.cluster_outage.subscribe(), self.uplink.writer.notice.subscribe());
@@ -280,16 +284,19 @@ impl Session<'_> {
                     }
                     self.send_facts().await?;
                 }
-                () = sleep_until(self.renewal), if self.connected => {
-                    self.check_periodically().await?;
-                    if facts_known && asked.elapsed() >= FACTS_PERIOD {
-                        // The cluster may have been upgraded.
-                        (asked, facts_known) = (Instant::now(), false);
-                        facts.set(ask());
-                    }
+                () = sleep_until(asked + self.facts_period()), if facts_known => {
+                    (asked, facts_known) = (Instant::now(), false);
+                    facts.set(ask());
                 }
+                () = sleep_until(self.renewal), if self.connected => self.check_periodically().await?,
             }
         }
+    }
+
+    /// Returns the interval at which the facts are read, which is short while a cutover may be waiting for permissions.
+    fn facts_period(&self) -> Duration {
+        let is_restricted = self.uplink.facts.as_ref().is_none_or(|it| it.get(CAN_WRITE_FACT).is_none());
+        if is_restricted && *self.uplink.shared.observes.borrow() { PERMISSIONS_PERIOD } else { FACTS_PERIOD }
     }
 
     /// Forgets the position, so that the next session fetches the full desired state.

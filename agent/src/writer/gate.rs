@@ -113,6 +113,10 @@ impl ClusterPort for GatedCluster {
         self.inner.facts()
     }
 
+    fn can_write(&self) -> BoxFuture<'_, Result<bool, ClusterError>> {
+        self.inner.can_write()
+    }
+
     fn probe(&self) -> BoxFuture<'_, Result<bool, ClusterError>> {
         self.inner.probe()
     }

@@ -30,6 +30,7 @@ use crate::{
         body,
         entry::{ApiRequest, ApiServer},
         error::{self, ApiError},
+        masking::reveals_passwords,
         route::{HubAction, LiveSubresource, ResourceTarget, Route},
     },
     subresources::live,
@@ -59,6 +60,10 @@ impl ApiServer {
             self.check(route, request, &content).await?;
         }
         impersonate(route, request)?;
+        if reveals_passwords(request) && !request.is_for_argo {
+            let object = route.object().as_ref().map_or_else(|| request.path.clone(), ObjectKey::to_string);
+            self.recorder.record(request.audit_event("reveal-passwords", object, None)).await;
+        }
         if is_audited(route, request) {
             self.recorder.record(audit_event(route, request, &content, None)).await;
         }

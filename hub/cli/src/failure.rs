@@ -64,7 +64,9 @@ pub(crate) fn report(error: &anyhow::Error) -> ExitCode {
         return ExitCode::from(code);
     }
     // If stderr is closed, there is nowhere to report the failure.
-    let _ = writeln!(io::stderr(), "error: {}", windlass_formats::printable::message(&format!("{error:#}")));
+    let message = format!("{error:#}");
+    let message = windlass_model::repository_url::mask_passwords(&message);
+    let _ = writeln!(io::stderr(), "error: {}", windlass_formats::printable::message(&message));
     ExitCode::from(code)
 }
 

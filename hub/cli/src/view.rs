@@ -219,7 +219,11 @@ pub(crate) fn sync_line(app: &Value) -> String {
         let target = if target.is_empty() { "HEAD" } else { target };
         if revision.starts_with(target) { target.to_owned() } else { format!("{target} ({})", short(revision)) }
     });
-    format!("{status} {word} {}", each.collect::<Vec<_>>().join(", "))
+    let unreadable = ApplicationStatus::of(app).unreadable_source();
+    let since = unreadable.map(|it| it.last_transition_time().map(|time| format!(" since {time}")).unwrap_or_default());
+    let outdated =
+        since.map(|since| format!(", which may be outdated: the source is unreadable{since}")).unwrap_or_default();
+    format!("{status} {word} {}{outdated}", each.collect::<Vec<_>>().join(", "))
 }
 
 /// Shortens a Rollout's revision for tables, to the first 12 characters of each source's revision.
@@ -352,10 +356,12 @@ pub(crate) fn resource_rows(app: &Value) -> Vec<ResourceRow> {
         // For a hook, the reason why it cannot start is more useful than "created".
         let messages = if is_hook { [health_message, own] } else { [own, health_message] };
         let message = messages.into_iter().find(|text| !text.is_empty()).map(str::to_owned);
+        let is_outdated = ApplicationStatus::of(app).is_unobserved() && !is_hook;
+        let current = |last: &str| if is_outdated && !last.is_empty() { "Unknown" } else { last }.to_owned();
         rows.push(ResourceRow {
             key: key(resource),
-            status: status.to_owned(),
-            health: HealthView::of_resource(resource).status_text().to_owned(),
+            status: current(status),
+            health: current(HealthView::of_resource(resource).status_text()),
             hook: if hook.is_empty() && is_hook { "Hook".to_owned() } else { hook },
             message: message.or_else(|| result.map(|row| row.message)).unwrap_or_default(),
         });

@@ -18,6 +18,7 @@ mod private_clusters;
 mod remedies;
 mod repository;
 pub(crate) mod set_projects;
+mod suspended_agents;
 mod tenant_limits;
 pub(crate) mod verification;
 pub mod windows;
@@ -42,14 +43,18 @@ pub use self::inheritance::inheritance_error;
 pub use self::integrity::{IntegrityError, SourceRules};
 pub use self::plugins::{PLAN_PLUGINS_ANNOTATION, PLUGINS_ANNOTATION, PermittedPlugins};
 pub(crate) use self::private_clusters::project_privacy;
-pub use self::private_clusters::{PrivateClusters, has_opted_in, has_private_clusters, is_excluded};
+pub use self::private_clusters::{
+    PrivateClusters, closed_destinations, has_opted_in, has_private_clusters, is_excluded, may_stay,
+};
 pub use self::repository::is_source_permitted;
 pub use self::set_projects::REFRESH_ANNOTATION as SET_REFRESH_ANNOTATION;
+pub use self::suspended_agents::{SUSPENDED, SUSPENSIONS_CONFIG_MAP, SuspendedAgents, agent_fingerprint};
 pub(crate) use self::tenant_limits::mark_restricted_tenant;
 pub use self::tenant_limits::{
     PRIVATE_HOSTS_ANNOTATION, RESTRICTED_TENANT_ANNOTATION, limiting_list, private_hosts_of_namespace,
 };
 pub use self::withheld_secrets::WithheldSecrets;
+pub(crate) use self::withheld_secrets::{WithholdingCause, delivered_bundles, has_secret};
 pub use windlass_model::chart_signatures::key_id;
 
 /// A project rule that an Application violates. Individual resources are checked by [`Permitted::check`].
@@ -301,11 +306,10 @@ impl ClusterMatch {
         project: &'a AppProjectSpec,
         destination: &ResolvedDestination,
     ) -> impl Iterator<Item = (&'a Destination, Self)> {
-        let needs_exact = private_clusters::needs_exact_entry(project_name, project, destination);
+        let is_closed = is_excluded(project_name, project, destination);
         project.destinations.iter().map(move |item| {
             let Self { matched, denied } = Self::of(item, destination);
-            let matched = matched && (!needs_exact || private_clusters::is_exact_entry(item, destination));
-            (item, Self { matched, denied })
+            (item, Self { matched: matched && !is_closed, denied })
         })
     }
 

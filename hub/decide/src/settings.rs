@@ -18,6 +18,7 @@ mod ignored;
 mod metadata;
 pub mod parameters;
 pub mod quotas;
+pub(crate) mod safeguards;
 pub mod secret_mirror;
 mod secrets;
 pub mod sub_path;

@@ -106,6 +106,15 @@ impl ClusterView<'_> {
         found
     }
 
+    /// Returns a message unless the agent has shown that it may change every resource.
+    pub fn missing_permissions(&self) -> Option<String> {
+        (is_observing(self.cluster) && !ClusterRef::new(self.cluster).status().facts().can_write()).then(|| {
+            "its agent has not reported full permissions; apply `windlass migrate permissions` there and wait 10 seconds. If \
+             you have restricted the agent on purpose, or it is older than 0.5.0, pass --allow-restricted-agents"
+                .to_owned()
+        })
+    }
+
     /// Returns a message if Argo CD still reconciles an Application of the cluster.
     pub fn reconciliation_by_argo_cd(&self) -> Option<String> {
         let is_stopped = match self.controllers {

@@ -37,6 +37,8 @@ pub enum ProblemKind {
     InvalidRecipient { service: String, reason: String },
     /// A condition exceeded a limit of the evaluator, so it is treated as false.
     ConditionTooExpensive { reason: String },
+    /// A condition has failed with an error, so it is treated as false.
+    ConditionFailed { reason: String },
     /// An object has more subscriptions than the limit. The others are ignored.
     TooManySubscriptions { limit: usize },
     /// A tenant's triggers together exceed this number of steps for one object. The rest is not evaluated.
@@ -134,6 +136,12 @@ impl fmt::Display for ProblemKind {
                 shorten(service),
                 reason.trim_end_matches('.')
             ),
+            Self::ConditionFailed { reason } => {
+                write!(
+                    f,
+                    "the condition fails, so nothing is sent: {reason}. Correct it, and write `?.` after an optional field"
+                )
+            }
             Self::ConditionTooExpensive { reason } => {
                 write!(f, "the condition is treated as false: {reason}. Simplify the condition")
             }

@@ -41,6 +41,10 @@ impl Lookups {
         Rc::new(Self { repository, application, count: Cell::new(0), is_pending: Cell::new(false) })
     }
 
+    pub(crate) fn is_pending(&self) -> bool {
+        self.is_pending.get()
+    }
+
     /// Returns whether a lookup was pending since the previous call.
     pub(crate) fn take_pending(&self) -> bool {
         self.is_pending.take()

@@ -8,6 +8,7 @@ mod applications;
 mod confined_tree;
 mod hierarchy;
 mod impact;
+mod merge;
 mod overlay;
 mod readable;
 mod resources;

@@ -41,7 +41,11 @@ use windlass_hub_state::{
     clock::time_of_day,
     repositories::Repositories,
 };
-use windlass_model::{cluster_values::ValueProblem, ids::Digest};
+use windlass_model::{
+    cluster_values::ValueProblem,
+    ids::Digest,
+    repository_url::{UrlSecrets, mask_urls},
+};
 use windlass_protocol::message::ResourceRef;
 use windlass_render::{ChartDependency, Limits, MountedTree, ProblemKind, RenderError};
 use windlass_rollout::Input;
@@ -165,7 +169,9 @@ pub struct NotRendered {
 }
 
 impl NotRendered {
-    const fn new(problems: Vec<String>, is_transient: bool) -> Self {
+    /// The messages are stored, and can quote the URL of a remote input with its credentials.
+    fn new(problems: Vec<String>, is_transient: bool) -> Self {
+        let problems = problems.iter().map(|problem| mask_urls(problem, UrlSecrets::Possible).into_owned()).collect();
         Self { problems, is_transient, is_unverified: false, is_interrupted: false }
     }
 }
@@ -293,7 +299,6 @@ impl Renderer {
         let (mut charts, mut remotes, mut round) = (FetchedCharts::default(), Vec::new(), 0);
         // The loop terminates: each round mounts the missing inputs, and their number is limited.
         loop {
-            let mask = |problem: String| parts.iter().fold(problem, |text, part| part.tree.mask_urls(text));
             match self.attempt(application, parts.clone(), &revision, round).await {
                 Ok(rendering)
                     if rendering.observed.shares.hub
@@ -312,14 +317,14 @@ impl Renderer {
                     return Ok(rendering);
                 }
                 Err(AttemptError::Problems(problems)) => {
-                    return Err(problems.into_iter().map(mask).collect::<Vec<_>>().into());
+                    return Err(problems.into());
                 }
                 Err(AttemptError::Hub(problem) | AttemptError::Interrupted(problem)) => {
-                    return Err(NotRendered::new(vec![mask(problem)], true));
+                    return Err(NotRendered::new(vec![problem], true));
                 }
                 Err(AttemptError::Postponed(Postponement { cause, until, is_transient })) => {
                     let until = until.rfc3339();
-                    let problem = format!("{}. It is retried from {until}, or on a refresh", mask(cause));
+                    let problem = format!("{cause}. It is retried from {until}, or on a refresh");
                     return Err(NotRendered { is_interrupted: true, ..NotRendered::new(vec![problem], is_transient) });
                 }
                 Err(AttemptError::Remotes(index, urls)) => {

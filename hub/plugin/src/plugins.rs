@@ -39,6 +39,8 @@ struct Inner {
     without_discovery: Mutex<BTreeMap<String, Instant>>,
     /// The plugins whose output a deployed Application has.
     in_use: Mutex<BTreeSet<String>>,
+    /// The plugins that are known to discover sources.
+    expected: Mutex<BTreeSet<String>>,
     /// The archives that calls are using, by [`Repository::identity`].
     archives: Mutex<BTreeMap<String, Weak<SharedArchive>>>,
 }
@@ -95,6 +97,7 @@ impl Plugins {
             calls: Mutex::default(),
             without_discovery: Mutex::default(),
             in_use: Mutex::default(),
+            expected: Mutex::default(),
             archives: Mutex::default(),
         }))
     }
@@ -126,6 +129,18 @@ impl Plugins {
         let is_allowed =
             endpoint.is_local() || self.0.settings.allow_plaintext || lock(&self.0.in_use).contains(plugin);
         if is_allowed { Ok(()) } else { Err(CallError::Plaintext) }
+    }
+
+    /// Records that a plugin discovers sources, so that it is [missed](Self::missing) when its socket is gone.
+    pub fn note_discovering(&self, plugin: &str) {
+        lock(&self.0.expected).insert(plugin.to_owned());
+    }
+
+    /// Returns the plugins that discover sources, and whose sidecars have no socket now.
+    #[must_use]
+    pub fn missing(&self) -> Vec<String> {
+        let endpoints = self.0.settings.endpoints();
+        lock(&self.0.expected).iter().filter(|plugin| !endpoints.contains_key(*plugin)).cloned().collect()
     }
 
     /// Returns the plugins that may have a `discover` section, in the order in which they are tried. Never waits for a
@@ -203,7 +218,9 @@ impl Plugins {
         let (has_discovery, expects_credentials) = (flag(&response, 1)?, flag(&response, 2)?);
         if has_discovery {
             lock(&self.0.without_discovery).remove(plugin);
+            self.note_discovering(plugin);
         } else {
+            lock(&self.0.expected).remove(plugin);
             lock(&self.0.without_discovery).insert(plugin.to_owned(), Instant::now());
         }
         Ok(Configuration { has_discovery, expects_credentials })

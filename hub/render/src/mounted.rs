@@ -8,10 +8,9 @@ use std::{
 
 use sha2::{Digest as _, Sha256};
 use windlass_formats::hex;
-use windlass_model::repository_url::MASKED_QUERY;
 
 use crate::{
-    remote::{GitDirectory, is_signed_url},
+    remote::GitDirectory,
     tree::{Entry, EntryKind, Remote, Tree, TreeError},
 };
 
@@ -55,12 +54,6 @@ impl MountedTree {
         let root = mount_path(url);
         self.mounts.insert(root.clone(), Mount::File(content.into()));
         self.remotes.insert(url.to_owned(), Remote { path: root.clone(), root });
-    }
-
-    /// Returns a message without the credentials of any fetched URL.
-    #[must_use]
-    pub fn mask_urls(&self, message: String) -> String {
-        self.remotes.keys().fold(message, |message, url| mask_url(message, url))
     }
 
     /// Maps `url` to a directory of a mounted repository. Returns `false` if that repository has not been added yet.
@@ -222,23 +215,6 @@ fn repository_mount_path(directory: &GitDirectory) -> String {
     mount_path(&format!("{}?ref={reference}", directory.repository))
 }
 
-/// Returns a message without the user, password and signature of `url`, whether it quotes the URL or its mount path.
-#[must_use]
-pub fn mask_url(mut message: String, url: &str) -> String {
-    if is_signed_url(url) {
-        for form in [url.to_owned(), mount_path(url)] {
-            if let Some((_, query)) = form.split_once('?') {
-                message = message.replace(&format!("?{query}"), MASKED_QUERY);
-            }
-        }
-    }
-    let rest = url.split_once("://").filter(|(scheme, _)| *scheme != "ssh").map_or("", |(_, rest)| rest);
-    match rest.split(['/', '?']).next().and_then(|authority| authority.rsplit_once('@')) {
-        Some((login, _)) => message.replace(&format!("/{login}@"), "/"),
-        None => message,
-    }
-}
-
 /// Converts a URL to a mount path. The path has no `..` segments, and different URLs get different paths.
 fn mount_path(url: &str) -> String {
     let (scheme, rest) = url.split_once("://").map_or(("", url), |(scheme, rest)| (scheme, rest));
@@ -254,6 +230,8 @@ fn mount_path(url: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use windlass_model::repository_url::{UrlSecrets, mask_urls};
+
     use super::*;
     use crate::tree::MemoryTree;
 
@@ -261,13 +239,11 @@ mod tests {
     fn messages_lose_the_credentials_of_a_url_but_not_its_reference() {
         for (url, shown) in [
             ("https://h/a.yaml?sv=1&sig=a//b@c", "https://h/a.yaml?***"),
-            ("https://u:p@h/o/r?ref=v1&timeout=9", "https://h/o/r?ref=v1&timeout=9"),
+            ("https://u:p@h/o/r?ref=v1&timeout=9", "https://***@h/o/r?ref=v1&timeout=9"),
             ("ssh://git@h/o/r", "ssh://git@h/o/r"),
         ] {
-            let mut mounted = MountedTree::new(Arc::new(MemoryTree::default()));
-            mounted.add_file(url, b"a".to_vec());
             let message = |url: &str| format!("{}: cannot read '{url}'", mount_path(url));
-            assert_eq!(mounted.mask_urls(message(url)), message(shown));
+            assert_eq!(mask_urls(&message(url), UrlSecrets::Possible), message(shown));
         }
     }
 

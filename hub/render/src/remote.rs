@@ -82,14 +82,6 @@ pub fn is_web_address(text: &str) -> bool {
     [HTTPS, HTTP].iter().any(|scheme| without_prefix(text, scheme).is_some_and(|rest| !rest.is_empty()))
 }
 
-/// Returns whether a URL has a query parameter that Kustomize does not define, which can be a signature.
-#[must_use]
-pub fn is_signed_url(url: &str) -> bool {
-    let query = url.split_once('?').map_or("", |(_, query)| query);
-    let mut names = query.split('&').map(|pair| pair.split_once('=').map_or(pair, |(name, _)| name));
-    names.any(|name| !matches!(name, "" | "ref" | "version" | "submodules" | "timeout"))
-}
-
 const FILE: &str = "file://";
 const HTTP: &str = "http://";
 const HTTPS: &str = "https://";

@@ -22,7 +22,7 @@ use windlass_render::Tree;
 
 use super::{Repository, SourceConfig, SourceError, SourceMetrics};
 use crate::{
-    credentials::repository::{Fingerprint, Remote},
+    credentials::repository::{Fingerprint, Remote, RepositoryLocation},
     git::{
         ancestry,
         backend::Backend,
@@ -190,18 +190,27 @@ impl Sources {
         compared.map_err(|reason| SourceError::Damaged { repository: remote.label.clone(), reason })
     }
 
-    /// Returns whether `ancestor` is `commit` or in its history. Returns `None` if the mirror's history is too short to
-    /// tell, or if a commit cannot be read.
-    pub async fn contains(&self, repository: &Repository, commit: &CommitId, ancestor: &CommitId) -> Option<bool> {
+    /// Returns the newest commit that `commit` and `base` both contain, and fetches their recent history if that is needed.
+    /// Returns `None` if it is not in that history, or if a commit cannot be read.
+    pub async fn fork_point(&self, repository: &Repository, commit: &CommitId, base: &CommitId) -> Option<CommitId> {
         let remote = Arc::new(self.backend.admit(repository).ok()?);
         if remote.chart.is_some() {
             return None;
         }
-        let new = self.backend.tree(&remote, commit).await.ok()?;
-        let old = self.backend.tree(&remote, ancestor).await.ok()?;
-        let (commit, ancestor) = (commit.object_id(), ancestor.object_id());
-        let walk = move || ancestry::contains(&[new.repository(), old.repository()], commit, ancestor);
-        tokio::task::spawn_blocking(walk).await.ok()?
+        let search = || async {
+            let (new, old) =
+                (self.backend.tree(&remote, commit).await.ok()?, self.backend.tree(&remote, base).await.ok()?);
+            let (commit, base) = (commit.object_id(), base.object_id());
+            let walk = move || ancestry::fork_point(&[new.repository(), old.repository()], commit, base);
+            tokio::task::spawn_blocking(walk).await.ok()?.map(CommitId::from)
+        };
+        let found = search().await;
+        if found.is_some() || matches!(remote.location, RepositoryLocation::Local(_)) {
+            return found;
+        }
+        let (what, heads) = (format!("the history of commits {commit} and {base}"), [commit.clone(), base.clone()]);
+        self.backend.fetch_on_demand(&remote, what, move |job| job.fetch_recent_history(&heads)).await.ok()?;
+        search().await
     }
 
     /// Resolves a reference once, without starting a poller. Used for previews and one-off commands.

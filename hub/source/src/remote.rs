@@ -13,8 +13,11 @@ use std::{
 };
 
 use tokio::sync::watch;
-use windlass_model::{ids::Digest, repository_url::without_login};
-use windlass_render::{GitDirectory, MountedTree, Tree, is_signed_url, is_web_address};
+use windlass_model::{
+    ids::Digest,
+    repository_url::{is_signed_url, without_login},
+};
+use windlass_render::{GitDirectory, MountedTree, Tree, is_web_address};
 
 use super::{ChartTrust, CommitId, CommitTree, Origin, RefState, Repository, SourceError, Sources};
 
@@ -79,6 +82,11 @@ impl Remotes {
     #[must_use]
     pub fn new(sources: Sources) -> Self {
         Self { sources, held: Arc::default() }
+    }
+
+    #[must_use]
+    pub const fn sources(&self) -> &Sources {
+        &self.sources
     }
 
     /// Fetches the file or repository at `url` and adds it to `mounted`. `repository` supplies the credentials for a

@@ -1,10 +1,9 @@
-//! Suspends or revokes the credentials that a restore brings back, because a backup cannot show later revocations.
+//! Revokes the credentials that a restore brings back, because a backup cannot show later revocations.
 
 use serde_json::{Value, json};
-use windlass_formats::{json, time::Millis};
+use windlass_formats::json;
 use windlass_hub_api::accounts::{
-    ADMIN_ACCOUNT, AdminToken, CredentialSecret, account_names, accounts_key, credential_secrets, open_accounts,
-    suspend_credentials, token_hash,
+    ADMIN_ACCOUNT, AdminToken, account_names, accounts_key, credential_secrets, open_accounts, token_hash,
 };
 use windlass_hub_core::{
     Command, State,
@@ -21,15 +20,6 @@ pub enum BackupTokens {
     #[default]
     Suspend,
     Revoke,
-}
-
-/// Returns the commands that suspend the passwords and tokens, and end all sessions. No administrator could tell which
-/// sessions to confirm, and their users only have to log in again.
-pub(super) fn suspensions(state: &State, sealer: &Sealer, now: Millis) -> Result<Vec<Command>, BackupError> {
-    let sessions = credential_secrets(state).into_iter().filter(|(_, secret)| *secret == CredentialSecret::Session);
-    let mut writes: Vec<Write> = sessions.map(|(key, _)| Write::Delete { key }).collect();
-    writes.extend(suspend_credentials(state, sealer, now)?);
-    Ok(writes.chunks(ENVELOPE_OBJECTS_MAX).map(|writes| Command::Write { writes: writes.to_vec() }).collect())
 }
 
 /// Returns the commands that revoke all API tokens, sessions and fleet tokens, and all primary tokens but the admin's.

@@ -213,7 +213,8 @@ fn fill<R: Read>(
             apply_command(sealer, &mut state, now, command)?;
         }
     }
-    for command in credentials::suspensions(&state, sealer, now)? {
+    let may_be_copy = state.succession() == windlass_hub_core::holds::Succession::Unconfirmed;
+    for command in windlass_hub_api::accounts::suspend_credentials(&state, sealer, now, may_be_copy)? {
         apply_command(sealer, &mut state, now, command)?;
     }
     let revokes = options.tokens == BackupTokens::Revoke;

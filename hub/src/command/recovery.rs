@@ -44,8 +44,7 @@ pub(super) struct RestoreFlags {
     /// are suspended until you confirm them.
     #[arg(long)]
     revoke_tokens: bool,
-    /// Remove all notification settings, queued messages and incidents. Use it for a test or a copy, which would otherwise
-    /// resolve the incidents of the original hubs.
+    /// Remove all notification settings, queued messages and incidents. Use it for a copy that gets its own settings.
     #[arg(long)]
     without_notifications: bool,
     /// Restore a backup that is marked as incomplete. The hub renders the missing manifests again from Git.

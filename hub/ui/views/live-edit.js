@@ -12,7 +12,7 @@ import { yaml } from "../lib/yaml.js";
 const SAVE_ATTEMPTS_MAX = 5;
 const EDIT_TYPE = "application/vnd.windlass.edit+json";
 /** The texts that the hub shows in place of a secret value, and of the password in a URL. */
-const MASKS = ["++++++++", "://***@"];
+const MASKS = ["++++++++", "***@", "=***"];
 
 /** Returns a live object as YAML, without the fields that change by themselves. @param {Api.Manifest} object */
 function editableYaml({ apiVersion, kind, metadata, status, ...rest }) {

@@ -47,7 +47,7 @@ function applicationName({ name: qualified, action }) {
 }
 
 /** @param {Api.Plan} plan */
-function summary({ summary: totals, revision, commit, base, baseCommit, containsBase, baseUnused, partial, omitted }) {
+function summary({ summary: totals, revision, commit, base, baseCommit, containsBase, merged, baseUnused, partial, omitted }) {
   const changes = totals.created + totals.updated + totals.deleted;
   const isQuiet = changes + totals.errors + totals.notPlanned + totals.approvalsRequired === 0;
   const title = isQuiet
@@ -55,21 +55,22 @@ function summary({ summary: totals, revision, commit, base, baseCommit, contains
     : `Applications: ${number(totals.created)} to create, ${number(totals.updated)} to update, ${number(totals.deleted)} to delete`;
   return [
     containsBase === false &&
+      !merged &&
       notice(
         "warn",
         `${revision} is behind ${base}`,
-        "This plan shows the newer commits as reverted, although a merge would keep them. Rebase the branch, and plan again.",
+        "The hub cannot merge them, for example because of a conflict, so this plan shows the newer commits as reverted. Rebase the branch, and plan again.",
       ),
     baseUnused && notice("warn", `No Application that you may read tracks ${base}`, "Check the base branch."),
     notice(isQuiet && !partial ? "good" : "idle", title, [
       h("code", {}, revision),
       " at ",
       revisions([commit]),
-      ", as the new head of ",
+      merged ? ", merged into " : ", as the new head of ",
       h("code", {}, base),
       ", which is at ",
       revisions([baseCommit]),
-      containsBase === null && ". The hub does not merge. If the branch is behind, this plan shows the newer commits as reverted",
+      containsBase === null && ". The hub has not found where the branch left its base. If it is behind, this plan shows the newer commits as reverted",
       partial && ". This plan covers only the Applications that you may read and plan",
       ".",
     ]),

@@ -43,7 +43,8 @@ class Tree extends View {
       const nodes = asArray(value.nodes).map((node) => {
         const id = idOf(node);
         // The sync status of an individual resource may be older than the sync status of the Application.
-        const sync = managed.has(id) && app.sync === "Synced" ? "Synced" : managed.get(id)?.status;
+        const isDecided = app.sync === "Synced" || (app.sync === "Unknown" && app.health === "Unknown");
+        const sync = managed.has(id) && isDecided ? app.sync : managed.get(id)?.status;
         const isCreatedSinceReport = node.uid && node.health?.status === "Missing";
         // The status report detects a workload whose Pods cannot start, while the live tree still shows it as Progressing.
         const reported = managed.get(id)?.health;

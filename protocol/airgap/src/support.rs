@@ -14,7 +14,10 @@ use std::{
 use flate2::{Compression, write::GzEncoder};
 use serde_json::Value;
 use windlass_formats::time::Millis;
-use windlass_model::secrets::MASK;
+use windlass_model::{
+    repository_url::{UrlSecrets, mask_urls},
+    secrets::MASK,
+};
 
 /// The directory that contains all files of the archive.
 const DIRECTORY: &str = "windlass-support";
@@ -122,7 +125,7 @@ fn without_secrets(text: &str) -> String {
         if follows_bearer || contains_token(word) {
             masked.push_str(MASK);
         } else {
-            masked.push_str(&without_url_secrets(word));
+            masked.push_str(&mask_urls(word, UrlSecrets::Possible));
         }
         masked.push_str(piece.strip_prefix(word).unwrap_or_default());
         follows_bearer = word.ends_with("Bearer");
@@ -150,21 +153,6 @@ fn contains_token(word: &str) -> bool {
     })
 }
 
-fn without_url_secrets(word: &str) -> String {
-    let Some((scheme, rest)) = word.split_once("://") else { return word.to_owned() };
-    let (address, query) = rest.split_once('?').map_or((rest, ""), |(address, _)| (address, "?"));
-    // A password may contain any character, so the login ends at the last `@` that starts no image digest.
-    let login_end = rest.rmatch_indices('@').map(|(at, _)| at).find(|at| {
-        let after = rest.get(*at..).unwrap_or_default();
-        !after.starts_with("@sha256:")
-    });
-    let query_mask = if query.is_empty() { "" } else { MASK };
-    match login_end.map(|at| address.get(at..).unwrap_or_default()) {
-        Some(host) => format!("{scheme}://{MASK}{host}{query}{query_mask}"),
-        None => format!("{scheme}://{address}{query}{query_mask}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::Read as _;
@@ -189,10 +177,7 @@ mod tests {
         ] {
             assert!(!without_secrets(text).contains("PLANTED"), "{}", without_secrets(text));
         }
-        assert_eq!(
-            without_secrets("get \"https://u:p@host/a?b\": 401"),
-            format!("get \"https://{MASK}@host/a?{MASK}\": 401")
-        );
+        assert_eq!(without_secrets("get \"https://u:p@host/a?b\": 401"), "get \"https://***@host/a?***\": 401");
     }
 
     #[test]

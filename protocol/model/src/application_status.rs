@@ -99,6 +99,18 @@ impl<'a> ApplicationStatus<'a> {
         self.conditions_json().iter().map(|condition| ConditionView(Node(Some(condition))))
     }
 
+    /// Returns the condition of an Application whose source the hub cannot read at the moment.
+    #[must_use]
+    pub fn unreadable_source(self) -> Option<ConditionView<'a>> {
+        self.conditions().find(|it| it.cause() == Some(ConditionCause::UnreachableSource))
+    }
+
+    /// Returns whether the hub has no current report on the cluster, so that the states of the resources are outdated.
+    #[must_use]
+    pub fn is_unobserved(self) -> bool {
+        self.sync().status() == Some(SyncStatus::Unknown) && self.health().status() == Some(HealthStatus::Unknown)
+    }
+
     /// Returns the entries of `status.conditions` as JSON, for callers that copy them unchanged.
     #[must_use]
     pub fn conditions_json(self) -> &'a [Value] {

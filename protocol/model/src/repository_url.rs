@@ -11,6 +11,7 @@
 //! | [`normalized`](RepositoryUrl::normalized) | project permissions, and the names in stored records | no |
 //! | [`credential_scope`](RepositoryUrl::credential_scope) | choosing credentials | no |
 //! | [`is_same_entry`](RepositoryUrl::is_same_entry) | finding the entry that a command or API request names | no |
+//! | [`is_same_place`](RepositoryUrl::is_same_place) | the same, if the URL may lack its login or have a new one | no |
 //! | [`spelling`](RepositoryUrl::spelling) | dependencies on any kind of source | no |
 
 mod credential_scope;
@@ -18,14 +19,18 @@ mod location;
 mod masking;
 #[cfg(test)]
 mod tests;
+mod unmasking;
 
 use windlass_formats::percent;
 
+pub(crate) use self::masking::{login_of, user_name};
 pub use self::{
     credential_scope::CredentialScope,
     masking::{
-        MASKED_LOGIN, MASKED_QUERY, UnknownPassword, mask_passwords, restore_passwords, without_login, without_password,
+        MASKED_QUERY, UrlSecrets, has_masked_password, is_signed_url, mask_passwords, mask_urls, without_login,
+        without_password,
     },
+    unmasking::{UnknownPassword, restore_passwords},
 };
 
 /// The URL of a Git, Helm or OCI repository, as a user wrote it.
@@ -135,6 +140,14 @@ impl<'a> RepositoryUrl<'a> {
             if is_local { url.to_owned() } else { url.to_lowercase() }
         };
         key(self.0) == key(other.0)
+    }
+
+    /// Returns whether two URLs are the [same entry](Self::is_same_entry) apart from their credentials. A result that
+    /// depended on those would confirm a guessed password.
+    #[must_use]
+    pub fn is_same_place(self, other: RepositoryUrl<'_>) -> bool {
+        let [own, other] = [self.0, other.0].map(without_password);
+        RepositoryUrl::new(&own).is_same_entry(RepositoryUrl::new(&other))
     }
 
     /// Returns the query of an HTTP or HTTPS URL with its `?`, or an empty string. The query is a credential.

@@ -89,7 +89,7 @@ fn a_volume_that_the_sync_recreates_is_a_deletion_of_data() -> Result<()> {
 }
 
 #[test]
-fn a_plan_warns_of_an_outdated_branch_and_of_an_unused_base() -> Result<()> {
+fn a_plan_merges_an_outdated_branch_and_warns_of_a_conflict_and_an_unused_base() -> Result<()> {
     scenario(async {
         let fixture = database().await?;
         fixture.write("db/map.yaml", &config_map("settings", "two"))?;
@@ -101,12 +101,18 @@ fn a_plan_warns_of_an_outdated_branch_and_of_an_unused_base() -> Result<()> {
 
         fixture.write("db/newer.yaml", &config_map("newer", "one"))?;
         fixture.push("main")?;
-        wait_until(WAIT_DEADLINE, "the warning", async || {
+        wait_until(WAIT_DEADLINE, "the merge", async || {
             let (_, text, _) = fixture.run_plan(&CHANGE).await?;
-            ensure!(text.contains("is behind the base branch") && !text.contains("merged into"), "{text}");
+            ensure!(text.contains("merged into") && text.contains("db/settings") && !text.contains("newer"), "{text}");
             Ok(Some(()))
         })
-        .await
+        .await?;
+
+        fixture.write("db/map.yaml", &config_map("settings", "three"))?;
+        fixture.push("main")?;
+        let (_, text, _) = fixture.run_plan(&CHANGE).await?;
+        ensure!(text.contains("the hub cannot merge them"), "{text}");
+        Ok(())
     })
 }
 

@@ -102,10 +102,8 @@ fn switch(world: &mut World, random: &mut Random, is_revert: bool) -> Result<boo
     if !held_tenants(&world.history, world.history.now()).is_empty() {
         check_hubs(world, Some("HeldApplications"))?;
     }
-    // The teams' tokens are from before the backup.
-    if !is_revert && world.teams.is_some() {
-        world.run(Request::Other, &["recovery", "resume", "--confirm-credentials"])?;
-    }
+    // The agents and the teams' tokens are from before the backup.
+    world.run(Request::Other, &["recovery", "resume", "--confirm-credentials"])?;
     repeat_settings(world, &modes).map(|()| true)
 }
 

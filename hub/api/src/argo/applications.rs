@@ -12,7 +12,7 @@ use windlass_formats::{json, percent};
 use windlass_hub_core::{ObjectKey, ObjectRecord, status::reconciled_at};
 use windlass_hub_state::repositories::Repositories;
 use windlass_model::{
-    repository_url::{RepositoryUrl, restore_passwords, without_password},
+    repository_url::{RepositoryUrl, restore_passwords},
     resource::{Kind, REFRESH_ANNOTATION, RESOURCES_FINALIZER},
 };
 
@@ -86,10 +86,8 @@ impl Filter {
     fn is_from(&self, application: &Value) -> bool {
         let one = json::at(application, &["spec", "source"]).into_iter();
         let several = json::at(application, &["spec", "sources"]).and_then(Value::as_array).into_iter().flatten();
-        // The logins are not compared, because a match would confirm a guessed password.
-        let wanted = without_password(&self.repository);
-        let mut urls = one.chain(several).map(|source| without_password(json::text(source, &["repoURL"])));
-        urls.any(|url| RepositoryUrl::new(&url).is_same_entry(RepositoryUrl::new(&wanted)))
+        let mut urls = one.chain(several).map(|source| RepositoryUrl::new(json::text(source, &["repoURL"])));
+        urls.any(|url| url.is_same_place(RepositoryUrl::new(&self.repository)))
     }
 }
 

@@ -8,8 +8,11 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 use windlass_decide::access::Rights;
 use windlass_formats::json;
-use windlass_hub_core::ObjectKey;
-use windlass_model::resource::{Kind, SETTINGS_CONFIG_MAP};
+use windlass_hub_core::{ObjectKey, ObjectRecord};
+use windlass_model::{
+    application_status::ApplicationStatus,
+    resource::{Kind, SETTINGS_CONFIG_MAP},
+};
 
 use crate::{
     kubernetes::{object::View, query::Query, read::off_thread, summary::cells_of},
@@ -55,6 +58,17 @@ impl ApiServer {
     }
 }
 
+/// Returns the cells of an Application. A badge has no room for a cause, so it is not Synced while the source is unreadable.
+fn badge_cells(view: &View, key: &ObjectKey, record: &ObjectRecord) -> Value {
+    let mut cells = cells_of(view, key, record);
+    if record.status_flags().has_comparison_error
+        && ApplicationStatus::of(&record.value()).unreadable_source().is_some()
+    {
+        json::set(&mut cells, &["Sync Status"], UNKNOWN.into());
+    }
+    cells
+}
+
 fn status<'a>(cells: &'a Value, column: &str) -> &'a str {
     Some(json::text(cells, &[column])).filter(|word| !word.is_empty()).unwrap_or(UNKNOWN)
 }
@@ -66,7 +80,7 @@ fn of_application(view: &View, name: &str, query: &Query) -> Vec<String> {
         name,
     );
     let Some(record) = view.state.object(&key) else { return vec!["Not Found".to_owned()] };
-    let found = cells_of(view, &key, record);
+    let found = badge_cells(view, &key, record);
     let revision = found.pointer("/Revisions/0").or_else(|| found.get("Revision"));
     let revision = revision.and_then(Value::as_str).filter(|_| query.flag("revision"));
     let revision = revision.map(|full| full.get(..SHORT).filter(|_| !query.flag("keepFullRevision")).unwrap_or(full));
@@ -81,7 +95,7 @@ fn of_projects(view: &View, query: &Query) -> Vec<String> {
     let all = view.state.objects(Kind::Application, None);
     let theirs = all
         .filter(|(_, one)| query.all("project").any(|project| project == one.project()))
-        .map(|(key, one)| cells_of(view, key, one));
+        .map(|(key, one)| badge_cells(view, key, one));
     let each = theirs.map(|one| (status(&one, "Health Status") == "Healthy", status(&one, "Sync Status") == "Synced"));
     let words = each.reduce(|a, b| (a.0 && b.0, a.1 && b.1)).map_or([UNKNOWN; 2], |(healthy, synced)| {
         [if healthy { "Healthy" } else { "Degraded" }, if synced { "Synced" } else { "OutOfSync" }]

@@ -14,7 +14,7 @@ use windlass_formats::json;
 use windlass_hub_state::repositories::Repositories;
 use windlass_model::{
     application::project as project_of,
-    repository_url::{MASKED_LOGIN, restore_passwords},
+    repository_url::{has_masked_password, restore_passwords},
     resource::{ApplicationSource, Kind, parse},
 };
 
@@ -55,7 +55,7 @@ async fn browse(
     mut source: ApplicationSource,
     listing: RepositoryListing,
 ) -> ArgoResult {
-    if source.repo_url.contains(MASKED_LOGIN) {
+    if has_masked_password(&source.repo_url) {
         source.repo_url = stored_url(gate, application.0, &source.repo_url).await?;
     }
     let project = permitting_project(gate, application, &source.repo_url).await?;

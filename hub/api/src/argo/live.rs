@@ -122,7 +122,6 @@ async fn managed_resources(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
 
 async fn manifests(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let application = applications::fetch(gate, name).await?;
-    let known = ApplicationStatus::of(&application).sync().revision();
     let requested = json!({"revisions": gate.all("revisions"), "sourcePositions": gate.all("sourcePositions")});
     let revisions = sources::join_requested(&super::operations::by_position(
         &requested,
@@ -132,7 +131,7 @@ async fn manifests(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let texts: Vec<String> = request::items(&mut list).iter().map(Value::to_string).collect();
     let destination = |field: &str| json::text(&application, &["spec", "destination", field]);
     Ok(request::json(&json!({
-        "manifests": texts, "revision": known, "namespace": destination("namespace"), "server": destination("server"),
+        "manifests": texts, "revision": json::text(&list, &["revision"]), "namespace": destination("namespace"), "server": destination("server"),
         "sourceType": ApplicationStatus::of(&application).source_type(), "commands": [],
     })))
 }

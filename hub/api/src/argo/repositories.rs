@@ -137,7 +137,7 @@ fn with_kept_credentials(known: &RepositoryEntry, wanted: &Value) -> Value {
     for (key, value) in known.kept_by_argo(wanted) {
         json::set(&mut updated, &[&key], json!(value));
     }
-    json::set(&mut updated, &["repo"], json!(known.url_with_new_query(wanted).unwrap_or_else(|| known.url())));
+    json::set(&mut updated, &["repo"], json!(known.url_with_new_credentials(wanted).unwrap_or_else(|| known.url())));
     updated
 }
 

@@ -29,7 +29,8 @@ pub use self::{
     inventory::{CredentialSecret, account_names, accounts_key, credential_secrets, list_credentials, open_accounts},
     password::PasswordError,
     suspensions::{
-        SUSPENSION_MESSAGE, confirm_admin_password, has_suspensions, is_enrolment_suspended, suspend_credentials,
+        SUSPENSION_MESSAGE, confirm_admin_password, has_suspensions, is_enrolment_suspended, review_notifications,
+        suspend_credentials,
     },
     sweep::sweep,
     vault::VaultError,

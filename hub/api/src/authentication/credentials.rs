@@ -4,6 +4,7 @@ use axum::body::Body;
 use http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 use windlass_decide::access::{Identity, Origin, Permission, Resource};
+use windlass_decide::hubs::recovery::NOTIFICATIONS_CREDENTIAL;
 use windlass_formats::{json, percent};
 use windlass_hub_core::{
     State,
@@ -229,7 +230,7 @@ impl ApiServer {
         Ok(json!({}))
     }
 
-    /// Confirms the suspended credentials with these names, or all of them if `names` is `None`.
+    /// Confirms the suspended credentials with these names, or all but the notifications if `names` is `None`.
     pub(crate) async fn confirm_credentials(
         &self,
         request: &ApiRequest,
@@ -242,7 +243,9 @@ impl ApiServer {
         let (vault, state) = (self.vault()?, self.newest_state().await?);
         let suspensions = Suspensions::read(&state, &vault.sealer, vault.replica.time_of_day())?;
         let suspended: Vec<String> = suspensions.names().cloned().collect();
-        let names = names.unwrap_or(&suspended);
+        // The runbook confirms all credentials, also in a test of a backup.
+        let all: Vec<String> = suspended.iter().filter(|name| *name != NOTIFICATIONS_CREDENTIAL).cloned().collect();
+        let names = names.unwrap_or(&all);
         if let Some(name) = names.iter().find(|name| !suspended.contains(name)) {
             return Err(absent(format!(
                 "no credential {name:?} is suspended, so nothing was confirmed: see `windlass recovery review`"

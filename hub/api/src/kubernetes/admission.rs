@@ -207,6 +207,7 @@ fn ineffective_settings(
             super::notification_settings::warnings(state, &context.sealer, key, object),
             Vec::from_iter(crate::authentication::anonymous_warning(context.anonymous_access, state, key, object)),
             crate::deep_links::warnings(key, object),
+            projects::closed_destinations(state, key, object),
         ]
         .concat()
     };

@@ -13,6 +13,9 @@ use windlass_model::repository_url::mask_passwords;
 
 use super::{entry::ApiRequest, error::ApiError, route::Route};
 
+/// The query parameter with which an administrator reads the stored URLs.
+const REVEAL_PASSWORDS: &str = "revealPasswords";
+
 /// The extension of a response that is sent as it is.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Unmasked;
@@ -28,7 +31,7 @@ impl Unmasked {
 
 /// Returns whether an administrator has requested the stored URLs, to export them.
 pub(crate) fn reveals_passwords(request: &ApiRequest) -> bool {
-    request.query.flag("revealPasswords") && request.rights.have(&Permission::Need(Need::everything()))
+    request.query.flag(REVEAL_PASSWORDS) && request.rights.have(&Permission::Need(Need::everything()))
 }
 
 /// Returns a JSON response without the passwords in its URLs.
@@ -53,9 +56,6 @@ pub(super) async fn masked(response: Response<Body>) -> Response<Body> {
 }
 
 fn masked_chunk(chunk: Bytes) -> Bytes {
-    if !chunk.contains(&b'@') {
-        return chunk;
-    }
     let masked = match std::str::from_utf8(&chunk).map(mask_passwords) {
         Ok(Cow::Owned(masked)) => Some(masked),
         Ok(Cow::Borrowed(_)) | Err(_) => None,

@@ -23,8 +23,8 @@ use windlass_formats::{
 };
 use windlass_hub_core::ObjectKey;
 use windlass_model::{
-    ids::NamespacedName, live_object::LiveObject, manifest::ResourceKey, repository_url::MASKED_LOGIN, resource::Kind,
-    secrets,
+    ids::NamespacedName, live_object::LiveObject, manifest::ResourceKey, repository_url::has_masked_password,
+    resource::Kind, secrets,
 };
 use windlass_protocol::ask::{ActionOffer, AskError, AskFailure, AskRequest, LogLine, LogQuery, ObjectChange};
 
@@ -393,10 +393,10 @@ fn refuse_secret_reads(object: &ResourceKey, change: &ObjectChange) -> Result<()
 fn refuse_masked_urls(object: &ResourceKey, change: &ObjectChange) -> Result<(), ApiError> {
     match change {
         ObjectChange::Merge { patch } | ObjectChange::Strategic { patch } | ObjectChange::Operations { patch }
-            if patch.contains(MASKED_LOGIN) =>
+            if has_masked_password(patch) =>
         {
             Err(ApiError::bad_request(format!(
-                "cannot patch {object}: a changed value has a URL whose password is masked. Replace *** with the login, \
+                "cannot patch {object}: a changed value has a URL whose password is masked. Replace *** with the credentials, \
                  or change the value in Git"
             )))
         }

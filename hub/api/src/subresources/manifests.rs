@@ -4,9 +4,9 @@
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
-use windlass_decide::agents::rules::access::masked_annotations;
+use windlass_decide::{agents::rules::access::masked_annotations, status::wording};
 use windlass_formats::json;
-use windlass_hub_core::{ObjectKey, State};
+use windlass_hub_core::{ObjectKey, ObjectRecord, State};
 use windlass_model::{
     application_status::ApplicationStatus, ids::NamespacedName, repository_url::restore_passwords, resource::Kind,
     secrets, status::conditions,
@@ -35,6 +35,31 @@ pub(super) fn restore_preview(
     Ok(restore_passwords(stored.unwrap_or(&Value::Null), spec)?)
 }
 
+/// Returns the revision that the stored manifests of an Application were rendered from.
+///
+/// # Errors
+/// Fails if the newest revision cannot be rendered, because a client would take the stored manifests for its. A held
+/// Application is exempt: after a restore without Git, the backup's manifests are all that a user can still read.
+fn stored_revision(
+    state: &State,
+    key: &ObjectKey,
+    record: &ObjectRecord,
+    status: ApplicationStatus<'_>,
+) -> Result<String, ApiError> {
+    let inputs = state.status_inputs(&key.name, &record.uid);
+    let kinds = [conditions::COMPARISON_ERROR, conditions::INVALID_SPEC_ERROR];
+    let errors: Vec<&str> =
+        status.conditions().filter(|it| kinds.contains(&it.kind())).map(|it| it.message()).collect();
+    if inputs.is_failing() && !errors.is_empty() && state.hold(key).is_none() {
+        let message =
+            format!("the newest revision of {key} has no manifests: {}", wording::translate(&errors.join("; ")));
+        return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", message));
+    }
+    let target = inputs.assignment.and_then(|it| it.target.as_ref()).map(|it| it.revision.as_str());
+    let is_outdated = inputs.is_failing() || record.status_flags().has_changed_rendering;
+    Ok(if is_outdated { target } else { inputs.revision() }.unwrap_or_default().to_owned())
+}
+
 impl ApiServer {
     /// Handles `.../applications/NAME/manifests`. `GET` returns the manifests of the stored Application, and `POST`
     /// renders the Application in the body. `?revision=` selects another revision.
@@ -48,6 +73,7 @@ impl ApiServer {
         let backend = &self.context.backend;
         let (key, name) = (ObjectKey::new(Kind::Application, namespace, name), NamespacedName::new(namespace, name));
         let revision = request.query.get("revision").unwrap_or_default();
+        let mut rendered = revision.to_owned();
         let mut items = if request.method == Method::POST {
             let bytes = self.read_body(body).await?;
             let mut application = body::object(&request.headers, &bytes)?.value;
@@ -65,6 +91,9 @@ impl ApiServer {
                 && status
                     .conditions()
                     .all(|it| ![conditions::COMPARISON_ERROR, conditions::QUARANTINED].contains(&it.kind()));
+            if revision.is_empty() {
+                rendered = stored_revision(&state, &key, record, status)?;
+            }
             if revision.is_empty() || is_stored {
                 backend.manifests(&name).await?
             } else {
@@ -73,7 +102,7 @@ impl ApiServer {
         };
         let annotations = masked_annotations(&self.context.replica.state());
         items.iter_mut().for_each(|item| secrets::mask(item, &annotations));
-        let list = json!({"apiVersion": "v1", "kind": "List", "metadata": {"resourceVersion": ""}, "items": items});
+        let list = json!({"apiVersion": "v1", "kind": "List", "metadata": {"resourceVersion": ""}, "revision": rendered, "items": items});
         Ok(response::json(StatusCode::OK, &list))
     }
 }

@@ -50,6 +50,9 @@ fn add_resource_nodes(view: &View, application: &Value, parent: Option<&str>, de
             return;
         }
         let mut node = node(resource);
+        if node.get("health").is_some() && ApplicationStatus::of(application).is_unobserved() {
+            response::put(&mut node, "health", json!({"status": "Unknown"}));
+        }
         if let Some(parent) = parent {
             response::put(
                 &mut node,

@@ -69,6 +69,19 @@ async fn an_upsert_renews_a_signature_unless_it_is_masked() {
 }
 
 #[tokio::test]
+async fn an_upsert_replaces_the_password_in_a_url_unless_it_has_none() {
+    let hub = Hub::start().await;
+    let url = |login: &str| format!("https://{login}git.example/shop");
+    for (login, stored) in [("ci:old@", "ci:old@"), ("ci:new@", "ci:new@"), ("", "ci:new@"), ("***@", "ci:new@")] {
+        let response = hub.post("/api/v1/repositories?validate=false&upsert=true", &json!({"repo": url(login)})).await;
+        let names = secret_names(&hub, "repository").await;
+        assert_eq!((response.code, names.len()), (200, 1), "{}", response.body);
+        let secret = hub.get(&format!("{SECRETS}/{}", names[0].as_str().unwrap())).await.body;
+        assert_eq!(secret["data"]["url"], STANDARD.encode(url(stored)));
+    }
+}
+
+#[tokio::test]
 async fn repositories_whose_secret_names_collide_are_both_stored() {
     let hub = Hub::start().await;
     for repository in [json!({"repo": "foobar"}), json!({"repo": "foo", "project": "bar"})] {

@@ -8,6 +8,7 @@ mod create;
 mod delete;
 pub(super) mod dependencies;
 pub(super) mod diff;
+pub(crate) mod evidence;
 mod explain;
 mod get;
 mod history;
@@ -28,7 +29,7 @@ mod spec;
 mod start;
 mod sync;
 mod tree;
-mod wait;
+pub(super) mod wait;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -37,6 +38,7 @@ use windlass_formats::json;
 use windlass_model::{
     application::{can_replace_operation, is_operating},
     application_status::ApplicationStatus,
+    repository_url::RepositoryUrl,
     resource::Kind,
     views::ClusterRef,
 };
@@ -257,14 +259,11 @@ impl ListApps {
     fn matches_filters(&self, app: &Value, destinations: Option<&[String]>) -> bool {
         let empty = Value::Null;
         let spec = app.get("spec").unwrap_or(&empty);
-        let source = |field: &str, wanted: &Option<String>| {
-            // The hub masks the password in a URL.
-            let same = |wanted: &String| {
-                let wanted = windlass_model::repository_url::mask_passwords(wanted);
-                view::sources(spec).iter().any(|source| wanted == json::text(source, &[field]))
-            };
-            wanted.as_ref().is_none_or(same)
+        let has_source = |field: &str, is_wanted: &dyn Fn(&str) -> bool| {
+            view::sources(spec).iter().any(|source| is_wanted(json::text(source, &[field])))
         };
+        let has_repository =
+            |url: &String| has_source("repoURL", &|it| RepositoryUrl::new(it).is_same_place(RepositoryUrl::new(url)));
         let destination = |names: &[String]| {
             let written = ["name", "server"].map(|field| json::text(spec, &["destination", field]));
             names.iter().any(|name| written.contains(&name.as_str()))
@@ -278,8 +277,8 @@ impl ListApps {
             && (!self.waiting || !ApplicationStatus::of(app).blockers().is_empty())
             && (self.condition.is_empty()
                 || self.condition.iter().any(|name| view::has_condition_or_blocker(app, name)))
-            && source("repoURL", &self.repo)
-            && source("path", &self.path)
+            && self.repo.as_ref().is_none_or(has_repository)
+            && self.path.as_ref().is_none_or(|path| has_source("path", &|it| it == path))
             && destinations.is_none_or(destination)
     }
 }

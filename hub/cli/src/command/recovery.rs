@@ -87,10 +87,10 @@ pub(crate) struct Resume {
     /// Also resume the objects whose changes are unknown, or whose spec may be outdated
     #[arg(long)]
     force: bool,
-    /// Confirm the suspended password or token with this name, which the review shows; can be repeated
+    /// Confirm the suspended password, token or agent with this name, which the review shows; can be repeated
     #[arg(long, value_name = "NAME")]
     credential: Vec<String>,
-    /// Confirm all suspended passwords and tokens, including those that were revoked after the backup
+    /// Confirm all suspended passwords, tokens and agents, including those that were revoked after the backup
     #[arg(long, conflicts_with = "credential")]
     confirm_credentials: bool,
     /// Print the result as JSON or YAML

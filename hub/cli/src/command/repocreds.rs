@@ -137,8 +137,8 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
 /// to one for Git, and must not be replaced or removed.
 /// Without a project, it is the global one, or else the only one.
 fn find<'a>(entries: &'a [RepositoryEntry], url: &str, project: Option<&str>) -> Option<&'a RepositoryEntry> {
-    let is_stored = entries.iter().any(|entry| entry.url() == url);
-    let all = || entries.iter().filter(move |entry| entry.url() == url || (!is_stored && entry.shown_url() == url));
+    let (is_stored, shown) = (entries.iter().any(|entry| entry.url() == url), &without_password(url));
+    let all = || entries.iter().filter(move |entry| entry.url() == url || (!is_stored && entry.shown_url() == *shown));
     let only = all().next().filter(|_| project.is_none() && all().count() == 1);
     all().find(|entry| entry.project() == project.unwrap_or_default()).or(only)
 }

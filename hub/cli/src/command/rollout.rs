@@ -2,6 +2,7 @@
 
 mod choice;
 mod decide;
+mod deployment;
 pub(crate) mod diff;
 mod explain;
 mod history;
@@ -49,8 +50,9 @@ pub(crate) enum Rollout {
     Explain(explain::Explain),
     /// Follow the progress of a rollout until it finishes
     ///
-    /// Exits with 0 if the rollout succeeds. Exits with 1 if it is rolled back, aborted or superseded, or if a newer
-    /// commit is blocked until a user acts. Prints a warning if the rollout succeeds with no Application verified.
+    /// Exits with 0 once the hub has read Git, the rollout has succeeded, and the newest manifests run in at least one
+    /// Application, and in all that the command does not list as exceptions. Exits with 1 if the rollout is rolled back,
+    /// aborted or superseded, or if a newer commit is blocked or cannot be rendered.
     Watch(watch::Watch),
     /// List the finished rollouts and the decisions about them, newest first
     History(history::History),
@@ -83,8 +85,8 @@ pub(crate) enum Rollout {
     /// Roll back the Applications that a rollout has updated
     ///
     /// If you name an ApplicationSet, Application or AppProject, the command undoes its newest rollout that was
-    /// deployed and is not undone yet, even if it has succeeded. Each Application returns to the revision that it last
-    /// ran healthy, without a soak or an approval.
+    /// deployed, even if it has succeeded. Each Application returns to the revision that it last ran healthy, without a
+    /// soak or an approval. Repeating the command changes nothing: to go further back, use --to or name a Rollout.
     ///
     /// The command lists the steps that it leaves unchanged. Use --step to undo the rollout that one of them runs.
     ///

@@ -252,8 +252,9 @@ async fn secrets_of_the_rest_api_are_updated_and_removed() {
 async fn a_repository_shows_no_password_and_keeps_it_until_it_is_cleared() {
     let hub = hub().await;
     let url = "https://git.example/x";
-    let added = good(&hub, "repo add https://ci:hunter2@git.example/x --username u --password right").await;
-    assert_eq!(added, format!("Repository '{url}' added\n"));
+    good(&hub, "repo add https://ci:earlier@git.example/x --username u --password right").await;
+    let added = good(&hub, "repo add https://ci:hunter2@git.example/x --upsert").await;
+    assert_eq!(added, format!("Repository '{url}' updated\n"));
     for (flag, has_credentials) in [("--name renamed", true), ("--clear-credentials", false)] {
         good(&hub, &format!("repo add {url} --upsert --skip-check {flag}")).await;
         let listed: Value = serde_json::from_str(&good(&hub, "repo list --skip-check -o json").await).unwrap();

@@ -64,7 +64,7 @@ async fn each_decision_goes_to_the_rollout_that_it_makes_sense_for() {
         (&[halted, QUEUED], "skip shop", "r1 skip"),
         (&[APPROVAL, UNDONE], "abort shop", "r1 abort"),
         (&[UNDONE, SUCCEEDED], "retry shop", "r1 retry"),
-        (&[SUCCEEDED, SUCCEEDED, UNDONE, QUEUED], "rollback shop", "r2 rollback"),
+        (&[SUCCEEDED, SUCCEEDED, QUEUED], "rollback shop", "r2 rollback"),
         (&[SUCCEEDED, partly_undone], "rollback shop", "r2 rollback"),
         // The hub refuses these two. The older rollout must not be undone instead.
         (&[SUCCEEDED, first_install], "rollback shop", "r2 rollback"),
@@ -153,13 +153,31 @@ async fn watch_follows_the_latest_change_and_not_an_older_unfinished_one() {
 }
 
 #[tokio::test]
-async fn watch_warns_about_a_success_that_verified_nothing() {
+async fn watch_fails_for_a_success_that_verified_nothing() {
     let hub = hub(&[SUCCEEDED]).await;
-    for proven in [0, 1] {
+    for (proven, code) in [(0, 1), (1, 0)] {
         explain(&hub, 1, json!({"phase": "Succeeded", "steps": [{"members": 2, "proven": proven}]}));
-        let ended = run(&hub, "rollout watch shop").await;
-        assert_eq!((ended.code, ended.stderr.contains("none of its 2 Applications")), (0, proven == 0), "{ended:?}");
+        let ended = run(&hub, "rollout watch shop --timeout 1").await;
+        assert_eq!((ended.code, ended.error.contains("no Application runs")), (code, code == 1), "{ended:?}");
     }
+}
+
+#[tokio::test]
+async fn a_repeated_rollback_leaves_the_earlier_rollout_alone() {
+    let hub = hub(&[SUCCEEDED, UNDONE, QUEUED]).await;
+    explain(&hub, 1, json!({"rollback": {"runningIn": ["fleet"]}}));
+    let members = json!([{"step": "fleet", "state": "Returned"}]);
+    explain(&hub, 2, json!({"undone": 1, "members": members, "rollback": {"runningIn": []}}));
+    explain(&hub, 3, json!({"rollback": {"runningIn": []}}));
+    for line in ["rollout rollback shop", "rollout rollback shop --step fleet"] {
+        let ended = run(&hub, line).await;
+        assert!(
+            ended.code == 0 && ended.stdout.contains("already rolled back") && hub.writes().is_empty(),
+            "{ended:?}"
+        );
+    }
+    run(&hub, "rollout rollback r1").await;
+    assert_eq!(decisions(&hub), ["r1 rollback"]);
 }
 
 #[tokio::test]

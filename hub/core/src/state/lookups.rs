@@ -147,6 +147,11 @@ impl ObjectRecord {
         annotations.is_some_and(|all| members(all).keys().any(|name| name.starts_with(prefix)))
     }
 
+    /// Returns whether the name of any annotation satisfies `is_wanted`.
+    pub fn has_annotation_named(&self, is_wanted: impl Fn(&str) -> bool) -> bool {
+        self.annotations_text().is_some_and(|all| members(all).keys().any(|name| is_wanted(name)))
+    }
+
     /// Returns whether the object has this annotation with a string that satisfies `is_wanted`.
     pub fn has_annotation_where(&self, name: &str, is_wanted: impl FnOnce(&str) -> bool) -> bool {
         let annotations = self.annotations_text().filter(|all| may_contain(all, name));

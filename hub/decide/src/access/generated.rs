@@ -28,6 +28,7 @@ use super::{
 use crate::{
     planner::{adoption, sets::ApplicationBuilder},
     projects::PrivateClusters,
+    settings::safeguards::blocking_mistake,
 };
 
 /// The annotation of an ApplicationSet whose author may not update and delete every Application of its projects. Only users who
@@ -44,6 +45,10 @@ pub fn authorize_run(
     spec: &ApplicationSetSpec,
     run: &mut GeneratorRun,
 ) -> Option<ObjectKey> {
+    if let Some(mistake) = blocking_mistake(Kind::ApplicationSet, record) {
+        run.result = Err(not_permitted(format!("changes are blocked until you correct {mistake}")));
+        return None;
+    }
     PrivateClusters::of(state).leave_out(run);
     let set = record.value();
     let (principals, content) = (principals(state, key, &set), ApplicationBuilder::new(state, key, record, spec));

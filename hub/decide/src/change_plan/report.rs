@@ -34,6 +34,9 @@ pub struct ChangePlan {
     pub commit: String,
     /// Whether `commit` contains `base_commit`. `None` if the hub has too little of the history to tell.
     pub contains_base: Option<bool>,
+    /// Whether `commit` is behind `base_commit`, and the plan is that of their merge.
+    #[serde(default)]
+    pub merged: bool,
     /// Whether none of the sources that the caller may read tracks `base`.
     pub base_unused: bool,
     /// The number of uploaded files that replace those of `commit`.

@@ -7,6 +7,7 @@ mod agents;
 mod credentials;
 mod effect;
 mod owners;
+mod revert;
 mod reviewer;
 mod selection;
 
@@ -14,9 +15,10 @@ use serde::Serialize;
 use windlass_hub_core::ObjectKey;
 
 pub use self::{
-    credentials::RestoredCredentials,
+    credentials::{NOTIFICATIONS_CREDENTIAL, RestoredCredentials},
     effect::ResumeEffect,
     owners::would_prune,
+    revert::RevertEvidence,
     reviewer::{Manifests, Reviewer},
     selection::{HeldSelection, SelectionError},
 };
@@ -87,6 +89,8 @@ pub enum Obstacle {
     ReleaseUnapplied,
     /// The review reached its time limit before it had compared the object.
     NotCompared,
+    /// The agent is suspended, and would get a Secret.
+    AgentSuspended,
     DeletionUnconfirmed,
     Forbidden,
     /// The object changed during the resume.
@@ -124,6 +128,10 @@ impl Obstacle {
                  repeat the lost edit that stopped it, or pass --force"
             }
             Self::NotCompared => "the review reached its time limit: repeat the command, or select fewer objects",
+            Self::AgentSuspended => {
+                "its new manifests contain a Secret, and its cluster may have been removed after the backup: remove the \
+                 cluster again, or confirm it with --credential agent/CLUSTER or --confirm-credentials"
+            }
             Self::DeletionUnconfirmed => {
                 "resuming can delete Applications or data, even if that was cancelled after the backup: pass \
                  --confirm-deletions"
@@ -155,7 +163,7 @@ impl HeldItem {
     #[must_use]
     pub fn obstacle_for(&self, consent: ResumeConsent) -> Option<Obstacle> {
         match self.obstacle {
-            Some(Obstacle::NotCompared) => Some(Obstacle::NotCompared),
+            Some(firm @ (Obstacle::NotCompared | Obstacle::AgentSuspended)) => Some(firm),
             Some(other) if other != Obstacle::DeletionUnconfirmed && !consent.is_forced => Some(other),
             Some(_) | None => {
                 (self.may_delete() && !consent.confirms_deletions).then_some(Obstacle::DeletionUnconfirmed)

@@ -22,7 +22,7 @@ use super::cluster_secrets;
 use crate::{
     projects::{
         self, ClusterEntry, ClusterLimit, Denial, DestinationError, Destinations, GLOBAL_PROJECTS, GlobalProjects,
-        ProjectRule, ResolvedDestination, WithheldSecrets,
+        ProjectRule, ResolvedDestination, WithheldSecrets, WithholdingCause,
     },
     settings::{
         decode, kind_of,
@@ -42,8 +42,8 @@ pub struct Admission {
     pub(super) projects: BTreeMap<String, Result<AppProjectSpec, String>>,
     parameters: Parameters,
     control_namespace: String,
-    /// The names of the Clusters whose privacy is [assumed](ClusterPrivacy::Assumed).
-    assumed_private: BTreeSet<String>,
+    /// The privacy of each private Cluster, by name.
+    private: BTreeMap<String, ClusterPrivacy>,
     /// The Applications on those Clusters, with the Cluster's name and the bundles that it has. Without a hub this is unknown, and
     /// every Application is taken to run there.
     running: Option<BTreeMap<NamespacedName, (String, Vec<Digest>)>>,
@@ -77,11 +77,10 @@ impl Admission {
         let privacy = |project: &str| projects::project_privacy(state, project);
         let admission = Self::new(state.control_namespace(), clusters, projects, privacy, Parameters::of(state));
         let mut running = BTreeMap::new();
-        for cluster in &admission.assumed_private {
+        for cluster in admission.private.keys() {
             let Some(record) = state.object(&ObjectKey::new(Kind::Cluster, "", cluster.as_str())) else { continue };
             for (name, assignment) in state.assignments_of(&record.uid) {
-                let bundles = [&assignment.target, &assignment.released, &assignment.last_good];
-                let delivered: Vec<Digest> = bundles.into_iter().flatten().map(|bundle| bundle.digest).collect();
+                let delivered = projects::delivered_bundles(assignment);
                 if !delivered.is_empty() {
                     running.insert(name.clone(), (cluster.clone(), delivered));
                 }
@@ -163,8 +162,8 @@ impl Admission {
             }
             entries.push(ClusterEntry { name, ..ClusterEntry::of_object(&cluster) }.with_privacy(&project_privacy));
         }
-        let assumed = entries.iter().filter(|entry| entry.privacy == ClusterPrivacy::Assumed);
-        let assumed_private = assumed.map(|entry| entry.name.clone()).collect();
+        let private = entries.iter().filter(|entry| entry.privacy.is_private());
+        let private = private.map(|entry| (entry.name.clone(), entry.privacy)).collect();
         let read = |spec: &Value| parse::<AppProjectSpec>("spec", spec).map(|it| it.value).map_err(|it| it.to_string());
         Self {
             destinations: Destinations::new(entries),
@@ -172,7 +171,7 @@ impl Admission {
             projects: projects.map(|(name, spec)| (name, read(&spec))).collect(),
             parameters,
             control_namespace: control_namespace.to_owned(),
-            assumed_private,
+            private,
             running: None,
         }
     }
@@ -236,25 +235,25 @@ impl Admission {
         AdmissionResult { no_agent, withheld, ..self.check_at(name, spec, destination, unresolved) }
     }
 
-    /// Returns the limit of an Application that already runs on a cluster whose assumed privacy would deny it.
+    /// Returns the limit of an Application that already runs on a private cluster, and [may stay](projects::may_stay).
     fn withheld_secrets(
         &self,
         name: &NamespacedName,
         spec: &ApplicationSpec,
         cluster: &ResolvedDestination,
     ) -> Option<WithheldSecrets> {
-        let (project, namespace) = (spec.project_name(), &spec.destination.namespace);
-        if !self.assumed_private.contains(&cluster.name)
-            || projects::is_destination_permitted(project, self.project(project)?, cluster, namespace)
-        {
+        let (project, privacy) = (spec.project_name(), *self.private.get(&cluster.name)?);
+        let rules = self.project(project)?;
+        if !projects::is_excluded(project, rules, cluster) || !projects::may_stay(rules, cluster, privacy) {
             return None;
         }
         let delivered = match &self.running {
             Some(running) => running.get(name).filter(|(assigned, _)| *assigned == cluster.name)?.1.clone(),
             None => Vec::new(),
         };
-        let (project, tenant) = (project.to_owned(), cluster.tenant().to_owned());
-        Some(WithheldSecrets { project, cluster: cluster.name.clone(), tenant, delivered })
+        let cause =
+            WithholdingCause::PrivateCluster { project: project.to_owned(), tenant: cluster.tenant().to_owned() };
+        Some(WithheldSecrets { cluster: cluster.name.clone(), cause, delivered })
     }
 
     /// Like [`Self::check`], for input that need not have every Cluster. An unknown Cluster is assumed to exist. A destination

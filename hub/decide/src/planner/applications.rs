@@ -49,7 +49,10 @@ use super::{
     receivers::Reach,
     routes::ApplicationRoutes,
 };
-use crate::projects::{self, SourceRules, verification::Requirement};
+use crate::{
+    projects::{self, SourceRules, SuspendedAgents, verification::Requirement},
+    settings::safeguards::blocking_mistake,
+};
 
 /// The length from which a destination namespace is refused. No valid name comes close.
 const NAMESPACE_BYTES_MAX: usize = 253;
@@ -75,6 +78,9 @@ pub struct Applications {
     build_options: Arc<str>,
     control_namespace: String,
     values: ValueSources,
+    suspended: SuspendedAgents,
+    /// The results of [`owners_with_mistakes`].
+    mistakes: BTreeMap<String, String>,
 }
 
 /// The result of checking an Application before it is rendered.
@@ -120,6 +126,8 @@ impl Applications {
             build_options,
             control_namespace: state.control_namespace().to_owned(),
             values: ValueSources::of(state),
+            suspended: SuspendedAgents::of(state),
+            mistakes: owners_with_mistakes(state),
         }
     }
 
@@ -152,6 +160,7 @@ impl Applications {
         let shares = destination.is_in_cluster();
         let project_name = spec.project_name();
         let sources = spec.all_sources().to_vec();
+        problems.extend(self.mistake_for(record, project_name).map(invalid));
         problems.extend(cluster_values::excess_message(&sources).map(invalid));
         let (Some(permitted), true) = (permitted, problems.is_empty()) else {
             return blocked(change, problems);
@@ -190,6 +199,26 @@ impl Applications {
             render.by_hub();
         }
         PreparedApplication::Render(Box::new(render))
+    }
+
+    /// Returns the error for a misspelt safeguard of an Application, its ApplicationSet or its project.
+    fn mistake_for(&self, record: &ObjectRecord, project: &str) -> Option<String> {
+        let mut above = record.owners.iter().map(String::as_str).chain([project]);
+        let above = above.find_map(|owner| self.mistakes.get(owner).cloned());
+        let mistake = above.or_else(|| blocking_mistake(Kind::Application, record))?;
+        Some(format!("changes are blocked until you correct {mistake}"))
+    }
+
+    /// Withholds new Secrets from an Application whose agent is suspended. Call this before its render can become a target.
+    pub fn limit_secrets(&self, state: &State, render: &mut RenderableApplication) {
+        let limit = render.cluster().and_then(|cluster| self.suspended.limit(state, render.application(), cluster));
+        render.withheld = render.withheld.take().or(limit);
+    }
+
+    /// Returns whether the agent of the Cluster with this UID is suspended.
+    #[must_use]
+    pub fn has_suspended_agent(&self, state: &State, cluster: &str) -> bool {
+        self.suspended.contains(state, cluster)
     }
 
     /// Checks an Application with sources that it has had earlier. Returns `None` if they cannot be rendered.
@@ -274,6 +303,17 @@ impl Applications {
     pub fn cluster_views(state: &State) -> Vec<ClusterView> {
         state.objects(Kind::Cluster, None).map(|(_, record)| ClusterView::of_cluster(&record.value())).collect()
     }
+}
+
+/// Returns the misspelt safeguards of ApplicationSets by their UID, and those of projects by their name.
+pub(super) fn owners_with_mistakes(state: &State) -> BTreeMap<String, String> {
+    let projects = state.objects(Kind::AppProject, Some(state.control_namespace()));
+    let found = projects.chain(state.objects(Kind::ApplicationSet, None)).filter_map(|(key, record)| {
+        let mistake = blocking_mistake(key.kind, record)?;
+        let owner = if key.kind == Kind::AppProject { &key.name.name } else { &record.uid };
+        Some((owner.clone(), format!("{key}: {mistake}")))
+    });
+    found.collect()
 }
 
 /// Returns whether an Application has the annotation that permits ciphertext and placeholders. It affects rendering although it is not

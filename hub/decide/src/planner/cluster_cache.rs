@@ -37,6 +37,8 @@ use crate::{
 /// again.
 #[derive(Debug, Default)]
 pub struct ClusterCache {
+    /// The versions of the ApplicationSets and projects that were last searched for misspelt safeguards, and the result.
+    mistakes: (Vec<HeadId>, String),
     clusters: BTreeMap<String, Cluster>,
     /// The generator views of all clusters, built on first use.
     views: Option<Arc<Vec<ClusterView>>>,
@@ -161,6 +163,16 @@ impl ClusterCache {
         std::mem::take(&mut self.changed_values)
     }
 
+    /// Returns the misspelt safeguards of the ApplicationSets and projects as text. It parses them only after an edit.
+    fn mistakes(&mut self, state: &State) -> String {
+        let owners = state.objects(Kind::AppProject, None).chain(state.objects(Kind::ApplicationSet, None));
+        let heads: Vec<HeadId> = owners.map(|(_, record)| record.head_id()).collect();
+        if heads != self.mistakes.0 {
+            self.mistakes = (heads, format!("{:?}\n", super::applications::owners_with_mistakes(state)));
+        }
+        self.mistakes.1.clone()
+    }
+
     fn count(&mut self, views: bool, destinations: bool) {
         if views {
             self.views_version += 1;
@@ -218,6 +230,9 @@ impl ClusterCache {
         text.push_str(&format!("{:?}\n", app_of_apps::Routing::of(state)));
         let sets = state.objects(Kind::ApplicationSet, None);
         sets.filter(|(_, set)| Rolling::governs(state, set)).for_each(|(_, set)| text.push_str(&set.uid));
+        let suspensions = state.object(&state.control_key(Kind::ConfigMap, crate::projects::SUSPENSIONS_CONFIG_MAP));
+        text.push_str(&format!("{:?}\n", suspensions.map(|record| record.revision)));
+        text.push_str(&self.mistakes(state));
         text.push_str(&credentials.to_string());
         let context = Digest::of(text.as_bytes());
         // Keep the Applications that the hub syncs itself out of `context`, so that a change to them does not replan

@@ -2,7 +2,7 @@
 
 use std::fmt::{Debug, Display};
 
-use windlass_model::status::UNREAD;
+use windlass_model::{repository_url::RepositoryUrl, status::UNREAD};
 use windlass_rollout::PinnedRevision;
 
 use super::{SourceResolution, inputs};
@@ -111,6 +111,47 @@ pub(super) fn unreadable_message(error: &str, last: Option<&impl Display>) -> St
     format!("{error}; {UNREAD}{stays}")
 }
 
+/// The poll of one Git source of an Application, for [`lag_of`].
+#[derive(Clone, Copy, Debug)]
+pub struct SourcePoll<'a, C, T> {
+    pub url: &'a str,
+    /// The full name of the branch or tag, or `HEAD`.
+    pub resolved: Option<&'a str>,
+    pub state: &'a RefSnapshot<C>,
+    pub moved_at: Option<T>,
+    pub read_at: Option<T>,
+}
+
+/// The way in which a source is behind another source of the same repository.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SourceLag<T> {
+    /// The source needs a poll that starts at or after this time.
+    Unpolled(T),
+    /// The source's poll fails, and its last commit may be an earlier one of the other source's branch.
+    Failing,
+}
+
+/// Returns how a source is behind the others of its Application. Each reference has its own poller, so a render could
+/// otherwise mix the files of two pushes, which were never in Git together.
+pub fn lag_of<C: PartialEq, T: Copy + Ord>(
+    own: &SourcePoll<'_, C, T>,
+    all: &[SourcePoll<'_, C, T>],
+) -> Option<SourceLag<T>> {
+    // A commit ID has no name, and never moves.
+    let name = own.resolved?;
+    let mut others = all.iter().filter(|other| {
+        other.state.commit != own.state.commit
+            && RepositoryUrl::new(other.url).is_same_repository(RepositoryUrl::new(own.url))
+    });
+    if own.state.error.is_some() {
+        let may_be_same = |other: &str| other == name || other == "HEAD" || name == "HEAD";
+        let is_behind = others.any(|other| other.resolved.is_some_and(may_be_same) && other.moved_at > own.moved_at);
+        return is_behind.then_some(SourceLag::Failing);
+    }
+    let newest = others.filter(|other| other.resolved.is_some()).filter_map(|other| other.moved_at).max()?;
+    (own.read_at < Some(newest)).then_some(SourceLag::Unpolled(newest))
+}
+
 /// Returns the time at which one of a repository's references last moved, and the references that have not been polled
 /// since. Returns `None` if there are none. Each entry has the times at which the reference last moved and was last polled.
 pub fn stale_references<K: Clone, T: Copy + Ord>(polls: &[(&K, Option<T>, Option<T>)]) -> Option<(T, Vec<K>)> {
@@ -146,5 +187,32 @@ mod tests {
         let main = (&"main", Some(5), Some(5));
         assert_eq!(stale_references(&[main, (&"next", Some(1), Some(4))]), Some((5, vec!["next"])));
         assert_eq!(stale_references(&[main, (&"next", Some(1), Some(5)), (&"new", None, None)]), None);
+    }
+
+    #[test]
+    fn a_source_waits_until_it_has_been_polled_since_its_repository_moved() {
+        let (old, new) = (RefSnapshot::at("old"), RefSnapshot::at("new"));
+        let failing = RefSnapshot { error: Some(PollError::default()), ..old.clone() };
+        let poll = |url, resolved, state, moved: u8, read: u8| SourcePoll {
+            url,
+            resolved,
+            state,
+            moved_at: Some(moved),
+            read_at: Some(read),
+        };
+        let (https, ssh, main) = ("https://git.test/a", "git@git.test:a.git", Some("refs/heads/main"));
+        let moved = poll(https, main, &new, 5, 5);
+        for (own, expected) in [
+            (poll(ssh, Some("HEAD"), &old, 1, 4), Some(SourceLag::Unpolled(5))),
+            (poll(https, Some("refs/heads/prod"), &old, 1, 4), Some(SourceLag::Unpolled(5))),
+            (poll(https, Some("refs/heads/prod"), &old, 1, 5), None),
+            (poll(https, Some("HEAD"), &new, 3, 3), None),
+            (poll(https, None, &old, 1, 1), None),
+            (poll("https://git.test/b", main, &old, 1, 4), None),
+            (poll(ssh, main, &failing, 1, 6), Some(SourceLag::Failing)),
+            (poll(ssh, Some("refs/tags/v1"), &failing, 1, 6), None),
+        ] {
+            assert_eq!(lag_of(&own, &[own, moved]), expected, "{own:?}");
+        }
     }
 }

@@ -193,6 +193,7 @@ impl RequestedSync {
             PreparedApplication::Render(render) => render,
             PreparedApplication::Blocked(change) => return Err(reasons(&change.blockers)),
         };
+        applications.limit_secrets(state, &mut render);
         let application = record.value();
         if let Some(spec) = application.get("spec").filter(|_| restored_entry(&application, asked).is_some()) {
             renew_signatures(&mut render.sources, &parse_sources(spec));

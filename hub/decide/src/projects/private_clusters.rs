@@ -1,7 +1,7 @@
 //! Private clusters: those that a tenant has or has had, unless an administrator shares them.
 //!
-//! A tenant chooses the names, URLs and labels of its clusters, so it could match any pattern and receive another project's
-//! manifests. Another project therefore reaches a private cluster only by its exact name or URL, or if it opts in.
+//! A tenant chooses the names, URLs and labels of its clusters, so it could match any destination and receive another project's
+//! manifests. Another project therefore reaches a private cluster only with an opt-in, which names the tenant.
 //!
 //! Cluster generators do not read such a cluster: see [`HiddenClusters`](super::set_projects::HiddenClusters). The result of
 //! the other generators is filtered here.
@@ -10,15 +10,21 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize as _;
 use serde_json::Value;
-use windlass_formats::glob::{self, Dialect};
+use windlass_formats::{
+    glob::{self, Dialect},
+    json::Json,
+};
 use windlass_generate::GeneratorRun;
 use windlass_hub_core::state::{ObjectKey, ObjectRecord, State};
 use windlass_model::{
     application::project_or_default,
-    resource::{AppProjectSpec, ClusterPrivacy, Destination, FORMER_TENANT_ANNOTATION, Kind},
+    manifest,
+    resource::{
+        AppProjectSpec, ClusterPrivacy, Destination, FORMER_TENANT_ANNOTATION, Kind, TENANT_CLUSTERS_ANNOTATION,
+    },
 };
 
-use super::{ClusterEntry, Destinations, ResolvedDestination, effective_spec, is_cluster_permitted, is_project_scoped};
+use super::{ClusterEntry, Destinations, ResolvedDestination, effective_spec, is_project_scoped, remedies};
 
 /// Returns whether the clusters of an AppProject are private.
 #[must_use]
@@ -43,39 +49,65 @@ pub(crate) fn project_privacy(state: &State, name: &str) -> ClusterPrivacy {
     }
 }
 
-/// Returns whether a project lets its wildcard destinations match the private clusters of `tenant`.
+/// Returns whether a project lets its destinations match a private cluster.
 #[must_use]
-pub fn has_opted_in(project: &AppProjectSpec, tenant: &str) -> bool {
-    lists_tenant(project.tenant_clusters.as_ref().and_then(|it| it.0.as_str()).unwrap_or_default(), tenant)
+pub fn has_opted_in(project: &AppProjectSpec, cluster: &ResolvedDestination) -> bool {
+    lists_cluster(project.tenant_clusters.as_ref().and_then(|it| it.0.as_str()).unwrap_or_default(), cluster)
 }
 
-/// Returns whether one of the comma-separated `patterns` matches `tenant`.
-pub(super) fn lists_tenant(patterns: &str, tenant: &str) -> bool {
-    patterns.split(',').map(str::trim).any(|it| !it.is_empty() && glob::matches(it, tenant, Dialect::Text))
+/// Returns whether one of the comma-separated `patterns` matches a private cluster as `TENANT` or `TENANT/CLUSTER`.
+pub(super) fn lists_cluster(patterns: &str, cluster: &ResolvedDestination) -> bool {
+    patterns.split(',').map(str::trim).filter(|it| !it.is_empty()).any(|pattern| {
+        let (tenant, name) = pattern.split_once('/').unwrap_or((pattern, "*"));
+        glob::matches(tenant, cluster.tenant(), Dialect::Text) && glob::matches(name, &cluster.name, Dialect::Text)
+    })
 }
 
-/// Returns whether only an exact name or URL in the project's destinations matches the cluster.
-pub(super) fn needs_exact_entry(name: &str, project: &AppProjectSpec, cluster: &ResolvedDestination) -> bool {
+/// Returns whether a cluster is private, and neither belongs to the project nor has its opt-in.
+#[must_use]
+pub fn is_excluded(name: &str, project: &AppProjectSpec, cluster: &ResolvedDestination) -> bool {
     cluster.is_private
         && !cluster.is_in_cluster()
         && !is_project_scoped(name, cluster)
-        && !has_opted_in(project, cluster.tenant())
+        && !has_opted_in(project, cluster)
+}
+
+/// Returns whether the Applications of an excluded project that already run on a cluster keep deploying, without new Secrets.
+/// Windlass 0.4.0 took an exact destination for an opt-in, and no administrator has closed a cluster whose privacy is assumed.
+#[must_use]
+pub fn may_stay(project: &AppProjectSpec, cluster: &ResolvedDestination, privacy: ClusterPrivacy) -> bool {
+    privacy == ClusterPrivacy::Assumed || project.destinations.iter().any(|entry| is_exact_entry(entry, cluster))
+}
+
+/// Returns a warning for each private cluster that a destination of an AppProject names without an opt-in.
+#[must_use]
+pub fn closed_destinations(state: &State, key: &ObjectKey, project: &Value) -> Vec<String> {
+    if key.kind != Kind::AppProject || key.name.namespace != state.control_namespace() {
+        return Vec::new();
+    }
+    let Some(mut spec) = project.get("spec").and_then(AppProjectSpec::from_json) else { return Vec::new() };
+    spec.tenant_clusters = manifest::annotation(project, TENANT_CLUSTERS_ANNOTATION).map(|it| Json(it.into()));
+    let (name, private) = (key.name.name.as_str(), PrivateClusters::of(state));
+    let mut warnings = Vec::new();
+    for cluster in private.clusters.iter().map(ClusterEntry::destination).filter(|it| is_excluded(name, &spec, it)) {
+        let Some(entry) = spec.destinations.iter().find(|entry| is_exact_entry(entry, &cluster)) else { continue };
+        let written = if entry.name == cluster.name { &entry.name } else { &entry.server };
+        warnings.push(format!(
+            "the destination {written} is a tenant's private cluster, so it permits no new Application: {}",
+            remedies::opt_in(name, &entry.name, &cluster)
+        ));
+    }
+    warnings
 }
 
 /// Returns whether an entry of `destinations` has the cluster's own name or URL.
-pub(super) fn is_exact_entry(entry: &Destination, cluster: &ResolvedDestination) -> bool {
+fn is_exact_entry(entry: &Destination, cluster: &ResolvedDestination) -> bool {
     // A tenant could give its cluster the text of a pattern as its URL.
     let is_exact =
         |pattern: &str, text: &str| !text.is_empty() && pattern == text && !pattern.contains(['*', '?', '[', '{', '!']);
     is_exact(&entry.name, &cluster.name)
         || is_exact(&entry.name, &cluster.alias)
         || is_exact(&entry.server, &cluster.server)
-}
-
-/// Returns whether a cluster is private, and the project has neither named it nor opted in.
-#[must_use]
-pub fn is_excluded(name: &str, project: &AppProjectSpec, cluster: &ResolvedDestination) -> bool {
-    needs_exact_entry(name, project, cluster) && !is_cluster_permitted(name, project, cluster)
 }
 
 /// The private clusters of a hub.

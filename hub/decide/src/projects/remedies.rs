@@ -39,15 +39,14 @@ pub(super) fn for_destination(
     if resolved.is_private && is_destination_permitted(name, project, &shared, &written.namespace) {
         if !resolved.former_tenant.is_empty() {
             return format!(
-                "no wildcard matches the private cluster of a former tenant. If that tenant has lost its access to the cluster, \
+                "no destination matches the private cluster of a former tenant. If that tenant has lost its access to the cluster, \
                  an administrator can share it with `windlass cluster set {} --annotation {FORMER_TENANT_ANNOTATION}=`",
                 if written.name == resolved.name { written.name.as_str() } else { "CLUSTER" }
             );
         }
         return format!(
-            "no wildcard matches a tenant's private cluster. Delete the Application, or ask an administrator to send its \
-             manifests and Secrets to that tenant with `{}`",
-            add_destination(name, written)
+            "it is a tenant's private cluster. Delete the Application, or {}",
+            opt_in(name, &written.name, resolved)
         );
     }
     let mut widened = project.clone();
@@ -56,6 +55,15 @@ pub(super) fn for_destination(
         return exclusion(name, "destinations");
     }
     format!("an administrator can allow it with `{}`", add_destination(name, written))
+}
+
+/// The command leaves the tenant out, so that an administrator has to learn who would get the Secrets.
+pub(super) fn opt_in(project: &str, written_name: &str, cluster: &ResolvedDestination) -> String {
+    let cluster = if written_name == cluster.name { written_name } else { "CLUSTER" };
+    format!(
+        "ask an administrator to send the project's manifests and Secrets to that tenant with `windlass proj set {project} \
+         --tenant-clusters TENANT/{cluster}`. `windlass cluster get {cluster}` shows the tenant"
+    )
 }
 
 fn add_destination(name: &str, written: &Destination) -> String {

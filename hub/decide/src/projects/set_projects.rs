@@ -13,7 +13,7 @@ use windlass_model::{
     secrets,
 };
 
-use super::private_clusters::lists_tenant;
+use super::private_clusters::{lists_cluster, may_stay};
 use crate::projects::{self, ClusterEntry, PrivateClusters, ResolvedDestination};
 
 /// The annotation of a generated Application that names the cluster of its parameters, if that is not its destination.
@@ -88,8 +88,8 @@ pub fn without_private_clusters(state: &State, set: &Value, clusters: &[ClusterV
 /// The private clusters that the cluster generators of one ApplicationSet do not read.
 ///
 /// Invariant: a private cluster is an input of an ApplicationSet only after an opt-in. Its tenant could otherwise fail the
-/// generators, take the name of another cluster's Application, or make every change wait for an approval. The exception is a
-/// cluster whose privacy is assumed, for the ApplicationSets that already deploy to it.
+/// generators, take the name of another cluster's Application, or make every change wait for an approval. The exception is an
+/// ApplicationSet that already deploys to the cluster, and [may stay](may_stay).
 pub(crate) struct HiddenClusters<'a> {
     state: &'a State,
     private: PrivateClusters<'a>,
@@ -113,9 +113,11 @@ impl<'a> HiddenClusters<'a> {
         let tenants = manifest::annotation(set, TENANT_CLUSTERS_ANNOTATION).filter(|_| !templated.is_empty());
         for entry in hidden.private.entries() {
             let cluster = entry.destination();
+            let stays = entry.privacy == ClusterPrivacy::Assumed
+                || named.iter().any(|(_, spec)| may_stay(spec, &cluster, entry.privacy));
             let is_visible = cluster.is_in_cluster()
-                || tenants.is_some_and(|patterns| lists_tenant(patterns, cluster.tenant()))
-                || (entry.privacy == ClusterPrivacy::Assumed && deploys_to(state, set, &entry.name))
+                || tenants.is_some_and(|patterns| lists_cluster(patterns, &cluster))
+                || (stays && deploys_to(state, set, &entry.name))
                 || named.iter().any(|(name, spec)| !projects::is_excluded(name, spec, &cluster));
             if !is_visible {
                 let shown = if entry.alias.is_empty() { &entry.name } else { &entry.alias };

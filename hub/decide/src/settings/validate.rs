@@ -41,6 +41,7 @@ pub fn validate(key: &ObjectKey, scope: Scope, value: &Value) -> Result<(), Vec<
         if errors.is_empty() {
             check_views(key.kind, value, &mut errors);
         }
+        errors.extend(super::safeguards::mistakes(key.kind, value));
     }
     if errors.is_empty() { Ok(()) } else { Err(errors) }
 }

@@ -33,10 +33,7 @@ fn strategy(set: &Value) -> Option<String> {
         ("RollingSync", false) => "spec.strategy.rollingSync: is missing".to_owned(),
         (other, _) => format!("spec.strategy.type: is {other:?} instead of \"RollingSync\""),
     };
-    Some(format!(
-        "{why}, so the ApplicationSet has no steps: without a RolloutPolicy, all its Applications are updated at \
-         once"
-    ))
+    Some(format!("{why}, so the ApplicationSet has no steps: without a RolloutPolicy, its changes are blocked"))
 }
 
 fn is_alike(key: &str) -> bool {

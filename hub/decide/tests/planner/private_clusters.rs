@@ -5,6 +5,7 @@ use windlass_decide::{
     access::{authorize_run, sets::without_private_clusters},
     hubs::recovery::set_changes,
     planner::{Admission, Applications, PreparedApplication, RenderedSources, sets},
+    projects::closed_destinations,
 };
 use windlass_formats::time::Millis;
 use windlass_generate::{GenerateLimits, generate_again};
@@ -73,7 +74,7 @@ fn run(hub: &mut Hub, key: &ObjectKey) -> Vec<String> {
 }
 
 #[test]
-fn only_an_exact_entry_or_an_opt_in_reaches_a_private_cluster() {
+fn only_an_opt_in_that_names_the_tenant_reaches_a_private_cluster() {
     let (mut hub, shop, ops) = hub();
     assert!(permits(&hub, "ops"), "a project without the annotation shares its clusters");
     hub.change(&shop, &PRIVATE, json!("true"));
@@ -83,7 +84,9 @@ fn only_an_exact_entry_or_an_opt_in_reaches_a_private_cluster() {
         ("name", "k*", "", false),
         ("name", "!eu", "", false),
         ("server", "https://*.example", "", false),
-        ("name", "kiosk", "", true),
+        ("name", "kiosk", "", false),
+        ("name", "kiosk", "shop/kiosk", true),
+        ("name", "kiosk", "bank/kiosk, shop/till", false),
         ("server", "*", "bank", false),
         ("server", "*", "bank, sh*", true),
         ("name", "eu", "shop", false),
@@ -91,6 +94,8 @@ fn only_an_exact_entry_or_an_opt_in_reaches_a_private_cluster() {
         hub.change(&ops, &["spec", "destinations"], json!([{field: pattern, "namespace": "*"}]));
         hub.change(&ops, &OPTED_IN, json!(tenants));
         assert_eq!(permits(&hub, "ops"), expected, "{pattern} {tenants}");
+        let warnings = closed_destinations(&hub.state, &ops, &hub.state.object(&ops).unwrap().value());
+        assert_eq!(warnings.len(), usize::from(pattern == "kiosk" && !expected), "{pattern} {tenants}");
     }
 }
 
@@ -111,6 +116,25 @@ fn a_set_leaves_a_private_cluster_out_and_never_deletes_an_application_there() {
     assert!(run(&mut hub, &set).is_empty(), "the Application stays although no generator returns it");
     hub.change(&shop, &PRIVATE, json!("false"));
     assert_eq!(run(&mut hub, &set), ["kiosk"], "on a shared cluster, the same Application is dropped");
+}
+
+#[test]
+fn a_stored_misspelt_safeguard_blocks_a_set_and_its_applications() {
+    let (mut hub, _, ops) = hub();
+    let template = json!({"metadata": {"name": "{{name}}"}, "spec": spec("ops", "{{name}}")});
+    let set = json!({"metadata": {"name": "base"}, "spec": {"generators": [{"clusters": {}}], "template": template}});
+    let set = hub.create(Kind::ApplicationSet, "argocd", &set);
+    assert_eq!(run(&mut hub, &set), ["eu", "kiosk"]);
+    let app = ObjectKey::new(Kind::Application, "argocd", "eu");
+    for key in [&app, &ops, &set] {
+        for (name, is_sent) in [("windlass.io/rolloutPolicy", false), ("example.com/note", true)] {
+            hub.change(key, &["metadata", "annotations"], json!({name: "careful"}));
+            assert_eq!(planned(&hub, &app, "ConfigMap", "new").target.is_some(), is_sent, "{key} {name}");
+        }
+    }
+    hub.change(&set, &["spec", "strategy"], json!({"type": "RollingSynk"}));
+    hub.change(&set, &["spec", "template", "spec", "source", "path"], json!("next"));
+    assert!(run(&mut hub, &set).is_empty() && planned(&hub, &app, "ConfigMap", "new").target.is_none());
 }
 
 #[test]
@@ -283,4 +307,9 @@ fn an_application_that_precedes_the_privacy_keeps_deploying_without_new_secrets(
     hub.change(&ops, &OPTED_IN, json!(""));
     hub.change(&shop, &PRIVATE, json!("true"));
     assert!(planned(&hub, &app, "ConfigMap", "new").target.is_none());
+
+    // An exact destination was enough in 0.4.0.
+    hub.change(&ops, &["spec", "destinations"], json!([{"name": "kiosk", "namespace": "*"}]));
+    let is_sent = |kind| planned(&hub, &app, kind, "new").target.is_some();
+    assert_eq!((is_sent("ConfigMap"), is_sent("Secret"), permits(&hub, "ops")), (true, false, false));
 }

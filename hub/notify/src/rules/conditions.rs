@@ -5,6 +5,7 @@ use std::{rc::Rc, sync::Arc};
 use serde_json::{Value, json};
 use windlass_expr::{Environment, ErrorKind, Program};
 use windlass_formats::time::Millis;
+use windlass_model::application_status::ApplicationStatus;
 use windlass_template::notification::{bytes_map, string_map};
 
 use super::{
@@ -38,6 +39,8 @@ pub(super) struct Evaluator<'a> {
     environment: Environment<'a>,
     /// `None` if no expression reads `repo`, which saves a copy of the Application.
     lookups: Option<Rc<Lookups>>,
+    /// Whether an error shows a mistake. Argo CD's usual conditions fail on an Application until its sync has finished.
+    has_all_fields: bool,
 }
 
 static EMPTY_MAP: std::sync::LazyLock<Value> = std::sync::LazyLock::new(|| json!({}));
@@ -45,7 +48,9 @@ static EMPTY_MAP: std::sync::LazyLock<Value> = std::sync::LazyLock::new(|| json!
 impl<'a> Evaluator<'a> {
     pub(super) fn for_application(settings: &'a Settings, trigger: &Trigger, input: &ApplicationInput<'a>) -> Self {
         let variables = [("app", input.application), ("appProject", input.project.unwrap_or(&EMPTY_MAP))];
-        Self::new(settings, trigger, &variables, &input.repository, input.now)
+        let status = ApplicationStatus::of(input.application);
+        let has_all_fields = !trigger.is_built_in() && status.operation_state().phase_text() == "Succeeded";
+        Self { has_all_fields, ..Self::new(settings, trigger, &variables, &input.repository, input.now) }
     }
 
     pub(super) fn new(
@@ -75,17 +80,21 @@ impl<'a> Evaluator<'a> {
         if let Some(lookups) = &lookups {
             environment = environment.with_value("repo", lookups.namespace());
         }
-        Self { settings, environment, lookups }
+        Self { settings, environment, lookups, has_all_fields: !trigger.is_built_in() }
     }
 
-    /// Returns whether a condition of the trigger `name` is true. An error is false, and only an exceeded limit is
-    /// reported, because conditions commonly fail on Applications that have no operation yet.
+    /// Returns whether a condition of the trigger `name` is true. An error is false, and is added to `problems`.
     pub(super) fn test(&self, name: &str, condition: &Condition, problems: &mut Vec<Problem>) -> bool {
         self.run(condition).unwrap_or_else(|error| {
-            if error.kind == ErrorKind::Limit {
-                let reason = self.settings.secrets.redact(&error.to_string());
-                problems.push(Problem::new(&format!("trigger.{name}"), ProblemKind::ConditionTooExpensive { reason }));
-            }
+            let reason = self.settings.secrets.redact(&error.to_string());
+            let is_pending = self.lookups.as_ref().is_some_and(|lookups| lookups.is_pending());
+            let kind = match error.kind {
+                ErrorKind::Limit => Some(ProblemKind::ConditionTooExpensive { reason }),
+                ErrorKind::Syntax | ErrorKind::Unsupported | ErrorKind::Evaluation => {
+                    (self.has_all_fields && !is_pending).then_some(ProblemKind::ConditionFailed { reason })
+                }
+            };
+            problems.extend(kind.map(|kind| Problem::new(&format!("trigger.{name}"), kind)));
             false
         })
     }

@@ -71,6 +71,21 @@ fn a_condition_that_exceeds_a_limit_is_reported() {
 }
 
 #[test]
+fn a_failing_condition_is_reported_once_the_application_has_all_its_fields() {
+    let mut unsynced = healthy();
+    unsynced["status"]["operationState"].take();
+    for (field, application, count) in
+        [("operationState", unsynced, 0), ("operationState", healthy(), 0), ("helth", healthy(), 1)]
+    {
+        let trigger = format!("[{{when: \"app.status.{field}.phase == 'Failed'\", send: [note]}}]");
+        let timeline = Timeline::new(settings(&[HOOK, NOTE, ("trigger.t", &trigger)]));
+        let problems = timeline.subscribe("t.hook", "").evaluate(application).problems;
+        let failed = problems.iter().filter(|it| matches!(it.kind, ProblemKind::ConditionFailed { .. }));
+        assert_eq!(failed.count(), count, "{field}: {problems:?}");
+    }
+}
+
+#[test]
 fn a_template_that_reads_hidden_secrets_gets_a_warning() {
     let data = map(&[("template.key", "message: '{{.secrets.key}}'")]);
     let count = |self_service| {

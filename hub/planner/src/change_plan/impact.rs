@@ -118,7 +118,7 @@ impl<'a> ReadCheck<'a> {
         }
         // The ID of a path with a symbolic link is longer, and the comparison does not follow links.
         let is_untouched = |changed: &BTreeSet<String>, (path, id): &(&str, Option<&String>)| {
-            id.is_none_or(|id| id.len() == GIT_ID_CHARS) && !changed.contains(*path) && !self.change.files.touch(path)
+            id.is_none_or(|id| id.len() == GIT_ID_CHARS) && !changed.contains(*path) && !self.change.overlays(path)
         };
         changed.as_ref().is_some_and(|changed| paths.iter().all(|path| is_untouched(changed, path)))
     }

@@ -13,6 +13,12 @@ const DEPTH_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct LocalFiles(BTreeMap<String, Option<Arc<[u8]>>>);
 
+impl FromIterator<(String, Option<Arc<[u8]>>)> for LocalFiles {
+    fn from_iter<I: IntoIterator<Item = (String, Option<Arc<[u8]>>)>>(files: I) -> Self {
+        Self(files.into_iter().collect())
+    }
+}
+
 impl LocalFiles {
     /// Decodes the files of a request.
     pub(super) fn decode(files: BTreeMap<String, Option<String>>) -> Result<Self, String> {

@@ -17,7 +17,7 @@ use windlass_model::repository_url::RepositoryUrl;
 use windlass_render::Tree;
 use windlass_source::{CommitId, Origin, RemoteVersion, Repository, SourceError, Sources};
 
-use super::{PlanError, PlanRun, Side, off_thread, overlay::LocalFiles};
+use super::{PlanError, PlanRun, Side, merge::MergeSides, off_thread, overlay::LocalFiles};
 use crate::rendering::{ChangedBranch, SourceRef, is_within_project};
 
 /// The names under which the default branch is looked for, because a server's `HEAD` is only known by its commit.
@@ -44,7 +44,9 @@ pub(super) struct ProposedChange {
     commit: CommitId,
     /// Whether `commit` contains `base_commit`, if that is known.
     contains_base: Option<bool>,
-    /// The ID that renders see. It differs from `commit` if files were uploaded, so that no cache confuses the two.
+    /// The newer changes of the base branch, if `commit` is behind it and they could be merged.
+    merged: Option<Arc<LocalFiles>>,
+    /// The ID that renders see. It differs from `commit` if files were uploaded or merged, so that no cache confuses the two.
     pub(super) label: CommitId,
     pub(super) files: Arc<LocalFiles>,
     /// The files on each side, without submodules.
@@ -71,6 +73,11 @@ fn branch(revision: &str) -> &str {
     revision.trim().trim_start_matches("refs/").trim_start_matches("heads/")
 }
 
+/// Returns the files of a branch with the merged changes of its base, and the uploaded files on top.
+fn with_changes(tree: Arc<dyn Tree>, merged: Option<&Arc<LocalFiles>>, uploaded: &Arc<LocalFiles>) -> Arc<dyn Tree> {
+    uploaded.over(merged.into_iter().fold(tree, |tree, merged| merged.over(tree)))
+}
+
 impl ProposedChange {
     pub(super) async fn resolve(
         sources: &Sources,
@@ -83,12 +90,24 @@ impl ProposedChange {
             "" => (base.clone(), base_commit.clone()),
             revision => (revision.to_owned(), sources.resolve(repository, revision).await?),
         };
-        let digest = files.digest("", commit.as_str()).to_string();
-        let label = digest.get(..commit.as_str().len()).and_then(CommitId::parse).filter(|_| files.len() > 0);
-        let base_tree = sources.tree(repository, &base_commit).await?;
-        let tree = files.over(sources.tree(repository, &commit).await?);
+        let (base_tree, own) =
+            (sources.tree(repository, &base_commit).await?, sources.tree(repository, &commit).await?);
+        let fork = Box::pin(sources.fork_point(repository, &commit, &base_commit)).await;
+        let contains_base = fork.as_ref().map(|fork| *fork == base_commit);
+        let mut merged = None;
+        if let Some(fork) = fork.filter(|fork| *fork != base_commit)
+            && let Some(changed) = sources.changes(repository, &fork, &base_commit).await?
+        {
+            let fork = sources.tree(repository, &fork).await?;
+            let sides = MergeSides { fork, base: Arc::clone(&base_tree), branch: Arc::clone(&own) };
+            merged = off_thread(move || sides.merge(changed)).await?.map(Arc::new);
+        }
+        let seed = if merged.is_some() { format!("{commit} {base_commit}") } else { commit.to_string() };
+        let digest = files.digest("", &seed).to_string();
+        let label = digest.get(..commit.as_str().len()).and_then(CommitId::parse);
+        let label = label.filter(|_| files.len() > 0 || merged.is_some());
+        let tree = with_changes(own, merged.as_ref(), &files);
         let has_same_submodules = sources.changes(repository, &base_commit, &commit).await?.is_some();
-        let contains_base = Box::pin(sources.contains(repository, &commit, &base_commit)).await;
         let (old, new) = (Arc::clone(&base_tree), Arc::clone(&tree));
         let new_submodules = off_thread(move || new_submodules(old.as_ref(), new.as_ref())).await?;
         Ok(Self {
@@ -103,6 +122,7 @@ impl ProposedChange {
             revision,
             commit,
             contains_base,
+            merged,
             files,
             base_tree,
             tree,
@@ -121,6 +141,7 @@ impl ProposedChange {
             revision: self.revision.clone(),
             commit: self.commit.to_string(),
             contains_base: self.contains_base,
+            merged: self.merged.is_some(),
             local_files: self.files.len(),
             ..ChangePlan::default()
         }
@@ -130,6 +151,11 @@ impl ProposedChange {
     pub(super) async fn changes_since(&self, commit: &str) -> Option<BTreeSet<String>> {
         let old = self.sources.cached_revision(&self.repository, commit).await?;
         self.sources.changes(&self.repository, &old, &self.commit).await.ok()?
+    }
+
+    /// Returns whether an uploaded or merged file is at or below a path.
+    pub(super) fn overlays(&self, path: &str) -> bool {
+        self.merged.iter().chain([&self.files]).any(|files| files.touch(path))
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -278,7 +304,7 @@ impl PlanRun {
             )));
         }
         match reader.tree(repository, &change.revision, &change.commit).await {
-            Ok(tree) => Ok((change.label.clone(), change.files.over(tree))),
+            Ok(tree) => Ok((change.label.clone(), with_changes(tree, change.merged.as_ref(), &change.files))),
             // The merge can create a commit with another signature.
             Err(error @ SourceError::Unverified { .. }) => Err(Finding::not_planned(error.to_string())),
             Err(error) => Err(failed(error)),

@@ -13,7 +13,7 @@ use windlass_decide::{
     planner::{
         self, Applications, OutdatedTarget, PreparedApplication, RejectedChange, RenderableApplication,
         SourceResolution, UpgradeEffect,
-        references::{RefSnapshot, ResolvedSources},
+        references::ResolvedSources,
         tracker::{PlanOutcome, PlannedSource, RenderAttempt},
     },
     rollouts::Controller,
@@ -173,13 +173,14 @@ impl Planner {
         record: &Arc<ObjectRecord>,
         repositories: &Arc<Repositories>,
     ) -> Job {
-        let render = match applications.prepare(name, record) {
+        let mut render = match applications.prepare(name, record) {
             PreparedApplication::Blocked(change) => {
                 let (record, found) = (Arc::clone(record), SourceResolution::Nothing);
                 return Job::known(PlanOutcome::unrendered(record, *change, found, Vec::new()));
             }
             PreparedApplication::Render(render) => render,
         };
+        applications.limit_secrets(&self.replica.state(), &mut render);
         let admit = |cluster: &str| lock(self.admission()).admit_to_cluster((name, &render.project), cluster).err();
         if let Some(refusal) = render.cluster().and_then(admit) {
             let (change, found) = (render.refuse(refusal.to_string()), SourceResolution::Nothing);
@@ -188,12 +189,13 @@ impl Planner {
         }
         let (named, record) = (SourceRef::followed(&render, repositories), Arc::clone(record));
         let since = self.tracker.fresh_since(name, &record, Instant::now());
-        let mut states = Vec::new();
+        let mut read = Vec::new();
         // Start the polls of all sources, even if one is pending.
         for source in &named {
-            states.push(self.read_source(&record, source, since).await.as_ref().map_or(RefSnapshot::PENDING, snapshot));
+            read.push(self.read_source(&record, source, since).await.unwrap_or_default());
         }
-        let resolved = ResolvedSources::of(&states);
+        let states: Vec<_> = read.iter().map(snapshot).collect();
+        let resolved = ResolvedSources::of(&self.watches.without_lagging(&named, &read).await);
         let places = named.iter().zip(states).map(|(source, state)| self.tracker.source(source.key(), state)).collect();
         let (commits, errors) = match resolved {
             ResolvedSources::Pending => {

@@ -40,6 +40,9 @@ use super::{
 };
 use crate::rendering::{self, OpenedSource, Purpose, SourceRef};
 
+/// The longest time for which a refresh waits for a render, in addition to its wait for Git. Every render has a shorter timeout.
+const RENDER_WAIT_MAX: Duration = Duration::from_secs(600);
+
 /// The sync and refresh requests that are waiting for a Git poll, each with the time at which it started waiting.
 #[derive(Debug)]
 pub(super) struct WaitingRequests {
@@ -588,8 +591,15 @@ impl Planner {
                         self.record_polled_revision(&application, &record.uid, &commits).await;
                     }
                 }
-                // After the timeout, complete the refresh with the last known state.
-                None if self.waiting.is_over(since) => {}
+                None if self.waiting.is_over(since) => {
+                    // A client takes a finished refresh without an error for proof that the status has the newest commit.
+                    named.iter().for_each(|source| self.watches.mark_overdue(&source.key(), since, self.waiting.limit));
+                    if !record.status_flags().has_comparison_error
+                        && since.elapsed() < self.waiting.limit + RENDER_WAIT_MAX
+                    {
+                        return RequestOutcome::Later;
+                    }
+                }
                 None => return RequestOutcome::Later,
             }
         }

@@ -14,10 +14,12 @@ use tokio::{
     sync::{Notify, watch},
     time::Instant,
 };
-use windlass_decide::planner::references::RefSnapshot;
-use windlass_source::{CommitId, Origin, RefState, Repository, Sources};
+use windlass_decide::planner::references::{RefSnapshot, SourceLag, SourcePoll, lag_of};
+use windlass_model::repository_url::without_login;
+use windlass_source::{CommitId, Origin, RefState, Repository, SourceError, Sources};
 
 use super::tracked_refs::snapshot;
+use crate::rendering::SourceRef;
 
 /// The delay before another pass while a request is waiting for a poll result.
 const RECHECK_DELAY: Duration = Duration::from_millis(100);
@@ -41,6 +43,8 @@ struct WatchedRef {
     current: RefState,
     /// The time at which the planner last triggered a poll of this reference.
     asked: Option<Instant>,
+    /// The start of a refresh that no poll has answered in time, and the error that shows it.
+    overdue: Option<(Instant, SourceError)>,
     follower: tokio::task::AbortHandle,
 }
 
@@ -72,7 +76,11 @@ impl Watches {
     /// Marks all references as unused and reads their states, at the start of a pass.
     pub(super) fn begin(&mut self) {
         self.used.clear();
-        self.refs.values_mut().for_each(|watched| watched.current = watched.state.borrow().clone());
+        for WatchedRef { state, current, overdue, .. } in self.refs.values_mut() {
+            *current = state.borrow().clone();
+            overdue.take_if(|(since, _)| current.read_at >= Some(*since));
+            current.error = current.error.take().or_else(|| overdue.as_ref().map(|(_, error)| error.clone()));
+        }
     }
 
     /// Unsubscribes from the references that this pass did not use.
@@ -95,7 +103,10 @@ impl Watches {
 
     /// Returns the result of the newest poll, which may be newer than the one that this pass uses.
     pub(super) fn newest(&self, key: &RefKey) -> Option<RefSnapshot<CommitId>> {
-        self.refs.get(key).map(|watched| snapshot(&watched.state.borrow()))
+        let watched = self.refs.get(key)?;
+        let state = watched.state.borrow();
+        let is_overdue = watched.overdue.as_ref().is_some_and(|(since, _)| state.read_at < Some(*since));
+        Some(snapshot(if is_overdue { &watched.current } else { &state }))
     }
 
     /// Returns the references that this pass has used so far.
@@ -135,11 +146,57 @@ impl Watches {
             state,
             current: now.clone(),
             asked: None,
+            overdue: None,
             follower: follower.abort_handle(),
         };
         self.refs.insert(key, watched);
         now
     }
+    /// Returns the states of an Application's sources, without the commits of those that [lag](lag_of) behind another
+    /// source of their repository. Triggers the polls that they need.
+    pub(super) async fn without_lagging(
+        &mut self,
+        named: &[SourceRef],
+        read: &[RefState],
+    ) -> Vec<RefSnapshot<CommitId>> {
+        let states: Vec<_> = read.iter().map(snapshot).collect();
+        if named.len() < 2 {
+            return states;
+        }
+        let polls = named.iter().zip(read).zip(&states).map(|((source, read), state)| SourcePoll {
+            url: &source.repository.url,
+            resolved: read.resolved.as_deref().filter(|_| source.repository.chart.is_none()),
+            state,
+            moved_at: read.changed_at,
+            read_at: read.read_at,
+        });
+        let (polls, mut result) = (Vec::from_iter(polls), states.clone());
+        for ((source, poll), state) in named.iter().zip(&polls).zip(&mut result) {
+            match lag_of(poll, &polls) {
+                None => {}
+                Some(SourceLag::Failing) => state.commit = None,
+                Some(SourceLag::Unpolled(since)) => {
+                    *state = RefSnapshot::PENDING;
+                    // A finished poll that found no change, or that a generator's commit hides, wakes no pass.
+                    if self.read_since(&source.repository, &source.reference, since).await.is_some() {
+                        self.schedule_pass();
+                    }
+                }
+            }
+        }
+        result
+    }
+
+    /// Gives a reference an error until a poll that started at or after `since` has finished. Its Applications would
+    /// otherwise look as if a refresh had found no commit.
+    pub(super) fn mark_overdue(&mut self, key: &RefKey, since: Instant, limit: Duration) {
+        let unanswered = self.refs.get_mut(key).filter(|it| it.current.read_at < Some(since) && it.overdue.is_none());
+        let Some(watched) = unanswered.filter(|_| CommitId::parse(&key.1).is_none()) else { return };
+        let repository = without_login(&watched.repository.url);
+        watched.overdue = Some((since, SourceError::TimedOut { repository, seconds: limit.as_secs() }));
+        self.changed.notify_one();
+    }
+
     /// Returns the state of a reference from a poll that started at or after `since`. If there is none yet, triggers
     /// one and returns `None`; the finished poll wakes the planner. Concurrent requests share the poll.
     pub(super) async fn read_since(

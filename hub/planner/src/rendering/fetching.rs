@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use tokio::time::Instant;
 use windlass_decide::{access::without_password, planner::RenderableApplication};
 use windlass_hub_state::repositories::Repositories;
-use windlass_render::{ChartDependency, ChartOrigin, GitDirectory, MountedTree, mask_url};
-use windlass_source::{FetchedChart, RemoteVersion, SourceError};
+use windlass_render::{ChartDependency, ChartOrigin, GitDirectory, MountedTree};
+use windlass_source::{CommitId, FetchedChart, RemoteVersion, SourceError};
 
 use super::{NotRendered, Renderer};
 
@@ -58,6 +58,9 @@ impl Renderer {
             let fetched = tokio::time::timeout_at(until, self.remotes.mount(url, &repository, mounted)).await;
             let (reason, is_transient) = match fetched {
                 Ok(Ok(version)) => {
+                    if let Some(version) = &version {
+                        Box::pin(self.verify_remote(application, (url, version), repositories)).await?;
+                    }
                     self.mount_change(url, mounted)?;
                     versions.extend(version);
                     continue;
@@ -66,9 +69,39 @@ impl Renderer {
                 Err(_) => ("the download is still in progress".to_owned(), true),
             };
             let problem = format!("failed to fetch the remote resource \"{url}\": {reason}");
-            return Err(NotRendered::new(vec![mask_url(problem, url)], is_transient));
+            return Err(NotRendered::new(vec![problem], is_transient));
         }
         Ok(versions)
+    }
+
+    /// Fails unless a remote resource meets the project's requirement for signed commits. A full commit ID needs no signature,
+    /// because the commit that names it is signed.
+    async fn verify_remote(
+        &self,
+        application: &RenderableApplication,
+        (url, version): (&str, &RemoteVersion),
+        repositories: &Repositories,
+    ) -> Result<(), NotRendered> {
+        let rules = &application.rules;
+        let problem = match version {
+            _ if !rules.requires_signed_commits() => return Ok(()),
+            RemoteVersion::File { .. } if matches!(rules.signature_requirement(url), Ok(None)) => return Ok(()),
+            RemoteVersion::File { .. } => "a file has no signature. Copy it into the repository".to_owned(),
+            RemoteVersion::Reference { reference, .. } if CommitId::parse(reference).is_some() => return Ok(()),
+            RemoteVersion::Reference { origin, reference, commit } => {
+                let reader = repositories.reader(self.remotes.sources(), rules);
+                match reader.tree(&repositories.repository(&origin.url, rules), reference, commit).await {
+                    Ok(_) => return Ok(()),
+                    Err(error @ SourceError::Unverified { .. }) => format!("{error}. Pin it with ?ref=FULL_COMMIT_ID"),
+                    Err(error) => return Err(NotRendered::new(vec![error.to_string()], error.is_transient())),
+                }
+            }
+        };
+        let problem = format!(
+            "the project requires signed commits, and the remote resource \"{url}\" is not verified: {problem}, or exclude its \
+             URL from the project's sourceIntegrity"
+        );
+        Err(NotRendered { is_unverified: true, ..vec![problem].into() })
     }
 
     /// Fetches charts and mounts them where the parent chart or kustomization expects them, like `helm dependency

@@ -45,13 +45,13 @@ impl Renderer {
                     self.fetch_charts(application, wanted, repositories, &mut charts, &mut part.tree).await?;
                 }
                 Err(AttemptError::Problems(problems)) => {
-                    return Err(Vec::from_iter(problems.into_iter().map(|it| part.tree.mask_urls(it))).into());
+                    return Err(problems.into());
                 }
                 Err(AttemptError::Hub(problem) | AttemptError::Interrupted(problem)) => {
-                    return Err(NotRendered::new(vec![part.tree.mask_urls(problem)], true));
+                    return Err(NotRendered::new(vec![problem], true));
                 }
                 Err(AttemptError::Postponed(postponement)) => {
-                    return Err(NotRendered::new(vec![part.tree.mask_urls(postponement.cause)], true));
+                    return Err(NotRendered::new(vec![postponement.cause], true));
                 }
             }
         }

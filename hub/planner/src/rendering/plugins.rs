@@ -255,6 +255,34 @@ impl Renderer {
 }
 
 impl PluginRenders {
+    /// Fails for a new Application that a stopped sidecar could discover. The built-in tools would deploy its sources as they
+    /// are, without the plugin's work.
+    fn await_missing_plugins(
+        &self,
+        application: &RenderableApplication,
+        calls: &[Option<PluginCall>],
+        runs: &[PluginRun],
+    ) -> Result<(), NotRendered> {
+        if calls.iter().flatten().all(|call| !call.name.is_empty()) {
+            return Ok(());
+        }
+        // After a restart of the hub, only the recorded runs show which sidecars should exist.
+        if let Some(run) = runs.last().filter(|_| calls.iter().flatten().all(|call| call.name.is_empty())) {
+            run.plugins.iter().for_each(|plugin| self.plugins.note_discovering(plugin));
+        }
+        let is_new =
+            self.replica.state().assignment(application.application()).is_none_or(|known| known.target.is_none());
+        let missing = if is_new { self.plugins.missing() } else { Vec::new() };
+        let Some(plugin) = missing.iter().find(|plugin| application.rules.plugins.contains(plugin)) else {
+            return Ok(());
+        };
+        let problem = format!(
+            "plugin {plugin} may discover this source, but its sidecar is not running. Start it, or select a tool in the \
+             source. If you have removed the plugin, restart the hub"
+        );
+        Err(NotRendered::new(vec![problem], true))
+    }
+
     fn may_apply_to(&self, application: &NamespacedName, uid: &str) -> bool {
         self.plugins.is_configured() || !self.replica.state().plugin_runs(application, uid).is_empty()
     }
@@ -283,6 +311,7 @@ impl PluginWork {
         candidates.retain(|plugin| application.rules.plugins.contains(plugin));
         let runs = shared.replica.state().plugin_runs(application.application(), application.uid()).to_vec();
         runs.iter().flat_map(|run| &run.plugins).for_each(|plugin| shared.plugins.note_in_use(plugin));
+        shared.await_missing_plugins(&application, &calls, &runs)?;
         if !calls.iter().flatten().any(|call| call.is_required || !candidates.is_empty() || !runs.is_empty()) {
             return Ok(None);
         }

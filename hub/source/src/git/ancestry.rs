@@ -1,4 +1,4 @@
-//! Determines whether one commit contains another, from the part of the history that a shallow mirror has.
+//! Determines where a branch has left its base, from the part of the history that a shallow mirror has.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -6,13 +6,22 @@ use gix::{ObjectId, hash::Kind::Sha1, objs::CommitRefIter};
 
 /// The maximum number of commits that are read from each of the two histories.
 const COMMITS_MAX: usize = 2_000;
+/// The maximum number of times that a branch has merged its base. Each costs another walk.
+const ENDS_MAX: usize = 32;
 
-/// Returns whether `ancestor` is `commit` or in its history, or `None` if the repositories lack the commits to tell.
-pub(crate) fn contains(repositories: &[gix::Repository], commit: ObjectId, ancestor: ObjectId) -> Option<bool> {
-    // No path from `commit` reaches `ancestor` through one of the commits before `ancestor`.
-    let (older, _) = walk(repositories, ancestor, &BTreeSet::new());
+/// Returns the newest commit that `commit` and `base` both contain, or `None` if the repositories lack the commits to tell.
+pub(crate) fn fork_point(repositories: &[gix::Repository], commit: ObjectId, base: ObjectId) -> Option<ObjectId> {
+    let (older, _) = walk(repositories, base, &BTreeSet::new());
     let (reached, is_complete) = walk(repositories, commit, &older);
-    if reached.contains(&ancestor) { Some(true) } else { is_complete.then_some(false) }
+    if reached.contains(&base) {
+        return Some(base);
+    }
+    // A branch into which its base was merged has several ends, of which one contains the others.
+    let ends: BTreeSet<ObjectId> = reached.intersection(&older).copied().take(ENDS_MAX + 1).collect();
+    if !is_complete || ends.len() > ENDS_MAX {
+        return None;
+    }
+    ends.iter().copied().find(|end| ends.len() == 1 || walk(repositories, *end, &BTreeSet::new()).0.is_superset(&ends))
 }
 
 /// Returns `start` and its ancestors up to the commits in `ends`, and whether those are all of them.

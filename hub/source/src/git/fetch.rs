@@ -44,11 +44,16 @@ pub(crate) struct Server<'a> {
     pub(crate) metrics: &'a SourceMetrics,
 }
 
+/// The number of commits in [`Depth::Recent`]. The whole history of a large repository would delay its polls for minutes.
+const RECENT_COMMITS: NonZeroU32 = NonZeroU32::MIN.saturating_add(499);
+
 /// How much history a fetch downloads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Depth {
     /// Only the commit and its files, which is all that rendering needs.
     Newest,
+    /// The latest commits, in which a branch has usually left its base.
+    Recent,
     /// The full history. It is needed to find a commit that the server does not serve directly, or to verify the
     /// history's signatures.
     Whole,
@@ -58,6 +63,7 @@ impl Depth {
     fn shallow(self, mirror: &gix::Repository) -> Shallow {
         match self {
             Self::Newest => Shallow::DepthAtRemote(NonZeroU32::MIN),
+            Self::Recent => Shallow::DepthAtRemote(RECENT_COMMITS),
             Self::Whole if mirror.is_shallow().unwrap_or(true) => Shallow::undo(),
             Self::Whole => Shallow::NoChange,
         }

@@ -67,6 +67,12 @@ impl Job {
         Server { client: &self.client, remote: &self.remote, guard: &self.guard, metrics: &self.config.metrics }
     }
 
+    /// Fetches the latest commits before each of `heads`.
+    pub(crate) fn fetch_recent_history(&self, heads: &[CommitId]) -> Result<(), SourceError> {
+        let specs: Vec<String> = heads.iter().map(|head| format!("{head}:{}", tracking_ref(head.as_str()))).collect();
+        self.fetch(self.server(), &specs, Depth::Recent).map(drop)
+    }
+
     /// Fetches the full history of `head`. Fails if the commit `missing` is still not in the mirror afterwards.
     pub(crate) fn fetch_history(&self, head: &CommitId, missing: &CommitId) -> Result<(), SourceError> {
         let server = self.server();

@@ -1,7 +1,7 @@
 //! Downloads single files from web servers, for remote Kustomize resources.
 
+use windlass_model::repository_url::is_signed_url;
 use windlass_outgoing::{Cause, Failure, FailureKind, Request, StatusCode, TimeLimit};
-use windlass_render::is_signed_url;
 
 use super::http::failure_error;
 use crate::{

@@ -50,14 +50,21 @@ async fn a_restore_suspends_all_tokens_but_the_admin_token_and_ends_sessions() {
         "  API tokens      none",
         "  fleet tokens    none",
         "  join tokens     none",
-        "  clusters        east",
+        "  clusters        none",
         "  hub access      project platform",
         "  login sessions  0",
     ];
     assert_eq!(made.credentials.to_string(), expected.join("\n"));
     assert_eq!(
         made.credentials.suspended,
-        ["fleet-token/stores", "join-token/east", "primary-token/deployer", "token/ci/leaked", "token/ci/nightly"]
+        [
+            "agent/east",
+            "fleet-token/stores",
+            "join-token/east",
+            "primary-token/deployer",
+            "token/ci/leaked",
+            "token/ci/nightly"
+        ]
     );
 
     let (state, raft) = started(&config).await;
@@ -80,11 +87,11 @@ async fn a_restore_can_revoke_all_tokens_but_the_admin_token() {
         NOW,
     )
     .unwrap();
-    let (primary_tokens, clusters) = (vec!["admin".to_owned()], vec!["east".to_owned()]);
+    let (primary_tokens, suspended) = (vec!["admin".to_owned()], vec!["agent/east".to_owned()]);
     let trusted_projects = vec!["project platform".to_owned()];
     assert_eq!(
         made.credentials,
-        RestoredCredentials { primary_tokens, clusters, trusted_projects, ..RestoredCredentials::default() }
+        RestoredCredentials { primary_tokens, suspended, trusted_projects, ..RestoredCredentials::default() }
     );
 
     let (state, raft) = started(&config).await;

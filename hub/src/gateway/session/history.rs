@@ -28,6 +28,10 @@ impl Session {
             "the agent has a desired state that this hub has no record of, as after a reverted data directory; its \
              Applications are held: run `windlass recovery review`"
         );
+        // This comes first, because the hold makes the history known. An agent of a later epoch diverges at each connection.
+        if claim.epoch == self.gateway.replica.state().meta().epoch {
+            self.gateway.revert.note(&self.gateway.replica, &self.cluster).await?;
+        }
         self.propose_hold(HoldCommand::Diverged { cluster: self.cluster.clone(), claim }).await
     }
 

@@ -7,7 +7,7 @@ use super::{
     RepositoryEntry, SecretData, SecretType,
     fields::{self, Field, ValueType},
 };
-use crate::repository_url::{MASKED_QUERY, RepositoryUrl, mask_passwords};
+use crate::repository_url::{MASKED_QUERY, RepositoryUrl, has_masked_password, login_of, mask_passwords};
 
 impl SecretType {
     /// Returns the name of the URL field in Argo CD's type.
@@ -57,7 +57,7 @@ impl RepositoryEntry {
     /// Those are not compared, because the result would reveal them.
     #[must_use]
     pub fn equals_argo(&self, object: &Value) -> bool {
-        if self.url_with_new_query(object).is_some() {
+        if self.url_with_new_credentials(object).is_some() {
             return false;
         }
         let stored = self.to_argo();
@@ -77,13 +77,18 @@ impl RepositoryEntry {
         })
     }
 
-    /// Returns the URL in an object of Argo CD's API if it gives this entry another query, such as a renewed signature.
-    /// A masked query leaves the stored one unchanged.
+    /// Returns the URL in an object of Argo CD's API if it gives this entry other credentials, such as a renewed signature
+    /// or password. A URL with a mask, or without its login, leaves the stored one unchanged.
     #[must_use]
-    pub fn url_with_new_query<'a>(&self, object: &'a Value) -> Option<&'a str> {
+    pub fn url_with_new_credentials<'a>(&self, object: &'a Value) -> Option<&'a str> {
         let url = object.get(self.secret_type.argo_url_field())?.as_str()?;
         let (stored, wanted) = (RepositoryUrl::new(self.url()), RepositoryUrl::new(url));
-        (stored.is_same_entry(wanted) && ![stored.query(), MASKED_QUERY].contains(&wanted.query())).then_some(url)
+        if wanted.query() == MASKED_QUERY || has_masked_password(url) {
+            return None;
+        }
+        let has_new_query = stored.is_same_entry(wanted) && stored.query() != wanted.query();
+        let has_new_login = self.has_url(url) && ![login_of(self.url()), ""].contains(&login_of(url));
+        (has_new_query || has_new_login).then_some(url)
     }
 
     /// Returns the stored credentials that an update from an object of Argo CD's API keeps. An empty or null field
@@ -107,7 +112,7 @@ impl RepositoryEntry {
         // Clients read the URL of a proxy with a mask for its password.
         specified
             .retain(|key, value| value.as_str() == self.text(key) || mask_passwords(self.text(key)) != value.as_str());
-        specified.extend(self.url_with_new_query(object).map(|url| ("url".to_owned(), url.to_owned())));
+        specified.extend(self.url_with_new_credentials(object).map(|url| ("url".to_owned(), url.to_owned())));
         json!({"data": cleared, "stringData": specified})
     }
 }

@@ -11,7 +11,7 @@ use windlass_formats::json;
 
 use super::fields::{self, LOGIN_METHODS, LOGIN_SERVERS};
 use crate::{
-    repository_url::{RepositoryUrl, without_password},
+    repository_url::{RepositoryUrl, user_name, without_password},
     resource::SECRET_TYPE_LABEL,
     secrets::MASK,
 };
@@ -124,11 +124,11 @@ impl RepositoryEntry {
         let has_query = |entry: &Self| RepositoryUrl::new(entry.url()).query() == RepositoryUrl::new(url).query();
         let mut found: Vec<&Self> = entries.iter().filter(is_match).collect();
         let has_login = |entry: &Self| RepositoryUrl::new(entry.url()).is_same_entry(RepositoryUrl::new(url));
-        if found.iter().any(|entry| has_login(entry)) {
-            found.retain(|entry| has_login(entry));
-        }
-        if found.iter().any(|entry| has_query(entry)) {
-            found.retain(|entry| has_query(entry));
+        let has_user = |entry: &Self| user_name(entry.url()) == user_name(url);
+        for is_closer in [&has_login as &dyn Fn(&Self) -> bool, &has_user, &has_query] {
+            if found.iter().any(|entry| is_closer(entry)) {
+                found.retain(|entry| is_closer(entry));
+            }
         }
         found
     }
@@ -160,11 +160,10 @@ impl RepositoryEntry {
         without_password(self.url())
     }
 
-    /// Returns whether `url` is a spelling of the stored or the shown URL.
+    /// Returns whether `url` is a spelling of the entry's URL, with any credentials.
     #[must_use]
     pub fn has_url(&self, url: &str) -> bool {
-        let is_same = |own: &str| RepositoryUrl::new(own).is_same_entry(RepositoryUrl::new(url));
-        is_same(self.url()) || is_same(&self.shown_url())
+        RepositoryUrl::new(self.url()).is_same_place(RepositoryUrl::new(url))
     }
 
     /// Returns the stored credentials that an edit with the fields `given` keeps: those that it does not name, unless it

@@ -51,6 +51,8 @@ pub struct ClusterSpec {
 
 /// The key in a Cluster's `status.facts` that is `true` while its agent obeys [`ClusterMode::Observe`].
 pub const OBSERVING_FACT: &str = "observing";
+/// The key in the facts of an observing agent that is `true` if its permissions let it change every resource.
+pub const CAN_WRITE_FACT: &str = "canWrite";
 
 /// The extent to which an agent controls its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,7 +15,7 @@ pub const CHECK_ENDPOINTS_ANNOTATION: &str = "windlass.io/check-endpoints";
 pub const OWN_CLUSTER_RESOURCES_ANNOTATION: &str = "windlass.io/own-cluster-resources";
 /// The annotation, `"true"` or `"false"`, that sets the [`ClusterPrivacy`] of a project.
 pub const PRIVATE_CLUSTERS_ANNOTATION: &str = "windlass.io/private-clusters";
-/// The annotation with the tenants, as names or globs, whose private clusters a project's wildcard destinations match.
+/// The annotation with the private clusters that a project's destinations match, as `TENANT` or `TENANT/CLUSTER` with globs.
 pub const TENANT_CLUSTERS_ANNOTATION: &str = "windlass.io/tenant-clusters";
 /// The annotation of a Cluster with the name of the project that it has left, and for which it stays private. The hub sets it, and
 /// restores it if a write omits it. An administrator shares the cluster with an empty value.
@@ -23,7 +23,7 @@ pub const FORMER_TENANT_ANNOTATION: &str = "windlass.io/former-tenant";
 /// The annotation whose value `"true"` gives a new AppProject the Secrets and Clusters of a deleted one with its name.
 pub const INHERIT_ANNOTATION: &str = "windlass.io/inherit";
 
-/// The extent to which a cluster is closed to the wildcard destinations of other projects, from least to most.
+/// The extent to which a cluster is closed to the destinations of other projects, from least to most.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClusterPrivacy {
     #[default]

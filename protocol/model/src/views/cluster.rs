@@ -2,7 +2,7 @@
 
 use super::{MetadataRef, OpenEnum, view};
 use crate::{
-    resource::{ClusterPhase, OBSERVING_FACT},
+    resource::{CAN_WRITE_FACT, ClusterPhase, OBSERVING_FACT},
     status::{
         AGENT_VERSION_FACT, API_SERVER_ERROR, DISK_ERROR, HUB_ADDRESSES_FACT, KUBERNETES_VERSION_FACT, LEASE_WARNING,
         TRANSPORT_FACT, WRITES_BLOCKED,
@@ -110,5 +110,6 @@ view! {
         writes_blocked: &'a str = WRITES_BLOCKED,
         lease_warning: &'a str = LEASE_WARNING,
         is_observing: bool = OBSERVING_FACT,
+        can_write: bool = CAN_WRITE_FACT,
     }
 }

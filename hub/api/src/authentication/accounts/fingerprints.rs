@@ -38,6 +38,14 @@ impl Fingerprint {
         Self::of(&format!("token/{hash}"))
     }
 
+    pub(crate) fn of_agent(key: &windlass_model::ids::Digest) -> Self {
+        Self(windlass_decide::projects::agent_fingerprint(key))
+    }
+
+    pub(crate) fn of_notifications() -> Self {
+        Self::of("notifications")
+    }
+
     pub(crate) fn of_join_token(token: &TokenRecord) -> Self {
         Self::of(&format!("join-token/{}/{}", token.cluster, token.expires_at.0))
     }

@@ -5,7 +5,7 @@ use std::fmt;
 use serde_json::Value;
 use windlass_decide::{access::trusted_projects, hubs::recovery::RestoredCredentials};
 use windlass_formats::{json, time::Millis};
-use windlass_hub_core::{ObjectKey, State};
+use windlass_hub_core::{ObjectKey, State, notifications::NOTIFICATIONS_CONFIG_MAP};
 use windlass_hub_state::sealing::{SealError, Sealer};
 use windlass_model::resource::Kind;
 use windlass_source::Addresses;
@@ -27,13 +27,23 @@ pub enum CredentialSecret {
     Session,
 }
 
-/// A password or a token. It is displayed as the name with which an administrator confirms it.
+/// A password, a token or a key. It is displayed as the name with which an administrator confirms it.
 pub(super) enum Credential {
     Password(String),
     PrimaryToken(String),
-    ApiToken { holder: String, id: String },
+    ApiToken {
+        holder: String,
+        id: String,
+    },
     FleetToken(String),
-    JoinToken { cluster: String },
+    JoinToken {
+        cluster: String,
+    },
+    Agent {
+        cluster: String,
+    },
+    /// The access to all notification services.
+    Notifications,
 }
 
 impl fmt::Display for Credential {
@@ -44,6 +54,8 @@ impl fmt::Display for Credential {
             Self::ApiToken { holder, id } => write!(f, "token/{holder}/{id}"),
             Self::FleetToken(name) => write!(f, "fleet-token/{name}"),
             Self::JoinToken { cluster } => write!(f, "join-token/{cluster}"),
+            Self::Agent { cluster } => write!(f, "agent/{cluster}"),
+            Self::Notifications => f.write_str(windlass_decide::hubs::recovery::NOTIFICATIONS_CREDENTIAL),
         }
     }
 }
@@ -64,7 +76,7 @@ pub fn credential_secrets(state: &State) -> Vec<(ObjectKey, CredentialSecret)> {
     found
 }
 
-/// Returns the passwords and tokens that have not expired at `now`, whether or not they are suspended.
+/// Returns the credentials that have not expired at `now`, whether or not they are suspended.
 pub(super) fn credentials(
     state: &State,
     sealer: &Sealer,
@@ -102,6 +114,15 @@ pub(super) fn credentials(
             all.push((Credential::JoinToken { cluster: cluster.name.clone() }, Fingerprint::of_join_token(token)));
         }
     }
+    for (_, record) in state.clusters() {
+        let agent = || Credential::Agent { cluster: record.name.clone() };
+        all.extend(record.key.map(|key| (agent(), Fingerprint::of_agent(&key))));
+    }
+    let mut services =
+        state.objects(Kind::ConfigMap, None).filter(|(key, _)| key.name.name == NOTIFICATIONS_CONFIG_MAP);
+    if services.any(|(_, record)| record.value().get("data").is_some()) {
+        all.push((Credential::Notifications, Fingerprint::of_notifications()));
+    }
     Ok(all)
 }
 
@@ -110,9 +131,7 @@ pub(super) fn credentials(
 /// # Errors
 /// Returns an error if a Secret with credentials cannot be decrypted.
 pub fn list_credentials(state: &State, sealer: &Sealer, now: Millis) -> Result<RestoredCredentials, SealError> {
-    let enrolled = state.clusters().filter(|(_, cluster)| cluster.key.is_some());
     let mut all = RestoredCredentials {
-        clusters: enrolled.map(|(_, cluster)| cluster.name.clone()).collect(),
         trusted_projects: trusted_projects(state),
         sessions: credential_secrets(state).iter().filter(|(_, secret)| *secret == CredentialSecret::Session).count(),
         ..RestoredCredentials::default()
@@ -124,7 +143,8 @@ pub fn list_credentials(state: &State, sealer: &Sealer, now: Millis) -> Result<R
             continue;
         }
         match credential {
-            Credential::Password(_) => {}
+            Credential::Password(_) | Credential::Notifications => {}
+            Credential::Agent { cluster } => all.clusters.push(cluster),
             Credential::PrimaryToken(account) => all.primary_tokens.push(account),
             Credential::ApiToken { holder, id } => all.api_tokens.push(format!("{id} ({holder})")),
             Credential::FleetToken(name) => all.fleet_tokens.push(name),

@@ -5,6 +5,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::Value;
+pub(super) use windlass_decide::projects::{SUSPENDED, SUSPENSIONS_CONFIG_MAP};
 use windlass_decide::settings::ANONYMOUS_SETTING;
 use windlass_formats::{time::Millis, yaml};
 use windlass_hub_core::{ObjectKey, ObjectRecord, State};
@@ -22,9 +23,6 @@ use super::{
 
 /// The name of Argo CD's Secret, which contains the password hashes.
 pub(crate) const SETTINGS_SECRET: &str = "argocd-secret";
-/// The ConfigMap whose list [`SUSPENDED`] has the credentials from a backup that await confirmation.
-pub(super) const SUSPENSIONS_CONFIG_MAP: &str = "windlass-suspended-credentials";
-pub(super) const SUSPENDED: &str = "suspended";
 /// The ConfigMap whose list [`ENDED_PASSWORDS`] has the passwords of removed accounts.
 pub(super) const PASSWORDS_CONFIG_MAP: &str = "windlass-account-passwords";
 pub(super) const ENDED_PASSWORDS: &str = "ended";

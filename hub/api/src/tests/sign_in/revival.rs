@@ -1,7 +1,5 @@
 //! Tests that neither a restore nor a reused account name brings a credential back.
 
-use windlass_hub_core::Command;
-
 use super::*;
 use crate::accounts::{confirm_admin_password, suspend_credentials};
 
@@ -16,8 +14,10 @@ async fn recorded(hub: &Hub, list: &str) {
 }
 
 async fn suspend(hub: &Hub) {
-    let write = suspend_credentials(&hub.replica.state(), &hub.context.sealer, hub.replica.time_of_day()).unwrap();
-    hub.replica.propose("hub", "", Vec::new(), Command::Write { writes: vec![write.unwrap()] }).await.unwrap();
+    let (state, now) = (hub.replica.state(), hub.replica.time_of_day());
+    for command in suspend_credentials(&state, &hub.context.sealer, now, true).unwrap() {
+        hub.replica.propose("hub", "", Vec::new(), command).await.unwrap();
+    }
 }
 
 #[tokio::test]

@@ -45,6 +45,25 @@ async fn an_application_that_is_written_back_keeps_the_password_in_its_url() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_database_password_in_helm_values_is_read_only_with_an_audit_record() {
+    let hub = Hub::shared(OWNER).await;
+    let values = "url: postgres://shop:hunter2@db/orders\n";
+    hub.allows("PATCH", SHOP, &json!({"spec": {"source": {"helm": {"values": values}}}})).await;
+    let mut read = hub.get(SHOP).await.body;
+    assert!(!read.to_string().contains("hunter2"), "{read}");
+    let field = &mut read["spec"]["source"]["helm"]["values"];
+    *field = json!(format!("{}replicas: 2\n", field.as_str().unwrap()));
+    hub.allows("PUT", SHOP, &read).await;
+
+    let is_audited =
+        async || hub.get("/apis/windlass.io/v1alpha1/auditrecords").await.body.to_string().contains("reveal-passwords");
+    assert!(!is_audited().await);
+    let stored = hub.get(&format!("{SHOP}?revealPasswords=true")).await.body;
+    assert_eq!(stored["spec"]["source"]["helm"]["values"], format!("{values}replicas: 2\n"));
+    assert!(is_audited().await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_preview_gets_the_stored_password_only_in_its_own_project() {
     let hub = hub_with_password().await;
     let mut read = hub.allows("GET", SHOP, &Value::Null).await;

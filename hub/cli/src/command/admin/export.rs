@@ -9,7 +9,7 @@ use clap::Args;
 use windlass_formats::{json, yaml};
 use windlass_migrate::export::{is_accounts, strip};
 use windlass_model::{
-    repository_url::MASKED_LOGIN,
+    repository_url::has_masked_password,
     resource::{KINDS, Kind},
 };
 
@@ -68,7 +68,7 @@ pub(super) async fn export(client: &Client, options: Export, output: &mut Output
             .with_context(|| format!("cannot write {}", options.out.display()))?;
     }
     output.print_message(format!("exported {} objects", all.len()));
-    if !options.with_secrets && text.contains(MASKED_LOGIN) {
+    if !options.with_secrets && has_masked_password(&text) {
         output.print_message("objects with a masked password in a URL cannot be imported; pass --with-secrets");
     }
     if secrets > 0 {

@@ -73,7 +73,7 @@ async fn perform(client: &Client, options: Wait, output: &mut Output) -> Result<
     };
     let name = format!("{}/{}", only.0, only.1);
     let (limit, begun) = (wait::limit(options.timeout).unwrap_or(DEFAULT_TIMEOUT), Instant::now());
-    wait::request_refresh(client, &keys, Some(limit), output).await;
+    wait::request_refresh(client, &keys, Some(limit), output).await?;
     let (result, mut degraded, mut updated_at) = (RefCell::new(None), None, Instant::now());
     let done = |app: Option<&Value>| {
         // After a gap without updates from the hub, the Application may have recovered in between, so restart the

@@ -14,7 +14,9 @@ use windlass_formats::{json, unified, yaml};
 use windlass_model::{
     application_status::{ApplicationStatus, ConditionView},
     manifest::{OWNER_LABEL, TRACKING_ANNOTATION},
-    older_peers, sources,
+    older_peers,
+    repository_url::{has_masked_password, mask_passwords},
+    sources,
     status::{SyncStatus, conditions},
 };
 
@@ -203,7 +205,9 @@ pub(super) fn change(item: &Value) -> Option<Change> {
     let target = if state(item, "targetState").is_null() { Value::Null } else { predicted };
     // An unmodified resource has no target if the agent cannot load the manifests.
     let same = item.get("modified") == Some(&Value::Bool(false)) && (target.is_null() || !live.is_null());
-    (!same && live != target).then_some(Change { key, live, target })
+    // Both sides have the same mask if only the password in a URL differs.
+    let may_hide = || item.get("modified") == Some(&Value::Bool(true)) && has_masked_password(&live.to_string());
+    (!same && (live != target || may_hide())).then_some(Change { key, live, target })
 }
 
 /// Returns the changes that syncing the `wanted` manifests would make to the live resources in `found`. Hooks and
@@ -214,7 +218,10 @@ pub(super) fn changes_against(found: &Value, wanted: Vec<Value>, output: &mut Ou
         items.insert(key(item), item);
     }
     let mut changes = Vec::new();
-    for mut object in wanted {
+    for object in wanted {
+        // The live objects have masks, and local manifests do not.
+        let masked = serde_json::from_str(&mask_passwords(&object.to_string()));
+        let mut object = masked.unwrap_or(object);
         if hook::role(&object) != hook::Role::Resource {
             continue;
         }
@@ -234,6 +241,9 @@ pub(super) fn changes_against(found: &Value, wanted: Vec<Value>, output: &mut Ou
                 "Warning: Secret {namespace}/{name} is not compared: its values never leave the cluster"
             ));
             continue;
+        }
+        if has_masked_password(&object.to_string()) {
+            output.print_message(format!("Warning: the passwords in the URLs of {kind} {name} are not compared"));
         }
         let live = item.map(|item| without_tracking_metadata(state(item, "normalizedLiveState"))).unwrap_or_default();
         let last = item.map(|item| without_tracking_metadata(state(item, "targetState"))).unwrap_or_default();
@@ -292,6 +302,9 @@ pub(crate) fn show(changes: &[Change], output: &mut Output) -> Result<()> {
         output.line(format!("\n{}", crate::output::clean(&title)))?;
         let (live, target) = (text(&change.live), text(&change.target));
         match &program {
+            _ if live == target && has_masked_password(&live) => {
+                output.line("The masked password in a URL differs.")?
+            }
             Some(program) => external(program, name, &live, &target, output)?,
             None => {
                 for line in unified::diff(&live, &target) {

@@ -11,6 +11,7 @@ use clap::Args;
 use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
 use windlass_formats::json;
+use windlass_hub_core::applications::has_automated_sync;
 use windlass_model::status::conditions::RECONCILE_SKIPPED;
 use windlass_model::{
     application::is_skipped,
@@ -18,7 +19,7 @@ use windlass_model::{
     older_peers::ConditionCause,
     resource::{Kind, REFRESH_ANNOTATION, SKIP_RECONCILE_ANNOTATION},
     status::{
-        SyncStatus,
+        HealthStatus, SyncStatus,
         blocker::{Blocker, Reason},
         conditions,
     },
@@ -28,6 +29,7 @@ use super::{
     TargetApps, app_path, auto_rollback,
     connection::{agent_hints, is_missing, missing_agent_hints},
     diff::blocking_conditions,
+    evidence::{has_blocker, runs_newest_manifests},
     is_deleting, is_operating,
     outcome::sync_failed,
     progress::{Progress, obstacles},
@@ -73,7 +75,7 @@ pub(crate) struct States {
     /// Wait until the sync status is Synced
     #[arg(long)]
     pub(super) sync: bool,
-    /// Wait until the health status is Healthy
+    /// Wait until the health status is Healthy and no resource is missing; with automated sync, also for the newest commit
     #[arg(long)]
     pub(super) health: bool,
     /// Wait until no sync operation is running, and fail if the last one failed
@@ -115,12 +117,17 @@ impl States {
             return false;
         }
         if filters.is_empty() {
-            return self.accepts(view::sync_status(app), view::health(app));
+            // An Application with some missing resources has the health of the others.
+            let is_incomplete = || ApplicationStatus::of(app).resources().iter().any(is_absent);
+            let health = view::health(app);
+            return self.accepts(view::sync_status(app), health)
+                && !(health == "Healthy" && self.health && is_incomplete());
         }
         let mut chosen =
             ApplicationStatus::of(app).resources().iter().filter(|resource| picks(filters, resource)).peekable();
         // Keep waiting if no matching resource exists yet.
         chosen.peek().is_some()
+            && !ApplicationStatus::of(app).is_unobserved()
             && chosen.all(|resource| {
                 let health = HealthView::of_resource(resource).status_text();
                 // Kinds without a health check are treated as healthy.
@@ -134,6 +141,27 @@ impl States {
         let healthy = !any || wanted.iter().any(|(wanted, word)| *wanted && *word == health);
         (!self.sync || sync == "Synced") && healthy
     }
+}
+
+/// Returns whether a resource is in Git and not in the cluster.
+fn is_absent(resource: &Value) -> bool {
+    let is_set = |field: &str| resource.get(field) == Some(&Value::Bool(true));
+    HealthView::of_resource(resource).status() == Some(HealthStatus::Missing)
+        && !is_set("hook")
+        && !is_set("requiresPruning")
+}
+
+/// Returns whether new commits reach an Application's cluster without a user, so that the health of its earlier manifests
+/// proves nothing. After a rollback or in observe mode, those are the ones to wait for.
+fn follows_git(app: &Value) -> bool {
+    let kept = [
+        Reason::Quarantined,
+        Reason::RolledBackAtSite,
+        Reason::ObserveMode,
+        Reason::UnappliedEdits,
+        Reason::RenderingChanged,
+    ];
+    (has_automated_sync(app) || has_blocker(app, &[Reason::RolloutStep])) && !has_blocker(app, &kept)
 }
 
 /// The maximum number of concurrent refresh requests.
@@ -150,13 +178,15 @@ pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> 
     let limit = limit(options.timeout);
     let left = || limit.map(|limit| limit.saturating_sub(Duration::from_secs(asked.elapsed().as_secs())));
     let keys = find(client, &options.targets, limit, output).await?;
-    if states.sync {
-        request_refresh(client, &keys, left(), output).await;
+    let awaits_health = states.health && !states.degraded && options.resources.is_empty();
+    if states.sync || awaits_health {
+        request_refresh(client, &keys, left(), output).await?;
     }
     let limit = left();
     let begun = tokio::time::Instant::now();
     let filters = &options.resources;
     let is_unmatched = Cell::new(false);
+    let needs_newest = |app: &Value| states.sync || (awaits_health && follows_git(app));
     let what = |app: Option<&Value>| match app {
         None if states.delete => Ok(true),
         // An ApplicationSet that was just applied needs a moment to create its Applications.
@@ -172,14 +202,17 @@ pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> 
         {
             Err(Failure::new(paused.message()))
         }
-        Some(app) if states.sync && is_refreshing(app) => Ok(false),
+        Some(app) if needs_newest(app) && is_refreshing(app) => Ok(false),
         Some(app) => match (render_errors(app), sync_failed(app)) {
-            (Some(problems), _) if states.sync => Err(Failure::new(problems)),
+            (Some(problems), _) if needs_newest(app) => Err(Failure::new(problems)),
             (_, Some(failure)) if states.operation && !(states.sync && has_pending_auto_sync(app)) => {
                 Err(Failure::new(failure))
             }
             // The latest revision is unknown, so a Synced status may be out of date.
-            _ if states.sync && blocking_conditions(app, &[conditions::COMPARISON_ERROR]).next().is_some() => Ok(false),
+            _ if needs_newest(app) && blocking_conditions(app, &[conditions::COMPARISON_ERROR]).next().is_some() => {
+                Ok(false)
+            }
+            _ if awaits_health && follows_git(app) && !runs_newest_manifests(app) => Ok(false),
             _ => {
                 let mut resources = ApplicationStatus::of(app).resources().iter();
                 is_unmatched.set(!filters.is_empty() && !resources.any(|resource| picks(filters, resource)));
@@ -216,7 +249,7 @@ async fn find(client: &Client, targets: &TargetApps, limit: Option<Duration>, ou
 ///
 /// Only conditions with a transition time are considered, because those come from the hub. The agent's conditions have
 /// none and may be temporary, such as during an API server restart.
-pub(super) fn render_errors(app: &Value) -> Option<String> {
+pub(crate) fn render_errors(app: &Value) -> Option<String> {
     if ApplicationStatus::of(app).sync().status() != Some(SyncStatus::Unknown) {
         return None;
     }
@@ -234,7 +267,12 @@ pub(super) fn render_errors(app: &Value) -> Option<String> {
 
 /// Requests a refresh of each Application, so that Synced refers to the latest commit rather than the last polled one.
 /// The hub removes the refresh annotation when it has finished or cannot reach Git.
-pub(super) async fn request_refresh(client: &Client, keys: &[Key], limit: Option<Duration>, output: &mut Output) {
+pub(crate) async fn request_refresh(
+    client: &Client,
+    keys: &[Key],
+    limit: Option<Duration>,
+    output: &mut Output,
+) -> Result<()> {
     let patch = json!({"metadata": {"annotations": {REFRESH_ANNOTATION: "normal"}}});
     let mut patience =
         RetryBudget::new(limit.unwrap_or(RETRY_TIME_MIN).min(RETRY_TIME_MIN).saturating_sub(RETRY_DELAY));
@@ -267,13 +305,12 @@ pub(super) async fn request_refresh(client: &Client, keys: &[Key], limit: Option
             if is_borne && error.is_transient() {
                 left.push(key);
             } else {
-                output.print_message(format!(
-                    "Warning: cannot refresh {}/{}, so its sync status may refer to an older commit: {error}",
-                    key.0, key.1
-                ));
+                let context = format!("cannot refresh {}/{}, so its status may refer to an older commit", key.0, key.1);
+                return Err(anyhow::Error::new(error).context(context));
             }
         }
     }
+    Ok(())
 }
 
 /// Returns whether an automated sync is about to start because the target revision differs from the last synced one.
@@ -285,7 +322,7 @@ pub(super) fn has_pending_auto_sync(app: &Value) -> bool {
     is_on && view::sync_status(app) != "Synced" && last != ApplicationStatus::of(app).sync().revision()
 }
 
-pub(super) fn is_refreshing(app: &Value) -> bool {
+pub(crate) fn is_refreshing(app: &Value) -> bool {
     json::at(app, &["metadata", "annotations", REFRESH_ANNOTATION]).is_some()
 }
 

@@ -39,6 +39,9 @@ pub(crate) struct Cutover {
     /// Cut over although Windlass will then sync Applications or restart Pods, or its Applications differ from Argo CD's
     #[arg(long)]
     allow_differences: bool,
+    /// Cut over although an agent may lack the permission to change some resources
+    #[arg(long)]
+    allow_restricted_agents: bool,
     /// Run the checks without changing anything
     #[arg(long)]
     dry_run: bool,
@@ -77,6 +80,7 @@ pub(super) async fn cut_over(global: &Global, options: &Cutover, output: &mut Ou
             continue;
         }
         let mut found = view.obstacles();
+        found.extend(view.missing_permissions().filter(|_| !options.allow_restricted_agents));
         if options.allow_differences {
             view.differences()
                 .iter()

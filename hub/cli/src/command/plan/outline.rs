@@ -13,10 +13,10 @@ const NAMES_MAX: usize = 10;
 const LINES_MAX: usize = 200;
 /// The length to which commit IDs are shortened.
 const COMMIT_CHARS: usize = 7;
-const BEHIND: &str = "Warning: the revision is behind the base branch, so this plan shows the newer commits as \
-    reverted. A merge would keep them. Rebase the revision, and plan again.";
-const PERHAPS_BEHIND: &str = "The hub does not merge. If the revision is behind the base branch, this plan shows the \
-    newer commits as reverted.";
+const BEHIND: &str = "Warning: the revision is behind the base branch, and the hub cannot merge them, for example because \
+    of a conflict. This plan shows the newer commits as reverted. Rebase the revision, and plan again.";
+const PERHAPS_BEHIND: &str = "Warning: the hub has not found where the revision left the base branch. If it is behind, \
+    this plan shows the newer commits as reverted.";
 
 /// A line of text. Parts that come from Git or from the hub are kept apart, so that each format can quote them.
 #[derive(Clone, Debug, Default)]
@@ -136,7 +136,12 @@ fn subject(plan: &ChangePlan) -> Line {
         0 => line.quote(&plan.revision).text(" at ").quote(short(&plan.commit)),
         files => line.text(count(files, "local file")),
     };
-    line.text(if plan.local_files == 0 { ", as the new head of " } else { ", on top of " })
+    let relation = match (plan.local_files, plan.merged) {
+        (0, true) => ", merged into ",
+        (0, false) => ", as the new head of ",
+        _ => ", on top of ",
+    };
+    line.text(relation)
         .quote(&plan.base)
         .text(", which is at ")
         .quote(short(&plan.base_commit))
@@ -168,7 +173,7 @@ fn notes(plan: &ChangePlan) -> Vec<String> {
         omitted.into_iter().filter(|(number, _)| *number > 0).map(|(number, noun)| count(number, noun)).collect();
     let manual = plan.applications.iter().filter(|application| application.manual_sync).count();
     let history = match plan.contains_base {
-        Some(false) => Some(BEHIND),
+        Some(false) if !plan.merged => Some(BEHIND),
         None if plan.commit != plan.base_commit => Some(PERHAPS_BEHIND),
         _ => None,
     };

@@ -18,10 +18,10 @@ pub(super) struct SpecOptions {
     /// Allowed destination, such as https://192.0.2.1:6443,default or in-cluster,*; can be repeated
     #[arg(short, long, value_name = "SERVER,NAMESPACE")]
     dest: Vec<String>,
-    /// Keep the wildcard destinations of other projects from matching this project's clusters [default: true for a tenant]
+    /// Keep the destinations of other projects from matching this project's clusters [default: true for a tenant]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     private_clusters: Option<bool>,
-    /// Tenants whose private clusters this project's wildcard destinations match, as names or globs; '' for none
+    /// Tenants whose private clusters this project's destinations match, as TENANT or TENANT/CLUSTER with globs; '' for none
     #[arg(long, value_name = "TENANT", value_delimiter = ',')]
     tenant_clusters: Vec<String>,
     /// Host, *.DOMAIN or CIDR range in a private network that a tenant's repositories, generators and notifications may use; can be repeated

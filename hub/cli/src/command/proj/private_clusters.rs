@@ -107,7 +107,7 @@ pub(crate) async fn show(client: &Client, cluster: &Value, output: &mut Output) 
     output.field(
         "Private",
         &format!(
-            "the wildcard destinations and ApplicationSets of other projects leave this cluster out, unless an administrator \
+            "the destinations and ApplicationSets of other projects leave this cluster out, unless an administrator \
              runs `{remedy}`"
         ),
     )?;
@@ -123,10 +123,15 @@ pub(crate) async fn show(client: &Client, cluster: &Value, output: &mut Output) 
         return Ok(());
     }
     output.field("Left out by", &left_out.join(", "))?;
-    let stopped = applications(client, |_, spec| admission.is_excluded(spec)).await?;
-    if !stopped.is_empty() {
-        let label = if entry.privacy == ClusterPrivacy::Assumed { "No new Secrets" } else { "Not updated" };
-        output.field(label, &stopped.join(", "))?;
+    for (label, stays) in [("No new Secrets", true), ("Not updated", false)] {
+        let may_stay = |project: &AppProjectSpec| projects::may_stay(project, &private, entry.privacy);
+        let listed = applications(client, |_, spec| {
+            admission.is_excluded(spec) && admission.project(spec.project_name()).is_some_and(may_stay) == stays
+        });
+        let listed = listed.await?;
+        if !listed.is_empty() {
+            output.field(label, &listed.join(", "))?;
+        }
     }
     Ok(())
 }
@@ -142,10 +147,10 @@ pub(super) fn exposures(
     let specs: Vec<_> = all.iter().filter_map(|it| Some((manifest::name(it), spec_of(it)?))).collect();
     let mut warnings = Vec::new();
     for tenant in all.iter().filter(|it| is_tenant(it) && !projects::has_private_clusters(it)).map(manifest::name) {
-        let mut others = Vec::new();
+        let (mut others, any) = (Vec::new(), ResolvedDestination { project: tenant.to_owned(), ..Default::default() });
         for (other, spec) in &specs {
             let is_relevant = *other != tenant && (selected.contains(tenant) || selected.contains(other));
-            if is_relevant && !projects::has_opted_in(spec, tenant) && reaches_clusters_of(other, spec, tenant) {
+            if is_relevant && !projects::has_opted_in(spec, &any) && reaches_clusters_of(other, spec, tenant) {
                 others.push(*other);
             }
         }

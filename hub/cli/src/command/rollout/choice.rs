@@ -100,13 +100,10 @@ impl Candidates {
             Decision::Resume => numbered().filter(|rollout| !rollout.status().paused_by().is_empty()).collect(),
             Decision::Retry => numbered().collect(),
         };
-        // If the newest released change cannot be rolled back, that must be an error. Passing over it would undo an
-        // older change that the user did not mean.
-        let must_accept = |rollout: RolloutRef<'_>| {
-            let phase = rollout.status().phase();
-            decision != Decision::Rollback || phase == RolloutPhase::RolledBack || phase == RolloutPhase::Superseded
-        };
-        rollouts.into_iter().map(|rollout| Candidate { rollout, must_accept: must_accept(rollout) }).collect()
+        // If the newest released change cannot be rolled back, or already is, passing over it would undo an older change that
+        // the user did not mean.
+        let must_accept = decision != Decision::Rollback;
+        rollouts.into_iter().map(|rollout| Candidate { rollout, must_accept }).collect()
     }
 
     /// Returns the chosen rollout, unless it changes one cluster's values and the decision also fits another change. Any

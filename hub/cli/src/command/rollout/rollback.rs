@@ -8,7 +8,7 @@ use serde_json::Value;
 use windlass_formats::percent;
 use windlass_hub_core::rollouts::Action;
 use windlass_model::{
-    resource::{Decision, Kind},
+    resource::{Decision, Kind, MemberProgress, RolloutPhase},
     views::{ApplicationNamesRef, ExplanationRef, RollbackPreviewRef, RollbackRef, RolloutRef},
 };
 
@@ -64,9 +64,15 @@ pub(super) async fn run(client: &Client, options: Rollback, output: &mut Output)
         return carry_out(client, return_to(target, &all)?, dry_run, output).await;
     }
     let (rollout, decision) = match &step {
-        Some(step) => (running_in(client, &named, (&name, step)).await?, Action::text_for_step(step)),
+        Some(step) => match running_in(client, &named, (&name, step)).await? {
+            StepRollout::Running(rollout) => (rollout, Action::text_for_step(step)),
+            StepRollout::Undone(rollout) => return output.line(already_undone(rollout)),
+        },
         None => (choose(client, (&name, &named), Decision::Rollback).await?, Decision::Rollback.as_str().to_owned()),
     };
+    if step.is_none() && is_undone(client, rollout).await? {
+        return output.line(already_undone(rollout));
+    }
     announce(client, &name, rollout, output);
     carry_out(client, Request { decision, rollout, undone: vec![rollout], is_return: false }, dry_run, output).await
 }
@@ -85,14 +91,44 @@ fn return_to<'a>(target: RolloutRef<'a>, all: &'a Candidates) -> Result<Request<
     Ok(Request { decision, rollout: target, undone: undone.collect(), is_return: true })
 }
 
-/// Returns the newest rollout whose version an Application of the step runs.
-async fn running_in<'a>(client: &Client, all: &'a Candidates, (name, step): (&str, &str)) -> Result<RolloutRef<'a>> {
+/// Returns whether a rollout is rolled back, and has no Application left that a repeated rollback would sync.
+async fn is_undone(client: &Client, rollout: RolloutRef<'_>) -> Result<bool> {
+    if rollout.status().phase() != RolloutPhase::RolledBack {
+        return Ok(false);
+    }
+    let explanation = explain::fetch(client, rollout).await?;
+    Ok(!ExplanationRef::of(&explanation).decisions().into_iter().any(|accepted| accepted == Decision::Rollback))
+}
+
+fn already_undone(rollout: RolloutRef<'_>) -> String {
+    clean(&format!(
+        "rollout {} is already rolled back, so nothing was changed. To go further back, pass --to or the name of an earlier \
+         Rollout: see `windlass rollout list`",
+        label(rollout)
+    ))
+}
+
+/// The newest rollout that has reached a step.
+enum StepRollout<'a> {
+    /// An Application of the step runs its version.
+    Running(RolloutRef<'a>),
+    Undone(RolloutRef<'a>),
+}
+
+async fn running_in<'a>(client: &Client, all: &'a Candidates, (name, step): (&str, &str)) -> Result<StepRollout<'a>> {
     let mut others = BTreeSet::new();
     for rollout in all.iter().filter(|rollout| is_numbered(*rollout)) {
         let Some(explanation) = explain::find(client, rollout).await? else { continue };
         let steps = RollbackRef::of(&explanation).ok_or_else(|| unsupported("--step", rollout))?.running_in();
         if steps.contains(&step) {
-            return Ok(all.unambiguous(rollout, Decision::Rollback)?);
+            return Ok(StepRollout::Running(all.unambiguous(rollout, Decision::Rollback)?));
+        }
+        let mut members = ExplanationRef::of(&explanation).members().into_iter().filter(|member| member.step() == step);
+        // An Application that is still being rolled back is in progress.
+        let states = [MemberProgress::Returned, MemberProgress::Progressing, MemberProgress::Failed];
+        let has_undone = ExplanationRef::of(&explanation).undone().is_some_and(|count| count > 0);
+        if has_undone && members.any(|member| states.into_iter().any(|state| member.state() == state)) {
+            return Ok(StepRollout::Undone(rollout));
         }
         others.extend(steps.into_iter().map(clean));
     }

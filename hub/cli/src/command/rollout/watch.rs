@@ -4,21 +4,26 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::Instant;
-use windlass_formats::{json, time::Millis};
+use windlass_formats::time::Millis;
 use windlass_model::{
     application_status::{ApplicationStatus, ConditionView},
     older_peers::ConditionCause,
-    resource::{Kind, MemberProgress, REFRESH_ANNOTATION, RolloutPhase, StepState},
+    resource::{MemberProgress, RolloutPhase, StepState},
     status::conditions,
     views::{ExplanationRef, RolloutRef},
 };
 
-use super::{candidates, candidates_or_fail, choice::is_numbered, explain, no_rollout, owner_and_applications};
+use super::{
+    candidates, candidates_or_fail,
+    choice::is_numbered,
+    deployment::{SourceReads, Verdict, progress},
+    explain, no_rollout, owner_and_applications,
+};
 use crate::{
-    client::{ApiError, Client, path},
-    command::now,
+    client::{ApiError, Client},
+    command::{app::wait::is_refreshing, now},
     failure::Failure,
     follow::{RETRY_TIME_MIN, RetryBudget},
     output::{Output, clean},
@@ -45,72 +50,167 @@ pub(crate) struct Watch {
     timeout: u64,
 }
 
-/// Follows a rollout until it finishes. Returns `Ok` only if it succeeded and no newer commit is blocked.
+/// The maximum number of exceptions that are named.
+const EXCEPTIONS_MAX: usize = 20;
+
+/// Follows a rollout until it finishes. Returns `Ok` only if the newest commit [is deployed](super::deployment).
 pub(super) async fn run(client: &Client, options: Watch, output: &mut Output) -> Result<()> {
     // Reject stale reads, so that outdated data from a hub without a leader cannot end the watch.
     let client = &client.strict();
     let limit = Some(Duration::from_secs(options.timeout)).filter(|limit| !limit.is_zero());
     let (begun, mut retries) = (Instant::now(), RetryBudget::new(limit.unwrap_or(RETRY_TIME_MIN).min(RETRY_TIME_MIN)));
-    let object = loop {
-        let error = match newest(client, &options.name, output).await {
-            Ok(rollout) => break rollout,
-            Err(error) => error,
-        };
-        match error.downcast_ref() {
-            Some(refused) if retries.should_retry(client, refused, output).await => {}
-            _ => return Err(error),
-        }
-    };
-    let rollout = RolloutRef::new(&object);
-    let (namespace, name) = client.qualified(&options.name);
-    // If the user named a specific Rollout, newer Rollouts of its owner are ignored.
-    let owner = (rollout.qualified_name() != format!("{namespace}/{name}")).then_some(options.name.as_str());
-    let (mut screen, mut finished_at) = (Screen::default(), None);
+    let mut watcher = Watcher { named: &options.name, ..Watcher::default() };
     loop {
-        let polled = match explain::fetch(client, rollout).await {
-            Ok(document) => {
-                let explanation = ExplanationRef::of(&document);
-                screen.show(rollout, explanation, output)?;
-                let result = final_result(client, (rollout, owner), explanation, &mut finished_at).await;
-                if matches!(result, Ok(Some(Ok(())))) {
-                    warn_nothing_verified(rollout, explanation, output);
-                }
-                result
-            }
-            Err(error) => Err(error),
-        };
-        match polled {
-            Ok(Some(Ok(()))) => return Ok(()),
-            Ok(Some(Err(failure))) => return Err(failure.into()),
-            Ok(None) => retries.reset(),
-            Err(error) if retries.should_retry(client, &error, output).await => screen.leave(),
-            Err(error) => return Err(error.into()),
+        match Box::pin(watcher.poll(client, output)).await {
+            Ok(true) => return Ok(()),
+            Ok(false) => retries.reset(),
+            Err(error) => match error.downcast_ref() {
+                Some(refused) if retries.should_retry(client, refused, output).await => watcher.screen.leave(),
+                _ => return Err(error),
+            },
         }
         if limit.is_some_and(|limit| begun.elapsed() >= limit) {
-            let message =
-                format!("timed out: rollout {} has not finished after {} s", rollout.qualified_name(), options.timeout);
+            let seconds = options.timeout;
+            let message = match (&watcher.cause, &watcher.rollout) {
+                (None, Some(rollout)) => {
+                    format!(
+                        "timed out: rollout {} has not finished after {seconds} s",
+                        RolloutRef::new(rollout).qualified_name()
+                    )
+                }
+                (cause, _) => {
+                    format!("timed out after {seconds} s: {}", cause.as_deref().unwrap_or("the hub did not respond"))
+                }
+            };
             return Err(Failure::new(message).into());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Prints a warning if a rollout has succeeded although no Application is known to be healthy with its change.
-fn warn_nothing_verified(rollout: RolloutRef<'_>, explanation: ExplanationRef<'_>, output: &mut Output) {
-    let (verified, members) = progress(explanation);
-    if verified == 0 && members > 0 {
-        output.print_message(format!(
-            "Warning: rollout {} succeeded, but none of its {members} Applications was verified as healthy at the new \
-             revision",
-            rollout.qualified_name()
-        ));
+/// The progress of one watch.
+#[derive(Debug, Default)]
+struct Watcher<'a> {
+    /// The name that the user gave.
+    named: &'a str,
+    reads: SourceReads,
+    /// The Rollout, once the hub has read Git.
+    rollout: Option<Value>,
+    screen: Screen,
+    /// The time at which the Rollout was first seen as finished.
+    finished_at: Option<Instant>,
+    /// The reason for the current wait, if that is not the rollout.
+    cause: Option<String>,
+}
+
+impl Watcher<'_> {
+    /// Reads the current state, and returns whether the watch has succeeded.
+    async fn poll(&mut self, client: &Client, output: &mut Output) -> Result<bool> {
+        let (namespace, name) = client.qualified(self.named);
+        if self.rollout.is_none() {
+            let (owner, applications) = owner_and_applications(client, &namespace, &name).await?;
+            if let Some(cause) = self.reads.update(client, (owner.as_ref(), &applications), output).await? {
+                return self.wait_for(cause, output);
+            }
+            (self.rollout, self.cause) = (Some(started(client, self.named).await?), None);
+        }
+        let object = self.rollout.clone().unwrap_or_default();
+        let (rollout, document) = (RolloutRef::new(&object), explain::fetch(client, RolloutRef::new(&object)).await?);
+        let explanation = ExplanationRef::of(&document);
+        self.screen.show(rollout, explanation, output)?;
+        // If the user named a specific Rollout, Git and the newer Rollouts of its owner are ignored.
+        let has_owner = rollout.qualified_name() != format!("{namespace}/{name}");
+        let phase = explanation.phase();
+        if !phase.known().is_some_and(RolloutPhase::is_final) && !explanation.is_incomplete() {
+            return Ok(false);
+        }
+        if has_owner && explanation.blocked_commit().is_some() {
+            return Err(blocked(rollout, explanation, explanation).into());
+        }
+        if phase != RolloutPhase::Succeeded {
+            return Err(Failure::quiet(1).into());
+        }
+        let verdict = match has_owner {
+            true => self.verdict_for_owner(client, (rollout, explanation), output).await?,
+            false => match self.reads.verdict(rollout, explanation, &[]) {
+                // A finished Rollout gains no evidence.
+                Verdict::Waiting(cause) => Some(Verdict::Failed(cause)),
+                verdict => Some(verdict),
+            },
+        };
+        match verdict {
+            None => Ok(false),
+            Some(Verdict::Waiting(cause)) => self.wait_for(cause, output),
+            Some(Verdict::Failed(cause)) => Err(Failure::new(cause).into()),
+            Some(Verdict::Deployed(exceptions)) => {
+                exceptions
+                    .iter()
+                    .take(EXCEPTIONS_MAX)
+                    .for_each(|it| output.print_message(format!("Not updated: {it}")));
+                if exceptions.len() > EXCEPTIONS_MAX {
+                    output.print_message(format!("Not updated: {} more", exceptions.len() - EXCEPTIONS_MAX));
+                }
+                Ok(true)
+            }
+        }
+    }
+
+    /// Checks the newest commit of the owner whose rollout has succeeded. Returns `None` if another rollout may deploy it.
+    async fn verdict_for_owner(
+        &mut self,
+        client: &Client,
+        (rollout, explanation): (RolloutRef<'_>, ExplanationRef<'_>),
+        output: &mut Output,
+    ) -> Result<Option<Verdict>> {
+        let all = candidates(client, self.named).await?;
+        let (namespace, name) = client.qualified(self.named);
+        if let Some(newer) = all.latest().filter(|latest| latest.qualified_name() != rollout.qualified_name()) {
+            let document = explain::fetch(client, newer).await?;
+            let next = ExplanationRef::of(&document);
+            let verdict = self.reads.verdict(rollout, explanation, &[]);
+            if self.reads.is_earlier(rollout) || !matches!(verdict, Verdict::Deployed(_)) {
+                (self.rollout, self.finished_at, self.cause) = (Some(newer.as_json().clone()), None, None);
+                return Ok(None);
+            }
+            // A pause with an end time is a closed window, which opens without user action.
+            if next.phase() == RolloutPhase::Paused && next.wait().until().is_empty() {
+                return Err(blocked(rollout, explanation, next).into());
+            }
+            // The status of the Applications now describes the newer commit.
+            return Ok(Some(verdict));
+        }
+        let (owner, applications) = owner_and_applications(client, &namespace, &name).await?;
+        // A newer commit that was waiting for this Rollout to finish is about to start its own.
+        if is_newer_starting(explanation, &applications)
+            && self.finished_at.get_or_insert_with(Instant::now).elapsed() < ROLLOUT_START_TIMEOUT
+        {
+            return Ok(None);
+        }
+        Ok(Some(match self.reads.update(client, (owner.as_ref(), &applications), output).await? {
+            Some(cause) => Verdict::Waiting(cause),
+            None => self.reads.verdict(rollout, explanation, &applications),
+        }))
+    }
+
+    /// Prints a cause that has lasted for two polls, once. Returns `Ok(false)`.
+    fn wait_for(&mut self, cause: String, output: &mut Output) -> Result<bool> {
+        if self.cause.as_ref() == Some(&cause) && self.screen.cause != cause {
+            output.print_message(format!("Waiting: {cause}"));
+            output.flush()?;
+            self.screen.leave();
+            self.screen.cause.clone_from(&cause);
+        }
+        self.cause = Some(cause);
+        Ok(false)
     }
 }
 
-/// Returns the numbers of verified Applications and of all Applications in a rollout.
-fn progress(explanation: ExplanationRef<'_>) -> (u64, u64) {
-    let steps = explanation.steps();
-    (steps.iter().map(|step| step.verified()).sum(), steps.iter().map(|step| step.members()).sum())
+fn blocked(rollout: RolloutRef<'_>, own: ExplanationRef<'_>, newer: ExplanationRef<'_>) -> Failure {
+    let (name, phase) = (rollout.qualified_name(), own.phase());
+    Failure::new(format!(
+        "rollout {name} is {phase}, but a newer commit is blocked and needs your attention: {}",
+        why(newer)
+    ))
 }
 
 /// The output that was last printed, used to redraw it or to avoid repeating it.
@@ -120,6 +220,8 @@ struct Screen {
     line: String,
     until: Option<Millis>,
     drawn: usize,
+    /// The last cause of a wait for something other than the rollout.
+    cause: String,
 }
 
 impl Screen {
@@ -155,49 +257,6 @@ fn is_same_end(one: Option<Millis>, other: Option<Millis>) -> bool {
     }
 }
 
-/// Returns the final result of the watch, or `None` if it must continue.
-///
-/// `owner` is set if the user named an owner instead of a Rollout. `finished_at` records when the Rollout was first
-/// seen as finished.
-async fn final_result(
-    client: &Client,
-    (rollout, owner): (RolloutRef<'_>, Option<&str>),
-    explanation: ExplanationRef<'_>,
-    finished_at: &mut Option<Instant>,
-) -> Result<Option<Result<(), Failure>>, ApiError> {
-    let (name, phase) = (rollout.qualified_name(), explanation.phase());
-    if !phase.known().is_some_and(RolloutPhase::is_final) && !explanation.is_incomplete() {
-        return Ok(None);
-    }
-    let blocked = |explanation: ExplanationRef<'_>| {
-        Some(Err(Failure::new(format!(
-            "rollout {name} is {phase}, but a newer commit is blocked and needs your attention: {}",
-            why(explanation)
-        ))))
-    };
-    if owner.is_some() && explanation.blocked_commit().is_some() {
-        return Ok(blocked(explanation));
-    }
-    if phase != RolloutPhase::Succeeded {
-        return Ok(Some(Err(Failure::quiet(1))));
-    }
-    let Some(owner) = owner else { return Ok(Some(Ok(()))) };
-    let all = candidates(client, owner).await?;
-    if let Some(newer) = all.latest().filter(|latest| latest.qualified_name() != name && !latest.is_finished()) {
-        let document = explain::fetch(client, newer).await?;
-        let newer = ExplanationRef::of(&document);
-        // A pause with an end time is a closed window, which opens without user action.
-        let is_waiting = newer.phase() == RolloutPhase::Paused && newer.wait().until().is_empty();
-        return Ok(if is_waiting { blocked(newer) } else { Some(Ok(())) });
-    }
-    let (namespace, name) = client.qualified(owner);
-    let (_, applications) = owner_and_applications(client, &namespace, &name).await?;
-    // A newer commit that was waiting for this Rollout to finish is about to start its own.
-    let is_due = is_newer_starting(explanation, &applications)
-        && finished_at.get_or_insert_with(Instant::now).elapsed() < ROLLOUT_START_TIMEOUT;
-    Ok((!is_due).then_some(Ok(())))
-}
-
 /// Returns whether a newer commit is about to start a rollout.
 fn is_newer_starting(explanation: ExplanationRef<'_>, applications: &[Value]) -> bool {
     explanation.is_newer_starting().unwrap_or_else(|| applications.iter().any(is_rollout_due))
@@ -212,26 +271,23 @@ fn is_rollout_due(app: &Value) -> bool {
     view::health(app) != "Unknown" && ApplicationStatus::of(app).conditions().any(is_due)
 }
 
-/// Returns the Rollout to watch. If the name is an owner, first refreshes from Git and waits briefly for the latest
-/// commit's Rollout to start.
+/// Refreshes an owner's Applications from Git, and waits briefly for the latest commit's Rollout to start.
 pub(crate) async fn newest(client: &Client, named: &str, output: &mut Output) -> Result<Value> {
     let (namespace, name) = client.qualified(named);
     let (_, applications) = owner_and_applications(client, &namespace, &name).await?;
-    let Some(first) = applications.first() else { return latest_or_fail(client, named).await };
-    let begun = Instant::now();
-    let address = path(Kind::Application, Some(&namespace), Some(json::text(first, &["metadata", "name"])));
-    let patch = json!({"metadata": {"annotations": {REFRESH_ANNOTATION: "normal"}}});
-    match client.patch(&address, &patch).await {
-        Err(error) if error.is_transient() => return Err(error.into()),
-        Err(error) => output.print_message(format!(
-            "Warning: cannot refresh from Git, so this may not be the rollout of the latest commit: {error}"
-        )),
-        Ok(_) => {}
-    }
+    SourceReads::default().update(client, (None, &applications), output).await?;
+    started(client, named).await
+}
+
+/// Returns the Rollout to watch. If the name is an owner, waits briefly for the latest commit's Rollout to start.
+async fn started(client: &Client, named: &str) -> Result<Value> {
+    let ((namespace, name), begun) = (client.qualified(named), Instant::now());
     loop {
         // After the hub has read a commit, its rollout takes a moment to start.
         let (_, applications) = owner_and_applications(client, &namespace, &name).await?;
-        let is_read = |app: &Value| json::at(app, &["metadata", "annotations", REFRESH_ANNOTATION]).is_none();
+        if applications.is_empty() {
+            return latest_or_fail(client, named).await;
+        }
         let found = candidates(client, named).await?.latest().map(|rollout| rollout.as_json().clone());
         let is_begun = match found.as_ref().map(RolloutRef::new) {
             // An unfinished rollout can be that of an earlier commit, because several run at once.
@@ -242,7 +298,7 @@ pub(crate) async fn newest(client: &Client, named: &str, output: &mut Output) ->
             }
             found => found.is_some(),
         };
-        if (applications.iter().all(is_read) && is_begun) || begun.elapsed() > ROLLOUT_START_TIMEOUT {
+        if (!applications.iter().any(is_refreshing) && is_begun) || begun.elapsed() > ROLLOUT_START_TIMEOUT {
             return match found {
                 Some(rollout) => Ok(rollout),
                 None => latest_or_fail(client, named).await,
@@ -323,6 +379,8 @@ fn why(explanation: ExplanationRef<'_>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::tests::captured;
 

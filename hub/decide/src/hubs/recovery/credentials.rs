@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+/// The name under which the hub's access to its notification services is suspended.
+pub const NOTIFICATIONS_CREDENTIAL: &str = "notifications";
 /// The maximum number of names of one kind that are printed.
 const NAMED_MAX: usize = 100;
 
@@ -19,7 +21,7 @@ pub struct RestoredCredentials {
     pub fleet_tokens: Vec<String>,
     /// The clusters for which an unused join token has not expired.
     pub join_tokens: Vec<String>,
-    /// The clusters whose agents can connect.
+    /// The clusters whose agents are not suspended.
     pub clusters: Vec<String>,
     /// The projects whose parents may change the hub's settings.
     pub trusted_projects: Vec<String>,
@@ -37,6 +39,18 @@ impl RestoredCredentials {
         let mut lines: Vec<String> = self.suspended.iter().take(NAMED_MAX).map(|name| format!("  {name}")).collect();
         if self.suspended.len() > NAMED_MAX {
             lines.push(format!("  and {} more, which a review with `-o json` lists", self.suspended.len() - NAMED_MAX));
+        }
+        if self.suspended.iter().any(|name| name.starts_with("agent/")) {
+            lines.push(
+                "A suspended agent connects and self-heals, but gets no new manifests that contain a Secret."
+                    .to_owned(),
+            );
+        }
+        if self.suspended.iter().any(|name| name == NOTIFICATIONS_CREDENTIAL) {
+            lines.push(format!(
+                "The hub may be a test copy, so it sends no notifications until an agent returns, or you confirm \
+                 {NOTIFICATIONS_CREDENTIAL:?} by name."
+            ));
         }
         Some(format!(
             "These credentials are suspended, because they may have been revoked after the backup:\n{}\nTo confirm some, \

@@ -12,7 +12,8 @@ use windlass_hub_core::{
     holds::{AgentReport, Hold},
 };
 use windlass_model::{
-    data_kinds::DataKinds, ids::Digest, manifest::ResourceKey, resource::Kind, status::ResourceStatus, windows::Moment,
+    data_kinds::DataKinds, ids::Digest, kinds::ManifestKind, manifest::ResourceKey, resource::Kind,
+    status::ResourceStatus, windows::Moment,
 };
 use windlass_protocol::message::{AssignmentPolicy, BundleRef};
 use windlass_rollout::{Placement, SyncRules, Version};
@@ -25,6 +26,7 @@ use super::{
 use crate::{
     agents::rules::{access::masked_annotations, data_kinds},
     planner::{Applications, PreparedApplication, removal_gate::deletes_resources},
+    projects::has_secret,
     rollouts::{DiffBuilder, PendingChange, changed_resources, rule_states},
 };
 
@@ -117,6 +119,7 @@ impl Reviewer {
         let (has_other_rules, has_other_policy) = (self.other_rules.contains(key), rule_states(&change).is_some());
         let is_unblocked = (has_other_rules || has_other_policy) && agents::is_unapplied(&state, key);
         let unknown = unknown.or_else(|| is_unblocked.then_some(Obstacle::ReleaseUnapplied)).filter(|_| !is_deleted);
+        let suspended = (!is_deleted && self.reveals_secret(key, hold, &manifests)).then_some(Obstacle::AgentSuspended);
         let (mut before, mut after) = match manifests {
             Manifests { running, .. } if is_deleted => {
                 Arc::make_mut(&mut change.to).extension.is_absent = true;
@@ -158,11 +161,24 @@ impl Reviewer {
         let mut item = HeldItem { has_unknown_deletions, warning, ..item(&state, key, hold, effect) };
         let unconfirmed = item.may_delete().then_some(Obstacle::DeletionUnconfirmed);
         let lost = (key.kind == Kind::Application && state.has_lost_freeze(&key.name)).then_some(Obstacle::FreezeLost);
-        item.set_obstacle(waits.or(unknown).or(lost).or(unconfirmed));
+        item.set_obstacle(suspended.or(waits).or(unknown).or(lost).or(unconfirmed));
         if has_diff {
             self.diffs.entry((effect, item.kind)).or_default().add(&state, &change, &resources);
         }
         self.items.push(item);
+    }
+
+    /// Returns whether a resume would send a suspended agent manifests with a Secret that it does not have.
+    fn reveals_secret(&self, key: &ObjectKey, hold: &Hold, manifests: &Manifests) -> bool {
+        let Some(target) = fresh_target(&self.state, key) else { return false };
+        let cluster = self.state.assignment(&key.name).map_or("", |it| it.cluster.as_str());
+        let may_have_secret = match &manifests.target {
+            Ok(all) => has_secret(&ManifestKind::of_all(all)),
+            Err(obstacle) => *obstacle != Obstacle::NotCompared,
+        };
+        may_have_secret
+            && hold.running_bundle().is_none_or(|running| running.digest != target.digest)
+            && self.applications.has_suspended_agent(&self.state, cluster)
     }
 
     /// Returns whether the owner of an object no longer has it, and the obstacle if the object must wait for an owner.

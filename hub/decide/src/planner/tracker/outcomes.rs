@@ -14,6 +14,7 @@ use windlass_hub_core::{
 };
 use windlass_model::{
     ids::NamespacedName,
+    resource::Kind,
     status::{
         UNREAD,
         blocker::{Blocker, Reason},
@@ -26,6 +27,7 @@ use crate::planner::{
     ApplicationRender, RenderableApplication, RenderedSources, SourceResolution, allows_unresolved_secrets,
     references::{SourceTypes, unreadable_message},
 };
+use crate::settings::safeguards::blocking_mistake;
 
 /// The reference of one source, and the state of that reference when the Application was planned.
 #[derive(Debug)]
@@ -55,6 +57,8 @@ pub(super) struct PlannedInputs<S: SourceTypes> {
     generation: u64,
     /// Stored separately because it comes from an annotation, which does not change the generation.
     allows_unresolved_secrets: bool,
+    /// Whether a misspelt annotation blocked the Application.
+    has_mistake: bool,
     /// The annotation `windlass.io/depends-on`, which is part of the rendered version.
     depends_on: Box<str>,
     /// It is empty if an invalid project or destination blocked the Application.
@@ -87,6 +91,7 @@ impl<S: SourceTypes> PlannedInputs<S> {
             uid,
             generation: record.generation,
             allows_unresolved_secrets,
+            has_mistake: blocking_mistake(Kind::Application, record).is_some(),
             depends_on,
             sources,
             read,
@@ -105,6 +110,8 @@ impl<S: SourceTypes> PlannedInputs<S> {
             && self.generation == record.generation
             && self.allows_unresolved_secrets == allows_unresolved_secrets(record)
             && *self.depends_on == *record.depends_on()
+            // A new mistake need not be found before the next change, which it then blocks.
+            && (!self.has_mistake || blocking_mistake(Kind::Application, record).is_some())
     }
 
     /// Returns the URLs of the Application's Git repositories. Charts and artifacts are omitted, because resources do
