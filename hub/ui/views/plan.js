@@ -70,7 +70,8 @@ function summary({ summary: totals, revision, commit, base, baseCommit, contains
       h("code", {}, base),
       ", which is at ",
       revisions([baseCommit]),
-      containsBase === null && ". The hub has not found where the branch left its base. If it is behind, this plan shows the newer commits as reverted",
+      containsBase === null &&
+        ". The hub has not found where the branch left its base. If it is behind, this plan shows the newer commits as reverted",
       partial && ". This plan covers only the Applications that you may read and plan",
       ".",
     ]),

@@ -245,23 +245,28 @@ impl RolloutView<'_> {
             Reason::Unhealthy => {
                 or_skip(format!("{}; the rollout continues when those Applications are healthy", self.failures()))
             }
-            Reason::Misconfigured => {
-                let wait = Wait::new(format!("{step}: {}", self.misconfiguration()));
-                let wait =
-                    self.offer(wait, Decision::Retry, "starts again once you have corrected the policy or the labels");
-                self.offer(wait, Decision::Skip, "continues the rollout without this step's test")
-            }
+            Reason::Misconfigured => self.correction(
+                format!("{step}: {}", self.misconfiguration()),
+                "continues the rollout without this step's test",
+            ),
             Reason::Unverified(unverified @ Unverified::NoApplication) => {
-                let wait = Wait::new(unverified_reason(&step, unverified));
-                let wait =
-                    self.offer(wait, Decision::Retry, "starts again once you have corrected the policy or the labels");
-                self.offer(wait, Decision::Skip, "continues the rollout without this step")
+                self.correction(unverified_reason(&step, unverified), "continues the rollout without this step")
             }
             Reason::Unverified(unverified @ Unverified::Check(_)) => or_skip(unverified_reason(&step, unverified)),
             Reason::Unverified(unverified) => {
                 or_skip(format!("{}{}", unverified_reason(&step, unverified), self.unverified_hint()))
             }
         }
+    }
+
+    /// Returns the wait of a step that its policy or the clusters' labels keep from passing.
+    fn correction(&self, why: String, effect_of_skip: &'static str) -> Wait {
+        let wait = self.offer(
+            Wait::new(why),
+            Decision::Retry,
+            "starts again once you have corrected the policy or the labels",
+        );
+        self.offer(wait, Decision::Skip, effect_of_skip)
     }
 
     fn disconnected_in_step(&self) -> Wait {

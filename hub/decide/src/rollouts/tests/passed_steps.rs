@@ -60,7 +60,7 @@ fn a_short_soak_does_not_outrun_a_dead_connection() {
     let mut site =
         with_steps(json!([{"name": "canary", "applications": ring("canary"), "minReady": "0s"}, {"name": "fleet"}]));
     site.mute.push(site.state().assignment(&app("a")).unwrap().cluster.clone());
-    site.report("a", HealthStatus::Healthy);
+    site.report("a", Healthy);
     site.wait(10);
     assert_eq!(site.runs(), "v2 v1 v1 v1");
     site.mute.clear();

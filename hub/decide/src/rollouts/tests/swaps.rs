@@ -11,7 +11,7 @@ const APPROVAL: &str = "approve-swap=:PersistentVolumeClaim:orders";
 /// Returns a site whose canary does not begin `v2`, because that renames a claim.
 fn awaiting_swap() -> Site {
     let mut site = site(CANARY);
-    let (before, health) = (site.receipt("a", HealthStatus::Healthy), HealthStatus::Healthy);
+    let (before, health) = (site.receipt("a", Healthy), Healthy);
     site.commit("v2");
     let receipt = AssignmentReceipt { ordinal: site.state().assignment(&app("a")).unwrap().ordinal, ..before };
     let release = ReleaseHealth {

@@ -10,7 +10,7 @@ const ONE_STEP: &str = r#"{"steps": [{"name": "fleet"}]}"#;
 /// Returns a site whose agents have all been sent `v2`, with their last reports about `v1`.
 fn released() -> (Site, Vec<AssignmentReceipt>) {
     let mut site = site(ONE_STEP);
-    let before = ["a", "b", "c", "d"].map(|name| site.receipt(name, HealthStatus::Healthy)).into();
+    let before = ["a", "b", "c", "d"].map(|name| site.receipt(name, Healthy)).into();
     site.commit("v2");
     assert_eq!(site.runs(), "v2 v2 v2 v2");
     (site, before)
@@ -18,7 +18,7 @@ fn released() -> (Site, Vec<AssignmentReceipt>) {
 
 /// Reports that an agent still runs the version of `before`, and whether it has seen the suspension.
 fn report_waiting(site: &mut Site, before: &AssignmentReceipt, is_suspended: bool) {
-    let (name, health) = (before.application.name.clone(), HealthStatus::Healthy);
+    let (name, health) = (before.application.name.clone(), Healthy);
     let ordinal = site.state().assignment(&app(&name)).unwrap().ordinal;
     let receipt = AssignmentReceipt { ordinal, sync: SyncStatus::OutOfSync, ..before.clone() };
     let message = String::new();
@@ -38,7 +38,7 @@ fn report_waiting(site: &mut Site, before: &AssignmentReceipt, is_suspended: boo
 #[test]
 fn an_abort_takes_back_only_the_releases_that_agents_confirm_as_not_begun() {
     let (mut site, before) = released();
-    site.report("a", HealthStatus::Healthy);
+    site.report("a", Healthy);
     report_waiting(&mut site, &before[1], false);
     site.set_reachable("d", false);
     site.decide("abort");
@@ -47,7 +47,7 @@ fn an_abort_takes_back_only_the_releases_that_agents_confirm_as_not_begun() {
     assert!(site.message().contains("cannot be recalled from cluster d "), "{}", site.message());
 
     report_waiting(&mut site, &before[1], true);
-    site.report("c", HealthStatus::Healthy);
+    site.report("c", Healthy);
     assert_eq!(site.runs(), "v2 v1 v2 v2");
     assert_eq!(["b", "c"].map(|name| site.rules(name).suspended), [None, None]);
     assert!(site.condition("b", "Quarantined").contains("was aborted before"));
@@ -87,7 +87,7 @@ fn terminating_a_sync_that_has_not_begun_releases_nothing() {
         assert!(!site.rules("b").keeps_data);
 
         site.start_sync("c", Site::operation(Some("urgent"), false)).unwrap();
-        site.report("c", HealthStatus::Healthy);
+        site.report("c", Healthy);
         site.start_sync("c", terminate()).unwrap();
         assert_ne!(site.content("c"), "v1");
     }
