@@ -137,6 +137,22 @@ impl ControlPlane {
         self.wait_until_ready().await
     }
 
+    /// Saves the data of etcd, which no other control plane may share.
+    pub fn save_etcd(&mut self) -> Result<()> {
+        Arc::get_mut(&mut self.etcd).context("etcd is shared")?.save()
+    }
+
+    /// Returns etcd to the saved data, and restarts the components, whose caches are then ahead of it.
+    pub async fn restore_etcd(&mut self) -> Result<()> {
+        self.stop_api_server()?;
+        Arc::get_mut(&mut self.etcd).context("etcd is shared")?.restore()?;
+        self.start_api_server().await?;
+        [&mut self.controllers, &mut self.scheduler, &mut self.node]
+            .into_iter()
+            .flatten()
+            .try_for_each(Process::restart)
+    }
+
     /// Returns the API server's process, for pausing or measuring it.
     pub fn api_server(&mut self) -> &mut Process {
         &mut self.api_server

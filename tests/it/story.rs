@@ -2,6 +2,8 @@
 //!
 //! A failure prints the history of the affected Applications, and the command that repeats its episode.
 
+mod audit;
+
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -25,6 +27,10 @@ const LATE_KINDS: [&str; 10] = [
 /// A seed with which each of those kinds has something to do in its first turn.
 const LATE_SEED: u64 = 2;
 
+fn seed() -> Result<u64> {
+    std::env::var("WINDLASS_STORY_SEED").map_or(Ok(1), |seed| seed.parse()).context("WINDLASS_STORY_SEED")
+}
+
 fn play_story(seed: u64, kinds: &[&str], duration: Duration) -> Result<Report> {
     let report = play(&Options {
         programs: Binaries::locate()?.programs(),
@@ -47,9 +53,7 @@ fn play_story(seed: u64, kinds: &[&str], duration: Duration) -> Result<Report> {
 
 #[test]
 fn random_play_breaks_no_promise() -> Result<()> {
-    let seed =
-        std::env::var("WINDLASS_STORY_SEED").map_or(Ok(1), |seed| seed.parse()).context("WINDLASS_STORY_SEED")?;
-    play_story(seed, &[], Duration::from_secs(short_or_long(60, 720))).map(drop)
+    play_story(seed()?, &[], Duration::from_secs(short_or_long(60, 720))).map(drop)
 }
 
 #[test]

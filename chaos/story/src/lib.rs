@@ -9,8 +9,10 @@
 //! | a kind of action | a function in a file of `actions`, listed in that file's `KINDS` |
 //! | a promise | a file in `promises`, listed in `PROMISES`, with a history that breaks it |
 //! | a repository layout | `Shape` in `blueprint.rs`, and its files in `manifests.rs` |
+//! | a fault on a real API server | `Fault` in `audit/faults.rs` |
 
 mod actions;
+mod audit;
 mod blueprint;
 mod cli;
 mod episode;
@@ -41,8 +43,11 @@ use std::{
 use anyhow::{Context as _, Result};
 use windlass_test_host::Programs;
 
-pub use self::cli::{Arguments, run};
 use self::script::{Coverage, Scripts};
+pub use self::{
+    audit::{RealCluster, audit},
+    cli::{Arguments, run},
+};
 
 /// The settings of a story.
 #[derive(Clone, Debug)]

@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use serde_json::Value;
 use windlass_test_host::Workdir;
 
 pub(crate) use self::server::USER;
@@ -64,7 +65,19 @@ impl Repository {
     }
 
     pub(crate) fn push(&self) -> Result<()> {
-        git(&self.checkout, &["push", "-q", "origin", "HEAD:main"]).map(drop)
+        git(&self.checkout, &["push", "-q", &self.bare.display().to_string(), "HEAD:main"]).map(drop)
+    }
+
+    /// Moves the bare repository away from its URL, or back. Pushes still succeed.
+    pub(crate) fn set_reachable(&mut self, is_reachable: bool) -> Result<()> {
+        let moved = self.bare.with_extension(if is_reachable { "git" } else { "hidden" });
+        Ok(fs::rename(std::mem::replace(&mut self.bare, moved.clone()), moved)?)
+    }
+
+    /// Reads the files of a commit, which must be JSON.
+    pub(crate) fn manifests(&self, commit: &str) -> Result<Vec<Value>> {
+        let read = |path| Ok(serde_json::from_str(&git(&self.checkout, &["show", &format!("{commit}:{path}")])?)?);
+        git(&self.checkout, &["ls-tree", "-r", "--name-only", commit])?.lines().map(read).collect()
     }
 }
 

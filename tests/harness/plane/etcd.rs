@@ -1,17 +1,17 @@
 //! The etcd for one or more test control planes, each of which uses its own key prefix.
 
-use std::process::Command;
+use std::{fs, process::Command};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use tokio::net::TcpStream;
 
-use crate::{Process, START_DEADLINE, Tools, Workdir, free_port, wait_until};
+use crate::{Process, START_DEADLINE, Signal, Tools, Workdir, free_port, wait_until};
 
 /// A single-member etcd whose data is deleted when it is dropped.
 #[derive(Debug)]
 pub(super) struct Etcd {
     pub(super) process: Process,
-    _dir: Workdir,
+    dir: Workdir,
     url: String,
 }
 
@@ -41,7 +41,24 @@ impl Etcd {
             Ok(Some(()))
         })
         .await?;
-        Ok(Self { process, _dir: dir, url })
+        Ok(Self { process, dir, url })
+    }
+
+    /// Copies the data while the process is suspended.
+    pub(super) fn save(&mut self) -> Result<()> {
+        self.process.signal(Signal::Pause)?;
+        let copy = Command::new("cp").args(["-a", "data", "saved"]).current_dir(self.dir.path()).status();
+        self.process.signal(Signal::Resume)?;
+        ensure!(copy?.success(), "failed to copy the data of etcd");
+        Ok(())
+    }
+
+    /// Starts again with the saved data, whose revisions are used a second time.
+    pub(super) fn restore(&mut self) -> Result<()> {
+        self.process.kill()?;
+        fs::remove_dir_all(self.dir.join("data"))?;
+        fs::rename(self.dir.join("saved"), self.dir.join("data"))?;
+        self.process.restart()
     }
 
     /// Returns the client URL.
