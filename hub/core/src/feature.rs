@@ -164,10 +164,8 @@ pub enum Feature {
     WiderRenderingChecks,
     /// The report of a finished deletion does not cover an Application that has returned to the cluster since.
     ReturnedApplications,
-    /// Terminating a sync that the agent has not begun takes its release back.
-    WithdrawnSyncs,
-    /// An ungated Rollout ends without the clusters that cannot be reached.
-    UnreachedMembers,
+    /// A release that its agent has not begun is taken back with its sync, and keeps no ungated Rollout open.
+    UnstartedReleases,
 }
 
 impl Feature {
@@ -257,8 +255,7 @@ impl Feature {
             | Self::AgentVersions
             | Self::WiderRenderingChecks
             | Self::ReturnedApplications
-            | Self::WithdrawnSyncs
-            | Self::UnreachedMembers => 9,
+            | Self::UnstartedReleases => 9,
         }
     }
 }

@@ -101,9 +101,8 @@ impl Transaction {
             Some(_) if moved => self.end_assignment(&change.application, Cascade::Orphan),
             _ => {}
         }
-        let mut left_behind =
-            known.iter().filter(|it| it.uid == change.uid).flat_map(|it| it.left_behind.clone()).collect::<Vec<_>>();
-        left_behind.retain(|(former, _)| former != cluster);
+        let earlier = known.iter().filter(|it| it.uid == change.uid).flat_map(|it| it.left_behind.clone());
+        let left_behind = earlier.filter(|(former, _)| former != cluster).collect();
         let before = known.filter(|_| !moved);
         let mut record = if let Some(record) = &before {
             (**record).clone()
@@ -114,7 +113,7 @@ impl Transaction {
                     "cluster {cluster} has {count} assignments; the limit is {ASSIGNMENTS_PER_CLUSTER_MAX}"
                 )));
             }
-            AssignmentRecord { left_behind: left_behind.into_iter().collect(), ..new_assignment(change, cluster) }
+            AssignmentRecord { left_behind, ..new_assignment(change, cluster) }
         };
         let approval = record.policy.prune_approval.clone();
         if *record.policy != change.policy {

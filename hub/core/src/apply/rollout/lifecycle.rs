@@ -158,7 +158,7 @@ impl Transaction {
     /// Returns whether an ungated Rollout ends without the Applications of a cluster.
     fn is_out_of_reach(&self, cluster: &str) -> bool {
         let state = &self.state;
-        state.has(Feature::UnreachedMembers)
+        state.has(Feature::UnstartedReleases)
             && (state.silent(cluster).is_some()
                 || state.offline_site(cluster).is_some()
                 || state.between_connections(cluster).is_some())
@@ -167,7 +167,7 @@ impl Transaction {
     /// Lets the ungated Rollouts of a cluster that has gone silent end without it.
     pub(in crate::apply) fn leave_cluster_behind(&mut self, cluster: &str) {
         let state = self.state.clone();
-        for (application, record) in state.assignments_of(cluster).filter(|_| state.has(Feature::UnreachedMembers)) {
+        for (application, record) in state.assignments_of(cluster).filter(|_| state.has(Feature::UnstartedReleases)) {
             let Some(name) = record.rollout.as_ref().filter(|_| self.is_out_of_reach(cluster)) else { continue };
             if self.state.rollout(name).is_some_and(|it| !it.phase.is_final() && it.done.get(application).is_none()) {
                 self.note_members(name, vec![(application.clone(), MemberState::Unreached)]);
@@ -181,7 +181,7 @@ impl Transaction {
         // A cluster that a Rollout has left behind still reports to it.
         let is_awaited = |it: &Arc<RolloutRecord>| {
             !it.phase.is_final()
-                || (self.state.has(Feature::UnreachedMembers)
+                || (self.state.has(Feature::UnstartedReleases)
                     && it.done.get(application) == Some(MemberState::Unreached))
         };
         let Some(rollout) = self.state.rollout(name).cloned().filter(is_awaited) else { return };
@@ -308,7 +308,7 @@ impl Transaction {
         };
         let has_moved = place(value.get("status")) != place(Some(&status));
         json::set(&mut value, &["status"], status);
-        if self.state.has(Feature::UnreachedMembers) && count(MemberState::Unreached) > 0 {
+        if self.state.has(Feature::UnstartedReleases) && count(MemberState::Unreached) > 0 {
             let behind = rollout.done.iter().filter(|(_, state)| *state == MemberState::Unreached);
             let behind = behind.take(count(MemberState::Unreached).min(MEMBERS_LISTED_MAX));
             json::set(&mut value, &["status", "exceptions"], behind.map(|(name, _)| name.to_string()).collect());

@@ -45,7 +45,7 @@ impl Transaction {
             && record.released.as_ref().is_some_and(|released| released.digest != chosen.digest);
         // The return from a hotfix to the release that it has replaced says nothing against the target.
         let last_release = track.as_ref().and_then(|track| track.history.iter().rfind(|entry| !entry.is_manual));
-        let ends_hotfix = self.state.has(Feature::WithdrawnSyncs)
+        let ends_hotfix = self.state.has(Feature::UnstartedReleases)
             && last_release.is_some_and(|entry| entry.version.bundle.digest == chosen.digest)
             && record.released.as_ref().is_some_and(|it| ![chosen.digest, target.digest].contains(&it.digest));
         if is_back && ends_hotfix {

@@ -21,7 +21,7 @@ impl Transaction {
         if let Some(earlier) = unstarted(record) {
             return Some(earlier.clone());
         }
-        let target = record.target.as_ref().filter(|_| self.state.has(Feature::WithdrawnSyncs))?.digest;
+        let target = record.target.as_ref().filter(|_| self.state.has(Feature::UnstartedReleases))?.digest;
         let quarantine = self.state.quarantine(&ObjectKey::application(application), &target).cloned();
         Some(Displaced { ordinal: record.ordinal, released: record.released.clone()?, target: (target, quarantine) })
     }

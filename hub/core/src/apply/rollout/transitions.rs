@@ -347,10 +347,8 @@ impl Transaction {
             )));
         }
         let (scope, by) = (scope.clone(), self.subject.strip_prefix("user:").unwrap_or(&self.subject).to_owned());
-        self.state
-            .gated_rollouts
-            .ledger
-            .request(&scope, Request { rollout, action, by, resources: swap.unwrap_or_default() });
+        let resources = swap.unwrap_or_default();
+        self.state.gated_rollouts.ledger.request(&scope, Request { rollout, action, by, resources });
         self.put(key, value, None);
         Ok(())
     }
