@@ -45,7 +45,7 @@ pub const RULES_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const ORIGIN_TEXT_BYTES_MAX: usize = 70;
 
 /// The maximum size of all [`ApprovedSwap::resources`] together.
-pub const SWAP_BYTES_MAX: usize = 800;
+pub const SWAP_BYTES_MAX: usize = 700;
 
 /// The settings and per-Application rules that the agent of one cluster must follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -536,10 +536,12 @@ mod tests {
         let outcome = windlass_model::job_checks::JobOutcome::Succeeded;
         ApplicationRules {
             suspended: Some(Ordinal(4)),
-            approved_swap: Some(Box::new(ApprovedSwap {
-                bundles: [bundle, Digest::of(b"newer")].into(),
-                resources: ["r".repeat(SWAP_BYTES_MAX)].into(),
-            })),
+            approved_swap: (!is_deleting).then(|| {
+                Box::new(ApprovedSwap {
+                    bundles: [bundle, Digest::of(b"newer")].into(),
+                    resources: ["r".repeat(SWAP_BYTES_MAX)].into(),
+                })
+            }),
             uid: "u".repeat(36),
             skip_reconcile: true,
             observes: true,

@@ -485,6 +485,8 @@ fn applications(
         let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
         let mut said = sayer.rules_for(name, record);
         rollouts::add_agent_rules(state, cluster, name, &mut said);
+        // A deletion swaps nothing, and its origin needs the space.
+        said.approved_swap.take_if(|_| record.deleting);
         // An agent gets only a part of a parent's bundle, under another digest, and only once the hub syncs that parent.
         if state.assignment(name).is_none_or(|it| it.cluster != cluster) {
             (said.verified_release, said.first_verified_operation) = (None, None);

@@ -170,11 +170,10 @@ impl<'a> RolloutView<'a> {
 
     /// Returns the version from which a change starts. A site may not have received its newest releases.
     fn deployed_version(&self, name: &NamespacedName) -> Option<&Arc<Version>> {
-        let (track, record) = self.scope.track(name).zip(self.state.assignment(name))?;
+        let track = self.scope.track(name)?;
         let running = track.running().map(|entry| &entry.version);
-        if self.state.offline_site(&record.cluster).is_none() {
-            return running;
-        }
+        let of_site = self.state.assignment(name).filter(|record| self.state.offline_site(&record.cluster).is_some());
+        let Some(record) = of_site else { return running };
         let applied = record.receipt.as_ref()?.applied?;
         track.history.iter().map(|entry| &entry.version).rfind(|version| version.bundle.digest == applied).or(running)
     }

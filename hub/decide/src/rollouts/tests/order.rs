@@ -263,9 +263,9 @@ fn a_rollback_of_staging_stops_a_step_that_has_started() {
     let mut project = Project::per_environment();
     project.edit_policy(|step| step["maxUpdate"] = json!(1));
     project.commit(["v2"; 4]);
-    for _ in 0..120 {
+    for _ in 0..12 {
         if project.site.content("b") == "v1" {
-            project.site.work(1);
+            project.site.work(10);
         }
     }
     project.decide("test", "rollback");
@@ -583,7 +583,8 @@ fn random_layouts_deploy_commits_in_order_and_converge() {
     for seed in 0..short_or_long(8, 200) {
         let mut random = Random::new(seed);
         let layout = NAMES.map(|_| (*random.pick(&["test", "live", "other", ""]), random.below(3)));
-        let project = Project::new(layout, POLICY);
+        // A layout can leave a step empty.
+        let project = Project::new(layout, &POLICY.replace(r#""applications""#, r#""optional": true, "applications""#));
         let mut run = Observed { project, layout, commits: Default::default(), healthy: [0; 4], seed };
         for _ in 0..30 {
             match random.below(10) {

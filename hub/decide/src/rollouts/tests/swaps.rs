@@ -41,7 +41,7 @@ fn a_rollout_asks_for_the_approval_at_once_and_has_no_deadline_meanwhile() {
         site.wait(seconds);
         assert_eq!((site.phase().as_str(), site.runs().as_str()), ("Paused", "v2 v1 v1 v1"));
         assert!(
-            site.message().contains(&format!("`windlass rollout approve NAME --resource {ORDERS}`")),
+            site.message().contains(&format!("windlass rollout approve NAME --resource {ORDERS} ")),
             "{}",
             site.message()
         );
@@ -55,6 +55,7 @@ fn the_approval_reaches_a_cluster_that_returns_after_a_later_release_and_then_en
     let mut site = awaiting_swap();
     site.set_reachable("d", false);
     site.decide(APPROVAL);
+    site.report("a", Healthy);
     site.work(200);
     site.commit("v3");
     assert!(site.rules("a").approved_swap.is_none());
