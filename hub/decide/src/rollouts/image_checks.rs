@@ -167,7 +167,12 @@ impl<'a> ImageChecks<'a> {
         };
         let is_due =
             |name: &NamespacedName| scope.member(id, name).is_some_and(|it| it.selection.contains(&rollout.step));
-        let is_blocked = found.iter().any(|(name, it)| is_due(name) && requirement.blocks(it.state));
+        let due = BTreeSet::from_iter(found.iter().filter(|(name, _)| is_due(name)).map(|(_, finding)| finding));
+        let is_blocked = due.into_iter().any(|it| {
+            requirement.blocks(it.state)
+                && (*requirement == ImageRequirement::Strict
+                    || !self.is_waived(scope, (id, rollout), first.application, it))
+        });
         let blocked_step = is_blocked.then_some(rollout.step);
         let needs_override =
             blocked_step.is_some() && found.iter().any(|(name, it)| is_due(name) && it.state.is_withdrawn());
@@ -181,6 +186,22 @@ impl<'a> ImageChecks<'a> {
             }
         }
         Some((ImageNotes { findings, unchecked: false, blocked_step, needs_override, reads_history }, is_final))
+    }
+
+    /// Returns whether the rollout itself has taken an image through the step that has not verified it. A user has then promoted or
+    /// skipped that step, and would have to decide the same again.
+    fn is_waived(
+        &self,
+        scope: &Scope,
+        (id, rollout): (RolloutId, &Rollout),
+        example: &NamespacedName,
+        finding: &ImageFinding,
+    ) -> bool {
+        let passed = scope
+            .members(id)
+            .filter(|(_, member)| member.step < rollout.step && member.state != MemberState::Unchanged);
+        let changes = Vec::from_iter(passed.filter_map(|(name, member)| Some((name, member.version.as_deref()?))));
+        !finding.state.is_withdrawn() && self.pipelines.of(example).is_some_and(|it| it.has_offered(&changes, finding))
     }
 }
 

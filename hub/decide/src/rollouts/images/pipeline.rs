@@ -248,6 +248,14 @@ impl<'a> Pipeline<'a> {
         gap.map_or(Ok(findings), Err)
     }
 
+    /// Returns whether one of these changes has offered the image of a finding to the step that has not verified it.
+    pub(crate) fn has_offered(&self, changes: &[(&NamespacedName, &Version)], finding: &ImageFinding) -> bool {
+        let step = self.steps.iter().position(|(step, _)| step.name == finding.source);
+        let is_same = |image: &Image| self.repositories.as_ref().is_ok_and(|all| all.is_same(image, &finding.image));
+        let mut of_step = changes.iter().filter(|(name, _)| self.places.get(name).copied() == step);
+        of_step.any(|(_, version)| self.reader.images(version, &mut None).iter().any(is_same))
+    }
+
     /// Returns the step `earlier` if it is a source of an image that `step` gets.
     fn source(
         &self,

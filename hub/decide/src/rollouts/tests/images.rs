@@ -110,6 +110,22 @@ fn by_default_an_unverified_image_waits_and_a_failed_one_always_does() {
 }
 
 #[test]
+fn by_default_a_promoted_rollout_asks_for_no_approval_of_its_own_image() {
+    for (setting, production, runs) in
+        [("null", "web:2", "web:2"), ("true", "web:2", "web:1"), ("null", "web:3", "web:1")]
+    {
+        let mut site = shop(&STRICT.replace("true", setting));
+        site.set_target("a", "web:2", "second");
+        PRODUCTION.iter().for_each(|name| site.set_target(name, production, "second"));
+        site.plan();
+        site.work(20);
+        site.decide("promote");
+        site.work(40);
+        assert_eq!(site.content("b"), runs, "{setting} {production}: {}", site.message());
+    }
+}
+
+#[test]
 fn a_later_failure_or_rollback_withdraws_the_verification() {
     let mut site = shop(STRICT);
     site.give(STAGING, "web:2+staging");
