@@ -3,7 +3,7 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Map, Value};
 use windlass_formats::json;
-use windlass_model::manifest;
+use windlass_model::{kinds, manifest};
 
 /// The annotation in which client-side `kubectl apply` stores the applied manifest.
 pub const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -77,8 +77,10 @@ pub(crate) fn fill_null_labels(object: &mut Value) -> Vec<String> {
     if let Value::Object(fields) = &*object {
         // A Job's template is immutable, and no selector in Git needs its labels.
         let has_template = manifest::kind(object) != "Job";
+        // In a custom resource, a `selector` of strings can also be a structure.
+        let is_built_in = !kinds::is_custom_group(manifest::group_version(object).0);
         for (name, value) in fields.iter().filter(|(name, _)| !matches!(name.as_str(), "metadata" | "status")) {
-            find_null_labels(value, &mut vec![Step::Field(name)], has_template, &mut found);
+            find_null_labels(value, &mut vec![Step::Field(name)], (has_template, is_built_in), &mut found);
         }
     }
     for pointer in &found {
@@ -95,11 +97,17 @@ enum Step<'a> {
     Index(usize),
 }
 
-fn find_null_labels<'a>(value: &'a Value, path: &mut Vec<Step<'a>>, has_template: bool, found: &mut Vec<String>) {
+fn find_null_labels<'a>(
+    value: &'a Value,
+    path: &mut Vec<Step<'a>>,
+    (has_template, is_built_in): (bool, bool),
+    found: &mut Vec<String>,
+) {
     let is_null_label = |map: &Map<String, Value>, name: &str| match path.as_slice() {
         [.., Step::Field("matchLabels")] | [.., Step::Field("workloadSelector"), Step::Field("labels")] => true,
         [.., Step::Field("template"), Step::Field("metadata"), Step::Field("labels")] => has_template,
         // These are either maps of labels, or structures.
+        [.., Step::Field("selector")] if !is_built_in => false,
         [.., Step::Field("selector" | "nodeSelector")] => {
             !matches!(name, "matchLabels" | "matchExpressions" | "nodeSelectorTerms")
                 && map.values().all(|value| value.is_null() || value.is_string())
@@ -120,7 +128,7 @@ fn find_null_labels<'a>(value: &'a Value, path: &mut Vec<Step<'a>>, has_template
     for (step, inner) in fields.map(|(name, inner)| (Step::Field(name), inner)).chain(items) {
         if path.len() < DEPTH_MAX && (inner.is_object() || inner.is_array()) {
             path.push(step);
-            find_null_labels(inner, path, has_template, found);
+            find_null_labels(inner, path, (has_template, is_built_in), found);
             path.pop();
         }
     }

@@ -133,7 +133,7 @@ impl<'a> Installation<'a> {
     async fn deliver(&mut self, cases: &[&'a Case], commit: Commit, check: &str) -> Result<Vec<&'a Case>> {
         self.write(commit)?;
         let revision = self.repository.commit_and_push(&format!("{commit:?}"))?;
-        settle(&self.fleet.hub, &self.batches, &revision, self.tally).await?;
+        settle(&self.fleet.hub, &self.batches, (commit, &revision), self.tally).await?;
         oracle::check_arrival(&self.cluster, cases, (commit, check), self.tally).await
     }
 
@@ -159,7 +159,7 @@ impl<'a> Installation<'a> {
 
         ensure!(hub.windlass(&["rollout", "approve", &rollout]).await?.0 == 0, "the approval of {rollout} failed");
         self.rollout(&revision, |status| status["phase"] == "Succeeded").await?;
-        settle(hub, &self.batches, &revision, self.tally).await?;
+        settle(hub, &self.batches, (Commit::Edited, &revision), self.tally).await?;
         self.set_policy(false).await
     }
 
@@ -228,7 +228,7 @@ impl<'a> Installation<'a> {
             self.repository.write(&format!("{name}/marker.yaml"), &marker.to_string())?;
         }
         let revision = self.repository.commit_and_push("a barrier")?;
-        settle(&self.fleet.hub, &self.batches, &revision, self.tally).await
+        settle(&self.fleet.hub, &self.batches, (Commit::Reverted, &revision), self.tally).await
     }
 
     /// Stops the agent, and deletes the files that a Pod keeps in its `emptyDir`.

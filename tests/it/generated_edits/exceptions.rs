@@ -74,6 +74,20 @@ pub(super) fn comparable(mut object: Value) -> Value {
     object
 }
 
+/// Returns whether an object is OutOfSync after every write: it stays headless, or the API server has dropped a value of its manifest.
+pub(super) fn stays_out_of_sync(manifest: &Value, object: &Value) -> bool {
+    let manifest = comparable(as_applied(manifest));
+    (object["spec"]["clusterIP"] == "None" && manifest["spec"]["clusterIP"] != "None") || lacks_value(&manifest, object)
+}
+
+fn lacks_value(manifest: &Value, object: &Value) -> bool {
+    match manifest {
+        Value::Object(fields) => fields.iter().any(|(name, value)| lacks_value(value, &object[name])),
+        Value::Array(items) => items.iter().enumerate().any(|(index, item)| lacks_value(item, &object[index])),
+        value => object.is_null() && ![json!(null), json!(""), json!(0), json!(false)].contains(value),
+    }
+}
+
 fn remove(object: &mut Value, pointer: &str) {
     let (parent, field) = pointer.rsplit_once('/').unwrap_or_default();
     if let Some(Value::Object(fields)) = object.pointer_mut(parent) {

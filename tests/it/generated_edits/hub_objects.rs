@@ -45,7 +45,7 @@ async fn check_children(fleet: &Fleet, hub: &Server, cases: &[&Case], tally: &mu
         for parent in parents.iter().filter(|_| step.0 == Commit::Created) {
             hub.set_up(&parent.application(&repository, "default", &destination)).await?;
         }
-        settle(&fleet.hub, &parents, &revision, tally).await?;
+        settle(&fleet.hub, &parents, (step.0, &revision), tally).await?;
         cases = oracle::check_arrival(hub, &cases, step, tally).await?;
     }
     let drifted = oracle::edit_manually(hub, &cases).await?;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use windlass_test_support::Edit;
 
 use super::{
-    exceptions::{as_applied, as_generated, comparable},
+    exceptions::{as_applied, as_generated, comparable, stays_out_of_sync},
     server::{KUBECTL_MANAGERS, REQUESTS_MAX, Server, text},
     tally::{Tally, until_none},
 };
@@ -50,6 +50,10 @@ impl Case {
     /// Returns whether the edit changes the stored object. Adding a default value does not.
     pub(super) fn has_effect(&self) -> bool {
         self.created != self.edited
+    }
+
+    pub(super) fn stays_out_of_sync(&self, commit: Commit) -> bool {
+        stays_out_of_sync(&self.manifest(commit), self.expected(commit))
     }
 
     pub(super) fn describe(&self, commit: Commit) -> String {

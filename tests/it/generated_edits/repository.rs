@@ -50,17 +50,27 @@ pub(super) fn documents(manifests: impl Iterator<Item = Value>) -> String {
     manifests.map(|manifest| format!("---\n{manifest}\n")).collect()
 }
 
-/// Waits until the Applications are Synced at a revision, and records those that never are.
-pub(super) async fn settle(hub: &Hub, batches: &[Batch<'_>], revision: &str, tally: &mut Tally) -> Result<()> {
+/// Waits until the Applications are as Synced as they can be at a revision, and records those that never are.
+pub(super) async fn settle(
+    hub: &Hub,
+    batches: &[Batch<'_>],
+    (commit, revision): (Commit, &str),
+    tally: &mut Tally,
+) -> Result<()> {
     let unsettled = until_none(async || {
         let mut unsettled = Vec::new();
         for batch in batches {
             let status = hub.look.get("applications", "argocd", &batch.name).await?["status"].take();
             let (sync, operation) = (&status["sync"], &status["operationState"]);
-            if sync["revision"] != revision || sync["status"] != "Synced" || operation["phase"] == "Running" {
-                let resources = status["resources"].as_array().into_iter().flatten();
-                let names = resources.filter(|it| it["status"] != "Synced").map(|it| text(&it["name"]));
-                let names = Vec::from_iter(names).join(" ");
+            let resources = status["resources"].as_array().into_iter().flatten();
+            let (mut names, mut is_synced) = (String::new(), sync["status"] == "Synced");
+            for name in resources.filter(|it| it["status"] != "Synced").map(|it| text(&it["name"])) {
+                match batch.cases.iter().find(|case| case.name == name) {
+                    Some(case) if case.stays_out_of_sync(commit) => is_synced = true,
+                    case => names += &format!("\n  {}", case.map_or_else(|| name.to_owned(), |it| it.describe(commit))),
+                }
+            }
+            if sync["revision"] != revision || !is_synced || !names.is_empty() || operation["phase"] == "Running" {
                 unsettled.push(format!("{}: {names}; {} {}", batch.name, operation["message"], status["conditions"]));
             }
         }

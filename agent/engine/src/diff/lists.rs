@@ -62,6 +62,10 @@ impl<'a> DiffWalker<'a> {
                 let owners = owners.child(|fields| owned_element(fields, keys, name));
                 self.under(PathSegment::Index(index), |walk| match (item, stored) {
                     (Value::Object(item), Some(Value::Object(stored))) => walk.object(item, stored, owners),
+                    // The API server gives an empty key its default, so the element is there under another identity.
+                    _ if keys.iter().any(|key| item.get(key).is_some_and(|value| value == "")) => {
+                        walk.note_replaced(item, &owners)
+                    }
                     _ => walk.note(Some(item), None, &owners),
                 });
             }

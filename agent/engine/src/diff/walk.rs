@@ -120,6 +120,14 @@ impl<'a> DiffWalker<'a> {
         self.record(desired, live, if owners.is_owned { DifferenceKind::Owned } else { DifferenceKind::Unowned });
     }
 
+    /// Records a list element that the live list has only with another key.
+    pub(super) fn note_replaced(&mut self, desired: &Value, owners: &Owners<'_>) {
+        self.note(Some(desired), None, owners);
+        if let Some(difference) = self.found.last_mut() {
+            difference.is_missing = false;
+        }
+    }
+
     pub(super) fn note_leftover(&mut self, live: &Value) {
         self.record(None, Some(live), self.leftover);
     }

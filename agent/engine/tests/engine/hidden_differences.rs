@@ -47,6 +47,8 @@ fn a_null_label_stays_in_selectors_and_nowhere_else() {
     assert_eq!(normalize::desired(&spec(Value::Null)), spec(json!("")));
     let others = json!({"metadata": {"labels": {"a": null}}, "spec": {"selector": {"matchLabels": null}, "b": null}});
     assert_eq!(normalize::desired(&others), json!({"metadata": {"labels": {}}, "spec": {"selector": {}}}));
+    let custom = |selector: Value| json!({"apiVersion": "example.com/v1", "spec": {"selector": selector}});
+    assert_eq!(normalize::desired(&custom(json!({"name": "a", "labels": null}))), custom(json!({"name": "a"})));
 }
 
 #[test]

@@ -263,7 +263,8 @@ impl ResourceCheck<'_> {
         }
         overridden.retain(|difference| !difference.is_replica_count());
         let has_dropped_field = overridden.iter().any(|it| self.pair.is_dropped(it));
-        let lacks_value = overridden.iter().any(|difference| difference.is_missing);
+        // The API server clears this field only while it has no effect.
+        let lacks_value = overridden.iter().any(|it| it.is_missing && it.pointer != "/spec/sessionAffinityConfig");
         overridden.retain(|difference| difference.is_missing || !lacks_value);
         let replicas = if is_scaled { self.pair.replicas() } else { None };
         let fields = Difference::of(overridden.iter().map(|difference| difference.pointer.as_str()));
