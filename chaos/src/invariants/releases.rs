@@ -14,7 +14,7 @@ use crate::sim::History;
 pub(crate) struct Releases {
     state: BTreeMap<(String, String), Ordinal>,
     disks: BTreeMap<(String, String), Ordinal>,
-    /// The bundles that have been an Application's last good one. A new Application may receive one of them although a
+    /// The bundles that an Application has verified. A new Application may receive one of them although a
     /// newer rollout has already reached the Applications that verified it.
     verified: BTreeSet<Digest>,
 }
@@ -30,6 +30,12 @@ impl Releases {
         let good = state.assignments().filter_map(|(_, record)| Some((&record.uid, record.last_good.as_ref()?.digest)));
         let good = good.filter(|(uid, digest)| history.was_target(uid, *digest) && !crashing.contains(digest));
         self.verified.extend(good.map(|(_, digest)| digest));
+        // A new Application also joins an unfinished rollout, whose earlier steps have verified a bundle that is not yet last good.
+        for (name, record) in state.assignments() {
+            let entries = state.ledger().track(name).into_iter().flat_map(|(.., track)| &track.history);
+            let healthy = entries.filter(|entry| entry.is_healthy).map(|entry| entry.version.bundle.digest);
+            self.verified.extend(healthy.filter(|it| history.was_target(&record.uid, *it) && !crashing.contains(it)));
+        }
         let mut now = BTreeMap::new();
         for (name, record) in state.assignments() {
             let key = (record.uid.clone(), record.cluster.clone());

@@ -247,6 +247,9 @@ impl World {
                     let Some(node) = self.hubs.get(&hub) else { return };
                     let state = node.older.as_ref().unwrap_or(&node.state);
                     let mut parts = desired::delta(state, &cluster, epoch, generation);
+                    if self.links.get(&id).is_some_and(|link| !link.session.has_sent_delta()) {
+                        desired::repeat_deletions(state, &cluster, &mut parts);
+                    }
                     if node.older.is_some() {
                         let newest = node.state.cluster(&cluster).map(|record| record.generation).unwrap_or_default();
                         parts.iter_mut().for_each(|part| part.to = newest);

@@ -469,6 +469,9 @@ impl Session {
         }
         let from = if std::mem::take(&mut self.needs_full_state) { Generation::ZERO } else { generation };
         let mut parts = desired::delta(&state, &self.cluster, epoch, from);
+        if !self.machine.has_sent_delta() {
+            desired::repeat_deletions(&state, &self.cluster, &mut parts);
+        }
         let newest = parts.last().map(|part| (part.epoch, part.to));
         self.awaiting_values = planner::awaiting_agent_values(&state, &self.cluster);
         if agent_upgrade::withhold_with(&state, &self.cluster, self.version, &self.awaiting_values, &mut parts)

@@ -79,6 +79,7 @@ pub struct HubSession {
     in_flight: bool,
     /// Whether the agent gets a delta even if it has the latest generation.
     is_delta_due: bool,
+    has_sent_delta: bool,
     detail: Assembly,
     /// The digest of the roots and hub addresses that the agent is known to have.
     trust: Option<Digest>,
@@ -105,6 +106,7 @@ impl HubSession {
             current: (epoch, generation),
             in_flight: false,
             is_delta_due: false,
+            has_sent_delta: false,
             detail: Assembly::new(),
             trust: None,
             rules: None,
@@ -256,8 +258,15 @@ impl HubSession {
         }
     }
 
+    /// Returns whether this session has sent a delta.
+    #[must_use]
+    pub const fn has_sent_delta(&self) -> bool {
+        self.has_sent_delta
+    }
+
     /// Sends the parts of the delta that [`HubAction::Delta`] requested. The last part must be marked complete.
     pub fn handle_delta(&mut self, parts: Vec<Delta>) {
+        self.has_sent_delta = true;
         if parts.is_empty() {
             self.in_flight = false;
         }

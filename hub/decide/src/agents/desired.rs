@@ -1,10 +1,12 @@
 //! Computes the changes to a cluster's desired state since the generation that its agent has saved.
 
+use std::collections::BTreeSet;
+
 use windlass_hub_core::state::{AssignmentRecord, State};
 use windlass_model::ids::{Epoch, Generation, NamespacedName};
 use windlass_protocol::{
     codec,
-    message::{Assignment, Delta},
+    message::{Assignment, Delta, Tombstone},
 };
 
 /// The maximum number of assignments in one delta message. With typical field sizes, this is far below the frame limit.
@@ -63,6 +65,20 @@ pub fn delta(state: &State, cluster: &str, epoch: Epoch, generation: Generation)
     last.complete = true;
     parts.push(last);
     parts
+}
+
+/// Adds the unfinished deletions that the agent has already acknowledged to the first delta of a session. After a reverted data
+/// directory, the hub may have lost the report of their end, which the agent does not send again.
+pub fn repeat_deletions(state: &State, cluster: &str, parts: &mut [Delta]) {
+    let Some((record, last)) = state.cluster(cluster).zip(parts.last_mut()) else { return };
+    let sent: BTreeSet<NamespacedName> = last.tombstones.iter().map(|it| it.application.clone()).collect();
+    // An Application that has returned to the cluster must stay, and its assignment is not sent again.
+    let is_repeated = |it: &&Tombstone| {
+        !sent.contains(&it.application)
+            && !state.is_tombstone_withheld(it)
+            && !is_assigned(state, cluster, &it.application)
+    };
+    last.tombstones.extend(record.tombstones.values().filter(is_repeated).cloned());
 }
 
 /// Returns whether the cluster runs an Application with this name, which then has taken over the resources of a deleted
