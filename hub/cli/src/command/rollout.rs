@@ -5,6 +5,7 @@ mod decide;
 mod deployment;
 pub(crate) mod diff;
 mod explain;
+mod goal;
 mod history;
 mod jobs;
 mod labels;

@@ -163,6 +163,32 @@ async fn watch_fails_for_a_success_that_verified_nothing() {
 }
 
 #[tokio::test]
+async fn watch_waits_for_one_step_or_for_every_cluster() {
+    let hub = hub(&[APPROVAL]).await;
+    let step =
+        |name: &str, state: &str, proven: u64| json!({"name": name, "state": state, "members": 2, "proven": proven});
+    let steps = [step("skipped", "Done", 0), step("staging", "Done", 1), step("fleet", "Current", 0)];
+    let path = format!("{ROLLOUTS}/r1");
+    let mut rollout = hub.object(&path).unwrap();
+    rollout["status"]["unaffectedSteps"] = json!(["dev"]);
+    hub.put(&path, rollout);
+    let members = [json!({"application": "argocd/shop-7", "step": "staging", "state": "Unreachable"})];
+    for (phase, flags, error) in [
+        ("Paused", "--step staging", ""),
+        ("Paused", "--step dev", ""),
+        ("Paused", "--step fleet", "timed out"),
+        ("Paused", "--step skipped", "without a verified Application"),
+        ("Paused", "--step stagin", "skipped, staging, fleet"),
+        ("Succeeded", "--step staging", ""),
+        ("Succeeded", "--all", "argocd/shop-7"),
+    ] {
+        explain(&hub, 1, json!({"phase": phase, "steps": steps, "members": members}));
+        let ended = run(&hub, &format!("rollout watch shop --timeout 1 {flags}")).await;
+        assert!((ended.code == 0) == error.is_empty() && ended.error.contains(error), "{flags}: {ended:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_repeated_rollback_leaves_the_earlier_rollout_alone() {
     let hub = hub(&[SUCCEEDED, UNDONE, QUEUED]).await;
     explain(&hub, 1, json!({"rollback": {"runningIn": ["fleet"]}}));

@@ -119,6 +119,7 @@ view! {
         decisions: Vec<DecisionRef<'a>> = "decisions",
         /// Returns the results of the steps that have passed.
         evidence: Vec<PassedStepRef<'a>> = "evidence",
+        unaffected_steps: Vec<&'a str> = "unaffectedSteps",
     }
 }
 

@@ -164,6 +164,12 @@ fn follows_git(app: &Value) -> bool {
     (has_automated_sync(app) || has_blocker(app, &[Reason::RolloutStep])) && !has_blocker(app, &kept)
 }
 
+/// Returns whether the cluster has the newest manifests of the chosen resources.
+fn has_newest(app: &Value, filters: &[ResourceFilter]) -> bool {
+    let mut chosen = ApplicationStatus::of(app).resources().iter().filter(|resource| picks(filters, resource));
+    runs_newest_manifests(app) || (!filters.is_empty() && chosen.all(|it| json::text(it, &["status"]) == "Synced"))
+}
+
 /// The maximum number of concurrent refresh requests.
 const CONCURRENT_REFRESHES: usize = 16;
 /// How long to wait for a missing Application to be created before failing.
@@ -178,7 +184,7 @@ pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> 
     let limit = limit(options.timeout);
     let left = || limit.map(|limit| limit.saturating_sub(Duration::from_secs(asked.elapsed().as_secs())));
     let keys = find(client, &options.targets, limit, output).await?;
-    let awaits_health = states.health && !states.degraded && options.resources.is_empty();
+    let awaits_health = states.health && !states.degraded;
     if states.sync || awaits_health {
         request_refresh(client, &keys, left(), output).await?;
     }
@@ -212,7 +218,7 @@ pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> 
             _ if needs_newest(app) && blocking_conditions(app, &[conditions::COMPARISON_ERROR]).next().is_some() => {
                 Ok(false)
             }
-            _ if awaits_health && follows_git(app) && !runs_newest_manifests(app) => Ok(false),
+            _ if awaits_health && follows_git(app) && !has_newest(app, filters) => Ok(false),
             _ => {
                 let mut resources = ApplicationStatus::of(app).resources().iter();
                 is_unmatched.set(!filters.is_empty() && !resources.any(|resource| picks(filters, resource)));

@@ -95,6 +95,12 @@ fn described(app: &Value) -> String {
     clean(&format!("{}: {}", view::qualified(app), cause.as_deref().unwrap_or_else(|| view::sync_status(app))))
 }
 
+/// Returns the failure of an Application whose newest commit cannot be rendered.
+pub(super) fn unrendered(app: &Value) -> Option<Verdict> {
+    let (name, errors) = (view::qualified(app), render_errors(app)?);
+    Some(Verdict::Failed(clean(&format!("the newest commit cannot be rendered for {name}: {errors}"))))
+}
+
 impl SourceReads {
     /// Requests the refreshes that are missing, one for each set of sources. Returns the cause while one has not succeeded.
     pub(super) async fn update(
@@ -155,6 +161,12 @@ impl SourceReads {
         !self.revisions.is_empty() && !self.revisions.values().any(|read| read.contains(rollout.spec().revision()))
     }
 
+    /// Returns whether Git has left the revision of a rollout that did not succeed, and every Application runs the new one.
+    pub(super) fn is_reverted(&self, rollout: RolloutRef<'_>, applications: &[Value]) -> bool {
+        let runs = |app: &Value| is_deleted(app) || (self.is_evaluated(app) && runs_newest_manifests(app));
+        self.is_earlier(rollout) && !applications.is_empty() && applications.iter().all(runs)
+    }
+
     /// Checks the deployment of a succeeded rollout. Without `applications`, only the rollout's own members are evidence.
     pub(super) fn verdict(
         &self,
@@ -171,18 +183,19 @@ impl SourceReads {
         let is_earlier = self.is_earlier(rollout);
         let (verified, members) = progress(explanation);
         let (mut runs, mut exceptions) = (!is_earlier && verified > 0, Vec::new());
-        let (mut present, mut waiting) = (false, None);
+        let (mut present, mut any_runs, mut waiting) = (false, false, None);
         for app in applications.iter().filter(|app| !is_deleted(app)) {
             let name = view::qualified(app);
             let is_verified = !is_earlier && has_state(&name, &[MemberProgress::Proven]);
             present = true;
             if is_verified || (self.is_evaluated(app) && runs_newest_manifests(app)) {
+                any_runs = true;
                 // An Application that the commit does not change shows nothing about its deployment.
                 runs |= is_earlier || members == 0 || states.contains_key(name.as_str());
             } else if has_state(&name, &left_out) || has_blocker(app, &UNREAD) {
                 exceptions.push(described(app));
-            } else if let Some(errors) = render_errors(app) {
-                return Verdict::Failed(clean(&format!("the newest commit cannot be rendered for {name}: {errors}")));
+            } else if let Some(failure) = unrendered(app) {
+                return failure;
             } else if has_blocker(app, &EXCEPTIONS) {
                 exceptions.push(described(app));
             } else {
@@ -196,7 +209,8 @@ impl SourceReads {
         }
         match waiting {
             Some(cause) => Verdict::Waiting(cause),
-            None if runs => Verdict::Deployed(exceptions),
+            // The rollout may have verified only Applications that the user does not watch.
+            None if runs && (any_runs || !present) => Verdict::Deployed(exceptions),
             None => {
                 let example = exceptions.first().map(|cause| format!(": {cause}")).unwrap_or_default();
                 Verdict::Waiting(format!("no Application runs the new manifests{example}"))
@@ -214,6 +228,22 @@ mod tests {
         let blockers = Vec::from_iter((!reason.is_empty()).then(|| json!({"reason": reason, "message": "m"})));
         let status = json!({"sync": {"status": sync, "revision": revision}, "blockers": blockers});
         json!({"metadata": {"name": name, "namespace": "argocd"}, "spec": {}, "status": status})
+    }
+
+    #[test]
+    fn neither_another_application_nor_a_quarantined_commit_is_evidence() {
+        let revisions = BTreeMap::from([(sources_of(&app("a", ("", ""), "")), BTreeSet::from(["new".to_owned()]))]);
+        let reads = SourceReads { revisions, ..SourceReads::default() };
+        let [old, new] = ["old", "new"].map(|revision| json!({"spec": {"revision": revision}}));
+        let explanation = json!({"steps": [{"members": 2, "proven": 1}]});
+        let offline = [app("b", ("Unknown", "new"), "AgentDisconnected")];
+        let verdict = reads.verdict(RolloutRef::new(&new), ExplanationRef::new(&explanation), &offline);
+        assert!(matches!(verdict, Verdict::Waiting(_)), "{verdict:?}");
+
+        let applications = [app("a", ("Synced", "new"), ""), app("b", ("OutOfSync", "new"), "Quarantined")];
+        assert!(reads.is_reverted(RolloutRef::new(&old), &applications[..1]));
+        assert!(!reads.is_reverted(RolloutRef::new(&old), &applications));
+        assert!(!reads.is_reverted(RolloutRef::new(&new), &applications[..1]));
     }
 
     #[test]

@@ -19,7 +19,9 @@ use super::{
     candidates, candidates_or_fail,
     choice::is_numbered,
     deployment::{SourceReads, Verdict, progress},
-    explain, no_rollout, owner_and_applications,
+    explain,
+    goal::{Goal, verdict_for_unaffected},
+    no_rollout, owner_and_applications,
 };
 use crate::{
     client::{ApiError, Client},
@@ -48,6 +50,8 @@ pub(crate) struct Watch {
     /// Fail if the rollout has not finished after this many seconds; 0 waits indefinitely
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     timeout: u64,
+    #[command(flatten)]
+    goal: Goal,
 }
 
 /// The maximum number of exceptions that are named.
@@ -59,7 +63,7 @@ pub(super) async fn run(client: &Client, options: Watch, output: &mut Output) ->
     let client = &client.strict();
     let limit = Some(Duration::from_secs(options.timeout)).filter(|limit| !limit.is_zero());
     let (begun, mut retries) = (Instant::now(), RetryBudget::new(limit.unwrap_or(RETRY_TIME_MIN).min(RETRY_TIME_MIN)));
-    let mut watcher = Watcher { named: &options.name, ..Watcher::default() };
+    let mut watcher = Watcher { named: &options.name, goal: options.goal, ..Watcher::default() };
     loop {
         match Box::pin(watcher.poll(client, output)).await {
             Ok(true) => return Ok(()),
@@ -93,6 +97,7 @@ pub(super) async fn run(client: &Client, options: Watch, output: &mut Output) ->
 struct Watcher<'a> {
     /// The name that the user gave.
     named: &'a str,
+    goal: Goal,
     reads: SourceReads,
     /// The Rollout, once the hub has read Git.
     rollout: Option<Value>,
@@ -121,14 +126,26 @@ impl Watcher<'_> {
         // If the user named a specific Rollout, Git and the newer Rollouts of its owner are ignored.
         let has_owner = rollout.qualified_name() != format!("{namespace}/{name}");
         let phase = explanation.phase();
-        if !phase.known().is_some_and(RolloutPhase::is_final) && !explanation.is_incomplete() {
+        if let Some(step) = self.goal.unaffected_step(rollout)
+            && explanation.blocked_commit().is_none()
+        {
+            let (_, applications) = owner_and_applications(client, &namespace, &name).await?;
+            let verdict = verdict_for_unaffected(step, &candidates(client, self.named).await?, &applications);
+            return self.conclude(verdict, output);
+        }
+        // A later step may still wait, but one that fails rolls this step back too.
+        let has_passed = self.goal.has_step_passed(explanation)?
+            && (phase == RolloutPhase::Progressing || phase == RolloutPhase::Paused);
+        if !has_passed && !phase.known().is_some_and(RolloutPhase::is_final) && !explanation.is_incomplete() {
             return Ok(false);
         }
         if has_owner && explanation.blocked_commit().is_some() {
             return Err(blocked(rollout, explanation, explanation).into());
         }
-        if phase != RolloutPhase::Succeeded {
-            return Err(Failure::quiet(1).into());
+        if !has_passed && phase != RolloutPhase::Succeeded {
+            let (_, applications) = owner_and_applications(client, &namespace, &name).await?;
+            let is_reverted = has_owner && self.reads.is_reverted(rollout, &applications);
+            return if is_reverted { Ok(true) } else { Err(Failure::quiet(1).into()) };
         }
         let verdict = match has_owner {
             true => self.verdict_for_owner(client, (rollout, explanation), output).await?,
@@ -138,11 +155,15 @@ impl Watcher<'_> {
                 verdict => Some(verdict),
             },
         };
-        match verdict {
-            None => Ok(false),
-            Some(Verdict::Waiting(cause)) => self.wait_for(cause, output),
-            Some(Verdict::Failed(cause)) => Err(Failure::new(cause).into()),
-            Some(Verdict::Deployed(exceptions)) => {
+        verdict.map_or(Ok(false), |verdict| self.conclude(verdict, output))
+    }
+
+    /// Prints a verdict, and returns whether the watch has succeeded.
+    fn conclude(&mut self, verdict: Verdict, output: &mut Output) -> Result<bool> {
+        match self.goal.tighten(verdict) {
+            Verdict::Waiting(cause) => self.wait_for(cause, output),
+            Verdict::Failed(cause) => Err(Failure::new(cause).into()),
+            Verdict::Deployed(exceptions) => {
                 exceptions
                     .iter()
                     .take(EXCEPTIONS_MAX)
@@ -179,7 +200,8 @@ impl Watcher<'_> {
             // The status of the Applications now describes the newer commit.
             return Ok(Some(verdict));
         }
-        let (owner, applications) = owner_and_applications(client, &namespace, &name).await?;
+        let (owner, mut applications) = owner_and_applications(client, &namespace, &name).await?;
+        self.goal.select(explanation, &mut applications);
         // A newer commit that was waiting for this Rollout to finish is about to start its own.
         if is_newer_starting(explanation, &applications)
             && self.finished_at.get_or_insert_with(Instant::now).elapsed() < ROLLOUT_START_TIMEOUT

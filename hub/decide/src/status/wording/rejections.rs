@@ -5,7 +5,7 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
     // Decisions about a rollout (`legacy/state/decisions.rs`).
     (
         "rollout {rollout}: |{decision}|: |it follows no policy, so it has no gates",
-        "rollout {rollout}: {decision} is not possible: the rollout has no RolloutPolicy or steps, so it updates all Applications at once",
+        "rollout {rollout}: {decision} is not possible: the rollout has no RolloutPolicy or steps, so it updates all Applications at once; `windlass freeze` holds an update that still waits",
     ),
     (
         "rollout {rollout}: |{decision}|: |nothing of it has failed",
