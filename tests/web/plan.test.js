@@ -55,13 +55,16 @@ test("a plan shows grouped diffs, errors and endangered data, and its link can b
   assert.deepEqual(admin.errors, []);
 });
 
-test("a plan warns that the branch is behind, or that the hub has too little history to tell", async () => {
-  await admin.waitForText("If the branch is behind");
+test("a plan merges a branch that is behind, or warns that it cannot", async () => {
+  await admin.waitForText("If it is behind");
   fleet.shell("git -C gitops checkout --quiet -b late");
   fleet.commit("shop", workload("web", "3"));
   fleet.shell("git -C gitops checkout --quiet main");
   fleet.commit("tools", workload("tools", "3"));
   await admin.fill({ "Branch or commit": "late" });
   await admin.press("Plan");
+  await admin.waitForText("merged into");
+  fleet.commit("shop", workload("web", "4"));
+  await admin.page.reload();
   await admin.waitForText("late is behind main");
 });
