@@ -285,7 +285,9 @@ impl Watches {
                 is_restart.then_some(WatchUpdate::Restarted(resource))
             }
             Change::Interrupted { resource, error } => {
-                if matches!(error, ClusterError::Unreachable(_) | ClusterError::Timeout(_)) {
+                // A load balancer answers for an API server that is down.
+                let is_unavailable = matches!(error.code(), 502..=504);
+                if is_unavailable || matches!(error, ClusterError::Unreachable(_) | ClusterError::Timeout(_)) {
                     self.outage.begin(&error.to_string(), now);
                 }
                 let watched = self.open.get_mut(&resource)?;
