@@ -32,6 +32,7 @@ static EXCEPTIONS: &[Exception] = &[
     Exception::ending("removed-option", matchers::removed_option),
     Exception::ending("unrelated-commit", matchers::unrelated_commit),
     Exception::ending("large-prune", matchers::large_prune),
+    Exception::ending("server-side-hotfix", matchers::server_side_hotfix),
     Exception::new("rollback-hooks", matchers::rollback_hooks),
     Exception::ending("replace-bound-claim", matchers::replace_bound_claim),
     Exception::ending("replace-binding", matchers::replace_binding),

@@ -168,6 +168,16 @@ pub(super) fn unrelated_commit(evidence: &Evidence<'_>, difference: &Difference)
         && synced_revision(argo_cd) != synced_revision(&previous[0])
 }
 
+pub(super) fn server_side_hotfix(evidence: &Evidence<'_>, difference: &Difference) -> bool {
+    let Some(Step::Hotfix { by: HotfixMethod::ServerSideApply, field, .. }) = evidence.inputs.steps.last() else {
+        return false;
+    };
+    evidence.inputs.manifests.field(field).is_null()
+        && evidence.is_in_comparison(difference)
+        && evidence.argo_cd.sync_status() == "Synced"
+        && evidence.windlass.out_of_sync() == [locate(field).0].into()
+}
+
 pub(super) fn large_prune(evidence: &Evidence<'_>, difference: &Difference) -> bool {
     let results = evidence.windlass.operation()["syncResult"]["resources"].as_array().into_iter().flatten();
     let waiting: Vec<&str> = results
