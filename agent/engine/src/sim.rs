@@ -196,7 +196,7 @@ impl SimulatedCluster {
     pub fn apply(&mut self, manifest: &Value, manager: &str, dry_run: DryRun) -> Result<Arc<Value>, Failure> {
         let key = self.admit(manifest)?;
         let live = self.store.get(&key).cloned();
-        let merged = apply::server_side(live.as_deref(), manifest, manager);
+        let merged = apply::server_side(live.as_deref(), manifest, manager, self.store.now);
         validate::change(live.as_deref(), &merged)?;
         Ok(self.write(&key, merged, dry_run))
     }

@@ -15,11 +15,13 @@ use windlass_formats::json::{self, text};
 use windlass_model::manifest::{self, FIELD_MANAGER};
 
 pub use self::managers::EDIT_MANAGER;
-use self::managers::{applies, is_argo_cd, is_our_apply, is_our_update, is_tool, is_whole};
+use self::managers::{
+    applies, is_argo_cd, is_hotfix, is_kubectl_apply, is_our_apply, is_our_update, is_tool, is_whole,
+};
 pub(crate) use self::{
     earlier::{EarlierFields, has_replicas},
     field_set::within,
-    managers::{entries, is_controller, is_manual, is_ours},
+    managers::{entries, is_controller, is_manual, is_ours, last_written},
 };
 use crate::normalize::{self, LAST_APPLIED_ANNOTATION};
 
@@ -47,6 +49,9 @@ pub fn takeover(live: &Value, desired: &Value, reclaimed: Option<&Value>) -> Opt
     }
     field_set::join(&mut ours, &within(&replaced, desired));
     let mut kept: Vec<Value> = entries(live).filter(|it| !is_our_apply(it) && !is_superseded(it)).cloned().collect();
+    for entry in kept.iter_mut().filter(|entry| is_kubectl_apply(entry) && !is_hotfix(entry, live)) {
+        json::remove(entry, &["time"]);
+    }
     if let Some(reclaimed) = reclaimed {
         field_set::join(&mut ours, reclaimed);
         for fields in kept.iter_mut().filter_map(|entry| entry.get_mut("fieldsV1")) {
@@ -96,7 +101,9 @@ fn managers_patch(live: &Value, entries: Vec<Value>) -> Value {
 /// [`migrates`](crate::options::migrates) and the manifest has no duplicate list keys: such a manifest is merged on the client,
 /// which needs the last-applied annotation.
 pub(crate) fn is_possible(live: &Value) -> bool {
-    manifest::annotation(live, LAST_APPLIED_ANNOTATION).is_some() || entries(live).any(is_superseded)
+    manifest::annotation(live, LAST_APPLIED_ANNOTATION).is_some()
+        || entries(live).any(is_superseded)
+        || (entries(live).any(is_kubectl_apply) && !entries(live).any(is_ours))
 }
 
 /// Returns whether any write but Windlass's server-side apply has left fields in the object.

@@ -2,26 +2,28 @@
 //! the diff module knows; all other lists are atomic.
 
 use serde_json::{Map, Value, json};
-use windlass_formats::json;
+use windlass_formats::{json, time::Millis};
 use windlass_model::manifest;
 
 use crate::diff::list_keys;
 
 /// Returns the object that results from a forced server-side apply.
-pub(super) fn server_side(live: Option<&Value>, applied: &Value, manager: &str) -> Value {
+pub(super) fn server_side(live: Option<&Value>, applied: &Value, manager: &str, now: Millis) -> Value {
     let mut applied = applied.clone();
     json::remove(&mut applied, &["metadata", "managedFields"]);
     json::remove(&mut applied, &["status"]);
     let set = own_fields(&applied);
     let Some(live) = live else {
         let mut object = applied;
-        let first = entry(manager, "Apply", &object, set);
+        let mut first = entry(manager, "Apply", &object, set);
+        json::set(&mut first, &["time"], Value::from(now.rfc3339()));
         set_entries(&mut object, vec![first]);
         return object;
     };
     let mut entries = entries_of(live);
     let is_ours = |entry: &Value| is_entry(entry, manager, "Apply");
     let before = entries.iter().find(|entry| is_ours(entry)).map(fields).unwrap_or_default();
+    let last_time = entries.iter().find(|entry| is_ours(entry)).and_then(|entry| entry.get("time").cloned());
     entries.retain(|entry| !is_ours(entry));
     // The apply is forced, so other managers lose the fields whose values it changes.
     for other in &mut entries {
@@ -34,7 +36,12 @@ pub(super) fn server_side(live: Option<&Value>, applied: &Value, manager: &str) 
     remove_lost(&mut object, &before, &set, &others.iter().collect::<Vec<_>>());
     merge(&mut object, &applied, "");
     entries.retain(|entry| !fields(entry).is_empty());
-    entries.push(entry(manager, "Apply", &applied, set));
+    let mut ours = entry(manager, "Apply", &applied, set);
+    // As in Kubernetes, an apply that changes no value keeps its time.
+    if let Some(time) = if object == *live { last_time } else { Some(Value::from(now.rfc3339())) } {
+        json::set(&mut ours, &["time"], time);
+    }
+    entries.push(ours);
     set_entries(&mut object, entries);
     object
 }

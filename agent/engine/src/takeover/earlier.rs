@@ -11,7 +11,8 @@ use super::{
     ARGO_INSTALLATION, ARGO_LABEL, annotated_manifest,
     field_set::{self, ITSELF, children, is_empty, non_empty, select},
     managers::{
-        applies, entries, is_argo_cd, is_kubectl_apply, is_our_apply, is_our_update, is_ours, owns_last_applied,
+        applies, entries, is_argo_cd, is_hotfix, is_kubectl_apply, is_our_apply, is_our_update, is_ours,
+        owns_last_applied,
     },
 };
 use crate::{normalize::LAST_APPLIED_ANNOTATION, quantity, tracking};
@@ -23,7 +24,7 @@ pub(crate) struct EarlierFields {
     applied: Value,
     /// The fields of a manifest that Windlass has created or replaced. They include defaults, so they prove no difference.
     updated: Value,
-    /// The fields of a server-side apply by Argo CD or kubectl, and those that still have their value from the last-applied
+    /// The fields of a server-side apply by Argo CD or by a hotfix, and those that still have their value from the last-applied
     /// annotation.
     inherited: Value,
     /// The fields of all entries except that of Windlass's server-side apply.
@@ -134,10 +135,10 @@ fn annotator_fields(live: &Value) -> Value {
     field_set::of_entries(entries(live).filter(|entry| Some(text(entry, &["manager"])) == annotator))
 }
 
-/// Returns the fields that only `kubectl apply --server-side` has set. An applied copy of the live object shares the fields of
-/// controllers with them.
+/// Returns the fields that only a hotfix by `kubectl apply --server-side` has set. An applied copy of the live object shares the
+/// fields of controllers with them.
 fn hotfixed_fields(live: &Value) -> Value {
-    let mut fields = field_set::leaves(&field_set::of_entries(entries(live).filter(|entry| is_kubectl_apply(entry))));
+    let mut fields = field_set::leaves(&field_set::of_entries(entries(live).filter(|entry| is_hotfix(entry, live))));
     if !is_empty(&fields) {
         field_set::subtract(&mut fields, &field_set::of_entries(entries(live).filter(|it| !is_kubectl_apply(it))));
     }

@@ -4,7 +4,10 @@
 //! whether a field that Windlass has applied is removed.
 
 use serde_json::Value;
-use windlass_formats::json::{self, text};
+use windlass_formats::{
+    json::{self, text},
+    time::Millis,
+};
 use windlass_model::manifest::{APPLIED_ANNOTATION, FIELD_MANAGER, OWNER_LABEL};
 
 use crate::normalize::LAST_APPLIED_ANNOTATION;
@@ -67,9 +70,26 @@ pub(super) fn is_argo_cd(entry: &Value) -> bool {
     is_whole(entry) && text(entry, &["manager"]) == ARGO_CD
 }
 
+/// Returns the API server's time of Windlass's last change to an object.
+pub(crate) fn last_written(live: &Value) -> Option<Millis> {
+    entries(live).filter(|entry| is_ours(entry)).filter_map(written_at).max()
+}
+
+fn written_at(entry: &Value) -> Option<Millis> {
+    Millis::parse_rfc3339(text(entry, &["time"]))
+}
+
 /// Returns whether `kubectl apply --server-side` has made the entry, under its default field manager.
 pub(super) fn is_kubectl_apply(entry: &Value) -> bool {
     is_whole(entry) && applies(entry) && text(entry, &["manager"]) == "kubectl"
+}
+
+/// Returns whether `kubectl apply --server-side` has made the entry since Windlass wrote the object. What it applied before
+/// is no drift, and may be the only copy of a password. Times have whole seconds, so a takeover removes that of such an entry.
+pub(super) fn is_hotfix(entry: &Value, live: &Value) -> bool {
+    is_kubectl_apply(entry)
+        && entries(live).any(is_ours)
+        && written_at(entry).is_some_and(|time| Some(time) >= last_written(live))
 }
 
 pub(super) fn owns_last_applied(entry: &Value) -> bool {

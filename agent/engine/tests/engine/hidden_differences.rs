@@ -118,6 +118,24 @@ fn a_server_side_hotfix_is_drift_apart_from_the_fields_of_controllers() {
 }
 
 #[test]
+fn a_takeover_keeps_what_kubectl_applied_before_it_on_the_server() {
+    for delay in [Millis(0), LONG] {
+        let mut driver = Driver::new(Some(ALL));
+        let mut earlier = web(json!({"hostname": "kept"}));
+        earlier["metadata"]["namespace"] = json!("default");
+        driver.cluster.apply(&earlier, "kubectl", DryRun::No).unwrap();
+        driver.run(delay);
+        for subdomain in ["first", "second"] {
+            driver.release(&[web(json!({"subdomain": subdomain}))]);
+            driver.run(LONG);
+            let expected = web(json!({"hostname": "kept", "subdomain": subdomain}));
+            assert_eq!(pod_spec(&driver), expected["spec"]["template"]["spec"]);
+            assert_eq!((driver.writes().len(), driver.status().sync), (1, SyncStatus::Synced));
+        }
+    }
+}
+
+#[test]
 fn a_value_that_a_webhook_drops_is_out_of_sync_and_written_once() {
     let mut driver = Driver::new(Some(ALL));
     driver.admission =

@@ -10,10 +10,7 @@ use windlass_formats::{
     json::{self, text},
     time::Millis,
 };
-use windlass_model::{
-    manifest::{FIELD_MANAGER, ResourceKey},
-    status::HealthStatus,
-};
+use windlass_model::{manifest::ResourceKey, status::HealthStatus};
 
 use crate::{
     action::{Action, Work},
@@ -30,6 +27,7 @@ use crate::{
             schedule::{Purpose, Schedule},
         },
     },
+    takeover::last_written,
     tracking,
 };
 
@@ -181,13 +179,6 @@ fn runs_containers(key: &ResourceKey) -> bool {
     }
 }
 
-/// Returns the API server's time of the agent's last change to a workload.
-fn last_written(workload: &Value) -> Option<Millis> {
-    let entries = items(workload, &["metadata", "managedFields"]);
-    let ours = entries.filter(|entry| text(entry, &["manager"]) == FIELD_MANAGER);
-    ours.filter_map(|entry| time(entry, &["time"])).max()
-}
-
 /// Returns whether the workload owns the Pod, directly or through a ReplicaSet. Its selector can also match the Pods of
 /// hooks and of other workloads.
 fn is_pod_of(pod: &Value, workload: &ResourceKey) -> bool {
@@ -240,6 +231,7 @@ fn items<'a>(object: &'a Value, path: &[&str]) -> std::slice::Iter<'a, Value> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use windlass_model::manifest::FIELD_MANAGER;
 
     use super::*;
 
