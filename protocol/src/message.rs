@@ -538,13 +538,16 @@ pub struct ComparisonState {
     /// The fields from Git that other writers have changed, as the JSON of one `fieldsV1` set per resource.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub displaced: Vec<(ResourceKey, String)>,
+    /// The group and kind of each resource that has left Git. A restore of the cluster can bring it back.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub removed_kinds: Vec<(String, String)>,
 }
 
 impl ComparisonState {
     /// Returns whether the state equals the default.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        !self.is_upgrade_checked && self.displaced.is_empty()
+        !self.is_upgrade_checked && self.displaced.is_empty() && self.removed_kinds.is_empty()
     }
 }
 

@@ -64,6 +64,9 @@ pub struct ResourceRecord {
     /// The first released revision that lacked the resource.
     #[serde(skip_serializing_if = "is_default")]
     pub removed_by: Option<String>,
+    /// Whether the resource has data, and its deletion had begun when it was last read.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_terminating: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub holds: BTreeSet<PruneHold>,
     #[serde(skip_serializing_if = "is_default")]
@@ -77,6 +80,7 @@ static NO_RECORD: ResourceRecord = ResourceRecord {
     origin: Origin::Unrecorded,
     is_known_to_hub: false,
     removed_by: None,
+    is_terminating: false,
     holds: BTreeSet::new(),
     swap: None,
     postponed: None,

@@ -320,6 +320,7 @@ impl Reconciler {
         let appeared = self.cache.take_appeared();
         strays::hold_restored(view_of!(self), &mut self.record, &appeared);
         let mut changed = self.cache.take_changed();
+        strays::hold_revived(view_of!(self), &mut self.record, &changed);
         changed.extend(self.bundles.comparisons().flat_map(|comparison| comparison.postponed()).cloned());
         let has_new_bundle =
             self.bundles.compare(&self.inputs, &mut self.record, kinds, (&self.cache, &mut self.baselines), &changed);

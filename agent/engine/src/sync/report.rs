@@ -126,6 +126,7 @@ impl Reporter<'_> {
             comparison: ComparisonState {
                 is_upgrade_checked: self.record.is_upgrade_checked,
                 displaced: self.baselines.displaced_to_report(self.view.cache),
+                removed_kinds: self.record.removed_kinds.iter().map(|it| (it.group.clone(), it.kind.clone())).collect(),
             },
             end: self.deletion.map(|deletion| match deletion.progress() {
                 DeletionProgress::Pending(_) | DeletionProgress::Failing(_)

@@ -90,16 +90,15 @@ fn older_objects_replace_the_cache_after_a_restart_a_refresh_and_a_manual_sync()
 
 #[test]
 fn restored_resources_are_pruned_again_but_data_only_by_name() {
-    for has_restarted in [false, true] {
+    let interruptions: [fn(&mut Driver); 3] = [|_| {}, Driver::restart, |driver| lose_checkpoint(driver, 1, |_| {})];
+    for interrupt in interruptions {
         let kept = ["a", "b", "c"].map(|name| config(name, "1"));
         let mut driver = deployed(&[&kept[..], &[deployment("web", "web:1"), claim("data", "1Gi")]].concat());
         let snapshot = driver.cluster.clone();
         commit(&mut driver, &kept);
         assert!(driver.live(CLAIM, "data").is_none());
-        if has_restarted {
-            driver.restart();
-            driver.run(MINUTE);
-        }
+        interrupt(&mut driver);
+        driver.run(MINUTE);
         restore(&mut driver, snapshot);
         assert!(driver.live("Deployment", "web").is_none() && has_blocker(&driver, Reason::RestoredData));
         let key = ResourceKey::of(driver.live(CLAIM, "data").unwrap());
@@ -112,6 +111,23 @@ fn restored_resources_are_pruned_again_but_data_only_by_name() {
             assert_eq!(driver.live(CLAIM, "data").is_some(), named.is_empty());
         }
     }
+}
+
+#[test]
+fn data_that_was_terminating_when_the_agent_stopped_waits_after_a_restore() {
+    let kept = ["a", "b", "c"].map(|name| config(name, "1"));
+    let mut driver = deployed(&[&kept[..], &[claim("data", "1Gi")]].concat());
+    let key = ResourceKey::of(driver.live(CLAIM, "data").unwrap());
+    driver.cluster.patch(&key, &json!({"metadata": {"finalizers": ["example.com/in-use"]}}), "other").unwrap();
+    let snapshot = driver.cluster.clone();
+    commit(&mut driver, &kept);
+    let is_terminating =
+        |driver: &Driver| driver.live(CLAIM, "data").unwrap()["metadata"].get("deletionTimestamp").is_some();
+    assert!(is_terminating(&driver));
+    driver.cluster = snapshot;
+    driver.restart();
+    driver.run(MINUTE);
+    assert!(!is_terminating(&driver) && has_blocker(&driver, Reason::RestoredData));
 }
 
 #[test]

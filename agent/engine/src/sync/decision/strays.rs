@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use windlass_model::manifest::ResourceKey;
+use windlass_protocol::rules::LastReportedStatus;
 
 use crate::{
     discovery::{GroupKind, Kinds},
@@ -15,6 +16,7 @@ use crate::{
         comparison::view::View,
         inputs::{Inputs, record::Record},
     },
+    tracking,
 };
 
 /// Protects the data among the objects that have `appeared` in the cluster. The hold ends at once for those that are in Git.
@@ -24,6 +26,28 @@ pub(crate) fn hold_restored(view: View<'_>, record: &mut Record, appeared: &BTre
         let data = appeared.iter().filter(|key| view.may_contain_data(key));
         record.update(|point| point.resources.hold(PruneHold::ClusterRestore, data));
     }
+}
+
+/// Records which data among the `changed` objects is terminating, and protects the data that has stopped doing so. It never
+/// leaves the inventory, so it does not appear.
+pub(crate) fn hold_revived(view: View<'_>, record: &mut Record, changed: &BTreeSet<ResourceKey>) {
+    for key in changed {
+        let is_terminating = view.cache.object(key).is_some_and(tracking::is_terminating) && view.may_contain_data(key);
+        if is_terminating != record.resources.get(key).is_terminating && view.cache.knows(key) {
+            let is_revived = !is_terminating && view.cache.object(key).is_some();
+            record.edit().resources.update(key, |it| {
+                it.is_terminating = is_terminating;
+                it.holds.extend(is_revived.then_some(PruneHold::ClusterRestore));
+            });
+        }
+    }
+}
+
+/// Restores the protection and the watched kinds from the last report before the loss of a checkpoint.
+pub(crate) fn recall(record: &mut Record, last: &LastReportedStatus) {
+    hold_leftovers(record, &last.resources.extraneous);
+    let kinds = last.resources.comparison.removed_kinds.iter();
+    record.edit().removed_kinds.extend(kinds.map(|(group, kind)| GroupKind::new(group, kind)));
 }
 
 /// Records the kind of a resource that has left Git, so that it stays watched after its last object is gone.

@@ -52,7 +52,7 @@ pub(crate) struct LiveCache {
     contradicted: BTreeSet<ResourceKey>,
     /// The kinds whose cached objects may be outdated, each with the cause.
     lost: BTreeMap<GroupKind, String>,
-    /// The owned objects that have appeared without a write by this Application, or have stopped terminating.
+    /// The owned objects that have appeared without a write by this Application.
     appeared: BTreeSet<ResourceKey>,
     /// Whether an owned object has lacked the owner label, as those do that Argo CD deployed.
     has_inherited: bool,
@@ -553,9 +553,7 @@ impl LiveCache {
         match &owner {
             Owner::Ours => {
                 let uid = tracking::uid(&object);
-                let is_revived =
-                    previous.is_some_and(|known| known.object.is_terminating() && known.object.uid() == uid);
-                if !object.is_terminating() && (is_revived || !self.inventory.contains_key(&key)) {
+                if !object.is_terminating() && !self.inventory.contains_key(&key) {
                     self.appeared.insert(key.clone());
                 }
                 self.has_inherited |= object.owner_label().is_none();

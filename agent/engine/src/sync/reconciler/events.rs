@@ -86,7 +86,7 @@ impl Reconciler {
             // No UID is recalled, so only its tracking annotation makes a resource this Application's own.
             self.cache.intend(last.resources.inventory().cloned());
             hub_restore::recall_kept(&mut self.record, &last);
-            strays::hold_leftovers(&mut self.record, &last.resources.extraneous);
+            strays::recall(&mut self.record, &last);
             rebuild::recall(&mut self.record, &last);
             self.history.recall(&last);
             let mut sent = self.inputs.assignment.target.iter().chain(&self.inputs.assignment.released);
