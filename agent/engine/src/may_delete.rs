@@ -104,6 +104,8 @@ pub struct DeletePermit {
     action: DeleteAction,
     consent: Consent,
     disposal: Disposal,
+    /// Whether the user has been told of the foreign contents. Otherwise the approval was meant for another safeguard.
+    knows_contents: bool,
 }
 
 /// The user's action that overrides a rule.
@@ -217,7 +219,11 @@ pub fn may_delete(facts: &DeleteFacts, action: DeleteAction, consent: Consent) -
     let stopping = RULES.iter().filter(|rule| (rule.applies)(facts) && rule.stops(action, consent, facts.is_data));
     let blockers: Vec<Blocker> = stopping.map(|rule| Blocker::of(rule.reason)).collect();
     let disposal = if facts.is_needed { Disposal::Untrack } else { Disposal::Delete };
-    if blockers.is_empty() { Ok(DeletePermit { action, consent, disposal }) } else { Err(blockers) }
+    if blockers.is_empty() {
+        Ok(DeletePermit { action, consent, disposal, knows_contents: false })
+    } else {
+        Err(blockers)
+    }
 }
 
 impl Consent {
@@ -234,7 +240,13 @@ impl DeletePermit {
         action: DeleteAction::Explicit,
         consent: Consent { prunes: false, approves: false, names: false },
         disposal: Disposal::Delete,
+        knows_contents: false,
     };
+
+    /// Lets the permit's approval cover the foreign contents, if they were the cause of the `last` refusal.
+    pub(crate) fn after_refusal(self, last: Option<&Blocker>) -> Self {
+        Self { knows_contents: last.is_some_and(|it| it.reason == Reason::ForeignContents), ..self }
+    }
 
     #[must_use]
     pub const fn disposal(self) -> Disposal {
@@ -254,7 +266,9 @@ impl DeletePermit {
     pub fn confirm(self, facts: &ClusterFacts) -> Result<Self, Vec<Blocker>> {
         let mut blockers = Vec::new();
         for rule in &RULES {
-            if !(rule.applies_in_cluster)(facts) || !rule.stops(self.action, self.consent, facts.is_data) {
+            let is_news = rule.reason == Reason::ForeignContents && !self.knows_contents;
+            let consent = if is_news { Consent::default() } else { self.consent };
+            if !(rule.applies_in_cluster)(facts) || !rule.stops(self.action, consent, facts.is_data) {
                 continue;
             }
             blockers.push(match (rule.reason, &facts.neighbours, &facts.foreign_contents) {

@@ -9,7 +9,7 @@ use windlass_engine::{
     recreate::{Recreation, is_binding},
 };
 use windlass_formats::json;
-use windlass_model::manifest;
+use windlass_model::{data_kinds::spec_has_data, manifest};
 
 use super::perform::Performer;
 use crate::{
@@ -59,8 +59,15 @@ pub(super) async fn recreate(
     if options.dry_run {
         return Ok(object.clone());
     }
-    // A binding has no dependents to wait for, and its subjects lack their permissions until it is back.
-    let propagation = if is_binding { Propagation::Background } else { Propagation::Foreground };
+    let propagation = if is_binding {
+        // A binding has no dependents to wait for, and its subjects lack their permissions until it is back.
+        Propagation::Background
+    } else if manifest::kind(&live) == "StatefulSet" && spec_has_data(&live) {
+        // Kubernetes would delete its claims. The new StatefulSet adopts them, and the Pods.
+        Propagation::Orphan
+    } else {
+        Propagation::Foreground
+    };
     let request = DeleteRequest {
         application: &performer.application,
         target,

@@ -176,6 +176,22 @@ fn each_rule_keeps_a_claim_until_its_override() {
     assert_eq!(found, EFFECTS);
 }
 
+#[test]
+fn an_approval_covers_no_foreign_contents_that_the_status_has_not_shown() {
+    let mut driver = with_cause(Reason::LargePrune);
+    driver.cluster_facts = Some(ClusterFacts { foreign_contents: Some("other claims".to_owned()), ..FREE });
+    for stays in [true, false] {
+        driver.sync(|operation| {
+            (operation.prune, operation.resources) = (true, vec![key()]);
+            operation.sync_options.push(APPROVE_PRUNE_OPTION.to_owned());
+        });
+        driver.run(LONG);
+        let blockers = driver.status().blockers;
+        let is_shown = blockers.iter().any(|it| it.reason == Reason::ForeignContents && it.resources.contains(&key()));
+        assert_eq!((driver.live(CLAIM, "data").is_some(), is_shown), (stays, stays));
+    }
+}
+
 fn waiting(stays_synced: bool) -> ApplicationRules {
     ApplicationRules { has_pending_prune: true, stays_synced, ..ApplicationRules::default() }
 }

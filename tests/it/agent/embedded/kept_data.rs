@@ -124,7 +124,9 @@ fn a_deleted_preview_takes_its_own_claims_and_no_volume_of_another_claim() -> Re
         let mut database = deployment("db:1");
         database["kind"] = json!("StatefulSet");
         database["spec"]["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}}]);
-        let bundle = world.assign("shop", &[database, named("own"), volume("own"), volume("theirs")], automated());
+        let mut early = named("own");
+        early["metadata"]["annotations"] = json!({"argocd.argoproj.io/sync-wave": "-1"});
+        let bundle = world.assign("shop", &[database, early, volume("own"), volume("theirs")], automated());
         let agent = hub.start_agent(folder.path(), &cluster);
         world.receipt("shop", "the first sync", |receipt| receipt.applied == Some(bundle.digest)).await?;
         let mut marked = named("data-web-1");

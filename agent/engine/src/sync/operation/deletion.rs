@@ -11,6 +11,7 @@ use std::{
 
 use windlass_formats::time::Millis;
 use windlass_model::{
+    data_kinds::{is_claim, is_volume},
     manifest::ResourceKey,
     status::blocker::{Blocker, Reason},
 };
@@ -220,12 +221,7 @@ impl Deleter<'_> {
             .in_flight()
             .filter_map(|purpose| if let Purpose::Deletion(key) = purpose { Some(key.clone()) } else { None })
             .collect();
-        let rest: Vec<(ResourceKey, i64)> = self
-            .cache
-            .ours()
-            .filter(|(key, _)| !self.deletion.kept.contains(*key))
-            .map(|(key, live)| (key.clone(), order::wave(&live.object)))
-            .collect();
+        let rest = self.remaining_waves();
         let Some(wave) = rest.iter().map(|(_, wave)| *wave).max() else {
             if self.record.end_stage == DeletionStage::Objects {
                 self.record.advance_deletion();
@@ -265,6 +261,17 @@ impl Deleter<'_> {
         });
         self.deletion.progress = self.wave_progress(&stage);
         None
+    }
+
+    /// Returns the resources that have yet to go, each with its wave. A volume waits for its claim, so it precedes none.
+    fn remaining_waves(&self) -> Vec<(ResourceKey, i64)> {
+        let rest = self.cache.ours().filter(|(key, _)| !self.deletion.kept.contains(*key));
+        let mut waves: Vec<_> = rest.map(|(key, live)| (key.clone(), order::wave(&live.object))).collect();
+        let last_claim = waves.iter().filter(|(key, _)| is_claim(key)).map(|(_, wave)| *wave).min();
+        for (_, wave) in waves.iter_mut().filter(|(key, _)| is_volume(key)) {
+            *wave = last_claim.unwrap_or(*wave).min(*wave);
+        }
+        waves
     }
 
     /// Determines which resources must be kept, and removes inventory entries whose resource does not exist.

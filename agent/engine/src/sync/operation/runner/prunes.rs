@@ -136,7 +136,8 @@ impl Runner<'_> {
         } else {
             DeleteAction::Prune
         };
-        may_delete(&facts, action, pruning::consent(self.record, key)).map_err(|mut blockers| {
+        let decided = may_delete(&facts, action, pruning::consent(self.record, key));
+        decided.map(|permit| permit.after_refusal(self.pruning.refusal(key))).map_err(|mut blockers| {
             for blocker in blockers.iter_mut().filter(|it| Override::of(it.reason) == Override::Approval) {
                 blocker.command = prune_blockers::command(view, blocker.reason, std::slice::from_ref(key));
             }
