@@ -12,7 +12,7 @@ use windlass_formats::{json, percent};
 use windlass_hub_core::{ObjectKey, ObjectRecord, status::reconciled_at};
 use windlass_hub_state::repositories::Repositories;
 use windlass_model::{
-    repository_url::{RepositoryUrl, restore_passwords},
+    repository_url::{RepositoryUrl, has_masked_password, restore_passwords},
     resource::{Kind, REFRESH_ANNOTATION, RESOURCES_FINALIZER},
 };
 
@@ -203,6 +203,10 @@ async fn create(gate: &ArgoRequest<'_>, application: &Value) -> ArgoResult {
     let namespace = gate.namespace().to_owned();
     json::set(&mut application, &["metadata", "namespace"], json!(namespace));
     let name = request::name(&application).to_owned();
+    if gate.flag("upsert") == Some(true) && has_masked_password(&application.to_string()) {
+        let stored = gate.get(&object(Kind::Application, &namespace, &name)).await?;
+        restore_passwords(&stored, &mut application).map_err(ApiError::from)?;
+    }
     validate(gate, &namespace, &application).await?;
     match gate.post(&collection(Kind::Application, &namespace), &application).await {
         Ok(created) => {

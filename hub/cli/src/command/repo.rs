@@ -68,10 +68,10 @@ pub(crate) struct Add {
     /// Enable Git LFS for the repository
     #[arg(long)]
     enable_lfs: bool,
-    /// Update the repository if it is already registered with different settings, and keep the type, name, proxy and credentials that you omit
+    /// Update the repository if it is already registered with different settings, and keep those that you omit
     #[arg(long)]
     upsert: bool,
-    /// Remove the stored credentials and proxy that you omit
+    /// Remove the stored credentials, proxy, Git LFS and verification settings that you omit
     #[arg(long, requires = "upsert")]
     clear_credentials: bool,
     /// Add the repository without checking the connection
@@ -199,17 +199,20 @@ async fn add(client: &Client, mut options: Add, output: &mut Output) -> Result<(
     fields.extend(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| (key.to_owned(), "true".to_owned())));
     fields.insert("type".to_owned(), kind.to_owned());
     if let Some(known) = known.filter(|_| options.upsert && !options.clear_credentials) {
-        fields.extend(known.kept_credentials(&fields));
-        for key in ["proxy", "noProxy"].into_iter().filter(|key| !known.text(key).is_empty()) {
-            fields.entry(key.to_owned()).or_insert_with(|| known.text(key).to_owned());
-        }
+        fields.insert("url".to_owned(), url.to_owned());
+        fields.extend(known.kept_settings(&fields));
         // The stored URL can contain credentials too.
         if url == shown && known.url() != known.shown_url() {
             url = known.url();
         }
     }
     if !options.skip_check {
-        let found = repository::check(client, url, &options.project, &fields).await?;
+        let mut checked = fields.clone();
+        if known.is_some() && url != shown {
+            // Without any credential, the hub would check the stored ones in place of the URL's.
+            checked.entry("username".to_owned()).or_default();
+        }
+        let found = repository::check(client, url, &options.project, &checked).await?;
         if found.status != "Successful" {
             let message =
                 format!("{}; the repository was not added (pass --skip-check to add it anyway)", found.message);
@@ -266,7 +269,7 @@ fn find<'a>(entries: &'a [RepositoryEntry], url: &str, project: Option<&str>) ->
         [only] => Ok(only),
         [] => Err(Failure::new(format!("the repository {url} is not registered: see `windlass repo list`")).into()),
         several => {
-            let projects: Vec<&str> = several.iter().map(|entry| entry.project()).collect();
+            let projects: Vec<String> = several.iter().map(|entry| format!("'{}'", entry.project())).collect();
             let message =
                 format!("{url} is registered in several projects ({}): select one with --project", projects.join(", "));
             Err(Failure::usage(message).into())

@@ -37,15 +37,18 @@ pub(crate) struct Add {
     /// Project whose repositories get the credentials [default: all projects]
     #[arg(long, default_value = "", hide_default_value = true)]
     project: String,
-    /// Type of the repositories
-    #[arg(long = "type", value_parser = ["git", "helm", "oci"], default_value = "git")]
-    kind: String,
+    /// Type of the repositories [default: git]
+    #[arg(long = "type", value_parser = ["git", "helm", "oci"])]
+    kind: Option<String>,
     /// Treat the Helm repositories as OCI registries
     #[arg(long)]
     enable_oci: bool,
-    /// Replace existing credentials for this URL prefix
+    /// Update existing credentials for this URL prefix, and keep the settings that you omit
     #[arg(long)]
     upsert: bool,
+    /// Remove the stored credentials and proxy that you omit
+    #[arg(long, requires = "upsert")]
+    clear_credentials: bool,
 }
 
 #[derive(Args, Debug)]
@@ -95,12 +98,20 @@ async fn add(client: &Client, mut options: Add, output: &mut Output) -> Result<(
         .into());
     }
     fields.insert("url".to_owned(), url.to_owned());
-    fields.insert("type".to_owned(), options.kind);
+    let entries = repository::entries(client, TYPE).await?;
+    let known = find(&entries, url, Some(&options.project));
+    if let Some(known) = known.filter(|_| options.upsert) {
+        options.enable_oci |= options.kind.is_none() && known.flag("enableOCI");
+        options.kind.get_or_insert_with(|| known.repository_type().to_owned());
+        if !options.clear_credentials {
+            fields.extend(known.kept_settings(&fields));
+        }
+    }
+    fields.insert("type".to_owned(), options.kind.unwrap_or_else(|| "git".to_owned()));
     fields.extend(options.enable_oci.then(|| ("enableOCI".to_owned(), "true".to_owned())));
     fields.extend((!options.project.is_empty()).then(|| ("project".to_owned(), options.project.clone())));
-    let entries = repository::entries(client, TYPE).await?;
     let shown = without_password(url);
-    let verb = match find(&entries, url, Some(&options.project)) {
+    let verb = match known {
         None => repository::create(client, TYPE, &fields, &entries).await.map(|()| "added")?,
         Some(known) if known.has_data(&fields) => "unchanged",
         Some(known) if options.upsert => repository::replace(client, known, &fields).await.map(|()| "updated")?,

@@ -253,7 +253,7 @@ async fn a_repository_shows_no_password_and_keeps_it_until_it_is_cleared() {
     let hub = hub().await;
     let url = "https://git.example/x";
     good(&hub, "repo add https://ci:earlier@git.example/x --username u --password right").await;
-    let added = good(&hub, "repo add https://ci:hunter2@git.example/x --upsert").await;
+    let added = good(&hub, "repo add https://ci:hunter2@git.example/x --upsert --username u --password right").await;
     assert_eq!(added, format!("Repository '{url}' updated\n"));
     for (flag, has_credentials) in [("--name renamed", true), ("--clear-credentials", false)] {
         good(&hub, &format!("repo add {url} --upsert --skip-check {flag}")).await;
@@ -267,15 +267,30 @@ async fn a_repository_shows_no_password_and_keeps_it_until_it_is_cleared() {
 async fn a_new_password_changes_no_other_setting_and_no_scope() {
     let hub = hub().await;
     let add = "repo add https://charts.example --skip-check --username u";
-    good(&hub, &format!("{add} --password a --type helm --name charts --proxy http://proxy.example --project p")).await;
+    let settings =
+        "--type helm --name charts --proxy http://proxy.example --insecure-skip-server-verification --project p";
+    good(&hub, &format!("{add} --password a {settings}")).await;
     assert!(bad(&hub, &format!("{add} --password b --upsert")).await.1.contains("--project p"));
     good(&hub, &format!("{add} --password b --upsert --project p")).await;
     let listed: Value = serde_json::from_str(&good(&hub, "repo list --skip-check -o json").await).unwrap();
     assert_eq!(listed.as_array().unwrap().len(), 1);
     let kept = ["type", "name"].map(|field| listed[0][field].as_str().unwrap_or_default());
     assert_eq!(kept, ["helm", "charts"]);
-    let same = format!("{add} --password b --type helm --name charts --proxy http://proxy.example --project p");
+    let same = format!("{add} --password b {settings}");
     assert!(good(&hub, &same).await.contains("unchanged"));
+}
+
+#[tokio::test]
+async fn an_update_keeps_a_templates_other_fields_but_no_login_that_a_url_replaces() {
+    let hub = hub().await;
+    let (add, settings) = ("repocreds add registry.example", "--username u --type helm --enable-oci");
+    good(&hub, &format!("{add} {settings} --password a")).await;
+    good(&hub, &format!("{add} --password b --upsert")).await;
+    assert!(good(&hub, &format!("{add} {settings} --password b")).await.contains("unchanged"));
+
+    good(&hub, "repo add https://git.example/x --skip-check --username u --password old").await;
+    good(&hub, "repo add https://u:new@git.example/x --skip-check --upsert").await;
+    assert!(good(&hub, "repo add https://u:new@git.example/x --skip-check").await.contains("unchanged"));
 }
 
 #[tokio::test]

@@ -97,7 +97,8 @@ impl RepositoryEntry {
     pub fn kept_by_argo(&self, object: &Value) -> SecretData {
         let named = fields::of_argo_api().filter(|field| object.get(field.key).is_some());
         let given = named.map(|field| (field.key.to_owned(), specified_value(field, object).unwrap_or_default()));
-        self.kept_credentials(&given.collect())
+        let url = self.url_with_new_credentials(object).map(|url| ("url".to_owned(), url.to_owned()));
+        self.kept_credentials(&given.chain(url).collect())
     }
 
     /// Returns the JSON merge patch that updates the Secret from an object of Argo CD's API. As in Argo CD, missing

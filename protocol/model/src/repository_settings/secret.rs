@@ -11,7 +11,7 @@ use windlass_formats::json;
 
 use super::fields::{self, LOGIN_METHODS, LOGIN_SERVERS};
 use crate::{
-    repository_url::{RepositoryUrl, user_name, without_password},
+    repository_url::{RepositoryUrl, login_of, user_name, without_password},
     resource::SECRET_TYPE_LABEL,
     secrets::MASK,
 };
@@ -173,7 +173,9 @@ impl RepositoryEntry {
         let is_selected = |method: &[&str]| {
             given.iter().any(|(key, value)| method.contains(&key.as_str()) && fields::selects_login(key, value))
         };
-        let has_new_login = LOGIN_METHODS.into_iter().any(is_selected);
+        let has_new_url_password =
+            given.get("url").is_some_and(|url| login_of(url).contains(':') && login_of(url) != login_of(self.url()));
+        let has_new_login = has_new_url_password || LOGIN_METHODS.into_iter().any(is_selected);
         let is_kept = |key: &str| {
             let is_replaced =
                 has_new_login && LOGIN_METHODS.into_iter().any(|method| method.contains(&key) && !is_selected(method));
@@ -184,6 +186,14 @@ impl RepositoryEntry {
         };
         let kept = fields::check_credentials().filter(|key| is_kept(key));
         kept.filter_map(|key| Some((key.to_owned(), self.data.get(key)?.clone()))).collect()
+    }
+
+    /// Returns the stored credentials and connection settings that an edit with the fields `given` keeps.
+    #[must_use]
+    pub fn kept_settings(&self, given: &SecretData) -> SecretData {
+        let keys = ["proxy", "noProxy", "enableLfs", "insecure"].into_iter();
+        let omitted = keys.filter(|key| !given.contains_key(*key) && !self.text(key).is_empty());
+        omitted.map(|key| (key.to_owned(), self.text(key).to_owned())).chain(self.kept_credentials(given)).collect()
     }
 
     /// Returns the project that may use the entry, or an empty string if every project may.

@@ -6,7 +6,10 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_model::resource::{Kind, RESOURCES_FINALIZER};
+use windlass_model::{
+    repository_url::has_masked_password,
+    resource::{Kind, RESOURCES_FINALIZER},
+};
 
 use super::{
     source::pair,
@@ -176,11 +179,14 @@ pub(super) async fn check(client: &Client, app: &Value) -> Result<()> {
 async fn submit(client: &Client, app: &Value, upsert: bool) -> Result<&'static str> {
     let key = super::key(app);
     let collection = path(Kind::Application, Some(&key.0), None);
-    let error = match client.create(&collection, app).await {
-        Ok(_) => return Ok("created"),
-        Err(error) if error.is_already_exists() => error,
-        Err(error) => return Err(error.into()),
-    };
+    // Only an update can restore a masked password.
+    if !(upsert && has_masked_password(&app.to_string()) && client.find(&super::app_path(&key)).await?.is_some()) {
+        match client.create(&collection, app).await {
+            Ok(_) => return Ok("created"),
+            Err(error) if error.is_already_exists() => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
     let live = client.get(&super::app_path(&key)).await?;
     if super::is_deleting(&live) {
         let message =
@@ -191,7 +197,6 @@ async fn submit(client: &Client, app: &Value, upsert: bool) -> Result<&'static s
         return Ok("unchanged");
     }
     if !upsert {
-        drop(error);
         let message = "existing application spec is different, use upsert flag to force update (--upsert)";
         return Err(Failure::new(message).into());
     }
