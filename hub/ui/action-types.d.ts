@@ -28,7 +28,6 @@ declare namespace Api {
   interface BriefBlocker {
     reason: string;
     error?: boolean;
-    aborted?: boolean;
     decision?: string;
   }
 

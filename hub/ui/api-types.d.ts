@@ -448,7 +448,7 @@ declare namespace Api {
 
   /** The effect that a rollback would have now. A group without `to` stays unchanged. */
   interface RollbackPreview {
-    steps: { name: string; groups: { from: string; to?: string; applications: number }[] }[];
+    steps: { name: string; groups: { from: string; to?: string; pending: boolean; applications: number }[] }[];
     queued: { count: number };
     dependants: { count: number };
     deleted: { count: number };

@@ -58,7 +58,7 @@ pub(crate) use self::{
     swaps::offer_rollout_approval,
 };
 pub use self::{
-    applications::{ChangeGroup, is_aborted, is_tracked_at, step_of},
+    applications::{ChangeGroup, is_tracked_at, step_of},
     causes::HealthQuestion,
     controller::{Controller, JoinWork, Work},
     diff::{DiffBuilder, DiffGroup, DiffMember, ResourceDiff, RolloutDiff, States, changed_resources, rule_states},

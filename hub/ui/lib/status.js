@@ -38,6 +38,7 @@ const WAIT_REASONS = {
   "Unverified signature": ["UnverifiedSignature"],
   "Sync failed": ["SyncFailed", "SyncRetrying"],
   "Rolled back": ["Quarantined", "RolledBackAtSite"],
+  "Rollout aborted": ["Aborted"],
   "Observe mode": ["ObserveMode"],
   "Awaiting agent": ["AgentPending", "AgentTooOld"],
   Disconnected: ["AgentDisconnected"],
@@ -71,9 +72,7 @@ const NO_BLOCKERS = [];
 /** @param {Api.BriefBlocker} blocker */
 const labelled = (blocker) => ({
   ...blocker,
-  label: blocker.aborted
-    ? "Rollout aborted"
-    : (DECISION_LABELS[blocker.decision ?? ""] ?? WAIT_LABELS.get(blocker.reason) ?? blocker.reason),
+  label: DECISION_LABELS[blocker.decision ?? ""] ?? WAIT_LABELS.get(blocker.reason) ?? blocker.reason,
 });
 
 /** The blockers of the rows whose wait is only a reason. A whole fleet can share one. @type {Map<string, ApplicationRow["blockers"]>} */

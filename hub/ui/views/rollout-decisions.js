@@ -149,9 +149,9 @@ export function decisions(found, explanation) {
 /** Returns the sentences that describe the effect of a rollback. @param {Api.RollbackPreview} preview */
 function rollbackEffects({ steps, queued, dependants, deleted }) {
   const groups = steps.flatMap(({ name, groups }) =>
-    groups.map(({ from, to, applications }) => {
+    groups.map(({ from, to, pending, applications }) => {
       const path = to === from ? "to earlier cluster values or settings of" : `from ${from} to`;
-      const effect = to ? `will return ${path} ${to}` : `will stay on ${from}`;
+      const effect = to ? `will return ${path} ${to}` : `will ${pending ? "still get" : "stay on"} ${from}`;
       return shortenShas(`Step ${name}: ${count(applications, "Application")} ${effect}.`);
     }),
   );

@@ -113,6 +113,7 @@ fn guide(reason: Reason) -> Option<&'static str> {
         Reason::UnverifiedSignature => "../how-to/verify-charts.md#resolve-a-refused-version",
         Reason::InvalidDependency | Reason::Dependency => "../how-to/order-applications.md",
         Reason::Quarantined => "rollouts.md#quarantine",
+        Reason::Aborted => "rollouts.md#pause-and-abort",
         Reason::Hotfix => "../how-to/hotfix.md",
         Reason::RolledBackAtSite => "../how-to/network-changes.md",
         Reason::Held => "../how-to/backup-and-restore.md#review-and-resume",

@@ -3,14 +3,11 @@
 use std::borrow::Cow;
 
 use serde_json::{Map, Value, json, value::RawValue};
-use windlass_decide::{
-    rollouts,
-    status::{
-        ComputedConditions as _,
-        application_cache::{self, RowFlags},
-        blockers::{self, SyncedWait},
-        wording,
-    },
+use windlass_decide::status::{
+    ComputedConditions as _,
+    application_cache::{self, RowFlags},
+    blockers::{self, SyncedWait},
+    wording,
 };
 use windlass_hub_core::{
     ObjectKey, ObjectRecord,
@@ -22,7 +19,7 @@ use windlass_model::{
     resource::Kind,
     status::{
         SyncStatus,
-        blocker::{Blocker, Reason, advise},
+        blocker::{Blocker, advise},
     },
 };
 
@@ -127,8 +124,8 @@ fn wait_cell(view: &View, key: &ObjectKey, record: &ObjectRecord) -> Value {
     }
     let mut all = blockers::collect(&view.owners(), (key, record), of_hub, of_agent);
     advise(&mut all);
-    let is_aborted = inputs.quarantine.is_none() && rollouts::is_aborted(&view.state, &key.name);
-    let mut briefs: Vec<Value> = all.iter().map(|blocker| brief(blocker, is_aborted)).collect();
+
+    let mut briefs: Vec<Value> = all.iter().map(brief).collect();
     briefs.dedup();
     let results = || {
         let report = report.or_else(|| view.detail(key, record));
@@ -144,16 +141,14 @@ fn wait_cell(view: &View, key: &ObjectKey, record: &ObjectRecord) -> Value {
     cell.into()
 }
 
-/// Returns a blocker's reason, whether it is an error or due to an abort, and the rollout decision that is its remedy.
-fn brief(blocker: &Blocker, is_aborted: bool) -> Value {
+/// Returns a blocker's reason, whether it is an error, and the rollout decision that is its remedy.
+fn brief(blocker: &Blocker) -> Value {
     let mut fields = Map::new();
     fields.insert("reason".to_owned(), json!(blocker.reason));
     if blocker.error {
         fields.insert("error".to_owned(), json!(true));
     }
-    if is_aborted && blocker.reason == Reason::Quarantined {
-        fields.insert("aborted".to_owned(), json!(true));
-    }
+
     let command = blocker.remedy.as_ref().and_then(|it| it.command.as_deref());
     if let Some(SuggestedAction::Decide { decision, .. }) = command.and_then(SuggestedAction::of) {
         fields.insert("decision".to_owned(), json!(decision));

@@ -100,7 +100,7 @@ pub(crate) enum Rollout {
     /// Stop a rollout without rolling back
     ///
     /// Applications that have begun to apply the new revision keep it. No further Applications are updated, not even those that
-    /// wait for a sync window, a dependency or a connection.
+    /// wait for a sync window, a dependency or a connection. With the name of an owner, it stops all of its unfinished rollouts.
     Abort(RolloutName),
     /// Restart a failed, rolled-back or aborted rollout from its first step
     Retry(RolloutName),

@@ -79,6 +79,15 @@ async fn each_decision_goes_to_the_rollout_that_it_makes_sense_for() {
 }
 
 #[tokio::test]
+async fn an_abort_stops_every_unfinished_rollout_of_an_owner_or_only_the_named_one() {
+    for (name, expected) in [("shop", &["r3 abort", "r2 abort"][..]), ("r3", &["r3 abort"])] {
+        let hub = hub(&[SUCCEEDED, APPROVAL, QUEUED]).await;
+        assert_eq!(run(&hub, &format!("rollout abort {name}")).await.code, 0);
+        assert_eq!(decisions(&hub), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_rollout_with_an_unverified_image_is_not_chosen_among_several_or_if_it_has_failed() {
     for (states, state, line, is_sent) in [
         (&[APPROVAL, APPROVAL][..], "Unverified", "approve shop", false),

@@ -28,7 +28,7 @@ pub(crate) fn blockers(output: &mut Output, app: &Value) -> Result<()> {
         let condition = blocker.reason.condition().filter(|kind| *kind != blocker.reason.as_str()).filter(is_set);
         let stops = match blocker.reason {
             // That depends on who rolled back, and on whether the sync would bring the change back.
-            Reason::Quarantined | Reason::Hotfix | Reason::RolloutDecision => {
+            Reason::Quarantined | Reason::Aborted | Reason::Hotfix | Reason::RolloutDecision => {
                 "automatic syncs; a manual sync may need --override".to_owned()
             }
             reason => Vec::from_iter(reason.stopped_actions().iter().map(|it| it.as_str())).join(", "),

@@ -107,13 +107,6 @@ fn dry_run_rejection(application: &NamespacedName, track: &Track, target: &Versi
     ))
 }
 
-/// Returns whether an Application lacks its target because a user has aborted the rollout.
-#[must_use]
-pub fn is_aborted(state: &State, application: &NamespacedName) -> bool {
-    let Some((_, scope, track)) = state.ledger().track(application) else { return false };
-    windlass_rollout::final_block(scope, application, track).is_some_and(|block| block.cause == BlockCause::Aborted)
-}
-
 /// Returns the blocker of an Application that does not run its target, or whose deletion waits for a rollout.
 pub(crate) fn blocker(state: &State, application: &NamespacedName) -> Option<Blocker> {
     let (id, scope, track) = state.ledger().track(application)?;
@@ -143,12 +136,11 @@ pub(crate) fn blocker(state: &State, application: &NamespacedName) -> Option<Blo
     let retry = if may_retry { format!(" or run `{}`", view.command(Decision::Retry)) } else { String::new() };
     let why = quarantine_reason(&view, revision, block.cause);
     let message = format!("Not synced automatically: {why}. {fix}. To deploy this revision anyway, {sync}{retry}");
-    let remedy = if block.cause == BlockCause::Aborted {
-        "push a commit that changes the manifests".to_owned()
+    let blocker = if block.cause == BlockCause::Aborted {
+        view.blocker(Reason::Aborted, message)
     } else {
-        view.fix()
+        view.blocker(Reason::Quarantined, message).with_remedy(view.fix())
     };
-    let blocker = view.blocker(Reason::Quarantined, message).with_remedy(remedy);
     Some(blocker.ended_by(format!("windlass app sync {application} --override")))
 }
 

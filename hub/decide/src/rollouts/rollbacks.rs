@@ -54,6 +54,8 @@ pub struct RollbackGroup {
     pub from: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
+    /// Whether the Applications have yet to apply `from`, which they still get.
+    pub pending: bool,
     pub applications: usize,
 }
 
@@ -140,7 +142,7 @@ impl<'a> RolloutView<'a> {
         let undone = ids.filter(|id| if action == Action::RollBackTo { *id > self.id } else { *id == self.id });
         let undone: Vec<_> = undone.filter_map(|id| RolloutView::new(self.state, self.scope_id, after, id)).collect();
         let (mut seen, mut returning) = (BTreeSet::new(), BTreeSet::new());
-        let mut steps = BTreeMap::<(usize, &str), BTreeMap<(&str, Option<&str>), usize>>::new();
+        let mut steps = BTreeMap::<(usize, &str), BTreeMap<(&str, Option<&str>, bool), usize>>::new();
         for view in &undone {
             for (name, member) in view.members().filter(|(name, _)| seen.insert(*name)) {
                 let old = self.scope.track(name).and_then(|track| track.running());
@@ -148,12 +150,15 @@ impl<'a> RolloutView<'a> {
                 let to = (!old.version.is_same(&new.version)).then_some(new.version.bundle.revision.as_str());
                 returning.extend(to.map(|_| name));
                 let groups = steps.entry((member.step, view.step_name(member.step))).or_default();
-                *groups.entry((old.version.bundle.revision.as_str(), to)).or_default() += 1;
+                let receipt = self.state.assignment(name).and_then(|record| record.receipt.as_ref());
+                let is_pending = to.is_none() && receipt.is_none_or(|it| it.applied != Some(old.version.bundle.digest));
+                *groups.entry((old.version.bundle.revision.as_str(), to, is_pending)).or_default() += 1;
             }
         }
-        let group = |((from, to), applications): ((&str, Option<&str>), usize)| RollbackGroup {
+        let group = |((from, to, pending), applications): ((&str, Option<&str>, bool), usize)| RollbackGroup {
             from: from.to_owned(),
             to: to.map(str::to_owned),
+            pending,
             applications,
         };
         let removals = undone.iter().flat_map(|view| after.removals(view.id));

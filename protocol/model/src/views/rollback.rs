@@ -48,6 +48,8 @@ view! {
         from: &'a str = "from",
         /// Returns the revision that the Applications return to, or `None` if they stay.
         to: Option<&'a str> = "to",
+        /// Returns whether the Applications that stay have yet to apply their revision.
+        is_pending: bool = "pending",
         applications: u64 = "applications",
     }
 }

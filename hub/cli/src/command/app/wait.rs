@@ -151,17 +151,18 @@ fn is_absent(resource: &Value) -> bool {
         && !is_set("requiresPruning")
 }
 
-/// Returns whether new commits reach an Application's cluster without a user, so that the health of its earlier manifests
-/// proves nothing. After a rollback or in observe mode, those are the ones to wait for.
+/// Returns whether new commits are meant to reach an Application's cluster without a user, so that the health of its earlier
+/// manifests proves nothing. After `app rollback` or in observe mode, those are the ones to wait for.
 fn follows_git(app: &Value) -> bool {
-    let kept = [
-        Reason::Quarantined,
-        Reason::RolledBackAtSite,
-        Reason::ObserveMode,
-        Reason::UnappliedEdits,
-        Reason::RenderingChanged,
-    ];
-    (has_automated_sync(app) || has_blocker(app, &[Reason::RolloutStep])) && !has_blocker(app, &kept)
+    let blockers = ApplicationStatus::of(app).blockers();
+    let keeps_earlier = |blocker: &Blocker| match blocker.reason {
+        // A rollout that withholds a commit is named as the cause.
+        Reason::Quarantined => blocker.object.is_none(),
+        Reason::ObserveMode | Reason::UnappliedEdits | Reason::RenderingChanged => true,
+        _ => false,
+    };
+    let is_deployed = has_automated_sync(app) || has_blocker(app, &[Reason::RolloutStep, Reason::Aborted]);
+    is_deployed && !blockers.iter().any(keeps_earlier)
 }
 
 /// Returns whether the cluster has the newest manifests of the chosen resources.
@@ -547,6 +548,20 @@ mod tests {
         assert!(!either.are_reached(&app("Synced", "Healthy", "Succeeded"), none));
         let gone = States { delete: true, ..States::default() }.or_default();
         assert!(!gone.are_reached(&app("Synced", "Healthy", "Succeeded"), none));
+    }
+
+    #[test]
+    fn only_a_rollback_of_the_application_makes_its_earlier_manifests_the_ones_to_wait_for() {
+        let rollout = json!({"kind": "Rollout", "name": "shop-1"});
+        for (blocker, expected) in [
+            (json!({"reason": "Quarantined", "message": ""}), false),
+            (json!({"reason": "Quarantined", "message": "", "object": rollout}), true),
+            (json!({"reason": "Aborted", "message": "", "object": rollout}), true),
+            (json!({"reason": "RolledBackAtSite", "message": ""}), true),
+        ] {
+            let app = json!({"spec": {"syncPolicy": {"automated": {}}}, "status": {"blockers": [blocker]}});
+            assert_eq!(follows_git(&app), expected, "{app}");
+        }
     }
 
     #[test]

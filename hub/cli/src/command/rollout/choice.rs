@@ -113,8 +113,8 @@ impl Candidates {
         chosen: RolloutRef<'a>,
         decision: Decision,
     ) -> Result<RolloutRef<'a>, Failure> {
-        // A pause applies to all rollouts of the owner.
-        if !is_for_values(chosen) || matches!(decision, Decision::Pause | Decision::Resume) {
+        // These apply to all rollouts of the owner.
+        if !is_for_values(chosen) || matches!(decision, Decision::Pause | Decision::Resume | Decision::Abort) {
             return Ok(chosen);
         }
         let mut others = self.for_decision(decision).into_iter().map(|candidate| candidate.rollout);

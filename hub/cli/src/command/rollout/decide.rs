@@ -74,14 +74,29 @@ async fn approve_swap(
     )))
 }
 
-/// Sends a decision to the named rollout, or to the rollout of the named owner for which it makes sense.
+/// Sends a decision to the named rollout, or to the rollout of the named owner for which it makes sense. An abort goes to all
+/// of those.
 pub(super) async fn run(client: &Client, of: &RolloutName, decision: Decision, output: &mut Output) -> Result<()> {
     let candidates = candidates_or_fail(client, &of.name).await?;
     let rollout = choose(client, (&of.name, &candidates), decision).await?;
     if !is_named(client, &of.name, rollout) {
         candidates.require_name_for_images(rollout, decision)?;
     }
-    decide(client, (&of.name, rollout), decision, output).await
+    decide(client, (&of.name, rollout), decision, output).await?;
+    if decision == Decision::Abort {
+        // An older rollout may still wait for a window, and would deploy after the user has stopped the owner.
+        for Candidate { rollout: other, .. } in candidates.for_decision(decision) {
+            if other.qualified_name() != rollout.qualified_name() && accepts(client, other, decision).await? {
+                decide(client, (&of.name, other), decision, output).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn accepts(client: &Client, rollout: RolloutRef<'_>, decision: Decision) -> Result<bool> {
+    let explanation = explain::find(client, rollout).await?.unwrap_or_default();
+    Ok(ExplanationRef::of(&explanation).decisions().into_iter().any(|accepted| accepted == decision))
 }
 
 pub(super) async fn choose<'a>(
@@ -90,11 +105,7 @@ pub(super) async fn choose<'a>(
     decision: Decision,
 ) -> Result<RolloutRef<'a>> {
     for Candidate { rollout, must_accept } in candidates.for_decision(decision) {
-        if !must_accept {
-            return Ok(candidates.unambiguous(rollout, decision)?);
-        }
-        let explanation = explain::find(client, rollout).await?.unwrap_or_default();
-        if ExplanationRef::of(&explanation).decisions().into_iter().any(|accepted| accepted == decision) {
+        if !must_accept || accepts(client, rollout, decision).await? {
             return Ok(candidates.unambiguous(rollout, decision)?);
         }
     }

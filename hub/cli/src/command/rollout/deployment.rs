@@ -32,7 +32,7 @@ use crate::{
 /// The blockers of an Application whose sources the hub does not read.
 const UNREAD: [Reason; 2] = [Reason::Paused, Reason::InvalidSpec];
 /// The blockers of an Application that a rollout does not wait for, because a large fleet always has some.
-const EXCEPTIONS: [Reason; 11] = [
+const EXCEPTIONS: [Reason; 12] = [
     Reason::AgentPending,
     Reason::AgentDisconnected,
     Reason::AgentTooOld,
@@ -41,6 +41,7 @@ const EXCEPTIONS: [Reason; 11] = [
     Reason::ObserveMode,
     Reason::ManualSync,
     Reason::Quarantined,
+    Reason::Aborted,
     Reason::RolledBackAtSite,
     Reason::RenderingChanged,
     Reason::UnappliedEdits,

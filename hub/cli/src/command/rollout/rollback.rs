@@ -209,6 +209,7 @@ fn print_steps(preview: RollbackPreviewRef<'_>, has_step: bool, output: &mut Out
                     )
                 }
                 Some(to) => format!("{count} Application{plural} return{singular} from {from} to {to}"),
+                None if group.is_pending() => format!("{count} Application{plural} still wait{singular} for {from}"),
                 None => format!("{count} Application{plural} stay{singular} on {from}"),
             }
         });

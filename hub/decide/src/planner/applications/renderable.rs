@@ -150,7 +150,9 @@ impl RenderableApplication {
                 if let Some(denial) =
                     self.withheld.as_ref().and_then(|it| it.denial(&observed.bundle.digest, &observed.kinds)) =>
             {
-                change.blockers.push(invalid(denial));
+                change.blockers.push(
+                    invalid(denial).with_remedy("ask an administrator whether the cluster may get these Secrets"),
+                );
             }
             Ok(observed) => {
                 let denied = denied_kinds(&change.policy, &change.namespace, &observed.kinds);

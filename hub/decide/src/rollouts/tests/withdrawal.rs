@@ -51,6 +51,8 @@ fn an_abort_takes_back_only_the_releases_that_agents_confirm_as_not_begun() {
     assert_eq!(site.runs(), "v2 v1 v2 v2");
     assert_eq!(["b", "c"].map(|name| site.rules(name).suspended), [None, None]);
     assert!(site.condition("b", "Quarantined").contains("was aborted before"));
+    let blocker = crate::rollouts::applications::blocker(site.state(), &app("b")).unwrap();
+    assert_eq!(blocker.reason, windlass_model::status::blocker::Reason::Aborted);
 
     site.decide("retry");
     site.work(60);

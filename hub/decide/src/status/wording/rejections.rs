@@ -2,10 +2,14 @@
 
 /// Each stored phrase and its replacement. A replacement must not contain a stored phrase.
 pub(super) const PHRASES: &[(&str, &str)] = &[
+    (
+        "it has no RolloutPolicy or steps, so it updates all Applications at once",
+        "it has no RolloutPolicy or steps, and updates all Applications at once. `windlass freeze` holds an update that still waits, and a revert in Git withdraws it",
+    ),
     // Decisions about a rollout (`legacy/state/decisions.rs`).
     (
         "rollout {rollout}: |{decision}|: |it follows no policy, so it has no gates",
-        "rollout {rollout}: {decision} is not possible: the rollout has no RolloutPolicy or steps, so it updates all Applications at once; `windlass freeze` holds an update that still waits",
+        "rollout {rollout}: {decision} is not possible: the rollout has no RolloutPolicy or steps, so it updates all Applications at once",
     ),
     (
         "rollout {rollout}: |{decision}|: |nothing of it has failed",

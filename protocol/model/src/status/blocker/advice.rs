@@ -115,6 +115,7 @@ fn own_sync(blocker: &Blocker) -> Option<&str> {
 fn is_passed_by(guard: Reason, sync: &str) -> bool {
     match guard {
         Reason::Quarantined
+        | Reason::Aborted
         | Reason::Hotfix
         | Reason::RolledBackAtSite
         | Reason::Frozen

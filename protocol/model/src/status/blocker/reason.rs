@@ -106,9 +106,11 @@ reasons! {
     InvalidDependency, Error, DEPENDENCY_ERROR, "a dependency is invalid or missing, or forms a cycle";
     SyncFailed, Error, SYNC_ERROR, "the last sync of the revision has not succeeded";
     SyncRetrying, Error, "", "an attempt of the running sync has failed, and the sync is retried";
-    Quarantined, User, QUARANTINED, "the revision was rolled back, or its rollout was aborted",
+    Quarantined, User, QUARANTINED, "the revision has failed or was rolled back",
         guard: Quarantined = 10 => [AutomaticSync, ManualSync, SiteRequest];
-    Hotfix, User, QUARANTINED, "a user has synced a hotfix in place of the revision";
+    Aborted, User, QUARANTINED, "a user has aborted the rollout of the revision";
+
+Hotfix, User, QUARANTINED, "a user has synced a hotfix in place of the revision";
     RolledBackAtSite, User, ROLLED_BACK_AT_SITE, "the agent has rolled back the revision, at an air-gapped site or because it could no longer reach a hub";
     Paused, User, RECONCILE_SKIPPED, "the Application or its Cluster has the annotation skip-reconcile",
         guard: Paused = 0 => ReleaseAction::OF_AGENT;

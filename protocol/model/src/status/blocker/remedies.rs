@@ -24,8 +24,10 @@ pub(super) const fn of(reason: Reason) -> (&'static str, CommandRole) {
         Reason::InvalidDependency => ("create the missing dependency, or correct the list of dependencies", Overrides(SKIPS_DEPENDENCIES)),
         Reason::SyncFailed => ("fix or revert the commit. If the cause is outside Git, remove it", Follows),
         Reason::SyncRetrying => ("fix or revert the commit, or remove the cause in the cluster", Follows),
-        Reason::Quarantined => ("fix or revert the commit", Overrides("deploys a revision that has failed or was stopped, without any rollout step or approval")),
-        Reason::Hotfix => ("merge the hotfix", Overrides("overwrites the hotfix")),
+        Reason::Quarantined => ("fix or revert the commit", Overrides("deploys a revision that has failed or was rolled back, without any rollout step or approval")),
+        Reason::Aborted => ("push a commit that changes the manifests", Overrides("deploys a revision that was stopped, without any rollout step or approval")),
+
+Reason::Hotfix => ("merge the hotfix", Overrides("overwrites the hotfix")),
         Reason::RolledBackAtSite => ("fix or revert the commit. If an outage was the cause, retry the rollout", Overrides("deploys the revision that the site has rolled back")),
         Reason::Paused => ("finish the work for which reconciliation was paused", Follows),
         Reason::Held => ("compare Git with the cluster in `windlass recovery review`, and correct Git or decide to resume", Overrides("deploys and prunes from the restored state, which may be older than the cluster")),
