@@ -60,6 +60,14 @@ fn seeds_of_old_bugs_hold() {
     }
 }
 
+#[test]
+fn seeds_of_old_bugs_of_the_simulation_hold() {
+    // An Application returns during its deletion, a swap needs an approval, and an agent enrols during a session.
+    for (seed, trouble) in [(50_001, Some(Trouble::Tenants)), (50_025, Some(Trouble::Tenants)), (50_111, None)] {
+        holds(&Options { trouble, ..Options::new(seed) });
+    }
+}
+
 fn holds(options: &Options) -> Coverage {
     let outcome = simulate(options);
     println!("{}", cli::describe(options, &outcome));
@@ -183,9 +191,9 @@ fn planted_bugs_of_agents_are_found() {
 
 #[test]
 fn planted_bugs_of_gateways_are_found() {
-    for plant in [Plant::OlderGeneration, Plant::AcknowledgesEarly] {
-        is_found(plant, 1..=6);
-    }
+    is_found(Plant::OlderGeneration, 1..=6);
+    // About one seed in seven loses a report that no later one replaces.
+    is_found(Plant::AcknowledgesEarly, 7..=46);
     is_found_at_length(None, Plant::PipelinesReceipts, 1..=12);
     is_found_at_length(None, Plant::RefusesFromMemory, 5..=24);
 }

@@ -74,7 +74,7 @@ impl World {
         }
     }
 
-    /// Starts stopped hubs and agents, registers missing clusters, and resumes or approves waiting rollouts.
+    /// Starts stopped hubs and agents, registers missing clusters, and resumes or approves what waits.
     fn heal_all(&mut self) {
         let hubs: Vec<u64> = self.hubs.keys().copied().collect();
         for hub in hubs {
@@ -95,6 +95,7 @@ impl World {
         self.invite();
         self.resume_holds();
         self.unblock_rollouts();
+        self.approve_swaps();
     }
 
     /// Runs the final checks: all acknowledged writes are in the log, and all replicas are equal.

@@ -10,7 +10,7 @@ use windlass_formats::json;
 use windlass_hub_core::{Command, ObjectKey, ObjectRecord, Precondition, STATE_VERSION, command::Write};
 use windlass_model::{
     ids::{Digest, uuid_v4},
-    resource::{Kind, TENANT_ANNOTATION, UNDELETE_HOLD_ANNOTATION},
+    resource::{APPROVE_PRUNE_OPTION, Kind, TENANT_ANNOTATION, UNDELETE_HOLD_ANNOTATION},
 };
 
 use super::{
@@ -110,6 +110,22 @@ impl World {
             }
             (9, _, Some(registered)) => self.delete_object(hub, cluster, &registered),
             _ => {}
+        }
+    }
+
+    /// Approves the swaps that wait. An agent sees one if a commit removes a claim while another claim is missing.
+    pub(super) fn approve_swaps(&mut self) {
+        let processes = self.agents.values().filter_map(|agent| agent.process.as_ref());
+        let with_claims = processes.filter(|_| self.trouble == Some(Trouble::Tenants));
+        for (name, old) in with_claims.flat_map(|process| process.waiting_swaps()).collect::<Vec<_>>() {
+            let key = ObjectKey::application(&name);
+            let Some(record) = self.hubs.get(&self.leader).and_then(|node| node.state.object(&key).cloned()) else {
+                continue;
+            };
+            let mut value = record.value();
+            let sync = json!({"prune": true, "syncOptions": [APPROVE_PRUNE_OPTION], "resources": old});
+            json::set(&mut value, &["operation"], json!({"initiatedBy": {"username": "admin"}, "sync": sync}));
+            self.replace(self.leader, key, &record, &value);
         }
     }
 

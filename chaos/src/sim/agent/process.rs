@@ -14,6 +14,7 @@ use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{Digest, Incarnation, NamespacedName},
     manifest::{self, ResourceKey, TRACKING_ANNOTATION},
+    status::blocker::Reason,
 };
 use windlass_protocol::{
     dependencies::LogPosition,
@@ -78,6 +79,14 @@ impl Process {
             refused: false,
             wake_at: None,
         }
+    }
+
+    /// Returns the Applications whose sync waits for the approval of a swap, each with the old resources.
+    pub(in crate::sim) fn waiting_swaps(&self) -> impl Iterator<Item = (NamespacedName, Vec<ResourceKey>)> {
+        self.slots.iter().filter_map(|((name, _), slot)| {
+            let wait = slot.machine.status().blockers.into_iter().find(|it| it.reason == Reason::DataSwap)?;
+            Some((name.clone(), wait.resources))
+        })
     }
 
     pub(super) fn link(&self) -> Option<u64> {

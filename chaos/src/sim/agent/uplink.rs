@@ -74,7 +74,10 @@ impl World {
             }
         };
         agent.token = None;
+        let mut outdated_link = None;
         if agent.cluster_uid().is_some_and(|known| known != uid) {
+            // A real agent has no session while it enrols. A hub that lags would go on sending the old generations.
+            outdated_link = agent.process.as_ref().and_then(|process| process.link());
             // The cluster was registered again and its generations restart, so the old position on disk must not
             // outrank them.
             (agent.disk.position, agent.disk.mark) = Default::default();
@@ -85,6 +88,9 @@ impl World {
         let incarnation = agent.incarnation;
         if let Some(process) = &mut agent.process {
             process.refused = false;
+        }
+        if let Some(link) = outdated_link {
+            self.break_link(link);
         }
         self.time.after(Millis(5), Event::Dial { agent: name.to_owned(), incarnation });
     }
@@ -267,6 +273,10 @@ impl World {
             vec![self.invariants.generations.on_disk(&uid, position), self.invariants.restores.stored(name, &change)];
         for assignment in change.assignments.values() {
             findings.push(self.invariants.releases.on_disk(&uid, &assignment.uid, assignment.ordinal));
+        }
+        // An Application can return to the cluster before its deletion there has finished.
+        for tombstone in &change.tombstones {
+            self.invariants.releases.forget(&uid, Some(&tombstone.uid));
         }
         let Some(process) = agent.process.as_mut() else { return };
         let known: Option<BTreeSet<_>> = change.known.clone().filter(|_| plant == Some(Plant::AbsenceDeletes));
