@@ -170,7 +170,7 @@ impl Fixture {
             "data": {
                 "service.webhook.broken": format!("url: {}/missing", self.prometheus.url),
                 "template.hello": "webhook: {broken: {method: POST, body: hello}}",
-                "trigger.on-marked": "[{when: \"app.metadata.labels.marked == 'yes'\", send: [hello]}]",
+                "trigger.on-marked": "[{when: \"app.metadata.labels?.marked == 'yes'\", send: [hello]}]",
                 "subscriptions": "[{recipients: [broken], triggers: [on-marked]}]",
             },
         });
