@@ -82,7 +82,7 @@ fn the_load_benchmarks_deliver_to_every_cluster() -> Result<()> {
             let renders = figures.median("renders per cluster and commit").map(|each| (each * 12.0).round());
             ensure!(renders == Some(expected), "{workload:?}: {figures:?}");
         }
-        Box::pin(rollout::measure(hub()?, agents, 1, &mut Benchmark::new(IDLE_PERIOD, &mut print))).await?;
+        Box::pin(rollout::measure(hub()?, agents, (1, 0), &mut Benchmark::new(IDLE_PERIOD, &mut print))).await?;
         let output = lines.join("\n");
         for expected in ["commit 1: first Synced", "commit 1: 3 steps rolled out", "a bad commit was rolled back"] {
             ensure!(output.contains(expected), "{output}");

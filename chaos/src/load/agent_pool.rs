@@ -176,6 +176,11 @@ impl AgentPool {
         Ok(Self(stream::iter(0..count).map(enrol).buffered(CONCURRENT_ENROLMENTS).try_collect().await?))
     }
 
+    /// Removes and returns the last `count` agents.
+    pub(super) fn split_off(&mut self, count: usize) -> Self {
+        Self(self.0.split_off(self.0.len().saturating_sub(count)))
+    }
+
     /// Starts the agents, and runs them until the result is dropped.
     #[must_use]
     pub(super) fn start(self, statistics: &AgentStatistics, pacing: Pacing) -> JoinSet<()> {

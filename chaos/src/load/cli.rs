@@ -96,6 +96,9 @@ enum LoadCommand {
         /// Number of commits to measure
         #[arg(long, default_value_t = 3)]
         commits: usize,
+        /// Number of light agents that are offline during the measurements
+        #[arg(long, default_value_t = 0, conflicts_with = "agent_type")]
+        offline: usize,
     },
     /// Show the hubs' memory and disk usage while a commit arrives each minute and 5 % of the agents reconnect
     #[command(after_help = examples(&[("Run 10,000 agents for half an hour", "load --agents 10000 --hubs 3 soak")]))]
@@ -181,8 +184,8 @@ async fn measure(arguments: &LoadArguments, programs: Programs, print: &mut dyn 
         LoadCommand::Commit { agent_type, options } => {
             Box::pin(commit::measure(hubs, FleetOptions { agents, agent_type }, options, run)).await
         }
-        LoadCommand::Rollout { agent_type, commits } => {
-            Box::pin(rollout::measure(hubs, FleetOptions { agents, agent_type }, commits, run)).await
+        LoadCommand::Rollout { agent_type, commits, offline } => {
+            Box::pin(rollout::measure(hubs, FleetOptions { agents, agent_type }, (commits, offline), run)).await
         }
         LoadCommand::Soak { minutes } => Box::pin(soak::measure(hubs, agents, minutes, run)).await,
         LoadCommand::Churn { minutes } => Box::pin(churn::measure(hubs, minutes, run)).await,

@@ -41,6 +41,8 @@ pub(super) struct Fleet {
     pub(super) statistics: AgentStatistics,
     pub(super) processes: Vec<Process>,
     _light: JoinSet<()>,
+    /// The light agents that [`Self::go_offline`] stops.
+    unreliable: JoinSet<()>,
 }
 
 impl Fleet {
@@ -55,6 +57,31 @@ impl Fleet {
         Ok(Self { processes: starting.buffered(CONCURRENT_ENROLMENTS).try_collect().await?, ..Self::default() })
     }
 
+    /// Starts `count` light agents, of which the last `unreliable` ones can go offline.
+    pub(super) async fn start_unreliable(fixture: &LoadFixture, count: usize, unreliable: usize) -> Result<Self> {
+        let mut pool = AgentPool::enrol(fixture, count).await?;
+        let last = pool.split_off(unreliable);
+        let mut fleet = Self::connect(pool, count.saturating_sub(unreliable), Pacing::Gradual).await?;
+        fleet.unreliable = last.start(&fleet.statistics, Pacing::Gradual);
+        fleet.statistics.wait_for_sessions(count).await?;
+        Ok(fleet)
+    }
+
+    /// Stops the unreliable ones among `count` agents, and waits until the hubs regard them as silent.
+    pub(super) async fn go_offline(&mut self, fixture: &LoadFixture, count: usize) -> Result<()> {
+        let first = count.saturating_sub(self.unreliable.len());
+        self.unreliable.shutdown().await;
+        self.statistics.disconnect(first, count - first);
+        for name in (first..count).map(cluster_name) {
+            wait_until(PHASE_TIMEOUT, format!("the agent of {name} to be silent"), async || {
+                let cluster: Value = fixture.group.api().get(0, &format!("{CLUSTERS}/{name}")).await?;
+                Ok(json::at(&cluster, &["status", "silentSince"]).map(drop))
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
     /// Starts one agent process, on the cluster of `kubeconfig` or else on a simulated one.
     pub(super) async fn start_one(fixture: &LoadFixture, kubeconfig: Option<&Path>, heap: &HeapMeter) -> Result<Self> {
         Ok(Self { processes: vec![start_process(fixture, 0, kubeconfig, Some(heap)).await?], ..Self::default() })
@@ -66,7 +93,7 @@ impl Fleet {
         let running = pool.start(&statistics, pacing);
         statistics.wait_for_sessions(count).await?;
         eprintln!("all agents are connected; {}", statistics.take_failures());
-        Ok(Self { statistics, processes: Vec::new(), _light: running })
+        Ok(Self { statistics, processes: Vec::new(), _light: running, unreliable: JoinSet::new() })
     }
 }
 

@@ -23,18 +23,22 @@ const ROLLOUTS: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/rollouts";
 const POLICIES: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/rolloutpolicies";
 
 /// Measures the rollouts of `commits` commits, from the webhook until the Rollout succeeds. Then commits an image that
-/// crashes, and measures from the first failure until the rollback completes.
+/// crashes, and measures from the first failure until the rollback completes. `offline` light agents stop before the first
+/// measurement.
 ///
 /// # Errors
 /// Fails if a Rollout does not reach the expected phase in time, or if the leader changes.
 pub async fn measure(
     hubs: GroupOptions,
     agents: FleetOptions,
-    commits: usize,
+    (commits, offline): (usize, usize),
     benchmark: &mut Benchmark<'_>,
 ) -> Result<()> {
     let fixture = LoadFixture::start(hubs).await?;
-    let fleet = Fleet::start(&fixture, agents).await?;
+    let mut fleet = match offline {
+        0 => Fleet::start(&fixture, agents).await?,
+        _ => Fleet::start_unreliable(&fixture, agents.agents, offline).await?,
+    };
     let (group, monitor) = (&fixture.group, HubMonitor::start(&fixture.group).await?);
     let step = |number: usize| json!({"clusters": {"matchLabels": {"step": number.to_string()}}});
     let policy = json!({
@@ -45,6 +49,7 @@ pub async fn measure(
     let first = fixture.commit("load", &deployment("load:0"))?;
     fixture.create_fleet_set("load", json!({"windlass.io/rollout-policy": "load"})).await?;
     wait_for_rollout(&fixture, &first, "Succeeded", has_phase("Succeeded")).await?;
+    fleet.go_offline(&fixture, agents.agents).await?;
     wait_for_quiet(group).await?;
     let idle = IdleUsage::measure(&fixture, &fleet, benchmark).await?;
     for number in 1..=commits {
