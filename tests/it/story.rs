@@ -7,9 +7,9 @@ mod audit;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use windlass_story::{Options, Report, play};
+use windlass_story::{Options, Report, fortnight, play};
 use windlass_test_support::short_or_long;
-use windlass_tests::{Binaries, skip};
+use windlass_tests::{Binaries, scenario, skip};
 
 /// The kinds of actions that get an episode of their own, because a short story ends before it would choose them.
 const LATE_KINDS: [&str; 10] = [
@@ -87,4 +87,13 @@ fn good_releases_and_fixes_arrive_in_a_story() -> Result<()> {
     let played = play_story(1, &kinds, Duration::ZERO)?.played;
     ensure!(kinds.iter().all(|kind| played.contains(kind)), "the episode played only {played:?}");
     Ok(())
+}
+
+#[test]
+fn a_fortnight_needs_one_intervention_in_a_story() -> Result<()> {
+    scenario(async {
+        let interventions = Box::pin(fortnight(&Binaries::locate()?.programs(), seed()?)).await?;
+        ensure!(interventions.len() == 1, "{interventions:#?}");
+        Ok(())
+    })
 }

@@ -12,11 +12,12 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use reqwest::{Certificate, Client, Method, StatusCode};
-use serde_json::Value;
+use serde_json::{Value, json};
 use windlass_test_host::{Process, Programs, START_DEADLINE, Workdir, free_port, wait_until};
 
 use crate::{
     machines::{Machine, Machines, run},
+    manifests::merged,
     views::{items, text},
 };
 
@@ -226,6 +227,23 @@ impl Hub {
         }
         let response = request.send().await.with_context(|| format!("the request for {url} failed"))?;
         Ok((response.status(), response.text().await?))
+    }
+
+    /// Creates a Cluster with the given fields as the owner of `token`, and returns the response with its join token.
+    pub(crate) async fn register(&self, token: &str, fields: &Value) -> Result<Value> {
+        let cluster = merged(json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "spec": {}}), fields);
+        self.send(token, Method::POST, CLUSTERS, &cluster).await?;
+        self.send(token, Method::POST, &format!("{CLUSTERS}/{}/token", text(fields, "/metadata/name")), &json!({}))
+            .await
+    }
+
+    /// Runs a command of the CLI that must succeed, and returns its output.
+    pub(crate) async fn succeed(&self, arguments: &[&str]) -> Result<String> {
+        let line = arguments.join(" ");
+        let output = self.run_cli(arguments).await?.with_context(|| format!("windlass {line} hangs"))?;
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        ensure!(output.status.success(), "windlass {line} failed: {text}");
+        Ok(text)
     }
 
     /// Runs the CLI as an administrator. Returns `None` if it hangs.

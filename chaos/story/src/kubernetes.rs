@@ -91,6 +91,16 @@ impl Kubernetes {
         is_found
     }
 
+    pub(crate) fn has(&self, [plural, namespace, name]: [&str; 3]) -> bool {
+        let key = Key { plural: plural.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() };
+        self.store().get(&key).is_ok()
+    }
+
+    /// Returns the images that the Deployments of a namespace have had, oldest first.
+    pub(crate) fn images(&self, namespace: &str) -> Vec<String> {
+        self.store().images(namespace)
+    }
+
     /// Makes the server end its watches and refuse all requests, or ends that outage.
     pub(crate) fn set_down(&self, is_down: bool) {
         self.is_down.send_replace(is_down);

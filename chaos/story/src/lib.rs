@@ -16,6 +16,7 @@ mod audit;
 mod blueprint;
 mod cli;
 mod episode;
+mod fortnight;
 mod history;
 mod hub;
 mod kubernetes;
@@ -47,6 +48,7 @@ use self::script::{Coverage, Scripts};
 pub use self::{
     audit::{RealCluster, audit},
     cli::{Arguments, run},
+    fortnight::fortnight,
 };
 
 /// The settings of a story.

@@ -65,7 +65,12 @@ impl Repository {
     }
 
     pub(crate) fn push(&self) -> Result<()> {
-        git(&self.checkout, &["push", "-q", &self.bare.display().to_string(), "HEAD:main"]).map(drop)
+        self.push_to("main")
+    }
+
+    pub(crate) fn push_to(&self, branch: &str) -> Result<()> {
+        git(&self.checkout, &["push", "-q", &self.bare.display().to_string(), &format!("HEAD:refs/heads/{branch}")])
+            .map(drop)
     }
 
     /// Moves the bare repository away from its URL, or back. Pushes still succeed.

@@ -11,7 +11,6 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 use windlass_test_host::{Programs, START_DEADLINE, Workdir, wait_until};
@@ -24,7 +23,7 @@ use crate::{
     hub::{APPLICATIONS, CLUSTERS, Hub, ROLLOUTS},
     kubernetes::Kubernetes,
     machines::Machines,
-    manifests::{Manifests, Policy, Project, environment, merged},
+    manifests::{Manifests, Policy, Project, environment},
     plant::{PLANT, Plant},
     promises::is_converged,
     repository::Repository,
@@ -166,9 +165,7 @@ impl World {
     /// Creates a Cluster with the given fields as the owner of `token`, and starts its agent.
     pub(crate) fn start_site(&self, token: &str, fields: &Value) -> Result<Site> {
         let name = text(fields, "/metadata/name");
-        let post = |path: &str, body: Value| self.runtime.block_on(self.hub.send(token, Method::POST, path, &body));
-        post(CLUSTERS, merged(json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster"}), fields))?;
-        let join = post(&format!("{CLUSTERS}/{name}/token"), json!({}))?;
+        let join = self.runtime.block_on(self.hub.register(token, fields))?;
         let cluster = self.runtime.block_on(Kubernetes::start(name, self.recorder.clone()))?;
         let program = self.programs.path("windlass-agent")?;
         let launcher = Launcher { name: name.to_owned(), program, hub: self.hub.address.clone(), join };

@@ -16,7 +16,7 @@ use super::{
     shop,
 };
 use crate::{
-    hub::{APPLICATIONS, CLUSTERS, Hub, ROLLOUTS},
+    hub::{APPLICATIONS, Hub, ROLLOUTS},
     machines::Machines,
     manifests::merged,
     promises::OBLIGATION_DEADLINE,
@@ -50,10 +50,7 @@ impl<'a, C: RealCluster> Stage<'a, C> {
         for object in shop::installation() {
             cluster.apply(&object).await?;
         }
-        let object =
-            json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": shop::CLUSTER}});
-        hub.post(CLUSTERS, &merged(object, &json!({"spec": {}}))).await?;
-        let join = hub.post(&format!("{CLUSTERS}/{}/token", shop::CLUSTER), &json!({})).await?;
+        let join = hub.register(&hub.token, &json!({"metadata": {"name": shop::CLUSTER}})).await?;
         let machine = machines.add("agent")?;
         let mut command = machine.command(&programs.path("windlass-agent")?)?;
         command.env("WINDLASS_AGENT_TOKEN", text(&join, "/status/token"));

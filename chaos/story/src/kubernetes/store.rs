@@ -147,6 +147,15 @@ impl Store {
         Ok(object)
     }
 
+    pub(super) fn images(&self, namespace: &str) -> Vec<String> {
+        let changes =
+            self.changes.iter().filter(|(_, key, _)| key.plural == "deployments" && key.namespace == namespace);
+        let objects = changes.filter_map(|(_, _, change)| change.get("object"));
+        let mut images: Vec<String> = objects.map(|object| text(object, IMAGE).to_owned()).collect();
+        images.dedup();
+        images
+    }
+
     /// Reports a changed Deployment as ready, or as past its progress deadline if its image is broken.
     pub(super) fn update_deployment_status(&mut self, key: &Key) {
         let Ok(object) = self.get(key) else { return };
