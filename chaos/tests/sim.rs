@@ -62,8 +62,11 @@ fn seeds_of_old_bugs_hold() {
 
 #[test]
 fn seeds_of_old_bugs_of_the_simulation_hold() {
-    // An Application returns during its deletion, a swap needs an approval, and an agent enrols during a session.
-    for (seed, trouble) in [(50_001, Some(Trouble::Tenants)), (50_025, Some(Trouble::Tenants)), (50_111, None)] {
+    // An Application returns during its deletion, a swap needs an approval, an agent enrols during a session, and an earlier
+    // enrolment is answered late.
+    for (seed, trouble) in
+        [(50_001, Some(Trouble::Tenants)), (50_025, Some(Trouble::Tenants)), (50_111, None), (60_081, None)]
+    {
         holds(&Options { trouble, ..Options::new(seed) });
     }
 }

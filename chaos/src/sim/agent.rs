@@ -34,6 +34,8 @@ pub(crate) struct Agent {
     pub(crate) certificate: (Millis, Millis),
     /// The hash of the join token that the agent will redeem.
     pub(crate) token: Option<Digest>,
+    /// The serial of the latest request to enrol. A real agent reads no answer to an earlier one.
+    enrolling: Option<[u8; 16]>,
     /// The fingerprint of the agent's key. The hub redeems a token for only one key.
     pub(crate) key: Digest,
     incarnation: Incarnation,
@@ -51,6 +53,7 @@ impl Agent {
             identity: None,
             certificate: Default::default(),
             token: None,
+            enrolling: None,
             key: Digest::of(name.as_bytes()),
             incarnation: Incarnation::ZERO,
             watch_at: Millis(0),

@@ -41,6 +41,7 @@ impl World {
         let Some(agent) = self.agents.get_mut(name) else { return };
         let Some(hash) = agent.token else { return };
         let (key, serial) = (agent.key, self.time.random.bytes16());
+        agent.enrolling = Some(serial);
         let waiter = Waiter::Enrol { agent: name.to_owned(), serial };
         match self.time.random.try_pick(&hubs).copied() {
             Some(hub) => {
@@ -60,7 +61,7 @@ impl World {
         let again = Millis(self.time.random.between(500, 3_000));
         self.check_enrolment(name, hub, result.as_ref());
         let certificate = self.certificate(hub);
-        let Some(agent) = self.agents.get_mut(name) else { return };
+        let Some(agent) = self.agents.get_mut(name).filter(|agent| agent.enrolling == Some(serial)) else { return };
         let uid = match result {
             Some(Ok(Reply { cluster: Some((_, uid)), .. })) => uid,
             Some(_) => {
