@@ -170,7 +170,7 @@ sequentialTest("a bad commit is shown as failing, diagnosed and rolled back", as
   await admin.press("Roll back", admin.row(good).first());
   await admin.clickInDialog("Roll back");
   await admin.waitForStatus("Healthy");
-  await admin.waitForText("The latest revision was rolled back");
+  await admin.waitForText("The latest revision has failed or was rolled back");
 });
 
 sequentialTest("a rollout soaks, and each decision button takes effect", async () => {

@@ -212,7 +212,8 @@ impl<'a> CaseRun<'a> {
     /// Polls until all expectations are met, and returns the query results.
     async fn until(&self, expectations: &[Expectation]) -> Result<Vec<String>> {
         let check = async || self.check(expectations).await.map(Some);
-        poll_every(PAUSE, WAIT_DEADLINE, "the expectations", check).await
+        // A prune can wait for the next poll of its own repository, and then for those of the other cases.
+        poll_every(PAUSE, 2 * WAIT_DEADLINE, "the expectations", check).await
     }
 
     async fn check(&self, expectations: &[Expectation]) -> Result<Vec<String>> {

@@ -66,14 +66,17 @@ fn a_rollback_of_a_step_undoes_the_rollout_that_it_runs_as_previewed() {
     let third = site.newest();
     let whole = site.rollback_status(&third, Some("rollback"));
     assert_eq!(whole["runningIn"], json!(["canary"]));
-    assert_eq!(whole["preview"]["steps"][1]["groups"], json!([{"from": "commit-of-v2", "applications": 3}]));
+    assert_eq!(
+        whole["preview"]["steps"][1]["groups"],
+        json!([{"from": "commit-of-v2", "pending": false, "applications": 3}])
+    );
     let view = RolloutView::find(site.state(), &third).unwrap();
     assert!(view.refusal(view.action("rollback-step=fleet").unwrap()).is_some());
     assert!(view.action("rollback-step=other").is_err());
 
     let steps = json!([
-        {"name": "canary", "groups": [{"from": "commit-of-v3", "applications": 1}]},
-        {"name": "fleet", "groups": [{"from": "commit-of-v2", "to": "commit-of-v1", "applications": 3}]},
+        {"name": "canary", "groups": [{"from": "commit-of-v3", "pending": false, "applications": 1}]},
+        {"name": "fleet", "groups": [{"from": "commit-of-v2", "to": "commit-of-v1", "pending": false, "applications": 3}]},
     ]);
     assert_eq!(site.rollback_status(&second, Some("rollback-step=fleet"))["preview"]["steps"], steps);
     site.decide_about(&second, "rollback-step=fleet");
