@@ -3,13 +3,17 @@
 use serde_json::Value;
 use windlass_formats::json;
 
-use crate::metadata::Metadata;
+use crate::metadata::Metadata as _;
+
+const CREATED: &[&str] = &["metadata", "creationTimestamp"];
 
 /// The claims from one template of one StatefulSet, which are named `TEMPLATE-STATEFULSET-ORDINAL`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClaimSeries {
     namespace: String,
     prefix: String,
+    /// The creation time of the StatefulSet. An older claim has the data of another StatefulSet with this name.
+    since: String,
 }
 
 impl ClaimSeries {
@@ -19,13 +23,16 @@ impl ClaimSeries {
         templates.into_iter().flatten().map(|template| Self {
             namespace: workload.namespace().to_owned(),
             prefix: format!("{}-{}-", template.name(), workload.name()),
+            since: json::text(workload, CREATED).to_owned(),
         })
     }
 
     #[must_use]
-    pub fn contains(&self, claim: &impl Metadata) -> bool {
+    pub fn contains(&self, claim: &Value) -> bool {
         let ordinal = claim.name().strip_prefix(&self.prefix);
-        claim.namespace() == self.namespace && ordinal.is_some_and(|ordinal| ordinal.parse::<u32>().is_ok())
+        claim.namespace() == self.namespace
+            && ordinal.is_some_and(|ordinal| ordinal.parse::<u32>().is_ok())
+            && json::text(claim, CREATED) >= self.since.as_str()
     }
 }
 
@@ -45,5 +52,15 @@ mod tests {
         for (namespace, name) in [("blog", "data-db-0"), ("shop", "data-db-backup-0"), ("shop", "data-db-")] {
             assert!(!series.contains(&object(namespace, name)), "{namespace}/{name}");
         }
+    }
+
+    #[test]
+    fn a_series_has_no_claim_that_is_older_than_its_workload() {
+        let object = |name: &str, day: u8| {
+            json!({"metadata": {"name": name, "creationTimestamp": format!("2026-01-0{day}T00:00:00Z")},
+                "spec": {"volumeClaimTemplates": [{"metadata": {"name": "data"}}]}})
+        };
+        let series = ClaimSeries::of(&object("db", 2)).next().unwrap();
+        assert_eq!([1, 2, 3].map(|day| series.contains(&object("data-db-0", day))), [false, true, true]);
     }
 }

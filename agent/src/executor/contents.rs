@@ -98,22 +98,22 @@ impl ContentsCheck {
     ) -> Result<bool, ClusterError> {
         let is_namespace = container.group.is_empty();
         let namespace = if is_namespace { &*container.name } else { "" };
-        let objects = port.list_packed(resource, namespace, "", |object: Packed| object.without_content()).await?;
+        let reduce = |object: Packed| if is_claim(&object.key()) { object } else { object.without_content() };
+        let objects = port.list_packed(resource, namespace, "", reduce).await?;
         for object in objects.iter().filter(|object| !object.is_terminating()) {
             if !is_namespace || prune::outlives_application(object, &SyncOptions::default()) {
                 return Ok(true);
             }
+            let parsed = object.parse();
             let is_covered = if is_claim(&object.key()) {
-                self.own_claims.iter().any(|series| series.contains(object))
-                    || self.goes_anyway(port, discovery, object.parse()).await?
+                self.own_claims.iter().any(|series| series.contains(&parsed))
             } else {
-                // Controllers create such objects for every Pod or Certificate. An owner in the Namespace is checked itself.
-                let parsed = object.parse();
+                // Controllers create such objects for every Pod. A custom owner in the Namespace is checked itself.
                 let owner =
                     first_owner(&parsed).and_then(|it| discovery.find(it.group_version().0, it.kind(), None).ok());
-                owner.is_some_and(|owner| owner.namespaced) || self.goes_anyway(port, discovery, parsed).await?
+                owner.is_some_and(|owner| owner.namespaced && (owner.kind == "Pod" || is_custom_group(&owner.group)))
             };
-            if !is_covered {
+            if !is_covered && !self.goes_anyway(port, discovery, parsed).await? {
                 return Ok(true);
             }
         }

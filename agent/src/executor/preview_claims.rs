@@ -12,7 +12,6 @@ use windlass_engine::{
     prune::{self, DeletionPermission},
     tracking,
 };
-use windlass_formats::json;
 use windlass_model::manifest::ResourceKey;
 
 use super::{
@@ -103,14 +102,11 @@ async fn own_claims(acting: &Performer, workload: &ResourceKey) -> Result<Vec<Pa
     let resource = acting.discovery.find("", "PersistentVolumeClaim", None)?;
     let mut claims = acting.own_port.list_packed(resource, &workload.namespace, "", std::convert::identity).await?;
     claims.retain(|claim| {
-        series.iter().any(|series| series.contains(claim))
-            // An older claim has the data of another StatefulSet with this name.
-            && json::text(&claim.parse_fields(&["metadata"]), CREATED) >= json::text(&live, CREATED)
+        let metadata = claim.parse_fields(&["metadata"]);
+        series.iter().any(|series| series.contains(&metadata))
             && tracking::tracked_by(claim).is_none()
             && !claim.is_terminating()
             && prune::delete_permission(claim, &SyncOptions::default()) == DeletionPermission::Allowed
     });
     Ok(claims)
 }
-
-const CREATED: &[&str] = &["metadata", "creationTimestamp"];

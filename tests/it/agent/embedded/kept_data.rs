@@ -59,6 +59,11 @@ fn a_deleted_application_keeps_each_namespace_with_other_data() -> Result<()> {
         });
         let mut database = object("Database", "databases", "orders");
         database["apiVersion"] = json!("example.com/v1");
+        // An owner without data must not hide the data below it.
+        let owner =
+            cluster.with(|cluster| cluster.apply(&object("ConfigMap", "databases", "owner"), "kubectl", DryRun::No))?;
+        database["metadata"]["ownerReferences"] =
+            json!([{"apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": owner["metadata"]["uid"]}]);
         for other in [&definition, &database, &claim("claims"), &object("ConfigMap", "settings", "notes")] {
             windlass_tests::wait_until(windlass_tests::WAIT_DEADLINE, "an object of another tool", async || {
                 cluster.with(|cluster| cluster.apply(other, "kubectl", DryRun::No))?;
