@@ -6,9 +6,11 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use windlass_tests::{Workdir, scenario};
 
-use super::hub_of_0_2;
-use crate::fleet::{AgentOptions, Fleet, agent_program, automated, same};
+use super::{hub_of_0_2, no_writes::link_current_build};
+use crate::fleet::{AgentOptions, Fleet, FleetBuilder, automated, same};
 
+const HUB: &str = "windlass-hub";
+const AGENT: &str = "windlass-agent";
 const CONTEXT: &str = "/spec/template/spec/containers/0/securityContext";
 
 /// Returns a Deployment whose CPU request and `hostNetwork` the API server stores differently.
@@ -46,11 +48,13 @@ async fn await_unapplied_edits(fleet: &Fleet, revision: &str) -> Result<()> {
 fn a_lost_edit_waits_for_a_manual_sync() -> Result<()> {
     let Some(released) = hub_of_0_2() else { return Ok(()) };
     let folder = Workdir::new("lost-edits")?;
-    let program = folder.join("windlass-agent");
-    symlink(released.with_file_name("windlass-agent"), &program)?;
+    // The current hub refuses an agent of that version, so both are upgraded.
+    let (hub, agent) = (folder.join(HUB), folder.join(AGENT));
+    symlink(&released, &hub)?;
+    symlink(released.with_file_name(AGENT), &agent)?;
     scenario(async {
-        let options = AgentOptions { binary: Some(program.clone()), ..AgentOptions::default() };
-        let mut fleet = Fleet::start_with(["east"], options).await?;
+        let options = AgentOptions { binary: Some(agent.clone()), ..AgentOptions::default() };
+        let mut fleet = FleetBuilder::new().hub_program(hub.clone()).start_fleet(["east"], options).await?;
         let repository = fleet.repository("shop")?;
         let (plain, hardened) = (json!({"runAsUser": 1}), json!({"runAsUser": 1, "allowPrivilegeEscalation": false}));
         for name in ["web", "worker"] {
@@ -63,8 +67,9 @@ fn a_lost_edit_waits_for_a_manual_sync() -> Result<()> {
         fleet.hub.settled("shop", &lost).await?;
         let before = fleet.first()?.look.list("deployments", "shop").await?;
 
-        fs::remove_file(&program)?;
-        symlink(agent_program()?, &program)?;
+        link_current_build(&hub, HUB)?;
+        fleet.hub.restart().await?;
+        link_current_build(&agent, AGENT)?;
         replace_pod(&mut fleet).await?;
         await_unapplied_edits(&fleet, &lost).await?;
         ensure!(fleet.first()?.look.list("deployments", "shop").await? == before, "the upgrade changed a resource");

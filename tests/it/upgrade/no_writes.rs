@@ -89,7 +89,7 @@ async fn start_fleet(hub: PathBuf, agent: PathBuf) -> Result<Fleet> {
     Ok(fleet)
 }
 
-fn link_current_build(link: &Path, name: &str) -> Result<()> {
+pub(super) fn link_current_build(link: &Path, name: &str) -> Result<()> {
     fs::remove_file(link)?;
     Ok(symlink(Binaries::locate()?.path(name)?, link)?)
 }
