@@ -231,6 +231,12 @@ pub struct ApplicationRules {
     /// The data that a user has allowed a rollout to replace with an empty copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub approved_swap: Option<Box<ApprovedSwap>>,
+    /// The target from which the Application was rolled back. The agent only reports it to a hub that has lost this fact.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rolled_back: Option<Digest>,
+    /// The creation time of an Application that is the preview of a pull request. Its data is disposable, unless it is marked to stay.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preview_since: Option<Millis>,
     /// The frozen Applications of the cluster, filled in from [`ClusterRules::frozen_owners`].
     #[serde(skip)]
     pub frozen_owners: Arc<BTreeSet<String>>,

@@ -1,7 +1,7 @@
 //! Recognizes the claims that Kubernetes has created for a StatefulSet. By default, only their names refer to it.
 
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::{json, time::Millis};
 
 use crate::metadata::Metadata as _;
 
@@ -25,6 +25,12 @@ impl ClaimSeries {
             prefix: format!("{}-{}-", template.name(), workload.name()),
             since: json::text(workload, CREATED).to_owned(),
         })
+    }
+
+    /// Adds the claims that were created since `time`. Those of a preview outlast a StatefulSet that a sync has recreated.
+    #[must_use]
+    pub fn extended_to(self, time: Millis) -> Self {
+        Self { since: self.since.min(time.rfc3339()), ..self }
     }
 
     #[must_use]
@@ -61,6 +67,10 @@ mod tests {
                 "spec": {"volumeClaimTemplates": [{"metadata": {"name": "data"}}]}})
         };
         let series = ClaimSeries::of(&object("db", 2)).next().unwrap();
+        assert_eq!([1, 2, 3].map(|day| series.contains(&object("data-db-0", day))), [false, true, true]);
+
+        let series = ClaimSeries::of(&object("db", 3)).next().unwrap();
+        let series = series.extended_to(Millis::parse_rfc3339("2026-01-02T00:00:00Z").unwrap());
         assert_eq!([1, 2, 3].map(|day| series.contains(&object("data-db-0", day))), [false, true, true]);
     }
 }

@@ -132,8 +132,9 @@ impl Executor {
         }
         let (object, permit) = (&request.object, request.permit);
         let facts = self.cluster_facts(key, slot, object);
-        let has_own_claims =
-            slot.ending && self.is_preview(key) && GroupKind::new("apps", "StatefulSet").is_kind_of(object);
+        let is_last_owner =
+            (slot.ending || permit.is_for_prune()) && GroupKind::new("apps", "StatefulSet").is_kind_of(object);
+        let own_claims_since = self.preview_since(key).filter(|_| is_last_owner);
         match permit.confirm(&facts).map(DeletePermit::disposal) {
             Err(blockers) => self.finish_later(key, id, Outcome::Failed(Failure::blocked(blockers, permit))),
             Ok(Disposal::Untrack) => {
@@ -143,7 +144,9 @@ impl Executor {
                 }
                 self.untrack(key, id, performer, request.object, request.uid);
             }
-            Ok(Disposal::Delete) if has_own_claims => self.find_preview_claims((key.clone(), id), acting, request),
+            Ok(Disposal::Delete) if let Some(since) = own_claims_since => {
+                self.find_preview_claims((key.clone(), id), acting, request, since);
+            }
             Ok(Disposal::Delete) => {
                 let check = self.contents_check(key, slot);
                 self.tasks.spawn(delete_unless_foreign((key.clone(), id), (performer, acting), request, facts, check));
@@ -192,18 +195,17 @@ impl Executor {
         }
     }
 
-    /// Returns whether a deleted Application is a preview. Only a preview is meant to leave no claims of its StatefulSets behind.
-    fn is_preview(&self, key: &Key) -> bool {
-        self.rules.deletion_waits.as_ref().is_some_and(|waits| waits.previews.contains(&key.1))
+    /// Returns the creation time of a preview. Only a preview is meant to leave no claims of its StatefulSets behind.
+    fn preview_since(&self, key: &Key) -> Option<Millis> {
+        self.rules.of(&key.0, &key.1).preview_since
     }
 
     fn contents_check(&self, key: &Key, slot: &Slot) -> ContentsCheck {
         ContentsCheck {
             deleted_application: slot.ending.then(|| slot.reconciler.assignment().tracking_name.clone()),
-            own_claims: if self.is_preview(key) {
-                slot.reconciler.claim_series().cloned().collect()
-            } else {
-                Vec::new()
+            own_claims: match self.preview_since(key) {
+                Some(since) => slot.reconciler.claim_series().map(|it| it.clone().extended_to(since)).collect(),
+                None => Vec::new(),
             },
             customizations: Arc::clone(&self.environment.customizations),
         }

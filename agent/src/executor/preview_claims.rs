@@ -12,6 +12,7 @@ use windlass_engine::{
     prune::{self, DeletionPermission},
     tracking,
 };
+use windlass_formats::time::Millis;
 use windlass_model::manifest::ResourceKey;
 
 use super::{
@@ -32,15 +33,16 @@ pub(super) struct ClaimedWorkload {
 }
 
 impl Executor {
-    /// Starts the deletion of a preview's StatefulSet by listing its claims.
+    /// Starts the deletion of a preview's StatefulSet by listing its claims. The preview was created at `since`.
     pub(super) fn find_preview_claims(
         &mut self,
         (key, action): (Key, ActionId),
         acting: Performer,
         request: RequestedDeletion,
+        since: Millis,
     ) {
         self.tasks.spawn(async move {
-            let claims = match own_claims(&acting, &request.object).await.map_err(|error| failure(&error)) {
+            let claims = match own_claims(&acting, &request.object, since).await.map_err(|error| failure(&error)) {
                 Ok(claims) => claims,
                 Err(refusal) if is_forbidden(&refusal, &request.object) => Vec::new(),
                 Err(failure) => return TaskResult::Outcome { key, action, outcome: Outcome::Failed(failure) },
@@ -91,11 +93,11 @@ fn is_forbidden(failure: &Failure, workload: &ResourceKey) -> bool {
 }
 
 /// Returns the claims of a StatefulSet that no Application tracks, and that are not marked to stay.
-async fn own_claims(acting: &Performer, workload: &ResourceKey) -> Result<Vec<Packed>, ClusterError> {
+async fn own_claims(acting: &Performer, workload: &ResourceKey, since: Millis) -> Result<Vec<Packed>, ClusterError> {
     let resource = acting.discovery.find(&workload.group, &workload.kind, None)?.clone();
     let target = Target { resource, namespace: workload.namespace.clone(), name: workload.name.clone() };
     let live = acting.own_port.get(&target).await?.unwrap_or_default();
-    let series: Vec<ClaimSeries> = ClaimSeries::of(&live).collect();
+    let series: Vec<ClaimSeries> = ClaimSeries::of(&live).map(|series| series.extended_to(since)).collect();
     if series.is_empty() {
         return Ok(Vec::new());
     }

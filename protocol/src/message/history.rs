@@ -6,6 +6,7 @@
 //! hello and in its reports.
 
 use serde::{Deserialize, Serialize};
+use windlass_formats::added;
 use windlass_model::ids::{Digest, Epoch, Generation, NamespacedName, OperationId};
 
 use crate::{
@@ -133,6 +134,9 @@ pub struct RunningApplication {
     pub is_frozen: bool,
     /// The result of `ClusterRules::write_permissions`.
     pub permissions: Digest,
+    /// The target from which the Application was rolled back.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub rolled_back: Option<Digest>,
 }
 
 impl RunningApplication {

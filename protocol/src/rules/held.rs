@@ -90,6 +90,7 @@ impl RunningApplication {
             last_operation: progress.1.max(requested),
             keeps_data: own.keeps_data || own.has_pending_prune || own.has_delayed_prune,
             is_frozen: own.freeze.is_some(),
+            rolled_back: own.rolled_back,
             permissions: rules.write_permissions(&assignment.application, &assignment.uid, own.skip_reconcile),
             assignment: Assignment { operation: None, ..assignment },
         }

@@ -10,6 +10,7 @@ use windlass_compression::MessageHistory;
 use windlass_formats::{json::Json, time::Millis};
 use windlass_model::ids::Incarnation;
 use windlass_protocol::{
+    ask::{AskFailure, AskReply, AskRequest},
     handshake,
     history::HistoryClaim,
     message::{AgentControl, BlobReply, BlobRequest, FetchRequest, HubControl, ReceiptReply, StreamOpen},
@@ -75,13 +76,30 @@ pub(super) async fn run(
     let admission = session.drive_until(|session| session.cursor.is_some());
     timeout(HELLO_TIMEOUT, admission).await.context("timed out waiting for the hub's hello")??;
     let _counted = statistics.record_session(index, connection);
-    Ok(match session.drive_until(|session| session.is_redirected).await {
+    let end = tokio::select! {
+        end = session.drive_until(|session| session.is_redirected) => end,
+        end = answer_requests(connection) => end,
+    };
+    Ok(match end {
         Ok(()) => SessionEnd::Redirected,
         Err(error) => {
             statistics.record_failure(&error);
             SessionEnd::Lost
         }
     })
+}
+
+/// Answers each request of the hub as an agent without resources does. A rollout asks whether its agents are still there.
+async fn answer_requests(connection: &Connection) -> Result<()> {
+    loop {
+        let (mut send, mut receive) = connection.accept_bi().await?;
+        while let Ok(Some(AskRequest::Scope { .. })) = receive.recv::<AskRequest>().await {}
+        let reply = AskReply::Failed { reason: AskFailure::NotFound, message: String::new() };
+        // The hub may have cancelled its request.
+        if send.send(&reply).await.is_ok() {
+            let _ = send.finish().await;
+        }
+    }
 }
 
 /// Returns cluster facts of the size that a Kubernetes cluster with a few CRDs reports.

@@ -37,6 +37,8 @@ pub struct SpecFlags {
     pub has_observe_mode: bool,
     /// Whether an Application has the field `sources`.
     pub has_sources: bool,
+    /// Whether an ApplicationSet may have a `pullRequest` generator, at any depth.
+    pub mentions_pull_request: bool,
 }
 
 impl SpecFlags {
@@ -51,6 +53,7 @@ impl SpecFlags {
             has_namespaces: spec.contains_key("namespaces"),
             has_observe_mode: mode.as_deref() == Some(ClusterMode::Observe.as_str()),
             has_sources: spec.contains_key("sources"),
+            mentions_pull_request: spec.get("generators").is_some_and(|it| it.get().contains("pullRequest")),
         }
     }
 }

@@ -64,6 +64,7 @@ use windlass_protocol::{
 };
 
 use crate::{
+    planner::previews::generates_previews,
     projects::{
         verification::{self, ReleaseCheck, Requirement},
         windows,
@@ -304,6 +305,7 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
         {
             AffectedClusters::All
         }
+        Kind::ApplicationSet if toggles_previews(change) => AffectedClusters::All,
         Kind::Cluster if change.is_status_only() => AffectedClusters::These(BTreeSet::new()),
         Kind::Cluster
             if change.object.publishes_values() != change.previous.as_ref().is_some_and(|it| it.publishes_values()) =>
@@ -335,6 +337,7 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
             };
             let turns = change.previous.as_deref().is_some_and(|before| {
                 says(before) != says(&change.object)
+                    || before.owners != change.object.owners
                     || before.verified_bundles() != change.object.verified_bundles()
                     || (!change.is_status_only() && before.project() != change.object.project())
             });
@@ -354,6 +357,11 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
         }
         _ => AffectedClusters::These(BTreeSet::new()),
     }
+}
+
+fn toggles_previews(change: &Change) -> bool {
+    let before = change.previous.as_ref().filter(|_| !change.is_status_only());
+    before.is_some_and(|before| generates_previews(before) != generates_previews(&change.object))
 }
 
 /// Returns whether a project has settings that agents need: sync windows, service accounts, orphaned resources, SOPS keys
@@ -393,6 +401,8 @@ struct RulesBuilder<'a> {
     projects: BTreeMap<String, Option<AppProjectSpec>>,
     /// The signature requirements, by the name of the project.
     requirements: BTreeMap<String, Requirement>,
+    /// Whether each ApplicationSet generates previews, by its UID.
+    preview_sets: BTreeMap<String, bool>,
 }
 
 impl<'a> RulesBuilder<'a> {
@@ -400,7 +410,26 @@ impl<'a> RulesBuilder<'a> {
         let accounts = accounts::is_on(state).then_some(names);
         let has_windows = state.objects(Kind::AppProject, None).any(|(_, project)| windows::has_any(project));
         let (tables, projects, requirements) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { state, moment, detail, has_windows, accounts, tables, projects, requirements }
+        Self {
+            state,
+            moment,
+            detail,
+            has_windows,
+            accounts,
+            tables,
+            projects,
+            requirements,
+            preview_sets: BTreeMap::new(),
+        }
+    }
+
+    fn is_preview(&mut self, application: &ObjectRecord) -> bool {
+        let state = self.state;
+        application.owners.iter().any(|uid| {
+            *self.preview_sets.entry(uid.clone()).or_insert_with(|| {
+                state.objects(Kind::ApplicationSet, None).any(|(_, set)| set.uid == *uid && generates_previews(set))
+            })
+        })
     }
 
     fn rules_for(&mut self, name: &NamespacedName, record: &ObjectRecord) -> ApplicationRules {
@@ -428,6 +457,9 @@ impl<'a> RulesBuilder<'a> {
         rules.stays_synced = (flags.has_pending_prune || flags.has_delayed_prune)
             && !state.on_agent(name).is_some_and(|it| state.is_air_gapped(&it.cluster));
         origins::add(self.state, name, record, &mut rules);
+        if self.is_preview(record) {
+            rules.preview_since = record.created_at();
+        }
         if self.has_windows {
             let read = || windows::project_spec(self.state, record.project());
             let project = self.projects.entry(record.project().to_owned()).or_insert_with(read);

@@ -22,7 +22,7 @@ pub fn is_preview(state: &State, application: &ObjectRecord) -> bool {
 #[must_use]
 pub fn generates_previews(set: &ObjectRecord) -> bool {
     // Other ApplicationSets can be very large, and are not parsed.
-    if !set.has_string_with_prefix("pullRequest") {
+    if !set.spec_flags().mentions_pull_request {
         return false;
     }
     let spec = set.spec().unwrap_or_default();

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use windlass_hub_core::state::State;
+use windlass_hub_core::state::{ObjectKey, State};
 use windlass_model::{
-    ids::NamespacedName,
+    ids::{Digest, NamespacedName},
     job_checks::{JobOutcome, run_id},
     status::HealthStatus,
 };
@@ -23,6 +23,7 @@ pub(crate) fn add_agent_rules(
 ) {
     let runs_it = state.on_agent(application).is_some_and(|record| record.cluster == cluster)
         || state.assignment(application).is_some_and(|record| record.cluster == cluster);
+    rules.rolled_back = rolled_back_target(state, application);
     if let Some((_, scope, track)) = state.ledger().track(application).filter(|_| runs_it) {
         let guard = &track.guard;
         (rules.rollback_target, rules.keeps_data, rules.min_ready) =
@@ -49,6 +50,14 @@ pub(crate) fn add_agent_rules(
             rules.check_limits.insert(check.question.name.clone(), CheckLimits { min, max, passes_without_data });
         }
     }
+}
+
+fn rolled_back_target(state: &State, application: &NamespacedName) -> Option<Digest> {
+    let target = state.assignment(application)?.target.as_ref()?.digest;
+    let is_blocked = state.ledger().track(application).is_some_and(|(.., it)| it.is_rolled_back && it.block.is_some());
+    let is_quarantined =
+        state.has_quarantines() && state.quarantine(&ObjectKey::application(application), &target).is_some();
+    if is_blocked || is_quarantined { Some(target) } else { None }
 }
 
 /// Returns the rules by which an air-gapped site rolls back an Application. They are those of the step that released its

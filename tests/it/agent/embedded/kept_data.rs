@@ -1,5 +1,7 @@
 //! Tests that the deletion of an Application takes neither other data nor the agent with it.
 
+use std::sync::Arc;
+
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use windlass_agent::cluster::EmbeddedCluster;
@@ -8,7 +10,7 @@ use windlass_formats::time::Millis;
 use windlass_model::manifest::{self, ResourceKey};
 use windlass_protocol::{
     message::Cascade,
-    rules::{ClusterRules, DeletionWaits},
+    rules::{ApplicationRules, ClusterRules},
 };
 use windlass_tests::{Workdir, scenario};
 
@@ -29,6 +31,30 @@ fn claim(namespace: &str) -> Value {
     let mut claim = object("PersistentVolumeClaim", namespace, "orders");
     claim["spec"] = json!({"resources": {"requests": {"storage": "1Gi"}}});
     claim
+}
+
+fn named(name: &str) -> Value {
+    let mut claim = claim("default");
+    claim["metadata"]["name"] = json!(name);
+    claim
+}
+
+fn stateful_set(name: &str) -> Value {
+    let mut database = deployment("db:1");
+    database["kind"] = json!("StatefulSet");
+    database["metadata"]["name"] = json!(name);
+    database["spec"]["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}}]);
+    database
+}
+
+/// Returns a hub whose Application `shop` is a preview.
+fn world_with_a_preview() -> Result<Arc<FakeHubState>> {
+    let (world, now) = (FakeHubState::new()?, Millis::parse_rfc3339("2026-01-01T00:00:00Z").context("a time")?);
+    let preview =
+        ApplicationRules { uid: "uid-shop".to_owned(), preview_since: Some(now), ..ApplicationRules::default() };
+    let rules = ClusterRules { applications: [("argocd/shop".to_owned(), preview)].into(), ..ClusterRules::default() };
+    world.set_schedule(now, rules.document()?);
+    Ok(world)
 }
 
 /// Returns an object unless it is gone or being deleted.
@@ -112,23 +138,13 @@ fn an_agent_does_not_delete_itself_with_its_application() -> Result<()> {
 fn a_deleted_preview_takes_its_own_claims_and_no_volume_of_another_claim() -> Result<()> {
     scenario(async {
         let (folder, cluster) = (Workdir::new("agent-kept-claims")?, EmbeddedCluster::new(23));
-        let world = FakeHubState::new()?;
-        let waits = DeletionWaits { previews: ["uid-shop".to_owned()].into(), ..DeletionWaits::default() };
-        let rules = ClusterRules { deletion_waits: Some(waits), ..ClusterRules::default() };
-        world.set_schedule(Millis::parse_rfc3339("2026-01-01T00:00:00Z").context("a time")?, rules.document()?);
+        let world = world_with_a_preview()?;
         let hub = FakeHub::start(&world)?;
-        let named = |name: &str| {
-            let mut claim = claim("default");
-            claim["metadata"]["name"] = json!(name);
-            claim
-        };
         let volume = |claim: &str| {
             json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": claim},
                 "spec": {"claimRef": {"namespace": "default", "name": claim}}})
         };
-        let mut database = deployment("db:1");
-        database["kind"] = json!("StatefulSet");
-        database["spec"]["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}}]);
+        let database = stateful_set("web");
         let mut early = named("own");
         early["metadata"]["annotations"] = json!({"argocd.argoproj.io/sync-wave": "-1"});
         let bundle = world.assign("shop", &[database, early, volume("own"), volume("theirs")], automated());
@@ -147,6 +163,30 @@ fn a_deleted_preview_takes_its_own_claims_and_no_volume_of_another_claim() -> Re
         {
             ensure!(live(&cluster, &object).is_some() == stays, "{object}");
         }
+        agent.stop().await
+    })
+}
+
+#[test]
+fn a_preview_renames_its_stateful_set_without_an_approval_and_leaves_no_claim() -> Result<()> {
+    scenario(async {
+        let (folder, cluster) = (Workdir::new("agent-renamed-preview")?, EmbeddedCluster::new(24));
+        let world = world_with_a_preview()?;
+        let hub = FakeHub::start(&world)?;
+        let bundle = world.assign("shop", &[stateful_set("old")], automated());
+        let agent = hub.start_agent(folder.path(), &cluster);
+        world.receipt("shop", "the first sync", |receipt| receipt.applied == Some(bundle.digest)).await?;
+        for other in [&named("data-old-0"), &named("theirs")] {
+            cluster.with(|cluster| cluster.apply(other, "kube-controller-manager", DryRun::No))?;
+        }
+        let bundle = world.assign("shop", &[stateful_set("new")], automated());
+        world.receipt("shop", "the renaming", |receipt| receipt.applied == Some(bundle.digest)).await?;
+        windlass_tests::wait_until(windlass_tests::WAIT_DEADLINE, "the prune", async || {
+            Ok(live(&cluster, &stateful_set("old")).is_none().then_some(()))
+        })
+        .await?;
+        ensure!(live(&cluster, &named("data-old-0")).is_none(), "the claim of the old StatefulSet stays");
+        ensure!(live(&cluster, &named("theirs")).is_some(), "another claim was deleted");
         agent.stop().await
     })
 }

@@ -9,6 +9,8 @@ use windlass_protocol::message::RECEIPT_MESSAGE_MAX;
 use super::{bundles::Bundles, compare::Comparison, pods::PodChecks};
 use crate::{
     health,
+    options::SyncOptions,
+    prune::{self, DeletionPermission},
     scope::ResolvedManifest,
     sync::inputs::{
         Inputs,
@@ -44,6 +46,17 @@ impl View<'_> {
     pub(crate) fn may_contain_data(self, key: &ResourceKey) -> bool {
         let spec_has_data = self.cache.get(key).is_some_and(|live| live.facts.spec_has_data);
         self.inputs.environment.customizations.data_kinds().is_data(key, spec_has_data)
+    }
+
+    /// Returns whether a resource would go without an approval when its pull request is closed. A commit to that pull request
+    /// then needs none either.
+    pub(crate) fn is_disposable(self, key: &ResourceKey) -> bool {
+        let options = || SyncOptions::new(&self.inputs.assignment.policy.sync_options);
+        self.inputs.rules.preview_since.is_some()
+            && self
+                .cache
+                .get(key)
+                .is_some_and(|live| prune::delete_permission(&live.object, &options()) == DeletionPermission::Allowed)
     }
 
     /// Returns the worst health of the released bundle's resources, or `None` while any is unknown. A target bundle

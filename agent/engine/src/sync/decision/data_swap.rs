@@ -173,6 +173,7 @@ impl DataSwaps {
         if removed.iter().any(|key| has_volumes(&key)) && created.iter().any(|key| creates_volumes(comparison, key)) {
             found.extend(removed.iter().filter(has_volumes).cloned());
         }
+        found.retain(|key| !view.is_disposable(key));
         found
     }
 }

@@ -65,6 +65,7 @@ impl LargePrune {
         for (key, live) in view.cache.orphans(comparison) {
             let is_exempt = prune::prune_permission(&live.object, &options) == DeletionPermission::Kept
                 || tracking::is_terminating(&live.object)
+                || view.is_disposable(key)
                 || prune::generated_stem(key).is_some_and(|stem| generated.contains(&stem))
                 || rollback::undoes(view, record, bundle.digest, key)
                 || (is_automatic && (hub_restore::is_kept(view, record, key) || lost_takeovers::is_kept(record, key)))

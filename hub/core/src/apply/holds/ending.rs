@@ -70,8 +70,9 @@ impl Transaction {
         }
         self.forget_outdated_target(object);
         self.end_hold(object, &hold, baseline.as_ref());
+        let is_rolled_back = self.recover_rollback(object, &hold);
         // This makes the planner render the Application again, and release the result unless it has gates.
-        self.postpone_change(&object.name, true, None);
+        self.postpone_change(&object.name, !is_rolled_back, None);
     }
 
     /// Drops a target that may be from the backup, so that no sync deploys it. A quarantined one is blocked anyway.

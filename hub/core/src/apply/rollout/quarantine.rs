@@ -15,6 +15,7 @@ use crate::{
     apply::Transaction,
     command::TargetChange,
     feature::Feature,
+    holds::{AgentReport, Hold},
     legacy::MemberEvent,
     rollouts,
     state::{AssignmentRecord, ObjectKey, QuarantineRecord, State},
@@ -159,6 +160,19 @@ impl Transaction {
         });
         (!is_chosen && cluster_values::has_other_values(&application, old.digest, change))
             .then_some((target.digest, quarantine))
+    }
+
+    /// Quarantines the target of a resumed Application if its agent was rolled back from it, and returns whether it was.
+    pub(in crate::apply) fn recover_rollback(&mut self, key: &ObjectKey, hold: &Hold) -> bool {
+        let (AgentReport::Runs(running), Some(record)) = (&hold.agent, self.state.assignment(&key.name)) else {
+            return false;
+        };
+        let Some(target) = record.target.clone().filter(|it| running.rolled_back == Some(it.digest)) else {
+            return false;
+        };
+        let quarantine = manual_quarantine(record, target.revision, "the hub before its restore".to_owned(), self.wall);
+        self.state.quarantined.insert_mut((key.clone(), target.digest), Arc::new(quarantine));
+        true
     }
 
     /// Removes the quarantine records of an Application that has a new target or was deleted.

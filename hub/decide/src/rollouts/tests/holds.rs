@@ -196,6 +196,35 @@ fn a_release_that_the_hub_lacks_stays_until_git_has_passed_the_gates() {
 }
 
 #[test]
+fn a_resume_keeps_the_rollbacks_that_the_backup_lacks() {
+    for has_policy in [true, false] {
+        let mut lost = if has_policy { site(APPROVAL) } else { Site::without_policy(STATE_VERSION) };
+        let backup = lost.copy();
+        if has_policy {
+            roll_out(&mut lost, "v2");
+            lost.decide("rollback");
+        } else {
+            lost.commit("v2");
+            lost.work(30);
+            ALL.into_iter().for_each(|name| assert_eq!(lost.operate(name, Site::operation(Some("v1"), false)), None));
+        }
+        lost.work(60);
+        assert_eq!(lost.runs(), "v1 v1 v1 v1");
+
+        let mut site = restore(backup);
+        site.commit("v2");
+        connect(&mut site, &lost, &ALL);
+        resume(&mut site, &ALL, false);
+        site.plan();
+        site.work(60);
+        assert_eq!(sent(&site), "v1 v1 v1 v1", "policy: {has_policy}");
+        site.commit("v3");
+        site.work(60);
+        assert!(sent(&site).starts_with("v3"), "policy: {has_policy}");
+    }
+}
+
+#[test]
 fn a_resume_without_git_never_releases_the_backups_target() {
     let mut lost = Site::without_policy(STATE_VERSION);
     let backup = lost.copy();

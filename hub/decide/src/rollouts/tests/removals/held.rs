@@ -54,8 +54,15 @@ impl Site {
         let targets = vec![(app(name), assignment.target.as_ref().unwrap().digest)];
         assignment.released = Some(bundle(content));
         let (last_operation, permissions) = (OperationId(0), Digest::of(b""));
-        let running =
-            RunningApplication { assignment, applied: None, last_operation, keeps_data: false, is_frozen, permissions };
+        let running = RunningApplication {
+            assignment,
+            applied: None,
+            last_operation,
+            keeps_data: false,
+            rolled_back: None,
+            is_frozen,
+            permissions,
+        };
         let report = RunningReport::Applications(vec![running]);
         self.apply_hold(HoldCommand::Report { cluster: name.to_owned(), report });
         self.apply_hold(HoldCommand::Rendered { targets });
