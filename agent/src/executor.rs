@@ -5,6 +5,7 @@
 //! without a hub: it starts from the checkpoint, and everything from the hub is stored there first.
 
 mod cgroup;
+mod charts;
 mod command;
 mod conflicting_fields;
 mod contents;
@@ -230,18 +231,50 @@ enum CheckpointHistory {
 /// The result of one of the executor's background tasks.
 #[derive(Debug)]
 enum TaskResult {
-    Outcome { key: Key, action: ActionId, outcome: Outcome<Packed> },
+    Outcome {
+        key: Key,
+        action: ActionId,
+        outcome: Outcome<Packed>,
+    },
     Bundles(LoadedBatch),
     Saved(Result<(), CheckpointError>),
     KeySecretsChecked(decryption::KeyVersions),
-    SourcesChecked { key: Key, changed: Vec<windlass_model::ids::Digest> },
-    Discovery { answer: Result<Arc<Discovery>, ClusterError>, asked: Option<(Key, ActionId)> },
-    Forgotten { key: Key, ok: bool },
-    Found { forgotten: Vec<UntrackedDeletion>, found: Result<FoundObjects, ClusterError> },
-    Emptied { key: Key, container: windlass_model::manifest::ResourceKey },
-    Kept { key: Key, action: ActionId, outcome: Outcome<Packed>, object: windlass_model::manifest::ResourceKey },
+    SourcesChecked {
+        key: Key,
+        changed: Vec<windlass_model::ids::Digest>,
+    },
+    /// The bundles whose charts have read an object that has changed since.
+    ChartsChecked {
+        key: Key,
+        changed: Vec<windlass_model::ids::Digest>,
+    },
+    Discovery {
+        answer: Result<Arc<Discovery>, ClusterError>,
+        asked: Option<(Key, ActionId)>,
+    },
+    Forgotten {
+        key: Key,
+        ok: bool,
+    },
+    Found {
+        forgotten: Vec<UntrackedDeletion>,
+        found: Result<FoundObjects, ClusterError>,
+    },
+    Emptied {
+        key: Key,
+        container: windlass_model::manifest::ResourceKey,
+    },
+    Kept {
+        key: Key,
+        action: ActionId,
+        outcome: Outcome<Packed>,
+        object: windlass_model::manifest::ResourceKey,
+    },
     PreviewClaims(Box<preview_claims::ClaimedWorkload>),
-    Leftovers { keys: Vec<Key>, found: Result<leftovers::Leftovers, ClusterError> },
+    Leftovers {
+        keys: Vec<Key>,
+        found: Result<leftovers::Leftovers, ClusterError>,
+    },
     Pulse(probe::ProbeResult),
     Unowned(Result<orphans::UnownedObjects, ClusterError>),
     Nothing,
@@ -651,6 +684,7 @@ impl Executor {
             TaskResult::Bundles(batch) => self.handle_bundles(batch),
             TaskResult::Saved(saved) => self.handle_saved(&saved, now),
             TaskResult::KeySecretsChecked(current) => self.handle_key_secrets(&current),
+            TaskResult::ChartsChecked { key, changed } => self.handle_checked_charts(&key, changed),
             TaskResult::SourcesChecked { key, changed } => self.handle_checked_sources(&key, changed),
             TaskResult::Discovery { answer, asked } => self.handle_discovery(answer, asked, now),
             TaskResult::Forgotten { key, ok } => self.handle_forgotten(&key, ok),

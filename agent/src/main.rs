@@ -12,7 +12,7 @@ use windlass_agent::{Config, Flags, commands, is_hung, is_ready, run, telemetry}
 const THREADS: usize = 2;
 
 fn main() -> ExitCode {
-    if let Some(code) = windlass_interpreter::serve_if_child() {
+    if let Some(code) = windlass_interpreter::serve_if_child().or_else(windlass_interpreter::serve_chart_if_child) {
         return code;
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();

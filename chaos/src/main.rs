@@ -10,7 +10,7 @@ use windlass_chaos::cli::{self, Arguments};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    if let Some(code) = windlass_interpreter::serve_if_child() {
+    if let Some(code) = windlass_interpreter::serve_if_child().or_else(windlass_interpreter::serve_chart_if_child) {
         return code;
     }
     cli::run(&Arguments::parse())

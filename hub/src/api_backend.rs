@@ -258,7 +258,7 @@ impl Backend for NodeBackend {
         name: &'a NamespacedName,
         application: Value,
         revision: &'a str,
-    ) -> BoxFuture<'a, Result<Vec<Value>, BackendError>> {
+    ) -> BoxFuture<'a, Result<(Vec<Value>, Vec<String>), BackendError>> {
         Box::pin(async move {
             let (render, repositories) = self.prepare(name, &application)?;
             let asked = sources::requested_revisions(render.sources.len(), revision, &[]);
@@ -288,7 +288,10 @@ impl Backend for NodeBackend {
                 return Err(BackendError::Invalid(errors.join("; ")));
             }
             let read = self.bundles.manifests(&rendering.observed.bundle.digest).await;
-            read.map_err(|error| BackendError::Unavailable(error.to_string()))
+            Ok((
+                read.map_err(|error| BackendError::Unavailable(error.to_string()))?,
+                rendering.observed.warnings.clone(),
+            ))
         })
     }
 

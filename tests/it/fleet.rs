@@ -22,7 +22,7 @@ pub(crate) use self::{
     builder::{FleetBuilder, group},
     hub::{Hub, automated, wait_until_ready},
     look::{ObjectReader, revision, same},
-    site::{AgentOptions, Site},
+    site::{AgentOptions, Site, lose_checkpoint},
 };
 
 const USER: &str = "deploy";
@@ -63,6 +63,19 @@ impl Fleet {
             hub.connected(site.name()).await?;
         }
         Ok(Self { sites, hub, git })
+    }
+
+    /// Replaces the hub with an empty one, at which each cluster joins with a new agent.
+    pub(crate) async fn replace_hub(&mut self) -> Result<()> {
+        let planes: Vec<ControlPlane> = self.sites.drain(..).map(|site| site.plane).collect();
+        self.hub = Hub::start().await?;
+        self.hub.apply(&credentials(self.git.url())).await?;
+        for plane in planes {
+            let site = Site::join(&self.hub, plane, &AgentOptions::default()).await?;
+            self.hub.connected(site.name()).await?;
+            self.sites.push(site);
+        }
+        Ok(())
     }
 
     /// Creates an empty repository on the Git server, and returns a work tree that can push to it.

@@ -44,6 +44,7 @@ mod formation;
 mod generated_edits;
 mod harness_services;
 mod helm_charts;
+mod helm_lifecycle;
 mod hub_join;
 mod hub_problems;
 mod hub_settings;

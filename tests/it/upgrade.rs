@@ -1,6 +1,7 @@
 //! Tests upgrading from the latest released version: hubs are replaced one by one under load, and released agents work
 //! with the new hub.
 
+mod charts;
 mod cli;
 mod lost_edits;
 mod named_resources;

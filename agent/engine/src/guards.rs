@@ -20,6 +20,7 @@ pub(crate) struct LocalFacts {
     pub(crate) is_withdrawn: bool,
     pub(crate) is_undecryptable: bool,
     pub(crate) swaps_data: bool,
+    pub(crate) replaces_generated_value: bool,
 }
 
 /// Returns all guards that apply.
@@ -38,6 +39,7 @@ pub(crate) fn collect(rules: &ApplicationRules, facts: LocalFacts) -> Guards {
         Guard::Quarantined => facts.is_withdrawn && !facts.is_sent_by_hub,
         Guard::Undecryptable => facts.is_undecryptable,
         Guard::DataSwap => facts.swaps_data,
+        Guard::GeneratedValue => facts.replaces_generated_value,
         Guard::RolloutDecision => facts.is_suspended,
         // The hub sends no version that one of these stops.
         Guard::AgentTooOld | Guard::RolloutStep | Guard::UnverifiedImage => false,
@@ -59,6 +61,7 @@ pub(crate) fn forecast(rules: &ApplicationRules) -> Guards {
         awaits_dependency: false,
         is_undecryptable: false,
         swaps_data: false,
+        replaces_generated_value: false,
     };
     collect(rules, facts)
 }

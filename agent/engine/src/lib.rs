@@ -52,6 +52,7 @@ pub mod drift;
 pub mod extension;
 mod guards;
 pub mod health;
+pub mod helm;
 pub mod hook;
 pub mod may_delete;
 pub mod metadata;

@@ -141,6 +141,34 @@ pub struct ResumePoint {
     /// Whether that sync repeats the one of a rollout step, so that it starts without automated sync.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub repeats_step: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub applied_hooks: Option<AppliedHooks>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub expiring_jobs: Vec<ExpiringJob>,
+}
+
+/// The hooks that a sync of the applied bundle runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppliedHooks {
+    pub bundle: Digest,
+    pub hooks: BTreeSet<Fingerprint>,
+}
+
+/// The last run of a Job with `ttlSecondsAfterFinished`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpiringJob {
+    pub key: ResourceKey,
+    pub manifest: Digest,
+    pub end: JobEnd,
+}
+
+/// The result of an [`ExpiringJob`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum JobEnd {
+    /// The Job had not finished when it was last seen.
+    None,
+    Succeeded,
+    Failed,
 }
 
 /// The facts from the last status report with which an agent without a checkpoint recognizes a rebuilt cluster.

@@ -102,6 +102,20 @@ impl ResolvedBundle {
         self.complete = false;
     }
 
+    /// Edits the resources and hooks that `is_wanted` accepts. No other bundle reuses the results.
+    pub(crate) fn edit(
+        &mut self,
+        is_wanted: impl Fn(&ResolvedManifest) -> bool,
+        mut edit: impl FnMut(&mut ResolvedManifest, &mut Value),
+    ) {
+        let resources = self.items.values_mut().filter(|item| is_wanted(item)).map(Arc::make_mut);
+        for item in resources.chain(self.hooks.iter_mut().map(|(hook, _)| hook).filter(|hook| is_wanted(hook))) {
+            let mut object = item.manifest.parse();
+            edit(item, &mut object);
+            (item.manifest, item.source) = (Packed::of(&object), None);
+        }
+    }
+
     /// Returns the sorted keys of the resources that are not hooks.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &ResourceKey> + Clone {
         self.items.keys().map(|key| &**key)

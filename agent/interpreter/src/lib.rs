@@ -13,8 +13,9 @@
 //! Tenants write jq expressions, so reconcilers run them through the [`JqScheduler`].
 //!
 //! [`Jsonnet`] needs far more time and memory, and many renderings run concurrently, so each evaluation gets its own
-//! process.
+//! process. So does each chart that an agent renders.
 
+mod chart;
 mod child;
 mod frame;
 mod jq;
@@ -30,6 +31,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub use self::{
+    chart::{ChartError, render_chart, serve_chart_if_child},
     child::serve_if_child,
     jsonnet::{Jsonnet, serve_jsonnet_if_child},
     parent::Interpreter,

@@ -19,6 +19,16 @@ pub struct Discovery {
 }
 
 impl Discovery {
+    /// Returns each `GROUP/VERSION` and `GROUP/VERSION/KIND`, as a chart's `.Capabilities` has them.
+    pub(crate) fn chart_api_versions(&self) -> Vec<String> {
+        let names = self.types.iter().flat_map(|served| {
+            let slash = if served.group.is_empty() { "" } else { "/" };
+            let version = format!("{}{slash}{}", served.group, served.version);
+            [format!("{version}/{}", served.kind), version]
+        });
+        names.chain(self.unavailable.iter().cloned()).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
     /// Creates a discovery result. `types` is in the server's order of preference, and `unavailable` has the
     /// `GROUP/VERSION` of each API whose discovery failed.
     #[must_use]

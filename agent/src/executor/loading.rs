@@ -18,6 +18,7 @@ use windlass_protocol::{message::ResourceRef, session::DownloadingApplication};
 use self::loaded::LoadedManifests;
 use super::{
     Executor, Key, TaskResult, cgroup,
+    charts::{self, ChartRenderer, RenderedCharts},
     decryption::{self, Decrypter, DecryptionContext, KeyVersions},
     key_secrets,
     memory::{BundleSize, MemoryExceeded, MemoryLedger, MemoryUse},
@@ -119,14 +120,30 @@ struct LoadRequest {
     sources: SourceReader,
     /// The values that the bundle turned out to refer to, or the refusals of a source.
     values: Values,
+    /// The bundle of the last successful sync, and the time of day.
+    applied: Option<Digest>,
+    now: Millis,
+    /// Whether the applied bundle has the same manifests, apart from the charts that this one carries.
+    runs_preview: bool,
+    charts: Option<RenderedCharts>,
 }
 
 impl LoadRequest {
-    /// Returns the manifests with the values from SOPS files and from the cluster's Secrets.
+    /// Returns the manifests with the values from SOPS files and from the cluster's Secrets, and with their charts rendered.
     async fn resolve(&mut self, mut manifests: Vec<Packed>, decrypter: &mut Decrypter) -> Result<Vec<Packed>, String> {
         if manifests.iter().any(decryption::is_encrypted) {
             manifests = decrypter.decrypt(manifests, &self.context).await?;
             self.key_versions = decrypter.key_versions(&self.context);
+        }
+        if manifests.iter().any(charts::is_carrier) {
+            let (reader, has_applied) = (self.sources.clone(), self.applied.is_some());
+            let renderer = ChartRenderer { reader, now: self.now, runs_preview: self.runs_preview, has_applied };
+            match renderer.render(manifests.clone()).await {
+                Ok((rendered, charts)) => (manifests, self.charts) = (rendered, Some(charts)),
+                // A deletion can remove what a chart reads, and needs only the delete hooks, which the preview has too.
+                Err(_) if self.is_ending => {}
+                Err(error) => return Err(error),
+            }
         }
         let resolved = self.sources.resolve(manifests).await;
         if let Err(error) = &resolved {
@@ -134,6 +151,23 @@ impl LoadRequest {
         }
         (manifests, self.values) = resolved.map_err(|error| error.to_string())?;
         Ok(manifests)
+    }
+
+    /// Returns whether the applied bundle has exactly these manifests, apart from the charts that they carry.
+    fn is_preview_applied(&self, disk: &Checkpoint, limits: &Limits, manifests: &[Packed]) -> bool {
+        let carriers: Vec<ResourceKey> =
+            manifests.iter().filter(|it| charts::is_carrier(it)).map(Packed::key).collect();
+        let Some(applied) = self.applied.filter(|_| !carriers.is_empty()) else { return false };
+        let is_same = || {
+            let (old, new) = (disk.bundle_index(applied, limits).ok()?, self.resources(disk, limits).ok()?);
+            Some(
+                new.iter()
+                    .filter(|it| !carriers.contains(&it.key))
+                    .map(|it| it.digest)
+                    .eq(old.iter().map(|it| it.digest)),
+            )
+        };
+        applied == self.digest || is_same() == Some(true)
     }
 
     fn resources(&self, disk: &Checkpoint, limits: &Limits) -> Result<Arc<Vec<ResourceRef>>, BundleError> {
@@ -165,8 +199,9 @@ impl LoadedBatch {
     async fn decrypt(mut self, mut decrypter: Decrypter) -> Self {
         for (request, result) in &mut self.results {
             let (LoadResult::Whole(manifests) | LoadResult::HooksOnly(manifests)) = result else { continue };
-            request.is_encrypted =
-                manifests.iter().any(|it| decryption::is_encrypted(it) || secret_references::has_references(it));
+            request.is_encrypted = manifests.iter().any(|it| {
+                decryption::is_encrypted(it) || secret_references::has_references(it) || charts::is_carrier(it)
+            });
             if request.is_encrypted {
                 let keys = manifests.iter().map(Packed::key).collect();
                 match request.resolve(std::mem::take(manifests), &mut decrypter).await {
@@ -280,6 +315,10 @@ impl Executor {
             context,
             key_versions: KeyVersions::new(),
             is_encrypted: false,
+            applied: slot.reconciler.applied(),
+            now: self.time.offset.apply(self.clock.now()),
+            runs_preview: false,
+            charts: None,
         })
     }
 
@@ -293,7 +332,8 @@ impl Executor {
     }
 
     fn handle_bundle(&mut self, request: LoadRequest, result: LoadResult) {
-        let LoadRequest { key, digest, context, key_versions, is_encrypted, sources, values, .. } = request;
+        let LoadRequest { key, digest, context, key_versions, is_encrypted, sources, values, applied, charts, .. } =
+            request;
         self.review_encrypted_bundles(&key);
         self.review_references(&key);
         let Some(slot) = self.slots.get_mut(&key) else { return };
@@ -321,6 +361,10 @@ impl Executor {
             LoadResult::Whole(manifests) | LoadResult::HooksOnly(manifests) => {
                 slot.repairs.remove(&digest);
                 slot.reconciler.handle_packed_desired(digest, Ok(manifests));
+                if let Some(charts) = charts {
+                    slot.reconciler.handle_rendered_charts(digest, applied, charts.warnings.clone());
+                    slot.charts.accept(digest, charts, self.clock.now());
+                }
             }
             LoadResult::Refused { error, keys, largest_tree } => {
                 if slot.refused_trees.insert(digest, largest_tree).is_none() {
@@ -365,8 +409,11 @@ fn load_batch(
         sizes.entry(request.digest).or_insert_with(read);
     }
     requests.sort_by_key(|request| (request.priority, sizes.get(&request.digest).copied()));
-    let results = requests.into_iter().map(|request| {
+    let results = requests.into_iter().map(|mut request| {
         let result = load(disk, limits, (&mut ledger, &mut loaded), &request).unwrap_or_else(LoadResult::Failed);
+        if let LoadResult::Whole(manifests) = &result {
+            request.runs_preview = request.is_preview_applied(disk, limits, manifests);
+        }
         (request, result)
     });
     let results = results.collect();

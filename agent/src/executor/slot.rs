@@ -18,7 +18,10 @@ use windlass_model::{
 };
 use windlass_protocol::message::{Assignment, Cascade, RECEIPT_MESSAGE_MAX};
 
-use super::{decryption::EncryptedBundles, secret_references::FollowedReferences, unknown_status::UnknownStatus};
+use super::{
+    charts::FollowedCharts, decryption::EncryptedBundles, secret_references::FollowedReferences,
+    unknown_status::UnknownStatus,
+};
 use crate::cluster::ResourceType;
 
 /// The delay between a change and its status report, so that a burst of changes produces one report.
@@ -48,6 +51,7 @@ pub(super) struct Slot {
     pub(super) failed: BTreeSet<Digest>,
     pub(super) encrypted: EncryptedBundles,
     pub(super) references: FollowedReferences,
+    pub(super) charts: FollowedCharts,
     /// The number of times that each missing or damaged bundle was requested from the hub again.
     pub(super) repairs: BTreeMap<Digest, u8>,
     /// The parsed size of the largest manifest of each bundle that did not fit into memory, or zero where it was not read.
@@ -107,6 +111,7 @@ impl Slot {
             failed: BTreeSet::new(),
             encrypted: EncryptedBundles::default(),
             references: FollowedReferences::default(),
+            charts: FollowedCharts::default(),
             repairs: BTreeMap::new(),
             refused_trees: BTreeMap::new(),
             is_admitted: false,
@@ -235,6 +240,7 @@ impl Slot {
             .into_iter()
             .flatten()
             .chain(self.references.check_at)
+            .chain(self.charts.check_at)
             .chain(self.encrypted.check_at)
             .chain(self.review_at)
             .min()

@@ -36,6 +36,7 @@ impl Executor {
                 self.dirty.insert(key.clone());
             }
             self.check_sources(key, now);
+            self.check_charts(key, now);
             self.check_key_secrets(key, now);
             self.review_blocked_prunes(key, now);
         }

@@ -20,23 +20,15 @@ use windlass_model::{
     manifest,
     status::HealthStatus,
 };
-use windlass_protocol::{
-    codec,
-    site_status::{REPORT_DEADLINE_ANNOTATION, SiteEvidence, SiteInventory, SiteStatus},
-};
+use windlass_protocol::site_status::{REPORT_DEADLINE_ANNOTATION, SiteEvidence, SiteInventory, SiteStatus};
 
 pub use self::description::{DeliveryChange, ExportNumber, IN_TRANSIT_MAX, KeyRefusal, SiteDelivery, SiteDescription};
 pub use self::kit::{KitChange, KitRecord, KitStatus};
-use crate::{
-    Command, State,
-    command::{ENVELOPE_BYTES_MAX, ENVELOPE_OBJECTS_MAX},
-};
+use crate::{Command, State};
 
 const DAY: Millis = Millis::from_secs(86_400);
 /// The default time for which a rollout step waits for a site's report.
 pub const REPORT_DEADLINE: Millis = Millis(14 * DAY.0);
-/// The encoded size of statuses at which a log entry is closed.
-const PART_BYTES_MAX: usize = ENVELOPE_BYTES_MAX / 2;
 
 /// The record of a Cluster that is or was air-gapped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -166,23 +158,6 @@ impl AirGapCommand {
             Self::Reported { report, .. } => Some(("import-report", object, format!("report {}", report.number))),
         }
     }
-}
-
-/// Splits statuses into parts that each fit into one log entry. The same report always yields the same parts.
-#[must_use]
-pub fn split_statuses(statuses: Vec<SiteStatus>) -> Vec<Vec<SiteStatus>> {
-    let (mut parts, mut open, mut bytes) = (Vec::new(), Vec::new(), 0_usize);
-    for status in statuses {
-        let size = codec::named_len(&status, PART_BYTES_MAX).unwrap_or(PART_BYTES_MAX);
-        if !open.is_empty() && (bytes + size > PART_BYTES_MAX || open.len() >= ENVELOPE_OBJECTS_MAX) {
-            parts.push(std::mem::take(&mut open));
-            bytes = 0;
-        }
-        bytes += size;
-        open.push(status);
-    }
-    parts.extend((!open.is_empty()).then_some(open));
-    parts
 }
 
 /// Returns a Cluster's report deadline, or `None` if its annotation is neither a number of days nor a duration.

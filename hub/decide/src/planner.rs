@@ -66,7 +66,8 @@ pub use self::{
     application_index::ApplicationIndex,
     applications::{
         Applications, PreparedApplication, RenderableApplication, RenderedSources, allows_unresolved_secrets,
-        build_options, change_to_propose, initial_skipped_status, rollback_denial, with_sources,
+        build_options, change_to_propose, has_default_helm_lifecycle, initial_skipped_status, rollback_denial,
+        with_sources,
     },
     cluster_cache::ClusterCache,
     cluster_values::{awaiting_agent_values, awaiting_site_values},

@@ -18,6 +18,7 @@ use windlass_generate::{
     generate,
 };
 use windlass_model::{
+    helm_release::{HelmLifecycle, LIFECYCLE_SETTING, is_carrier},
     ids::NamespacedName,
     jsonnet::Evaluator,
     kinds::KnownScopes,
@@ -74,6 +75,7 @@ pub(crate) struct Application<'r> {
     /// The value of `windlass.io/depends-on`, or an empty string.
     pub(crate) depends_on: String,
     pub(crate) allows_unresolved_secrets: bool,
+    pub(crate) helm_lifecycle: HelmLifecycle,
     pub(crate) spec: ApplicationSpec,
     /// The destination's Cluster, or the destination as it is written if the repository does not define that Cluster.
     pub(crate) destination: ResolvedDestination,
@@ -148,6 +150,7 @@ impl<'r> Fleet<'r> {
             let project = projects.get(application.spec.project_name());
             let project = project.map(|project| windlass_model::sops::SopsPolicy::of_project(project.document.value));
             let sops = windlass_render::SopsOptions { project, helm: windlass_render::HelmSecrets::Placeholders };
+            application.helm_lifecycle = helm_lifecycle(repository, &application.spec);
             application.render(repository.tree, control_namespace, build_options, jsonnet, &sops);
         }
         Self {
@@ -270,11 +273,13 @@ impl<'r> Application<'r> {
                 is_listed_source: !self.spec.sources.is_empty(),
                 allows_unresolved_secrets: self.allows_unresolved_secrets,
                 sops: sops.clone(),
+                helm_lifecycle: self.helm_lifecycle,
                 cluster_values: windlass_render::ClusterValues::placeholders(&source),
                 ..BuildEnvironment::default()
             };
             let limits = windlass_render::Limits::default();
-            let outcome = render(&Request { tree, source: &source, environment: &environment, limits: &limits });
+            let mut outcome = render(&Request { tree, source: &source, environment: &environment, limits: &limits });
+            outcome.iter_mut().for_each(|rendered| rendered.manifests.retain(|it| !is_carrier(it)));
             // A chart may reject a placeholder where it accepts the cluster's value.
             if outcome.is_err() && source.cluster_values.as_ref().is_some_and(|it| !it.helm.is_empty()) {
                 continue;
@@ -289,6 +294,11 @@ impl<'r> Application<'r> {
 /// so Helm charts are assumed to be enabled.
 fn build_options<'r>(repository: &'r Repository<'_>) -> &'r str {
     settings(repository).map_or("--enable-helm", |settings| settings.text(&["data", "kustomize.buildOptions"]))
+}
+
+fn helm_lifecycle(repository: &Repository<'_>, spec: &ApplicationSpec) -> HelmLifecycle {
+    let is_default = settings(repository).is_some_and(|it| it.text(&["data", LIFECYCLE_SETTING]) == "true");
+    HelmLifecycle::of(spec.sync_policy.as_ref().map_or(&[], |policy| &policy.sync_options), is_default)
 }
 
 /// Returns the namespace in which Argo CD runs. Settings and projects often get theirs from Kustomize or a parent, so it is
@@ -332,6 +342,7 @@ fn parse_application<'r>(document: Document<'r>, control_namespace: &str) -> Opt
         labels: labels.collect(),
         depends_on: document.text(&["metadata", "annotations", DEPENDS_ON_ANNOTATION]).to_owned(),
         finalizers: finalizers.is_some_and(|list| !list.is_empty()),
+        helm_lifecycle: HelmLifecycle::Off,
         allows_unresolved_secrets: allows_unresolved_secrets(document.value),
         spec,
         destination: ResolvedDestination::default(),
@@ -401,6 +412,7 @@ fn application(set: Document<'_>, made: GeneratedApplication) -> Option<Applicat
         labels: made.labels,
         depends_on: made.annotations.get(DEPENDS_ON_ANNOTATION).cloned().unwrap_or_default(),
         finalizers: !made.finalizers.is_empty(),
+        helm_lifecycle: HelmLifecycle::Off,
         allows_unresolved_secrets: allows_unresolved_secrets(
             &serde_json::json!({"metadata": {"annotations": made.annotations}}),
         ),

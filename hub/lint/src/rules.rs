@@ -79,7 +79,7 @@ pub(crate) fn check(
     workloads::check(repository, fleet, findings);
     ignore::check(repository, fleet, findings);
     health::check(repository, findings);
-    helm::check(repository, limits, findings);
+    helm::check(repository, fleet, limits, findings);
     notifications::check(repository, fleet, findings);
     monitoring::check(repository, findings);
     policy::check(repository, moment, findings);

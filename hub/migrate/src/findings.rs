@@ -192,6 +192,7 @@ fn of_object(installation: &Installation, parents: &Parents<'_>, object: &Value)
             findings.extend(of_parent(parents, object));
             findings.extend(of_status(installation, object));
             findings.extend(of_hashed_secrets(installation, object));
+            findings.extend(of_chart_secrets(object));
         }
         Kind::ApplicationSet => {
             findings.extend(json::at(object, &["spec", "template"]).into_iter().flat_map(of_sources));
@@ -411,6 +412,19 @@ fn of_hashed_secrets(installation: &Installation, application: &Value) -> Option
              that use it: `windlass migrate cutover` then needs --allow-differences"
         ))
     })
+}
+
+/// Reports a chart with a Secret. Most charts that need Helm's lifecycle have one, and this check cannot read the chart.
+fn of_chart_secrets(application: &Value) -> Option<Finding> {
+    let mut types =
+        fields::items(application, &["status", "sourceTypes"]).chain(json::at(application, &["status", "sourceType"]));
+    let secret = resources(application).find(|it| json::text(it, &["kind"]) == "Secret")?;
+    let message = format!(
+        "its Helm chart has the Secret {}: if the chart generates or looks up its values, add the sync option \
+         HelmLifecycle=true before the cutover (how-to/helm.md)",
+        json::text(secret, &["name"])
+    );
+    types.any(|kind| kind == "Helm").then(|| finding(Support::Works, message))
 }
 
 /// Returns the findings about `argocd-cm`, which include those about the whole installation.

@@ -290,7 +290,9 @@ impl Renderer {
         repositories: &Repositories,
         outputs: &[Option<Arc<[String]>>],
     ) -> Result<Rendering, NotRendered> {
-        let mut parts = SourceInput::all(application, opened, &self.surroundings.of(application, &self.bundles));
+        let mut environment = self.surroundings.of(application, &self.bundles);
+        environment.lists_cluster_fields = self.captured.is_some();
+        let mut parts = SourceInput::all(application, opened, &environment);
         for (part, output) in parts.iter_mut().zip(outputs) {
             part.environment.plugin_output.clone_from(output);
         }

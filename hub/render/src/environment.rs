@@ -8,7 +8,7 @@ mod stand_ins;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use windlass_model::jsonnet::Evaluator;
+use windlass_model::{helm_release::HelmLifecycle, jsonnet::Evaluator};
 
 pub use self::{
     api_queries::ApiQueries, capabilities::ClusterCapabilities, cluster_values::ClusterValues,
@@ -43,6 +43,13 @@ pub struct BuildEnvironment {
     pub cluster_values: ClusterValues,
     /// The random seed and current time that chart templates use.
     pub chance: Randomness,
+    /// The time at which the certificates of charts must be valid. The default is that of `chance`.
+    pub certificate_millis: Option<i64>,
+    /// The number of times that the hub has replaced a stolen operator key.
+    pub key_renewals: u32,
+    pub helm_lifecycle: HelmLifecycle,
+    /// Whether a carried chart lists the fields that the cluster decides, which takes another rendering.
+    pub lists_cluster_fields: bool,
     /// The root directory of each source that has a `ref`, by ref name. `None` means that the source has not been
     /// fetched.
     pub references: BTreeMap<String, Option<String>>,

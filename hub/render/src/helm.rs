@@ -20,6 +20,8 @@ mod files;
 mod ignore;
 mod manifest;
 mod metadata;
+mod passes;
+mod release;
 mod schema;
 mod set;
 pub(crate) mod source;
@@ -28,9 +30,8 @@ mod values;
 mod warnings;
 
 use std::{
-    cell::Cell,
+    collections::BTreeMap,
     fmt,
-    rc::Rc,
     sync::{Arc, atomic::AtomicBool},
 };
 
@@ -38,27 +39,24 @@ use windlass_formats::{
     glob::{self, Dialect},
     semver::Constraint,
 };
+use windlass_model::{generated_values, helm_release::Query};
 use windlass_template::{
-    go::{Draws, Map, Session, Templates, TimeAndSeed, Value},
+    go::{Map, Session, Templates, TimeAndSeed, Value},
     sprig,
 };
 
+pub(crate) use self::stable_random::GeneratedValue;
 pub use self::{
     archive::{ArchiveError, ArchiveLimits, unpack_chart, unpack_files},
     details::{ChartDetails, chart_details},
     manifest::ChartDocument,
+    release::render_release,
     source::origins::{EffectiveValue, OriginKind, ValueOrigin, effective_values},
     warnings::HelmWarnings,
 };
-use self::{
-    capabilities::{Capabilities, KUBERNETES_VERSION, KubeVersion},
-    chart::Chart,
-    metadata::record,
-    set::ValueSyntax,
-    values::Null,
-};
+use self::{capabilities::KubeVersion, chart::Chart, passes::template, set::ValueSyntax};
 use crate::{
-    environment::ApiQueries,
+    directory,
     error::{Problem, ProblemKind, RenderError},
     limits::Limits,
     reader::Reader,
@@ -111,6 +109,25 @@ impl Randomness {
     }
 }
 
+/// The cluster of a release.
+pub trait Cluster: fmt::Debug + Send + Sync {
+    /// Returns an object, a list, or an empty map if the object does not exist.
+    ///
+    /// # Errors
+    /// Returns the message with which the chart fails.
+    fn lookup(&self, query: &Query) -> Result<serde_json::Value, String>;
+}
+
+/// The state of a release in a cluster.
+#[derive(Clone, Debug)]
+pub struct ReleaseState {
+    revision: u32,
+    cluster: Arc<dyn Cluster>,
+    /// The values that random fields outside Secrets keep.
+    pins: BTreeMap<String, String>,
+    is_time_real: bool,
+}
+
 /// The options of `helm template`, other than the chart and its values.
 #[derive(Clone, Debug, Default)]
 pub struct HelmOptions {
@@ -133,6 +150,10 @@ pub struct HelmOptions {
     /// The value of `.Release.IsUpgrade` in templates.
     pub is_upgrade: bool,
     pub chance: Randomness,
+    /// The time at which generated certificates must be valid. The default is that of `chance`.
+    pub certificate_millis: Option<i64>,
+    /// `None` for `helm template`, whose lookups find nothing.
+    pub state: Option<ReleaseState>,
     /// The collector for Helm's warnings, or `None` to skip computing them.
     pub warnings: Option<HelmWarnings>,
     /// A cancellation flag that the caller sets to abort the rendering.
@@ -203,13 +224,42 @@ fn documents_within(
     options: &HelmOptions,
 ) -> Result<Vec<ChartDocument>, Problem> {
     reader.has_charts = true;
-    let RenderedChart { documents, steps, has_used_chance, api_queries } =
-        template(chart, given, options, reader.limits)?;
-    reader.has_used_chance |= has_used_chance;
-    reader.api_queries.merge(&api_queries);
-    reader.charge_steps(steps)?;
-    reader.charge_bytes(documents.iter().map(|document| document.text.len()).sum())?;
-    Ok(documents)
+    let options = HelmOptions { certificate_millis: reader.certificate_millis, ..options.clone() };
+    let mut rendered = template(chart, given, &options, reader.limits)?;
+    reader.has_used_chance |= rendered.has_used_chance;
+    reader.has_issued_certificate |= rendered.has_issued_certificate;
+    reader.empty_lookup = reader.empty_lookup.take().or(rendered.first_lookup);
+    reader.generated.append(&mut rendered.generated);
+    reader.api_queries.merge(&rendered.api_queries);
+    reader.charge_steps(rendered.steps)?;
+    reader.charge_bytes(rendered.documents.iter().map(|document| document.text.len()).sum())?;
+    Ok(rendered.documents)
+}
+
+/// Returns the manifests in a chart's documents, as Argo CD reads them from the output of `helm template`.
+fn manifests_of(mut documents: Vec<ChartDocument>) -> Result<Vec<serde_json::Value>, Problem> {
+    manifest::reparse_as_printed(&mut documents)?;
+    let mut manifests = Vec::new();
+    for document in documents {
+        for value in document.values.into_iter().filter(|value| !directory::is_dropped_list(value)) {
+            directory::flatten(value, &document.source, 0, &mut manifests)?;
+        }
+    }
+    Ok(manifests)
+}
+
+/// Marks the fields of Secrets that still have a generated value, which a patch may have replaced or renamed.
+pub(crate) fn mark_generated(manifests: &mut [serde_json::Value], generated: &[GeneratedValue], key_renewals: u32) {
+    for secret in manifests.iter_mut().filter(|it| !generated.is_empty() && windlass_model::manifest::is_secret(it)) {
+        let data = generated_values::secret_data(secret);
+        for value in generated.iter().filter(|value| data.get(&value.field.key) == Some(&value.text)) {
+            value.field.clone().mark(secret);
+            if key_renewals > 0 {
+                let path = ["metadata", "annotations", generated_values::RENEWALS_ANNOTATION];
+                windlass_formats::json::set(secret, &path, key_renewals.to_string().into());
+            }
+        }
+    }
 }
 
 /// The header that Helm prints before each document, followed by the template's path.
@@ -299,107 +349,6 @@ fn merge_user_values(given: &HelmValues, read: &ReadFile<'_>) -> Result<Map, Str
         }
     }
     Ok(all)
-}
-
-/// The rendered documents of a chart and the template steps used by all rendering passes.
-struct RenderedChart {
-    documents: Vec<ChartDocument>,
-    steps: usize,
-    /// Whether any pass has used the current time or a random value.
-    has_used_chance: bool,
-    /// The APIs that any pass has queried.
-    api_queries: ApiQueries,
-}
-
-fn template(mut chart: Chart, given: &Map, options: &HelmOptions, limits: &Limits) -> Result<RenderedChart, Problem> {
-    let version = match options.kube_version.as_str() {
-        "" => KUBERNETES_VERSION,
-        named => named,
-    };
-    let version =
-        KubeVersion::parse(version).map_err(|error| failed(format!("invalid kube version '{version}': {error}")))?;
-    match &*chart.metadata.api_version {
-        "v1" | "v2" => {}
-        "v3" => return Err(failed("invalid chart apiVersion")),
-        _ => return Err(failed("unsupported chart version")),
-    }
-    if chart.metadata.is_library() {
-        return Err(failed(format!("{} charts are not installable", chart.metadata.kind)));
-    }
-    check_dependencies(&chart)?;
-    check_release(&options.release)?;
-    let warnings = options.warnings.as_ref();
-    dependencies::process(&mut chart, given, warnings)
-        .map_err(|error| failed(format!("chart dependencies processing failed: {error}")))?;
-    if let Some(warnings) = warnings {
-        warnings.tables(&chart, &values::coalesced(&chart, given, Null::Removes).map_err(failed)?, "");
-    }
-    let chart = &chart;
-    let (steps, has_used_chance, queries) = (Cell::new(0_usize), Cell::new(false), Rc::default());
-    let render = |session: &Session| {
-        let values = values::coalesced(chart, given, Null::Removes).map_err(failed)?;
-        if !options.skip_schema_validation {
-            schema::check(chart, &values).map_err(failed)?;
-        }
-        check_cluster(chart, &version)?;
-        let capabilities = Capabilities::new(&version, &options.api_versions, Rc::clone(&queries));
-        let top = record([
-            ("Release", release(options)),
-            ("Capabilities", Value::Object(Rc::new(capabilities))),
-            ("Values", Value::Map(values)),
-        ]);
-        let Value::Map(top) = top else { return Ok(Vec::new()) };
-        let printed = engine::parse(chart, &top, options.skip_failures)?.run(session)?;
-        steps.set(steps.get().saturating_add(session.steps()));
-        has_used_chance.set(has_used_chance.get() || session.has_used_circumstances());
-        documents(chart, &printed, options)
-    };
-    let within =
-        windlass_template::Limits { output_bytes: limits.bundle_bytes, depth: limits.depth, steps: limits.steps };
-    let session = |circumstances| Session::new(&within, circumstances).with_cancellation(options.given_up.clone());
-    let documents = match options.chance {
-        Randomness::None | Randomness::Fresh(_) => render(&session(options.chance.circumstances())),
-        Randomness::Kept(circumstances) => {
-            stable_random::render_with_stable_values(&circumstances.seed, &|draws: Draws| {
-                let session = session(Some(circumstances)).with_draws(draws);
-                render(&session).map(|documents| (documents, session.drawn()))
-            })
-        }
-    }?;
-    Ok(RenderedChart {
-        documents,
-        steps: steps.get(),
-        has_used_chance: has_used_chance.get(),
-        api_queries: queries.take(),
-    })
-}
-
-fn documents(
-    chart: &Chart,
-    printed: &std::collections::BTreeMap<String, Vec<u8>>,
-    options: &HelmOptions,
-) -> Result<Vec<ChartDocument>, Problem> {
-    let mut documents = Vec::new();
-    if options.include_crds {
-        for (source, file) in chart.definitions("") {
-            documents.push(ChartDocument::definition(source, &file.data)?);
-        }
-    }
-    documents.extend(manifest::documents(printed)?);
-    documents
-        .retain(|document| !((options.skip_hooks && document.is_hook()) || (options.skip_tests && document.is_test())));
-    Ok(documents)
-}
-
-fn release(options: &HelmOptions) -> Value {
-    record([
-        ("Name", options.release.as_str().into()),
-        ("Namespace", options.namespace.as_str().into()),
-        ("IsUpgrade", options.is_upgrade.into()),
-        ("IsInstall", (!options.is_upgrade).into()),
-        ("Revision", Value::int(1)),
-        ("Service", "Helm".into()),
-    ])
 }
 
 fn check_dependencies(chart: &Chart) -> Result<(), Problem> {

@@ -42,9 +42,10 @@ pub use crate::{
     environment::{ApiQueries, BuildEnvironment, ClusterCapabilities, ClusterValues, EnvironmentReads},
     error::{Problem, ProblemKind, RenderError},
     helm::{
-        ArchiveError, ArchiveLimits, ChartDetails, ChartDocument, ChartLocation, EffectiveValue, HelmOptions,
-        HelmValues, HelmWarnings, OriginKind, Randomness, ReadFile, ValueOrigin, chart_details, effective_values,
-        helm_release_name, helm_show_only, helm_template, helm_text, unpack_chart, unpack_files,
+        ArchiveError, ArchiveLimits, ChartDetails, ChartDocument, ChartLocation, Cluster, EffectiveValue, HelmOptions,
+        HelmValues, HelmWarnings, OriginKind, Randomness, ReadFile, ReleaseState, ValueOrigin, chart_details,
+        effective_values, helm_release_name, helm_show_only, helm_template, helm_text, render_release, unpack_chart,
+        unpack_files,
     },
     kustomize::{KustomizeFlags, KustomizeHelm, KustomizeOutput, LoadRestrictions, Reorder, kustomize_build},
     limits::{Limits, STACK_BYTES},

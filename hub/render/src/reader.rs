@@ -48,6 +48,12 @@ pub(crate) struct Reader<'t> {
     pub(crate) has_stand_ins: bool,
     /// Whether a template has used the current time or a random value.
     pub(crate) has_used_chance: bool,
+    /// The time at which generated certificates must be valid.
+    pub(crate) certificate_millis: Option<i64>,
+    pub(crate) has_issued_certificate: bool,
+    /// The first object that a chart has looked up, unless an agent will render that chart.
+    pub(crate) empty_lookup: Option<windlass_model::helm_release::Query>,
+    pub(crate) generated: Vec<crate::helm::GeneratedValue>,
     /// The APIs that templates have queried.
     pub(crate) api_queries: ApiQueries,
     /// The path of the Application's own override file, if that file does not exist.
@@ -76,6 +82,10 @@ impl<'t> Reader<'t> {
             has_charts: false,
             has_stand_ins: false,
             has_used_chance: false,
+            certificate_millis: None,
+            has_issued_certificate: false,
+            empty_lookup: None,
+            generated: Vec::new(),
             api_queries: ApiQueries::default(),
             absent_override: None,
             encrypted: EncryptedInputs::default(),

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use windlass_model::resource::ApplicationSource;
+use windlass_model::{
+    helm_release::{HelmLifecycle, LIFECYCLE_OPTION},
+    resource::ApplicationSource,
+};
 
 use crate::{
     build_options,
@@ -87,6 +90,7 @@ pub(crate) fn render_source(request: &Request<'_>, has_stand_ins: bool) -> Resul
     let environment = &RecordedEnvironment::new(request.environment);
     let mut reader = Reader::new(request.tree, request.limits);
     reader.has_stand_ins = has_stand_ins;
+    reader.certificate_millis = request.environment.certificate_millis;
     reader.sops = SopsFiles::new(environment);
     let root = path::join("", request.source.path.trim_matches('/'))
         .map_err(|problem| problem.in_field("spec.source.path"))?;
@@ -117,6 +121,7 @@ pub(crate) fn render_source(request: &Request<'_>, has_stand_ins: bool) -> Resul
     let substituted = environment.cluster_values.substitute(&source, &mut manifests, request.limits.bundle_bytes);
     let warning = substituted.map_err(|problem| reader.sops.redact_error(problem.into()))?;
     reader.warnings.extend(warning);
+    finish_charts(&mut reader, &mut manifests, source_type, environment)?;
     if checks_secrets {
         secrets::check(&manifests, &reader.encrypted, &mut reader.warnings)?;
     }
@@ -124,9 +129,6 @@ pub(crate) fn render_source(request: &Request<'_>, has_stand_ins: bool) -> Resul
     manifests.iter().try_for_each(check_name).map_err(|problem| reader.sops.redact_error(problem.into()))?;
     reader.warnings.iter_mut().for_each(|warning| reader.sops.redact(warning));
     check_limits(&manifests, request.limits)?;
-    if reader.has_used_chance {
-        environment.record(EnvironmentReads::TIME_AND_SEED);
-    }
     let (read, own_path, environment_reads) = (reader.object_ids()?, reader.own_path(), environment.reads());
     let Reader { warnings, unreadable, has_charts, api_queries, usage, .. } = reader;
     Ok(RenderedSource {
@@ -141,6 +143,34 @@ pub(crate) fn render_source(request: &Request<'_>, has_stand_ins: bool) -> Resul
         read,
         usage,
     })
+}
+
+/// Marks the values that a source's charts have generated, and reports what the charts cannot do without an agent.
+fn finish_charts(
+    reader: &mut Reader<'_>,
+    manifests: &mut [Value],
+    source_type: SourceType,
+    environment: &RecordedEnvironment<'_>,
+) -> Result<(), Problem> {
+    let is_indirect = source_type == SourceType::Plugin || (reader.has_charts && source_type != SourceType::Helm);
+    if is_indirect && environment.helm_lifecycle == HelmLifecycle::Required {
+        return Err(helm::source::unsupported_lifecycle("a plugin or Kustomize's helmCharts"));
+    }
+    helm::mark_generated(manifests, &reader.generated, environment.key_renewals);
+    if let Some(query) = reader.empty_lookup.take() {
+        let remedy = if is_indirect { "use the chart as a Helm source, with" } else { "add" };
+        reader.warnings.push(format!(
+            "a chart looks up {query} and gets nothing, because the hub cannot read the cluster: {remedy} the sync option \
+             {LIFECYCLE_OPTION}=true"
+        ));
+    }
+    if reader.has_used_chance {
+        environment.record(EnvironmentReads::TIME_AND_SEED);
+    }
+    if reader.has_issued_certificate {
+        environment.record(EnvironmentReads::CERTIFICATE_TIME);
+    }
+    Ok(())
 }
 
 /// An Application's `.argocd-source-<app>.yaml` in the directory of a source.

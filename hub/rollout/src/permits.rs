@@ -36,7 +36,8 @@ impl Treatment {
             | Guard::AgentTooOld
             | Guard::UnverifiedSignature
             | Guard::Undecryptable
-            | Guard::DataSwap => Self::Delayed,
+            | Guard::DataSwap
+            | Guard::GeneratedValue => Self::Delayed,
         }
     }
 }

@@ -207,7 +207,7 @@ impl Sealer {
         if present.key.id == id && present.derived == derived {
             return Ok(None);
         }
-        Ok(Some(GroupKey { id, derived: self.seal_with(key, DERIVED, &derived.to_bytes())? }))
+        Ok(Some(GroupKey { id, derived: self.seal_with(key, DERIVED, &derived.to_bytes())?, renewals: 0 }))
     }
 
     /// Decrypts `sealed` and encrypts it again with the operator key `id`.

@@ -46,7 +46,7 @@ pub use self::{
     call::Call,
     entries::{Entries, Iter},
     function::{Arguments, Body, Function, Functions, Signature, Type},
-    session::{Draws, Session, TimeAndSeed},
+    session::{Drawn, Draws, Objects, Session, TimeAndSeed},
     text::Text,
     value::{Element, GoSlice, Map, NamedMap, Object, Value, Width},
 };

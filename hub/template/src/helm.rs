@@ -1,6 +1,6 @@
 //! The template functions that Helm adds to Sprig for charts.
 //!
-//! As with `helm template`, `lookup` and `getHostByName` query nothing and return empty results.
+//! `getHostByName` returns nothing, and `lookup` only what the session's [`Objects`](crate::go::Objects) have.
 
 mod duration;
 mod json;
@@ -53,7 +53,7 @@ const TABLE: &[Entry] = &[
     ("tpl", &[T, Any], None, tpl),
     ("required", &[T, Any], None, required),
     ("fail", &[T], None, |_, a| Err(marked_failure(&a.text(0)))),
-    ("lookup", &[T, T, T, T], None, |_, _| Ok(Value::map(Entries::default()))),
+    ("lookup", &[T, T, T, T], None, lookup),
     ("getHostByName", &[T], None, |_, _| Ok("".into())),
     ("toYaml", &[Any], None, |call, a| or_empty(argo::to_yaml(call, a))),
     ("mustToYaml", &[Any], None, argo::to_yaml),
@@ -66,6 +66,29 @@ const TABLE: &[Entry] = &[
     ("mustToToml", &[Any], None, |call, a| toml::write(call, a.at(0))),
     ("fromToml", &[T], None, |call, a| or_error(toml::read(call, a.bytes(0)), error_map)),
 ];
+
+fn lookup(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
+    let Some(objects) = call.session.objects() else { return Ok(Value::map(Entries::default())) };
+    Ok(of_object(&objects.lookup([0, 1, 2, 3].map(|at| arguments.text(at).to_string()))?))
+}
+
+/// Converts a Kubernetes object. Unlike in values, its whole numbers are integers.
+fn of_object(json: &serde_json::Value) -> Value {
+    use serde_json::Value as Json;
+    match json {
+        Json::Null => Value::Nil,
+        Json::Bool(truth) => Value::Bool(*truth),
+        Json::Number(number) => match number.as_i64() {
+            Some(whole) => Value::Int(whole, crate::go::Width::Int64),
+            None => Value::Float(number.as_f64().unwrap_or_default()),
+        },
+        Json::String(text) => text.as_str().into(),
+        Json::Array(items) => Value::list(items.iter().map(of_object).collect()),
+        Json::Object(fields) => {
+            Value::map(fields.iter().map(|(key, it)| (key.as_str().into(), of_object(it))).collect())
+        }
+    }
+}
 
 /// Removes every `<no value>` from `text`, as Helm does.
 #[must_use]

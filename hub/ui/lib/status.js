@@ -58,6 +58,7 @@ const WAIT_REASONS = {
   "Awaiting confirmation": ["Confirmation"],
   "Awaiting prune": ["PruneDisabled", "LeftByArgoCd"],
   "Prune blocked": [
+    "GeneratedValue",
     ...["DataSwap", "EmptyManifests", "Protected", "KeptAfterRestore", "MayBeTakenOver", "KeptForRollback", "KeptSinceUpgrade"],
     ...["IncompleteBundle", "LargePrune", "ReplacedClaim", "UnknownReceiver", "BrokenReceiver", "EarlierStep", "ReceiverLoading"],
     ...["KeptContents", "ForeignContents", "RestoredData"],

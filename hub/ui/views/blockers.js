@@ -29,6 +29,7 @@ const TITLES = {
   Dependency: "A sync is waiting to start",
   LocalHold: "A sync is waiting to start",
   DataSwap: "A sync would replace data with an empty copy",
+  GeneratedValue: "A sync would replace a live password",
   ManualSync: "A change is waiting for a manual sync",
   Drift: "Live resources differ from Git",
   OwnerPending: "The Application's spec is behind Git",

@@ -30,6 +30,7 @@ function sourceAndDestination(fields) {
     isHelm && field("Value files", "valueFiles", { rows: 2, placeholder: "values-production.yaml" }),
     isHelm && fields.chartFiles(),
     isHelm && field("Values", "values", { rows: 4, placeholder: "replicaCount: 2" }),
+    isHelm && checkbox("Follow Helm's lifecycle: lookup, revisions and hooks", "followsHelm", true),
     columns(
       fields.picker("Cluster", "cluster", clusters, { required }),
       fields.picker("Namespace", "namespace", destinations.map(({ namespace }) => namespace).filter(isLiteral), { required }),
@@ -39,7 +40,8 @@ function sourceAndDestination(fields) {
 
 /** @param {Record<string, string>} values @returns {Api.ApplicationSpec} */
 function specOf(values) {
-  const { project, cluster, namespace, creates, isAutomated, prune, valueFiles = "" } = values;
+  const { project, cluster, namespace, creates, followsHelm, isAutomated, prune, valueFiles = "" } = values;
+  const options = [...(creates ? ["CreateNamespace=true"] : []), ...(followsHelm ? ["HelmLifecycle=true"] : [])];
   const helm = {
     valueFiles: valueFiles.trim() ? linesOf(valueFiles) : undefined,
     values: values.values?.trim() ? values.values : undefined,
@@ -51,7 +53,7 @@ function specOf(values) {
     destination: { name: cluster, namespace },
     syncPolicy: {
       automated: isAutomated ? { selfHeal: true, prune: Boolean(prune) } : undefined,
-      syncOptions: creates ? ["CreateNamespace=true"] : undefined,
+      syncOptions: options.length > 0 ? options : undefined,
     },
   };
 }

@@ -25,6 +25,8 @@ pub mod cluster_apis;
 pub mod cluster_values;
 pub mod data_kinds;
 pub mod deletion_cause;
+pub mod generated_values;
+pub mod helm_release;
 pub mod ids;
 pub mod images;
 pub mod job_checks;

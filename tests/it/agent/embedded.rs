@@ -22,6 +22,7 @@ use super::{
     lifecycle::{automated, config_map, deployment},
 };
 use crate::fleet::AgentTask;
+use crate::fleet::lose_checkpoint;
 
 pub(super) fn key_of(name: &str) -> ResourceKey {
     ResourceKey::of(&config_map(name, ""))
@@ -248,17 +249,6 @@ fn resources_are_deleted_after_the_checkpoint_is_lost() -> Result<()> {
         ensure!(value_of(&cluster, "lost").is_none(), "the ConfigMap was not deleted");
         agent.stop().await
     })
-}
-
-/// Deletes the checkpoint from an agent's data directory and keeps its identity.
-fn lose_checkpoint(data: &Path) -> Result<()> {
-    for entry in std::fs::read_dir(data)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            std::fs::remove_dir_all(entry.path())?;
-        }
-    }
-    Ok(())
 }
 
 #[test]

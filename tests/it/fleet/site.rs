@@ -44,6 +44,13 @@ impl Site {
         Ok(Self { agent, look: ObjectReader::new(plane.client()), plane, data })
     }
 
+    /// Restarts the agent with only its identity, as in a new Pod.
+    pub(crate) fn replace_pod(&mut self) -> Result<()> {
+        self.agent.kill()?;
+        lose_checkpoint(&self.data.join("data"))?;
+        self.agent.restart()
+    }
+
     /// Returns the directory with the agent's data and log.
     pub(crate) fn directory(&self) -> &std::path::Path {
         self.data.path()
@@ -60,4 +67,15 @@ impl Site {
         println!("measured: agent of {}: {now} KiB resident, {most} KiB at most", self.name());
         Ok(())
     }
+}
+
+/// Removes everything but the identity from an agent's data directory.
+pub(crate) fn lose_checkpoint(data: &std::path::Path) -> Result<()> {
+    for entry in std::fs::read_dir(data)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            std::fs::remove_dir_all(entry.path())?;
+        }
+    }
+    Ok(())
 }

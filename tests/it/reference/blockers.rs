@@ -126,6 +126,7 @@ fn guide(reason: Reason) -> Option<&'static str> {
         Reason::UnappliedEdits => "../CHANGELOG.md#deploy-edits-that-never-arrived",
         Reason::DeletionBlocked => "sync.md#deleting-an-application",
         Reason::DeletionPending => "rollouts.md#deleted-applications",
+        Reason::GeneratedValue => "../how-to/helm.md#keep-a-live-password",
         Reason::DataSwap | Reason::LargePrune | Reason::DeletionNotSent => "../how-to/deletion-safeguard.md",
         Reason::UnknownReceiver | Reason::BrokenReceiver => "pruning.md#moves-to-a-broken-application",
         _ => return None,

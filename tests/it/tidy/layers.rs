@@ -50,7 +50,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("windlass-migrate", &["windlass-hub-core", "windlass-decide", "windlass-engine"]),
     ("windlass-engine", &["windlass-protocol", "windlass-compression"]),
-    ("windlass-interpreter", &["windlass-protocol", "windlass-engine"]),
+    ("windlass-interpreter", &["windlass-protocol", "windlass-engine", "windlass-render"]),
     ("windlass-store", &["windlass-protocol"]),
     ("windlass-raft", &["windlass-protocol", "windlass-transport", "windlass-store"]),
     (

@@ -26,6 +26,8 @@ static EXCEPTIONS: &[Exception] = &[
     Exception::new("rewritten-value", matchers::rewritten_value),
     Exception::new("removed-field", matchers::removed_field),
     Exception::new("edit-without-effect", matchers::edit_without_effect),
+    Exception::new("changed-hook", matchers::changed_hook_waits),
+    Exception::ending("changed-hook", matchers::changed_hook_runs),
     Exception::ending("removed-field", matchers::removed_immutable_field),
     Exception::ending("former-hook", matchers::former_hook),
     Exception::new("repeated-job", matchers::repeated_job),

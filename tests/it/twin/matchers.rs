@@ -137,6 +137,30 @@ pub(super) fn edit_without_effect(evidence: &Evidence<'_>, difference: &Differen
         && (is_in_jobs(difference) || difference.aspect == Aspect::Operation)
 }
 
+fn is_hook(inputs: &Inputs, name: &str) -> bool {
+    name == HOOK
+        || (["password", "migrate"].contains(&name) && inputs.manifests.field(&format!("{name}.hook")).is_string())
+}
+
+pub(super) fn changed_hook_waits(evidence: &Evidence<'_>, difference: &Difference) -> bool {
+    let Evidence { inputs, argo_cd, windlass, .. } = evidence;
+    let changed = windlass.out_of_sync();
+    evidence.is_in_comparison(difference)
+        && argo_cd.sync_status() == "Synced"
+        && !changed.is_empty()
+        && changed.iter().all(|name| is_hook(inputs, name))
+}
+
+pub(super) fn changed_hook_runs(evidence: &Evidence<'_>, _: &Difference) -> bool {
+    let Evidence { inputs, argo_cd, windlass, previous } = evidence;
+    let mut edited = inputs.steps.iter().filter_map(Step::edits).flat_map(Edits::keys);
+    inputs.policy.sync != SyncMode::Manual
+        && matches!(inputs.steps.last(), Some(Step::Commit(_) | Step::Await { .. } | Step::Application(_)))
+        && edited.any(|target| is_hook(inputs, locate(target).0))
+        && argo_cd.operation() == previous[0].operation()
+        && windlass.operation() != previous[1].operation()
+}
+
 pub(super) fn repeated_job(_: &Evidence<'_>, difference: &Difference) -> bool {
     matches!(difference.aspect, Aspect::Creations(HOOK | "migrate"))
         && difference.argo_cd == 2

@@ -17,15 +17,16 @@ use windlass_tests::{Binaries, GitRepo, Workdir, scenario};
 use super::released_hub;
 use crate::fleet::{AgentOptions, Fleet, Hub, automated, same};
 
-/// Starts the released hub through a link in `folder`, and a released agent.
-async fn start(released: &Path, folder: &Workdir) -> Result<Fleet> {
+/// Starts the released hub and agent through links in `folder`.
+pub(super) async fn start(released: &Path, folder: &Workdir) -> Result<Fleet> {
     symlink(released, folder.join("windlass-hub"))?;
-    let options = AgentOptions { binary: Some(released.with_file_name("windlass-agent")), ..AgentOptions::default() };
+    symlink(released.with_file_name("windlass-agent"), folder.join("windlass-agent"))?;
+    let options = AgentOptions { binary: Some(folder.join("windlass-agent")), ..AgentOptions::default() };
     Fleet::start_around(Hub::start_program(folder.join("windlass-hub")), ["east"], options).await
 }
 
 /// Starts the stopped hub with the current binary.
-async fn upgrade(fleet: &mut Fleet, folder: &Workdir) -> Result<()> {
+pub(super) async fn upgrade(fleet: &mut Fleet, folder: &Workdir) -> Result<()> {
     std::fs::remove_file(folder.join("windlass-hub"))?;
     symlink(Binaries::locate()?.path("windlass-hub")?, folder.join("windlass-hub"))?;
     fleet.hub.restart().await

@@ -40,6 +40,7 @@
 
 pub(super) mod argo_cd;
 pub(super) mod baseline_health;
+pub(super) mod changed_hooks;
 pub(super) mod confirmation;
 pub(super) mod data_swap;
 pub(super) mod delete_facts;

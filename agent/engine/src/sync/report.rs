@@ -33,7 +33,7 @@ use super::{
         view::{View, unhealthy_message},
     },
     decision::{
-        baseline_health, freeze,
+        baseline_health, changed_hooks, freeze,
         health_history::HealthHistory,
         lost_takeovers,
         permits::ON_HOLD,
@@ -66,6 +66,7 @@ use crate::{
 /// The maximum number of characters in the blocker of a retried sync, whose message lists the error of each resource.
 const RETRY_MESSAGE_MAX: usize = 2_000;
 
+const HOOK_CHANGED: &str = "the hook has changed, and runs with the next sync";
 const UNMANAGED_SECRET: &str = "the Secret exists in the cluster, but this Application does not manage it yet, so it \
      is reported as different";
 
@@ -332,13 +333,16 @@ impl Reporter<'_> {
             line.requires_pruning = !is_hook;
             lines.insert(key, line);
         }
-        if lines.is_empty() {
-            return lines;
-        }
-        for result in results {
+        for result in results.iter().filter(|_| !lines.is_empty()).collect::<Vec<_>>() {
             if let Some(line) = lines.get_mut::<ResourceKey>(&result.key()) {
                 line.message = result.expand().message;
             }
+        }
+        let target = self.view.inputs.assignment.target.iter();
+        for (key, version) in target.flat_map(|it| changed_hooks::of(self.view, self.record, it.digest)) {
+            let new =
+                || ResourceStatus { hook: true, ..line(key, version, SyncStatus::OutOfSync, HOOK_CHANGED.to_owned()) };
+            lines.entry(key).or_insert_with(new).status = SyncStatus::OutOfSync;
         }
         lines
     }
@@ -483,6 +487,9 @@ impl Reporter<'_> {
         let kept = self.view.inputs.reference_warnings.iter();
         found.extend(kept.map(|text| Condition::new(conditions::SECRET_REFERENCE_WARNING, text.clone())));
         found.extend(self.unfollowed_secrets());
+        let of_charts =
+            self.view.inputs.assignment.released.iter().flat_map(|it| self.view.bundles.chart_warnings(it.digest));
+        found.extend(of_charts.map(|text| Condition::new(conditions::SOURCE_WARNING, text.clone())));
         if let Some(comparison) = comparison {
             found.extend(comparison.placed.conditions.iter().cloned());
             found.extend(remarks::approximation(comparison));

@@ -44,11 +44,11 @@ pub(crate) type Values = BTreeMap<PlacedReference, ResolvedValue>;
 /// The inputs that decide which sources an Application may read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReferenceContext {
-    pub(super) project: String,
-    pub(super) tracking_name: String,
+    pub(crate) project: String,
+    pub(crate) tracking_name: String,
     /// The namespace of the manifests that name none.
-    pub(super) namespace: String,
-    pub(super) identity: Option<SyncIdentity>,
+    pub(crate) namespace: String,
+    pub(crate) identity: Option<SyncIdentity>,
     pub(super) mirrored_namespace: String,
 }
 
@@ -285,7 +285,7 @@ impl SourceReader {
         Ok(values)
     }
 
-    fn check_namespace(&self, namespace: &str) -> Result<(), SourceProblem> {
+    pub(crate) fn check_namespace(&self, namespace: &str) -> Result<(), SourceProblem> {
         if namespace.is_empty() {
             return Err(SourceProblem::NoNamespace);
         }

@@ -53,10 +53,13 @@ impl ApiServer {
         let state = self.wait_for_key(newest).await;
         let away = if is_set("force") { self.unreachable_hubs_without_key(&state, newest).await } else { Vec::new() };
         let change = trust::change_key(state.trust(), sealer, (newest, names), away);
-        if let Some(change) = change.map_err(|error| ApiError::internal(error.to_string()))? {
+        if let Some(mut change) = change.map_err(|error| ApiError::internal(error.to_string()))? {
+            let after_theft = is_set("afterTheft");
+            // A hub of the previous release cannot read the count, and a theft cannot wait for its upgrade.
+            let is_counted = after_theft && state.layout() == windlass_protocol::codec::Layout::Named;
+            change.key.renewals = state.group_key().map_or(0, |key| key.renewals).saturating_add(is_counted.into());
             let command = Command::ChangeKey { change: Box::new(change) };
             replica.propose(&request.subject, &request.source, Vec::new(), command).await?;
-            let after_theft = is_set("afterTheft");
             tracing::info!(from = %present, to = %newest, after_theft, "rotated the operator key");
         } else if matches!(names, DerivedKeyPolicy::Renewed) {
             return Err(ApiError::bad_request(format!(

@@ -70,13 +70,13 @@ pub trait Backend: Send + Sync {
     ) -> BoxFuture<'_, Option<Arc<[windlass_decide::rollouts::images::Image]>>>;
 
     /// Renders an Application's manifests at `revision`, or at its own target revision if `revision` is empty. Nothing
-    /// is stored, and Secret values are not masked.
+    /// is stored, and Secret values are not masked. The second list has the warnings of the sources.
     fn preview<'a>(
         &'a self,
         name: &'a NamespacedName,
         application: Value,
         revision: &'a str,
-    ) -> BoxFuture<'a, Result<Vec<Value>, BackendError>>;
+    ) -> BoxFuture<'a, Result<(Vec<Value>, Vec<String>), BackendError>>;
 
     /// Renders an Application's first source from a gzipped tar file with this SHA-256 checksum. Secret values are not
     /// masked.

@@ -74,7 +74,7 @@ impl ApiServer {
         let (key, name) = (ObjectKey::new(Kind::Application, namespace, name), NamespacedName::new(namespace, name));
         let revision = request.query.get("revision").unwrap_or_default();
         let mut rendered = revision.to_owned();
-        let mut items = if request.method == Method::POST {
+        let (mut items, warnings) = if request.method == Method::POST {
             let bytes = self.read_body(body).await?;
             let mut application = body::object(&request.headers, &bytes)?.value;
             restore_preview(&self.context.replica.state(), &key, &mut application, &["spec", "project"])?;
@@ -95,7 +95,7 @@ impl ApiServer {
                 rendered = stored_revision(&state, &key, record, status)?;
             }
             if revision.is_empty() || is_stored {
-                backend.manifests(&name).await?
+                (backend.manifests(&name).await?, Vec::new())
             } else {
                 backend.preview(&name, application, revision).await?
             }
@@ -103,6 +103,8 @@ impl ApiServer {
         let annotations = masked_annotations(&self.context.replica.state());
         items.iter_mut().for_each(|item| secrets::mask(item, &annotations));
         let list = json!({"apiVersion": "v1", "kind": "List", "metadata": {"resourceVersion": ""}, "revision": rendered, "items": items});
-        Ok(response::json(StatusCode::OK, &list))
+        let mut response = response::json(StatusCode::OK, &list);
+        response::warn(&mut response, &warnings);
+        Ok(response)
     }
 }

@@ -10,14 +10,17 @@ use windlass_airgap::report::{REPORT_BYTES_MAX, SiteReport};
 use windlass_formats::{json::Json, time::Millis};
 use windlass_hub_core::{
     Command, ObjectKey,
-    air_gap::{AirGapCommand, DeliveryChange, KitChange, ReportHeader, ReportRefusal, split_statuses},
+    air_gap::{AirGapCommand, DeliveryChange, KitChange, ReportHeader, ReportRefusal},
+    command::{ENVELOPE_BYTES_MAX, ENVELOPE_OBJECTS_MAX},
     holds::HoldCommand,
 };
 use windlass_model::{ids::Digest, resource::Kind};
 use windlass_protocol::{
     clock::SKEW_TOLERATED,
+    codec,
     history::{HistoryClaim, RunningReport},
     message::{AssignmentReceipt, Receipt},
+    site_status::SiteStatus,
 };
 
 use self::stopped::KnownSite;
@@ -282,4 +285,21 @@ pub(super) fn invalid(message: String) -> ApiError {
 
 pub(super) fn conflict(message: String) -> ApiError {
     ApiError::new(StatusCode::CONFLICT, "Conflict", message)
+}
+
+/// Splits statuses into parts that each fit into one log entry. The same report always yields the same parts.
+fn split_statuses(statuses: Vec<SiteStatus>) -> Vec<Vec<SiteStatus>> {
+    const PART_BYTES_MAX: usize = ENVELOPE_BYTES_MAX / 2;
+    let (mut parts, mut open, mut bytes) = (Vec::new(), Vec::new(), 0_usize);
+    for status in statuses {
+        let size = codec::named_len(&status, PART_BYTES_MAX).unwrap_or(PART_BYTES_MAX);
+        if !open.is_empty() && (bytes + size > PART_BYTES_MAX || open.len() >= ENVELOPE_OBJECTS_MAX) {
+            parts.push(std::mem::take(&mut open));
+            bytes = 0;
+        }
+        bytes += size;
+        open.push(status);
+    }
+    parts.extend((!open.is_empty()).then_some(open));
+    parts
 }

@@ -281,8 +281,8 @@ impl Backend for Stub {
         _: &'a NamespacedName,
         application: Value,
         _: &'a str,
-    ) -> BoxFuture<'a, Result<Vec<Value>, BackendError>> {
-        Box::pin(async { Ok(vec![application]) })
+    ) -> BoxFuture<'a, Result<(Vec<Value>, Vec<String>), BackendError>> {
+        Box::pin(async { Ok((vec![application], Vec::new())) })
     }
 
     fn preview_files<'a>(

@@ -173,6 +173,8 @@ fn documents(options: &Template, global: &Global, warnings: &HelmWarnings) -> Re
     let (choice, variable) = (&options.choice, |name: &str| env::var(name).ok());
     let (namespace, context) = (global.namespace.as_deref(), options.kube_context.as_deref());
     let helm_options = HelmOptions {
+        certificate_millis: None,
+        state: None,
         release,
         namespace: namespace::of_release(namespace, context, global.kubeconfig.as_deref(), &variable),
         kube_version: options.kube_version.clone(),

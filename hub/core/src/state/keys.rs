@@ -4,6 +4,7 @@
 use std::{fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
+use windlass_formats::added;
 use windlass_formats::hex;
 
 use super::State;
@@ -25,6 +26,9 @@ pub struct GroupKey {
     /// The encrypted secret from which the names of encrypted blobs and the random values in templates are derived. It
     /// survives key rotation, because new blob names would look like new bundles to every agent.
     pub derived: Vec<u8>,
+    /// The number of times that a theft has replaced `derived`.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub renewals: u32,
 }
 
 /// The operator keys that one hub has reported.

@@ -5,12 +5,16 @@
 
 use serde_json::Value;
 use windlass_hub_core::State;
-use windlass_model::{ids::NamespacedName, version::ProductVersion};
+use windlass_model::{helm_release, ids::NamespacedName, version::ProductVersion};
 use windlass_protocol::message::BundleRef;
 
 /// The features that [`ProductVersion::OLDEST_PEER`] lacks. The agent's own chart must use none of them, or agents could
 /// not upgrade themselves.
-pub const AGENT_VERSIONS: VersionTable = VersionTable(&[]);
+pub const AGENT_VERSIONS: VersionTable = VersionTable(&[VersionRow {
+    version: ProductVersion::new(0, 5, 0),
+    feature: helm_release::LIFECYCLE_OPTION,
+    usage: FeatureUsage::Manifest(helm_release::is_carrier),
+}]);
 
 /// A list of features, each with the first agent version that has it.
 #[derive(Clone, Copy, Debug)]

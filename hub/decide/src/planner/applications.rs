@@ -27,6 +27,7 @@ use windlass_hub_core::{
     state::{ObjectKey, ObjectRecord, State},
 };
 use windlass_model::{
+    helm_release::{HelmLifecycle, LIFECYCLE_SETTING},
     ids::{Digest, NamespacedName},
     permitted::Permitted,
     resource::{
@@ -76,6 +77,7 @@ pub struct Applications {
     /// The UIDs of the ApplicationSets that use RollingSync.
     rolling: BTreeSet<String>,
     build_options: Arc<str>,
+    has_default_helm_lifecycle: bool,
     control_namespace: String,
     values: ValueSources,
     suspended: SuspendedAgents,
@@ -124,6 +126,7 @@ impl Applications {
             by_hub,
             rolling,
             build_options,
+            has_default_helm_lifecycle: has_default_helm_lifecycle(state),
             control_namespace: state.control_namespace().to_owned(),
             values: ValueSources::of(state),
             suspended: SuspendedAgents::of(state),
@@ -185,6 +188,7 @@ impl Applications {
             requirement: self.requirements.get(&project).copied(),
             project,
             build_options,
+            helm_lifecycle: HelmLifecycle::of(&change.policy.sync_options, self.has_default_helm_lifecycle),
             rules,
             has_listed_sources: !spec.sources.is_empty(),
             allows_unresolved_secrets: allows_unresolved_secrets(record),
@@ -326,11 +330,18 @@ pub fn allows_unresolved_secrets(record: &ObjectRecord) -> bool {
 /// Returns the `kustomize.buildOptions` setting from `argocd-cm`.
 #[must_use]
 pub fn build_options(state: &State) -> String {
-    const KEY: &str = "kustomize.buildOptions";
+    setting(state, "kustomize.buildOptions")
+}
+
+/// Returns whether `argocd-cm` makes `HelmLifecycle=true` the default.
+#[must_use]
+pub fn has_default_helm_lifecycle(state: &State) -> bool {
+    setting(state, LIFECYCLE_SETTING) == "true"
+}
+
+fn setting(state: &State, key: &str) -> String {
     let settings = state.object(&ObjectKey::new(Kind::ConfigMap, state.control_namespace(), SETTINGS_CONFIG_MAP));
-    // Avoid parsing the ConfigMap, which can be large and usually lacks this key.
-    let settings = settings.filter(|record| record.has_data_key(KEY)).map(|record| record.value());
-    settings.map(|settings| json::text(&settings, &["data", KEY]).to_owned()).unwrap_or_default()
+    settings.and_then(|record| record.data_text(key)).unwrap_or_default()
 }
 
 /// Returns a change that initializes the status of an Application with `skip-reconcile`, or `None` if it already has a

@@ -24,7 +24,7 @@ use windlass_model::{
     status::{AGENT_VERSION_FACT, API_VERSIONS_FACT, KUBERNETES_VERSION_FACT},
 };
 
-use super::{Applications, build_options};
+use super::{Applications, build_options, has_default_helm_lifecycle};
 use crate::{
     projects::{
         ClusterLimit, GlobalProjects, PLUGINS_ANNOTATION, PRIVATE_HOSTS_ANNOTATION, RESTRICTED_TENANT_ANNOTATION,
@@ -196,7 +196,7 @@ impl ClusterCache {
         credentials: Digest,
         read: impl FnOnce(&State) -> Applications,
     ) -> (Arc<Applications>, Digest) {
-        let versions = (self.destinations_version, state.meta().version);
+        let versions = (self.destinations_version, state.meta().version, has_default_helm_lifecycle(state));
         let mut text = format!("{versions:?}\n{}\n", build_options(state));
         for (key, record) in state.objects(Kind::AppProject, None) {
             // Labels select global projects, and do not change the generation.

@@ -110,7 +110,9 @@ impl GuardedRelease<'_> {
             // These belong to one rollout, whose rules add them.
             Guard::RolloutStep | Guard::RolloutDecision | Guard::UnverifiedImage => false,
             // The agent finds these, and keeps the sync until they end.
-            Guard::LocalHold | Guard::Dependency | Guard::Undecryptable | Guard::DataSwap => false,
+            Guard::LocalHold | Guard::Dependency | Guard::Undecryptable | Guard::DataSwap | Guard::GeneratedValue => {
+                false
+            }
         })
     }
 

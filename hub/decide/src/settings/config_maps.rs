@@ -86,6 +86,7 @@ pub(super) const KEYS: &[(&str, &[&str])] = &[
     ("users.session.duration", &[]),
     (super::CASCADE_SETTING, BOOLEANS),
     (DELETION_BUDGET_SETTING, &[]),
+    (windlass_model::helm_release::LIFECYCLE_SETTING, BOOLEANS),
     (MIRROR_SETTING, &[]),
     (MIRRORED_NAMES_SETTING, &[]),
     (crate::planner::cluster_secrets::OBSERVE_NEW_CLUSTERS_SETTING, BOOLEANS),

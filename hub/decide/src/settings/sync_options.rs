@@ -1,6 +1,9 @@
 //! The sync options that Windlass implements, with their values.
 
-use windlass_model::resource::{APPROVE_PRUNE_OPTION, OVERRIDE_OPTION};
+use windlass_model::{
+    helm_release::LIFECYCLE_OPTION,
+    resource::{APPROVE_PRUNE_OPTION, OVERRIDE_OPTION},
+};
 
 use super::{SettingWarning, WarningKind, alternatives, closest, is_templated, shorten};
 
@@ -19,13 +22,14 @@ const CREATE_NAMESPACE: &str = "CreateNamespace";
 /// The only option without a default: the agent chooses the kind of apply unless it is set.
 const SERVER_SIDE_APPLY: &str = "ServerSideApply";
 /// The options that `agent/engine` reads. The first value is the default.
-pub(super) const OPTIONS: [(&str, &[&str]); 14] = [
+pub(super) const OPTIONS: [(&str, &[&str]); 15] = [
     ("ApplyOutOfSyncOnly", &["false", "true"]),
     ("ClientSideApplyMigration", &["true", "false"]),
     (CREATE_NAMESPACE, &["false", "true"]),
     ("Delete", &["true", "false", "confirm"]),
     ("FailOnSharedResource", &["false", "true"]),
     ("Force", &["false", "true"]),
+    (LIFECYCLE_OPTION, &["false", "true"]),
     ("Prune", &["true", "false", "confirm"]),
     ("PruneLast", &["false", "true"]),
     ("PrunePropagationPolicy", &["foreground", "background", "orphan"]),
@@ -41,7 +45,9 @@ const OPERATION_OPTIONS: [&str; 2] = [APPROVE_PRUNE_OPTION, OVERRIDE_OPTION];
 /// Returns whether an entry sets an option to its default value.
 #[must_use]
 pub fn is_default(entry: &str) -> bool {
-    let Some((name, value)) = entry.split_once('=').filter(|(name, _)| *name != SERVER_SIDE_APPLY) else {
+    let Some((name, value)) =
+        entry.split_once('=').filter(|(name, _)| ![SERVER_SIDE_APPLY, LIFECYCLE_OPTION].contains(name))
+    else {
         return false;
     };
     OPTIONS.iter().any(|(known, values)| *known == name && values.first() == Some(&value))
@@ -69,6 +75,9 @@ pub fn check(entry: &str, scope: OptionScope) -> Option<SettingWarning> {
     };
     if name == CREATE_NAMESPACE && scope == OptionScope::Resource {
         return Some(warning("has no effect on a resource: set it in the Application's syncPolicy".to_owned()));
+    }
+    if name == LIFECYCLE_OPTION && scope != OptionScope::Application {
+        return Some(warning("has no effect here: set it in the Application's syncPolicy".to_owned()));
     }
     if is_templated(value) {
         return None;

@@ -1,21 +1,23 @@
 //! The rule for Helm charts that call `lookup`.
 
-use std::sync::LazyLock;
+use std::{collections::BTreeMap, iter::successors, sync::LazyLock};
 
 use regex::Regex;
+use windlass_model::helm_release::HelmLifecycle;
 use windlass_render::EntryKind;
 
 use crate::{
     Limits,
     finding::{Finding, Findings, Rule, Severity},
+    fleet::Fleet,
     repository::{File, Repository, join, parent},
 };
 
 static LOOKUP: Rule = Rule::new(
     "helm/lookup",
     Severity::Warning,
-    "The hub renders charts without access to the cluster, so `lookup` returns nothing, as in Argo CD. The chart \
-     then behaves as if the object did not exist.",
+    "Without the sync option `HelmLifecycle=true`, `lookup` returns nothing, as in Argo CD. The chart then behaves as \
+     if the object did not exist.",
 );
 pub(super) static RULES: &[&Rule] = &[&LOOKUP];
 
@@ -25,8 +27,20 @@ static ACTION: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"(?s)\{\{-
 static TOKEN: LazyLock<Option<Regex>> =
     LazyLock::new(|| Regex::new(r#"(?s)"(?:[^"\\]|\\.)*"|`[^`]*`|/\*.*?\*/|[.$]?\w+"#).ok());
 
-pub(super) fn check(repository: &Repository<'_>, limits: &Limits, findings: &mut Findings) {
+pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, limits: &Limits, findings: &mut Findings) {
+    let mut has_lifecycle = BTreeMap::<&str, bool>::new();
+    for application in &fleet.applications {
+        for source in &application.sources {
+            *has_lifecycle.entry(&source.path).or_insert(true) &= application.helm_lifecycle != HelmLifecycle::Off;
+        }
+    }
+    // A subchart follows the Applications of its parent.
+    let is_answered = |chart: &File| {
+        let mut directories = successors(Some(parent(&chart.path)), |it| (!it.is_empty()).then(|| parent(it)));
+        directories.find_map(|directory| has_lifecycle.get(directory)) == Some(&true)
+    };
     let charts = repository.files.iter().filter(|file| file.path.rsplit('/').next() == Some("Chart.yaml"));
+    let charts = charts.filter(|chart| !is_answered(chart));
     let mut open: Vec<String> = charts.map(|chart| join(parent(&chart.path), "templates")).collect();
     let mut room = limits.entries;
     while let Some(directory) = open.pop() {
@@ -57,8 +71,7 @@ fn check_template(file: &File, findings: &mut Findings) {
     });
     for line in calls.filter(|line| !file.suppresses(LOOKUP.id, *line)).take(1) {
         let message = "`lookup` returns nothing, because the hub does not read the cluster while it renders";
-        findings.push(Finding::new(&LOOKUP, file, file.find("lookup", line), message).help(
-            "use `clusterValues` for a plain value, or a reference to a Secret in the cluster (how-to/cluster-values.md)",
-        ));
+        let help = "add the sync option HelmLifecycle=true to the chart's Applications (how-to/helm.md)";
+        findings.push(Finding::new(&LOOKUP, file, file.find("lookup", line), message).help(help));
     }
 }

@@ -120,6 +120,7 @@ impl PlanRun {
         }
         let Evaluation { mut findings, comparison, render } = Box::pin(self.evaluate(&stage, &name)).await;
         findings.extend(comparison.iter().flat_map(resources::new_duplicates));
+        findings.extend(comparison.iter().flat_map(resources::inexact_previews));
         let key = ObjectKey::application(&name);
         if let Some((comparison, record)) = comparison.as_ref().zip(living(&stage.state, &key)) {
             findings.extend(sops::undecryptable_files(&stage.state, record.project(), comparison));

@@ -10,7 +10,7 @@ use serde_json::Value;
 use windlass_decide::{
     access::{Rights, sets},
     change_plan::{Draft, Finding, ProblemType, ResourceAction, SourceUse},
-    planner::{Renders, build_options},
+    planner::{Renders, build_options, has_default_helm_lifecycle},
     projects::effective_spec,
 };
 use windlass_engine::prepare::prepare;
@@ -140,6 +140,7 @@ impl PlanRun {
         let has_new_settings = changed.iter().any(|key| matches!(key.kind, Kind::AppProject | Kind::ConfigMap));
         if has_new_settings {
             let is_global = build_options(live) != build_options(&draft)
+                || has_default_helm_lifecycle(live) != has_default_helm_lifecycle(&draft)
                 || changed.contains(&live.control_key(Kind::ConfigMap, PARAMETERS_CONFIG_MAP));
             let mut differs = BTreeMap::new();
             for (key, record) in draft.objects(Kind::Application, None) {

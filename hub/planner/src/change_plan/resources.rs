@@ -15,6 +15,7 @@ use windlass_hub_core::app_of_apps;
 use windlass_model::{
     argo_cd::{Component, is_controller},
     data_kinds::{DataKinds, spec_has_data},
+    helm_release::{CarriedChart, is_carrier},
     kinds::KnownScopes,
     manifest::{self, ResourceKey, Scope},
     resource::{Kind, RESOURCES_FINALIZER},
@@ -52,6 +53,20 @@ pub(super) fn new_duplicates(comparison: &Comparison) -> Vec<Finding> {
         )
     };
     after.difference(&before).map(warn).collect()
+}
+
+/// Returns a warning for each changed chart whose diff is only a preview.
+pub(super) fn inexact_previews(comparison: &Comparison) -> Vec<Finding> {
+    let changed = comparison.after.iter().filter(|it| is_carrier(it) && !comparison.before.contains(it));
+    let warn = |chart: CarriedChart| {
+        let message = format!(
+            "the diff of Helm release {} is a preview. The cluster decides {}",
+            chart.release,
+            chart.cluster_fields.join("; ")
+        );
+        (!chart.cluster_fields.is_empty()).then(|| Finding::new(ProblemType::Warning, message))
+    };
+    changed.filter_map(CarriedChart::of).filter_map(warn).collect()
 }
 
 fn duplicates(manifests: &[Value], version: Option<&Version>, scopes: &KnownScopes<'_>) -> BTreeSet<ResourceKey> {

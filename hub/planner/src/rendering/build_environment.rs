@@ -1,7 +1,7 @@
 //! Builds the render inputs that do not come from an Application's source: its name and namespace, its cluster's
 //! version and APIs, and the time and random seed for charts.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc};
 
 use windlass_decide::planner::RenderableApplication;
 use windlass_hub_core::{ObjectKey, State};
@@ -13,9 +13,9 @@ use windlass_render::{BuildEnvironment, ClusterCapabilities, ClusterValues, Rand
 
 use crate::providers::CurrentState;
 
-/// The interval at which the time that charts see advances, counted from the Application's creation. Certificates that
-/// a chart generates stay stable within it, and are then renewed so that they do not expire.
-const PERIOD: Duration = Duration::from_secs(180 * 24 * 60 * 60);
+/// The interval at which a chart with certificates is rendered again, in milliseconds. It is counted from the Application's
+/// creation, so that a fleet's keys are not all generated at once.
+const CERTIFICATE_INTERVAL: u64 = 24 * 60 * 60 * 1_000;
 
 pub struct EnvironmentBuilder {
     pub now: CurrentState,
@@ -32,6 +32,7 @@ impl EnvironmentBuilder {
     pub(super) fn of(&self, application: &RenderableApplication, bundles: &Bundles) -> BuildEnvironment {
         let (name, state) = (application.application(), (self.now.0)());
         let cluster = application.cluster().and_then(|uid| state.cluster(uid)).map(|record| record.name.clone());
+        let (now_millis, certificate_millis) = times(&state, name);
         let chance = match self.sealer.templates() {
             Err(_) => Randomness::None,
             Ok(secret) => {
@@ -39,7 +40,7 @@ impl EnvironmentBuilder {
                 // same passwords.
                 let place = format!("charts in {} {}", cluster.unwrap_or_default(), application.namespace());
                 let Digest(seed) = Digest::keyed(&secret, place.as_bytes());
-                Randomness::Kept(TimeAndSeed { now_millis: period(&state, name), seed })
+                Randomness::Kept(TimeAndSeed { now_millis, seed })
             }
         };
         BuildEnvironment {
@@ -50,6 +51,9 @@ impl EnvironmentBuilder {
             kustomize_build_options: application.build_options.to_string(),
             capabilities: capabilities(&state, application, bundles).unwrap_or_default(),
             chance,
+            certificate_millis: Some(certificate_millis),
+            key_renewals: state.group_key().map_or(0, |key| key.renewals),
+            helm_lifecycle: application.helm_lifecycle,
             cluster_values: cluster_values(&state, application).unwrap_or_default(),
             jsonnet: Some(&Jsonnet::BOUNDED),
             is_listed_source: application.has_listed_sources,
@@ -77,15 +81,13 @@ fn capabilities(state: &State, application: &RenderableApplication, bundles: &Bu
     Some(ClusterCapabilities::from_facts(move || cluster.facts().unwrap_or_default(), read_blob))
 }
 
-/// Returns the time that an Application's charts see, in Unix milliseconds: the start of the current `PERIOD` since its
-/// creation.
-fn period(state: &State, application: &windlass_model::ids::NamespacedName) -> i64 {
+/// Returns the result of `now` in an Application's charts, which is its creation time, and the time for their certificates.
+fn times(state: &State, application: &windlass_model::ids::NamespacedName) -> (i64, i64) {
     let created = state.object(&ObjectKey::application(application)).and_then(|record| record.created_at());
     let now = state.meta().wall;
-    let created = created.unwrap_or(now);
-    let length = u64::try_from(PERIOD.as_millis()).unwrap_or(u64::MAX);
-    let begun = now.0.saturating_sub(created.0) / length * length;
-    i64::try_from(created.0.saturating_add(begun)).unwrap_or(i64::MAX)
+    let created = created.unwrap_or(now).0;
+    let begun = now.0.saturating_sub(created) / CERTIFICATE_INTERVAL * CERTIFICATE_INTERVAL;
+    [created, created.saturating_add(begun)].map(|millis| i64::try_from(millis).unwrap_or(i64::MAX)).into()
 }
 
 /// Returns a digest of the render inputs that only Helm charts use: the Kubernetes version, API versions, time and

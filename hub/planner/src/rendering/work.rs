@@ -14,7 +14,14 @@ use windlass_decide::{
 };
 use windlass_hub_core::app_of_apps::ApplyTargets;
 use windlass_hub_state::blobs::{BundleError, EncodedBundle};
-use windlass_model::{ids::Digest, kinds::ManifestKind, manifest, resource::ApplicationSource, sources};
+use windlass_model::{
+    helm_release::{self, HelmLifecycle, LIFECYCLE_OPTION},
+    ids::Digest,
+    kinds::ManifestKind,
+    manifest,
+    resource::ApplicationSource,
+    sources,
+};
 use windlass_protocol::message::BundleRef;
 use windlass_render::{
     ApiQueries, BuildEnvironment, EnvironmentReads, HelmSecrets, MountedTree, OwnOverride, Request, Tree as _,
@@ -141,6 +148,7 @@ impl Work {
         windlass_model::secret_references::reserve_keys(&mut manifests);
         if let Some(routes) = &self.routes {
             warnings.extend(routes.mark(&mut manifests));
+            self.check_carried_charts(&mut manifests, &mut warnings)?;
             let state = (self.renderer.surroundings.now.0)();
             let checked = sops::check_hub_objects(&manifests, namespace, state.control_namespace());
             checked.map_err(|problem| AttemptError::Problems(vec![problem]))?;
@@ -172,6 +180,25 @@ impl Work {
         });
         let rendering = self.rendering(&shared, own);
         Ok(Attempt::New(Box::new(UnstoredBundle { bundle, shared, rendering })))
+    }
+
+    /// Removes the charts for an agent from manifests that the hub applies itself, at least in part.
+    fn check_carried_charts(&self, manifests: &mut Vec<Value>, warnings: &mut Vec<String>) -> Result<(), AttemptError> {
+        let Some(SourceInput { environment, .. }) = self.parts.first() else { return Ok(()) };
+        let state = (self.renderer.surroundings.now.0)();
+        let is_parent = || ApplyTargets::of(manifests, &environment.app_namespace, state.control_namespace()).hub;
+        if !manifests.iter().any(helm_release::is_carrier) || !is_parent() {
+            return Ok(());
+        }
+        let problem = format!(
+            "{LIFECYCLE_OPTION} does not apply to an app-of-apps: set the sync option {LIFECYCLE_OPTION}=false"
+        );
+        if environment.helm_lifecycle == HelmLifecycle::Required {
+            return Err(AttemptError::Problems(vec![problem]));
+        }
+        manifests.retain(|manifest| !helm_release::is_carrier(manifest));
+        warnings.push(problem);
+        Ok(())
     }
 
     /// Returns for each source whether its commit ID can appear in the manifests. An override file can name it too.

@@ -7,7 +7,7 @@
 use std::{cell::Cell, collections::BTreeMap, ops::BitOr};
 
 use serde::{Deserialize, Serialize};
-use windlass_model::{ids::Digest, jsonnet::Evaluator, resource::ApplicationSource};
+use windlass_model::{helm_release::HelmLifecycle, ids::Digest, jsonnet::Evaluator, resource::ApplicationSource};
 
 use super::{BuildEnvironment, ClusterValues, expand_with};
 use crate::{helm::Randomness, sops::SopsOptions};
@@ -26,6 +26,7 @@ impl EnvironmentReads {
     pub const REVISION: Self = Self(1 << 3);
     pub const CAPABILITIES: Self = Self(1 << 4);
     pub const TIME_AND_SEED: Self = Self(1 << 5);
+    pub const CERTIFICATE_TIME: Self = Self(1 << 6);
 
     /// Returns whether one of the values in `other` was read.
     #[must_use]
@@ -54,6 +55,10 @@ impl BuildEnvironment {
             revision: _,
             capabilities: _,
             chance,
+            certificate_millis: _,
+            key_renewals,
+            helm_lifecycle,
+            lists_cluster_fields,
             cluster_values,
             project_name,
             kustomize_build_options,
@@ -71,7 +76,7 @@ impl BuildEnvironment {
             (app_name, tracking_name, app_namespace, documents)
         });
         let flags = [*allow_load_restrictions_none, *is_listed_source, *allows_unresolved_secrets, jsonnet.is_some()];
-        let randomness = std::mem::discriminant(chance);
+        let randomness = (std::mem::discriminant(chance), key_renewals, helm_lifecycle, lists_cluster_fields);
         let all = (project_name, kustomize_build_options, references, sops, flags, randomness, plugin, cluster_values);
         Digest::of(format!("{all:?}").as_bytes())
     }
@@ -98,6 +103,7 @@ impl BuildEnvironment {
             reads.has_any(EnvironmentReads::REVISION).then_some(&self.revision),
             reads.has_any(EnvironmentReads::CAPABILITIES).then(capabilities),
             reads.has_any(EnvironmentReads::TIME_AND_SEED).then_some(self.chance),
+            reads.has_any(EnvironmentReads::CERTIFICATE_TIME).then_some(self.certificate_millis),
         );
         Digest::of(format!("{all:?}").as_bytes())
     }
@@ -119,6 +125,9 @@ pub(crate) struct RecordedEnvironment<'a> {
     pub(crate) jsonnet: Option<&'static dyn Evaluator>,
     pub(crate) cluster_values: &'a ClusterValues,
     pub(crate) is_listed_source: bool,
+    pub(crate) key_renewals: u32,
+    pub(crate) helm_lifecycle: HelmLifecycle,
+    pub(crate) lists_cluster_fields: bool,
     pub(crate) allows_unresolved_secrets: bool,
     pub(crate) sops: &'a SopsOptions,
     pub(crate) plugin_output: Option<&'a [String]>,
@@ -136,6 +145,9 @@ impl<'a> RecordedEnvironment<'a> {
             jsonnet: values.jsonnet,
             cluster_values: &values.cluster_values,
             is_listed_source: values.is_listed_source,
+            key_renewals: values.key_renewals,
+            helm_lifecycle: values.helm_lifecycle,
+            lists_cluster_fields: values.lists_cluster_fields,
             allows_unresolved_secrets: values.allows_unresolved_secrets,
             sops: &values.sops,
             plugin_output: values.plugin_output.as_deref(),

@@ -56,6 +56,11 @@ pub(super) struct Chart {
 impl Chart {
     /// Loads the chart in the directory `root`, honoring `.helmignore`.
     pub(super) fn in_directory(reader: &mut Reader<'_>, root: &str) -> Result<Self, Problem> {
+        Self::with_files(reader, root).map(|(chart, _)| chart)
+    }
+
+    /// Does the same as [`Self::in_directory`], and also returns the files.
+    pub(super) fn with_files(reader: &mut Reader<'_>, root: &str) -> Result<(Self, Vec<File>), Problem> {
         let ignore = match reader.file(&path::join(root, ".helmignore")?)? {
             Some(text) => String::from_utf8_lossy(text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text)).into_owned(),
             None => String::new(),
@@ -64,10 +69,21 @@ impl Chart {
             .map_err(|message| Problem::new(ProblemKind::Syntax, message).in_file(&format!("{root}/.helmignore")))?;
         let mut files = Vec::new();
         gather(reader, root, "", &ignore, &mut files)?;
-        let chart = Self::at_level(files, LEVELS_MAX, &mut ArchiveLimits::default());
-        let chart = chart.map_err(|message| Problem::new(ProblemKind::Syntax, message))?;
+        let chart = Self::of_files(files.clone())?;
         chart.record_ciphertext(root, &mut reader.encrypted);
-        Ok(chart)
+        Ok((chart, files))
+    }
+
+    pub(super) fn of_files(files: Vec<File>) -> Result<Self, Problem> {
+        let chart = Self::at_level(files, LEVELS_MAX, &mut ArchiveLimits::default());
+        chart.map_err(|message| Problem::new(ProblemKind::Syntax, message))
+    }
+
+    /// Returns whether `test` accepts a text of this chart or a subchart that can be executed. Notes are never deployed.
+    pub(super) fn has_text(&self, test: &dyn Fn(&[u8]) -> bool) -> bool {
+        let files = self.templates.iter().chain(&self.files).filter(|it| !it.name.ends_with("NOTES.txt"));
+        files.map(|file| &file.data).chain(&self.values_file).any(|data| test(data))
+            || self.dependencies.iter().any(|subchart| subchart.has_text(test))
     }
 
     /// Records the ciphertext in the defaults of this chart, which is in `directory`, and of its subcharts.

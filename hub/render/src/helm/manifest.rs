@@ -107,6 +107,11 @@ impl ChartDocument {
         self.role != Role::Manifest
     }
 
+    /// Returns whether Helm's record of a release lists the document among its resources.
+    pub(super) fn is_in_helm_record(&self) -> bool {
+        !self.is_hook() && self.source.contains("/templates/")
+    }
+
     pub(super) fn is_test(&self) -> bool {
         self.role == Role::Test
     }

@@ -9,13 +9,21 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::Deserialize;
 use serde_json::Value;
 use windlass_formats::{json::Json, yaml};
-use windlass_model::resource::ApplicationSource;
+use windlass_model::{
+    helm_release::{CarriedChart, ChartInputs, HelmLifecycle, LIFECYCLE_OPTION},
+    ids::Digest,
+    manifest::{self, ResourceKey},
+    resource::ApplicationSource,
+};
+use windlass_template::go::Map;
 
 use self::value_files::{FileResolver, absent, unsupported_scheme};
-use super::{Chart, HelmOptions, HelmValues, dependencies, documents_within, failed, manifest, merge_user_values};
+use super::{
+    Chart, HelmOptions, HelmValues, dependencies, documents_within, failed, manifests_of, merge_user_values,
+    release::{self, PackedChart},
+};
 use crate::{
     dependencies::resolve_missing,
-    directory,
     environment::RecordedEnvironment,
     error::{Problem, RenderError},
     reader::Reader,
@@ -111,47 +119,104 @@ pub(crate) fn render(
     let namespace = if options.namespace.is_empty() { environment.namespace() } else { options.namespace.as_str() };
     let release =
         if options.release_name.is_empty() { environment.release_name() } else { options.release_name.as_str() };
+    let mut packed = PackedChart { values, contents, ..PackedChart::default() };
+    let index = &mut packed.index;
+    (index.release, index.namespace) =
+        (release.to_owned(), if namespace.is_empty() { "default" } else { namespace }.to_owned());
+    (index.skip_crds, index.skip_tests) = (options.skip_crds, options.skip_tests);
+    (index.api_versions, index.skip_schema_validation) = (options.api_versions, options.skip_schema_validation);
+    packed.kube_version = environment.chart_kube_version(&options.kube_version);
     let options = HelmOptions {
-        release: release.to_owned(),
-        namespace: if namespace.is_empty() { "default" } else { namespace }.to_owned(),
-        kube_version: environment.chart_kube_version(&options.kube_version),
-        api_versions: match options.api_versions.is_empty() {
-            true => environment.api_versions().to_vec(),
-            false => options.api_versions,
-        },
+        release: index.release.clone(),
+        namespace: index.namespace.clone(),
+        kube_version: packed.kube_version.clone(),
+        api_versions: if index.api_versions.is_empty() { environment.api_versions() } else { &index.api_versions }
+            .to_vec(),
         include_crds: !options.skip_crds,
-        skip_hooks: false,
         skip_tests: options.skip_tests,
         skip_schema_validation: options.skip_schema_validation || reader.has_stand_ins,
         skip_failures: reader.has_stand_ins,
-        is_upgrade: false,
         chance: environment.chance_for_templates(),
-        warnings: None,
         given_up: reader.cancellation_flag(),
+        ..HelmOptions::default()
     };
-    let chart = Chart::in_directory(reader, root)?;
+    let (chart, files) = Chart::with_files(reader, root)?;
     let missing = dependencies::missing(&chart);
     if !missing.is_empty() {
         // Argo CD would run `helm dependency build` here, so ask the caller to fetch the dependencies.
         let problems = resolve_missing(reader, root, &missing)?.into_iter().map(Problem::dependency).collect();
         return Err(RenderError { problems });
     }
-    let mut documents = match documents_within(reader, chart, &given, &options) {
-        Ok(documents) => documents,
-        Err(error) => {
-            let given = super::values::to_json(&windlass_template::go::Value::Map(given));
-            reader.sops.conceal(secret_values::find(&given));
-            return Err(error.into());
+    let substitutes = source.cluster_values.as_ref().is_some_and(|values| !values.substitute.is_empty());
+    match environment.helm_lifecycle {
+        HelmLifecycle::Required if substitutes => Err(unsupported_lifecycle("clusterValues.substitute").into()),
+        HelmLifecycle::Required | HelmLifecycle::Default if !substitutes => {
+            let packed = PackedChart { files, ..packed };
+            Ok(preview_with_chart(reader, chart, (&given, &options), packed, environment.lists_cluster_fields)?)
         }
-    };
-    manifest::reparse_as_printed(&mut documents)?;
-    let mut manifests = Vec::new();
-    for document in documents {
-        for value in document.values.into_iter().filter(|value| !directory::is_dropped_list(value)) {
-            directory::flatten(value, &document.source, 0, &mut manifests)?;
-        }
+        _ => Ok(manifests(reader, chart, &given, &options)?),
     }
-    Ok(manifests)
+}
+
+/// Returns the refusal of the sync option for a source that uses `feature`.
+pub(crate) fn unsupported_lifecycle(feature: &str) -> Problem {
+    let message =
+        format!("{LIFECYCLE_OPTION}=true does not work with {feature}: remove the option, or use a plain Helm source");
+    Problem::field(message).in_field("spec.syncPolicy.syncOptions")
+}
+
+fn manifests(reader: &mut Reader<'_>, chart: Chart, given: &Map, options: &HelmOptions) -> Result<Vec<Value>, Problem> {
+    let documents = documents_within(reader, chart, given, options).inspect_err(|_| {
+        let given = super::values::to_json(&windlass_template::go::Value::Map(given.clone()));
+        reader.sops.conceal(secret_values::find(&given));
+    });
+    manifests_of(documents?)
+}
+
+/// Returns the preview of a chart that its agent renders, and the manifest that carries the chart there. A chart without hooks
+/// that the cluster cannot change needs none.
+fn preview_with_chart(
+    reader: &mut Reader<'_>,
+    chart: Chart,
+    (given, options): (&Map, &HelmOptions),
+    packed: PackedChart,
+    lists_cluster_fields: bool,
+) -> Result<Vec<Value>, Problem> {
+    let reads_release = packed.reads_release(&chart);
+    let mut preview = match manifests(reader, chart.clone(), given, options) {
+        // A chart may require an object that only the agent finds.
+        Err(error) if chart.has_text(&|text| String::from_utf8_lossy(text).contains("lookup ")) => {
+            let lenient =
+                manifests(reader, chart.clone(), given, &HelmOptions { skip_failures: true, ..options.clone() });
+            lenient.ok().filter(|_| reader.empty_lookup.is_some()).ok_or(error)?
+        }
+        result => result?,
+    };
+    let is_dynamic = reader.empty_lookup.is_some() || reader.has_used_chance || reads_release;
+    let mut cluster_fields = Vec::new();
+    if is_dynamic && lists_cluster_fields {
+        // The other manifests only add to a message, so their failure is no error.
+        let other = manifests(reader, chart, given, &release::in_another_cluster(options)).unwrap_or_default();
+        cluster_fields = release::differing_fields(&preview, &other);
+        cluster_fields.extend(reader.empty_lookup.iter().map(|query| format!("whatever depends on {query}")));
+    }
+    reader.empty_lookup = None;
+    let is_hook = |it: &Value| manifest::annotation(it, "helm.sh/hook").is_some_and(|events| !events.contains("test"));
+    let (id, inputs) = match options.chance.circumstances() {
+        Some(circumstances) if is_dynamic => {
+            reader.has_used_chance = true;
+            let (archive, id) = packed.pack().map_err(|error| failed(format!("cannot pack the chart: {error}")))?;
+            (id, Some(ChartInputs { archive, seed: Digest(circumstances.seed), now_millis: circumstances.now_millis }))
+        }
+        _ if preview.iter().any(is_hook) => {
+            (Digest::of(&preview.iter().flat_map(manifest::canonical).collect::<Vec<u8>>()), None)
+        }
+        _ => return Ok(preview),
+    };
+    let (release, namespace) = (options.release.clone(), options.namespace.clone());
+    let keys = preview.iter().map(ResourceKey::of).collect();
+    preview.push(CarriedChart { release, namespace, id, preview: keys, inputs, cluster_fields }.to_manifest());
+    Ok(preview)
 }
 
 /// Returns the source's values as Helm arguments, and the contents of the `fileParameters` files by path.

@@ -8,14 +8,20 @@
 //! or a hash), an extra rendering changes only that draw and the changed fields identify it. Among several locations,
 //! the one that a new chart version is least likely to have added is chosen: Secrets first, then fields that contain
 //! only the value.
+//!
+//! A random value or a time in a Pod's annotation or a Job's name exists to restart or rerun something at each upgrade. It is
+//! derived from the content of the trial, so it changes with the manifests and only then.
 
-use std::{borrow::Cow, collections::BTreeMap};
+mod fields;
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
-use serde_json::Value as Json;
+use std::collections::BTreeMap;
+
 use sha2::{Digest as _, Sha256};
-use windlass_template::go::{Draws, Text};
+use windlass_model::generated_values::GeneratedField;
+use windlass_template::go::{Drawn, Draws, Text, TimeAndSeed};
 
+pub(super) use self::fields::{Field, fields, gather};
+use self::fields::{ValueLocation, masked};
 use super::manifest::ChartDocument;
 use crate::error::Problem;
 
@@ -23,167 +29,181 @@ use crate::error::Problem;
 const DRAWS_MAX: usize = 64;
 /// The minimum length of a random value that is searched for in the output. Shorter strings could match by accident.
 const FOUND_MIN: usize = 8;
-/// The minimum length of a random value that is masked in resource names. Shorter strings could match by accident.
-const MASKED_MIN: usize = 4;
-
-/// The minimum length of a word that identifies a position in a line. Shorter words could match by accident.
-const WORD_MIN: usize = 3;
+/// The range of the times that stand for a change of the manifests: one year, in milliseconds.
+const TIMES: i64 = 365 * 86_400_000;
+/// A shift that changes every part of a formatted time.
+const TIME_SHIFT: i64 = 400 * 86_400_000 + 3_661_001;
 
 type Seed = [u8; 32];
 
-/// A callback that renders the chart with the given seeds. It returns the documents and the result of each random call
-/// that produced a string.
-pub(super) type Render<'r> = dyn Fn(Draws) -> Result<(Vec<ChartDocument>, Vec<Option<Text>>), Problem> + 'r;
+/// The result of one rendering.
+pub(super) struct Pass {
+    pub(super) documents: Vec<ChartDocument>,
+    pub(super) drawn: Vec<Drawn>,
+    pub(super) has_used_time: bool,
+}
 
-/// Renders a chart with each random value derived from `secret` and from the field in which the value appears.
-pub(super) fn render_with_stable_values(secret: &Seed, render: &Render<'_>) -> Result<Vec<ChartDocument>, Problem> {
-    let ours = |what: &str, number: usize| seed(secret, &format!("{what} {number}"));
-    let plain: Vec<Seed> = (0..DRAWS_MAX).map(|number| ours("plain", number)).collect();
-    let trial = |seeds| render(Draws::new(seeds, ours("trial", 0)).on_trial());
-    let (first, drawn) = trial(plain.clone())?;
-    if drawn.is_empty() {
-        return Ok(first);
-    }
-    let fields = fields(&first, &drawn);
-    // Render again with other seeds: text that appears in both outputs is not random.
-    let (other, others) = trial((0..DRAWS_MAX).map(|number| ours("other", number)).collect())?;
-    let written = self::fields(&other, &others);
-    let mut taken: BTreeMap<(&str, String), usize> = BTreeMap::new();
-    let mut seeds = Vec::with_capacity(drawn.len().min(DRAWS_MAX));
-    for (number, text) in drawn.iter().take(DRAWS_MAX).enumerate() {
-        let text = text.as_ref().map(Text::to_str).filter(|text| text.len() >= FOUND_MIN);
-        let mut places: Vec<ValueLocation<'_>> =
-            text.iter().flat_map(|text| ValueLocation::all_of(&fields, text)).collect();
-        if places.is_empty() {
-            let mut seeds = plain.clone();
-            seeds.iter_mut().skip(number).take(1).for_each(|seed| *seed = ours("changed", number));
-            let (other, drawn) = trial(seeds)?;
-            let other = self::fields(&other, &drawn);
-            let pairs = fields.iter().zip(&other).enumerate();
-            places.extend(pairs.filter_map(|(index, (field, other))| ValueLocation::of_change(index, field, other)));
+/// A value that the chart has generated, with the whole text of its field in a Secret.
+#[derive(Clone, Debug)]
+pub(crate) struct GeneratedValue {
+    pub(crate) field: GeneratedField,
+    pub(crate) text: Vec<u8>,
+}
+
+/// The inputs of a stable rendering.
+pub(super) struct StableRender<'r> {
+    pub(super) circumstances: TimeAndSeed,
+    /// Whether the time changes with each revision by itself.
+    pub(super) is_time_real: bool,
+    /// Renders the chart with these random values, and this result of `now`.
+    pub(super) render: &'r dyn Fn(Draws, i64) -> Result<Pass, Problem>,
+    /// Returns the value that a field already has in the cluster.
+    pub(super) known: &'r dyn Fn(&Field) -> Result<Option<String>, Problem>,
+}
+
+/// The first trial, with which the others are compared.
+struct Baseline {
+    seeds: Vec<Seed>,
+    fields: Vec<Field>,
+    drawn: Vec<Drawn>,
+    /// The digest of everything but the random values.
+    content: Seed,
+}
+
+/// The main location of a generated value in a Secret.
+struct SecretValue {
+    index: usize,
+    /// The number of bytes before and after the value, unless it is alone.
+    margins: Option<(usize, usize)>,
+    is_replaceable: bool,
+}
+
+impl StableRender<'_> {
+    /// Renders the chart with each random value derived from the seed and from the field in which the value appears.
+    pub(super) fn run(&self) -> Result<(Vec<ChartDocument>, Vec<GeneratedValue>), Problem> {
+        let now = self.circumstances.now_millis;
+        let first = self.trial(trial_seeds("plain"), now)?;
+        let shifts_time = first.has_used_time && !self.is_time_real;
+        if first.drawn.is_empty() && !shifts_time {
+            return Ok((first.documents, Vec::new()));
         }
-        seeds.push(
-            match places.iter().min_by_key(|place| (!place.field.is_secret, !place.is_alone, place.field.name.as_str()))
-            {
-                None => ours("draw", number),
-                Some(place) => {
-                    let word = written.get(place.index).map(|written| place.word(written)).unwrap_or_default();
-                    let others = taken.entry((place.field.name.as_str(), word.clone())).or_default();
-                    *others += 1;
-                    seed(secret, &format!("place {} {word} {others}", place.field.name))
-                }
-            },
-        );
+        let content = first.documents.iter().fold(Sha256::new(), |digest, it| digest.chain_update(&it.text));
+        let (fields, content) = (fields(&first.documents, &first.drawn), content.finalize().into());
+        let baseline = Baseline { seeds: trial_seeds("plain"), fields, drawn: first.drawn, content };
+        let now = if shifts_time { self.time(&baseline)? } else { now };
+        let (draws, in_secrets) = self.plan_draws(&baseline)?;
+        let Pass { documents, drawn, .. } = (self.render)(draws, now)?;
+        let fields = if in_secrets.is_empty() { Vec::new() } else { self::fields(&documents, &drawn) };
+        let generated = in_secrets.into_iter().filter_map(|(number, place)| {
+            let field = fields.get(place.index)?;
+            let text = drawn.get(number).and_then(|it| it.text.as_ref()).map(Text::to_str);
+            let found = text.and_then(|text| field.text.find(&*text).map(|start| start..start + text.len()));
+            let between = place.margins.map(|(start, end)| start..field.text.len().saturating_sub(end));
+            let part = between.map(|between| found.unwrap_or(between));
+            let (key, text) = field.secret.as_ref().map(|it| (it.key.clone(), it.bytes.clone()))?;
+            Some(GeneratedValue { field: GeneratedField { key, part, is_replaceable: place.is_replaceable }, text })
+        });
+        Ok((documents, generated.collect()))
     }
-    render(Draws::new(seeds, ours("others", 0))).map(|(documents, _)| documents)
+
+    fn trial(&self, seeds: Vec<Seed>, now: i64) -> Result<Pass, Problem> {
+        (self.render)(Draws::new(seeds, seed(&Seed::default(), "trial")).on_trial(), now)
+    }
+
+    fn trial_fields(&self, seeds: Vec<Seed>, now: i64) -> Result<Vec<Field>, Problem> {
+        self.trial(seeds, now).map(|pass| fields(&pass.documents, &pass.drawn))
+    }
+
+    /// Returns the result of `now`.
+    fn time(&self, baseline: &Baseline) -> Result<i64, Problem> {
+        let now = self.circumstances.now_millis;
+        let shifted = self.trial_fields(baseline.seeds.clone(), now.saturating_add(TIME_SHIFT))?;
+        let is_trigger =
+            baseline.fields.iter().zip(&shifted).any(|(one, other)| one.is_trigger && one.text != other.text);
+        let offset = baseline.content.first_chunk().map_or(0, |bytes| i64::from_le_bytes(*bytes).rem_euclid(TIMES));
+        Ok(if is_trigger { now.saturating_sub(offset) } else { now })
+    }
+
+    /// Returns the fields that change with one draw.
+    fn changed_by<'f>(&self, baseline: &'f Baseline, number: usize) -> Result<Vec<ValueLocation<'f>>, Problem> {
+        let mut seeds = baseline.seeds.clone();
+        seeds.iter_mut().skip(number).take(1).for_each(|own| *own = seed(own, "changed"));
+        let other = self.trial_fields(seeds, self.circumstances.now_millis)?;
+        let pairs = baseline.fields.iter().zip(&other).enumerate();
+        Ok(pairs.filter_map(|(index, (field, other))| ValueLocation::of_change(index, field, other)).collect())
+    }
+
+    /// Returns the random source of the final rendering, and the draws that end up in Secrets.
+    fn plan_draws(&self, baseline: &Baseline) -> Result<(Draws, Vec<(usize, SecretValue)>), Problem> {
+        let secret = &self.circumstances.seed;
+        let (mut seeds, mut values, mut in_secrets) = (Vec::new(), BTreeMap::new(), Vec::new());
+        if baseline.drawn.is_empty() {
+            return Ok((Draws::new(seeds, seed(secret, "others 0")), in_secrets));
+        }
+        // Render again with other seeds: text that appears in both outputs is not random.
+        let other = self.trial(trial_seeds("other"), self.circumstances.now_millis)?;
+        let written = fields(&other.documents, &other.drawn);
+        let has_hidden_copies = baseline.fields.iter().zip(&written).any(|(one, two)| {
+            one.text != two.text && masked(&one.text, &baseline.drawn) != masked(&two.text, &other.drawn)
+        });
+        let mut taken: BTreeMap<(&str, String), usize> = BTreeMap::new();
+        for (number, drawn) in baseline.drawn.iter().take(DRAWS_MAX).enumerate() {
+            let text = drawn.text.as_ref().map(Text::to_str).unwrap_or_default();
+            let found: Vec<ValueLocation<'_>> = if text.len() < FOUND_MIN {
+                Vec::new()
+            } else {
+                ValueLocation::all_of(&baseline.fields, &text).collect()
+            };
+            let is_searched = !found.is_empty();
+            let places = if is_searched { found } else { self.changed_by(baseline, number)? };
+            let rank =
+                |place: &&ValueLocation<'_>| (!place.field.is_in_secret, !place.is_alone, place.field.name.clone());
+            let Some(place) = places.iter().min_by_key(rank) else {
+                seeds.push(seed(secret, &format!("draw {number}")));
+                continue;
+            };
+            let word = written.get(place.index).map(|written| place.word(written)).unwrap_or_default();
+            let others = taken.entry((place.field.name.as_str(), word.clone())).or_default();
+            *others += 1;
+            let is_trigger = places.iter().any(|it| it.field.is_trigger) && places.iter().all(|it| it.field.may_vary);
+            let source = if is_trigger { &baseline.content } else { secret };
+            seeds.push(seed(source, &format!("place {} {word} {others}", place.field.name)));
+            if !drawn.is_pure {
+                continue;
+            }
+            if place.field.text.eq_ignore_ascii_case(&text) {
+                values.extend((self.known)(place.field)?.map(|value| (number, value)));
+            }
+            if place.field.secret.is_some() {
+                let exact =
+                    (is_searched && has_hidden_copies).then(|| self.changed_by(baseline, number)).transpose()?;
+                in_secrets.push((number, SecretValue::at(place, exact.as_deref().unwrap_or(&places))));
+            }
+        }
+        Ok((Draws::new(seeds, seed(secret, "others 0")).with_values(values), in_secrets))
+    }
+}
+
+impl SecretValue {
+    /// `affected` are all fields that change with the value.
+    fn at(place: &ValueLocation<'_>, affected: &[ValueLocation<'_>]) -> Self {
+        let value = &place.field.text;
+        let is_literal_copy = |other: &ValueLocation<'_>| {
+            other.field.secret.is_some() && value.len() >= FOUND_MIN && other.field.text.contains(value)
+        };
+        Self {
+            index: place.index,
+            margins: (!place.is_alone).then_some((place.start, place.after)),
+            is_replaceable: place.is_alone && affected.iter().all(|it| it.index == place.index || is_literal_copy(it)),
+        }
+    }
+}
+
+/// Returns the seeds of a trial. They are the same on every hub, and so is the content of the trial.
+fn trial_seeds(name: &str) -> Vec<Seed> {
+    (0..DRAWS_MAX).map(|number| seed(&Seed::default(), &format!("{name} {number}"))).collect()
 }
 
 fn seed(secret: &Seed, what: &str) -> Seed {
     Sha256::new().chain_update(secret).chain_update(what).finalize().into()
-}
-
-/// A scalar field of a rendered resource.
-struct Field {
-    /// The resource's identity and the field path, with random parts of the identity masked.
-    name: String,
-    is_secret: bool,
-    /// The field's value, base64-decoded if it is in a Secret's `data`.
-    text: String,
-}
-
-/// A position in the rendered output at which a random value appears.
-struct ValueLocation<'f> {
-    index: usize,
-    field: &'f Field,
-    start: usize,
-    /// Whether the random value is the field's entire content.
-    is_alone: bool,
-}
-
-impl<'f> ValueLocation<'f> {
-    fn all_of(fields: &'f [Field], text: &str) -> impl Iterator<Item = Self> {
-        fields.iter().enumerate().filter_map(move |(index, field)| {
-            let start = field.text.find(text)?;
-            Some(Self { index, field, start, is_alone: field.text.trim().len() == text.trim().len() })
-        })
-    }
-
-    /// Returns the position at which `field` and `other` start to differ, or `None` if they are equal.
-    fn of_change(index: usize, field: &'f Field, other: &Field) -> Option<Self> {
-        if field.text == other.text {
-            return None;
-        }
-        let same = |(one, other): &(char, char)| one == other;
-        let before = field.text.chars().zip(other.text.chars()).take_while(same);
-        let start: usize = before.map(|(one, _)| one.len_utf8()).sum();
-        let after = field.text.chars().rev().zip(other.text.chars().rev()).take_while(same).count();
-        // Two random values can share a few characters by accident.
-        Some(Self { index, field, start, is_alone: start < MASKED_MIN && after < MASKED_MIN })
-    }
-
-    /// Returns the last non-random word before this position on the same line, which is typically a configuration key.
-    fn word(&self, written: &Field) -> String {
-        if self.is_alone {
-            return String::new();
-        }
-        let line = self.field.text.get(..self.start).and_then(|before| before.rsplit('\n').next()).unwrap_or_default();
-        // The characters directly before the position may belong to the random value.
-        let line = line.trim_end_matches(char::is_alphanumeric);
-        let words = line.rsplit(|char: char| !char.is_alphanumeric() && !matches!(char, '_' | '-' | '.'));
-        let mut words = words.filter(|word| word.len() >= WORD_MIN);
-        words.find(|word| written.text.contains(word)).unwrap_or_default().to_owned()
-    }
-}
-
-/// Returns `text` with each random value replaced by `*`.
-fn masked(text: &str, drawn: &[Cow<'_, str>]) -> String {
-    let mut masked = text.to_owned();
-    for one in drawn.iter().filter(|one| one.len() >= MASKED_MIN) {
-        if masked.contains(&**one) {
-            masked = masked.replace(&**one, "*");
-        }
-    }
-    masked
-}
-
-fn fields(documents: &[ChartDocument], drawn: &[Option<Text>]) -> Vec<Field> {
-    let drawn: Vec<Cow<'_, str>> = drawn.iter().flatten().map(Text::to_str).collect();
-    let mut fields = Vec::new();
-    for value in documents.iter().flat_map(|document| &document.values) {
-        let part = |name: &str| value.pointer(name).and_then(Json::as_str).unwrap_or_default();
-        let object = ["/apiVersion", "/kind", "/metadata/namespace", "/metadata/name"].map(part).join(" ");
-        let is_secret = part("/kind") == "Secret";
-        gather(value, is_secret, &mut masked(&object, &drawn), &mut fields);
-    }
-    fields
-}
-
-fn gather(value: &Json, is_secret: bool, path: &mut String, fields: &mut Vec<Field>) {
-    let length = path.len();
-    let mut go_on = |step: &str, value: &Json| {
-        path.push('/');
-        path.push_str(step);
-        gather(value, is_secret, path, fields);
-        path.truncate(length);
-    };
-    match value {
-        Json::Object(map) => map.iter().for_each(|(key, value)| go_on(key, value)),
-        Json::Array(list) => {
-            for (index, value) in list.iter().enumerate() {
-                // Use the name of a container or variable if it has one, because its index changes when items are
-                // inserted.
-                match value.get("name").and_then(Json::as_str) {
-                    Some(name) => go_on(name, value),
-                    None => go_on(&index.to_string(), value),
-                }
-            }
-        }
-        _ => {
-            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            let is_encoded = is_secret && path.contains("/data/");
-            let decoded = is_encoded.then(|| STANDARD.decode(&text).ok()).flatten();
-            let text = decoded.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or(text);
-            fields.push(Field { name: path.clone(), is_secret, text });
-        }
-    }
 }

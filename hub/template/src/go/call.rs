@@ -113,8 +113,8 @@ impl<'t> Executor<'t> {
             Action::Run(body) => body,
         };
         let values = self.arguments(dot, &function.signature, arguments, last)?;
-        let result = body(&self.call_context(), Arguments(&values));
-        self.session.end_draw(result.as_ref().ok());
+        let mut result = body(&self.call_context(), Arguments(&values));
+        self.session.end_draw(name, result.as_mut().ok());
         self.returned(node, name, result)
     }
 

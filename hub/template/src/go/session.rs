@@ -45,10 +45,30 @@ pub struct Draws {
     seeds: Vec<[u8; 32]>,
     others: [u8; 32],
     is_trial: bool,
-    /// The result of each finished random call, or `None` if it was not a string.
-    given: RefCell<Vec<Option<Text>>>,
+    /// The finished random calls.
+    given: RefCell<Vec<Drawn>>,
+    /// The texts that replace the results of some calls, by the call's number.
+    values: BTreeMap<usize, String>,
     /// The number of random bytes that the current function call has used, or `None` if it has used none yet.
     used: Cell<Option<u64>>,
+}
+
+/// The result of one call of a random function.
+#[derive(Clone, Debug)]
+pub struct Drawn {
+    /// `None` if the result is not a string.
+    pub text: Option<Text>,
+    /// Whether any other result would do. A hash or a certificate also depends on the call's arguments.
+    pub is_pure: bool,
+}
+
+/// The source of the objects that Helm's `lookup` returns.
+pub trait Objects: std::fmt::Debug {
+    /// Returns the object or list for an API version, a kind, a namespace and a name.
+    ///
+    /// # Errors
+    /// Returns the message with which the template fails.
+    fn lookup(&self, arguments: [String; 4]) -> Result<serde_json::Value, String>;
 }
 
 impl Draws {
@@ -56,13 +76,31 @@ impl Draws {
     /// call's number.
     #[must_use]
     pub fn new(seeds: Vec<[u8; 32]>, others: [u8; 32]) -> Self {
-        Self { seeds, others, is_trial: false, given: RefCell::default(), used: Cell::new(None) }
+        Self {
+            seeds,
+            others,
+            is_trial: false,
+            given: RefCell::default(),
+            values: BTreeMap::new(),
+            used: Cell::new(None),
+        }
     }
 
     /// Marks the rendering as a trial whose output is discarded, which allows generating shorter keys.
     #[must_use]
     pub fn on_trial(self) -> Self {
         Self { is_trial: true, ..self }
+    }
+
+    #[must_use]
+    pub const fn is_trial(&self) -> bool {
+        self.is_trial
+    }
+
+    /// Replaces the results of the calls with these numbers.
+    #[must_use]
+    pub fn with_values(self, values: BTreeMap<usize, String>) -> Self {
+        Self { values, ..self }
     }
 
     fn fill(&self, bytes: &mut [u8]) {
@@ -77,13 +115,22 @@ impl Draws {
         self.used.set(Some(stream.position()));
     }
 
-    fn end(&self, result: Option<&Value>) {
-        if self.used.take().is_some() {
-            self.given.borrow_mut().push(match result {
-                Some(Value::Text(text)) => Some(text.clone()),
-                _ => None,
-            });
+    fn end(&self, function: &str, result: Option<&mut Value>) {
+        if self.used.take().is_none() {
+            return;
         }
+        let mut given = self.given.borrow_mut();
+        let text = match result {
+            Some(result @ Value::Text(_)) => {
+                if let Some(value) = self.values.get(&given.len()) {
+                    *result = value.as_str().into();
+                }
+                if let Value::Text(text) = result { Some(text.clone()) } else { None }
+            }
+            _ => None,
+        };
+        let is_pure = function.starts_with("rand") || matches!(function, "uuidv4" | "genPrivateKey");
+        given.push(Drawn { text, is_pure });
     }
 }
 
@@ -93,6 +140,11 @@ pub struct Session {
     limits: Limits,
     circumstances: Option<TimeAndSeed>,
     has_used_circumstances: Cell<bool>,
+    has_used_time: Cell<bool>,
+    /// The time for which certificates are issued, if it is not the result of `now`.
+    certificate_millis: Option<i64>,
+    has_issued_certificate: Cell<bool>,
+    objects: Option<Rc<dyn Objects>>,
     draws: Option<Draws>,
     given_up: Option<Arc<AtomicBool>>,
     steps: Cell<usize>,
@@ -116,6 +168,10 @@ impl Session {
             limits: *limits,
             circumstances,
             has_used_circumstances: Cell::new(false),
+            has_used_time: Cell::new(false),
+            certificate_millis: None,
+            has_issued_certificate: Cell::new(false),
+            objects: None,
             draws: None,
             given_up: None,
             steps: Cell::new(0),
@@ -134,6 +190,24 @@ impl Session {
         self
     }
 
+    /// Issues certificates that are valid at this time, whatever `now` returns.
+    #[must_use]
+    pub const fn with_certificate_time(mut self, millis: Option<i64>) -> Self {
+        self.certificate_millis = millis;
+        self
+    }
+
+    /// Answers `lookup` from `objects`. It otherwise finds nothing.
+    #[must_use]
+    pub fn with_objects(mut self, objects: Rc<dyn Objects>) -> Self {
+        self.objects = Some(objects);
+        self
+    }
+
+    pub(crate) fn objects(&self) -> Option<&dyn Objects> {
+        self.objects.as_deref()
+    }
+
     /// Sets a cancellation flag. The rendering fails soon after the flag becomes true.
     #[must_use]
     pub fn with_cancellation(mut self, given_up: Option<Arc<AtomicBool>>) -> Self {
@@ -141,10 +215,9 @@ impl Session {
         self
     }
 
-    /// Takes the results of the random calls recorded since [`Self::with_draws`], with `None` for results that were not
-    /// strings.
+    /// Takes the results of the random calls recorded since [`Self::with_draws`].
     #[must_use]
-    pub fn drawn(&self) -> Vec<Option<Text>> {
+    pub fn drawn(&self) -> Vec<Drawn> {
         self.draws.as_ref().map(|draws| draws.given.take()).unwrap_or_default()
     }
 
@@ -154,9 +227,9 @@ impl Session {
     }
 
     /// Records that a function has returned, so that the next random call gets a new seed.
-    pub(super) fn end_draw(&self, result: Option<&Value>) {
+    pub(super) fn end_draw(&self, function: &str, result: Option<&mut Value>) {
         if let Some(draws) = &self.draws {
-            draws.end(result);
+            draws.end(function, result);
         }
     }
 
@@ -220,12 +293,30 @@ impl Session {
         self.has_used_circumstances.get()
     }
 
+    /// Returns whether a template has used the result of `now`.
+    #[must_use]
+    pub const fn has_used_time(&self) -> bool {
+        self.has_used_time.get()
+    }
+
+    #[must_use]
+    pub const fn has_issued_certificate(&self) -> bool {
+        self.has_issued_certificate.get()
+    }
+
+    /// Returns the time at which a new certificate must be valid.
+    pub(crate) fn certificate_millis(&self) -> Result<i64, Error> {
+        self.has_issued_certificate.set(true);
+        self.certificate_millis.map_or_else(|| self.now_millis(), Ok)
+    }
+
     /// Returns the value of `now`, in milliseconds since the Unix epoch.
     ///
     /// # Errors
     /// The caller supplied no time.
     pub fn now_millis(&self) -> Result<i64, Error> {
         self.has_used_circumstances.set(true);
+        self.has_used_time.set(true);
         let now = self.circumstances.map(|circumstances| circumstances.now_millis);
         now.ok_or_else(|| {
             Error::from(

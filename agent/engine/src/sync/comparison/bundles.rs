@@ -18,14 +18,19 @@ use super::{
     baselines::Baselines,
     compare::{Comparer, Comparison},
     findings::{Acceptance, BundleStage, Remark},
+    finished_jobs::{self, Stage},
+    generated,
     pair::Criteria,
 };
 use crate::{
+    applied::{Fingerprint, RecordKey},
     diff::IgnoreRules,
     discovery::{GroupKind, Kinds, Scope},
+    helm::hooks::HelmEvent,
     options::SyncOptions,
+    order::Phase,
     packed::Packed,
-    scope::{self, ResolvedManifest, SharedKey},
+    scope::{self, ResolvedBundle, ResolvedManifest, SharedKey},
     site::NOT_INSTALLED,
     sync::inputs::{Inputs, live_cache::LiveCache, record::Record},
 };
@@ -42,6 +47,16 @@ pub(crate) struct Bundles {
     /// The comparison of a replaced bundle, until its successor is loaded and has reused it.
     replaced: Option<Comparison>,
     ignore: IgnoreRules,
+    /// The bundles whose charts the agent has rendered.
+    charts: BTreeMap<Digest, RenderedChart>,
+}
+
+/// The circumstances in which the agent has rendered the charts of a bundle.
+#[derive(Clone, Debug)]
+pub(crate) struct RenderedChart {
+    /// The bundle that was applied then. The chart is the revision that follows it.
+    pub(crate) follows: Option<Digest>,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Bundles {
@@ -53,6 +68,7 @@ impl Bundles {
             comparisons: BTreeMap::new(),
             replaced: None,
             ignore: ignore_rules(inputs),
+            charts: BTreeMap::new(),
         }
     }
 
@@ -129,7 +145,38 @@ impl Bundles {
         self.undecryptable.retain(|known| self.oversized.contains_key(known));
     }
 
+    pub(crate) fn mark_rendered(&mut self, digest: Digest, chart: RenderedChart) {
+        self.charts.insert(digest, chart);
+        self.charts.retain(|known, _| self.manifests.contains_key(known));
+    }
+
+    pub(crate) fn chart_warnings(&self, digest: Digest) -> &[String] {
+        self.charts.get(&digest).map_or(&[], |chart| &chart.warnings)
+    }
+
+    /// Unloads the charts whose revision another bundle has taken since they were rendered.
+    fn unload_outdated_charts(&mut self, record: &Record) {
+        let applied = record.applied.as_ref().map(|applied| applied.digest);
+        if let Some(chart) = applied.and_then(|digest| self.charts.get_mut(&digest)) {
+            chart.follows = applied;
+        }
+        let outdated: Vec<Digest> =
+            self.charts.extract_if(.., |_, it| it.follows != applied).map(|(it, _)| it).collect();
+        outdated.into_iter().for_each(|digest| self.unload(digest));
+    }
+
+    /// Discards the comparisons whose manifests depend on a live object that has changed.
+    fn discard_outdated_comparisons(&mut self, record: &Record, changed: &BTreeSet<ResourceKey>) {
+        let is_outdated = |digest: &Digest, it: &mut Comparison| {
+            it.generated.secrets.iter().chain(&it.jobs.keys).any(|key| changed.contains(key))
+                || (!it.jobs.keys.is_empty() && it.jobs.stage != Stage::of(record, *digest))
+        };
+        let outdated = self.comparisons.extract_if(.., is_outdated).last();
+        self.replaced = outdated.map(|(_, comparison)| comparison).or_else(|| self.replaced.take());
+    }
+
     pub(crate) fn unload(&mut self, digest: Digest) {
+        self.charts.remove(&digest);
         self.manifests.remove(&digest);
         self.oversized.remove(&digest);
         self.comparisons.remove(&digest);
@@ -209,11 +256,13 @@ impl Bundles {
         changed: &BTreeSet<ResourceKey>,
     ) -> bool {
         let Inputs { assignment, environment, .. } = inputs;
+        self.unload_outdated_charts(record);
         let assumed = self.bundle_to_assume(inputs, record);
         let needed = self.needed(inputs, record);
         if needed.contains(&NOT_INSTALLED) {
             self.manifests.insert(*NOT_INSTALLED, Ok(Vec::new()));
         }
+        self.discard_outdated_comparisons(record, changed);
         let criteria = criteria(&self.ignore, inputs);
         let mut comparer = Comparer {
             cache,
@@ -252,7 +301,11 @@ impl Bundles {
             let Some(Ok(manifests)) = self.manifests.get(&digest) else { continue };
             let earlier = self.replaced.as_ref().or_else(|| self.comparisons.values().next());
             let share = |key: ResourceKey| cache.share_key(key);
-            let resolved = scope::resolve_packed_bundle(manifests, &destination, earlier.map(|it| &it.placed), &share);
+            let mut resolved =
+                scope::resolve_packed_bundle(manifests, &destination, earlier.map(|it| &it.placed), &share);
+            let hook_fingerprints = hook_fingerprints(&resolved, environment.record_key.unwrap_or_default());
+            let generated = generated::keep(&mut resolved, cache);
+            let jobs = finished_jobs::skip(&mut resolved, Stage::of(record, digest), cache, record);
             comparer.baselines.assume(
                 (digest, &resolved),
                 assumed == Some(digest),
@@ -262,7 +315,9 @@ impl Bundles {
             record.edit_lazily().has_assumed_manifests |= assumed == Some(digest);
             let customizations = Arc::clone(&environment.customizations);
             comparer.stage = stage_of(digest);
-            let comparison = Comparison::new(resolved, customizations, earlier, &mut comparer);
+            let mut comparison = Comparison::new(resolved, customizations, earlier, &mut comparer);
+            (comparison.generated, comparison.jobs, comparison.hook_fingerprints) =
+                (generated, jobs, hook_fingerprints);
             self.comparisons.insert(digest, comparison);
             has_new_bundle = true;
         }
@@ -346,6 +401,15 @@ impl Bundles {
             is_match(&ResourceKey { namespace: namespace.to_owned(), ..key.clone() })
         }))
     }
+}
+
+fn hook_fingerprints(bundle: &ResolvedBundle, key: RecordKey) -> Vec<(usize, Fingerprint)> {
+    let runs = |(_, (hook, phases)): &(usize, &(ResolvedManifest, Vec<Phase>))| {
+        phases.iter().any(|phase| *phase <= Phase::PostSync)
+            && HelmEvent::of(&hook.manifest) != Some(HelmEvent::Rollback)
+    };
+    let hooks = bundle.hooks.iter().enumerate().filter(runs);
+    hooks.map(|(index, (hook, _))| (index, key.fingerprint(&*hook.manifest.text()))).collect()
 }
 
 /// Returns whether the applied bundle may have been deployed without records, by an earlier version or another tool.

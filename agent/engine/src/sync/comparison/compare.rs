@@ -10,10 +10,13 @@ use windlass_model::{data_kinds::may_own_data, manifest::ResourceKey};
 use super::{
     baselines::Baselines,
     findings::{BundleStage, Doubt, Remark, ResourceComparison, UnknownReason},
+    finished_jobs::FinishedJobs,
+    generated::GeneratedValues,
     pair::Criteria,
     verdict::ResourceCheck,
 };
 use crate::{
+    applied::Fingerprint,
     customizations::Customizations,
     discovery::GroupKind,
     scope::{ResolvedBundle, ResolvedManifest, SharedKey},
@@ -43,6 +46,10 @@ pub(crate) struct Comparison {
     pub(crate) with_data: Box<[SharedKey]>,
     /// The result of [`LiveCache::has_all`].
     pub(crate) presence: KnownPresence,
+    pub(crate) generated: GeneratedValues,
+    pub(crate) jobs: FinishedJobs,
+    /// The hooks that a successful sync runs, each with its position in `placed.hooks`.
+    pub(crate) hook_fingerprints: Vec<(usize, Fingerprint)>,
 }
 
 /// The live state and the rules with which resources are compared.
@@ -87,6 +94,9 @@ impl Comparison {
             dry_runs: BTreeSet::new(),
             postponed: BTreeSet::new(),
             presence: KnownPresence::default(),
+            generated: GeneratedValues::default(),
+            jobs: FinishedJobs::default(),
+            hook_fingerprints: Vec::new(),
         };
         changed.iter().for_each(|item| comparison.compare(item, comparer));
         comparison

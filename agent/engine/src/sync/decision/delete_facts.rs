@@ -7,6 +7,7 @@ use windlass_model::manifest::ResourceKey;
 
 use super::{freeze, hub_restore, lost_takeovers, rollback_grace::RollbackGrace, strays};
 use crate::{
+    helm::hooks::HelmEvent,
     hook::deletion::{self, HookDeletion, HookFacts},
     may_delete::{Consent, DeleteAction, DeleteFacts, DeletePermit, DeletionPermission, may_delete},
     metadata::Metadata as _,
@@ -116,6 +117,7 @@ fn option(view: View<'_>, record: &Record, key: &ResourceKey, occasion: Occasion
     let of_policy = || SyncOptions::new(&view.inputs.assignment.policy.sync_options);
     let is_taken_over = record.resources.get(key).origin == Origin::TakenOver;
     let (option, is_confirmed) = match occasion {
+        Occasion::Hook(_) if HelmEvent::of(live) == Some(HelmEvent::Record) => return DeletionPermission::Kept,
         Occasion::Hook(trigger) => {
             let is_new = record.running.as_ref().is_some_and(|running| running.created_hooks.contains(live.uid()));
             let (is_data, is_meant_to_stay) = (view.may_contain_data(key), deletion::is_meant_to_stay(live));

@@ -5,6 +5,7 @@
 use windlass_formats::time::Millis;
 use windlass_model::{
     ids::Digest,
+    manifest::ResourceKey,
     status::blocker::{Blocker, Guard, Reason, ReleaseAction, ReleasePermit, Stopped, may_release},
 };
 use windlass_protocol::message::Operation as RequestedOperation;
@@ -15,7 +16,7 @@ use crate::{
     resume::Cause,
     site::is_by_step,
     sync::{
-        comparison::view::View,
+        comparison::{generated, view::View},
         inputs::{
             Inputs,
             record::{Record, is_of_site},
@@ -91,6 +92,7 @@ impl<'a> PermitRequest<'a> {
             is_withdrawn: !matches!(self.intent, Intent::SiteConfirmation)
                 && released.is_some_and(|bundle| inputs.rules.withdrawn.contains(&bundle)),
             is_undecryptable: self.view.bundles.is_release_undecryptable(inputs),
+            replaces_generated_value: self.generated_conflict().is_some(),
             // Self-heal follows the applied bundle, which differs from the released one unless only the namespace is new.
             swaps_data: self.record.resources.awaits_swap_approval()
                 && (!matches!(self.intent, Intent::SelfHeal)
@@ -114,9 +116,24 @@ impl<'a> PermitRequest<'a> {
             Guard::Frozen if self.is_frozen() => Some(Blocker::new(reason, freeze::FROZEN)),
             Guard::Frozen => self.frozen_takeover(),
             Guard::Dependency => self.dependency(),
+            Guard::GeneratedValue => {
+                let (secret, key) = self.generated_conflict()?;
+                let command = format!(
+                    r#"kubectl patch secret {} -n {} --type merge -p '{{"data":{{"{key}":null}}}}'"#,
+                    secret.name, secret.namespace
+                );
+                let blocker = Blocker::new(reason, generated::describe(secret, key)).ended_by(command);
+                Some(Blocker { resources: vec![secret.clone()], ..blocker })
+            }
             Guard::RolloutDecision => Some(suspension::blocker(self.view.inputs)),
             _ => Some(Blocker::of(reason)),
         }
+    }
+
+    /// Returns the Secret and the key whose live value the released bundle would replace.
+    fn generated_conflict(&self) -> Option<&'a (ResourceKey, String)> {
+        let released = self.view.inputs.assignment.released.as_ref()?;
+        self.view.bundles.comparison(released.digest)?.generated.conflict.as_ref()
     }
 
     fn action(&self) -> ReleaseAction {

@@ -33,7 +33,7 @@ use crate::{
             view::{View, view_of},
         },
         decision::{
-            dependencies, hub_restore, lost_takeovers,
+            changed_hooks, dependencies, hub_restore, lost_takeovers,
             permits::{self, Intent, PermitRequest},
             postponed,
             pruning::PruneGuard,
@@ -138,6 +138,7 @@ impl Decider<'_> {
             // This poll has already scanned for unread objects.
             self.schedule.wake(now);
         }
+        changed_hooks::update(view_of!(self), self.record);
         hub_restore::update(view_of!(self), self.record);
         lost_takeovers::update(view_of!(self), self.record);
         job_checks::note_first_deployment(view_of!(self), self.record);

@@ -151,6 +151,12 @@ impl Reconciler {
         self.bundles.supply(&self.inputs, &self.record, digest, manifests);
     }
 
+    /// Records that the agent has rendered the charts of a supplied bundle while the bundle `follows` was applied. The bundle is
+    /// missing again once a third one is applied.
+    pub fn handle_rendered_charts(&mut self, digest: Digest, follows: Option<Digest>, warnings: Vec<String>) {
+        self.bundles.mark_rendered(digest, crate::sync::comparison::bundles::RenderedChart { follows, warnings });
+    }
+
     /// Frees the manifests of a replaced bundle, which are otherwise kept until its successor has been compared.
     pub fn forget_replaced_bundle(&mut self) {
         self.bundles.forget_replaced();

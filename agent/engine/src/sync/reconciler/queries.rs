@@ -234,6 +234,12 @@ impl Reconciler {
         self.record.applied.as_ref().is_some_and(|applied| applied.digest == digest)
     }
 
+    /// Returns the bundle of the last successful sync.
+    #[must_use]
+    pub fn applied(&self) -> Option<Digest> {
+        self.record.applied.as_ref().map(|applied| applied.digest)
+    }
+
     /// Returns whether a resource of this Application has a kind that the cluster did not serve at the last discovery.
     /// No watch reports that another tool has installed the kind, so the caller must repeat discovery.
     #[must_use]

@@ -7,6 +7,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_model::{
+    helm_release::{LIFECYCLE_OPTION, is_carrier, needs_lifecycle},
     repository_url::has_masked_password,
     resource::{Kind, RESOURCES_FINALIZER},
 };
@@ -70,8 +71,10 @@ pub(super) async fn run(client: &Client, options: Create, output: &mut Output) -
         let app = &*app;
         let name = view::qualified(app);
         let submitted = async {
-            if options.validate.validate {
-                check(client, app).await?;
+            if options.validate.validate
+                && let Some(advice) = lifecycle_advice(app, &check(client, app).await?)
+            {
+                output.print_message(advice);
             }
             submit(client, app, options.upsert).await
         };
@@ -165,14 +168,27 @@ impl Create {
     }
 }
 
-/// Validates an Application without storing it, by having the hub render its manifests.
-pub(super) async fn check(client: &Client, app: &Value) -> Result<()> {
+/// Validates an Application without storing it, by having the hub render its manifests. Returns their list.
+pub(super) async fn check(client: &Client, app: &Value) -> Result<Value> {
     let refused = match client.create(&format!("{}/manifests", super::app_path(&super::key(app))), app).await {
-        Ok(_) => return Ok(()),
+        Ok(list) => return Ok(list),
         Err(ApiError::Refused { code: 422, message, .. }) => message,
         Err(error) => return Err(error.into()),
     };
     Err(Failure::new(format!("application spec is invalid: {refused}. Use --validate=false to save it anyway")).into())
+}
+
+/// Suggests the sync option for a chart with a hook that needs it. The hub itself warns of a `lookup`.
+fn lifecycle_advice(app: &Value, list: &Value) -> Option<String> {
+    let options = super::spec::string_list(app, &["spec", "syncPolicy", "syncOptions"]);
+    let is_chosen = options.iter().any(|option| option.starts_with(LIFECYCLE_OPTION));
+    let items = || view::items(list, &["items"]);
+    let hook = items().find(|it| needs_lifecycle(it)).filter(|_| !is_chosen && !items().any(is_carrier))?;
+    Some(format!(
+        "Warning: Helm runs the hook {} only for some of installation, upgrade and rollback, but Argo CD's mapping does not tell \
+         them apart. To follow Helm, pass --sync-option {LIFECYCLE_OPTION}=true",
+        json::text(hook, &["metadata", "name"])
+    ))
 }
 
 /// Creates the Application, or updates an existing one if `upsert` is set. Returns "created", "updated" or "unchanged".

@@ -99,6 +99,7 @@ fn assert_lookups(record: &ObjectRecord) {
         has_namespaces: has("namespaces"),
         has_observe_mode: ClusterMode::of_cluster(object) == ClusterMode::Observe,
         has_sources: has("sources"),
+        mentions_pull_request: object["spec"]["generators"].to_string().contains("pullRequest"),
     };
     assert_eq!(record.spec_flags(), spec);
 

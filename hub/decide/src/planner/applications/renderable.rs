@@ -9,6 +9,7 @@ use windlass_hub_core::{
 };
 use windlass_model::{
     cluster_values::{PublishedValues, ValueProblem},
+    helm_release::HelmLifecycle,
     ids::{Digest, NamespacedName},
     kinds::ManifestKind,
     resource::ApplicationSource,
@@ -34,6 +35,7 @@ pub struct RenderableApplication {
     pub project: String,
     /// The `kustomize.buildOptions` setting; see [`build_options`](super::build_options).
     pub build_options: Arc<str>,
+    pub helm_lifecycle: HelmLifecycle,
     /// The project's rules for repositories and commit signatures.
     pub rules: Arc<SourceRules>,
     /// The digest of the signatures that `rules` require, if verifications are recorded.

@@ -41,7 +41,7 @@ fn hold(node: u64, held: &[KeyId]) -> Command {
 }
 
 fn change(trust_version: u64, away: &[u64]) -> Command {
-    let key = GroupKey { id: NEW, derived: b"derived".to_vec() };
+    let key = GroupKey { id: NEW, derived: b"derived".to_vec(), renewals: 0 };
     let change = KeyChange { key, trust_version, root_key: b"new".to_vec(), away: away.to_vec(), ends_tokens: false };
     Command::ChangeKey { change: Box::new(change) }
 }

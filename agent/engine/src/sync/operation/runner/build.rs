@@ -147,6 +147,8 @@ impl Runner<'_> {
             unapproved: self.unapproved_prune(&running.bundle, requested.filter(|_| is_manual)),
             prunes_last: running.prunes_last,
             hooks: self.hooks_of(running),
+            is_deployed: self.record.first_sync.is_none()
+                && self.record.applied.as_ref().is_some_and(|applied| applied.digest == running.bundle.digest),
             run: &run,
             namespace,
         };

@@ -12,6 +12,7 @@ use windlass_protocol::message::Operation as RequestedOperation;
 use super::task::{Stage, Task, TaskState, TaskWork};
 use crate::{
     diff::{self, IgnoreRules},
+    helm::hooks::HelmEvent,
     hook,
     metadata::Metadata as _,
     options::{self, SyncOptions},
@@ -62,6 +63,8 @@ pub(super) struct TaskPlanner<'a> {
     /// Whether pruning is postponed until all resources are applied.
     pub(super) prunes_last: bool,
     pub(super) hooks: Hooks,
+    /// Whether the cluster runs the bundle already. Helm's hooks run once for each revision.
+    pub(super) is_deployed: bool,
     /// The ID of this attempt, from which generated hook names are derived.
     pub(super) run: &'a str,
     /// The namespace to create, if `CreateNamespace=true` is set.
@@ -72,10 +75,11 @@ impl TaskPlanner<'_> {
     /// Returns the attempt's tasks in execution order.
     pub(super) fn tasks(&self) -> Vec<Task> {
         let mut tasks = self.applies();
-        match (self.only, self.hooks) {
-            (None, Hooks::All) => tasks.extend(hooks(self.comparison, self.run, Phase::is_of_sync)),
-            (None, Hooks::Passive) => tasks.extend(self.passive_hooks()),
-            (None, Hooks::None) | (Some(_), _) => {}
+        if self.only.is_none() {
+            tasks.extend(hooks(self.comparison, self.run, Phase::is_of_sync).into_iter().filter(|it| self.runs(it)));
+            if matches!(self.hooks, Hooks::Passive) {
+                tasks.extend(self.passive_hooks());
+            }
         }
         let prunes = self.prunes(&tasks);
         tasks.extend(prunes);
@@ -87,6 +91,14 @@ impl TaskPlanner<'_> {
         tasks
     }
 
+    fn runs(&self, hook: &Task) -> bool {
+        match (hook.helm_event(), self.hooks) {
+            (None, Hooks::All) | (Some(HelmEvent::Rollback), Hooks::Passive) => true,
+            (Some(HelmEvent::Release), Hooks::All) | (Some(HelmEvent::Record), _) => !self.is_deployed,
+            _ => false,
+        }
+    }
+
     /// Returns the tasks for configuration-only hooks. Each is applied once, in the PreSync phase, because it depends
     /// on no resource's health. Hooks with generated names are skipped, because nothing can refer to them.
     fn passive_hooks(&self) -> Vec<Task> {
@@ -96,6 +108,7 @@ impl TaskPlanner<'_> {
             .filter(
                 |task| matches!(&task.work, TaskWork::Hook { manifest, .. } if hook::is_configuration_only(manifest)),
             )
+            .filter(|task| task.helm_event().is_none())
             .filter(|task| self.comparison.has(&task.key) && seen.insert(task.key.clone()))
             .map(|task| Task { phase: Phase::PreSync, ..task })
             .collect()

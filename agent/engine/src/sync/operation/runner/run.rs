@@ -176,7 +176,7 @@ impl Runner<'_> {
                 return conclude(operation, SYNCED);
             }
             let evaluated_from = self.settle_stage(operation, stage, now);
-            if !runs && now >= evaluated_from {
+            if !runs && now >= evaluated_from && !precedes_only_helm_hooks(operation, stage) {
                 self.evaluate_stage(operation, stage);
             }
             let tasks = || operation.tasks().iter().filter(|task| task.stage() == stage);
@@ -187,7 +187,7 @@ impl Runner<'_> {
                 self.schedule.wake(evaluated_from);
             }
             // As in Argo CD, a sync of one wave waits for its hooks, but not until its resources are healthy.
-            let awaits_health = !is_only_stage(operation, stage);
+            let awaits_health = !is_only_stage(operation, stage) && !precedes_only_helm_hooks(operation, stage);
             let awaited = || tasks().filter(|task| awaits_health || !matches!(task.work, TaskWork::Apply { .. }));
             if now < evaluated_from || awaited().any(|task| !task.is_final()) {
                 operation.progress = self.waiting_for(awaited());
@@ -238,7 +238,8 @@ impl Runner<'_> {
         if let Some((_, from)) = operation.settling.filter(|(known, _)| *known == stage) {
             return from;
         }
-        let wrote = operation.tasks().iter().any(|task| task.stage() == stage && task.was_written);
+        let has_health = |task: &Task| task.stage() == stage && task.was_written && task.helm_event().is_none();
+        let wrote = operation.tasks().iter().any(has_health) && !precedes_only_helm_hooks(operation, stage);
         let waits = wrote && stage != Stage::FIRST && !self.record.is_dry_run();
         let from = if waits { now.plus(self.inputs.environment.settings.wave_delay) } else { now };
         operation.settling = Some((stage, from));
@@ -429,6 +430,13 @@ fn conclude(operation: &mut Operation, message: &str) -> OperationStep {
 /// Returns whether the operation has no other wave or phase, apart from the creation of namespaces.
 fn is_only_stage(operation: &Operation, stage: Stage) -> bool {
     operation.tasks().iter().all(|task| task.stage() == stage || task.stage() == Stage::FIRST)
+}
+
+/// Returns whether all tasks after a wave are hooks that follow Helm's rules. They do not wait for the resources' health.
+fn precedes_only_helm_hooks(operation: &Operation, stage: Stage) -> bool {
+    let later = operation.tasks().iter().filter(|task| task.stage() > stage && task.phase != Phase::SyncFail);
+    let mut later = later.peekable();
+    later.peek().is_some() && later.all(|task| task.helm_event().is_some())
 }
 
 /// Returns a failed task's message, prefixed with the resource key unless it already contains the name.

@@ -201,6 +201,15 @@ impl Task {
         matches!(self.work, TaskWork::Hook { .. })
     }
 
+    /// Returns the event of a hook that follows Helm's rules.
+    pub(super) fn helm_event(&self) -> Option<crate::helm::hooks::HelmEvent> {
+        if let TaskWork::Hook { manifest, .. } = &self.work {
+            crate::helm::hooks::HelmEvent::of(manifest)
+        } else {
+            None
+        }
+    }
+
     pub(super) const fn is_prune(&self) -> bool {
         matches!(self.work, TaskWork::Prune)
     }

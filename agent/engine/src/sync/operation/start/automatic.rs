@@ -26,7 +26,7 @@ use crate::{
             namespace, observe, placement,
             view::view_of,
         },
-        decision::{large_prune::LargePrune, permits::Intent, rollback},
+        decision::{changed_hooks, large_prune::LargePrune, permits::Intent, rollback},
         inputs::live_cache::CacheLookup,
     },
     tracking::Owner,
@@ -53,7 +53,8 @@ impl Decider<'_> {
             return;
         }
         let Some(comparison) = self.bundles.comparison(released.digest) else { return };
-        let has_changes = comparison.unsynced().any(|(_, verdict)| is_change(verdict));
+        let has_changes = comparison.unsynced().any(|(_, verdict)| is_change(verdict))
+            || !changed_hooks::of(view_of!(self), self.record, released.digest).is_empty();
         let prunable = if automated.prune {
             self.pruning.prunable(view_of!(self), self.record, comparison, &released)
         } else {
@@ -143,7 +144,7 @@ impl Decider<'_> {
         let drifted = comparison
             .unsynced()
             .filter(|(key, verdict)| heals || (matches!(verdict, ResourceComparison::Different(_)) && follows(key)))
-            .filter(|(_, verdict)| is_healable(verdict))
+            .filter(|(key, verdict)| is_healable(verdict) && !comparison.jobs.failed.contains(*key))
             .map(|(key, _)| key)
             .filter(|key| succeeded || self.decisions.settled.contains(*key))
             .filter(|key| is_writable(key));
@@ -234,7 +235,9 @@ impl Decider<'_> {
             .attempt
             .as_ref()
             .is_some_and(|it| self.inputs.is_current_attempt(it, &released) && !it.succeeded);
-        let synced = comparison.is_synced() && !placement::needs_sync(view_of!(self), self.record, comparison);
+        let synced = comparison.is_synced()
+            && !placement::needs_sync(view_of!(self), self.record, comparison)
+            && changed_hooks::of(view_of!(self), self.record, released.digest).is_empty();
         let prune = self.inputs.assignment.policy.automated.is_some_and(|automated| automated.prune);
         let leftover = match self.inputs.assignment.policy.automated {
             // Without automated sync, any resource left to prune requires a manual sync.

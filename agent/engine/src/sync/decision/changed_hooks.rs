@@ -1,0 +1,38 @@
+//! Finds the hooks that a bundle has changed. Hooks are not compared with the cluster, so a commit that changes only a migration
+//! would otherwise never run it.
+
+use windlass_model::{ids::Digest, manifest::ResourceKey};
+
+use crate::{
+    helm::hooks::HelmEvent,
+    resume::AppliedHooks,
+    sync::{comparison::view::View, inputs::record::Record},
+};
+
+/// Records the hooks of the applied bundle.
+pub(crate) fn update(view: View<'_>, record: &mut Record) {
+    let Some(bundle) = record.applied.as_ref().map(|applied| applied.digest) else { return };
+    if record.applied_hooks.as_ref().is_some_and(|known| known.bundle == bundle) {
+        return;
+    }
+    if let Some(comparison) = view.bundles.comparison(bundle) {
+        let hooks = comparison.hook_fingerprints.iter().map(|(_, fingerprint)| *fingerprint).collect();
+        record.edit_lazily().applied_hooks = Some(AppliedHooks { bundle, hooks });
+    }
+}
+
+/// Returns the hooks of a bundle that the applied one lacks, with their API versions.
+pub(crate) fn of<'a>(view: View<'a>, record: &Record, bundle: Digest) -> Vec<(&'a ResourceKey, &'a str)> {
+    let applied = record.applied.as_ref().map(|applied| applied.digest);
+    // In observe mode, another tool runs the hooks.
+    let is_due = applied != Some(bundle) && !view.inputs.rules.observes;
+    let Some(comparison) = view.bundles.comparison(bundle).filter(|_| is_due) else { return Vec::new() };
+    let known = record.applied_hooks.as_ref().filter(|known| Some(known.bundle) == applied);
+    let changed = comparison.hook_fingerprints.iter().filter_map(|(index, fingerprint)| {
+        let (hook, _) = comparison.placed.hooks.get(*index)?;
+        let is_new = HelmEvent::of(&hook.manifest) == Some(HelmEvent::Record)
+            || known.is_some_and(|known| !known.hooks.contains(fingerprint));
+        is_new.then_some((&*hook.key, &*hook.version))
+    });
+    changed.collect()
+}

@@ -1,0 +1,240 @@
+//! Packs a chart for an agent, and renders it there as one revision of a release, with the answers of the cluster.
+
+use std::{
+    collections::BTreeMap,
+    io::{self, Read as _},
+    sync::Arc,
+};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use flate2::{Compression, read::GzDecoder, write::GzEncoder};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use windlass_formats::json;
+use windlass_model::{
+    generated_values::secret_data,
+    helm_release::{Query, ReleaseRequest, RenderedRelease},
+    ids::Digest,
+    manifest::{self, ResourceKey},
+};
+use windlass_template::{go::TimeAndSeed, sprig};
+
+use super::{
+    ArchiveLimits, ChartDocument, Cluster, HelmOptions, HelmValues, NamedFiles, Randomness, ReleaseState,
+    chart::{Chart, File},
+    failed, manifests_of, mark_generated, merge_user_values, stable_random, template, unpack_files,
+};
+use crate::{
+    error::{Problem, RenderError},
+    limits::Limits,
+};
+
+/// The names in templates that read the state of a release.
+const RELEASE_FIELDS: [&str; 3] = ["IsInstall", "IsUpgrade", "Revision"];
+
+/// A chart with its values and the options of its source.
+#[derive(Debug, Default)]
+pub(super) struct PackedChart {
+    pub(super) index: Index,
+    pub(super) files: Vec<File>,
+    pub(super) values: HelmValues,
+    /// The files of `--set-file`.
+    pub(super) contents: BTreeMap<String, Arc<[u8]>>,
+    pub(super) kube_version: String,
+}
+
+/// The first entry of the archive. The files follow in the order of its lists.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Index {
+    pub(super) release: String,
+    pub(super) namespace: String,
+    /// The source's own API versions, which replace the cluster's.
+    pub(super) api_versions: Vec<String>,
+    pub(super) skip_crds: bool,
+    pub(super) skip_tests: bool,
+    pub(super) skip_schema_validation: bool,
+    /// The names of the chart's files, the value files and the files of `--set-file`.
+    names: [Vec<String>; 3],
+    /// The arguments of `--set-json`, `--set`, `--set-string`, `--set-file` and `--set-literal`.
+    arguments: [Vec<String>; 5],
+}
+
+impl PackedChart {
+    /// Returns whether a template or a value can read the state of the release.
+    pub(super) fn reads_release(&self, chart: &Chart) -> bool {
+        let mentions = |bytes: &[u8]| {
+            let text = String::from_utf8_lossy(bytes);
+            text.contains("Release") && RELEASE_FIELDS.iter().any(|field| text.contains(field))
+        };
+        let mut arguments = self.values.typed.iter().chain(&self.values.texts).chain(&self.values.literals);
+        chart.has_text(&mentions)
+            || self.values.files.iter().any(|(_, content)| mentions(content))
+            || arguments.any(|argument| mentions(argument.as_bytes()))
+    }
+
+    /// Returns the archive, and the digest of the chart and its values.
+    pub(super) fn pack(self) -> io::Result<(String, Digest)> {
+        let Self { mut index, files, values, contents, kube_version } = self;
+        let HelmValues { files: value_files, json, typed, texts, contents: set_files, literals } = values;
+        let chart: NamedFiles = files.into_iter().map(|file| (file.name, file.data)).collect();
+        let lists = [chart, value_files, contents.into_iter().collect()];
+        index.names = lists.each_ref().map(|list| list.iter().map(|(name, _)| name.clone()).collect());
+        index.arguments = [json, typed, texts, set_files, literals];
+        let index = serde_json::to_vec(&index)?;
+        let entries: Vec<&[u8]> =
+            [index.as_slice()].into_iter().chain(lists.iter().flatten().map(|it| &*it.1)).collect();
+        let id = Digest::of(&entries.iter().flat_map(|entry| Digest::of(entry).0).collect::<Vec<u8>>());
+        let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
+        // An upgrade of the cluster starts no revision, so its version is not in the digest.
+        for (number, entry) in entries.into_iter().chain([kube_version.as_bytes()]).enumerate() {
+            let mut header = tar::Header::new_ustar();
+            header.set_size(u64::try_from(entry.len()).map_err(io::Error::other)?);
+            archive.append_data(&mut header, format!("{number:08}"), entry)?;
+        }
+        Ok((STANDARD.encode(archive.into_inner()?.finish()?), id))
+    }
+
+    fn unpack(archive: &str) -> Option<Self> {
+        let mut entries = unpack_files(&STANDARD.decode(archive).ok()?, &mut ArchiveLimits::default()).ok()?;
+        entries.sort();
+        let mut entries = entries.into_iter().map(|(_, content)| content);
+        let mut index: Index = serde_json::from_slice(&entries.next()?).ok()?;
+        let [chart, files, contents]: [NamedFiles; 3] = std::mem::take(&mut index.names)
+            .map(|names| names.into_iter().zip(entries.by_ref().map(Arc::from)).collect());
+        let [json, typed, texts, set_files, literals] = std::mem::take(&mut index.arguments);
+        Some(Self {
+            index,
+            files: chart.into_iter().map(|(name, data)| File { name, data }).collect(),
+            values: HelmValues { files, json, typed, texts, contents: set_files, literals },
+            contents: contents.into_iter().collect(),
+            kube_version: String::from_utf8(entries.next()?).ok()?,
+        })
+    }
+}
+
+/// Renders one revision of a release.
+///
+/// # Errors
+/// Fails wherever Helm would, and if `cluster` refuses a lookup.
+pub fn render_release(request: &ReleaseRequest, cluster: Arc<dyn Cluster>) -> Result<RenderedRelease, RenderError> {
+    let packed = PackedChart::unpack(&request.inputs.archive).ok_or_else(|| failed("the bundle's chart is damaged"))?;
+    let PackedChart { index, files, values, contents, kube_version } = packed;
+    let read = |name: &str| contents.get(name).map(|it| it.to_vec()).ok_or_else(|| format!("file not found: {name}"));
+    let given = merge_user_values(&values, &read).map_err(failed)?;
+    let of_helm = request.helm_record.as_deref().map(helm_documents).transpose()?;
+    let mut pins = request.pins.clone();
+    let fields = stable_random::fields(of_helm.as_deref().unwrap_or_default(), &[]);
+    pins.extend(fields.into_iter().filter(|field| !field.is_in_secret).map(|field| (field.name, field.text)));
+    let circumstances = TimeAndSeed { now_millis: request.inputs.now_millis, seed: request.inputs.seed.0 };
+    let options = HelmOptions {
+        release: index.release,
+        namespace: index.namespace,
+        kube_version,
+        api_versions: if index.api_versions.is_empty() { request.api_versions.clone() } else { index.api_versions },
+        include_crds: !index.skip_crds,
+        skip_tests: index.skip_tests,
+        skip_schema_validation: index.skip_schema_validation,
+        skip_failures: request.skips_failures,
+        is_upgrade: request.is_upgrade,
+        chance: Randomness::Kept(circumstances),
+        certificate_millis: Some(request.certificate_millis),
+        state: Some(ReleaseState { revision: request.revision, cluster, pins, is_time_real: request.is_time_real }),
+        ..HelmOptions::default()
+    };
+    let rendered = template(Chart::of_files(files)?, &given, &options, &Limits::default())?;
+    let own: Vec<ChartDocument> = rendered.documents.iter().filter(|it| it.is_in_helm_record()).cloned().collect();
+    let is_same_as_helm = match of_helm {
+        Some(of_helm) => comparable(of_helm)? == comparable(own)?,
+        None => false,
+    };
+    let mut manifests = manifests_of(rendered.documents)?;
+    mark_generated(&mut manifests, &rendered.generated, 0);
+    // The hub's list of warnings already names a template that cannot be used.
+    windlass_model::job_checks::hide_templates(&mut manifests);
+    let certificates = certificates(&manifests);
+    let is_expiring = |(_, from, to): &&(String, i64, i64)| request.certificate_millis >= to - (to - from) / 3;
+    Ok(RenderedRelease {
+        has_certificates: !certificates.is_empty(),
+        expiring: certificates.iter().filter(is_expiring).map(|(name, _, to)| (name.clone(), *to)).collect(),
+        manifests,
+        pins: rendered.pins,
+        is_same_as_helm,
+    })
+}
+
+/// Returns options that differ from a preview's in everything that an agent chooses.
+pub(super) fn in_another_cluster(options: &HelmOptions) -> HelmOptions {
+    #[derive(Debug)]
+    struct EmptyCluster;
+    impl Cluster for EmptyCluster {
+        fn lookup(&self, _: &Query) -> Result<Value, String> {
+            Ok(Value::Object(serde_json::Map::new()))
+        }
+    }
+    let state =
+        ReleaseState { revision: 2, cluster: Arc::new(EmptyCluster), pins: BTreeMap::new(), is_time_real: true };
+    let chance = Randomness::Kept(TimeAndSeed { now_millis: 0, seed: [1; 32] });
+    HelmOptions { is_upgrade: true, skip_failures: true, chance, state: Some(state), ..options.clone() }
+}
+
+/// Returns each resource of `preview` that `other` has with other values, and the paths of those.
+pub(super) fn differing_fields(preview: &[Value], other: &[Value]) -> Vec<String> {
+    let scalars = |resource: &Value| {
+        let mut found = BTreeMap::new();
+        stable_random::gather(resource, &mut String::new(), &mut |path, value| {
+            drop(found.insert(path.to_owned(), value.clone()))
+        });
+        found
+    };
+    let other: BTreeMap<ResourceKey, &Value> = other.iter().map(|it| (ResourceKey::of(it), it)).collect();
+    let mut described = Vec::new();
+    for resource in preview.iter().filter(|_| !other.is_empty()) {
+        let (kind, name) = (manifest::kind(resource), manifest::name(resource));
+        let Some(counterpart) = other.get(&ResourceKey::of(resource)).map(|it| scalars(it)) else {
+            described.push(format!("{kind} {name}"));
+            continue;
+        };
+        let differing = scalars(resource).into_iter().filter(|(path, value)| counterpart.get(path) != Some(value));
+        let paths: Vec<String> = differing.map(|(path, _)| path).collect();
+        if !paths.is_empty() {
+            described.push(format!("{kind} {name} ({})", paths.join(", ")));
+        }
+    }
+    described
+}
+
+/// Returns the Secret and the validity of each certificate, in Unix milliseconds.
+fn certificates(manifests: &[Value]) -> Vec<(String, i64, i64)> {
+    let mut found = Vec::new();
+    for secret in manifests.iter().filter(|it| manifest::is_secret(it)) {
+        let periods = secret_data(secret).into_values().filter_map(|value| sprig::certificate_validity(&value));
+        found.extend(periods.map(|(from, to)| (manifest::name(secret).to_owned(), from, to)));
+    }
+    found
+}
+
+/// Returns the resources in Helm's record of a release.
+fn helm_documents(record: &str) -> Result<Vec<ChartDocument>, Problem> {
+    #[derive(Deserialize)]
+    struct Release {
+        #[serde(default)]
+        manifest: String,
+    }
+    let unreadable = || failed("cannot read Helm's record of the release");
+    let packed = STANDARD.decode(record).map_err(|_| unreadable())?;
+    let limit = u64::try_from(Limits::default().bundle_bytes).unwrap_or(u64::MAX);
+    let reader = io::BufReader::new(GzDecoder::new(packed.as_slice()).take(limit));
+    let release: Release = serde_json::from_reader(reader).map_err(|_| unreadable())?;
+    super::manifest::documents(&BTreeMap::from([("release".to_owned(), release.manifest.into_bytes())]))
+}
+
+/// Returns resources without the values of Secrets, which a user may have rotated since.
+fn comparable(documents: Vec<ChartDocument>) -> Result<BTreeMap<ResourceKey, Value>, RenderError> {
+    let mut manifests = manifests_of(documents)?;
+    for secret in manifests.iter_mut().filter(|it| manifest::is_secret(it)) {
+        json::remove(secret, &["data"]);
+        json::remove(secret, &["stringData"]);
+    }
+    Ok(manifests.into_iter().map(|it| (ResourceKey::of(&it), it)).collect())
+}

@@ -1,0 +1,4 @@
+colour: red
+extra: false
+# The event whose first hook fails.
+fails: ""

@@ -1,0 +1,120 @@
+//! Tests the rules for charts without `HelmLifecycle=true`.
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+use windlass_tests::{GitRepo, scenario};
+
+use super::{OPTION, decoded, push_chart, reports};
+use crate::fleet::{Fleet, automated, parts, revision, same};
+
+/// A Secret with a generated password and a literal copy of it.
+const SECRET: &str = r#"{{- $password := randAlphaNum 20 }}
+{apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {password: "{{ $password }}", url: "db://{{ $password }}@db"}}
+---
+"#;
+const CHECKSUM: &str =
+    r#"{apiVersion: v1, kind: ConfigMap, metadata: {name: derived}, data: {sum: "{{ sha256sum $password }}"}}"#;
+const LIVE: &str = "the-live-password";
+
+fn job(name: &str, image: &str, annotations: &Value, ttl: Option<u32>) -> String {
+    let pod = json!({"restartPolicy": "Never", "containers": [{"name": "main", "image": image}]});
+    let mut job = json!({
+        "apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name, "annotations": annotations},
+        "spec": {"template": {"spec": pod}},
+    });
+    if let Some(ttl) = ttl {
+        job["spec"]["ttlSecondsAfterFinished"] = ttl.into();
+    }
+    format!("{job}\n---\n")
+}
+
+fn marker(value: &str) -> String {
+    format!("{{apiVersion: v1, kind: ConfigMap, metadata: {{name: marker}}, data: {{value: {value}}}}}\n---\n")
+}
+
+/// Creates an Application for a chart, in a namespace that already has the Secret `db`.
+async fn start(fleet: &Fleet, name: &str, template: &str) -> Result<(GitRepo, String)> {
+    let (plane, repository) = (&fleet.first()?.plane, fleet.repository(name)?);
+    plane.kubectl(&["create", "namespace", name]).await?;
+    plane
+        .kubectl(&["create", "secret", "generic", "db", "-n", name, &format!("--from-literal=password={LIVE}")])
+        .await?;
+    let commit = push_chart(&repository, template)?;
+    fleet.hub.apply(&fleet.application(name, &repository, "chart", automated(true, true))?).await?;
+    Ok((repository, commit))
+}
+
+async fn a_live_password_stays_with_its_copies(fleet: &Fleet) -> Result<()> {
+    let (_repository, commit) = start(fleet, "copied", SECRET).await?;
+    fleet.hub.settled("copied", &commit).await?;
+    let secret = fleet.first()?.look.get("secrets", "copied", "db").await?;
+    ensure!([decoded(&secret, "password"), decoded(&secret, "url")] == [LIVE, &format!("db://{LIVE}@db")], "{secret}");
+    ensure!(!secret.to_string().contains("windlass.io/generated"), "{secret}");
+    Ok(())
+}
+
+async fn a_derived_value_blocks_the_sync_until_the_agent_renders(fleet: &Fleet) -> Result<()> {
+    let (look, (_repository, commit)) =
+        (&fleet.first()?.look, start(fleet, "derived", &[SECRET, CHECKSUM].concat()).await?);
+    reports(&fleet.hub, "derived", "GeneratedValue").await?;
+    ensure!(fleet.hub.windlass(&["app", "sync", "derived"]).await?.0 != 0, "a manual sync has passed");
+    ensure!(look.find("configmaps", "derived", "derived").await?.is_none(), "a write came before the refusal");
+    fleet.hub.patch("derived", &json!({"spec": {"syncPolicy": {"syncOptions": [OPTION]}}})).await?;
+    fleet.hub.settled("derived", &commit).await?;
+    ensure!(decoded(&look.get("secrets", "derived", "db").await?, "password") == LIVE);
+    let sum = windlass_model::ids::Digest::of(LIVE.as_bytes()).to_string();
+    same(&look.get("configmaps", "derived", "derived").await?, "/data/sum", sum)
+}
+
+async fn an_expired_job_runs_again_only_after_a_change(fleet: &Fleet) -> Result<()> {
+    let look = &fleet.first()?.look;
+    let chart = |image: &str, value: &str| job("seed", image, &json!({}), Some(1)) + &marker(value);
+    let (repository, commit) = start(fleet, "expired", &chart("job:1", "a")).await?;
+    fleet.hub.settled("expired", &commit).await?;
+    look.until_gone("jobs", "expired", "seed").await?;
+    let writes_job =
+        |application: Value| application["status"]["operationState"]["syncResult"].to_string().contains("seed");
+    let unrelated = push_chart(&repository, &chart("job:1", "b"))?;
+    ensure!(!writes_job(synced_at(fleet, "expired", &unrelated).await?), "an unrelated commit ran the Job");
+    let changed = push_chart(&repository, &chart("job:2", "b"))?;
+    ensure!(writes_job(synced_at(fleet, "expired", &changed).await?), "the changed Job did not run");
+    Ok(())
+}
+
+async fn synced_at(fleet: &Fleet, name: &str, commit: &str) -> Result<Value> {
+    fleet.hub.until(name, |it| same(it, "/status/operationState/syncResult/revision", commit)).await?;
+    fleet.hub.settled(name, commit).await
+}
+
+async fn a_changed_hook_runs_and_a_random_name_follows_the_manifests(fleet: &Fleet) -> Result<()> {
+    let look = &fleet.first()?.look;
+    let chart = |image: &str| {
+        job("migrate", image, &json!({"helm.sh/hook": "pre-upgrade"}), None)
+            + &job("run-{{ randAlphaNum 8 | lower }}", "job:1", &json!({}), None)
+    };
+    let jobs =
+        async || anyhow::Ok(look.list("jobs", "hook").await?.iter().map(|it| revision(it).0).collect::<Vec<_>>());
+    let (repository, commit) = start(fleet, "hook", &chart("job:1")).await?;
+    fleet.hub.settled("hook", &commit).await?;
+    let before = jobs().await?;
+    repository.write("README.md", "outside the chart")?;
+    fleet.hub.settled("hook", &repository.commit_and_push("text")?).await?;
+    ensure!(jobs().await? == before, "a commit outside the chart ran a Job");
+    synced_at(fleet, "hook", &push_chart(&repository, &chart("job:2"))?).await?;
+    ensure!(jobs().await?.iter().filter(|uid| !before.contains(uid)).count() == 2, "a Job did not run again");
+    Ok(())
+}
+
+#[test]
+fn generated_values_and_jobs_change_only_with_a_reason() -> Result<()> {
+    scenario(async {
+        let fleet = Fleet::start(["east"]).await?;
+        parts(vec![
+            ("copies", Box::pin(a_live_password_stays_with_its_copies(&fleet))),
+            ("derived", Box::pin(a_derived_value_blocks_the_sync_until_the_agent_renders(&fleet))),
+            ("expired", Box::pin(an_expired_job_runs_again_only_after_a_change(&fleet))),
+            ("hook", Box::pin(a_changed_hook_runs_and_a_random_name_follows_the_manifests(&fleet))),
+        ])
+        .await
+    })
+}
