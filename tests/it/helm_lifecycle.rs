@@ -57,6 +57,14 @@ pub(crate) fn decoded(secret: &Value, key: &str) -> String {
     String::from_utf8(STANDARD.decode(secret["data"][key].as_str().unwrap_or_default()).unwrap()).unwrap()
 }
 
+fn sha256(text: &str) -> String {
+    ring::digest::digest(&ring::digest::SHA256, text.as_bytes())
+        .as_ref()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
+}
+
 /// Waits until the status of an Application contains some words.
 async fn reports(hub: &Hub, name: &str, words: &str) -> Result<Value> {
     hub.until(name, |it| {

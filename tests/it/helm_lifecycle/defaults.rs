@@ -62,7 +62,7 @@ async fn a_derived_value_blocks_the_sync_until_the_agent_renders(fleet: &Fleet) 
     fleet.hub.patch("derived", &json!({"spec": {"syncPolicy": {"syncOptions": [OPTION]}}})).await?;
     fleet.hub.settled("derived", &commit).await?;
     ensure!(decoded(&look.get("secrets", "derived", "db").await?, "password") == LIVE);
-    let sum = windlass_model::ids::Digest::of(LIVE.as_bytes()).to_string();
+    let sum = super::sha256(LIVE);
     same(&look.get("configmaps", "derived", "derived").await?, "/data/sum", sum)
 }
 

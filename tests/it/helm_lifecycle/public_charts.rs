@@ -145,7 +145,7 @@ impl Comparison<'_> {
         for (plane, fields) in self.planes().into_iter().zip(&mut both) {
             let live = plane.kubectl_with_input(&["get", "--ignore-not-found", "-o", "json", "-f", "-"], &list).await?;
             let live: Value = serde_json::from_str(&live).unwrap_or_default();
-            for object in live["items"].as_array().map_or(std::slice::from_ref(&live), Vec::as_slice) {
+            for object in &live["items"].as_array().cloned().unwrap_or_else(|| vec![live.clone()]) {
                 flatten(format!("{} ", ResourceKey::of(object)), object, fields);
             }
         }

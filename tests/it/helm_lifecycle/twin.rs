@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, env, path::Path};
 use anyhow::{Context as _, Result, ensure};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
-use windlass_model::ids::Digest;
 use windlass_test_support::{Random, short_or_long};
 use windlass_tests::{GitRepo, scenario, skip, workspace_root};
 
@@ -177,7 +176,7 @@ impl Release {
         })
         .to_string();
         for (number, password) in self.passwords.iter().enumerate() {
-            text = text.replace(&Digest::of(password.as_bytes()).to_string(), &format!("checksum {number}"));
+            text = text.replace(&super::sha256(password), &format!("checksum {number}"));
             text = text.replace(password, &format!("password {number}"));
         }
         Ok(serde_json::from_str(&text)?)
