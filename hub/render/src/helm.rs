@@ -26,6 +26,7 @@ mod schema;
 mod set;
 pub(crate) mod source;
 mod stable_random;
+mod takeover;
 mod values;
 mod warnings;
 
@@ -126,6 +127,8 @@ pub struct ReleaseState {
     /// The values that random fields outside Secrets keep.
     pins: BTreeMap<String, String>,
     is_time_real: bool,
+    /// Whether the random values may be stand-ins, because the result is only compared.
+    is_rough: bool,
 }
 
 /// The options of `helm template`, other than the chart and its values.

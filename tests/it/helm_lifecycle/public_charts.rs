@@ -15,7 +15,7 @@ use crate::fleet::Fleet;
 const FEATURES: [&str; 7] =
     ["lookup ", "randAlphaNum", "genCA", "IsUpgrade", "IsInstall", "pre-upgrade", "post-upgrade"];
 /// The fields that the cluster or the deploying tool sets.
-const FOREIGN: [&str; 13] = [
+const FOREIGN: [&str; 14] = [
     "/status/",
     "/metadata/uid",
     "/metadata/resourceVersion",
@@ -23,6 +23,7 @@ const FOREIGN: [&str; 13] = [
     "/metadata/creationTimestamp",
     "/metadata/finalizers",
     "/metadata/labels/app.kubernetes.io/managed-by",
+    "/metadata/labels/windlass.io/",
     "/metadata/annotations/meta.helm.sh/",
     "/metadata/annotations/argocd.argoproj.io/",
     "/metadata/annotations/windlass.io/",
@@ -78,6 +79,9 @@ fn public_charts_end_as_under_helm() -> Result<()> {
     names.sort();
     scenario(async {
         let (fleet, of_helm) = tokio::try_join!(Fleet::start(["east"]), ControlPlane::start("helm"))?;
+        for plane in [&of_helm, &fleet.first()?.plane] {
+            plane.kubectl(&["create", "namespace", "istio-system"]).await?;
+        }
         let (mut matching, mut failed, mut cpu) = (0, Vec::new(), [Duration::ZERO; 2]);
         for (number, name) in names.iter().enumerate() {
             let namespace = format!("chart-{number}");

@@ -70,13 +70,13 @@ pub trait Backend: Send + Sync {
     ) -> BoxFuture<'_, Option<Arc<[windlass_decide::rollouts::images::Image]>>>;
 
     /// Renders an Application's manifests at `revision`, or at its own target revision if `revision` is empty. Nothing
-    /// is stored, and Secret values are not masked. The second list has the warnings of the sources.
+    /// is stored, and Secret values are not masked.
     fn preview<'a>(
         &'a self,
         name: &'a NamespacedName,
         application: Value,
         revision: &'a str,
-    ) -> BoxFuture<'a, Result<(Vec<Value>, Vec<String>), BackendError>>;
+    ) -> BoxFuture<'a, Result<ManifestsWithWarnings, BackendError>>;
 
     /// Renders an Application's first source from a gzipped tar file with this SHA-256 checksum. Secret values are not
     /// masked.
@@ -249,6 +249,9 @@ pub struct HelmValue {
     /// The value, or `None` if it is encrypted. The API removes it for a caller who may not see it.
     pub value: Option<Value>,
 }
+
+/// Rendered manifests, and the warnings of their sources.
+pub(crate) type ManifestsWithWarnings = (Vec<Value>, Vec<String>);
 
 /// A preview of the Applications that an ApplicationSet would generate.
 #[derive(Clone, Debug, Default)]

@@ -147,7 +147,12 @@ pub(super) fn template(
             };
             let is_time_real = options.state.as_ref().is_some_and(|state| state.is_time_real);
             let known = |field: &Field| lookups.known(field, &options.namespace);
-            StableRender { circumstances, is_time_real, render: &pass, known: &known }.run()?
+            let stable = StableRender { circumstances, is_time_real, render: &pass, known: &known };
+            if options.state.as_ref().is_some_and(|state| state.is_rough) {
+                (stable.first_trial()?.documents, Vec::new())
+            } else {
+                stable.run()?
+            }
         }
     };
     Ok(RenderedChart {

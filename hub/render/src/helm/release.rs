@@ -1,33 +1,28 @@
 //! Packs a chart for an agent, and renders it there as one revision of a release, with the answers of the cluster.
 
-use std::{
-    collections::BTreeMap,
-    io::{self, Read as _},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, io, sync::Arc};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use flate2::{Compression, read::GzDecoder, write::GzEncoder};
+use flate2::{Compression, write::GzEncoder};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use windlass_formats::json;
 use windlass_model::{
     generated_values::secret_data,
     helm_release::{Query, ReleaseRequest, RenderedRelease},
     ids::Digest,
     manifest::{self, ResourceKey},
 };
-use windlass_template::{go::TimeAndSeed, sprig};
+use windlass_template::{
+    go::{Map, TimeAndSeed},
+    sprig,
+};
 
 use super::{
     ArchiveLimits, ChartDocument, Cluster, HelmOptions, HelmValues, NamedFiles, Randomness, ReleaseState,
     chart::{Chart, File},
-    failed, manifests_of, mark_generated, merge_user_values, stable_random, template, unpack_files,
+    failed, manifests_of, mark_generated, merge_user_values, stable_random, takeover, template, unpack_files,
 };
-use crate::{
-    error::{Problem, RenderError},
-    limits::Limits,
-};
+use crate::{error::RenderError, limits::Limits};
 
 /// The names in templates that read the state of a release.
 const RELEASE_FIELDS: [&str; 3] = ["IsInstall", "IsUpgrade", "Revision"];
@@ -122,11 +117,13 @@ pub fn render_release(request: &ReleaseRequest, cluster: Arc<dyn Cluster>) -> Re
     let PackedChart { index, files, values, contents, kube_version } = packed;
     let read = |name: &str| contents.get(name).map(|it| it.to_vec()).ok_or_else(|| format!("file not found: {name}"));
     let given = merge_user_values(&values, &read).map_err(failed)?;
-    let of_helm = request.helm_record.as_deref().map(helm_documents).transpose()?;
+    let of_helm = request.helm_record.as_deref().map(takeover::helm_documents).transpose()?;
     let mut pins = request.pins.clone();
     let fields = stable_random::fields(of_helm.as_deref().unwrap_or_default(), &[]);
     pins.extend(fields.into_iter().filter(|field| !field.is_in_secret).map(|field| (field.name, field.text)));
     let circumstances = TimeAndSeed { now_millis: request.inputs.now_millis, seed: request.inputs.seed.0 };
+    let (revision, is_time_real) = (request.revision, request.is_time_real);
+    let state = ReleaseState { revision, cluster, pins, is_time_real, is_rough: request.skips_failures };
     let options = HelmOptions {
         release: index.release,
         namespace: index.namespace,
@@ -139,21 +136,46 @@ pub fn render_release(request: &ReleaseRequest, cluster: Arc<dyn Cluster>) -> Re
         is_upgrade: request.is_upgrade,
         chance: Randomness::Kept(circumstances),
         certificate_millis: Some(request.certificate_millis),
-        state: Some(ReleaseState { revision: request.revision, cluster, pins, is_time_real: request.is_time_real }),
+        state: Some(state),
         ..HelmOptions::default()
     };
-    let rendered = template(Chart::of_files(files)?, &given, &options, &Limits::default())?;
-    let own: Vec<ChartDocument> = rendered.documents.iter().filter(|it| it.is_in_helm_record()).cloned().collect();
-    let is_same_as_helm = match of_helm {
-        Some(of_helm) => comparable(of_helm)? == comparable(own)?,
-        None => false,
+    finish_release(request, Chart::of_files(files)?, (&given, &options), of_helm)
+}
+
+fn finish_release(
+    request: &ReleaseRequest,
+    chart: Chart,
+    (given, options): (&Map, &HelmOptions),
+    of_helm: Option<Vec<ChartDocument>>,
+) -> Result<RenderedRelease, RenderError> {
+    let spare = of_helm.is_some().then(|| chart.clone());
+    let mut rendered = template(chart, given, options, &Limits::default())?;
+    let own = |documents: &[ChartDocument]| {
+        manifests_of(documents.iter().filter(|it| it.is_in_helm_record()).cloned().collect())
     };
+    let mut copies = None;
+    if let Some((of_helm, chart)) = of_helm.zip(spare) {
+        let chance = Randomness::Kept(TimeAndSeed { now_millis: 0, seed: [1; 32] });
+        let reseeded = template(chart, given, &HelmOptions { chance, ..options.clone() }, &Limits::default())?;
+        copies = takeover::pins(&own(&rendered.documents)?, &own(&reseeded.documents)?, &manifests_of(of_helm)?);
+    }
+    let is_same_as_helm = copies.is_some();
+    let copies = copies.as_ref().unwrap_or(&request.pins);
+    let resources = if takeover::has_copies(copies) { Some(own(&rendered.documents)?) } else { None };
     let mut manifests = manifests_of(rendered.documents)?;
+    let is_expiring = |(_, from, to): &&(String, i64, i64)| request.certificate_millis >= to - (to - from) / 3;
+    if let Some(resources) = resources {
+        let mut kept = manifests.clone();
+        rendered.pins.extend(takeover::apply(&mut kept, &resources, copies));
+        let expiring = |manifests: &[Value]| certificates(manifests).iter().filter(is_expiring).count();
+        if expiring(&kept) <= expiring(&manifests) {
+            manifests = kept;
+        }
+    }
     mark_generated(&mut manifests, &rendered.generated, 0);
     // The hub's list of warnings already names a template that cannot be used.
     windlass_model::job_checks::hide_templates(&mut manifests);
     let certificates = certificates(&manifests);
-    let is_expiring = |(_, from, to): &&(String, i64, i64)| request.certificate_millis >= to - (to - from) / 3;
     Ok(RenderedRelease {
         has_certificates: !certificates.is_empty(),
         expiring: certificates.iter().filter(is_expiring).map(|(name, _, to)| (name.clone(), *to)).collect(),
@@ -172,8 +194,13 @@ pub(super) fn in_another_cluster(options: &HelmOptions) -> HelmOptions {
             Ok(Value::Object(serde_json::Map::new()))
         }
     }
-    let state =
-        ReleaseState { revision: 2, cluster: Arc::new(EmptyCluster), pins: BTreeMap::new(), is_time_real: true };
+    let state = ReleaseState {
+        revision: 2,
+        cluster: Arc::new(EmptyCluster),
+        pins: BTreeMap::new(),
+        is_time_real: true,
+        is_rough: true,
+    };
     let chance = Randomness::Kept(TimeAndSeed { now_millis: 0, seed: [1; 32] });
     HelmOptions { is_upgrade: true, skip_failures: true, chance, state: Some(state), ..options.clone() }
 }
@@ -212,29 +239,4 @@ fn certificates(manifests: &[Value]) -> Vec<(String, i64, i64)> {
         found.extend(periods.map(|(from, to)| (manifest::name(secret).to_owned(), from, to)));
     }
     found
-}
-
-/// Returns the resources in Helm's record of a release.
-fn helm_documents(record: &str) -> Result<Vec<ChartDocument>, Problem> {
-    #[derive(Deserialize)]
-    struct Release {
-        #[serde(default)]
-        manifest: String,
-    }
-    let unreadable = || failed("cannot read Helm's record of the release");
-    let packed = STANDARD.decode(record).map_err(|_| unreadable())?;
-    let limit = u64::try_from(Limits::default().bundle_bytes).unwrap_or(u64::MAX);
-    let reader = io::BufReader::new(GzDecoder::new(packed.as_slice()).take(limit));
-    let release: Release = serde_json::from_reader(reader).map_err(|_| unreadable())?;
-    super::manifest::documents(&BTreeMap::from([("release".to_owned(), release.manifest.into_bytes())]))
-}
-
-/// Returns resources without the values of Secrets, which a user may have rotated since.
-fn comparable(documents: Vec<ChartDocument>) -> Result<BTreeMap<ResourceKey, Value>, RenderError> {
-    let mut manifests = manifests_of(documents)?;
-    for secret in manifests.iter_mut().filter(|it| manifest::is_secret(it)) {
-        json::remove(secret, &["data"]);
-        json::remove(secret, &["stringData"]);
-    }
-    Ok(manifests.into_iter().map(|it| (ResourceKey::of(&it), it)).collect())
 }

@@ -82,7 +82,7 @@ impl StableRender<'_> {
     /// Renders the chart with each random value derived from the seed and from the field in which the value appears.
     pub(super) fn run(&self) -> Result<(Vec<ChartDocument>, Vec<GeneratedValue>), Problem> {
         let now = self.circumstances.now_millis;
-        let first = self.trial(trial_seeds("plain"), now)?;
+        let first = self.first_trial()?;
         let shifts_time = first.has_used_time && !self.is_time_real;
         if first.drawn.is_empty() && !shifts_time {
             return Ok((first.documents, Vec::new()));
@@ -104,6 +104,11 @@ impl StableRender<'_> {
             Some(GeneratedValue { field: GeneratedField { key, part, is_replaceable: place.is_replaceable }, text })
         });
         Ok((documents, generated.collect()))
+    }
+
+    /// Renders the chart once, with cheap stand-ins for its random values.
+    pub(super) fn first_trial(&self) -> Result<Pass, Problem> {
+        self.trial(trial_seeds("plain"), self.circumstances.now_millis)
     }
 
     fn trial(&self, seeds: Vec<Seed>, now: i64) -> Result<Pass, Problem> {

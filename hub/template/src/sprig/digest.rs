@@ -68,26 +68,32 @@ fn htpasswd(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     ok(format!("{user}:{}", bcrypt(call, arguments.bytes(1))?))
 }
 
+/// The cost with which Sprig calls bcrypt.
+const COST: u32 = 10;
+
 /// Hashes `password` with bcrypt at cost 10. The result is `$2a$10$` followed by the salt and hash in bcrypt's base64
 /// alphabet.
 fn bcrypt(call: &Call<'_>, password: &[u8]) -> Result<String, Error> {
     if password.len() > PASSWORD_MAX {
         return Ok("failed to encrypt string with bcrypt: bcrypt: password length exceeds 72 bytes".to_owned());
     }
-    call.session.charge_steps(SLOW)?;
     let mut salt = [0; 16];
     call.session.random(&mut salt)?;
-    Ok(salted(password, salt))
+    // A trial only shows where the hash appears.
+    if call.session.is_trial() {
+        return Ok(salted(password, salt, 0));
+    }
+    call.session.charge_steps(SLOW)?;
+    Ok(salted(password, salt, COST))
 }
 
-fn salted(password: &[u8], salt: [u8; 16]) -> String {
-    const COST: u32 = 10;
+fn salted(password: &[u8], salt: [u8; 16], cost: u32) -> String {
     const ALPHABET: &[u8] = b"./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
     let key = [password, &[0]].concat();
     let key = key.get(..PASSWORD_MAX.min(key.len())).unwrap_or_default();
     let mut state = Blowfish::bc_init_state();
     state.salted_expand_key(&salt, key);
-    for _ in 0..1u32 << COST {
+    for _ in 0..1u32 << cost {
         state.bc_expand_key(key);
         state.bc_expand_key(&salt);
     }
@@ -257,6 +263,6 @@ mod tests {
         // A test vector from jBCrypt. The first 22 characters after the cost are the salt.
         let salt = [0x9b, 0xef, 0x4d, 0x04, 0xe1, 0xf8, 0xf9, 0x2f, 0x3d, 0xe5, 0x73, 0x23, 0xf8, 0x17, 0x91, 0x90];
         let hash = "$2a$10$k87L/MF28Q673VKh8/cPi.SUl7MU/rWuSiIDDFayrKk/1tBsSQu4u";
-        assert_eq!(salted(b"a", salt), hash);
+        assert_eq!(salted(b"a", salt, COST), hash);
     }
 }
