@@ -141,6 +141,9 @@ pub struct ResumePoint {
     /// Whether that sync repeats the one of a rollout step, so that it starts without automated sync.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub repeats_step: bool,
+    /// The bundle of the last full sync, and whether that sync succeeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_synced: Option<(Digest, bool)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applied_hooks: Option<AppliedHooks>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -152,6 +155,9 @@ pub struct ResumePoint {
 pub struct AppliedHooks {
     pub bundle: Digest,
     pub hooks: BTreeSet<Fingerprint>,
+    /// Whether the hooks followed Helm's rules.
+    #[serde(default)]
+    pub is_of_release: bool,
 }
 
 /// The last run of a Job with `ttlSecondsAfterFinished`.

@@ -4,10 +4,11 @@
 
 mod lookups;
 mod release;
+mod standing;
 
 use std::collections::BTreeMap;
 
-use windlass_engine::{Metadata as _, Packed};
+use windlass_engine::{Metadata as _, Packed, helm::ReleaseRecord};
 use windlass_formats::time::Millis;
 use windlass_model::{
     helm_release::{CHART_ANNOTATION, Query},
@@ -31,6 +32,8 @@ pub(super) struct RenderedCharts {
     /// The time of day at which the chart's certificates need another rendering.
     renew_at: Option<Millis>,
     pub(super) warnings: Vec<String>,
+    /// The records as they are after a sync of the bundle, by their Secret.
+    records: BTreeMap<Query, ReleaseRecord>,
 }
 
 /// The rendered charts of one assignment.
@@ -42,6 +45,11 @@ pub(super) struct FollowedCharts {
 }
 
 impl FollowedCharts {
+    /// Returns the records that a sync of a bundle has written. They stand in for a record that has been deleted.
+    pub(super) fn records(&self, digest: Option<Digest>) -> BTreeMap<Query, ReleaseRecord> {
+        digest.and_then(|it| self.bundles.get(&it)).map(|charts| charts.records.clone()).unwrap_or_default()
+    }
+
     pub(super) fn accept(&mut self, digest: Digest, charts: RenderedCharts, now: Millis) {
         if charts.watched.is_empty() && charts.renew_at.is_none() {
             self.bundles.remove(&digest);

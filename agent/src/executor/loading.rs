@@ -9,10 +9,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_engine::{
     Metadata as _, Packed,
+    helm::ReleaseRecord,
     hook::{self, Role},
 };
 use windlass_formats::time::Millis;
-use windlass_model::{ids::Digest, manifest::ResourceKey};
+use windlass_model::{helm_release::Query, ids::Digest, manifest::ResourceKey};
 use windlass_protocol::{message::ResourceRef, session::DownloadingApplication};
 
 use self::loaded::LoadedManifests;
@@ -123,6 +124,8 @@ struct LoadRequest {
     /// The bundle of the last successful sync, and the time of day.
     applied: Option<Digest>,
     now: Millis,
+    last_synced: Option<Digest>,
+    known_records: BTreeMap<Query, ReleaseRecord>,
     /// Whether the applied bundle has the same manifests, apart from the charts that this one carries.
     runs_preview: bool,
     charts: Option<RenderedCharts>,
@@ -137,7 +140,10 @@ impl LoadRequest {
         }
         if manifests.iter().any(charts::is_carrier) {
             let (reader, has_applied) = (self.sources.clone(), self.applied.is_some());
-            let renderer = ChartRenderer { reader, now: self.now, runs_preview: self.runs_preview, has_applied };
+            let (is_applied, known_records) =
+                (self.applied == Some(self.digest), std::mem::take(&mut self.known_records));
+            let (now, runs_preview) = (self.now, self.runs_preview);
+            let renderer = ChartRenderer { reader, now, runs_preview, has_applied, is_applied, known_records };
             match renderer.render(manifests.clone()).await {
                 Ok((rendered, charts)) => (manifests, self.charts) = (rendered, Some(charts)),
                 // A deletion can remove what a chart reads, and needs only the delete hooks, which the preview has too.
@@ -316,6 +322,8 @@ impl Executor {
             key_versions: KeyVersions::new(),
             is_encrypted: false,
             applied: slot.reconciler.applied(),
+            last_synced: slot.reconciler.last_synced(),
+            known_records: slot.charts.records(slot.reconciler.applied()),
             now: self.time.offset.apply(self.clock.now()),
             runs_preview: false,
             charts: None,
@@ -332,8 +340,9 @@ impl Executor {
     }
 
     fn handle_bundle(&mut self, request: LoadRequest, result: LoadResult) {
-        let LoadRequest { key, digest, context, key_versions, is_encrypted, sources, values, applied, charts, .. } =
-            request;
+        let LoadRequest {
+            key, digest, context, key_versions, is_encrypted, sources, values, last_synced, charts, ..
+        } = request;
         self.review_encrypted_bundles(&key);
         self.review_references(&key);
         let Some(slot) = self.slots.get_mut(&key) else { return };
@@ -362,7 +371,7 @@ impl Executor {
                 slot.repairs.remove(&digest);
                 slot.reconciler.handle_packed_desired(digest, Ok(manifests));
                 if let Some(charts) = charts {
-                    slot.reconciler.handle_rendered_charts(digest, applied, charts.warnings.clone());
+                    slot.reconciler.handle_rendered_charts(digest, last_synced, charts.warnings.clone());
                     slot.charts.accept(digest, charts, self.clock.now());
                 }
             }

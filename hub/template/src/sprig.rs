@@ -29,7 +29,6 @@ use crate::go::{Arguments, Call, Error, Function, Functions, Signature, Type, Va
 
 pub use self::{
     case::{lowered, uppered},
-    certificates::certificate_validity,
     datetime::{Duration, Location, Time},
     encoding::{decode_base64, encode_base64},
     json::to_pretty_json,

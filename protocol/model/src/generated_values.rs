@@ -26,6 +26,29 @@ pub struct GeneratedField {
     /// Whether every copy of the value is a literal one in a Secret, so that another value can take its place.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_replaceable: bool,
+    /// Whether the value is a certificate or its key, which is renewed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_certificate: bool,
+}
+
+/// The key and the validity of a certificate, in Unix milliseconds.
+#[derive(Clone, Debug)]
+pub struct CertificateFacts {
+    pub public_key: Vec<u8>,
+    pub not_before: i64,
+    pub not_after: i64,
+}
+
+impl CertificateFacts {
+    /// Reads the first certificate of a PEM file.
+    #[must_use]
+    pub fn of(pem: &[u8]) -> Option<Self> {
+        let (_, block) = x509_parser::pem::parse_x509_pem(pem).ok()?;
+        let certificate = block.parse_x509().ok()?;
+        let validity = certificate.validity();
+        let [not_before, not_after] = [validity.not_before, validity.not_after].map(|it| it.timestamp() * 1_000);
+        Some(Self { public_key: certificate.public_key().raw.to_vec(), not_before, not_after })
+    }
 }
 
 impl GeneratedField {
@@ -39,10 +62,27 @@ impl GeneratedField {
     /// Adds this mark to a Secret.
     pub fn mark(self, secret: &mut Value) {
         let mut marks = Self::of(secret);
-        marks.push(self);
+        if !marks.contains(&self) {
+            marks.push(self);
+        }
         // These types always serialize.
         let text = serde_json::to_string(&marks).unwrap_or_default();
         json::set(secret, &["metadata", "annotations", GENERATED_ANNOTATION], text.into());
+    }
+}
+
+/// Returns whether a manifest has generated fields.
+#[must_use]
+pub fn is_marked(manifest: &Value) -> bool {
+    manifest::annotation(manifest, GENERATED_ANNOTATION).is_some()
+}
+
+/// Removes the list of generated fields.
+pub fn remove_marks(manifest: &mut Value) {
+    if json::remove(manifest, &["metadata", "annotations", GENERATED_ANNOTATION]).is_some()
+        && json::at(manifest, &["metadata", "annotations"]).and_then(Value::as_object).is_some_and(|it| it.is_empty())
+    {
+        json::remove(manifest, &["metadata", "annotations"]);
     }
 }
 

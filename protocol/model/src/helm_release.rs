@@ -128,6 +128,13 @@ pub struct Query {
 }
 
 impl Query {
+    /// Returns the query for an API version, a kind, a namespace and a name.
+    #[must_use]
+    pub fn new(arguments: [&str; 4]) -> Self {
+        let [api_version, kind, namespace, name] = arguments.map(str::to_owned);
+        Self { api_version, kind, namespace, name, is_optional: false }
+    }
+
     #[must_use]
     pub fn is_for_secrets(&self) -> bool {
         self.api_version == "v1" && self.kind == "Secret"

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use windlass_tests::{GitRepo, scenario};
 
-use super::{OPTION, decoded, push_chart, reports};
+use super::{OPTION, decoded, push_chart, reports, windlass};
 use crate::fleet::{Fleet, automated, parts, revision, same};
 
 /// A Secret with a generated password and a literal copy of it.
@@ -66,6 +66,21 @@ async fn a_derived_value_blocks_the_sync_until_the_agent_renders(fleet: &Fleet) 
     same(&look.get("configmaps", "derived", "derived").await?, "/data/sum", sum)
 }
 
+async fn a_certificate_stays_whoever_issued_it(fleet: &Fleet) -> Result<()> {
+    let (site, repository) = (fleet.first()?, fleet.repository("issued")?);
+    let template = r#"{{- $issued := genSelfSignedCert "shop" nil nil 365 }}
+{apiVersion: v1, kind: Secret, metadata: {name: tls}, data: {crt: {{ b64enc $issued.Cert }}, key: {{ b64enc $issued.Key }} }}"#;
+    let commit = push_chart(&repository, template)?;
+    let chart = repository.path().join("chart").display().to_string();
+    site.plane.kubectl(&["create", "namespace", "issued"]).await?;
+    let rendered = windlass(&fleet.hub, &["helm", "template", &chart]).await?;
+    site.plane.kubectl_with_input(&["create", "-n", "issued", "-f", "-"], &rendered).await?;
+    let before = site.look.get("secrets", "issued", "tls").await?;
+    fleet.hub.apply(&fleet.application("issued", &repository, "chart", automated(true, true))?).await?;
+    fleet.hub.settled("issued", &commit).await?;
+    same(&site.look.get("secrets", "issued", "tls").await?, "/data", before["data"].clone())
+}
+
 async fn an_expired_job_runs_again_only_after_a_change(fleet: &Fleet) -> Result<()> {
     let look = &fleet.first()?.look;
     let chart = |image: &str, value: &str| job("seed", image, &json!({}), Some(1)) + &marker(value);
@@ -76,6 +91,9 @@ async fn an_expired_job_runs_again_only_after_a_change(fleet: &Fleet) -> Result<
         |application: Value| application["status"]["operationState"]["syncResult"].to_string().contains("seed");
     let unrelated = push_chart(&repository, &chart("job:1", "b"))?;
     ensure!(!writes_job(synced_at(fleet, "expired", &unrelated).await?), "an unrelated commit ran the Job");
+    let printed = windlass(&fleet.hub, &["app", "sync", "expired", "--resource", "batch:Job:seed"]).await?;
+    ensure!(printed.contains("seed"), "the selected Job did not run: {printed}");
+    look.until_gone("jobs", "expired", "seed").await?;
     let changed = push_chart(&repository, &chart("job:2", "b"))?;
     ensure!(writes_job(synced_at(fleet, "expired", &changed).await?), "the changed Job did not run");
     Ok(())
@@ -112,6 +130,7 @@ fn generated_values_and_jobs_change_only_with_a_reason() -> Result<()> {
         parts(vec![
             ("copies", Box::pin(a_live_password_stays_with_its_copies(&fleet))),
             ("derived", Box::pin(a_derived_value_blocks_the_sync_until_the_agent_renders(&fleet))),
+            ("issued", Box::pin(a_certificate_stays_whoever_issued_it(&fleet))),
             ("expired", Box::pin(an_expired_job_runs_again_only_after_a_change(&fleet))),
             ("hook", Box::pin(a_changed_hook_runs_and_a_random_name_follows_the_manifests(&fleet))),
         ])

@@ -69,12 +69,45 @@ async fn the_option_alone_changes_nothing(fleet: &Fleet) -> Result<()> {
     same(&web.await?, "/spec/template/metadata", before.1["template"]["metadata"].clone())
 }
 
+async fn a_revert_is_an_upgrade_and_a_removed_release_is_installed(fleet: &Fleet) -> Result<()> {
+    let (look, repository) = (&fleet.first()?.look, fleet.repository("reverted")?);
+    repository.copy_from(&workspace_root().join("tests/data/helm-lifecycle"), "chart")?;
+    let policy =
+        json!({"automated": {"prune": true}, "retry": {"limit": 0}, "syncOptions": [OPTION, "CreateNamespace=true"]});
+    fleet.hub.apply(&fleet.application("reverted", &repository, "chart", policy)?).await?;
+    fleet.hub.settled("reverted", &repository.commit_and_push("chart")?).await?;
+    let runs = async |release: &str| {
+        look.until("configmaps", "reverted", "settings", |it| same(it, "/data/release", release)).await.map(drop)
+    };
+    repository.write("chart/values.yaml", "{colour: blue, fails: post-upgrade}")?;
+    repository.commit_and_push("broken")?;
+    fleet.hub.until("reverted", |it| same(it, "/status/operationState/phase", "Failed")).await?;
+    repository.git(&["revert", "--no-commit", "HEAD"])?;
+    let commit = repository.commit_and_push("revert")?;
+    runs("revision 3, install false, upgrade true").await?;
+    fleet.hub.settled("reverted", &commit).await?;
+    for local in [&["--revision", "main"], &["--local", &repository.path().join("chart").display().to_string()]] {
+        windlass(&fleet.hub, &[&["app", "diff", "reverted"], &local[..]].concat()).await?;
+    }
+
+    let other = "{apiVersion: v1, kind: ConfigMap, metadata: {name: other}}";
+    repository.write("other/map.yaml", other)?;
+    repository.commit_and_push("other")?;
+    fleet.hub.patch("reverted", &json!({"spec": {"source": {"path": "other"}}})).await?;
+    look.until("configmaps", "reverted", "other", |_| Ok(())).await?;
+    fleet.hub.windlass(&["app", "sync", "reverted", "--prune", "--approve-prune"]).await?;
+    look.until_gone("deployments", "reverted", "web").await?;
+    fleet.hub.patch("reverted", &json!({"spec": {"source": {"path": "chart"}}})).await?;
+    runs("revision 1, install true, upgrade false").await
+}
+
 #[test]
 fn the_agent_renders_within_its_limits() -> Result<()> {
     scenario(async {
         let fleet = Fleet::start(["east"]).await?;
         parts(vec![
             ("foreign", Box::pin(a_foreign_secret_needs_permission_and_stays_in_the_cluster(&fleet))),
+            ("revert", Box::pin(a_revert_is_an_upgrade_and_a_removed_release_is_installed(&fleet))),
             ("switch", Box::pin(the_option_alone_changes_nothing(&fleet))),
         ])
         .await

@@ -57,6 +57,12 @@ fn an_upgrade_changes_nothing_that_a_chart_has_generated() -> Result<()> {
         let repository = fleet.repository("shop")?;
         let commit = push_chart(&repository, CHART)?;
         fleet.hub.apply(&fleet.application("shop", &repository, "chart", automated(true, true))?).await?;
+        let plain = fleet.repository("plain")?;
+        let secret =
+            "{apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {password: a{{ randAlphaNum 20 }} }}";
+        let plain_commit = push_chart(&plain, secret)?;
+        fleet.hub.apply(&fleet.application("plain", &plain, "chart", automated(true, true))?).await?;
+        let synced = fleet.hub.settled("plain", &plain_commit).await?;
         fleet.hub.settled("shop", &commit).await?;
         let before = objects(&fleet).await?;
 
@@ -69,6 +75,9 @@ fn an_upgrade_changes_nothing_that_a_chart_has_generated() -> Result<()> {
         fleet.hub.until("shop", |it| same(it, "/status/conditions/0/type", "RenderingChanged")).await?;
         ensure!(fleet.hub.windlass(&["app", "get", "shop", "--hard-refresh"]).await?.0 == 0);
         ensure!(objects(&fleet).await? == before, "the upgrade has changed an object");
+        plain.write("README.md", "text")?;
+        let status = fleet.hub.settled("plain", &plain.commit_and_push("text")?).await?["status"].take();
+        ensure!(status["conditions"].is_null() && status["history"] == synced["status"]["history"], "{status}");
 
         fleet.hub.settled("shop", &push_chart(&repository, &CHART.replace("web:1", "web:2"))?).await?;
         let (secret, ..) = objects(&fleet).await?;

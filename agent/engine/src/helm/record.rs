@@ -8,11 +8,7 @@ use std::collections::BTreeMap;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use windlass_model::{
-    generated_values::secret_data,
-    helm_release::{CarriedChart, Query},
-    ids::Digest,
-};
+use windlass_model::{generated_values::secret_data, helm_release::Query, ids::Digest};
 
 use super::hooks::HelmEvent;
 use crate::order::Phase;
@@ -46,6 +42,16 @@ pub struct Revision {
     pub now_millis: i64,
     pub pins: BTreeMap<String, String>,
     pub answers: Vec<(Query, Value)>,
+    /// Some of the revision's resources. If none of them exists, the release has been removed.
+    pub probes: Vec<Query>,
+}
+
+impl Revision {
+    #[must_use]
+    pub fn new(id: Digest, number: u32, is_upgrade: bool, now_millis: i64) -> Self {
+        let (pins, answers, probes) = (BTreeMap::new(), Vec::new(), Vec::new());
+        Self { id, number, is_upgrade, is_taken_over: false, now_millis, pins, answers, probes }
+    }
 }
 
 impl std::fmt::Debug for ReleaseRecord {
@@ -72,20 +78,25 @@ pub enum RecordError {
 }
 
 impl ReleaseRecord {
-    /// Returns the name of the Secret that has the record of a release.
+    /// Returns the name of the Secret that has the record of a release. `earlier` is the number of charts with the same release name
+    /// among the Application's earlier sources.
     #[must_use]
-    pub fn name(release: &str) -> String {
-        format!("windlass-release.{release}")
+    pub fn name(release: &str, earlier: usize) -> String {
+        if earlier == 0 {
+            format!("windlass-release.{release}")
+        } else {
+            format!("windlass-release-{}.{release}", earlier + 1)
+        }
     }
 
     /// Reads the record from its Secret.
     ///
     /// # Errors
     /// Fails if another writer has changed the Secret.
-    pub fn of(secret: &Value, release: &str) -> Result<Self, RecordError> {
+    pub fn of(secret: &Value, name: &str) -> Result<Self, RecordError> {
         let stored = secret_data(secret).remove("release").unwrap_or_default();
         let bytes = windlass_compression::decompress(&stored, BYTES_MAX).ok();
-        bytes.and_then(|it| serde_json::from_slice(&it).ok()).ok_or_else(|| RecordError::Damaged(Self::name(release)))
+        bytes.and_then(|it| serde_json::from_slice(&it).ok()).ok_or_else(|| RecordError::Damaged(name.to_owned()))
     }
 
     /// Returns the number of the revision after the recorded ones, and whether it is an upgrade. The attempt after a failed
@@ -103,17 +114,17 @@ impl ReleaseRecord {
     ///
     /// # Errors
     /// Fails if the record does not fit into a Secret.
-    pub fn hooks(&self, chart: &CarriedChart, revision: &Revision) -> Result<[Value; 2], RecordError> {
+    pub fn hooks(&self, secret: &Query, revision: &Revision) -> Result<[Value; 2], RecordError> {
         let hook = |record: Self, phase: Phase, wave: i32| {
             let bytes = serde_json::to_vec(&record).ok().and_then(|it| windlass_compression::compress(&it).ok());
             let stored = bytes.filter(|it| it.len() <= STORED_BYTES_MAX).ok_or(RecordError::TooLarge)?;
-            let mut secret = json!({
+            let mut hook = json!({
                 "apiVersion": "v1", "kind": "Secret", "type": "windlass.io/release",
-                "metadata": {"name": Self::name(&chart.release), "namespace": chart.namespace},
+                "metadata": {"name": secret.name, "namespace": secret.namespace},
                 "data": {"release": STANDARD.encode(stored)},
             });
-            HelmEvent::Record.mark(&mut secret, &[phase], wave);
-            Ok(secret)
+            HelmEvent::Record.mark(&mut hook, &[phase], wave);
+            Ok(hook)
         };
         let own = || Some(revision.clone());
         Ok([
@@ -128,16 +139,7 @@ mod tests {
     use super::*;
 
     fn revision(number: u32) -> Revision {
-        let (pins, answers) = Default::default();
-        Revision {
-            id: Digest::of(b""),
-            number,
-            is_upgrade: number > 1,
-            is_taken_over: false,
-            now_millis: 0,
-            pins,
-            answers,
-        }
+        Revision::new(Digest::of(b""), number, number > 1, 0)
     }
 
     #[test]

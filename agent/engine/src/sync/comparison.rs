@@ -18,7 +18,7 @@ pub(super) mod bundles;
 pub(super) mod compare;
 mod endpoints;
 pub(super) mod findings;
-mod finished_jobs;
+pub(super) mod finished_jobs;
 pub(super) mod generated;
 pub(super) mod namespace;
 pub(super) mod observe;

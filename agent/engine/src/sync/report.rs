@@ -66,6 +66,7 @@ use crate::{
 /// The maximum number of characters in the blocker of a retried sync, whose message lists the error of each resource.
 const RETRY_MESSAGE_MAX: usize = 2_000;
 
+const JOB_EXPIRED: &str = "the Job has succeeded, and was removed after its TTL";
 const HOOK_CHANGED: &str = "the hook has changed, and runs with the next sync";
 const UNMANAGED_SECRET: &str = "the Secret exists in the cluster, but this Application does not manage it yet, so it \
      is reported as different";
@@ -340,10 +341,13 @@ impl Reporter<'_> {
         }
         let target = self.view.inputs.assignment.target.iter();
         for (key, version) in target.flat_map(|it| changed_hooks::of(self.view, self.record, it.digest)) {
-            let new =
-                || ResourceStatus { hook: true, ..line(key, version, SyncStatus::OutOfSync, HOOK_CHANGED.to_owned()) };
-            lines.entry(key).or_insert_with(new).status = SyncStatus::OutOfSync;
+            let hook = lines
+                .entry(key)
+                .or_insert_with(|| ResourceStatus { hook: true, ..ResourceStatus::unchanged(key, version) });
+            (hook.status, hook.message) = (SyncStatus::OutOfSync, HOOK_CHANGED.to_owned());
         }
+        let expired = comparison.jobs.succeeded.iter();
+        lines.extend(expired.map(|key| (key, line(key, "v1", SyncStatus::Synced, JOB_EXPIRED.to_owned()))));
         lines
     }
 
@@ -487,8 +491,8 @@ impl Reporter<'_> {
         let kept = self.view.inputs.reference_warnings.iter();
         found.extend(kept.map(|text| Condition::new(conditions::SECRET_REFERENCE_WARNING, text.clone())));
         found.extend(self.unfollowed_secrets());
-        let of_charts =
-            self.view.inputs.assignment.released.iter().flat_map(|it| self.view.bundles.chart_warnings(it.digest));
+        let chart = self.view.inputs.assignment.released.as_ref().and_then(|it| self.view.bundles.chart(it.digest));
+        let of_charts = chart.into_iter().flat_map(|chart| &chart.warnings);
         found.extend(of_charts.map(|text| Condition::new(conditions::SOURCE_WARNING, text.clone())));
         if let Some(comparison) = comparison {
             found.extend(comparison.placed.conditions.iter().cloned());

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ring::rand::{SecureRandom as _, SystemRandom};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use windlass_engine::{
@@ -12,31 +11,27 @@ use windlass_engine::{
         record::{RecordError, ReleaseRecord, Revision},
         secrets,
     },
-    hook::{self, Role},
 };
 use windlass_formats::time::Millis;
 use windlass_interpreter::{ChartError, render_chart};
-use windlass_model::{
-    generated_values::secret_data,
-    helm_release::{CarriedChart, ChartInputs, Query, ReleaseRequest, RenderedRelease},
-    ids::Digest,
-    manifest,
-};
+use windlass_model::helm_release::{CarriedChart, ChartInputs, Query, ReleaseRequest, RenderedRelease};
 
 use super::{
     CERTIFICATE_INTERVAL, RenderedCharts, is_carrier,
     lookups::{self, LookupError, Lookups},
+    standing::{self, ReleaseFacts, Standing},
 };
 use crate::{cluster::Freshness, executor::secret_references::SourceReader};
-
-/// The maximum number of resources that are read to find out whether a release without a record is installed.
-const PROBES_MAX: usize = 20;
 
 type Answers = BTreeMap<Query, Value>;
 
 /// The reason why a chart has no manifests.
 #[derive(Debug, thiserror::Error)]
-enum ReleaseError {
+pub(super) enum ReleaseError {
+    #[error(
+        "HelmLifecycle=true stores the release in {0}, but {1}: permit Secrets in that namespace, or set HelmLifecycle=false"
+    )]
+    RecordRefused(Box<Query>, String),
     #[error("cannot look up {0}: {1}")]
     Lookup(Box<Query>, LookupError),
     #[error("{0}")]
@@ -54,28 +49,26 @@ pub(in crate::executor) struct ChartRenderer {
     pub(in crate::executor) runs_preview: bool,
     /// Whether a sync of the Application has succeeded.
     pub(in crate::executor) has_applied: bool,
-}
-
-/// The relation of a chart to the release in the cluster.
-enum Standing {
-    /// The Application ran these manifests before it had the option, and keeps them until the chart or its values change.
-    Adopted,
-    Deployed(Revision),
-    Pending(Revision),
-    /// Contains Helm's record, if Helm has deployed the last revision.
-    New(Revision, Option<String>),
+    /// Whether the last one synced this bundle.
+    pub(in crate::executor) is_applied: bool,
+    pub(in crate::executor) known_records: BTreeMap<Query, ReleaseRecord>,
 }
 
 /// One chart during its rendering, which blocks.
 struct Release<'r> {
     renderer: &'r ChartRenderer,
     chart: Arc<CarriedChart>,
+    record_name: String,
     preview: Vec<Value>,
     lookups: Lookups,
     runtime: Handle,
 }
 
 impl ChartRenderer {
+    pub(super) fn now_millis(&self) -> i64 {
+        i64::try_from(self.now.0).unwrap_or(i64::MAX)
+    }
+
     /// Returns the manifests to apply, or the message for the Application's condition.
     pub(in crate::executor) async fn render(
         self,
@@ -85,12 +78,22 @@ impl ChartRenderer {
         let work = move || {
             let (carriers, mut manifests): (Vec<Packed>, Vec<Packed>) = manifests.into_iter().partition(is_carrier);
             let (mut own, mut charts) = (Vec::new(), RenderedCharts::default());
+            let mut releases: Vec<String> = Vec::new();
             for carrier in carriers {
                 let chart = Arc::new(CarriedChart::of(&carrier.parse()).ok_or("the bundle's chart is damaged")?);
                 let preview = take_preview(&mut manifests, &chart);
                 let lookups = Lookups::new(self.reader.clone(), Arc::clone(&chart));
-                let release =
-                    Release { renderer: &self, chart: Arc::clone(&chart), preview, lookups, runtime: runtime.clone() };
+                let record_name =
+                    ReleaseRecord::name(&chart.release, releases.iter().filter(|it| **it == chart.release).count());
+                releases.push(chart.release.clone());
+                let release = Release {
+                    renderer: &self,
+                    chart: Arc::clone(&chart),
+                    record_name,
+                    preview,
+                    lookups,
+                    runtime: runtime.clone(),
+                };
                 let rendered = release.manifests(&mut charts);
                 own.extend(
                     rendered
@@ -118,7 +121,10 @@ fn take_preview(manifests: &mut Vec<Packed>, chart: &CarriedChart) -> Vec<Value>
 
 impl Release<'_> {
     fn manifests(mut self, charts: &mut RenderedCharts) -> Result<Vec<Value>, ReleaseError> {
-        let (record, standing) = self.standing()?;
+        let Self { renderer, chart, record_name, preview, runtime, .. } = &self;
+        let mut facts = ReleaseFacts { renderer, chart, record_name, preview, runtime, watched: Vec::new() };
+        let (record, standing) = facts.standing()?;
+        charts.watched.extend(facts.watched.into_iter().map(|(query, live)| (query, lookups::content_digest(&live))));
         let (mut revision, helm_record, is_recorded) = match &standing {
             Standing::Adopted => (self.revision(1, false), None, false),
             Standing::Deployed(revision) | Standing::Pending(revision) => (revision.clone(), None, true),
@@ -149,19 +155,19 @@ impl Release<'_> {
             false => Change::Install,
         };
         let mut manifests = hooks::for_change(manifests, change);
+        let secret = Query::new(["v1", "Secret", &self.chart.namespace, &self.record_name]);
         if !is_running {
-            manifests.extend(record.hooks(&self.chart, &revision)?);
+            revision.probes = standing::probes(&manifests, self.namespace());
+            manifests.extend(record.hooks(&secret, &revision)?);
+        }
+        if !matches!(standing, Standing::Adopted) {
+            charts.records.insert(secret, ReleaseRecord { deployed: Some(revision), pending: None, ..record });
         }
         Ok(manifests)
     }
 
     fn revision(&self, number: u32, is_upgrade: bool) -> Revision {
-        let (now_millis, pins, answers) = (self.now_millis(), BTreeMap::new(), Vec::new());
-        Revision { id: self.chart.id, number, is_upgrade, is_taken_over: false, now_millis, pins, answers }
-    }
-
-    fn now_millis(&self) -> i64 {
-        i64::try_from(self.renderer.now.0).unwrap_or(i64::MAX)
+        Revision::new(self.chart.id, number, is_upgrade, self.renderer.now_millis())
     }
 
     /// Makes the takeover of a Helm release the upgrade that follows Helm's last revision.
@@ -169,97 +175,6 @@ impl Release<'_> {
         if revision.is_taken_over {
             *revision = self.revision(revision.number.saturating_add(1), true);
         }
-    }
-
-    fn select(
-        &self,
-        api_version: &str,
-        kind: &str,
-        (namespace, name): (&str, &str),
-        selector: &str,
-    ) -> Result<Value, ReleaseError> {
-        let [api_version, kind, namespace, name] = [api_version, kind, namespace, name].map(str::to_owned);
-        let query = Query { api_version, kind, namespace, name, is_optional: false };
-        let answer = self.runtime.block_on(Lookups::select(&self.renderer.reader, &query, selector));
-        answer.map_err(|error| ReleaseError::Lookup(Box::new(query), error))
-    }
-
-    /// Reads the release's record, and decides which revision the chart is.
-    fn standing(&self) -> Result<(ReleaseRecord, Standing), ReleaseError> {
-        let (chart, renderer) = (&self.chart, self.renderer);
-        let stored = self.select("v1", "Secret", (&chart.namespace, &ReleaseRecord::name(&chart.release)), "")?;
-        let hub_seed = chart.inputs.as_ref().map_or(chart.id, |inputs| inputs.seed);
-        let empty = |seed: Digest| ReleaseRecord { seed, deployed: None, pending: None };
-        if let Some(secret) = lookups::objects(&stored).first() {
-            let record = ReleaseRecord::of(secret, &chart.release)?;
-            let own = |revision: &Option<Revision>| revision.clone().filter(|it| it.id == chart.id);
-            let standing = match (own(&record.deployed), own(&record.pending), record.next()) {
-                (Some(deployed), ..) => Standing::Deployed(deployed),
-                (None, Some(pending), _) => Standing::Pending(pending),
-                (None, None, (_, true)) if record.deployed.is_none() && renderer.runs_preview => Standing::Adopted,
-                (None, None, (number, is_upgrade)) => Standing::New(self.revision(number, is_upgrade), None),
-            };
-            return Ok((record, standing));
-        }
-        let is_installed = self.is_installed()?;
-        if is_installed && renderer.has_applied {
-            let standing =
-                if renderer.runs_preview { Standing::Adopted } else { Standing::New(self.revision(2, true), None) };
-            return Ok((empty(hub_seed), standing));
-        }
-        let standing = match self.helm_standing()? {
-            Some(standing) => standing,
-            None => Standing::New(self.revision(if is_installed { 2 } else { 1 }, is_installed), None),
-        };
-        let mut seed = [0; 32];
-        let filled = SystemRandom::new().fill(&mut seed);
-        filled.map_err(|_| ReleaseError::Chart("the operating system provides no random numbers".to_owned()))?;
-        Ok((empty(Digest(seed)), standing))
-    }
-
-    /// Returns whether the cluster has one of the chart's workloads or, if there are none, of its other resources.
-    fn is_installed(&self) -> Result<bool, ReleaseError> {
-        let resources = || self.preview.iter().filter(|it| hook::role(*it) == Role::Resource);
-        let is_workload = |it: &&Value| manifest::api_version(it) == "apps/v1";
-        let has_workloads = resources().any(|it| is_workload(&it));
-        let is_telling = |it: &&Value| {
-            if has_workloads {
-                is_workload(it)
-            } else {
-                !matches!(manifest::kind(it), "CustomResourceDefinition" | "Namespace")
-            }
-        };
-        for resource in resources().filter(is_telling).take(PROBES_MAX) {
-            let own = Some(manifest::namespace(resource)).filter(|it| !it.is_empty());
-            let place = (own.unwrap_or(&self.renderer.reader.context.namespace), manifest::name(resource));
-            match self.select(manifest::api_version(resource), manifest::kind(resource), place, "") {
-                Ok(answer) if !lookups::objects(&answer).is_empty() => return Ok(true),
-                // The kind may not be served yet, and the sync reports what the project refuses.
-                Ok(_) | Err(ReleaseError::Lookup(_, LookupError::Refused(_))) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(false)
-    }
-
-    /// Continues the revisions of a release that Helm has installed.
-    fn helm_standing(&self) -> Result<Option<Standing>, ReleaseError> {
-        let selector = format!("owner=helm,name={}", self.chart.release);
-        let list = self.select("v1", "Secret", (&self.chart.namespace, ""), &selector)?;
-        let number = |it: &Value, label: &str| manifest::label(it, label).and_then(|text| text.parse::<u32>().ok());
-        let is_deployed = |it: &Value| manifest::label(it, "status") == Some("deployed");
-        let records = lookups::objects(&list);
-        let last = records.iter().max_by_key(|it| number(it, "version")).filter(|_| records.iter().any(is_deployed));
-        let Some((last, version)) = last.and_then(|it| Some((it, number(it, "version")?))) else { return Ok(None) };
-        if !is_deployed(last) {
-            return Ok(Some(Standing::New(self.revision(version.saturating_add(1), true), None)));
-        }
-        let mut revision = Revision { is_taken_over: true, ..self.revision(version, version > 1) };
-        if let Some(seconds) = number(last, "createdAt").or_else(|| number(last, "modifiedAt")) {
-            revision.now_millis = i64::from(seconds) * 1_000;
-        }
-        let record = secret_data(last).remove("release").and_then(|bytes| String::from_utf8(bytes).ok());
-        Ok(Some(Standing::New(revision, Some(record.unwrap_or_default()))))
     }
 
     fn request(
@@ -274,7 +189,7 @@ impl Release<'_> {
             revision: revision.number,
             is_upgrade: revision.is_upgrade,
             is_time_real,
-            certificate_millis: self.now_millis(),
+            certificate_millis: self.renderer.now_millis(),
             api_versions: Vec::new(),
             pins: revision.pins.clone(),
             helm_record,

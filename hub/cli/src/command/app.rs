@@ -3,6 +3,7 @@
 mod actions;
 mod auto_rollback;
 mod change;
+mod chart_preview;
 mod connection;
 mod create;
 mod delete;

@@ -73,11 +73,8 @@ pub fn check(entry: &str, scope: OptionScope) -> Option<SettingWarning> {
         let similar = similar.as_deref().or_else(|| closest(entry, OPERATION_OPTIONS));
         return Some(warning("is unknown and has no effect".to_owned()).suggesting(similar));
     };
-    if name == CREATE_NAMESPACE && scope == OptionScope::Resource {
+    if [CREATE_NAMESPACE, LIFECYCLE_OPTION].contains(&name) && scope == OptionScope::Resource {
         return Some(warning("has no effect on a resource: set it in the Application's syncPolicy".to_owned()));
-    }
-    if name == LIFECYCLE_OPTION && scope != OptionScope::Application {
-        return Some(warning("has no effect here: set it in the Application's syncPolicy".to_owned()));
     }
     if is_templated(value) {
         return None;

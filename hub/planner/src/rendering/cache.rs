@@ -41,6 +41,8 @@ pub(super) struct CachedRender {
     /// Whether the render had the project's keys for Helm value files.
     pub(super) has_keys: bool,
     pub(super) observed: RenderedSources,
+    /// See [`super::Rendering::unmarked`].
+    pub(super) unmarked: Option<Digest>,
     pub(super) unreadable: Arc<[Vec<String>]>,
 }
 

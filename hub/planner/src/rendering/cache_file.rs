@@ -41,6 +41,7 @@ struct SavedRender {
     has_charts: bool,
     unreadable: Vec<Vec<String>>,
     bundle: BundleRef,
+    unmarked: Option<Digest>,
     source_type: String,
     images: Vec<String>,
     kinds: Vec<windlass_model::kinds::ManifestKind>,
@@ -59,6 +60,7 @@ impl SavedRender {
             environment_reads: result.environment_reads,
             api_answers: result.api_answers.clone(),
             has_charts: result.has_charts,
+            unmarked: result.unmarked,
             unreadable: result.unreadable.to_vec(),
             bundle,
             source_type,
@@ -79,6 +81,7 @@ impl SavedRender {
             api_answers: self.api_answers,
             has_charts: self.has_charts,
             has_keys: false,
+            unmarked: self.unmarked,
             observed: RenderedSources {
                 bundle,
                 source_type,

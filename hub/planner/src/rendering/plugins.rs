@@ -380,6 +380,7 @@ impl PluginWork {
         let unreadable = run.unreadable.clone().into();
         let inputs = self.commit_inputs();
         Ok(Some(Rendering {
+            unmarked: None,
             observed,
             unreadable,
             lease: Some(lease),

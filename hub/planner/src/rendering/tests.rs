@@ -96,9 +96,16 @@ impl Hub {
         let separate = Renderer { cache: Arc::new(RenderCache::new()), ..self.renderer.clone() };
         let [shared, separate] = [&self.renderer, &separate].map(|renderer| {
             match self.runtime.block_on(renderer.attempt(application, vec![part.clone()], "revision", 0)) {
-                Ok(Rendering { observed, unreadable, lease: _, remotes: _, read, is_volatile, inputs }) => {
-                    Ok((observed, unreadable, read.map(|read| read.by_source()), is_volatile, inputs))
-                }
+                Ok(Rendering {
+                    observed,
+                    unreadable,
+                    lease: _,
+                    remotes: _,
+                    unmarked: _,
+                    read,
+                    is_volatile,
+                    inputs,
+                }) => Ok((observed, unreadable, read.map(|read| read.by_source()), is_volatile, inputs)),
                 Err(AttemptError::Problems(problems)) => Err(problems),
                 Err(AttemptError::Remotes(..) | AttemptError::Dependencies(..)) => Err(Vec::new()),
                 Err(AttemptError::Hub(problem) | AttemptError::Interrupted(problem)) => panic!("{problem}"),
@@ -432,6 +439,7 @@ fn a_copy_has_all_pages_but_no_result_of_keys_or_of_another_build() {
     let (_, known) = hub.renderer.cache.results().remove(0);
     for number in 0..1_200_u32 {
         let result = cache::CachedRender {
+            unmarked: None,
             inputs: Arc::clone(&known.inputs),
             read: Arc::clone(&known.read),
             api_answers: None,

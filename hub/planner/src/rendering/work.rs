@@ -15,6 +15,7 @@ use windlass_decide::{
 use windlass_hub_core::app_of_apps::ApplyTargets;
 use windlass_hub_state::blobs::{BundleError, EncodedBundle};
 use windlass_model::{
+    generated_values,
     helm_release::{self, HelmLifecycle, LIFECYCLE_OPTION},
     ids::Digest,
     kinds::ManifestKind,
@@ -162,6 +163,7 @@ impl Work {
         metrics.peaks.observe_bundle(bundle.sizes);
         let stored = BundleRef::new(bundle.digest, self.revision.clone());
         let observed = observe(&self.renderer, &manifests, stored, sources::join(types), namespace, warnings);
+        let unmarked = self.unmarked_digest(&manifests);
         self.renderer.capture(manifests, has_charts);
         let inputs = self.inputs(&read, environment_reads);
         let (read, unreadable) = (read.into(), unreadable.into());
@@ -176,10 +178,18 @@ impl Work {
             has_charts,
             has_keys,
             observed,
+            unmarked,
             unreadable,
         });
         let rendering = self.rendering(&shared, own);
         Ok(Attempt::New(Box::new(UnstoredBundle { bundle, shared, rendering })))
+    }
+
+    /// Returns the digest that the bundle would have without the marks of generated values, if it has any.
+    fn unmarked_digest(&self, manifests: &[Value]) -> Option<Digest> {
+        let mut manifests = manifests.iter().any(generated_values::is_marked).then(|| manifests.to_vec())?;
+        manifests.iter_mut().for_each(generated_values::remove_marks);
+        self.renderer.bundles.encode(&manifests).ok().map(|bundle| bundle.digest)
     }
 
     /// Removes the charts for an agent from manifests that the hub applies itself, at least in part.
@@ -273,6 +283,7 @@ impl Work {
         let read = RenderReads { shared: Arc::clone(&shared.read), ..missing };
         let bundle = BundleRef { revision: self.revision.clone(), ..shared.observed.bundle.clone() };
         Rendering {
+            unmarked: shared.unmarked,
             observed: RenderedSources { bundle, ..shared.observed.clone() },
             unreadable: Arc::clone(&shared.unreadable),
             lease: None,

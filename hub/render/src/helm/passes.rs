@@ -63,8 +63,7 @@ impl Lookups {
             return Ok(pin);
         };
         let namespace = if secret.namespace.is_empty() { namespace } else { &secret.namespace };
-        let [api_version, kind, namespace, name] = ["v1", "Secret", namespace, &secret.name].map(str::to_owned);
-        let query = Query { api_version, kind, namespace, name, is_optional: true };
+        let query = Query { is_optional: true, ..Query::new(["v1", "Secret", namespace, &secret.name]) };
         let live = secret_data(&state.cluster.lookup(&query).map_err(failed)?).remove(&secret.key);
         Ok(live.and_then(|bytes| String::from_utf8(bytes).ok()).filter(|text| !text.is_empty()))
     }

@@ -7,15 +7,12 @@ use flate2::{Compression, write::GzEncoder};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_model::{
-    generated_values::secret_data,
+    generated_values::{CertificateFacts, secret_data},
     helm_release::{Query, ReleaseRequest, RenderedRelease},
     ids::Digest,
     manifest::{self, ResourceKey},
 };
-use windlass_template::{
-    go::{Map, TimeAndSeed},
-    sprig,
-};
+use windlass_template::go::{Map, TimeAndSeed};
 
 use super::{
     ArchiveLimits, ChartDocument, Cluster, HelmOptions, HelmValues, NamedFiles, Randomness, ReleaseState,
@@ -172,6 +169,10 @@ fn finish_release(
             manifests = kept;
         }
     }
+    if rendered.generated.iter().any(|it| it.field.is_certificate && !it.field.is_replaceable) {
+        // Helm would replace them too, and no other option could end the wait.
+        rendered.generated.retain(|it| !it.field.is_certificate);
+    }
     mark_generated(&mut manifests, &rendered.generated, 0);
     // The hub's list of warnings already names a template that cannot be used.
     windlass_model::job_checks::hide_templates(&mut manifests);
@@ -235,8 +236,8 @@ pub(super) fn differing_fields(preview: &[Value], other: &[Value]) -> Vec<String
 fn certificates(manifests: &[Value]) -> Vec<(String, i64, i64)> {
     let mut found = Vec::new();
     for secret in manifests.iter().filter(|it| manifest::is_secret(it)) {
-        let periods = secret_data(secret).into_values().filter_map(|value| sprig::certificate_validity(&value));
-        found.extend(periods.map(|(from, to)| (manifest::name(secret).to_owned(), from, to)));
+        let periods = secret_data(secret).into_values().filter_map(|value| CertificateFacts::of(&value));
+        found.extend(periods.map(|it| (manifest::name(secret).to_owned(), it.not_before, it.not_after)));
     }
     found
 }

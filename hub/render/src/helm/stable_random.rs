@@ -76,6 +76,7 @@ struct SecretValue {
     /// The number of bytes before and after the value, unless it is alone.
     margins: Option<(usize, usize)>,
     is_replaceable: bool,
+    is_certificate: bool,
 }
 
 impl StableRender<'_> {
@@ -101,7 +102,8 @@ impl StableRender<'_> {
             let between = place.margins.map(|(start, end)| start..field.text.len().saturating_sub(end));
             let part = between.map(|between| found.unwrap_or(between));
             let (key, text) = field.secret.as_ref().map(|it| (it.key.clone(), it.bytes.clone()))?;
-            Some(GeneratedValue { field: GeneratedField { key, part, is_replaceable: place.is_replaceable }, text })
+            let SecretValue { is_replaceable, is_certificate, .. } = place;
+            Some(GeneratedValue { field: GeneratedField { key, part, is_replaceable, is_certificate }, text })
         });
         Ok((documents, generated.collect()))
     }
@@ -174,6 +176,7 @@ impl StableRender<'_> {
             let source = if is_trigger { &baseline.content } else { secret };
             seeds.push(seed(source, &format!("place {} {word} {others}", place.field.name)));
             if !drawn.is_pure {
+                in_secrets.extend(SecretValue::certificates(&places).map(|value| (number, value)));
                 continue;
             }
             if place.field.text.eq_ignore_ascii_case(&text) {
@@ -200,7 +203,16 @@ impl SecretValue {
             index: place.index,
             margins: (!place.is_alone).then_some((place.start, place.after)),
             is_replaceable: place.is_alone && affected.iter().all(|it| it.index == place.index || is_literal_copy(it)),
+            is_certificate: false,
         }
+    }
+
+    /// Returns the certificates and keys among the fields that change with one draw.
+    fn certificates<'a>(affected: &'a [ValueLocation<'_>]) -> impl Iterator<Item = Self> + 'a {
+        let is_pem = |it: &&ValueLocation<'_>| it.field.secret.is_some() && it.field.text.starts_with("-----BEGIN ");
+        let is_replaceable = affected.iter().all(|it| is_pem(&it));
+        let indices: Vec<usize> = affected.iter().filter(is_pem).map(|it| it.index).collect();
+        indices.into_iter().map(move |index| Self { index, margins: None, is_replaceable, is_certificate: true })
     }
 }
 

@@ -122,15 +122,6 @@ fn read(pem: &[u8], name: &str) -> Result<X509, Error> {
     X509::from_der(&der).map_err(|error| format!("error parsing certificate: {name}.Bytes: x509: {error}").into())
 }
 
-/// Returns the start and the end of the validity of a certificate in PEM, in Unix milliseconds.
-#[must_use]
-pub fn certificate_validity(pem: &[u8]) -> Option<(i64, i64)> {
-    let certificate = read(pem, "").ok()?;
-    let Validity { not_before, not_after, .. } = certificate.tbs_certificate().validity();
-    let millis = |time: &Time| i64::try_from(time.to_unix_duration().as_millis()).ok();
-    millis(not_before).zip(millis(not_after))
-}
-
 fn authority(call: &Call<'_>, arguments: Arguments<'_>, key: PrivateKey) -> Result<Value, Error> {
     let request = Request::new(call, arguments.bytes(0), arguments.int(1))?;
     issue(&Request { is_authority: true, ..request }, &key, None)

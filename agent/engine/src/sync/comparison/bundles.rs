@@ -18,8 +18,7 @@ use super::{
     baselines::Baselines,
     compare::{Comparer, Comparison},
     findings::{Acceptance, BundleStage, Remark},
-    finished_jobs::{self, Stage},
-    generated,
+    finished_jobs, generated,
     pair::Criteria,
 };
 use crate::{
@@ -54,9 +53,11 @@ pub(crate) struct Bundles {
 /// The circumstances in which the agent has rendered the charts of a bundle.
 #[derive(Clone, Debug)]
 pub(crate) struct RenderedChart {
-    /// The bundle that was applied then. The chart is the revision that follows it.
+    /// The bundle of the last full sync at that time. The chart is the revision that follows it.
     pub(crate) follows: Option<Digest>,
     pub(crate) warnings: Vec<String>,
+    /// Whether a sync has succeeded with these manifests. Helm's hooks run once for each revision.
+    pub(crate) is_deployed: bool,
 }
 
 impl Bundles {
@@ -150,18 +151,18 @@ impl Bundles {
         self.charts.retain(|known, _| self.manifests.contains_key(known));
     }
 
-    pub(crate) fn chart_warnings(&self, digest: Digest) -> &[String] {
-        self.charts.get(&digest).map_or(&[], |chart| &chart.warnings)
+    pub(crate) fn chart(&self, digest: Digest) -> Option<&RenderedChart> {
+        self.charts.get(&digest)
     }
 
     /// Unloads the charts whose revision another bundle has taken since they were rendered.
     fn unload_outdated_charts(&mut self, record: &Record) {
-        let applied = record.applied.as_ref().map(|applied| applied.digest);
-        if let Some(chart) = applied.and_then(|digest| self.charts.get_mut(&digest)) {
-            chart.follows = applied;
+        let last = record.last_synced.map(|(digest, _)| digest);
+        if let Some(chart) = last.and_then(|digest| self.charts.get_mut(&digest)) {
+            chart.follows = last;
+            chart.is_deployed |= record.last_synced.is_some_and(|(_, has_succeeded)| has_succeeded);
         }
-        let outdated: Vec<Digest> =
-            self.charts.extract_if(.., |_, it| it.follows != applied).map(|(it, _)| it).collect();
+        let outdated: Vec<Digest> = self.charts.extract_if(.., |_, it| it.follows != last).map(|(it, _)| it).collect();
         outdated.into_iter().for_each(|digest| self.unload(digest));
     }
 
@@ -169,7 +170,7 @@ impl Bundles {
     fn discard_outdated_comparisons(&mut self, record: &Record, changed: &BTreeSet<ResourceKey>) {
         let is_outdated = |digest: &Digest, it: &mut Comparison| {
             it.generated.secrets.iter().chain(&it.jobs.keys).any(|key| changed.contains(key))
-                || (!it.jobs.keys.is_empty() && it.jobs.stage != Stage::of(record, *digest))
+                || it.jobs.is_outdated(record, *digest)
         };
         let outdated = self.comparisons.extract_if(.., is_outdated).last();
         self.replaced = outdated.map(|(_, comparison)| comparison).or_else(|| self.replaced.take());
@@ -304,8 +305,8 @@ impl Bundles {
             let mut resolved =
                 scope::resolve_packed_bundle(manifests, &destination, earlier.map(|it| &it.placed), &share);
             let hook_fingerprints = hook_fingerprints(&resolved, environment.record_key.unwrap_or_default());
-            let generated = generated::keep(&mut resolved, cache);
-            let jobs = finished_jobs::skip(&mut resolved, Stage::of(record, digest), cache, record);
+            let generated = generated::keep(&mut resolved, cache, &self.ignore);
+            let jobs = finished_jobs::skip(&mut resolved, digest, cache, record);
             comparer.baselines.assume(
                 (digest, &resolved),
                 assumed == Some(digest),

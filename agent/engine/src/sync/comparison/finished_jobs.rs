@@ -5,99 +5,145 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use windlass_formats::json;
 use windlass_model::{ids::Digest, manifest::ResourceKey, status::HealthStatus};
+use windlass_protocol::rules::LastReportedStatus;
 
 use crate::{
-    resume::{ExpiringJob, JobEnd},
+    options,
+    resume::{Cause, ExpiringJob, JobEnd},
     scope::{ResolvedBundle, ResolvedManifest},
-    sync::inputs::{
-        live_cache::{CacheLookup, LiveCache},
-        record::Record,
+    sync::{
+        decision::{large_prune::names, rollback::is_of_release},
+        inputs::{
+            live_cache::{CacheLookup, LiveCache, is_job},
+            record::Record,
+        },
     },
     tracking::Owner,
 };
 
-/// The TTL below which a Job can finish and vanish before the agent has seen its result.
-const UNSEEN_TTL_SECONDS: i64 = 30;
-
 /// The Jobs of one bundle that have a TTL.
 #[derive(Debug, Default)]
 pub(crate) struct FinishedJobs {
-    /// The bundle is resolved again when one of these Jobs or its stage changes.
+    /// The bundle is resolved again when one of these Jobs or its standing changes.
     pub(super) keys: BTreeSet<ResourceKey>,
-    pub(super) stage: Stage,
+    standing: Standing,
+    /// The Jobs that had succeeded when they were removed.
+    pub(crate) succeeded: BTreeSet<ResourceKey>,
     /// The Jobs that had failed when they were removed. They stay Missing, and only a sync runs them again.
     pub(crate) failed: BTreeSet<ResourceKey>,
 }
 
 /// The relation of a bundle to the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Stage {
-    #[default]
-    Other,
-    Syncing,
-    Applied,
-    /// The cluster was rebuilt, so no Job has run in it.
-    Rebuilt,
+struct Standing {
+    /// Whether the cluster was rebuilt, so that no Job has run in it.
+    is_rebuilt: bool,
+    is_applied: bool,
+    /// The number of the running operation, if it syncs the bundle.
+    operation: Option<u64>,
 }
 
-impl Stage {
-    pub(super) fn of(record: &Record, bundle: Digest) -> Self {
-        if record.first_sync.is_some() {
-            Self::Rebuilt
-        } else if record.applied.as_ref().is_some_and(|it| it.digest == bundle) {
-            Self::Applied
-        } else if record.running.as_ref().is_some_and(|it| it.bundle.digest == bundle) {
-            Self::Syncing
-        } else {
-            Self::Other
+impl Standing {
+    fn of(record: &Record, bundle: Digest) -> Self {
+        Self {
+            is_rebuilt: record.first_sync.is_some(),
+            is_applied: record.applied.as_ref().is_some_and(|it| it.digest == bundle),
+            operation: record.running.as_ref().filter(|it| it.bundle.digest == bundle).map(|it| it.sequence),
         }
     }
 }
 
-fn ttl(item: &ResolvedManifest) -> Option<i64> {
-    if (item.key.group.as_str(), item.key.kind.as_str()) != ("batch", "Job") {
-        return None;
+impl FinishedJobs {
+    pub(crate) fn is_outdated(&self, record: &Record, bundle: Digest) -> bool {
+        !self.keys.is_empty() && self.standing != Standing::of(record, bundle)
     }
-    json::at(&item.manifest.parse_fields(&["spec"]), &["spec", "ttlSecondsAfterFinished"]).and_then(Value::as_i64)
+}
+
+/// Restores the results of the Jobs from the last report that the hub received. The bundle stands for each Job's manifest.
+pub(crate) fn recall(record: &mut Record, last: &LastReportedStatus) {
+    let Some(manifest) = last.target else { return };
+    let recalled = |key: &ResourceKey| {
+        let end = if last.resources.differing.contains(key) { JobEnd::Failed } else { JobEnd::Succeeded };
+        ExpiringJob { key: key.clone(), manifest, end }
+    };
+    record.edit().expiring_jobs = last.resources.desired.iter().filter(|key| is_job(key)).map(recalled).collect();
+}
+
+fn has_ttl(item: &ResolvedManifest) -> bool {
+    is_job(&item.key)
+        && json::at(&item.manifest.parse_fields(&["spec"]), &["spec", "ttlSecondsAfterFinished"])
+            .is_some_and(Value::is_i64)
+}
+
+const fn end_of(health: Option<HealthStatus>) -> JobEnd {
+    match health {
+        Some(HealthStatus::Healthy) => JobEnd::Succeeded,
+        Some(HealthStatus::Degraded) => JobEnd::Failed,
+        _ => JobEnd::None,
+    }
+}
+
+/// Returns whether the running operation asks for another run of a Job.
+fn runs_again(job: &ResolvedManifest, cause: &Cause, cache: &LiveCache) -> bool {
+    let has = |option: &str| options::on_object(&job.manifest, option) == Some("true");
+    let runs_always = has("Force") && has("Replace") && !has("ApplyOutOfSyncOnly");
+    match cause {
+        Cause::Requested(requested) if !requested.resources.is_empty() => names(requested, &job.key),
+        // An Application without any resource may be in a rebuilt cluster.
+        Cause::Requested(_) => runs_always || (!is_of_release(cause) && cache.ours().next().is_none()),
+        Cause::Automatic => runs_always,
+        Cause::Heal(_) | Cause::End(_) => false,
+    }
 }
 
 /// Records the state of the bundle's Jobs, and skips those that have succeeded and are gone.
-pub(super) fn skip(placed: &mut ResolvedBundle, stage: Stage, cache: &LiveCache, record: &mut Record) -> FinishedJobs {
-    let mut found = FinishedJobs { stage, ..FinishedJobs::default() };
-    let jobs: Vec<_> = placed.items.values().filter_map(|item| Some((item.clone(), ttl(item)?))).collect();
-    let mut known = record.expiring_jobs.clone();
-    for (item, ttl) in jobs {
+pub(super) fn skip(
+    placed: &mut ResolvedBundle,
+    bundle: Digest,
+    cache: &LiveCache,
+    record: &mut Record,
+) -> FinishedJobs {
+    let standing = Standing::of(record, bundle);
+    let mut found = FinishedJobs { standing, ..FinishedJobs::default() };
+    let jobs: Vec<_> = placed.items.values().filter(|item| has_ttl(item)).cloned().collect();
+    let (mut known, is_syncing) = (record.expiring_jobs.clone(), standing.operation.is_some());
+    for item in jobs {
         let (key, manifest) = (ResourceKey::clone(&item.key), Digest::of(item.manifest.text().as_bytes()));
-        let recorded = known.iter().find(|it| it.key == key && it.manifest == manifest).map(|it| it.end);
-        let end = match (cache.find(&key), stage) {
-            (CacheLookup::Live(live), Stage::Applied | Stage::Syncing) if live.owner == Owner::Ours => {
-                match live.health.as_ref().map(|(health, _)| health.status) {
-                    Some(HealthStatus::Healthy) => Some(JobEnd::Succeeded),
-                    Some(HealthStatus::Degraded) => Some(JobEnd::Failed),
-                    _ if ttl < UNSEEN_TTL_SECONDS => Some(JobEnd::Succeeded),
-                    _ => Some(JobEnd::None),
-                }
+        let recorded =
+            known.iter().find(|it| it.key == key && [manifest, bundle].contains(&it.manifest)).map(|it| it.end);
+        let last_seen = cache.health_of_removed_job(&key).map(|health| end_of(Some(health)));
+        let end = match cache.find(&key) {
+            CacheLookup::Live(live) if live.owner == Owner::Ours && (standing.is_applied || is_syncing) => {
+                let end = end_of(live.health.as_ref().map(|(health, _)| health.status));
+                // A Job that had finished before the sync has the earlier manifest.
+                (standing.is_applied || recorded.is_some() || end == JobEnd::None).then_some(end)
             }
-            (CacheLookup::Absent, Stage::Rebuilt) => Some(JobEnd::None),
-            // The sync of this bundle has created the Job, before an upgrade or the loss of the checkpoint.
-            (CacheLookup::Absent, Stage::Applied) => recorded.or(Some(JobEnd::Succeeded)),
+            CacheLookup::Absent if standing.is_rebuilt => Some(JobEnd::None),
+            CacheLookup::Absent if recorded == Some(JobEnd::None) => last_seen.or(recorded),
+            // The sync of this bundle has created the Job, perhaps before an upgrade of the agent.
+            CacheLookup::Absent if standing.is_applied => last_seen.or(recorded).or(Some(JobEnd::Succeeded)),
             _ => recorded,
         };
-        if let Some(end) = end.filter(|end| recorded != Some(*end)) {
-            known.retain(|it| it.key != key);
-            known.push(ExpiringJob { key: key.clone(), manifest, end });
+        if let Some(end) = end {
+            let job = ExpiringJob { key: key.clone(), manifest, end };
+            if !known.contains(&job) {
+                known.retain(|it| it.key != key);
+                known.push(job);
+            }
         }
-        match end.filter(|_| matches!(cache.find(&key), CacheLookup::Absent)) {
+        let is_wanted = is_syncing && record.running.as_ref().is_some_and(|it| runs_again(&item, &it.cause, cache));
+        match end.filter(|_| matches!(cache.find(&key), CacheLookup::Absent) && !is_wanted) {
             Some(JobEnd::Succeeded) => {
                 placed.items.remove(&key);
                 placed.skipped.push(key.clone());
+                found.succeeded.insert(key.clone());
             }
             Some(JobEnd::Failed) => drop(found.failed.insert(key.clone())),
             Some(JobEnd::None) | None => {}
         }
         found.keys.insert(key);
     }
-    if stage == Stage::Applied && record.running.is_none() {
+    if standing.is_applied && record.running.is_none() {
         known.retain(|it| found.keys.contains(&it.key));
     }
     if known != record.expiring_jobs {

@@ -1,6 +1,7 @@
 //! Gives the generated fields of a bundle's Secrets the values that they have in the cluster.
 //!
-//! Invariant: no write replaces a live generated value. If the copies of a value cannot follow it, its Secret is denied.
+//! Invariant: no write replaces a live generated value. If the copies of a value cannot follow it, the bundle has a conflict, and
+//! is deployed only by a rollback.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,13 +9,13 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
 use windlass_formats::json;
 use windlass_model::{
-    generated_values::{GENERATED_ANNOTATION, GeneratedField, renewals, secret_data},
+    generated_values::{CertificateFacts, GeneratedField, is_marked, remove_marks, renewals, secret_data},
     manifest::ResourceKey,
     secrets::is_secret_key,
 };
 
 use crate::{
-    metadata::Metadata as _,
+    diff::IgnoreRules,
     scope::{ResolvedBundle, ResolvedManifest},
     sync::inputs::live_cache::LiveCache,
     tracking::Owner,
@@ -28,57 +29,109 @@ const COPIED_MIN: usize = 8;
 pub(crate) struct GeneratedValues {
     /// The Secrets with generated fields. The bundle is resolved again when one of them changes.
     pub(super) secrets: BTreeSet<ResourceKey>,
-    /// The first Secret and key whose live value a sync would replace.
+    /// The first Secret and key whose live value has copies that cannot follow it.
     pub(crate) conflict: Option<(ResourceKey, String)>,
 }
 
+/// A generated field with its two values.
+struct FieldValues {
+    secret: ResourceKey,
+    field: GeneratedField,
+    desired: Vec<u8>,
+    /// Empty if the cluster has no value to keep.
+    live: Vec<u8>,
+}
+
 /// Keeps the live values in `placed`, and removes the marks.
-pub(super) fn keep(placed: &mut ResolvedBundle, cache: &LiveCache) -> GeneratedValues {
-    let (mut found, mut replacements) = (GeneratedValues::default(), BTreeMap::new());
-    let is_marked = |item: &ResolvedManifest| {
-        is_secret_key(&item.key) && item.manifest.control_annotation(GENERATED_ANNOTATION).is_some()
-    };
-    placed.edit(is_marked, |item, secret| {
-        let (fields, desired) = (GeneratedField::of(secret), secret_data(secret));
-        json::remove(secret, &["metadata", "annotations", GENERATED_ANNOTATION]);
-        if json::at(secret, &["metadata", "annotations"]).and_then(Value::as_object).is_some_and(|it| it.is_empty()) {
-            json::remove(secret, &["metadata", "annotations"]);
-        }
-        found.secrets.insert(ResourceKey::clone(&item.key));
-        // Nothing that is reported may depend on an object that the project does not permit.
-        let Some(live) = cache.get(&item.key).filter(|_| item.denied.is_none()) else { return };
-        let object = live.object.parse();
-        if live.owner == Owner::Ours && renewals(&object) < renewals(secret) {
-            return;
-        }
-        let live = secret_data(&object);
-        for field in fields {
-            let (Some(desired), Some(live)) = (desired.get(&field.key), live.get(&field.key)) else { continue };
-            let part = field.part.clone().and_then(|part| desired.get(part)).filter(|part| !part.is_empty());
-            if live == desired || live.is_empty() || part.is_some_and(|part| find(live, part).is_some()) {
-                continue;
+pub(super) fn keep(placed: &mut ResolvedBundle, cache: &LiveCache, ignore: &IgnoreRules) -> GeneratedValues {
+    let (mut found, mut fields) = (GeneratedValues::default(), Vec::new());
+    placed.edit(
+        |item| {
+            is_secret_key(&item.key)
+                && item.manifest.text().contains(windlass_model::generated_values::GENERATED_ANNOTATION)
+        },
+        |item, secret| {
+            if is_marked(secret) {
+                found.secrets.insert(ResourceKey::clone(&item.key));
+                fields.extend(read_fields(item, secret, cache));
+                remove_marks(secret);
             }
-            if field.is_replaceable {
-                json::set(secret, &["data", field.key.as_str()], STANDARD.encode(live).into());
-                replacements.extend((desired.len() >= COPIED_MIN).then(|| (desired.clone(), live.clone())));
-            } else {
-                item.denied = Some(describe(&item.key, &field.key));
-                found.conflict.get_or_insert_with(|| (ResourceKey::clone(&item.key), field.key));
+        },
+    );
+    let keeps_certificates = has_foreign_certificates(&fields);
+    fields.retain(|it| it.differs() && (keeps_certificates || !it.field.is_certificate));
+    let conflicts = |it: &FieldValues| !it.field.is_replaceable && !it.is_ignored(ignore);
+    found.conflict = fields.iter().find(|it| conflicts(it)).map(|it| (it.secret.clone(), it.field.key.clone()));
+    let copied = fields.iter().filter(|it| it.field.part.is_none() && it.desired.len() >= COPIED_MIN);
+    let replacements: BTreeMap<&[u8], &[u8]> = copied.map(|it| (it.desired.as_slice(), it.live.as_slice())).collect();
+    placed.edit(
+        |item| !fields.is_empty() && is_secret_key(&item.key),
+        |item, secret| {
+            replace_copies(secret, &replacements);
+            for own in fields.iter().filter(|it| it.secret == *item.key) {
+                if own.field.part.is_none() {
+                    set_value(secret, &own.field.key, &own.live);
+                } else if conflicts(own) {
+                    // The live text would hide a change of the rest of the field.
+                    item.denied = Some(describe(&item.key, &own.field.key));
+                }
             }
-        }
-    });
-    if !replacements.is_empty() {
-        placed.edit(|item| is_secret_key(&item.key), |_, secret| replace_copies(secret, &replacements));
-    }
+        },
+    );
     found
+}
+
+fn read_fields(item: &ResolvedManifest, secret: &Value, cache: &LiveCache) -> Vec<FieldValues> {
+    // Nothing that is reported may depend on an object that the project does not permit.
+    let live = cache.get(&item.key).filter(|_| item.denied.is_none()).map(|live| (&live.owner, live.object.parse()));
+    let live = live.filter(|(owner, object)| **owner != Owner::Ours || renewals(object) >= renewals(secret));
+    let (desired, live) = (secret_data(secret), live.map(|(_, object)| secret_data(&object)).unwrap_or_default());
+    let values = |field: GeneratedField| {
+        let (desired, live) = (desired.get(&field.key)?.clone(), live.get(&field.key).cloned().unwrap_or_default());
+        Some(FieldValues { secret: ResourceKey::clone(&item.key), field, desired, live })
+    };
+    GeneratedField::of(secret).into_iter().filter_map(values).collect()
+}
+
+impl FieldValues {
+    fn differs(&self) -> bool {
+        let part = self.field.part.clone().and_then(|part| self.desired.get(part)).filter(|part| !part.is_empty());
+        self.live != self.desired && !self.live.is_empty() && part.is_none_or(|part| find(&self.live, part).is_none())
+    }
+
+    /// Returns whether `ignoreDifferences` covers the field. Argo CD's users list generated values there, and their copies too.
+    fn is_ignored(&self, ignore: &IgnoreRules) -> bool {
+        let ignored = ignore.of(&self.secret);
+        let covers = |pointer: &String| pointer.split('/').nth(2).is_none_or(|key| key == self.field.key);
+        let is_of_data =
+            |text: &&String| text.contains("data") && !text.contains("metadata") || text.contains("stringData");
+        ignored.pointers.iter().filter(is_of_data).any(covers) || ignored.expressions.iter().any(|it| is_of_data(&it))
+    }
+}
+
+/// Returns whether the cluster has a whole set of certificates with other keys, which lasts beyond the chart's next renewal. A
+/// set is kept or replaced as one, because its certificates sign each other.
+fn has_foreign_certificates(fields: &[FieldValues]) -> bool {
+    let mut has_other_key = false;
+    for FieldValues { desired, live, .. } in fields.iter().filter(|it| it.field.is_certificate) {
+        match (CertificateFacts::of(desired), CertificateFacts::of(live)) {
+            (None, _) if !live.is_empty() => {}
+            // A chart's own certificate is renewed after half of its validity.
+            (Some(own), Some(live)) if live.not_after > own.not_before + (own.not_after - own.not_before) / 5 * 3 => {
+                has_other_key |= live.public_key != own.public_key;
+            }
+            _ => return false,
+        }
+    }
+    has_other_key
 }
 
 /// Returns the message about a conflict.
 pub(crate) fn describe(secret: &ResourceKey, key: &str) -> String {
     format!(
-        "the sync would replace the live value of {key} in {secret} with a generated one, and the chart's copies of it cannot \
-         follow the live value. To keep it, add the sync option HelmLifecycle=true, or set it in the chart's values. To replace \
-         it, remove that key from the live Secret"
+        "the chart has generated another value for {key} in {secret} than the cluster has, and its copies cannot follow the live \
+         value. To keep it, add the sync option HelmLifecycle=true, or set it in the chart's values. To replace it, remove that \
+         key from the live Secret"
     )
 }
 
@@ -86,22 +139,23 @@ fn find(text: &[u8], part: &[u8]) -> Option<usize> {
     text.windows(part.len()).position(|window| window == part)
 }
 
-fn replace_copies(secret: &mut Value, replacements: &BTreeMap<Vec<u8>, Vec<u8>>) {
-    for (key, mut value) in secret_data(secret) {
-        let mut is_changed = false;
+fn set_value(secret: &mut Value, key: &str, value: &[u8]) {
+    json::remove(secret, &["stringData", key]);
+    json::set(secret, &["data", key], STANDARD.encode(value).into());
+}
+
+fn replace_copies(secret: &mut Value, replacements: &BTreeMap<&[u8], &[u8]>) {
+    for (key, before) in secret_data(secret) {
+        let mut value = before.clone();
         for (generated, live) in replacements {
             let mut from = 0;
             while let Some(start) = value.get(from..).and_then(|rest| find(rest, generated)).map(|at| from + at) {
-                // A live value that contains the generated one has already taken its place.
-                if !value.get(start..).is_some_and(|rest| rest.starts_with(live)) || live.len() < generated.len() {
-                    value.splice(start..start + generated.len(), live.iter().copied());
-                    is_changed = true;
-                }
+                value.splice(start..start + generated.len(), live.iter().copied());
                 from = start + live.len();
             }
         }
-        if is_changed {
-            json::set(secret, &["data", key.as_str()], STANDARD.encode(value).into());
+        if value != before {
+            set_value(secret, &key, &value);
         }
     }
 }

@@ -17,7 +17,8 @@ pub(crate) fn update(view: View<'_>, record: &mut Record) {
     }
     if let Some(comparison) = view.bundles.comparison(bundle) {
         let hooks = comparison.hook_fingerprints.iter().map(|(_, fingerprint)| *fingerprint).collect();
-        record.edit_lazily().applied_hooks = Some(AppliedHooks { bundle, hooks });
+        record.edit_lazily().applied_hooks =
+            Some(AppliedHooks { bundle, hooks, is_of_release: view.bundles.chart(bundle).is_some() });
     }
 }
 
@@ -28,6 +29,8 @@ pub(crate) fn of<'a>(view: View<'a>, record: &Record, bundle: Digest) -> Vec<(&'
     let is_due = applied != Some(bundle) && !view.inputs.rules.observes;
     let Some(comparison) = view.bundles.comparison(bundle).filter(|_| is_due) else { return Vec::new() };
     let known = record.applied_hooks.as_ref().filter(|known| Some(known.bundle) == applied);
+    // Without `HelmLifecycle=true`, the same hooks have another form.
+    let known = known.filter(|known| !known.is_of_release || view.bundles.chart(bundle).is_some());
     let changed = comparison.hook_fingerprints.iter().filter_map(|(index, fingerprint)| {
         let (hook, _) = comparison.placed.hooks.get(*index)?;
         let is_new = HelmEvent::of(&hook.manifest) == Some(HelmEvent::Record)

@@ -133,7 +133,8 @@ impl<'a> PermitRequest<'a> {
     /// Returns the Secret and the key whose live value the released bundle would replace.
     fn generated_conflict(&self) -> Option<&'a (ResourceKey, String)> {
         let released = self.view.inputs.assignment.released.as_ref()?;
-        self.view.bundles.comparison(released.digest)?.generated.conflict.as_ref()
+        let conflict = self.view.bundles.comparison(released.digest)?.generated.conflict.as_ref();
+        conflict.filter(|_| self.record.applied.as_ref().is_none_or(|applied| applied.digest != released.digest))
     }
 
     fn action(&self) -> ReleaseAction {

@@ -48,6 +48,8 @@ pub(crate) struct LiveCache {
     /// The UIDs of recently deleted objects, so that a late response to an earlier write does not restore them in the
     /// cache.
     gone: BTreeMap<ResourceKey, String>,
+    /// The last health of the Jobs that have been removed.
+    removed_jobs: BTreeMap<ResourceKey, HealthStatus>,
     /// The objects whose last event was discarded as outdated. A restored API server sends such events too.
     contradicted: BTreeSet<ResourceKey>,
     /// The kinds whose cached objects may be outdated, each with the cause.
@@ -62,6 +64,10 @@ pub(crate) struct LiveCache {
 
 /// The maximum number of deleted UIDs to remember. More deletions are not expected between a write and its response.
 const GONE_MAX: usize = 1_000;
+
+pub(crate) fn is_job(key: &ResourceKey) -> bool {
+    (key.group.as_str(), key.kind.as_str()) == ("batch", "Job")
+}
 
 /// The result of looking up an object in the cache.
 #[derive(Debug)]
@@ -141,6 +147,10 @@ impl LiveCache {
 
     pub(crate) fn object(&self, key: &ResourceKey) -> Option<&Packed> {
         self.live.get(key).map(|live| &live.object)
+    }
+
+    pub(crate) fn health_of_removed_job(&self, key: &ResourceKey) -> Option<HealthStatus> {
+        self.removed_jobs.get(key).copied()
     }
 
     /// Returns whether another Application tracks the object.
@@ -542,6 +552,7 @@ impl LiveCache {
 
     fn store(&mut self, key: ResourceKey, object: Packed, context: &AssessmentContext<'_>) {
         self.gone.remove(&key);
+        self.removed_jobs.remove(&key);
         let owner = tracking::owner(&object, context.tracking_name);
         let parsed = object.parse();
         let (health, facts) = (health::assess(&parsed, context.extension), LiveFacts::of(&parsed));
@@ -590,7 +601,10 @@ impl LiveCache {
             self.touch(key);
             if self.gone.len() >= GONE_MAX {
                 self.gone.clear();
+                self.removed_jobs.clear();
             }
+            let health = self.live.get(key).filter(|_| is_job(key)).and_then(|live| live.health.as_ref());
+            self.removed_jobs.extend(health.map(|(health, _)| (key.clone(), health.status)));
             self.gone.extend(uid.map(|uid| (key.clone(), uid.to_owned())));
             self.remove(key, context);
         }

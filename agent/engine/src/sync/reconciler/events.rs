@@ -151,10 +151,13 @@ impl Reconciler {
         self.bundles.supply(&self.inputs, &self.record, digest, manifests);
     }
 
-    /// Records that the agent has rendered the charts of a supplied bundle while the bundle `follows` was applied. The bundle is
-    /// missing again once a third one is applied.
+    /// Records that the agent has rendered the charts of a supplied bundle after a sync of the bundle `follows`. The bundle is
+    /// missing again once a third one is synced.
     pub fn handle_rendered_charts(&mut self, digest: Digest, follows: Option<Digest>, warnings: Vec<String>) {
-        self.bundles.mark_rendered(digest, crate::sync::comparison::bundles::RenderedChart { follows, warnings });
+        self.bundles.mark_rendered(
+            digest,
+            crate::sync::comparison::bundles::RenderedChart { follows, warnings, is_deployed: false },
+        );
     }
 
     /// Frees the manifests of a replaced bundle, which are otherwise kept until its successor has been compared.

@@ -234,6 +234,12 @@ impl Reconciler {
         self.record.applied.as_ref().is_some_and(|applied| applied.digest == digest)
     }
 
+    /// Returns the bundle of the last full sync.
+    #[must_use]
+    pub fn last_synced(&self) -> Option<Digest> {
+        self.record.last_synced.map(|(digest, _)| digest)
+    }
+
     /// Returns the bundle of the last successful sync.
     #[must_use]
     pub fn applied(&self) -> Option<Digest> {

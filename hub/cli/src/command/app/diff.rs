@@ -148,7 +148,10 @@ async fn compare(client: &Client, options: &Diff, output: &mut Output) -> Result
     }
     Ok(match wanted {
         None => view::items(&found, &["items"]).filter_map(change).collect(),
-        Some(wanted) => changes_against(&found, wanted, output),
+        Some(mut wanted) => {
+            super::chart_preview::complete(client, &key, (&mut wanted, &found), output).await?;
+            changes_against(&found, wanted, output)
+        }
     })
 }
 
@@ -208,6 +211,12 @@ pub(super) fn change(item: &Value) -> Option<Change> {
     // Both sides have the same mask if only the password in a URL differs.
     let may_hide = || item.get("modified") == Some(&Value::Bool(true)) && has_masked_password(&live.to_string());
     (!same && (live != target || may_hide())).then_some(Change { key, live, target })
+}
+
+/// Returns the manifest in an item of the hub's `managedresources` response, unless it is a hook.
+pub(super) fn target(item: &Value) -> Option<Value> {
+    let target = without_tracking_metadata(state(item, "targetState"));
+    (target.is_object() && item.get("hook") != Some(&Value::Bool(true))).then_some(target)
 }
 
 /// Returns the changes that syncing the `wanted` manifests would make to the live resources in `found`. Hooks and

@@ -12,6 +12,7 @@ use serde_json::Value;
 use windlass_formats::json;
 use windlass_model::{
     cluster_apis::KnownApis,
+    helm_release::{HelmLifecycle, LIFECYCLE_SETTING},
     manifest,
     resource::{CONTROL_NAMESPACE, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, SETTINGS_CONFIG_MAP},
     views::ClusterRef,
@@ -113,7 +114,16 @@ async fn hub_environment(client: &Client, app: &Value) -> Result<BuildEnvironmen
     let capabilities = capabilities(client, &cluster).await?;
     let published = windlass_model::cluster_values::PublishedValues::of_cluster(&cluster);
     let cluster_values = windlass_render::ClusterValues { published, is_air_gapped: false };
-    Ok(BuildEnvironment { kustomize_build_options: options, cluster_values, capabilities, ..environment(app) })
+    let sync_options = super::spec::string_list(app, &["spec", "syncPolicy", "syncOptions"]);
+    let helm_lifecycle =
+        HelmLifecycle::of(&sync_options, json::text(&settings, &["data", LIFECYCLE_SETTING]) == "true");
+    Ok(BuildEnvironment {
+        kustomize_build_options: options,
+        helm_lifecycle,
+        cluster_values,
+        capabilities,
+        ..environment(app)
+    })
 }
 
 /// Returns the Kubernetes version and APIs of a Cluster. Only Argo CD's API returns a list that the facts abbreviate.

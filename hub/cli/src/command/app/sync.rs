@@ -300,7 +300,10 @@ impl Sync {
             };
             let found = client.get(&format!("{address}/managedresources")).await?;
             let changes: Vec<diff::Change> = match wanted {
-                Some(wanted) => diff::changes_against(&found, wanted, output),
+                Some(mut wanted) => {
+                    super::chart_preview::complete(client, &key(app), (&mut wanted, &found), output).await?;
+                    diff::changes_against(&found, wanted, output)
+                }
                 None => view::items(&found, &["items"]).filter_map(diff::change).collect(),
             };
             diff::show(&changes, output)?;

@@ -149,8 +149,8 @@ Hotfix, User, QUARANTINED, "a user has synced a hotfix in place of the revision"
         // A manual sync starts, and fails before its first write. If it waited, no approval could follow it.
         guard: DataSwap = 15 => [AutomaticSync, SelfHeal];
     GeneratedValue, User, SYNC_PENDING, "the sync would replace a live password with one that the chart has generated",
-        // A manual sync starts, and fails before its first write.
-        guard: GeneratedValue = 16 => [AutomaticSync, Rollback];
+        // A manual sync starts, and fails before its first write. A rollback keeps the live value.
+        guard: GeneratedValue = 16 => [AutomaticSync];
     EmptyManifests, User, SYNC_ERROR, "an automated sync would delete all resources";
     ManualSync, User, "", "automated sync is off";
     SyncRunning, Wait, "", "a sync is running";

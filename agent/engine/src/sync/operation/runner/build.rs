@@ -18,6 +18,7 @@ use crate::{
     sync::{
         comparison::{
             compare::Comparison,
+            generated,
             namespace::{self, NewNamespace},
             observe, placement,
             view::view_of,
@@ -62,7 +63,15 @@ impl Runner<'_> {
             // As in Argo CD, manifests that cannot be compared are not synced.
             return self.finish(operation, OperationPhase::Failed, problem, now);
         }
-        if let Err(message) = self.pruning.swaps.admit(view_of!(self), self.record, &running) {
+        if self.bundles.comparison(digest).is_some_and(|it| it.jobs.is_outdated(self.record, digest)) {
+            // The operation decides which finished Jobs the comparison skips.
+            self.schedule.wake(now);
+            return OperationStep::Wait;
+        }
+        let conflict = self.generated_conflict(&running);
+        if let Err(message) =
+            conflict.map_or_else(|| self.pruning.swaps.admit(view_of!(self), self.record, &running), Err)
+        {
             self.operations.results.clear();
             return self.finish(operation, OperationPhase::Failed, message, now);
         }
@@ -148,7 +157,7 @@ impl Runner<'_> {
             prunes_last: running.prunes_last,
             hooks: self.hooks_of(running),
             is_deployed: self.record.first_sync.is_none()
-                && self.record.applied.as_ref().is_some_and(|applied| applied.digest == running.bundle.digest),
+                && self.bundles.chart(running.bundle.digest).is_some_and(|chart| chart.is_deployed),
             run: &run,
             namespace,
         };
@@ -159,6 +168,15 @@ impl Runner<'_> {
             tasks.iter_mut().filter(is_swapped).for_each(prunes::leave_to_next_sync);
         }
         Some(tasks)
+    }
+
+    /// Returns the refusal of a sync that deploys copies of a generated value which the cluster does not have.
+    fn generated_conflict(&self, running: &RunningPoint) -> Option<String> {
+        let (secret, key) = self.bundles.comparison(running.bundle.digest)?.generated.conflict.as_ref()?;
+        let is_applied = self.record.applied.as_ref().is_some_and(|it| it.digest == running.bundle.digest);
+        let is_sync = matches!(running.cause, Cause::Automatic | Cause::Requested(_));
+        (is_sync && !is_applied && !matches!(self.hooks_of(running), Hooks::Passive))
+            .then(|| generated::describe(secret, key))
     }
 
     /// Returns the large prune of the running sync, apart from the resources that a stored approval covers.

@@ -105,6 +105,9 @@ fn record_attempt(inputs: &Inputs, record: &mut ResumePoint, running: &RunningPo
         // The superseded sync may have changed resources, so the previous bundle would need a new sync too.
         record.attempt = None;
     }
+    if is_full_sync(&running.cause) {
+        record.last_synced = Some((running.bundle.digest, succeeded));
+    }
     // After the hooks of another bundle, a return to the first one is a rollback.
     record.first_sync.take_if(|first| is_full_sync(&running.cause) && (succeeded || *first != running.bundle.digest));
     if !is_full_sync(&running.cause) || !succeeded {
