@@ -541,6 +541,8 @@ mod tests {
         let origin = DeletionOrigin { user: text(), owner: text(), revision: text(), approval: Some(approval()) };
         let outcome = windlass_model::job_checks::JobOutcome::Succeeded;
         ApplicationRules {
+            rolled_back: (!is_deleting).then_some(bundle),
+            preview_since: Some(Millis(u64::MAX)),
             suspended: Some(Ordinal(4)),
             approved_swap: (!is_deleting).then(|| {
                 Box::new(ApprovedSwap {

@@ -3,8 +3,8 @@
 //! Invariant: the result of a lookup exists only in memory and in the cluster. Messages name objects, never a value.
 
 mod lookups;
+mod position;
 mod release;
-mod standing;
 
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use windlass_tests::{GitRepo, scenario};
+use windlass_tests::{GitRepo, WAIT_DEADLINE, scenario, wait_until};
 
 use super::{OPTION, decoded, push_chart, reports, windlass};
 use crate::fleet::{Fleet, automated, parts, revision, same};
@@ -86,17 +86,23 @@ async fn an_expired_job_runs_again_only_after_a_change(fleet: &Fleet) -> Result<
     let chart = |image: &str, value: &str| job("seed", image, &json!({}), Some(1)) + &marker(value);
     let (repository, commit) = start(fleet, "expired", &chart("job:1", "a")).await?;
     fleet.hub.settled("expired", &commit).await?;
-    look.until_gone("jobs", "expired", "seed").await?;
-    let writes_job =
-        |application: Value| application["status"]["operationState"]["syncResult"].to_string().contains("seed");
-    let unrelated = push_chart(&repository, &chart("job:1", "b"))?;
-    ensure!(!writes_job(synced_at(fleet, "expired", &unrelated).await?), "an unrelated commit ran the Job");
-    let printed = windlass(&fleet.hub, &["app", "sync", "expired", "--resource", "batch:Job:seed"]).await?;
-    ensure!(printed.contains("seed"), "the selected Job did not run: {printed}");
-    look.until_gone("jobs", "expired", "seed").await?;
-    let changed = push_chart(&repository, &chart("job:2", "b"))?;
-    ensure!(writes_job(synced_at(fleet, "expired", &changed).await?), "the changed Job did not run");
-    Ok(())
+    let has_run = async |expected: usize| {
+        let events = ["get", "events", "-n", "expired", "--field-selector=reason=SuccessfulCreate", "-o", "name"];
+        wait_until(WAIT_DEADLINE, format!("run {expected} of the Job"), async || {
+            let runs = fleet.first()?.plane.kubectl(&events).await?.lines().count();
+            ensure!(runs == expected, "the Job has run {runs} times");
+            Ok(Some(()))
+        })
+        .await?;
+        look.until_gone("jobs", "expired", "seed").await
+    };
+    has_run(1).await?;
+    synced_at(fleet, "expired", &push_chart(&repository, &chart("job:1", "b"))?).await?;
+    has_run(1).await?;
+    windlass(&fleet.hub, &["app", "sync", "expired", "--resource", "batch:Job:seed"]).await?;
+    has_run(2).await?;
+    synced_at(fleet, "expired", &push_chart(&repository, &chart("job:2", "b"))?).await?;
+    has_run(3).await
 }
 
 async fn synced_at(fleet: &Fleet, name: &str, commit: &str) -> Result<Value> {

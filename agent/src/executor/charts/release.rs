@@ -19,7 +19,7 @@ use windlass_model::helm_release::{CarriedChart, ChartInputs, Query, ReleaseRequ
 use super::{
     CERTIFICATE_INTERVAL, RenderedCharts, is_carrier,
     lookups::{self, LookupError, Lookups},
-    standing::{self, ReleaseFacts, Standing},
+    position::{self, ChartPosition, ReleaseFacts},
 };
 use crate::{cluster::Freshness, executor::secret_references::SourceReader};
 
@@ -123,16 +123,16 @@ impl Release<'_> {
     fn manifests(mut self, charts: &mut RenderedCharts) -> Result<Vec<Value>, ReleaseError> {
         let Self { renderer, chart, record_name, preview, runtime, .. } = &self;
         let mut facts = ReleaseFacts { renderer, chart, record_name, preview, runtime, watched: Vec::new() };
-        let (record, standing) = facts.standing()?;
+        let (record, position) = facts.position()?;
         charts.watched.extend(facts.watched.into_iter().map(|(query, live)| (query, lookups::content_digest(&live))));
-        let (mut revision, helm_record, is_recorded) = match &standing {
-            Standing::Adopted => (self.revision(1, false), None, false),
-            Standing::Deployed(revision) | Standing::Pending(revision) => (revision.clone(), None, true),
-            Standing::New(revision, helm_record) => (revision.clone(), helm_record.clone(), false),
+        let (mut revision, helm_record, is_recorded) = match &position {
+            ChartPosition::Adopted => (self.revision(1, false), None, false),
+            ChartPosition::Deployed(revision) | ChartPosition::Pending(revision) => (revision.clone(), None, true),
+            ChartPosition::New(revision, helm_record) => (revision.clone(), helm_record.clone(), false),
         };
         let manifests = match self.chart.inputs.clone() {
             Some(inputs) => {
-                let is_adopted = matches!(standing, Standing::Adopted);
+                let is_adopted = matches!(position, ChartPosition::Adopted);
                 let inputs = if is_adopted {
                     inputs
                 } else {
@@ -148,7 +148,7 @@ impl Release<'_> {
                 std::mem::take(&mut self.preview)
             }
         };
-        let is_running = matches!(standing, Standing::Adopted | Standing::Deployed(_));
+        let is_running = matches!(position, ChartPosition::Adopted | ChartPosition::Deployed(_));
         let change = match revision.is_upgrade {
             _ if is_running || revision.is_taken_over => Change::Nothing,
             true => Change::Upgrade,
@@ -157,10 +157,10 @@ impl Release<'_> {
         let mut manifests = hooks::for_change(manifests, change);
         let secret = Query::new(["v1", "Secret", &self.chart.namespace, &self.record_name]);
         if !is_running {
-            revision.probes = standing::probes(&manifests, self.namespace());
+            revision.probes = position::probes(&manifests, self.namespace());
             manifests.extend(record.hooks(&secret, &revision)?);
         }
-        if !matches!(standing, Standing::Adopted) {
+        if !matches!(position, ChartPosition::Adopted) {
             charts.records.insert(secret, ReleaseRecord { deployed: Some(revision), pending: None, ..record });
         }
         Ok(manifests)

@@ -53,6 +53,10 @@ pub(super) fn pins(ours: &[Value], reseeded: &[Value], of_helm: &[Value]) -> Opt
             let Some(deployed) = theirs.pointer(pointer).and_then(Value::as_str).filter(|it| it != text) else {
                 return;
             };
+            // Reading Helm's record adds a line break to a block scalar at the end of a document.
+            if deployed.trim_end() == text.trim_end() {
+                return deployed.clone_into(text);
+            }
             let is_random = other.and_then(|it| it.pointer(pointer)).is_some_and(|it| it != text.as_str());
             // At an installation, a checksum of a Secret's template covers other random values than the Secret has.
             if is_random || pointer.starts_with("/spec/template/metadata/annotations/checksum") {

@@ -192,6 +192,8 @@ pub(super) fn job(cluster: &mut SimulatedCluster, key: &ResourceKey, object: &Va
 /// Returns the time at which a Job is deleted because of `ttlSecondsAfterFinished`.
 pub(super) fn leaves_at(cluster: &SimulatedCluster, job: &Value) -> Option<Millis> {
     let seconds = at(job, &["spec", "ttlSecondsAfterFinished"])?.as_u64()?;
+    // A watch shows the result of a real Job before its deletion. Hooks keep the harder case, which a relist can cause.
+    let seconds = if crate::hook::role(job) == crate::hook::Role::Resource { seconds.max(1) } else { seconds };
     Some(cluster.store.born(job).plus(cluster.delays.job).plus(Millis::from_secs(seconds)))
 }
 

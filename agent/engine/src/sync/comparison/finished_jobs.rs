@@ -24,9 +24,9 @@ use crate::{
 /// The Jobs of one bundle that have a TTL.
 #[derive(Debug, Default)]
 pub(crate) struct FinishedJobs {
-    /// The bundle is resolved again when one of these Jobs or its standing changes.
+    /// The bundle is resolved again when one of these Jobs or its position changes.
     pub(super) keys: BTreeSet<ResourceKey>,
-    standing: Standing,
+    position: BundlePosition,
     /// The Jobs that had succeeded when they were removed.
     pub(crate) succeeded: BTreeSet<ResourceKey>,
     /// The Jobs that had failed when they were removed. They stay Missing, and only a sync runs them again.
@@ -35,7 +35,7 @@ pub(crate) struct FinishedJobs {
 
 /// The relation of a bundle to the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Standing {
+struct BundlePosition {
     /// Whether the cluster was rebuilt, so that no Job has run in it.
     is_rebuilt: bool,
     is_applied: bool,
@@ -43,7 +43,7 @@ struct Standing {
     operation: Option<u64>,
 }
 
-impl Standing {
+impl BundlePosition {
     fn of(record: &Record, bundle: Digest) -> Self {
         Self {
             is_rebuilt: record.first_sync.is_some(),
@@ -55,7 +55,7 @@ impl Standing {
 
 impl FinishedJobs {
     pub(crate) fn is_outdated(&self, record: &Record, bundle: Digest) -> bool {
-        !self.keys.is_empty() && self.standing != Standing::of(record, bundle)
+        !self.keys.is_empty() && self.position != BundlePosition::of(record, bundle)
     }
 }
 
@@ -103,25 +103,25 @@ pub(super) fn skip(
     cache: &LiveCache,
     record: &mut Record,
 ) -> FinishedJobs {
-    let standing = Standing::of(record, bundle);
-    let mut found = FinishedJobs { standing, ..FinishedJobs::default() };
+    let position = BundlePosition::of(record, bundle);
+    let mut found = FinishedJobs { position, ..FinishedJobs::default() };
     let jobs: Vec<_> = placed.items.values().filter(|item| has_ttl(item)).cloned().collect();
-    let (mut known, is_syncing) = (record.expiring_jobs.clone(), standing.operation.is_some());
+    let (mut known, is_syncing) = (record.expiring_jobs.clone(), position.operation.is_some());
     for item in jobs {
         let (key, manifest) = (ResourceKey::clone(&item.key), Digest::of(item.manifest.text().as_bytes()));
         let recorded =
             known.iter().find(|it| it.key == key && [manifest, bundle].contains(&it.manifest)).map(|it| it.end);
         let last_seen = cache.health_of_removed_job(&key).map(|health| end_of(Some(health)));
         let end = match cache.find(&key) {
-            CacheLookup::Live(live) if live.owner == Owner::Ours && (standing.is_applied || is_syncing) => {
+            CacheLookup::Live(live) if live.owner == Owner::Ours && (position.is_applied || is_syncing) => {
                 let end = end_of(live.health.as_ref().map(|(health, _)| health.status));
                 // A Job that had finished before the sync has the earlier manifest.
-                (standing.is_applied || recorded.is_some() || end == JobEnd::None).then_some(end)
+                (position.is_applied || recorded.is_some() || end == JobEnd::None).then_some(end)
             }
-            CacheLookup::Absent if standing.is_rebuilt => Some(JobEnd::None),
+            CacheLookup::Absent if position.is_rebuilt => Some(JobEnd::None),
             CacheLookup::Absent if recorded == Some(JobEnd::None) => last_seen.or(recorded),
             // The sync of this bundle has created the Job, perhaps before an upgrade of the agent.
-            CacheLookup::Absent if standing.is_applied => last_seen.or(recorded).or(Some(JobEnd::Succeeded)),
+            CacheLookup::Absent if position.is_applied => last_seen.or(recorded).or(Some(JobEnd::Succeeded)),
             _ => recorded,
         };
         if let Some(end) = end {
@@ -143,7 +143,7 @@ pub(super) fn skip(
         }
         found.keys.insert(key);
     }
-    if standing.is_applied && record.running.is_none() {
+    if position.is_applied && record.running.is_none() {
         known.retain(|it| found.keys.contains(&it.key));
     }
     if known != record.expiring_jobs {

@@ -27,7 +27,6 @@ use crate::{
 
 /// Starts the check for a reconciler that has recalled `last`.
 pub(crate) fn recall(record: &mut Record, last: &LastReportedStatus) {
-    crate::sync::comparison::finished_jobs::recall(record, last);
     let mut missing: BTreeSet<ResourceKey> = last.resources.differing.iter().cloned().collect();
     for key in &last.resources.modified {
         missing.remove(key);

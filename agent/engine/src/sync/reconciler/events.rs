@@ -21,8 +21,8 @@ use crate::{
     packed::Packed,
     settings::Environment,
     sync::{
-        comparison::{baselines::Baselines, placement, view::view_of},
-        decision::{hub_restore, lost_takeovers, rebuild, site_rollback, strays},
+        comparison::{baselines::Baselines, finished_jobs, placement, view::view_of},
+        decision::{changed_hooks, hub_restore, lost_takeovers, rebuild, site_rollback, strays},
         inputs::{dependency_status::DependencyStatuses, time_of_day::TimeOfDay},
         operation::{deletion::Deletion, job_checks},
     },
@@ -88,6 +88,8 @@ impl Reconciler {
             hub_restore::recall_kept(&mut self.record, &last);
             strays::recall(&mut self.record, &last);
             rebuild::recall(&mut self.record, &last);
+            finished_jobs::recall(&mut self.record, &last);
+            changed_hooks::recall(&mut self.record, &last);
             self.history.recall(&last);
             let mut sent = self.inputs.assignment.target.iter().chain(&self.inputs.assignment.released);
             let has_applied_bundle = sent.any(|bundle| Some(bundle.digest) == last.applied);

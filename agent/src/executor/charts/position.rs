@@ -24,7 +24,7 @@ use super::{
 const PROBES_MAX: usize = 20;
 
 /// The relation of a chart to the release in the cluster.
-pub(super) enum Standing {
+pub(super) enum ChartPosition {
     /// The Application ran these manifests before it had the option, and keeps them until the chart or its values change.
     Adopted,
     Deployed(Revision),
@@ -41,7 +41,7 @@ pub(super) struct ReleaseFacts<'r> {
     pub(super) record_name: &'r str,
     pub(super) preview: &'r [Value],
     pub(super) runtime: &'r Handle,
-    /// The Secrets whose change can give another standing, with their content.
+    /// The Secrets whose change can give another position, with their content.
     pub(super) watched: Vec<(Query, Value)>,
 }
 
@@ -68,17 +68,17 @@ fn is_workload(query: &Query) -> bool {
 
 impl ReleaseFacts<'_> {
     /// Returns the release's record, and the chart's relation to it.
-    pub(super) fn standing(&mut self) -> Result<(ReleaseRecord, Standing), ReleaseError> {
+    pub(super) fn position(&mut self) -> Result<(ReleaseRecord, ChartPosition), ReleaseError> {
         let (chart, renderer) = (self.chart, self.renderer);
         if let Some(record) = self.record()? {
             let own = |revision: &Option<Revision>| revision.clone().filter(|it| it.id == chart.id);
-            let standing = match (own(&record.deployed), own(&record.pending), record.next()) {
-                (_, Some(pending), _) => Standing::Pending(pending),
+            let position = match (own(&record.deployed), own(&record.pending), record.next()) {
+                (_, Some(pending), _) => ChartPosition::Pending(pending),
                 // After the failure of a later revision, the return to this chart is another upgrade.
-                (Some(deployed), ..) if record.pending.is_none() => Standing::Deployed(deployed),
-                (_, None, (number, is_upgrade)) => Standing::New(self.revision(number, is_upgrade), None),
+                (Some(deployed), ..) if record.pending.is_none() => ChartPosition::Deployed(deployed),
+                (_, None, (number, is_upgrade)) => ChartPosition::New(self.revision(number, is_upgrade), None),
             };
-            return Ok((record, standing));
+            return Ok((record, position));
         }
         let all = probes(self.preview, &renderer.reader.context.namespace);
         let workloads = all.partition_point(is_workload);
@@ -86,19 +86,22 @@ impl ReleaseFacts<'_> {
         let is_installed = self.has_any(all.iter().take(if workloads > 0 { workloads } else { PROBES_MAX }))?;
         let empty = |seed: Digest| ReleaseRecord { seed, deployed: None, pending: None };
         if is_installed && renderer.has_applied {
-            let standing =
-                if renderer.runs_preview { Standing::Adopted } else { Standing::New(self.revision(2, true), None) };
-            return Ok((empty(chart.inputs.as_ref().map_or(chart.id, |inputs| inputs.seed)), standing));
+            let position = if renderer.runs_preview {
+                ChartPosition::Adopted
+            } else {
+                ChartPosition::New(self.revision(2, true), None)
+            };
+            return Ok((empty(chart.inputs.as_ref().map_or(chart.id, |inputs| inputs.seed)), position));
         }
-        let standing = match self.helm_standing()? {
+        let position = match self.position_after_helm()? {
             // Helm's records outlast an Application that has deleted the release.
-            Some(standing) if is_installed || self.has_any(all.iter())? => standing,
-            _ => Standing::New(self.revision(if is_installed { 2 } else { 1 }, is_installed), None),
+            Some(position) if is_installed || self.has_any(all.iter())? => position,
+            _ => ChartPosition::New(self.revision(if is_installed { 2 } else { 1 }, is_installed), None),
         };
         let mut seed = [0; 32];
         let filled = SystemRandom::new().fill(&mut seed);
         filled.map_err(|_| ReleaseError::Chart("the operating system provides no random numbers".to_owned()))?;
-        Ok((empty(Digest(seed)), standing))
+        Ok((empty(Digest(seed)), position))
     }
 
     fn revision(&self, number: u32, is_upgrade: bool) -> Revision {
@@ -146,7 +149,7 @@ impl ReleaseFacts<'_> {
     }
 
     /// Continues the revisions of a release that Helm has installed.
-    fn helm_standing(&mut self) -> Result<Option<Standing>, ReleaseError> {
+    fn position_after_helm(&mut self) -> Result<Option<ChartPosition>, ReleaseError> {
         let list = self.select(&self.secret(""), &format!("owner=helm,name={}", self.chart.release))?;
         let number = |it: &Value, label: &str| manifest::label(it, label).and_then(|text| text.parse::<u32>().ok());
         let is_deployed = |it: &Value| manifest::label(it, "status") == Some("deployed");
@@ -159,13 +162,13 @@ impl ReleaseFacts<'_> {
             self.watched.push((query.clone(), self.select(&query, "")?));
         }
         if !is_deployed(last) {
-            return Ok(Some(Standing::New(self.revision(version.saturating_add(1), true), None)));
+            return Ok(Some(ChartPosition::New(self.revision(version.saturating_add(1), true), None)));
         }
         let mut revision = Revision { is_taken_over: true, ..self.revision(version, version > 1) };
         if let Some(seconds) = number(last, "createdAt").or_else(|| number(last, "modifiedAt")) {
             revision.now_millis = i64::from(seconds) * 1_000;
         }
         let record = secret_data(last).remove("release").and_then(|bytes| String::from_utf8(bytes).ok());
-        Ok(Some(Standing::New(revision, Some(record.unwrap_or_default()))))
+        Ok(Some(ChartPosition::New(revision, Some(record.unwrap_or_default()))))
     }
 }
