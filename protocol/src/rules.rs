@@ -542,7 +542,8 @@ mod tests {
         let outcome = windlass_model::job_checks::JobOutcome::Succeeded;
         ApplicationRules {
             rolled_back: (!is_deleting).then_some(bundle),
-            preview_since: Some(Millis(u64::MAX)),
+            // A preview needs no approval of a swap.
+            preview_since: is_deleting.then_some(Millis(u64::MAX)),
             suspended: Some(Ordinal(4)),
             approved_swap: (!is_deleting).then(|| {
                 Box::new(ApprovedSwap {

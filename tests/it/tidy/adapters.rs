@@ -15,8 +15,9 @@ struct Adapter {
     places: &'static [&'static str],
 }
 
-const ADAPTERS: [Adapter; 19] = [
-    Adapter { crates: &["quinn", "rcgen", "tokio_rustls", "x509_parser"], places: &["protocol/transport"] },
+const ADAPTERS: [Adapter; 20] = [
+    Adapter { crates: &["quinn", "rcgen", "tokio_rustls"], places: &["protocol/transport"] },
+    Adapter { crates: &["x509_parser"], places: &["protocol/transport", "protocol/model/src/generated_values"] },
     Adapter { crates: &["rustls"], places: &["protocol/transport", "chaos/story/src/hub"] },
     Adapter { crates: &["prometheus_client"], places: &["protocol/metrics"] },
     Adapter { crates: &["zstd"], places: &["protocol/compression"] },

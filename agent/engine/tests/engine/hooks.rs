@@ -95,10 +95,9 @@ fn a_fixed_hook_runs_although_nothing_else_has_changed() {
         driver.run(MINUTE);
         assert_eq!(driver.phase().0, OperationPhase::Succeeded, "{phase}: {:?}", driver.phase());
         let begun = driver.count("apply batch/Job default/tell");
-        // A change to a hook alone does not trigger a sync.
         driver.release(&[config("a", "1"), hook("tell", phase, "other")]);
         driver.run(MINUTE);
-        assert_eq!(driver.count("apply batch/Job default/tell"), begun, "{phase}");
+        assert_eq!(driver.count("apply batch/Job default/tell"), begun + 1, "{phase}");
     }
 }
 

@@ -4,19 +4,18 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_model::{ids::Digest, manifest::ResourceKey, status::HealthStatus};
+use windlass_model::{ids::Digest, manifest::ResourceKey};
 use windlass_protocol::rules::LastReportedStatus;
 
 use crate::{
     options,
+    packed::Packed,
     resume::{Cause, ExpiringJob, JobEnd},
     scope::{ResolvedBundle, ResolvedManifest},
-    sync::{
-        decision::{large_prune::names, rollback::is_of_release},
-        inputs::{
-            live_cache::{CacheLookup, LiveCache, is_job},
-            record::Record,
-        },
+    site::is_by_step,
+    sync::inputs::{
+        live_cache::{CacheLookup, LiveCache, is_job},
+        record::Record,
     },
     tracking::Owner,
 };
@@ -75,11 +74,21 @@ fn has_ttl(item: &ResolvedManifest) -> bool {
             .is_some_and(Value::is_i64)
 }
 
-const fn end_of(health: Option<HealthStatus>) -> JobEnd {
-    match health {
-        Some(HealthStatus::Healthy) => JobEnd::Succeeded,
-        Some(HealthStatus::Degraded) => JobEnd::Failed,
-        _ => JobEnd::None,
+impl JobEnd {
+    /// Reads a Job's conditions. Its health would not do, because that is Progressing during the deletion.
+    pub(crate) fn of(job: &Packed) -> Self {
+        let job = job.parse_fields(&["status"]);
+        let conditions = || json::at(&job, &["status", "conditions"]).and_then(Value::as_array).into_iter().flatten();
+        let has = |kind: &str| {
+            conditions().any(|it| json::text(it, &["type"]) == kind && json::text(it, &["status"]) == "True")
+        };
+        if has("Failed") {
+            Self::Failed
+        } else if has("Complete") {
+            Self::Succeeded
+        } else {
+            Self::None
+        }
     }
 }
 
@@ -88,9 +97,11 @@ fn runs_again(job: &ResolvedManifest, cause: &Cause, cache: &LiveCache) -> bool 
     let has = |option: &str| options::on_object(&job.manifest, option) == Some("true");
     let runs_always = has("Force") && has("Replace") && !has("ApplyOutOfSyncOnly");
     match cause {
-        Cause::Requested(requested) if !requested.resources.is_empty() => names(requested, &job.key),
+        Cause::Requested(requested) if !requested.resources.is_empty() => {
+            requested.resources.iter().any(|it| it.selects(&job.key))
+        }
         // An Application without any resource may be in a rebuilt cluster.
-        Cause::Requested(_) => runs_always || (!is_of_release(cause) && cache.ours().next().is_none()),
+        Cause::Requested(requested) => runs_always || (!is_by_step(requested) && cache.ours().next().is_none()),
         Cause::Automatic => runs_always,
         Cause::Heal(_) | Cause::End(_) => false,
     }
@@ -111,10 +122,10 @@ pub(super) fn skip(
         let (key, manifest) = (ResourceKey::clone(&item.key), Digest::of(item.manifest.text().as_bytes()));
         let recorded =
             known.iter().find(|it| it.key == key && [manifest, bundle].contains(&it.manifest)).map(|it| it.end);
-        let last_seen = cache.health_of_removed_job(&key).map(|health| end_of(Some(health)));
+        let last_seen = cache.end_of_removed_job(&key);
         let end = match cache.find(&key) {
             CacheLookup::Live(live) if live.owner == Owner::Ours && (position.is_applied || is_syncing) => {
-                let end = end_of(live.health.as_ref().map(|(health, _)| health.status));
+                let end = JobEnd::of(&live.object);
                 // A Job that had finished before the sync has the earlier manifest.
                 (position.is_applied || recorded.is_some() || end == JobEnd::None).then_some(end)
             }

@@ -104,7 +104,7 @@ impl FieldValues {
         let ignored = ignore.of(&self.secret);
         let covers = |pointer: &String| pointer.split('/').nth(2).is_none_or(|key| key == self.field.key);
         let is_of_data =
-            |text: &&String| text.contains("data") && !text.contains("metadata") || text.contains("stringData");
+            |text: &&String| (text.contains("data") && !text.contains("metadata")) || text.contains("stringData");
         ignored.pointers.iter().filter(is_of_data).any(covers) || ignored.expressions.iter().any(|it| is_of_data(&it))
     }
 }

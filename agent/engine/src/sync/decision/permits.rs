@@ -119,7 +119,7 @@ impl<'a> PermitRequest<'a> {
             Guard::GeneratedValue => {
                 let (secret, key) = self.generated_conflict()?;
                 let command = format!(
-                    r#"kubectl patch secret {} -n {} --type merge -p '{{"data":{{"{key}":null}}}}'"#,
+                    r#"kubectl --context CLUSTER patch secret {} -n {} --type merge -p '{{"data":{{"{key}":null}}}}'"#,
                     secret.name, secret.namespace
                 );
                 let blocker = Blocker::new(reason, generated::describe(secret, key)).ended_by(command);

@@ -24,7 +24,7 @@ use crate::{
     health, hook,
     metadata::Metadata as _,
     packed::Packed,
-    resume::{InventoryItem, InventoryMap, SavedInventory},
+    resume::{InventoryItem, InventoryMap, JobEnd, SavedInventory},
     retries,
     scope::{ResolvedManifest, SharedKey},
     tracking::{self, Owner},
@@ -48,8 +48,8 @@ pub(crate) struct LiveCache {
     /// The UIDs of recently deleted objects, so that a late response to an earlier write does not restore them in the
     /// cache.
     gone: BTreeMap<ResourceKey, String>,
-    /// The last health of the Jobs that have been removed.
-    removed_jobs: BTreeMap<ResourceKey, HealthStatus>,
+    /// The last state of the Jobs that have been removed.
+    removed_jobs: BTreeMap<ResourceKey, JobEnd>,
     /// The objects whose last event was discarded as outdated. A restored API server sends such events too.
     contradicted: BTreeSet<ResourceKey>,
     /// The kinds whose cached objects may be outdated, each with the cause.
@@ -149,7 +149,7 @@ impl LiveCache {
         self.live.get(key).map(|live| &live.object)
     }
 
-    pub(crate) fn health_of_removed_job(&self, key: &ResourceKey) -> Option<HealthStatus> {
+    pub(crate) fn end_of_removed_job(&self, key: &ResourceKey) -> Option<JobEnd> {
         self.removed_jobs.get(key).copied()
     }
 
@@ -603,8 +603,8 @@ impl LiveCache {
                 self.gone.clear();
                 self.removed_jobs.clear();
             }
-            let health = self.live.get(key).filter(|_| is_job(key)).and_then(|live| live.health.as_ref());
-            self.removed_jobs.extend(health.map(|(health, _)| (key.clone(), health.status)));
+            let job = self.live.get(key).filter(|_| is_job(key));
+            self.removed_jobs.extend(job.map(|job| (key.clone(), JobEnd::of(&job.object))));
             self.gone.extend(uid.map(|uid| (key.clone(), uid.to_owned())));
             self.remove(key, context);
         }
