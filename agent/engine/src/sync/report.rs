@@ -339,7 +339,9 @@ impl Reporter<'_> {
                 line.message = result.expand().message;
             }
         }
+        // After a failed sync, the hooks have run, and the hub reports that failure.
         let target = self.view.inputs.assignment.target.iter();
+        let target = target.filter(|it| self.record.last_synced.is_none_or(|(digest, _)| digest != it.digest));
         for (key, version) in target.flat_map(|it| changed_hooks::of(self.view, self.record, it.digest)) {
             let hook = lines
                 .entry(key)
