@@ -11,7 +11,7 @@
 //! |---|---|
 //! | [`access`] | RBAC, and who may write which object |
 //! | [`agents`] | the desired state and rules that agents receive, their status reports, and their enrolment |
-//! | [`change_plan`] | what merging a revision would do, for `windlass plan` |
+//! | [`change_plan`] | what merging a revision or sending a request would do: plans and forecasts |
 //! | [`hubs`] | the problems of the hubs, and the recovery after a restore |
 //! | [`planner`] | turns ApplicationSets into Applications, and Applications into assignments and deletions |
 //! | [`projects`] | the restrictions and sync windows of AppProjects |
@@ -53,6 +53,7 @@
 //! | which version of an image a promotion chooses | `rollouts/images/choice.rs` |
 //! | which problems the hubs have, and when a hub hands over | `hubs/fitness.rs`, `hubs/fitness/handover.rs` |
 //! | what resuming a held object would change, and whether it must wait | `hubs/recovery.rs`; `planner/sets/held.rs` for ApplicationSets |
+//! | what a request would do, and whether a confirmation covers it | `change_plan/rehearsal.rs`, `change_plan/fates.rs`, `change_plan/harms.rs` |
 //! | which guards stop a rollout's release, a manual sync or a delivery | `rollouts/guards.rs` |
 
 pub mod access;

@@ -9,6 +9,7 @@
 mod advice;
 mod agents;
 mod applications;
+pub(crate) mod bypasses;
 mod causes;
 mod confirmation;
 mod controller;
@@ -19,6 +20,7 @@ mod explain;
 mod fleet;
 pub mod freezes;
 pub(crate) mod guards;
+pub(crate) mod heading;
 pub(crate) mod holds;
 mod hotfixes;
 mod image_checks;
@@ -59,9 +61,11 @@ pub(crate) use self::{
 };
 pub use self::{
     applications::{ChangeGroup, is_tracked_at, step_of},
+    bypasses::Bypass,
     causes::HealthQuestion,
     controller::{Controller, JoinWork, Work},
     diff::{DiffBuilder, DiffGroup, DiffMember, ResourceDiff, RolloutDiff, States, changed_resources, rule_states},
+    heading::Delay,
     image_checks::ImageMemory,
     outlook::Outlook,
     rollbacks::{ApplicationNames, RollbackGroup, RollbackPreview, RollbackStatus, StepRollback},

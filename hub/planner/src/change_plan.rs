@@ -6,6 +6,8 @@
 
 mod applications;
 mod confined_tree;
+mod effects;
+mod forecast;
 mod hierarchy;
 mod impact;
 mod merge;
@@ -28,7 +30,7 @@ use serde_json::Value;
 use windlass_decide::{
     access::PlanAccess,
     agents::rules::access::masked_annotations,
-    change_plan::{ChangePlan, Draft, PlanBuilder, PlanRequest, PlannedChange, dependency_findings},
+    change_plan::{ChangePlan, Draft, PlanBuilder, PlanRequest, PlannedChange, dependency_findings, living},
     planner::{Applications, Renders},
     projects::{PermittedPlugins, SourceRules},
     rollouts::{
@@ -49,6 +51,7 @@ use windlass_source::Sources;
 
 use self::{hierarchy::Followed, readable::ReadableInputs, revisions::ProposedChange};
 use crate::{
+    deployed::DeployedBundles,
     previews::Previews,
     providers::Providers,
     rendering::{PlanRenderer, Renderer},
@@ -58,6 +61,8 @@ use crate::{
 const RUNNING_MAX: usize = 3;
 /// The same for one account or project, which leaves a slot for the others.
 const RUNNING_PER_TENANT: usize = 2;
+/// The same two limits for forecasts, which a user waits for in a dialog and which therefore do not queue behind plans.
+const FORECASTS_MAX: (usize, usize) = (4, 3);
 /// The maximum duration of a plan, including its wait for other plans.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(300);
 /// The maximum number of Applications that one plan renders or compares at the same time.
@@ -79,7 +84,7 @@ pub enum PlanError {
     Unavailable(String),
 }
 
-/// Computes plans. Cheap to clone.
+/// Computes plans and forecasts. Cheap to clone.
 #[derive(Clone)]
 pub struct ChangePlanner(Arc<PlanServices>);
 
@@ -89,7 +94,9 @@ struct PlanServices {
     providers: Providers,
     sealer: Arc<Sealer>,
     previews: Previews,
+    deployed: DeployedBundles,
     running: FairPool,
+    forecasts: FairPool,
 }
 
 impl std::fmt::Debug for ChangePlanner {
@@ -146,6 +153,7 @@ impl ChangePlanner {
         sources: Sources,
         providers: Providers,
         sealer: Arc<Sealer>,
+        deployed: DeployedBundles,
         limits: GenerateLimits,
     ) -> Self {
         let (renderer, previews) = (PlanRenderer::new(renderer), Previews::new(limits));
@@ -155,7 +163,9 @@ impl ChangePlanner {
             providers,
             sealer,
             previews,
+            deployed,
             running: FairPool::limited(RUNNING_MAX, RUNNING_PER_TENANT),
+            forecasts: FairPool::limited(FORECASTS_MAX.0, FORECASTS_MAX.1),
         }))
     }
 
@@ -260,7 +270,8 @@ impl PlanRun {
                 break;
             }
             for comparison in open.into_iter().take(CANDIDATES_MAX) {
-                inputs.repetitions.extend(self.answer(comparison, &candidates).await?.map(|it| (comparison, it)));
+                let result = self.services.compare(comparison, &candidates).await?;
+                inputs.repetitions.extend(result.map(|it| (comparison, it)));
             }
         }
         let inputs = Arc::new(inputs);
@@ -308,9 +319,11 @@ impl PlanRun {
         let may_read = &|name: &NamespacedName| self.access.may_read(&[live, draft], name);
         evaluate(&PlannedChange { live, draft, renders, changed, repetitions, calendar: &CronCalendar, may_read })
     }
+}
 
+impl PlanServices {
     /// Compares manifests with quarantined ones. Returns `None` if a bundle is neither stored nor among `candidates`.
-    async fn answer(
+    async fn compare(
         &self,
         comparison: Comparison,
         candidates: &BTreeMap<Digest, Vec<Value>>,
@@ -319,7 +332,7 @@ impl PlanRun {
         for bundle in Controller::bundles(&comparison) {
             let found = match candidates.get(&bundle) {
                 Some(known) => Some(known.clone()),
-                None => self.services.renderer.manifests(&bundle).await.ok(),
+                None => self.renderer.manifests(&bundle).await.ok(),
             };
             let Some(found) = found else { return Ok(None) };
             manifests.push(found);
@@ -337,11 +350,6 @@ fn plan_rules(live: &State) -> BTreeMap<String, Arc<SourceRules>> {
         (key.name.name.clone(), Arc::new(rules))
     });
     rules.collect()
-}
-
-/// Returns an object unless it is missing or being deleted.
-fn living<'a>(state: &'a State, key: &ObjectKey) -> Option<&'a Arc<windlass_hub_core::ObjectRecord>> {
-    state.object(key).filter(|record| !record.deleting)
 }
 
 /// Runs work that reads Git objects or handles thousands of Applications, off the threads that serve the API.

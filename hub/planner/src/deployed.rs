@@ -90,6 +90,17 @@ impl DeployedBundles {
         self.log().changed_rendering_message(application, asked, bundle).map_or(Ok(()), Err)
     }
 
+    /// Returns the bundle that a rollback restores, if this hub has recorded it.
+    pub(crate) fn recorded(
+        &self,
+        state: &State,
+        record: &ObjectRecord,
+        asked: &ApplicationOperation,
+        render: &RenderableApplication,
+    ) -> Option<BundleRef> {
+        self.log().restored((state, record), asked, render)
+    }
+
     /// Returns the bundle that a rollback restores, once a majority of the hubs has it. `None` means that the request must
     /// be rendered.
     pub(crate) async fn restore(
@@ -99,7 +110,7 @@ impl DeployedBundles {
         asked: &ApplicationOperation,
         render: &RenderableApplication,
     ) -> Option<BundleRef> {
-        let bundle = self.log().restored((state, record), asked, render)?;
+        let bundle = self.recorded(state, record, asked, render)?;
         let bundles = self.bundles.clone();
         let lease = spawn_blocking(move || bundles.lease(&bundle.digest)).await.ok()?.ok()??;
         self.bundles.replicate([&lease]).await.ok()?;

@@ -60,6 +60,8 @@ pub struct LiveState {
     changes_since_snapshot: AtomicU64,
     /// Whether the state version has been raised since the last snapshot.
     has_raised_version: AtomicBool,
+    /// Whether this is the private copy of a rehearsal, which only its own commands change.
+    is_private: bool,
 }
 
 impl Default for LiveState {
@@ -75,11 +77,21 @@ impl Default for LiveState {
             hashed: Mutex::default(),
             changes_since_snapshot: AtomicU64::new(0),
             has_raised_version: AtomicBool::new(false),
+            is_private: false,
         }
     }
 }
 
 impl LiveState {
+    pub(crate) fn private_copy(state: &Arc<State>) -> Self {
+        Self { state: ArcSwap::new(Arc::clone(state)), is_private: true, ..Self::default() }
+    }
+
+    /// Replaces the state of a private copy.
+    pub(crate) fn replace(&self, state: State) {
+        self.state.store(Arc::new(state));
+    }
+
     /// The state as of the newest applied entry.
     #[must_use]
     pub fn state(&self) -> Arc<State> {
@@ -95,6 +107,10 @@ impl LiveState {
     /// Returns a receiver for the state's current revision and its changes.
     #[must_use]
     pub fn revision(&self) -> watch::Receiver<StateRevision> {
+        if self.is_private {
+            // The channel is closed, so that no handler waits for a planner or an agent that the copy does not have.
+            return watch::channel(self.state().meta().revision).1;
+        }
         self.revision.subscribe()
     }
 

@@ -3,13 +3,17 @@
 //!
 //! Wall-clock time, request IDs and UIDs are generated here, so that the state machine needs no clock or randomness.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::{
     sync::Semaphore,
     time::{Instant, timeout_at},
 };
+use windlass_decide::change_plan::Draft;
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     Command, Envelope, Precondition, Rejection, Reply, STATE_VERSION, STATE_VERSION_MIN, State, command::EncodeError,
@@ -45,6 +49,8 @@ pub struct Replica {
     /// Limits the proposals that are being forwarded to the leader.
     forwarded: Arc<Semaphore>,
     random: SystemRandom,
+    /// Set in a [rehearsal](Self::rehearsal), whose commands change only this copy.
+    draft: Option<Arc<Mutex<Draft>>>,
 }
 
 /// An error from proposing a command. For some variants, the command may still be applied.
@@ -84,7 +90,26 @@ impl Replica {
             peers: None,
             forwarded: Arc::new(Semaphore::new(FORWARDED_PROPOSALS_MAX)),
             random: SystemRandom::new(),
+            draft: None,
         }
+    }
+
+    /// Returns a replica that starts at `state`, and applies commands to a private copy instead of proposing them.
+    #[must_use]
+    pub fn rehearsal(&self, state: &Arc<State>) -> Self {
+        let draft = Some(Arc::new(Mutex::new(Draft::for_forecast(state))));
+        Self { live: Arc::new(LiveState::private_copy(state)), draft, ..self.clone() }
+    }
+
+    #[must_use]
+    pub const fn is_rehearsal(&self) -> bool {
+        self.draft.is_some()
+    }
+
+    /// Returns the result of a rehearsal's commands.
+    #[must_use]
+    pub fn rehearsed(&self) -> Option<Draft> {
+        Some(self.draft.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 
     /// Enables forwarding of proposals and reads to the leader through `peers`.
@@ -129,6 +154,9 @@ impl Replica {
     /// # Errors
     /// Returns [`ReadError`] if there is no leader or quorum, or this hub does not catch up in time.
     pub async fn read_barrier(&self) -> Result<(), ReadError> {
+        if self.is_rehearsal() {
+            return Ok(());
+        }
         let leader = self.raft.status().borrow().leader;
         let node = self.raft.identity().node;
         let (Some(peers), Some(leader)) = (&self.peers, leader.filter(|leader| *leader != node)) else {
@@ -165,7 +193,15 @@ impl Replica {
         if command.since_version() > version.max(STATE_VERSION_MIN) {
             return Err(EncodeError::NeedsUpgrade.into());
         }
-        let encoded = self.envelope(subject, source, preconditions, command)?.encode(layout)?;
+        let envelope = self.envelope(subject, source, preconditions, command)?;
+        let encoded = envelope.encode(layout)?;
+        if let Some(draft) = &self.draft {
+            let mut draft = draft.lock().unwrap_or_else(PoisonError::into_inner);
+            let reply = draft.propose(&envelope)?;
+            self.live.replace(draft.state().clone());
+            return Ok(reply);
+        }
+        drop(envelope);
         let answer = self.propose_anywhere(encoded).await?;
         let reply = decode_reply(&answer).map_err(CommandError::Encoding)??;
         self.catch_up(reply.revision).await;

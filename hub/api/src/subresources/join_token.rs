@@ -6,8 +6,8 @@ use axum::body::Body;
 use http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_hub_core::ObjectKey;
-use windlass_model::resource::Kind;
+use windlass_hub_core::{Command, ObjectKey};
+use windlass_model::{ids::Digest, resource::Kind};
 
 use crate::server::{
     body,
@@ -36,6 +36,14 @@ impl ApiServer {
         let key = ObjectKey::new(Kind::Cluster, "", cluster);
         if self.context.replica.state().object(&key).is_none() {
             return Err(ApiError::not_found(&key));
+        }
+        let replica = &self.context.replica;
+        if replica.is_rehearsal() {
+            // The backend would create a real token.
+            let (hash, cluster) = (Digest(replica.random_bytes()?), cluster.to_owned());
+            let command = Command::AddToken { hash, cluster, expires_at: replica.time_of_day() };
+            replica.propose(&request.subject, &request.source, Vec::new(), command).await?;
+            return Ok(response::json(StatusCode::CREATED, &json!({})));
         }
         let lifetime = Duration::from_secs(seconds);
         let token = self.context.backend.join_token((&request.subject, &request.source), cluster, lifetime).await?;

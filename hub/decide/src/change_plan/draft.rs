@@ -1,12 +1,17 @@
 //! A private copy of the state, to which a plan applies the commands that the hub would commit after the merge.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod commands;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_generate::GeneratorRun;
 use windlass_hub_core::{
-    Command, Envelope, ObjectKey, ObjectRecord, State,
+    Command, Envelope, ObjectKey, ObjectRecord, Rejection, Reply, State,
     app_of_apps::DEPTH_MAX,
     command::{Part, Write},
     ownership::by_set,
@@ -48,6 +53,12 @@ pub struct Draft {
     claims: BTreeMap<ObjectKey, ObjectKey>,
     /// The Applications that each deferred ApplicationSet has dropped, and whose deletion a gate delays.
     gated_drops: BTreeMap<ObjectKey, Vec<ObjectKey>>,
+    /// The subject of the commands that the hub would propose.
+    subject: &'static str,
+    /// The names of the Clusters that have got a join token.
+    invited: BTreeSet<String>,
+    /// The objects that the commands of API requests name.
+    named: BTreeSet<ObjectKey>,
 }
 
 /// The authorization of a parent's writes.
@@ -84,8 +95,9 @@ pub struct SetChanges {
 impl Draft {
     #[must_use]
     pub fn of(live: &State) -> Self {
-        let (claims, gated_drops) = Default::default();
-        Self { state: live.clone(), serial: 0, changed: BTreeSet::new(), claims, gated_drops }
+        let (changed, claims, gated_drops, invited, named) = Default::default();
+        let subject = windlass_hub_core::restraint::PLAN_SUBJECT;
+        Self { state: live.clone(), serial: 0, changed, claims, gated_drops, subject, invited, named }
     }
 
     /// Returns the state of a new hub to which an administrator has applied `objects`, for checks that have no hub. An object
@@ -146,21 +158,26 @@ impl Draft {
 
     fn apply(&mut self, command: Command) -> Result<(), String> {
         self.serial += 1;
-        let applied = self.state.apply(&Envelope {
+        let envelope = Envelope {
             // The state ignores a request ID that it remembers, and the states of tests count theirs from 1.
             request: RequestId((!self.serial).to_le_bytes()),
-            subject: windlass_hub_core::restraint::PLAN_SUBJECT.to_owned(),
+            subject: self.subject.to_owned(),
             source: String::new(),
             proposed_at: self.state.meta().wall,
             preconditions: Vec::new(),
             command,
-        });
+        };
+        self.apply_envelope(&envelope).map(drop).map_err(|it| wording::translate(&it.to_string()).into_owned())
+    }
+
+    fn apply_envelope(&mut self, envelope: &Envelope) -> Result<Reply, Rejection> {
+        let applied = self.state.apply(envelope);
         for effect in applied.effects {
             if let windlass_hub_core::Effect::Object(change) = effect {
                 self.changed.insert(change.key);
             }
         }
-        applied.result.map(drop).map_err(|rejection| wording::translate(&rejection.to_string()).into_owned())
+        applied.result
     }
 
     fn write(&mut self, writes: Vec<Write>) -> Result<(), String> {
@@ -404,8 +421,27 @@ impl Draft {
     }
 }
 
+/// Returns an object unless it is missing or being deleted.
+#[must_use]
+pub fn living<'a>(state: &'a State, key: &ObjectKey) -> Option<&'a Arc<ObjectRecord>> {
+    state.object(key).filter(|record| !record.deleting)
+}
+
+/// Returns the fields of an Application that a manifest or template sets.
+#[must_use]
+pub fn declared(application: &Value) -> Value {
+    let mut kept =
+        json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "spec": application.get("spec")});
+    for field in ["name", "namespace", "labels", "annotations", "finalizers"] {
+        if let Some(value) = json::at(application, &["metadata", field]) {
+            json::set(&mut kept, &["metadata", field], value.clone());
+        }
+    }
+    kept
+}
+
 /// Returns the message of an ApplicationSet's `ErrorOccurred` condition, if that is true.
-fn set_error(set: &Value) -> Option<&str> {
+pub(super) fn set_error(set: &Value) -> Option<&str> {
     let conditions = json::at(set, &["status", "conditions"])?.as_array()?;
     let is_error = |it: &&Value| json::text(it, &["type"]) == "ErrorOccurred" && json::text(it, &["status"]) == "True";
     conditions.iter().find(is_error).map(|condition| json::text(condition, &["message"]))

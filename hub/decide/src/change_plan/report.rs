@@ -135,6 +135,9 @@ pub struct ChangedResource {
     pub action: ResourceAction,
     /// Whether deleting the resource may destroy data that Git cannot restore.
     pub may_hold_data: bool,
+    /// Why the resource is kept, waits or is recreated. Empty if the action needs no explanation.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reason: String,
 }
 
 impl ChangedResource {

@@ -26,6 +26,7 @@ fn entry(name: &str, cluster: &str, resources: &[(ResourceAction, &str)]) -> Cha
         key: ResourceKey { kind: (*kind).to_owned(), name: "data".to_owned(), ..ResourceKey::default() },
         action: *action,
         may_hold_data: *kind == "PersistentVolumeClaim",
+        reason: String::new(),
     };
     ChangedApplication {
         name: format!("argocd/{name}"),

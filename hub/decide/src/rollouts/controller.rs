@@ -3,6 +3,7 @@
 mod applications;
 mod dry_run;
 mod preview;
+mod rehearsal;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

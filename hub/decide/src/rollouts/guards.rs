@@ -66,17 +66,17 @@ impl RolloutInputs<'_> {
 }
 
 /// The sync windows that were evaluated in one pass. Many Applications have the same ones.
-pub(super) struct WindowCache<'a> {
+pub(crate) struct WindowCache<'a> {
     calendar: &'a dyn Calendar,
     closed: RefCell<BTreeMap<Windows, bool>>,
 }
 
 impl<'a> WindowCache<'a> {
-    pub(super) fn new(calendar: &'a dyn Calendar) -> Self {
+    pub(crate) fn new(calendar: &'a dyn Calendar) -> Self {
         Self { calendar, closed: RefCell::default() }
     }
 
-    fn is_closed(&self, windows: Windows, now: Millis) -> bool {
+    pub(crate) fn is_closed(&self, windows: Windows, now: Millis) -> bool {
         !windows.is_empty()
             && *self.closed.borrow_mut().entry(windows).or_insert_with_key(|windows| {
                 let table = windows.timetable(self.calendar, now, now.plus(Millis::from_secs(60)), CHANGES_MAX);

@@ -69,6 +69,14 @@ fn is_temporary(error: &SourceError) -> bool {
     error.is_transient() && !error.is_definitive()
 }
 
+/// Returns the problem of an Application whose source cannot be opened.
+pub(super) fn source_finding(error: &SourceError) -> Finding {
+    if matches!(error, SourceError::Unverified { .. }) {
+        return Finding::unverified(&error.to_string());
+    }
+    Finding::new(if is_temporary(error) { ProblemType::NotPlanned } else { ProblemType::Error }, error.to_string())
+}
+
 fn branch(revision: &str) -> &str {
     revision.trim().trim_start_matches("refs/").trim_start_matches("heads/")
 }
@@ -278,15 +286,7 @@ impl PlanRun {
         side: Side,
     ) -> Result<Checkout, Finding> {
         let change = &self.change;
-        let failed = |error: SourceError| {
-            if matches!(error, SourceError::Unverified { .. }) {
-                return Finding::unverified(&error.to_string());
-            }
-            Finding::new(
-                if is_temporary(&error) { ProblemType::NotPlanned } else { ProblemType::Error },
-                error.to_string(),
-            )
-        };
+        let failed = |error: SourceError| source_finding(&error);
         let is_reached = change.reaches(&repository.url, reference);
         if !is_reached || side == Side::Base {
             let commit = match is_reached {

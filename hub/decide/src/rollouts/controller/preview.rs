@@ -99,7 +99,7 @@ impl Controller {
     }
 
     /// Calls `evaluate` with the surroundings in which `previewed` have replaced the stored scopes of other sets.
-    fn assuming(
+    pub(super) fn assuming(
         &self,
         (state, renders, calendar): (&State, &Renders, &dyn Calendar),
         previewed: &BTreeMap<ScopeId, Scope>,

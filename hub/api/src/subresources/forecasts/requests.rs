@@ -1,0 +1,144 @@
+//! Sends one request of a forecast or an action to its handler, as the same user.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use axum::body::Body;
+use http::{Method, Request, Response, header};
+use http_body_util::BodyExt as _;
+use serde_json::{Value, json};
+use windlass_decide::change_plan::{ActionRequest, ActionResponse};
+use windlass_formats::json;
+use windlass_hub_core::{State, audit::AuditEvent, command::Write};
+use windlass_model::{confirmed_deletions::ConfirmedDeletions, ids::NamespacedName, resource::Kind};
+
+use crate::{
+    argo,
+    server::{
+        entry::{ApiRequest, ApiServer},
+        error::ApiError,
+        response::Warnings,
+        route::{FleetRoute, Route},
+        slots::RequestSlot,
+    },
+};
+
+/// The request extension of a request that is part of a forecast or an action.
+#[derive(Clone, Debug)]
+pub(crate) enum Confirmed {
+    Rehearsal,
+    /// The resources that the manual sync of each Application may delete or recreate.
+    Deletions(Arc<BTreeMap<NamespacedName, ConfirmedDeletions>>),
+}
+
+impl Confirmed {
+    /// Limits the manual sync that a write requests to the confirmed deletions.
+    pub(crate) fn bind(&self, state: &State, write: &mut Write) {
+        let (Self::Deletions(confirmed), Write::Create { key, body, .. } | Write::Replace { key, body, .. }) =
+            (self, write)
+        else {
+            return;
+        };
+        let Some(mut object) = serde_json::from_str::<Value>(body).ok().filter(|_| key.kind == Kind::Application)
+        else {
+            return;
+        };
+        let stored = state.object(key).filter(|record| record.has_operation()).map(|record| record.value());
+        let requested = object.get("operation").filter(|it| it.is_object());
+        if requested.is_none() || requested == stored.as_ref().and_then(|stored| stored.get("operation")) {
+            return;
+        }
+        // A sync that the forecast has refused may delete nothing, should it start after all.
+        let value = confirmed.get(&key.name).cloned().unwrap_or_else(|| ConfirmedDeletions::of([])).to_info_value();
+        let mut info = json::at(&object, &["operation", "info"]).and_then(Value::as_array).cloned().unwrap_or_default();
+        info.retain(|entry| json::text(entry, &["name"]) != ConfirmedDeletions::INFO);
+        info.push(json!({"name": ConfirmedDeletions::INFO, "value": value}));
+        json::set(&mut object, &["operation", "info"], Value::Array(info));
+        *body = object.to_string();
+    }
+}
+
+/// Returns whether a handler changes nothing except through its server's replica. Any other would act in a forecast.
+fn is_supported(method: &Method, path: &str) -> bool {
+    if ![Method::POST, Method::PUT, Method::PATCH, Method::DELETE].contains(method) {
+        return false;
+    }
+    if let Some(segments) = argo::path(path) {
+        return matches!(
+            segments.iter().map(String::as_str).collect::<Vec<_>>().as_slice(),
+            ["applications" | "applicationsets" | "projects" | "clusters"]
+                | ["applications" | "applicationsets" | "projects" | "clusters", _]
+                | ["applications", _, "spec" | "sync" | "rollback" | "operation"]
+        );
+    }
+    matches!(
+        Route::of(path),
+        Some(
+            Route::Resource(_)
+                | Route::Freezes(_)
+                | Route::Undelete { .. }
+                | Route::CancelDeletion { .. }
+                | Route::JoinToken { .. }
+                | Route::Fleet(FleetRoute::Token(_) | FleetRoute::Approve(_) | FleetRoute::Reject(_))
+        )
+    )
+}
+
+fn without_query(inner: &ActionRequest) -> &str {
+    inner.path.split_once('?').map_or(&inner.path, |(path, _)| path)
+}
+
+pub(super) fn is_for_secret(inner: &ActionRequest) -> bool {
+    let path = inner.path.parse::<http::Uri>().map(|uri| Route::of(uri.path()));
+    matches!(path, Ok(Some(Route::Resource(target))) if target.kind == Kind::Secret)
+}
+
+/// Returns the audit event of a request that has only been rehearsed. `denial` is the reason why it is forbidden.
+pub(super) fn audit_event(outer: &ApiRequest, inner: &ActionRequest, denial: Option<&str>) -> AuditEvent {
+    let verb = if denial.is_some() { inner.method.to_lowercase() } else { "forecast".to_owned() };
+    outer.audit_event(&verb, without_query(inner).to_owned(), denial)
+}
+
+pub(super) async fn send(
+    api: &ApiServer,
+    outer: &ApiRequest,
+    inner: &ActionRequest,
+    confirmed: &Confirmed,
+) -> ActionResponse {
+    let response = dispatch(api, outer, inner, confirmed).await.unwrap_or_else(|error| error.response());
+    let (parts, body) = response.into_parts();
+    let bytes = body.collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
+    let warnings = parts.extensions.get::<Warnings>().map(|warnings| warnings.0.clone()).unwrap_or_default();
+    ActionResponse { code: parts.status.as_u16(), body: serde_json::from_slice(&bytes).unwrap_or_default(), warnings }
+}
+
+async fn dispatch(
+    api: &ApiServer,
+    outer: &ApiRequest,
+    inner: &ActionRequest,
+    confirmed: &Confirmed,
+) -> Result<Response<Body>, ApiError> {
+    let media = if inner.content_type.is_empty() { "application/json" } else { &inner.content_type };
+    let request = Request::builder().method(inner.method.as_str()).uri(&inner.path);
+    let request = request.header(header::CONTENT_TYPE, media).header(header::ACCEPT, "application/json");
+    let request = request.body(if inner.body.is_null() { Body::empty() } else { Body::from(inner.body.to_string()) });
+    let (mut parts, body) =
+        request.map_err(|error| ApiError::bad_request(format!("spec.requests: {error}")))?.into_parts();
+    if !is_supported(&parts.method, parts.uri.path()) {
+        let (method, path) = (&parts.method, parts.uri.path());
+        return Err(ApiError::bad_request(format!("{method} {path} has no forecast: send that request directly")));
+    }
+    // The agent names the field manager of a write.
+    parts.headers.extend(outer.headers.get(header::USER_AGENT).map(|agent| (header::USER_AGENT, agent.clone())));
+    parts.extensions.insert(outer.identity.clone());
+    parts.extensions.insert(confirmed.clone());
+    if let Some(remote) = &outer.remote {
+        parts.extensions.insert(remote.clone());
+    }
+    if let Some(permit) = &outer.permit {
+        parts.extensions.insert(RequestSlot(Arc::clone(permit)));
+    }
+    match argo::path(parts.uri.path()) {
+        Some(segments) => Ok(Box::pin(api.argo(segments, parts, body)).await.0),
+        None => Box::pin(api.handle(parts, body)).await.0,
+    }
+}

@@ -1,0 +1,376 @@
+//! Follows API requests through the leader's decisions, on copies of the state. The caller supplies everything that needs
+//! Git or manifests: generator runs, renders and comparisons.
+//!
+//! Invariant: an effect of the requests is a difference between two copies, of which only one has the requests. Work that the
+//! hub would do anyway, such as that of an unrelated commit, is therefore in no forecast and refuses no action.
+
+mod triggers;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use serde_json::Value;
+use windlass_generate::GeneratorRun;
+use windlass_hub_core::{
+    Command, ObjectKey, ObjectRecord, State, app_of_apps, changes::sync_request::is_rollback, command::TargetChange,
+    gating::PolicyIndex,
+};
+use windlass_model::{
+    ids::NamespacedName,
+    manifest,
+    resource::{ApplicationSetSpec, ClusterSecret, Kind, WITHHELD_ANNOTATION},
+    windows::Calendar,
+};
+use windlass_rollout::{Comparison, KeptFields, ScopeId};
+
+use super::{Draft, Finding, ProblemType, draft::set_error, living};
+use crate::{
+    access::{Rights, authorize_run},
+    planner::{
+        ApplicationRender, Renders,
+        removal_gate::{Dependents, RemovalGate},
+    },
+    rollouts::{Bypass, Delay, bypasses},
+};
+
+/// One of the two copies of the state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Branch {
+    /// The copy to which the requests were applied.
+    Acted,
+    Baseline,
+}
+
+/// A copy of the state, with the deletions that are wanted in it and have not begun.
+#[derive(Debug)]
+pub(super) struct BranchState {
+    pub(super) draft: Draft,
+    pub(super) waiting: BTreeMap<NamespacedName, Delay>,
+}
+
+/// The progress of a forecast.
+#[derive(Debug)]
+pub struct Rehearsal {
+    pub(super) live: Arc<State>,
+    /// The state right after the requests, in which their decisions about rollouts are still queued.
+    pub(super) requested: State,
+    /// The objects that the requests have written.
+    pub(super) written: BTreeSet<ObjectKey>,
+    pub(super) acted: BranchState,
+    pub(super) baseline: BranchState,
+    /// The Applications on which the requests may have an effect.
+    pub(super) touched: BTreeSet<NamespacedName>,
+    /// Those of them whose agents may have work even without a new release.
+    pub(super) woken: BTreeSet<NamespacedName>,
+    /// The manual syncs that have started, each with the safeguards that it bypasses.
+    pub(super) syncs: BTreeMap<NamespacedName, Vec<Bypass>>,
+    pub(super) findings: Vec<(ObjectKey, Finding)>,
+    renders: Renders,
+}
+
+impl Rehearsal {
+    /// Starts with the copy of `live` to which the requests were applied.
+    #[must_use]
+    pub fn new(live: Arc<State>, mut acted: Draft) -> Self {
+        let branch = |draft| BranchState { draft, waiting: BTreeMap::new() };
+        let written = acted.take_written(&live);
+        let applications = written.iter().filter(|key| key.kind == Kind::Application);
+        Self {
+            touched: applications.map(|key| key.name.clone()).collect(),
+            written,
+            requested: acted.state().clone(),
+            acted: branch(acted),
+            baseline: branch(Draft::for_forecast(&live)),
+            live,
+            woken: BTreeSet::new(),
+            syncs: BTreeMap::new(),
+            findings: Vec::new(),
+            renders: Renders::default(),
+        }
+    }
+
+    #[must_use]
+    pub fn live(&self) -> &State {
+        &self.live
+    }
+
+    #[must_use]
+    pub const fn written(&self) -> &BTreeSet<ObjectKey> {
+        &self.written
+    }
+
+    #[must_use]
+    pub const fn state(&self, branch: Branch) -> &State {
+        match branch {
+            Branch::Acted => self.acted.draft.state(),
+            Branch::Baseline => self.baseline.draft.state(),
+        }
+    }
+
+    /// Returns the objects that have changed as a result of the requests since the last call.
+    pub fn take_changed(&mut self) -> BTreeSet<ObjectKey> {
+        let changed = self.acted.draft.take_changed();
+        self.touched.extend(changed.iter().filter(|key| key.kind == Kind::Application).map(|key| key.name.clone()));
+        changed
+    }
+
+    pub fn add_finding(&mut self, key: &ObjectKey, finding: Finding) {
+        self.findings.push((key.clone(), finding));
+    }
+
+    fn note_rejection(&mut self, key: &ObjectKey, result: Result<(), String>) {
+        if let Err(rejection) = result {
+            self.add_finding(key, Finding::new(ProblemType::Denied, rejection));
+        }
+    }
+
+    pub fn follow_cluster_secret(&mut self, key: &ObjectKey, secret: &ClusterSecret) {
+        let result = self.acted.draft.follow_cluster_secret(key, secret);
+        self.note_rejection(key, result);
+    }
+
+    /// Deletes everything that the deleted objects among `changed` take along, and adds that to `changed`.
+    pub fn follow_deletions(&mut self, changed: &mut BTreeSet<ObjectKey>) {
+        let live = Arc::clone(&self.live);
+        let (gate, mut open) = (RemovalGate::new(&live), changed.clone());
+        open.retain(|key| living(self.acted.draft.state(), key).is_none());
+        if !open.is_empty() {
+            self.baseline.draft.collect_garbage();
+        }
+        while !open.is_empty() {
+            for key in open.iter().filter(|key| key.kind == Kind::Application) {
+                let Some(record) = self.acted.draft.state().object(key).cloned() else { continue };
+                for child in gate.deleted_children(&key.name, &record) {
+                    if living(self.acted.draft.state(), child).is_some() && self.acted.draft.delete(child).is_err() {
+                        self.await_deletion(child, &Delay::manual("the end of the freeze or hold"));
+                    }
+                }
+            }
+            self.acted.draft.collect_garbage();
+            for key in open.iter().filter(|key| key.kind == Kind::ApplicationSet) {
+                self.await_members(key);
+            }
+            open = self.take_changed();
+            open.retain(|key| changed.insert(key.clone()) && living(self.acted.draft.state(), key).is_none());
+        }
+    }
+
+    /// Records the Applications that a deleted ApplicationSet still owns. A freeze or a deletion in reverse order delays them.
+    fn await_members(&mut self, set: &ObjectKey) {
+        let Some(record) = self.live.object(set) else { return };
+        let members = self.acted.draft.state().applications_owned_by(&record.uid, &set.name.namespace);
+        let left: Vec<ObjectKey> = members.filter(|(_, it)| !it.deleting).map(|(key, _)| key.clone()).collect();
+        for key in &left {
+            self.await_deletion(key, &Delay::automatic("its turn in the deletion of its ApplicationSet"));
+        }
+    }
+
+    /// Records that an object, and everything that it takes along, is deleted after a delay.
+    pub fn await_deletion(&mut self, key: &ObjectKey, delay: &Delay) {
+        let deleted = RemovalGate::new(self.acted.draft.state()).deleted_with(key, Dependents::Deleted, |_| false);
+        for key in deleted.into_iter().filter(|key| key.kind == Kind::Application) {
+            self.touched.insert(key.name.clone());
+            self.acted.waiting.entry(key.name).or_insert_with(|| delay.clone());
+        }
+    }
+
+    /// Does the same for a prune that a user must confirm.
+    pub fn await_confirmed_deletion(&mut self, key: &ObjectKey) {
+        self.await_deletion(key, &Delay::manual("the confirmation of its parent's prune"));
+    }
+
+    /// Applies a run of an ApplicationSet's generators to one branch. Apply that of the baseline first.
+    pub fn store_generated(
+        &mut self,
+        branch: Branch,
+        key: &ObjectKey,
+        spec: &ApplicationSetSpec,
+        mut run: GeneratorRun,
+    ) {
+        let BranchState { draft, waiting } = if branch == Branch::Acted { &mut self.acted } else { &mut self.baseline };
+        let Some(record) = draft.state().object(key).cloned() else { return };
+        authorize_run(draft.state(), (key, &record), spec, &mut run);
+        let stored = draft.store_generated(key, spec, &run);
+        let set = draft.state().object(key).map(|set| set.value()).unwrap_or_default();
+        let gate = RemovalGate::new(draft.state());
+        for name in stored.iter().flatten() {
+            let dropped = ObjectKey::application(name);
+            let delay = match gate.obstacle(&dropped, Dependents::Deleted) {
+                Some(obstacle) => gate_delay(draft.state(), &obstacle),
+                None => Delay::manual("an approval of the ApplicationSet's deletions"),
+            };
+            let deleted = gate.deleted_with(&dropped, Dependents::Deleted, |_| false).into_iter();
+            waiting.extend(deleted.filter(|key| key.kind == Kind::Application).map(|key| (key.name, delay.clone())));
+        }
+        if branch == Branch::Acted {
+            self.touched.extend(self.acted.waiting.keys().cloned());
+            self.report_set(key, &set, &run);
+            self.note_rejection(key, stored.map(drop));
+        }
+    }
+
+    /// Adds the problems of an ApplicationSet that it lacks in the baseline.
+    fn report_set(&mut self, key: &ObjectKey, set: &Value, run: &GeneratorRun) {
+        if self.written.contains(key) {
+            run.notes().into_iter().for_each(|note| self.add_finding(key, Finding::new(ProblemType::Warning, note)));
+        }
+        let Some(message) = set_error(set) else { return };
+        let before = self.state(Branch::Baseline).object(key).map(|set| set.value()).unwrap_or_default();
+        let is_known = set_error(&before) == Some(message);
+        let is_withheld = manifest::annotation(set, WITHHELD_ANNOTATION).is_some_and(|it| !it.is_empty());
+        let finding = match (run.result.is_err(), is_known) {
+            // The requests take effect once the generators work again.
+            (true, true) => Finding::not_planned(format!("its generators fail, so the effect is unknown: {message}")),
+            (false, true) if self.written.contains(key) => Finding::new(ProblemType::Existing, message),
+            (false, true) => return,
+            (false, false) if is_withheld => Finding::new(ProblemType::ApprovalRequired, message),
+            (_, false) => Finding::new(ProblemType::Error, message),
+        };
+        self.add_finding(key, finding);
+    }
+
+    /// Stores the planner's results for some Applications.
+    pub fn store_targets(&mut self, results: Vec<(TargetChange, ApplicationRender)>) {
+        let (mut changes, mut first) = (Vec::new(), None);
+        for (change, render) in results {
+            let key = ObjectKey::application(&change.application);
+            let Some(record) = self.acted.draft.state().object(&key) else { continue };
+            self.renders.record(&change.application, record, render);
+            self.touched.insert(change.application.clone());
+            self.woken.insert(change.application.clone());
+            changes.push(change);
+            first.get_or_insert(key);
+        }
+        if let (Err(rejection), Some(key)) = (self.acted.draft.store_targets(changes), first) {
+            self.add_finding(&key, Finding::not_planned(rejection));
+        }
+    }
+
+    /// Applies the command with which the planner starts the manual sync in `record`.
+    pub fn start_sync(&mut self, record: &ObjectRecord, command: Command) {
+        let Command::Operate { application, operation, .. } = &command else { return };
+        let value = record.value();
+        let is_rollback = value.pointer("/operation/sync").is_some_and(|sync| is_rollback(&value, sync));
+        let bypasses = bypasses::of_sync(self.state(Branch::Acted), (application, record), operation, is_rollback);
+        let name = application.clone();
+        match self.acted.draft.commit(command) {
+            Ok(()) => drop(self.syncs.insert(name, bypasses)),
+            rejected => self.note_rejection(&ObjectKey::application(&name), rejected),
+        }
+    }
+
+    /// Runs the rules of the rollouts that the requests can affect. Returns the comparisons to add before the next call.
+    pub fn advance_rollouts(
+        &mut self,
+        calendar: &dyn Calendar,
+        repetitions: &BTreeMap<Comparison, KeptFields>,
+    ) -> BTreeSet<Comparison> {
+        let (scopes, mut open) = (self.affected_scopes(), BTreeSet::new());
+        let Some(first) = scopes.first() else { return open };
+        let unchanged = Renders::default();
+        for (draft, renders) in [(&mut self.baseline.draft, &unchanged), (&mut self.acted.draft, &self.renders)] {
+            match draft.advance_rollouts(&scopes, (renders, calendar), repetitions) {
+                Ok(comparisons) => open.extend(comparisons),
+                Err(rejection) => {
+                    let owner = windlass_hub_core::state::Owner::from(first).key;
+                    self.findings.push((owner, Finding::not_planned(rejection)));
+                }
+            }
+        }
+        for scope in scopes.iter().filter_map(|id| self.acted.draft.state().ledger().scope(id)) {
+            self.touched.extend(scope.tracks().map(|(name, _)| name.clone()));
+        }
+        open
+    }
+
+    /// Returns the scopes with a queued decision or a planned Application. An edit of another object can open any gate, so it
+    /// adds all scopes with unfinished work.
+    fn affected_scopes(&self) -> BTreeSet<ScopeId> {
+        let state = self.state(Branch::Acted);
+        let is_wide = self.written.iter().any(|key| !matches!(key.kind, Kind::Application | Kind::Rollout));
+        let mut scopes = BTreeSet::new();
+        for (id, scope) in self.requested.ledger().scopes() {
+            let has_work = || scope.tracks().any(|(_, track)| track.is_unsettled() || track.is_leaving());
+            if !scope.requests().is_empty() || (is_wide && has_work()) {
+                scopes.insert(id.clone());
+            }
+        }
+        let policies = std::cell::LazyCell::new(|| PolicyIndex::of(state));
+        for name in &self.woken {
+            scopes.extend(state.ledger().track(name).map(|(id, ..)| id.clone()));
+            scopes.extend(policies.of_application(state, name).map(|(owner, _)| ScopeId::from(&owner)));
+        }
+        scopes
+    }
+
+    /// Carries out the deletions of children that a rollout has just released. Returns the ApplicationSets that have such
+    /// deletions, and must be generated again for them.
+    pub fn follow_released_removals(&mut self) -> BTreeSet<ObjectKey> {
+        let (state, mut sets) = (self.state(Branch::Acted).clone(), BTreeSet::new());
+        for (name, id) in state.ledger().applications() {
+            let key = ObjectKey::application(name);
+            let Some(record) = living(&state, &key) else { continue };
+            let is_released =
+                |state: &State| state.ledger().scope(id).is_some_and(|it| it.may_delete(name, &record.uid));
+            if !is_released(&state) || is_released(self.state(Branch::Baseline)) {
+                continue;
+            }
+            let owner = app_of_apps::owner(&state, &key);
+            // The owner of a dropped Application is an ApplicationSet that its own parent may have dropped.
+            let dropped = [&key, &owner].into_iter().find(|it| self.is_pruned_by_parent(it));
+            match dropped.and_then(|it| Some((it, state.object(it)?.parent(state.control_namespace())?))) {
+                Some((dropped, parent)) => self.prune_child(parent, dropped),
+                None => sets.extend((owner.kind == Kind::ApplicationSet).then_some(owner)),
+            }
+        }
+        sets
+    }
+
+    /// Returns whether a parent manages an object, and all Applications that go with the object are leaving.
+    fn is_pruned_by_parent(&self, key: &ObjectKey) -> bool {
+        let state = self.state(Branch::Acted);
+        let Some(record) = living(state, key).filter(|it| it.parent(state.control_namespace()).is_some()) else {
+            return false;
+        };
+        let is_leaving = |name| state.ledger().track(name).is_some_and(|(.., track)| track.is_leaving());
+        key.kind == Kind::Application
+            || state.applications_owned_by(&record.uid, &key.name.namespace).all(|(key, _)| is_leaving(&key.name))
+    }
+
+    /// Applies a manifest of a parent to the hub's own API. `previous` is the one that it has applied before.
+    pub fn apply_child(
+        &mut self,
+        parent: &NamespacedName,
+        key: &ObjectKey,
+        previous: Option<&Value>,
+        manifest: &Value,
+    ) {
+        let result = self.acted.draft.apply_manifest::<Rights>(parent, key, previous, manifest);
+        self.note_rejection(&ObjectKey::application(parent), result);
+    }
+
+    /// Deletes an object that a parent prunes, or records that a gate delays that.
+    pub fn prune_child(&mut self, parent: &NamespacedName, key: &ObjectKey) {
+        let state = self.state(Branch::Acted);
+        if let Some(obstacle) = RemovalGate::new(state).obstacle(key, Dependents::Deleted) {
+            let delay = gate_delay(state, &obstacle);
+            self.await_deletion(key, &delay);
+        } else {
+            let result = self.acted.draft.prune::<Rights>(parent, key);
+            self.note_rejection(&ObjectKey::application(parent), result);
+        }
+    }
+}
+
+/// Returns why the hub may not delete an Application that a [`RemovalGate`] has named as an obstacle.
+fn gate_delay(state: &State, name: &NamespacedName) -> Delay {
+    if state.restraint(name).is_some() {
+        return Delay::manual("the end of the freeze or hold");
+    }
+    match state.ledger().track(name).and_then(|(.., track)| track.extension.gates.all()) {
+        Some(gates) if gates.needs_approval => Delay::manual(format!("the approval of step {}", gates.step)),
+        _ => Delay::automatic("its turn in a rollout"),
+    }
+}

@@ -1,0 +1,160 @@
+//! Selects the ApplicationSets and Applications that the leader would evaluate again after some objects have changed.
+
+use std::collections::BTreeSet;
+
+use windlass_hub_core::{
+    ObjectKey, ObjectRecord, State, app_of_apps,
+    applications::is_skipped,
+    cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
+};
+use windlass_model::{ids::NamespacedName, resource::Kind};
+
+use super::{Branch, Rehearsal};
+use crate::{
+    access::sets::has_generator,
+    change_plan::{Finding, ProblemType, living},
+    planner::{Applications, PreparedApplication},
+    projects::{effective_spec, windows},
+};
+
+impl Rehearsal {
+    /// Records the Applications that the requests release from a freeze, or add to one.
+    pub fn follow_freezes(&mut self) {
+        let (live, state) = (&self.live, self.acted.draft.state());
+        let thawed = live.frozen_applications().filter(|(name, _)| state.frozen(name).is_none());
+        self.woken.extend(thawed.map(|(name, _)| name.clone()));
+        self.touched.extend(self.woken.iter().cloned());
+        for (name, _) in state.frozen_applications().filter(|(name, _)| live.frozen(name).is_none()) {
+            let message = "the Application is frozen: it gets no change, and keeps self-healing";
+            self.findings.push((ObjectKey::application(name), Finding::new(ProblemType::Warning, message)));
+        }
+    }
+
+    /// Returns the ApplicationSets whose result can depend on the `changed` objects.
+    #[must_use]
+    pub fn due_sets(&self, changed: &BTreeSet<ObjectKey>) -> BTreeSet<ObjectKey> {
+        let state = self.state(Branch::Acted);
+        let has_new_clusters = changed.iter().any(|key| matches!(key.kind, Kind::Cluster | Kind::AppProject));
+        let has_new_settings = changed.iter().any(|key| key.kind == Kind::ConfigMap);
+        let mut due = BTreeSet::new();
+        for (key, set) in state.objects(Kind::ApplicationSet, None).filter(|(_, set)| !set.deleting) {
+            let reads_clusters = || {
+                let set = set.value();
+                has_generator(&set, "clusters") || has_generator(&set, "clusterDecisionResource")
+            };
+            if changed.contains(key) || has_new_settings || (has_new_clusters && reads_clusters()) {
+                due.insert(key.clone());
+            }
+        }
+        // An ApplicationSet overwrites edits, and carries out the deletions that a freeze has delayed.
+        let edited = changed.iter().filter(|key| key.kind == Kind::Application && self.has_new_spec(key)).cloned();
+        let wanted = state.deletions().filter(|(_, it)| it.wanted_by.is_some() && self.woken.contains(&it.object.name));
+        for key in edited.chain(wanted.map(|(_, record)| record.object.clone())) {
+            let owner = app_of_apps::owner(state, &key);
+            if owner.kind == Kind::ApplicationSet && living(state, &owner).is_some() {
+                due.insert(owner);
+            }
+        }
+        due
+    }
+
+    /// Warns about the requests that an Application's owner undoes.
+    pub fn warn_of_overwrites(&mut self) {
+        for key in self.written.iter().filter(|key| key.kind == Kind::Application) {
+            let Some(stored) = living(&self.live, key) else { continue };
+            let has_owner = !stored.owners.is_empty() || stored.parent(self.live.control_namespace()).is_some();
+            let message = match (living(&self.requested, key), living(self.acted.draft.state(), key)) {
+                (None, _) if has_owner => {
+                    "its ApplicationSet or parent creates it again, unless you remove it from Git"
+                }
+                (Some(edited), Some(result)) if edited.spec() != result.spec() => {
+                    "its ApplicationSet overwrites the edit"
+                }
+                _ => continue,
+            };
+            self.findings.push((key.clone(), Finding::new(ProblemType::Warning, message)));
+        }
+    }
+
+    /// Returns whether an Application is new, restored or resumed, or has another spec than in the baseline.
+    fn has_new_spec(&self, key: &ObjectKey) -> bool {
+        let Some(record) = living(self.state(Branch::Acted), key) else { return false };
+        living(self.state(Branch::Baseline), key)
+            .is_none_or(|before| before.spec() != record.spec() || (is_skipped(before) && !is_skipped(record)))
+    }
+
+    /// Returns the Applications that must be rendered again. `checks` returns the projects and clusters of a state.
+    pub fn due_applications(
+        &mut self,
+        changed: &BTreeSet<ObjectKey>,
+        checks: impl Fn(&State) -> Applications,
+    ) -> BTreeSet<NamespacedName> {
+        let (live, state) = (self.live.as_ref(), self.acted.draft.state());
+        let edited = changed.iter().filter(|key| key.kind == Kind::Application && self.has_new_spec(key));
+        let mut due: BTreeSet<NamespacedName> = edited.map(|key| key.name.clone()).collect();
+        let (mut suspects, mut projects) = (BTreeSet::new(), BTreeSet::new());
+        for key in changed {
+            match (key.kind, live.object(key)) {
+                (Kind::Cluster, Some(cluster)) => {
+                    let names = || live.assignments_of(&cluster.uid).map(|(name, _)| name.clone());
+                    if is_stopped(live, &cluster.uid) && !is_stopped(state, &cluster.uid) {
+                        due.extend(names());
+                    } else {
+                        suspects.extend(names());
+                    }
+                }
+                (Kind::AppProject, _) => drop(projects.insert(key.name.name.as_str())),
+                _ => {}
+            }
+        }
+        // A new Cluster or project can be the one that an Application has been waiting for.
+        let has_new_place = changed.iter().any(|key| matches!(key.kind, Kind::Cluster | Kind::AppProject));
+        for (key, record) in state.objects(Kind::Application, None).filter(|_| has_new_place) {
+            if projects.contains(record.project()) || record.status_flags().has_invalid_spec {
+                suspects.insert(key.name.clone());
+            }
+        }
+        if suspects.is_empty() {
+            return due;
+        }
+        projects.retain(|project| effective_spec(live, project) != effective_spec(state, project));
+        let (before, after) = (checks(live), checks(state));
+        for name in suspects {
+            let Some(record) = living(state, &ObjectKey::application(&name)) else { continue };
+            let is_blocked =
+                |checks: &Applications| matches!(checks.prepare(&name, record), PreparedApplication::Blocked(_));
+            let has_new_rules = projects.contains(record.project());
+            if is_blocked(&before) != is_blocked(&after) || (has_new_rules && has_error(record)) {
+                due.insert(name);
+            } else if has_new_rules && has_new_windows((live, state), &name, record) {
+                self.touched.insert(name.clone());
+                self.woken.insert(name);
+            }
+        }
+        due
+    }
+
+    /// Returns the Applications for which a request or a parent has written a manual sync that has not started.
+    #[must_use]
+    pub fn due_syncs(&self, changed: &BTreeSet<ObjectKey>) -> Vec<NamespacedName> {
+        let operation = |state, key| living(state, key).filter(|it| it.has_operation()).map(|it| it.value());
+        let is_new = |key| {
+            let Some(new) = operation(self.state(Branch::Acted), key) else { return false };
+            operation(&self.live, key).is_none_or(|old| old.get("operation") != new.get("operation"))
+        };
+        changed.iter().filter(|key| key.kind == Kind::Application && is_new(key)).map(|key| key.name.clone()).collect()
+    }
+}
+
+/// Returns whether a Cluster gets no syncs, because it is paused or only observed.
+fn is_stopped(state: &State, uid: &str) -> bool {
+    PausedCluster::with_uid(state, uid).is_some() || ObservedCluster::with_uid(state, uid).is_some()
+}
+
+fn has_error(record: &ObjectRecord) -> bool {
+    record.status_flags().has_comparison_error || record.has_failed_operation()
+}
+
+fn has_new_windows((live, state): (&State, &State), name: &NamespacedName, record: &ObjectRecord) -> bool {
+    windows::of_application(live, record, &name.name) != windows::of_application(state, record, &name.name)
+}
