@@ -8,6 +8,7 @@ mod failover;
 mod members;
 mod session;
 mod version_skew;
+mod write;
 
 use std::{
     sync::{Arc, PoisonError, RwLock},
@@ -24,6 +25,7 @@ use kube::{
 };
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, OnceCell};
+use windlass_decide::change_plan::FORECASTS_PATH;
 use windlass_formats::{json, percent};
 use windlass_model::resource::{CONTROL_NAMESPACE, Kind};
 
@@ -31,6 +33,7 @@ pub(crate) use self::{
     connect::{HubCommands, read_pem, selected_hub, server_url},
     error::ApiError,
     session::{SessionFile, TOKEN_PATH},
+    write::{ActionOutcome, WriteRequest},
 };
 use self::{
     failover::{FailoverOutcome, HubConnection, HubFailover},
@@ -94,8 +97,12 @@ impl Client {
 
     /// Prints the `Warning` headers of a response to stderr.
     fn print_warnings(&self, headers: &http::HeaderMap) {
-        let mut printed = self.warnings.as_ref().and_then(|it| it.lock().ok());
         let all = headers.get_all(header::WARNING).into_iter().map(|it| it.to_str().unwrap_or_default());
+        self.print_new_warnings(all);
+    }
+
+    fn print_new_warnings<'a>(&self, all: impl Iterator<Item = &'a str>) {
+        let mut printed = self.warnings.as_ref().and_then(|it| it.lock().ok());
         all.filter(|it| printed.as_mut().is_none_or(|printed| printed.insert((*it).to_owned())))
             .for_each(print_warning);
     }
@@ -331,7 +338,7 @@ impl Client {
         path: &str,
         body: Option<(&str, &Value)>,
     ) -> Result<Value, ApiError> {
-        let is_write = method != Method::GET;
+        let is_write = method != Method::GET && path != FORECASTS_PATH;
         let request =
             Request::builder().method(method).uri(path).header(header::ACCEPT, accept).header(MEMBERS_HEADER, "1");
         let request = match body {

@@ -43,6 +43,7 @@ use windlass_formats::time::Millis;
 use crate::{
     args::{Arguments, Command},
     client::Client,
+    forecast::Stop,
     kubeconfig,
     output::Output,
 };
@@ -51,7 +52,10 @@ use crate::{
 pub(crate) async fn run(arguments: Arguments, output: &mut Output) -> Result<()> {
     let result = dispatch(arguments, output).await;
     output.flush()?;
-    result
+    match result {
+        Err(error) if matches!(error.downcast_ref(), Some(Stop::DryRun)) => Ok(()),
+        result => result,
+    }
 }
 
 async fn dispatch(Arguments { global, command }: Arguments, output: &mut Output) -> Result<()> {

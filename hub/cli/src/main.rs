@@ -10,6 +10,7 @@
 //! |---|---|
 //! | in which clusters `cluster add` installs an agent | `command/cluster/install/plan.rs` |
 //! | whether hubs and agents can follow an upgrade | `command/hub/upgrade.rs` |
+//! | whether a write is forecast and confirmed | `forecast.rs` |
 //! | which hub the CLI uses | `client/failover.rs`, among the members that it has learned (`client/members.rs`) |
 //!
 //! The rules of `migrate` and `admin import` are in [`windlass_migrate`].
@@ -22,6 +23,7 @@ mod command;
 mod demo;
 mod failure;
 mod follow;
+mod forecast;
 mod help;
 mod kubeconfig;
 mod manifest;

@@ -7,7 +7,7 @@ mod table;
 
 use std::{
     fmt,
-    io::{self, BufRead as _, IsTerminal as _, Write},
+    io::{self, IsTerminal as _, Write},
 };
 
 use anyhow::{Context as _, Result};
@@ -56,12 +56,15 @@ pub(crate) enum Colour {
     Red,
 }
 
+type ReadLine = Box<dyn FnMut(&mut String) -> io::Result<usize> + Send>;
+
 /// The output streams of a command. Data and user messages go to separate writers, so that the data can be piped.
 pub(crate) struct Output {
     out: Box<dyn Write + Send>,
     err: Box<dyn Write + Send>,
     colour: bool,
     questions: bool,
+    read_answer: ReadLine,
     /// Whether the deletions that `argocd` has need no confirmation when there is no terminal.
     deletes_like_argocd: bool,
     /// Whether stdout is a terminal on which printed lines can be redrawn.
@@ -79,6 +82,7 @@ impl Output {
             colour: io::stdout().is_terminal() && !no_colour,
             deletes_like_argocd: crate::argocd::is_called_as_argocd(),
             questions: io::stdin().is_terminal() && io::stderr().is_terminal(),
+            read_answer: Box::new(|line| io::stdin().read_line(line)),
             is_terminal: io::stdout().is_terminal(),
             live: io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb"),
         }
@@ -87,7 +91,15 @@ impl Output {
     /// Creates an output for tests that writes to the given writers, without colours or prompts.
     #[cfg(test)]
     pub(crate) fn to(out: Box<dyn Write + Send>, err: Box<dyn Write + Send>) -> Self {
-        Self { out, err, colour: false, questions: false, deletes_like_argocd: false, live: false, is_terminal: false }
+        let (colour, questions, deletes_like_argocd, live, is_terminal) = Default::default();
+        Self { out, err, colour, questions, read_answer: Box::new(|_| Ok(0)), deletes_like_argocd, live, is_terminal }
+    }
+
+    /// Simulates a terminal on which the user types these lines.
+    #[cfg(test)]
+    pub(crate) fn with_answers(self, lines: &'static str) -> Self {
+        let mut input = lines.as_bytes();
+        Self { questions: true, read_answer: Box::new(move |line| io::BufRead::read_line(&mut input, line)), ..self }
     }
 
     pub(crate) fn line(&mut self, text: impl AsRef<str>) -> Result<()> {
@@ -219,18 +231,14 @@ impl Output {
     /// `--yes`.
     pub(crate) fn confirm(&mut self, question: &str) -> Result<bool> {
         if !self.questions {
-            return Err(Failure::usage(format!(
-                "{question} Cannot prompt for confirmation because standard input is not a terminal: pass --yes \
-                 to confirm"
-            ))
-            .into());
+            return Err(Self::missing_terminal(question).into());
         }
         self.flush()?;
         write!(self.err, "{} [y/N] ", printable::lines(question))
             .and_then(|()| self.err.flush())
             .context("cannot write the confirmation prompt")?;
         let mut answer = String::new();
-        io::stdin().lock().read_line(&mut answer).context("cannot read the confirmation from standard input")?;
+        (self.read_answer)(&mut answer).context("cannot read the confirmation from standard input")?;
         Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
     }
 
@@ -238,6 +246,17 @@ impl Output {
     /// this binary.
     pub(crate) fn confirm_deletion(&mut self, question: &str) -> Result<bool> {
         if self.deletes_like_argocd && !self.questions { Ok(true) } else { self.confirm(question) }
+    }
+
+    /// Returns the error for a question that cannot be asked.
+    pub(crate) fn missing_terminal(question: &str) -> Failure {
+        Failure::usage(format!(
+            "{question} Cannot prompt for confirmation because standard input is not a terminal: pass --yes to confirm"
+        ))
+    }
+
+    pub(crate) const fn deletes_like_argocd(&self) -> bool {
+        self.deletes_like_argocd
     }
 
     /// Returns whether the user can be prompted, which requires stdin and stderr to be terminals.

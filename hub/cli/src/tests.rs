@@ -4,6 +4,7 @@ mod agreement;
 mod api;
 mod commands;
 mod failover;
+mod forecasts;
 mod helm;
 mod migration;
 mod notification_trials;

@@ -76,7 +76,6 @@ const ADVICE: &[(&[&str], &[&str], &str)] = &[
     (&["appset get"], &["--show-params"], "use `-o yaml`, which includes the template's parameters"),
     (&["cluster add"], &["--name"], "pass the name as the argument: `windlass cluster add NAME`"),
     (&["cluster add"], &["--cluster-resources"], "set spec.clusterResources and spec.namespaces in the Cluster"),
-    (&["cluster add"], &["--yes", "-y"], "the command asks no question. Remove the flag"),
     (&["cluster add"], &["--shard"], "each cluster has its own agent, so there are no shards. Remove the flag"),
     (
         &["cluster add"],
@@ -125,7 +124,7 @@ mod tests {
             ("app list --plaintext", Some("always uses TLS")),
             ("--core app list", Some("windlass login")),
             ("apps add-source web --dest-name=east", Some("app set")),
-            ("cluster add east -y", Some("no question")),
+            ("cluster add east --shard 1", Some("no shards")),
             ("cluster add east --shard 1", Some("no shards")),
             ("app list --as alice", Some("impersonation")),
             ("app list --shard 1", None),

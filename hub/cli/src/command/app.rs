@@ -45,13 +45,14 @@ use windlass_model::{
 };
 
 use crate::{
-    client::{Client, Query, path},
+    client::{Client, Query, WriteRequest, path},
     command::{
         list::{self, Columns, ListOptions},
         now,
     },
     failure::Failure,
     follow::Key,
+    forecast::Writer,
     output::Output,
     view,
 };
@@ -333,18 +334,19 @@ impl TargetApps {
 ///
 /// # Errors
 /// Fails if `change` returns an error or the hub rejects the request.
-async fn update(client: &Client, key: &Key, change: impl Fn(&mut Value) -> Result<()>) -> Result<bool> {
+async fn update(writer: &mut Writer<'_>, key: &Key, change: impl Fn(&mut Value) -> Result<()>) -> Result<bool> {
     let address = app_path(key);
     let mut tries = UPDATE_ATTEMPTS_MAX;
     loop {
-        let app = client.get(&address).await?;
+        let app = writer.client.get(&address).await?;
         let mut wanted = app.clone();
         change(&mut wanted)?;
         if wanted == app {
+            writer.review(&[]).await?;
             return Ok(false);
         }
         tries -= 1;
-        match client.replace(&address, &wanted).await {
+        match writer.send(&WriteRequest::put(&address, wanted)).await? {
             Ok(_) => return Ok(true),
             Err(error) if error.is_conflict() && tries > 0 => {}
             Err(error) => return Err(error.into()),

@@ -15,8 +15,9 @@ use windlass_model::{
 };
 
 use crate::{
-    client::{ApiError, Client, path},
+    client::{ApiError, Client, WriteRequest, path},
     failure::Failure,
+    forecast::{Stop, WriteFlags, Writer},
     manifest::{self, Depth, Manifest},
     output::Output,
     patch,
@@ -30,11 +31,14 @@ pub(crate) struct Apply {
     /// Also read the subdirectories of each directory
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// Print the result without changing anything; with --dry-run=server, the hub also validates the objects
+    /// Print the result and the forecast without changing anything; with --dry-run=server, the hub also validates the objects
     #[arg(
         long, value_enum, default_value = "none", default_missing_value = "client", num_args = 0..=1, require_equals = true
     )]
     dry_run: DryRun,
+    /// Proceed without a forecast and its confirmation prompt
+    #[arg(short, long)]
+    yes: bool,
 }
 
 /// The values of `--dry-run`.
@@ -74,17 +78,37 @@ pub(crate) async fn run(client: &Client, options: Apply, output: &mut Output) ->
     }
     // Apply Namespaces first, because the hub rejects objects in a missing namespace. Other dependencies resolve later.
     read.manifests.sort_by_key(|manifest| json::text(&manifest.object, &["kind"]) != Kind::Namespace.info().name);
-    let mut failures = read.problems;
+    let (mut failures, is_dry_run) = (read.problems, options.dry_run != DryRun::None);
+    let writer = &mut WriteFlags::with_own_dry_run(is_dry_run, options.yes).writer(client, output);
+    let requests =
+        if is_dry_run || writer.is_reviewing() { requests(client, &read.manifests).await } else { Vec::new() };
+    writer.review(&requests).await?;
     for manifest in read.manifests {
-        match apply(client, &manifest, options.dry_run).await {
-            Ok(line) => output.line(line)?,
+        match apply(writer, &manifest, options.dry_run).await {
+            Ok(line) => writer.output.line(line)?,
+            Err(error) if error.is::<Stop>() => return Err(error),
             Err(error) => failures.push(format!("{}: {error:#}", manifest.location)),
         }
+    }
+    if is_dry_run {
+        writer.mention(&requests).await?;
     }
     if failures.is_empty() { Ok(()) } else { Err(Failure::new(failures.join("\nerror: ")).into()) }
 }
 
-async fn apply(client: &Client, manifest: &Manifest, dry: DryRun) -> Result<String> {
+/// Returns the requests that apply the manifests. Those with an error are left out, because [`apply`] reports it.
+async fn requests(client: &Client, manifests: &[Manifest]) -> Vec<WriteRequest> {
+    let mut requests = Vec::new();
+    for (address, object) in manifests.iter().filter_map(|manifest| prepare(client, manifest).ok()) {
+        if let Ok(live) = client.find(&address.path()).await {
+            requests.extend(request(&address, &object, live.as_ref()));
+        }
+    }
+    requests
+}
+
+/// Returns the address of a manifest, and the object to store there.
+fn prepare(client: &Client, manifest: &Manifest) -> Result<(Address, Value)> {
     let (kind, mut object) = (kind(&manifest.object)?, manifest.object.clone());
     let info = kind.info();
     let name = json::text(&object, &["metadata", "name"]).to_owned();
@@ -103,9 +127,14 @@ async fn apply(client: &Client, manifest: &Manifest, dry: DryRun) -> Result<Stri
     if kind != Kind::PlacementDecision {
         json::remove(&mut object, &["status"]);
     }
-    let address = Address { kind, namespace, name };
-    let merged = merge(client, &address, &object, dry).await;
-    let verb = merged.map_err(|error| client.explain_namespace(&manifest.object, error))?;
+    Ok((Address { kind, namespace, name }, object))
+}
+
+async fn apply(writer: &mut Writer<'_>, manifest: &Manifest, dry: DryRun) -> Result<String> {
+    let (address, object) = prepare(writer.client, manifest)?;
+    let info = address.kind.info();
+    let merged = merge(writer, &address, &object, dry).await;
+    let verb = merged.map_err(|error| writer.client.explain_namespace(&manifest.object, error))?;
     if verb == Verb::Deleting {
         let message = format!(
             "{}/{} is being deleted: apply it again after the deletion has finished",
@@ -128,63 +157,65 @@ struct Address {
     name: String,
 }
 
+impl Address {
+    fn path(&self) -> String {
+        path(self.kind, Some(&self.namespace), Some(&self.name))
+    }
+}
+
 /// Creates or patches one object, and retries a few times if another client changes it concurrently.
-async fn merge(client: &Client, address: &Address, object: &Value, dry: DryRun) -> Result<Verb> {
+async fn merge(writer: &mut Writer<'_>, address: &Address, object: &Value, dry: DryRun) -> Result<Verb> {
     let mut last = None;
     for _ in 0..ATTEMPTS {
-        match attempt(client, address, object, dry).await {
-            Err(error) if error.is_conflict() || error.is_already_exists() => last = Some(error),
-            result => return Ok(result?),
+        match attempt(writer, address, object, dry).await {
+            Err(error)
+                if error.downcast_ref().is_some_and(|it: &ApiError| it.is_conflict() || it.is_already_exists()) =>
+            {
+                last = Some(error);
+            }
+            result => return result,
         }
     }
-    Err(last.map_or_else(|| anyhow::anyhow!("no attempt was made"), anyhow::Error::new))
+    Err(last.unwrap_or_else(|| anyhow::anyhow!("no attempt was made")))
         .context("cannot apply the object because another client keeps changing it")
 }
 
-async fn attempt(client: &Client, address: &Address, object: &Value, dry: DryRun) -> Result<Verb, ApiError> {
-    let Address { kind, namespace, name } = address;
-    let at = path(*kind, Some(namespace), Some(name));
-    let query = if dry == DryRun::Server { "?dryRun=All" } else { "" };
-    let is_secret = *kind == Kind::Secret;
-    let wanted = if is_secret { object.clone() } else { patch::with_last_applied(object) };
-    let Some(live) = client.find(&at).await? else {
-        if dry != DryRun::Client {
-            client.create(&format!("{}{query}", path(*kind, Some(namespace), None)), &wanted).await?;
-        }
-        return Ok(Verb::Created);
-    };
-    let changed = |answer: &Value| {
-        let version = |object: &Value| json::text(object, &["metadata", "resourceVersion"]).to_owned();
-        match () {
-            () if is_terminating(answer) => Verb::Deleting,
-            () if version(answer) == version(&live) => Verb::Unchanged,
-            () => Verb::Configured,
+async fn attempt(writer: &mut Writer<'_>, address: &Address, object: &Value, dry: DryRun) -> Result<Verb> {
+    let live = writer.client.find(&address.path()).await?;
+    let answer = match (request(address, object, live.as_ref()), dry) {
+        (None, _) => live.clone(),
+        (Some(request), DryRun::None) => Some(writer.send(&request).await??),
+        (Some(_), DryRun::Client) => None,
+        (Some(request), DryRun::Server) => {
+            writer.send(&request.validate_only()).await??;
+            None
         }
     };
-    if is_secret {
-        if dry == DryRun::Client {
-            return Ok(Verb::Configured);
-        }
-        let mut wanted = wanted;
-        if name == "argocd-secret" {
-            keep_passwords(&mut wanted, &live);
-        }
-        json::set(
-            &mut wanted,
-            &["metadata", "resourceVersion"],
-            json!(json::text(&live, &["metadata", "resourceVersion"])),
-        );
-        let answer = client.replace(&format!("{at}{query}"), &wanted).await?;
-        return Ok(if query.is_empty() { changed(&answer) } else { Verb::Configured });
+    let version = |object: &Value| json::text(object, &["metadata", "resourceVersion"]).to_owned();
+    Ok(match (live, answer) {
+        (None, _) => Verb::Created,
+        (Some(_), Some(answer)) if is_terminating(&answer) => Verb::Deleting,
+        (Some(live), Some(answer)) if version(&answer) == version(&live) => Verb::Unchanged,
+        (Some(_), _) => Verb::Configured,
+    })
+}
+
+/// Returns the request that turns the live object into `object`, or `None` if it is up to date.
+fn request(address: &Address, object: &Value, live: Option<&Value>) -> Option<WriteRequest> {
+    let is_secret = address.kind == Kind::Secret;
+    let mut wanted = if is_secret { object.clone() } else { patch::with_last_applied(object) };
+    let Some(live) = live else {
+        return Some(WriteRequest::post(path(address.kind, Some(&address.namespace), None), wanted));
+    };
+    if !is_secret {
+        let patch = patch::three_way(patch::last_applied(live).as_ref(), &wanted, live)?;
+        return Some(WriteRequest::merge_patch(address.path(), patch));
     }
-    match patch::three_way(patch::last_applied(&live).as_ref(), &wanted, &live) {
-        None => Ok(changed(&live)),
-        Some(_) if dry == DryRun::Client => Ok(Verb::Configured),
-        Some(patch) => {
-            let answer = client.patch(&format!("{at}{query}"), &patch).await?;
-            Ok(if query.is_empty() { changed(&answer) } else { Verb::Configured })
-        }
+    if address.name == "argocd-secret" {
+        keep_passwords(&mut wanted, live);
     }
+    json::set(&mut wanted, &["metadata", "resourceVersion"], json!(json::text(live, &["metadata", "resourceVersion"])));
+    Some(WriteRequest::put(address.path(), wanted))
 }
 
 /// Copies the account passwords from the live `argocd-secret` into `wanted`. The hub stores them there, so the applied

@@ -14,12 +14,13 @@ use windlass_formats::{json, yaml};
 use windlass_model::resource::{CONTROL_NAMESPACE, Kind};
 
 use crate::{
-    client::{Client, path},
+    client::{Client, WriteRequest, path},
     command::{
         list::{self, Columns, GetOptions, ListOptions},
         rollout,
     },
     failure::Failure,
+    forecast::WriteFlags,
     manifest::{self, Depth, Manifest},
     output::{Document, ListFormat, Output, Table},
     patch,
@@ -76,9 +77,12 @@ pub(crate) struct Create {
     /// Update the ApplicationSet if it already exists with a different spec
     #[arg(long)]
     upsert: bool,
-    /// Validate the ApplicationSet on the hub without storing it
+    /// Validate the ApplicationSet on the hub and print the forecast, without storing it
     #[arg(long)]
     dry_run: bool,
+    /// Proceed without a forecast and its confirmation prompt
+    #[arg(short, long)]
+    yes: bool,
     /// Print the resulting ApplicationSets as JSON or YAML
     #[arg(short, long, value_enum)]
     output: Option<Document>,
@@ -118,9 +122,8 @@ pub(crate) struct Delete {
     /// Wait until the deletion has finished, for up to 10 minutes
     #[arg(long)]
     wait: bool,
-    /// Skip the confirmation prompt
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 /// The values of `--cascade`.
@@ -221,40 +224,69 @@ fn applications(output: &mut Output, set: &Value) -> Result<()> {
 
 async fn create(client: &Client, options: Create, output: &mut Output) -> Result<()> {
     let files: Vec<PathBuf> = options.files.iter().chain(&options.paths).cloned().collect();
-    let sets = read_sets(&files, output)?;
-    for set in &sets {
+    let mut sets = read_sets(&files, output)?;
+    for set in &mut sets {
         let namespace = namespace(client, &set.object);
-        let mut wanted = set.object.clone();
-        json::set(&mut wanted, &["metadata", "namespace"], json!(namespace));
-        let name = json::text(&wanted, &["metadata", "name"]).to_owned();
-        let dry = if options.dry_run { "?dryRun=All" } else { "" };
-        let collection = path(Kind::ApplicationSet, Some(&namespace), None);
-        let address = path(Kind::ApplicationSet, Some(&namespace), Some(&name));
-        let explain = |error: crate::client::ApiError| client.explain_namespace(&set.object, error.into());
-        let (answer, verb) = match client.find(&address).await.map_err(explain)? {
-            None => (client.create(&format!("{collection}{dry}"), &wanted).await.map_err(explain)?, "created"),
-            Some(live) => match patch::three_way(live.get("spec"), spec(&wanted), spec(&live)) {
-                None => (live, "unchanged"),
-                Some(_) if !options.upsert => {
-                    let message = format!(
-                        "{}: ApplicationSet {name} already exists with a different spec: pass --upsert to \
-                             update it",
-                        set.location
-                    );
-                    return Err(Failure::new(message).into());
-                }
-                Some(spec) => (client.patch(&format!("{address}{dry}"), &json!({"spec": spec})).await?, "updated"),
-            },
+        json::set(&mut set.object, &["metadata", "namespace"], json!(namespace));
+    }
+    let writer = &mut WriteFlags::with_own_dry_run(options.dry_run, options.yes).writer(client, output);
+    let mut requests = Vec::new();
+    for set in sets.iter().filter(|_| options.dry_run || writer.is_reviewing()) {
+        // The loop below reports the errors.
+        if let Ok(SetChange::Write(request, _)) = change_for(client, set, options.upsert).await {
+            requests.push(request);
+        }
+    }
+    writer.review(&requests).await?;
+    for set in &sets {
+        let (answer, verb) = match change_for(client, set, options.upsert).await? {
+            SetChange::Unchanged(live) => (live, "unchanged"),
+            SetChange::Write(request, verb) => {
+                let answer = writer.send(&if options.dry_run { request.validate_only() } else { request }).await?;
+                (answer.map_err(|error| client.explain_namespace(&set.object, error.into()))?, verb)
+            }
         };
         let dry = if options.dry_run { " (dry run)" } else { "" };
         match options.output {
-            Some(format) => output.document(format, &answer)?,
-            None => output.line(format!("ApplicationSet '{}' {verb}{dry}", view::qualified(&answer)))?,
+            Some(format) => writer.output.document(format, &answer)?,
+            None => writer.output.line(format!("ApplicationSet '{}' {verb}{dry}", view::qualified(&answer)))?,
         }
-        output.flush()?;
-        selectors::check_against_hub(client, &wanted, output).await;
+        writer.output.flush()?;
+        selectors::check_against_hub(client, &set.object, writer.output).await;
+    }
+    if options.dry_run {
+        writer.mention(&requests).await?;
     }
     Ok(())
+}
+
+/// The change that stores an ApplicationSet.
+enum SetChange {
+    /// The live object, which already has the spec.
+    Unchanged(Value),
+    /// The request, and the verb to print.
+    Write(WriteRequest, &'static str),
+}
+
+async fn change_for(client: &Client, set: &Manifest, upsert: bool) -> Result<SetChange> {
+    let (namespace, name) = (namespace(client, &set.object), json::text(&set.object, &["metadata", "name"]));
+    let address = path(Kind::ApplicationSet, Some(&namespace), Some(name));
+    let found = client.find(&address).await.map_err(|error| client.explain_namespace(&set.object, error.into()))?;
+    let Some(live) = found else {
+        let collection = path(Kind::ApplicationSet, Some(&namespace), None);
+        return Ok(SetChange::Write(WriteRequest::post(collection, set.object.clone()), "created"));
+    };
+    match patch::three_way(live.get("spec"), spec(&set.object), spec(&live)) {
+        None => Ok(SetChange::Unchanged(live)),
+        Some(spec) if upsert => {
+            Ok(SetChange::Write(WriteRequest::merge_patch(address, json!({"spec": spec})), "updated"))
+        }
+        Some(_) => Err(Failure::new(format!(
+            "{}: ApplicationSet {name} already exists with a different spec: pass --upsert to update it",
+            set.location
+        ))
+        .into()),
+    }
 }
 
 impl Generate {
@@ -327,19 +359,20 @@ async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result
         Propagation::Foreground => ("Foreground", "and its Applications"),
         Propagation::Orphan => ("Orphan", "and keep its Applications"),
     };
-    for name in &options.names {
-        let (namespace, name) = client.qualified(name);
+    let body = json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": policy});
+    let keys = Vec::from_iter(options.names.iter().map(|name| client.qualified(name)));
+    let addresses = keys.iter().map(|(namespace, name)| path(Kind::ApplicationSet, Some(namespace), Some(name)));
+    let requests = Vec::from_iter(addresses.map(|address| WriteRequest::delete(address, body.clone())));
+    let writer = &mut options.write.writer(client, output);
+    writer.review(&requests).await?;
+    for ((namespace, name), request) in keys.iter().zip(&requests) {
         let shown = format!("{namespace}/{name}");
-        if !options.yes && !output.confirm_deletion(&format!("Are you sure you want to delete {shown} {what}?"))? {
-            output.print_message(format!("cancelled: {shown} was not deleted"));
-            continue;
-        }
-        let body = json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": policy});
-        client.delete(&path(Kind::ApplicationSet, Some(&namespace), Some(&name)), &body).await?;
+        writer.require_yes(&format!("Are you sure you want to delete {shown} {what}?"))?;
+        writer.send(request).await??;
         if options.wait {
-            wait_until_deleted(client, &path(Kind::ApplicationSet, Some(&namespace), Some(&name)), &shown).await?;
+            wait_until_deleted(client, request.path(), &shown).await?;
         }
-        output.line(format!("applicationset '{shown}' deleted"))?;
+        writer.output.line(format!("applicationset '{shown}' deleted"))?;
     }
     Ok(())
 }

@@ -27,8 +27,9 @@ use windlass_protocol::{
 };
 
 use crate::{
-    client::{Client, path},
+    client::{Client, WriteRequest, path},
     command::list::{self, Columns, GetOptions, ListOptions},
+    forecast::WriteFlags,
     output::{Output, clean},
     view,
 };
@@ -94,9 +95,8 @@ pub(crate) struct Rm {
     /// Accepted for compatibility; this command never deletes resources in the cluster
     #[arg(long)]
     orphan: bool,
-    /// Skip the confirmation prompt
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 pub(crate) async fn run(client: &Client, command: Cluster, output: &mut Output) -> Result<()> {
@@ -211,17 +211,19 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
 }
 
 async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()> {
-    for name in &options.names {
-        let question = format!("Are you sure you want to remove cluster {name} and revoke its agent's access?");
-        if !options.yes && !output.confirm_deletion(&question)? {
-            output.print_message(format!("cancelled: cluster {name} was not removed"));
-            continue;
-        }
-        let body = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
-        let address = path(Kind::Cluster, None, Some(name));
+    let body = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
+    let requests =
+        options.names.iter().map(|name| WriteRequest::delete(path(Kind::Cluster, None, Some(name)), body.clone()));
+    let requests = Vec::from_iter(requests);
+    let writer = &mut options.write.writer(client, output);
+    writer.review(&requests).await?;
+    for (name, request) in options.names.iter().zip(&requests) {
+        writer
+            .require_yes(&format!("Are you sure you want to remove cluster {name} and revoke its agent's access?"))?;
         // A user may be allowed to delete a cluster but not to read it.
-        let groups = GroupMembership::of_cluster(&client.get(&address).await.unwrap_or_default());
-        client.delete(&address, &body).await?;
+        let groups = GroupMembership::of_cluster(&client.get(request.path()).await.unwrap_or_default());
+        writer.send(request).await??;
+        let output = &mut *writer.output;
         for group in groups.keys() {
             output.print_message(format!(
                 "The cluster had the keys of a key group. Run `windlass key-group rotate {group}`."

@@ -1,6 +1,6 @@
 //! `freeze` and `unfreeze`: begin, list and end freezes.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
@@ -8,9 +8,10 @@ use serde_json::{Value, json};
 use windlass_formats::{json, percent};
 
 use crate::{
-    client::Client,
+    client::{Client, WriteRequest},
     command::list::{self, Columns},
     failure::Failure,
+    forecast::WriteFlags,
     output::{Document, ListFormat, Output},
     view,
 };
@@ -30,9 +31,15 @@ pub(crate) struct Freeze {
     /// Reason for the freeze, which every frozen Application shows
     #[arg(long, required = true, value_name = "TEXT")]
     reason: Option<String>,
-    /// Freeze only the Applications that match this label selector, such as env=prod,tier!=edge
+    /// Freeze only the Applications whose own labels match this selector, such as env=prod,tier!=edge
     #[arg(short = 'l', long, value_name = "SELECTOR", value_parser = NonEmptyStringValueParser::new())]
     selector: Option<String>,
+    /// Freeze only the Applications on the clusters whose labels match this selector
+    #[arg(long, value_name = "SELECTOR", value_parser = NonEmptyStringValueParser::new())]
+    cluster_selector: Option<String>,
+    /// Create the freeze even if its selectors match no Application yet
+    #[arg(long)]
+    allow_empty: bool,
     /// Freeze only the Applications of this project
     #[arg(short, long, value_name = "PROJECT", value_parser = NonEmptyStringValueParser::new())]
     project: Option<String>,
@@ -42,6 +49,8 @@ pub(crate) struct Freeze {
     /// Print the freeze as JSON or YAML
     #[arg(short, long, value_enum)]
     output: Option<Document>,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 #[derive(Debug, Subcommand)]
@@ -66,20 +75,32 @@ pub(crate) struct Unfreeze {
     /// Print the ended freezes as JSON or YAML
     #[arg(short, long, value_enum)]
     output: Option<Document>,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 pub(crate) async fn run(client: &Client, options: Freeze, output: &mut Output) -> Result<()> {
-    let Freeze { command, reason, selector, project, until, output: format } = options;
+    let Freeze { command, reason, selector, cluster_selector, allow_empty, project, until, output: format, write } =
+        options;
     if let Some(FreezeCommand::List { output: format }) = command {
         let columns = Columns {
             narrow: &["ID", "BY", "SINCE", "UNTIL", "APPLICATIONS", "DELETIONS", "UNCONFIRMED", "REASON"],
-            wide: &["PROJECT", "SELECTOR"],
+            wide: &["PROJECT", "SELECTOR", "CLUSTER-SELECTOR"],
         };
         return list::print(output, format, &columns, fetch(client).await?, id_of, row);
     }
     let [reason, selector, project] = [reason, selector, project].map(Option::unwrap_or_default);
-    let request = json!({"reason": reason, "selector": selector, "project": project, "until": until});
-    let freeze = await_agents(client, client.create(FREEZES_PATH, &request).await?).await;
+    let mut request = json!({"reason": reason, "selector": selector, "project": project, "until": until});
+    // The hub rejects a field that it does not know, so the optional ones are sent only if they are used.
+    if let Some(clusters) = cluster_selector {
+        json::set(&mut request, &["clusterSelector"], json!(clusters));
+    }
+    if allow_empty {
+        json::set(&mut request, &["allowEmpty"], json!(true));
+    }
+    let request = WriteRequest::post(FREEZES_PATH, request);
+    let created = write.writer(client, output).with_format(format).send(&request).await??;
+    let freeze = await_agents(client, created).await;
     if application_count(&freeze) == 0 {
         output.print_message("Warning: no Application matches the freeze yet");
     }
@@ -118,8 +139,13 @@ pub(crate) async fn unfreeze(client: &Client, options: Unfreeze, output: &mut Ou
         }
     }
     let (mut ended, mut failures) = (Vec::new(), Vec::new());
-    for id in &ids {
-        match client.delete(&format!("{FREEZES_PATH}/{}", percent::encode(id)), &json!({})).await {
+    let requests =
+        ids.iter().map(|id| WriteRequest::delete(format!("{FREEZES_PATH}/{}", percent::encode(id)), json!({})));
+    let requests = Vec::from_iter(requests);
+    let writer = &mut options.write.writer(client, output).with_format(options.output);
+    writer.review(&requests).await?;
+    for (id, request) in ids.iter().zip(&requests) {
+        match writer.send(request).await? {
             Ok(freeze) => ended.push(freeze),
             Err(error) => failures.push(anyhow::Error::from(error).context(format!("cannot end freeze '{id}'"))),
         }
@@ -131,37 +157,6 @@ pub(crate) async fn unfreeze(client: &Client, options: Unfreeze, output: &mut Ou
     let last = failures.pop();
     failures.iter().for_each(|error| output.print_message(format!("error: {error:#}")));
     last.map_or(Ok(()), Err)
-}
-
-/// Warns that the sync of a parent only edits its frozen children. A failed request is ignored, because the sync does not
-/// depend on the warning.
-pub(crate) async fn warn_of_frozen_children(client: &Client, parent: &Value, output: &mut Output) {
-    let resources = view::items(parent, &["status", "resources"]);
-    let children = resources.filter(|it| json::text(it, &["group"]) == "argoproj.io");
-    let kinds: Vec<&str> = children.map(|it| json::text(it, &["kind"])).collect();
-    if !kinds.contains(&"Application") && !kinds.contains(&"ApplicationSet") {
-        return;
-    }
-    let freezes = fetch(client).await.unwrap_or_default();
-    let frozen = freezes.iter().flat_map(|freeze| view::items(freeze, &["applications"])).filter_map(Value::as_str);
-    let is_child = |name: &&str| {
-        let is_named =
-            |it: &Value| *name == format!("{}/{}", json::text(it, &["namespace"]), json::text(it, &["name"]));
-        view::items(parent, &["status", "resources"])
-            .any(|it| json::text(it, &["kind"]) == "Application" && is_named(it))
-    };
-    let named: BTreeSet<&str> = frozen.filter(is_child).collect();
-    let advice = "Roll each back with `windlass app rollback NAME`, or end the freeze";
-    if !named.is_empty() {
-        let names = Vec::from_iter(named).join(", ");
-        output.print_message(format!(
-            "Warning: these children are frozen, and stay at their current revision: {names}. {advice}"
-        ));
-    } else if freezes.iter().any(|freeze| application_count(freeze) > 0) {
-        output.print_message(format!(
-            "Warning: frozen Applications below this parent stay at their current revision. {advice}"
-        ));
-    }
 }
 
 async fn fetch(client: &Client) -> Result<Vec<Value>> {
@@ -224,5 +219,6 @@ fn row(freeze: &Value) -> Vec<String> {
         text("reason"),
         text("project"),
         text("selector"),
+        text("clusterSelector"),
     ]
 }

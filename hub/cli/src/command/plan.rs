@@ -13,11 +13,12 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 use windlass_decide::change_plan::{ChangePlan, PlanRequest};
 
-use self::outline::{Line, Outline};
+use self::outline::Outline;
 use crate::{
     args::Global,
     client::{ApiError, Client},
     command::app::diff::{self, Change, ExitCodes},
+    forecast::wording::{Line, count},
     output::{Document, Output, clean},
 };
 
@@ -63,7 +64,7 @@ enum Format {
 pub(crate) async fn run(global: &Global, options: Plan, output: &mut Output) -> Result<()> {
     let plan = show(global, &options, output).await.map_err(|error| ExitCodes::failure(&error))?;
     if plan.summary.errors > 0 {
-        let error = anyhow!("the change causes {}", outline::count(plan.summary.errors, "error"));
+        let error = anyhow!("the change causes {}", count(plan.summary.errors, "error"));
         return Err(ExitCodes::failure(&error).into());
     }
     options.exit.finish(plan.summary.may_change(), output)
@@ -111,8 +112,7 @@ fn explain_size(error: ApiError, spec: &PlanRequest) -> anyhow::Error {
     let largest = spec.files.iter().max_by_key(|(_, content)| content.as_ref().map_or(0, String::len));
     match largest {
         Some((path, _)) if matches!(error, ApiError::Refused { code: 413, .. }) => anyhow!(
-            "{error}. The largest changed file is {path}: remove it, add it to .gitignore, or push the change and use \
-             --revision"
+            "{error}. The largest changed file is {path}: commit and push it separately, or add it to .gitignore"
         ),
         _ => error.into(),
     }

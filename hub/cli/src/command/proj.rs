@@ -30,9 +30,10 @@ use windlass_model::{
 
 use crate::{
     args::Global,
-    client::{Client, HubCommands, Query, path},
+    client::{Client, HubCommands, Query, WriteRequest, path},
     command::list::{self, Columns, GetOptions, ListOptions},
     failure::Failure,
+    forecast::WriteFlags,
     output::Output,
     view,
 };
@@ -137,9 +138,8 @@ pub(crate) struct Delete {
     /// Names of the projects
     #[arg(required = true, value_name = "PROJECT")]
     names: Vec<String>,
-    /// Skip the confirmation prompt
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 pub(crate) async fn run(global: &Global, client: &Client, command: Proj, output: &mut Output) -> Result<()> {
@@ -155,20 +155,20 @@ pub(crate) async fn run(global: &Global, client: &Client, command: Proj, output:
         Proj::Delete(options) => Box::pin(delete(client, &HubCommands::new(global)?, options, output)).await,
         Proj::AddSource(options) => lists::add_source(client, options, output).await,
         Proj::RemoveSource(options) => lists::remove_source(client, options, output).await,
-        Proj::AddSignatureKey(key) => key.add(client).await,
-        Proj::RemoveSignatureKey(key) => key.remove(client).await,
-        Proj::AddDestination(options) => lists::add_destination(client, options).await,
-        Proj::RemoveDestination(options) => lists::remove_destination(client, options).await,
-        Proj::AddDestinationServiceAccount(options) => lists::add_service_account(client, options).await,
-        Proj::RemoveDestinationServiceAccount(options) => lists::remove_service_account(client, options).await,
+        Proj::AddSignatureKey(key) => key.add(client, output).await,
+        Proj::RemoveSignatureKey(key) => key.remove(client, output).await,
+        Proj::AddDestination(options) => lists::add_destination(client, options, output).await,
+        Proj::RemoveDestination(options) => lists::remove_destination(client, options, output).await,
+        Proj::AddDestinationServiceAccount(options) => lists::add_service_account(client, options, output).await,
+        Proj::RemoveDestinationServiceAccount(options) => lists::remove_service_account(client, options, output).await,
         Proj::AddSourceNamespace(options) => lists::add_source_namespace(client, options, output).await,
         Proj::RemoveSourceNamespace(options) => lists::remove_source_namespace(client, options, output).await,
         Proj::AllowClusterResource(options) => lists::cluster_kind(client, options, true, output).await,
         Proj::DenyClusterResource(options) => lists::cluster_kind(client, options, false, output).await,
         Proj::AllowNamespaceResource(options) => lists::namespaced_kind(client, options, true, output).await,
         Proj::DenyNamespaceResource(options) => lists::namespaced_kind(client, options, false, output).await,
-        Proj::AddOrphanedIgnore(options) => lists::add_orphaned(client, options).await,
-        Proj::RemoveOrphanedIgnore(options) => lists::remove_orphaned(client, options).await,
+        Proj::AddOrphanedIgnore(options) => lists::add_orphaned(client, options, output).await,
+        Proj::RemoveOrphanedIgnore(options) => lists::remove_orphaned(client, options, output).await,
         Proj::Role(command) => role::run(client, command, output).await,
         Proj::Windows(command) => window::run(client, command, output).await,
     }
@@ -194,32 +194,46 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
 }
 
 async fn delete(client: &Client, hub: &HubCommands, options: Delete, output: &mut Output) -> Result<()> {
+    let (mut names, mut requests) = (Vec::new(), Vec::new());
     for name in &options.names {
         let (namespace, name) = client.project(name).await?;
-        if !options.yes && !output.confirm_deletion(&format!("Are you sure you want to delete project '{name}'?"))? {
-            output.print_message(format!("cancelled: project {name} was not deleted"));
-            continue;
-        }
-        let apps = client.list(Kind::Application, None, &Query::default()).await?;
-        let users: Vec<String> = apps
-            .iter()
-            .filter(|app| view::project(app.get("spec").unwrap_or(&Value::Null)) == name)
-            .map(view::qualified)
-            .collect();
-        if let Some(first) = users.first() {
-            let message = format!("project is referenced by {} applications, such as {first}", users.len());
-            return Err(Failure::new(message).into());
-        }
         let body = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
-        let address = path(Kind::AppProject, Some(&namespace), Some(&name));
-        let commands = Box::pin(cleanup_commands(client, hub, &address, &name)).await.join("\n  ");
-        client.delete(&address, &body).await?;
+        requests.push(WriteRequest::delete(path(Kind::AppProject, Some(&namespace), Some(&name)), body));
+        names.push(name);
+    }
+    let writer = &mut options.write.writer(client, output);
+    if writer.is_reviewing() {
+        for name in &names {
+            require_unused(client, name).await?;
+        }
+    }
+    writer.review(&requests).await?;
+    for (name, request) in names.iter().zip(&requests) {
+        writer.require_yes(&format!("Are you sure you want to delete project '{name}'?"))?;
+        require_unused(client, name).await?;
+        let commands = Box::pin(cleanup_commands(client, hub, request.path(), name)).await.join("\n  ");
+        writer.send(request).await??;
+        let output = &mut *writer.output;
         output.line(format!("project '{name}' deleted"))?;
         if !commands.is_empty() {
             output.print_message(format!(
                 "Secrets or clusters of {name} remain on the hub. To delete them, run:\n  {commands}"
             ));
         }
+    }
+    Ok(())
+}
+
+async fn require_unused(client: &Client, name: &str) -> Result<()> {
+    let apps = client.list(Kind::Application, None, &Query::default()).await?;
+    let users: Vec<String> = apps
+        .iter()
+        .filter(|app| view::project(app.get("spec").unwrap_or(&Value::Null)) == name)
+        .map(view::qualified)
+        .collect();
+    if let Some(first) = users.first() {
+        let message = format!("project is referenced by {} applications, such as {first}", users.len());
+        return Err(Failure::new(message).into());
     }
     Ok(())
 }

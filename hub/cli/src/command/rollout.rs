@@ -31,6 +31,7 @@ pub(crate) use self::explain::lines as explained;
 use crate::{
     client::{ApiError, Client, Query, path},
     failure::Failure,
+    forecast::WriteFlags,
     output::{Output, clean},
     view,
 };
@@ -76,13 +77,13 @@ pub(crate) enum Rollout {
     ///
     /// Any other Applications in the step must still become healthy. If all of them are stuck, the step passes with no
     /// Application verified as healthy, and the unverified change continues to the next step.
-    Skip(RolloutName),
+    Skip(DecisionTarget),
     /// Pause a rollout
     ///
     /// No further Applications are updated or rolled back until you run `windlass rollout resume`.
-    Pause(RolloutName),
+    Pause(DecisionTarget),
     /// Resume a paused rollout
-    Resume(RolloutName),
+    Resume(DecisionTarget),
     /// Roll back the Applications that a rollout has updated
     ///
     /// If you name an ApplicationSet, Application or AppProject, the command undoes its newest rollout that was
@@ -101,15 +102,15 @@ pub(crate) enum Rollout {
     ///
     /// Applications that have begun to apply the new revision keep it. No further Applications are updated, not even those that
     /// wait for a sync window, a dependency or a connection. With the name of an owner, it stops all of its unfinished rollouts.
-    Abort(RolloutName),
+    Abort(DecisionTarget),
     /// Restart a failed, rolled-back or aborted rollout from its first step
-    Retry(RolloutName),
+    Retry(DecisionTarget),
     /// Run the Job checks of a rollout again
     ///
     /// Each Application that the step is checking gets new Jobs, and the soak starts again. A rollout that has stopped
     /// because a Job failed or had no result continues. A rollout that is waiting for a step repeats the step before it.
     /// One that has succeeded only shows the new results. After a rollback, use `windlass rollout retry` instead.
-    Verify(RolloutName),
+    Verify(DecisionTarget),
 }
 
 #[derive(Debug, Args)]
@@ -120,9 +121,17 @@ pub(crate) struct RolloutName {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct DecisionTarget {
+    #[command(flatten)]
+    rollout: RolloutName,
+    #[command(flatten)]
+    write: WriteFlags,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct Promote {
     #[command(flatten)]
-    of: RolloutName,
+    of: DecisionTarget,
     /// Promote all remaining steps: update every Application as soon as one is healthy at the new revision
     #[arg(long)]
     emergency: bool,

@@ -9,7 +9,7 @@ use windlass_model::{
     resource::Kind,
 };
 
-use crate::client::Client;
+use crate::client::{ApiError, Client, WriteRequest};
 
 /// The maximum number of attempts to update a ConfigMap that is being changed concurrently.
 const ATTEMPTS: usize = 10;
@@ -24,23 +24,45 @@ pub(super) async fn read(client: &Client, name: &str) -> Result<ConfigData> {
 /// Applies `change` to the data of a ConfigMap, creating the ConfigMap if necessary. On a conflict, `change` runs
 /// again.
 pub(super) async fn edit<T>(client: &Client, name: &str, change: impl Fn(&mut ConfigData) -> Result<T>) -> Result<T> {
+    edit_with(client, name, change, async |request| Ok(client.send(request).await)).await
+}
+
+/// Like [`edit`], and sends the request with `send`.
+pub(super) async fn edit_with<T>(
+    client: &Client,
+    name: &str,
+    change: impl Fn(&mut ConfigData) -> Result<T>,
+    mut send: impl AsyncFnMut(&WriteRequest) -> Result<Result<Value, ApiError>>,
+) -> Result<T> {
     for _ in 0..ATTEMPTS {
-        let known = find(client, name).await?;
-        let namespace = client.control_namespace().await?;
-        let mut wanted = config_map::data(known.as_ref());
-        let outcome = change(&mut wanted)?;
-        let Some(object) = config_map::with_data(known.as_ref(), namespace, name, &wanted) else { return Ok(outcome) };
-        let written = match known {
-            Some(_) => client.replace(&client.control_path(Kind::ConfigMap, Some(name)).await?, &object).await,
-            None => client.create(&client.control_path(Kind::ConfigMap, None).await?, &object).await,
-        };
-        match written {
+        let (request, outcome) = request(client, name, &change).await?;
+        let Some(request) = request else { return Ok(outcome) };
+        match send(&request).await? {
             Ok(_) => return Ok(outcome),
             Err(error) if error.is_conflict() || error.is_already_exists() => {}
             Err(error) => return Err(error.into()),
         }
     }
     bail!("cannot update ConfigMap {name} because another client keeps changing it: try again")
+}
+
+/// Returns the request that applies `change` to a ConfigMap, if one is needed, and the result of `change`.
+pub(super) async fn request<T>(
+    client: &Client,
+    name: &str,
+    change: impl Fn(&mut ConfigData) -> Result<T>,
+) -> Result<(Option<WriteRequest>, T)> {
+    let known = find(client, name).await?;
+    let mut wanted = config_map::data(known.as_ref());
+    let outcome = change(&mut wanted)?;
+    let request = match config_map::with_data(known.as_ref(), client.control_namespace().await?, name, &wanted) {
+        None => None,
+        Some(object) if known.is_some() => {
+            Some(WriteRequest::put(client.control_path(Kind::ConfigMap, Some(name)).await?, object))
+        }
+        Some(object) => Some(WriteRequest::post(client.control_path(Kind::ConfigMap, None).await?, object)),
+    };
+    Ok((request, outcome))
 }
 
 /// Reads a file, or standard input if `from` is `None`. Returns the contents and a name for error messages.

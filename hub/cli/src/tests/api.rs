@@ -22,6 +22,7 @@ use tokio::{
     runtime::{Builder, Runtime},
     sync::watch,
 };
+use windlass_decide::change_plan::{ACTIONS_PATH, FORECASTS_PATH};
 use windlass_formats::json;
 
 pub(super) const TOKEN: &str = "good-token";
@@ -57,6 +58,12 @@ struct Store {
     reaction: Reaction,
     /// Whether responses are marked as possibly stale.
     is_behind: AtomicBool,
+    /// The results of the next forecasts and actions. The last one is repeated.
+    next_forecasts: Mutex<VecDeque<Value>>,
+    /// The requests of each forecast.
+    forecasts: Mutex<Vec<Vec<Value>>>,
+    /// The confirmation of each action.
+    confirmations: Mutex<Vec<String>>,
 }
 
 impl Hub {
@@ -69,6 +76,9 @@ impl Hub {
             later: Mutex::default(),
             reaction,
             is_behind: AtomicBool::new(false),
+            next_forecasts: Mutex::default(),
+            forecasts: Mutex::default(),
+            confirmations: Mutex::default(),
         });
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let bound = runtime.spawn(TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))));
@@ -107,7 +117,19 @@ impl Hub {
         self.store.objects.lock().unwrap().get(path).cloned()
     }
 
-    /// Returns the method and path of every request other than GET.
+    pub(super) fn set_forecasts(&self, forecasts: &[Value]) {
+        *self.store.next_forecasts.lock().unwrap() = forecasts.iter().cloned().collect();
+    }
+
+    pub(super) fn forecasts(&self) -> Vec<Vec<Value>> {
+        self.store.forecasts.lock().unwrap().clone()
+    }
+
+    pub(super) fn confirmations(&self) -> Vec<String> {
+        self.store.confirmations.lock().unwrap().clone()
+    }
+
+    /// Returns the method and path of every request other than GET, also of those that an action has carried out.
     pub(super) fn writes(&self) -> Vec<String> {
         let requests = self.store.requests.lock().unwrap();
         requests.iter().filter(|line| !line.starts_with("GET ")).cloned().collect()
@@ -172,12 +194,43 @@ async fn handle_request(
     body: Bytes,
 ) -> Response<Body> {
     let is_behind = store.is_behind.load(Ordering::SeqCst);
-    let mut response = respond(store, method, uri, headers, body);
+    let mut response = if [FORECASTS_PATH, ACTIONS_PATH].contains(&uri.path()) {
+        forecast_or_act(&store, uri.path(), &headers, &body).await
+    } else {
+        respond(store, method, uri, headers, body)
+    };
     response.headers_mut().insert("windlass-hubs", HeaderValue::from_static(OTHER_HUB));
     if is_behind {
         response.headers_mut().insert("windlass-read", HeaderValue::from_static("follower"));
     }
     response
+}
+
+async fn forecast_or_act(store: &Arc<Store>, path: &str, headers: &HeaderMap, body: &[u8]) -> Response<Body> {
+    let spec = serde_json::from_slice::<Value>(body).unwrap()["spec"].take();
+    let (requests, confirmation) = (spec["requests"].as_array().unwrap(), json::text(&spec, &["confirmation"]));
+    let forecast = {
+        let mut next = store.next_forecasts.lock().unwrap();
+        if next.len() > 1 { next.pop_front() } else { next.front().cloned() }.unwrap_or_else(|| json!({}))
+    };
+    if path == FORECASTS_PATH {
+        store.forecasts.lock().unwrap().push(requests.clone());
+        return reply(&json!({"status": forecast}));
+    }
+    store.confirmations.lock().unwrap().push(confirmation.to_owned());
+    if forecast["harmful"] == true && forecast["confirmation"] != confirmation {
+        return reply(&json!({"status": {"changed": forecast}}));
+    }
+    let mut responses = Vec::new();
+    for request in requests {
+        let (method, uri) = (json::text(request, &["method"]).parse(), json::text(request, &["path"]).parse());
+        let body = Bytes::from(request["body"].to_string());
+        let response = respond(Arc::clone(store), method.unwrap(), uri.unwrap(), headers.clone(), body);
+        let code = response.status().as_u16();
+        let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
+        responses.push(json!({"code": code, "body": serde_json::from_slice::<Value>(&body).unwrap()}));
+    }
+    reply(&json!({"status": {"responses": responses}}))
 }
 
 fn respond(store: Arc<Store>, method: Method, uri: Uri, headers: HeaderMap, body: Bytes) -> Response<Body> {

@@ -35,9 +35,17 @@ pub(super) fn words(hub: &Hub, line: &str) -> Vec<String> {
 }
 
 pub(super) async fn run_words(words: Vec<String>) -> CommandResult {
+    run_with(words, None).await
+}
+
+/// Runs a command. With `answers`, it has a terminal on which the user types these lines.
+pub(super) async fn run_with(words: Vec<String>, answers: Option<&'static str>) -> CommandResult {
     windlass_transport::install_crypto_provider();
     let arguments = Arguments::try_parse_from(words).unwrap();
     let (mut output, data, talk): (_, Captured, Captured) = captured();
+    if let Some(answers) = answers {
+        output = output.with_answers(answers);
+    }
     let limit = std::time::Duration::from_secs(60);
     let result = tokio::time::timeout(limit, command::run(arguments, &mut output)).await.expect("a command hangs");
     let (code, error) = match &result {

@@ -18,8 +18,9 @@ use super::{
     update,
 };
 use crate::{
-    client::{ApiError, Client, path},
+    client::{ApiError, Client, WriteRequest, path},
     failure::Failure,
+    forecast::{Stop, WriteFlags, Writer},
     manifest::{self, Depth},
     output::Output,
     view,
@@ -52,40 +53,75 @@ pub(crate) struct Create {
     validate: Validate,
     #[command(flatten)]
     spec: SpecOptions,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 pub(super) async fn run(client: &Client, options: Create, output: &mut Output) -> Result<()> {
     let name = options.name.as_deref().or(options.name_option.as_deref());
-    let is_named = name.is_some();
-    let mut apps = if options.files.is_empty() {
+    let apps = if options.files.is_empty() {
         vec![options.object(client, name, json!({}))?]
     } else {
         options.read(client, name, output)?
     };
-    let mut problems = Vec::new();
-    for app in &mut apps {
-        if json::text(app, &["spec", "project"]).is_empty() {
+    let problem = |app: &Value, error: anyhow::Error| {
+        // NAME decides the namespace, if it is given.
+        let error = if name.is_some() { error } else { client.explain_namespace(app, error) };
+        format!("{}: {error:#}", view::qualified(app))
+    };
+    let (mut valid, mut problems) = (Vec::new(), Vec::new());
+    for mut app in apps {
+        if json::text(&app, &["spec", "project"]).is_empty() {
             let project = client.tenant().await?.unwrap_or_else(|| "default".to_owned());
-            json::set(app, &["spec", "project"], json!(project));
+            json::set(&mut app, &["spec", "project"], json!(project));
         }
-        let app = &*app;
-        let name = view::qualified(app);
-        let submitted = async {
-            if options.validate.validate
-                && let Some(advice) = lifecycle_advice(app, &check(client, app).await?)
-            {
-                output.print_message(advice);
+        if options.validate.validate {
+            match check(client, &app).await {
+                Ok(list) => lifecycle_advice(&app, &list).into_iter().for_each(|advice| output.print_message(advice)),
+                Err(error) => {
+                    problems.push(problem(&app, error));
+                    continue;
+                }
             }
-            submit(client, app, options.upsert).await
-        };
-        match submitted.await {
-            Ok(verb) => output.line(format!("application '{name}' {verb}"))?,
-            // NAME decides the namespace, if it is given.
-            Err(error) if is_named => problems.push(format!("{name}: {error:#}")),
-            Err(error) => problems.push(format!("{name}: {:#}", client.explain_namespace(app, error))),
+        }
+        valid.push(app);
+    }
+    if options.write.dry_run && !problems.is_empty() {
+        return Err(Failure::new(problems.join("\n")).into());
+    }
+    let writer = &mut options.write.writer(client, output);
+    if writer.is_reviewing() {
+        writer.review(&requests(client, &valid, options.upsert).await).await?;
+    }
+    for app in &valid {
+        match submit(writer, app, options.upsert).await {
+            Ok(verb) => writer.output.line(format!("application '{}' {verb}", view::qualified(app)))?,
+            Err(error) if error.is::<Stop>() => return Err(error),
+            Err(error) => problems.push(problem(app, error)),
         }
     }
     if problems.is_empty() { Ok(()) } else { Err(Failure::new(problems.join("\n")).into()) }
+}
+
+/// Returns the requests that change something when the Applications are submitted.
+async fn requests(client: &Client, apps: &[Value], upsert: bool) -> Vec<WriteRequest> {
+    let mut requests = Vec::new();
+    for app in apps {
+        let address = super::app_path(&super::key(app));
+        match client.get(&address).await.ok().filter(|live| !super::is_deleting(live)) {
+            Some(live) if is_same(app, &live) => {}
+            Some(mut live) if upsert => {
+                overwrite(&mut live, app);
+                requests.push(WriteRequest::put(address, live));
+            }
+            _ => requests.push(creation(app)),
+        }
+    }
+    requests
+}
+
+fn creation(app: &Value) -> WriteRequest {
+    WriteRequest::post(path(Kind::Application, Some(&super::key(app).0), None), app.clone())
 }
 
 impl Create {
@@ -192,12 +228,11 @@ fn lifecycle_advice(app: &Value, list: &Value) -> Option<String> {
 }
 
 /// Creates the Application, or updates an existing one if `upsert` is set. Returns "created", "updated" or "unchanged".
-async fn submit(client: &Client, app: &Value, upsert: bool) -> Result<&'static str> {
-    let key = super::key(app);
-    let collection = path(Kind::Application, Some(&key.0), None);
+async fn submit(writer: &mut Writer<'_>, app: &Value, upsert: bool) -> Result<&'static str> {
+    let (client, key) = (writer.client, super::key(app));
     // Only an update can restore a masked password.
     if !(upsert && has_masked_password(&app.to_string()) && client.find(&super::app_path(&key)).await?.is_some()) {
-        match client.create(&collection, app).await {
+        match writer.send(&creation(app)).await? {
             Ok(_) => return Ok("created"),
             Err(error) if error.is_already_exists() => {}
             Err(error) => return Err(error.into()),
@@ -216,21 +251,26 @@ async fn submit(client: &Client, app: &Value, upsert: bool) -> Result<&'static s
         let message = "existing application spec is different, use upsert flag to force update (--upsert)";
         return Err(Failure::new(message).into());
     }
-    update(client, &key, |live| {
-        for field in [["metadata", "labels"], ["metadata", "annotations"]] {
-            for (name, value) in json::at(app, &field).and_then(Value::as_object).into_iter().flatten() {
-                let [outer, inner] = field;
-                json::set(live, &[outer, inner, name], value.clone());
-            }
-        }
-        if let Some(finalizers) = json::at(app, &["metadata", "finalizers"]) {
-            json::set(live, &["metadata", "finalizers"], finalizers.clone());
-        }
-        json::set(live, &["spec"], app.get("spec").cloned().unwrap_or_default());
+    update(writer, &key, |live| {
+        overwrite(live, app);
         Ok(())
     })
     .await?;
     Ok("updated")
+}
+
+/// Gives the live Application the spec, labels, annotations and finalizers of `app`.
+fn overwrite(live: &mut Value, app: &Value) {
+    for field in [["metadata", "labels"], ["metadata", "annotations"]] {
+        for (name, value) in json::at(app, &field).and_then(Value::as_object).into_iter().flatten() {
+            let [outer, inner] = field;
+            json::set(live, &[outer, inner, name], value.clone());
+        }
+    }
+    if let Some(finalizers) = json::at(app, &["metadata", "finalizers"]) {
+        json::set(live, &["metadata", "finalizers"], finalizers.clone());
+    }
+    json::set(live, &["spec"], app.get("spec").cloned().unwrap_or_default());
 }
 
 /// Returns whether the live Application already has the spec, labels, annotations and finalizers of `app`.

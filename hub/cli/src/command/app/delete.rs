@@ -14,9 +14,10 @@ use super::{
     wait::{limit, until},
 };
 use crate::{
-    client::{ApiError, Client},
+    client::{Client, WriteRequest},
     command::audit,
     follow::Key,
+    forecast::{WriteFlags, Writer},
     output::{Output, clean},
     view,
 };
@@ -37,15 +38,14 @@ pub(crate) struct Delete {
     /// Delete the Application even if its cluster is unreachable, and leave its resources in the cluster
     #[arg(long)]
     force_orphan: bool,
-    /// Skip the confirmation prompt
-    #[arg(short, long)]
-    yes: bool,
     /// Wait until the Application has been deleted
     #[arg(long)]
     wait: bool,
     /// Stop waiting and fail after this many seconds; 0 waits forever
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     timeout: u64,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 /// The values of `--cascade`.
@@ -85,18 +85,13 @@ pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -
     let apps = options.targets.fetch(client).await?;
     let what = if options.cascade_query().is_some() { "and all its resources" } else { "and leave its resources" };
     let (mut deleted, mut with_containers): (Vec<Key>, Vec<&Value>) = (Vec::new(), Vec::new());
+    let writer = &mut options.write.writer(client, output);
+    writer.review(&Vec::from_iter(apps.iter().flat_map(|app| requests(app, options.cascade_query())))).await?;
     for app in &apps {
         let name = view::qualified(app);
-        if !options.yes && !output.confirm_deletion(&format!("Are you sure you want to delete {name} {what}?"))? {
-            output.print_message(format!("{name} was not deleted"));
-            continue;
-        }
-        match request_deletion(client, app, options.cascade_query()).await {
-            Ok(_) => {}
-            // An earlier deletion has completed in the meantime.
-            Err(error) if error.is_not_found() => {}
-            Err(error) => return Err(error.into()),
-        }
+        writer.require_yes(&format!("Are you sure you want to delete {name} {what}?"))?;
+        request_deletion(writer, app, options.cascade_query()).await?;
+        let output = &mut *writer.output;
         if options.wait {
             output.print_message(format!("application '{name}' is being deleted"));
         } else {
@@ -122,11 +117,7 @@ pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -
             ));
         }
         if options.cascade_query().is_some() && has_container(app) {
-            if options.wait {
-                with_containers.push(app);
-            } else {
-                output.print_message(format!("{name}: {MAY_KEEP}; `--wait` or `windlass audit list` shows which"));
-            }
+            with_containers.push(app);
         }
         deleted.push(key(app));
     }
@@ -164,22 +155,37 @@ async fn print_kept(client: &Client, app: &Value, output: &mut Output) {
     }
 }
 
-/// Deletes one Application. Only Argo CD's API can add the resources finalizer together with the deletion.
-async fn request_deletion(client: &Client, app: &Value, cascade_query: Option<&str>) -> Result<Value, ApiError> {
+async fn request_deletion(writer: &mut Writer<'_>, app: &Value, cascade_query: Option<&str>) -> Result<()> {
+    for request in requests(app, cascade_query) {
+        match writer.send(&request).await? {
+            Ok(_) => {}
+            // An earlier deletion has completed in the meantime.
+            Err(error) if error.is_not_found() => break,
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
+/// Returns the requests that delete one Application. Only Argo CD's API can add the resources finalizer together with the
+/// deletion.
+fn requests(app: &Value, cascade_query: Option<&str>) -> Vec<WriteRequest> {
     let key = key(app);
     let Some(query) = cascade_query else {
         let options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": "Orphan"});
-        return client.delete(&app_path(&key), &options).await;
+        return vec![WriteRequest::delete(app_path(&key), options)];
     };
-    let mut finalizers = manifest::finalizers(app);
+    let (mut finalizers, mut requests) = (manifest::finalizers(app), Vec::new());
     let is_terminating = !json::text(app, &["metadata", "deletionTimestamp"]).is_empty();
     if is_terminating && !finalizers.iter().any(|name| name.starts_with(RESOURCES_FINALIZER)) {
         // Argo CD's API does not change the finalizers of a Terminating Application.
         finalizers.push(RESOURCES_FINALIZER);
         let version = json::text(app, &["metadata", "resourceVersion"]);
         let patch = json!({"metadata": {"finalizers": finalizers, "resourceVersion": version}});
-        client.patch_without_response(&app_path(&key), &patch).await?;
+        requests.push(WriteRequest::merge_patch(app_path(&key), patch).without_response());
     }
     let (namespace, name) = (percent::encode(&key.0), percent::encode(&key.1));
-    client.delete(&format!("/api/v1/applications/{name}?appNamespace={namespace}&{query}"), &json!({})).await
+    let address = format!("/api/v1/applications/{name}?appNamespace={namespace}&{query}");
+    requests.push(WriteRequest::delete(address, json!({})));
+    requests
 }

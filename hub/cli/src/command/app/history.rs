@@ -20,6 +20,7 @@ use super::{
 use crate::{
     client::Client,
     failure::Failure,
+    forecast::WriteFlags,
     output::{Document, Output, Table},
     view,
 };
@@ -67,12 +68,15 @@ pub(crate) struct Rollback {
     /// Print the Application as JSON or YAML at the end, instead of a summary
     #[arg(short, long, value_enum)]
     output: Option<Document>,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 impl Rollback {
-    /// Returns the options equivalent to `app rollback NAME ID --timeout SECONDS`.
+    /// Returns the options equivalent to `app rollback NAME ID --yes --timeout SECONDS`.
     pub(super) fn to(name: &str, id: String, timeout: u64, output: Option<Document>) -> Self {
-        Self { name: name.to_owned(), to: Some(id), prune: false, timeout, output }
+        let write = WriteFlags { dry_run: false, yes: true };
+        Self { name: name.to_owned(), to: Some(id), prune: false, timeout, output, write }
     }
 }
 
@@ -177,11 +181,11 @@ pub(super) async fn rollback(client: &Client, options: Rollback, output: &mut Ou
         json::set(&mut sync, &["syncOptions"], kept.clone());
     }
     let operation = json!({"sync": sync, "info": [{"name": HISTORY_ID_INFO, "value": id(entry)}]});
+    let writer = &mut options.write.writer(client, output).with_format(options.output);
     // The rollback target stays the same even if another deployment is added to the history before the request is
     // accepted.
-    let asked = start_operation(client, app.clone(), false, async |_| Ok(operation.clone())).await?;
+    let asked = start_operation(writer, app.clone(), false, async |_| Ok(operation.clone())).await?;
     warn_disconnected(&clusters(client).await, std::slice::from_ref(&asked), output);
-    crate::command::freeze::warn_of_frozen_children(client, &app, output).await;
     let before = std::iter::once((key, OperationTracker::of(&asked))).collect();
     let again = format!("run `windlass app rollback {} {}` again with", options.name, id(entry));
     follow(client, before, options.timeout, options.output, Some(&again), output).await

@@ -8,7 +8,12 @@ use windlass_formats::{json, percent, time::Millis};
 use windlass_model::resource::{DELETION_APPROVED_ANNOTATION, NOT_MOVED_ANNOTATION};
 
 use super::{app_path, is_operating, now, update};
-use crate::{client::Client, failure::Failure, output::Output};
+use crate::{
+    client::{Client, WriteRequest},
+    failure::Failure,
+    forecast::WriteFlags,
+    output::Output,
+};
 
 /// Options of `app confirm-deletion`.
 #[derive(Args, Debug)]
@@ -18,6 +23,8 @@ pub(crate) struct ConfirmDeletion {
     /// Delete the data of a deleted Application, by confirming that none of it has moved to a broken Application
     #[arg(long)]
     not_moved: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 /// Options of `app terminate-op`.
@@ -25,6 +32,8 @@ pub(crate) struct ConfirmDeletion {
 pub(crate) struct AppName {
     /// Application name, as NAME or NAMESPACE/NAME
     name: String,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 pub(super) async fn terminate(client: &Client, options: AppName, output: &mut Output) -> Result<()> {
@@ -36,13 +45,14 @@ pub(super) async fn terminate(client: &Client, options: AppName, output: &mut Ou
     }
     let address =
         format!("/api/v1/applications/{}/operation?appNamespace={}", percent::encode(&key.1), percent::encode(&key.0));
-    client.delete(&address, &json!({})).await?;
+    options.write.writer(client, output).send(&WriteRequest::delete(address, json!({}))).await??;
     output.line(format!("Application '{}' operation terminating", key.1))
 }
 
 pub(super) async fn undelete(client: &Client, options: AppName, output: &mut Output) -> Result<()> {
     let key = client.qualified(&options.name);
-    client.create(&format!("{}/undelete", app_path(&key)), &json!({})).await?;
+    let request = WriteRequest::post(format!("{}/undelete", app_path(&key)), json!({}));
+    options.write.writer(client, output).send(&request).await??;
     output.line(format!(
         "application '{}/{}' deletion cancelled; the Application's resources were not affected",
         key.0, key.1
@@ -51,7 +61,7 @@ pub(super) async fn undelete(client: &Client, options: AppName, output: &mut Out
 
 pub(super) async fn confirm_deletion(client: &Client, options: ConfirmDeletion, output: &mut Output) -> Result<()> {
     let key = client.qualified(&options.name);
-    update(client, &key, |app| {
+    update(&mut options.write.writer(client, output), &key, |app| {
         if options.not_moved {
             let Some(deleted_at) = json::at(app, &["metadata", "deletionTimestamp"]).cloned() else {
                 let name = format!("{}/{}", key.0, key.1);

@@ -13,9 +13,10 @@ use windlass_formats::{json, yaml};
 
 use super::app_path;
 use crate::{
-    client::Client,
+    client::{Client, WriteRequest},
     failure::Failure,
     follow::Key,
+    forecast::{Stop, WriteFlags, Writer},
     output::{Document, Output},
 };
 
@@ -29,6 +30,8 @@ pub(crate) struct Patch {
     /// Format of the patch
     #[arg(long = "type", value_enum, default_value = "json", value_name = "TYPE")]
     kind: PatchKind,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 /// The values of `--type`.
@@ -44,6 +47,8 @@ enum PatchKind {
 pub(crate) struct Edit {
     /// Application name, as NAME or NAMESPACE/NAME
     name: String,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 pub(super) async fn patch(client: &Client, options: Patch, output: &mut Output) -> Result<()> {
@@ -58,7 +63,7 @@ pub(super) async fn patch(client: &Client, options: Patch, output: &mut Output) 
         return Err(Failure::usage(message).into());
     }
     let address = app_path(&client.qualified(&options.name));
-    let app = client.patch_as(&address, media, &patch).await?;
+    let app = options.write.writer(client, output).send(&WriteRequest::patch_as(address, media, patch)).await??;
     output.document(Document::Yaml, &app)
 }
 
@@ -66,7 +71,7 @@ pub(super) async fn edit(client: &Client, options: Edit, output: &mut Output) ->
     let editor = ["KUBE_EDITOR", "EDITOR"].iter().find_map(|name| env::var(name).ok().filter(|text| !text.is_empty()));
     let editor = editor.unwrap_or_else(|| "vi".to_owned());
     let key = client.qualified(&options.name);
-    edit_with(client, &key, output, |file| open(&editor, file)).await
+    edit_with(client, &key, options.write, output, |file| open(&editor, file)).await
 }
 
 /// Opens the Application's spec in an editor, and reopens it after each rejection until the hub accepts it or the user
@@ -78,6 +83,7 @@ pub(super) async fn edit(client: &Client, options: Edit, output: &mut Output) ->
 async fn edit_with(
     client: &Client,
     key: &Key,
+    flags: WriteFlags,
     output: &mut Output,
     mut open: impl FnMut(&Path) -> Result<()>,
 ) -> Result<()> {
@@ -100,10 +106,14 @@ async fn edit_with(
             };
         }
         body = text;
-        let refused = match submit(client, &address, &app, &body).await {
+        let refused = match submit(&mut flags.writer(client, output), &address, &app, &body).await {
             Ok(()) => {
                 output.line(format!("application '{}/{}' edited", key.0, key.1))?;
                 return file.remove();
+            }
+            Err(error) if error.is::<Stop>() => {
+                output.print_message(format!("Your changes are kept in {}", file.path.display()));
+                return Err(error);
             }
             Err(error) => error,
         };
@@ -117,14 +127,14 @@ async fn edit_with(
     Err(file.error_with_path(complaint.as_deref().unwrap_or_default()))
 }
 
-async fn submit(client: &Client, address: &str, app: &Value, text: &str) -> Result<()> {
+async fn submit(writer: &mut Writer<'_>, address: &str, app: &Value, text: &str) -> Result<()> {
     let spec = yaml::value(text).map_err(|error| Failure::new(error.to_string()))?;
     if !spec.is_object() {
         return Err(Failure::new("the spec must be an object").into());
     }
     let mut wanted = app.clone();
     json::set(&mut wanted, &["spec"], spec);
-    client.replace(address, &wanted).await?;
+    writer.send(&WriteRequest::put(address, wanted)).await??;
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use super::{
     spec::{SourceChoice, SourceRef, SpecOptions, Validate, source_mut},
     update,
 };
-use crate::{client::Client, failure::Failure, output::Output};
+use crate::{client::Client, failure::Failure, forecast::WriteFlags, output::Output};
 
 #[derive(Args, Debug)]
 pub(crate) struct Set {
@@ -22,6 +22,8 @@ pub(crate) struct Set {
     validate: Validate,
     #[command(flatten)]
     spec: SpecOptions,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 #[derive(Args, Debug, Default)]
@@ -32,6 +34,8 @@ pub(crate) struct Unset {
     choice: SourceChoice,
     #[command(flatten)]
     fields: UnsetFields,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 /// The source settings that `app unset` removes.
@@ -98,7 +102,7 @@ pub(super) async fn set(client: &Client, options: Set, output: &mut Output) -> R
         change(&mut wanted)?;
         super::create::check(client, &wanted).await?;
     }
-    update(client, &key, change).await?;
+    update(&mut options.write.writer(client, output), &key, change).await?;
     output.print_message(format!("application '{}/{}' updated", key.0, key.1));
     Ok(())
 }
@@ -109,7 +113,8 @@ pub(super) async fn unset(client: &Client, options: Unset, output: &mut Output) 
         return Err(Failure::usage(message).into());
     }
     let key = client.qualified(&options.name);
-    let changed = update(client, &key, |app| options.fields.remove_from(app, options.choice.source_ref())).await?;
+    let writer = &mut options.write.writer(client, output);
+    let changed = update(writer, &key, |app| options.fields.remove_from(app, options.choice.source_ref())).await?;
     let what = if changed { "updated" } else { "unchanged: none of these fields was set" };
     output.print_message(format!("application '{}/{}' {what}", key.0, key.1));
     Ok(())
@@ -172,6 +177,8 @@ pub(crate) struct AddSource {
     source_name: Option<String>,
     #[command(flatten)]
     source: super::source::SourceOptions,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 #[derive(Args, Debug)]
@@ -180,9 +187,8 @@ pub(crate) struct RemoveSource {
     name: String,
     #[command(flatten)]
     choice: SourceChoice,
-    /// Skip the confirmation prompt
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 pub(super) async fn add_source(client: &Client, options: AddSource, output: &mut Output) -> Result<()> {
@@ -193,7 +199,7 @@ pub(super) async fn add_source(client: &Client, options: AddSource, output: &mut
     options.source.apply(&mut source)?;
     super::source::put_text(&mut source, &["name"], options.source_name.as_deref());
     let key = client.qualified(&options.name);
-    update(client, &key, |app| {
+    update(&mut options.write.writer(client, output), &key, |app| {
         // As in Argo CD, a single-source Application is not converted to `spec.sources`.
         let Some(Value::Array(sources)) = app.get_mut("spec").and_then(|spec| spec.get_mut("sources")) else {
             let message = "cannot append a source: the Application does not have multiple sources (spec.sources)";
@@ -225,11 +231,9 @@ pub(super) async fn remove_source(client: &Client, options: RemoveSource, output
     };
     let key = client.qualified(&options.name);
     let question = format!("Are you sure you want to delete the source of {}/{}?", key.0, key.1);
-    if !options.yes && !output.confirm_deletion(&question)? {
-        output.print_message("The command to delete the source was cancelled");
-        return Ok(());
-    }
-    update(client, &key, |app| {
+    let writer = &mut options.write.writer(client, output);
+    writer.require_yes(&question)?;
+    update(writer, &key, |app| {
         let Some(spec) = app.get_mut("spec") else { return Ok(()) };
         let count = crate::view::items(spec, &["sources"]).count();
         if count < 2 {

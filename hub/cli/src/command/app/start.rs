@@ -12,7 +12,8 @@ use windlass_model::{application_status::ApplicationStatus, status::OperationRea
 
 use super::{app_path, can_replace_operation, is_deleting, is_operating, key};
 use crate::{
-    client::{ApiError, Client},
+    client::{ApiError, WriteRequest},
+    forecast::Writer,
     view,
 };
 
@@ -66,7 +67,7 @@ pub(super) fn check_can_start(apps: &[Value], is_dry_run: bool) -> Result<(), St
 /// Returns [`StartError`] if the Application is being deleted or busy, including with an operation that another user has
 /// just started. Also fails if `operation` fails or the hub rejects the request.
 pub(super) async fn start_operation(
-    client: &Client,
+    writer: &mut Writer<'_>,
     mut app: Value,
     is_dry_run: bool,
     operation: impl AsyncFn(&Value) -> Result<Value>,
@@ -75,16 +76,21 @@ pub(super) async fn start_operation(
     let mut attempt = 1;
     loop {
         check_can_start(std::slice::from_ref(&app), is_dry_run)?;
-        let version = json::text(&app, &["metadata", "resourceVersion"]);
-        let patch = json!({"metadata": {"resourceVersion": version}, "operation": operation(&app).await?});
-        match client.patch_without_response(&address, &patch).await {
-            Ok(()) => return Ok(app),
+        match writer.send(&operation_request(&app, &operation(&app).await?)).await? {
+            Ok(_) => return Ok(app),
             Err(error) if error.is_conflict() && attempt < ATTEMPTS_MAX => attempt += 1,
             Err(error) => return Err(error.into()),
         }
         tokio::time::sleep(RETRY_DELAY).await;
-        app = client.get(&address).await?;
+        app = writer.client.get(&address).await?;
     }
+}
+
+/// Returns the request that starts an operation, if the Application has not changed.
+pub(super) fn operation_request(app: &Value, operation: &Value) -> WriteRequest {
+    let version = json::text(app, &["metadata", "resourceVersion"]);
+    let patch = json!({"metadata": {"resourceVersion": version}, "operation": operation});
+    WriteRequest::merge_patch(app_path(&key(app)), patch).without_response()
 }
 
 /// The hint added to the "already in progress" error when the running operation waits for a hook. The agent needs some

@@ -10,7 +10,6 @@ use windlass_model::{
     application_status::ApplicationStatus,
     manifest,
     resource::{APPROVE_PRUNE_OPTION, HELD_FINALIZER, OVERRIDE_OPTION},
-    status::conditions,
 };
 use windlass_protocol::message::RetryPolicy;
 
@@ -23,16 +22,20 @@ use super::{
     source::pair,
     source_override::at_revision,
     spec::{duration, string_list},
-    start::{check_can_start, is_deletion_error, start_operation},
+    start::{check_can_start, is_deletion_error, operation_request, start_operation},
 };
 use crate::{
-    client::Client,
+    client::{Client, WriteRequest},
     failure::Failure,
     follow::Key,
+    forecast::{WriteFlags, Writer},
     output::{Document, Output},
     resource_filter::{ResourceFilter, select},
     view,
 };
+
+const PREVIEW_QUESTION: &str =
+    "Please review changes to application shown above. Do you want to continue the sync process?";
 
 #[derive(Args, Debug)]
 pub(crate) struct Sync {
@@ -54,7 +57,7 @@ pub(crate) struct Sync {
     /// Deploy the revision even if a rollout has rolled it back, or a dependency is not ready
     #[arg(long)]
     r#override: bool,
-    /// Preview the sync with a server-side dry run, without changing the cluster
+    /// Preview the sync with its forecast and a server-side dry run, without changing the cluster
     #[arg(long)]
     dry_run: bool,
     /// Sync strategy, which decides whether hooks run [default: hook]
@@ -91,7 +94,7 @@ pub(crate) struct Sync {
     /// Show the differences and ask for confirmation before syncing
     #[arg(long)]
     preview_changes: bool,
-    /// Skip the confirmation prompt of --preview-changes
+    /// Proceed without a forecast and without any confirmation prompt
     #[arg(short = 'y', long = "assumeYes", visible_alias = "yes")]
     assume_yes: bool,
     /// Not supported: Windlass deploys only manifests that are in the Application's source
@@ -160,16 +163,22 @@ pub(super) async fn run(client: &Client, options: Sync, output: &mut Output) -> 
     if options.approve_prune {
         apps = refresh_for_approval(client, apps, output).await?;
     }
-    if options.preview_changes && !options.preview_and_confirm(client, &apps, output).await? {
+    let has_differences = options.preview_changes && options.preview(client, &apps, output).await?;
+    let writer = &mut WriteFlags::with_own_dry_run(options.dry_run, options.assume_yes).writer(client, output);
+    if has_differences && writer.is_reviewing() {
+        writer.always_ask();
+    } else if has_differences && !options.assume_yes && !writer.output.confirm(PREVIEW_QUESTION)? {
         output.print_message("sync cancelled");
         return Ok(());
     }
-    let (began, clusters) = tokio::join!(options.start_each(client, apps, output), clusters(client));
+    if options.dry_run {
+        writer.mention(&options.requests(client, &apps).await?).await?;
+    } else if writer.is_reviewing() {
+        writer.review(&options.requests(client, &apps).await?).await?;
+    }
+    let (began, clusters) = tokio::join!(options.start_each(writer, apps), clusters(client));
     let (begun, refused) = began?;
     warn_disconnected(&clusters, &begun, output);
-    if !options.dry_run && !options.approve_prune {
-        warn_rollout_bypassed(&begun, output);
-    }
     let before: BTreeMap<Key, OperationTracker> =
         begun.iter().map(|app| (key(app), OperationTracker::of(app))).collect();
     let followed = if options.r#async {
@@ -183,17 +192,6 @@ pub(super) async fn run(client: &Client, options: Sync, output: &mut Output) -> 
         (followed, None) => followed,
         (Ok(()), Some(refused)) => Err(refused),
         (Err(error), Some(refused)) => Err(Failure::new(format!("{error:#}\n{refused:#}")).into()),
-    }
-}
-
-/// Warns about each Application that this manual sync updates before its rollout step.
-fn warn_rollout_bypassed(apps: &[Value], output: &mut Output) {
-    for app in apps {
-        let mut conditions = ApplicationStatus::of(app).conditions();
-        if let Some(waits) = conditions.find(|it| it.kind() == conditions::ROLLOUT_PENDING) {
-            let (name, why) = (view::qualified(app), waits.message());
-            output.print_message(format!("Warning: this manual sync of {name} bypasses its rollout: {why}"));
-        }
     }
 }
 
@@ -251,21 +249,16 @@ impl Sync {
     ///
     /// If a request fails after others succeeded, its error is returned too, so that the caller can still wait for the
     /// started syncs.
-    async fn start_each(
-        &self,
-        client: &Client,
-        apps: Vec<Value>,
-        output: &mut Output,
-    ) -> Result<(Vec<Value>, Option<Error>)> {
-        let mut begun = Vec::with_capacity(apps.len());
+    async fn start_each(&self, writer: &mut Writer<'_>, apps: Vec<Value>) -> Result<(Vec<Value>, Option<Error>)> {
+        let (client, mut begun) = (writer.client, Vec::with_capacity(apps.len()));
         for app in apps {
-            // Pin the approval to the revision that the user saw, even if a new commit arrives during the request.
-            let seen = Some(ApplicationStatus::of(&app).sync().revision().to_owned());
-            let seen = seen.filter(|revision| self.approve_prune && !revision.is_empty());
-            let operation = async |app: &Value| self.operation(client, app, seen.as_deref()).await;
-            match start_operation(client, app.clone(), self.dry_run, operation).await {
+            let seen = self.approved_revision(&app);
+            let operation = async |app: &Value| self.operation(client, app, seen, self.dry_run).await;
+            match start_operation(writer, app.clone(), self.dry_run, operation).await {
                 Ok(app) => begun.push(app),
-                Err(error) if self.targets.is_selection() && is_deletion_error(&error) => warn_skipped(&app, output),
+                Err(error) if self.targets.is_selection() && is_deletion_error(&error) => {
+                    warn_skipped(&app, writer.output)
+                }
                 Err(error) if begun.is_empty() => return Err(error),
                 Err(error) => return Ok((begun, Some(error))),
             }
@@ -273,13 +266,27 @@ impl Sync {
         Ok((begun, None))
     }
 
+    /// Returns the requests of the real sync, also for a dry run.
+    async fn requests(&self, client: &Client, apps: &[Value]) -> Result<Vec<WriteRequest>> {
+        let mut requests = Vec::with_capacity(apps.len());
+        for app in apps {
+            let operation = self.operation(client, app, self.approved_revision(app), false).await?;
+            requests.push(operation_request(app, &operation));
+        }
+        Ok(requests)
+    }
+
+    /// Returns the revision that the user saw. It pins `--approve-prune`, even if a new commit arrives during the request.
+    fn approved_revision<'a>(&self, app: &'a Value) -> Option<&'a str> {
+        Some(ApplicationStatus::of(app).sync().revision()).filter(|revision| self.approve_prune && !revision.is_empty())
+    }
+
     fn is_partial(&self) -> bool {
         !self.resources.is_empty() || !self.labels.is_empty()
     }
 
-    /// Prints the differences for `--preview-changes` and returns whether the sync should proceed, prompting if there
-    /// are any.
-    async fn preview_and_confirm(&self, client: &Client, apps: &[Value], output: &mut Output) -> Result<bool> {
+    /// Prints the differences for `--preview-changes`, and returns whether there are any.
+    async fn preview(&self, client: &Client, apps: &[Value], output: &mut Output) -> Result<bool> {
         let mut count = 0_usize;
         for app in apps {
             let name = view::qualified(app);
@@ -311,20 +318,16 @@ impl Sync {
         }
         if count == 0 {
             output.print_message("====== No Differences found ======");
-            return Ok(true);
         }
-        Ok(self.assume_yes
-            || output.confirm(
-                "Please review changes to application shown above. Do you want to continue the sync process?",
-            )?)
+        Ok(count > 0)
     }
 
     /// Builds the `operation` field that requests the sync. `seen` is the revision for which pruning was approved.
-    async fn operation(&self, client: &Client, app: &Value, seen: Option<&str>) -> Result<Value> {
+    async fn operation(&self, client: &Client, app: &Value, seen: Option<&str>, is_dry_run: bool) -> Result<Value> {
         let strategy = if self.strategy == Some(Strategy::Apply) { "apply" } else { "hook" };
         let force = if self.force { json!({"force": true}) } else { json!({}) };
         let mut sync = json!({"syncStrategy": {strategy: force}});
-        for (wanted, field) in [(self.prune || self.approve_prune, "prune"), (self.dry_run, "dryRun")] {
+        for (wanted, field) in [(self.prune || self.approve_prune, "prune"), (is_dry_run, "dryRun")] {
             if wanted {
                 json::set(&mut sync, &[field], json!(true));
             }

@@ -7,8 +7,9 @@ use windlass_formats::json;
 use windlass_model::resource::{APPROVED_ANNOTATION, Kind, WITHHELD_ANNOTATION};
 
 use crate::{
-    client::{Client, path},
+    client::{Client, WriteRequest, path},
     failure::Failure,
+    forecast::WriteFlags,
     output::Output,
     view,
 };
@@ -17,9 +18,8 @@ use crate::{
 pub(crate) struct Approve {
     /// ApplicationSet, as NAME or NAMESPACE/NAME
     name: String,
-    /// Skip the confirmation prompt
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 #[derive(Args, Debug)]
@@ -32,6 +32,8 @@ pub(crate) struct Undelete {
     /// Restore every Application that the ApplicationSet deleted in the last day
     #[arg(long, conflicts_with = "applications")]
     all: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 pub(super) async fn approve(client: &Client, options: Approve, output: &mut Output) -> Result<()> {
@@ -46,16 +48,14 @@ pub(super) async fn approve(client: &Client, options: Approve, output: &mut Outp
     let mut errors =
         view::items(&set, &["status", "conditions"]).filter(|it| json::text(it, &["type"]) == "ErrorOccurred");
     output.print_message(errors.next().map(|it| json::text(it, &["message"])).unwrap_or_default());
-    if !options.yes
-        && !output
-            .confirm(&format!("Are you sure you want to approve these changes of ApplicationSet {namespace}/{name}?"))?
-    {
-        output.print_message(format!("cancelled: {namespace}/{name} is still waiting for approval"));
-        return Ok(());
+    let writer = &mut options.write.writer(client, output);
+    if !writer.is_reviewing() && !options.write.yes {
+        let question = format!("Are you sure you want to approve these changes of ApplicationSet {namespace}/{name}?");
+        return Err(Output::missing_terminal(&question).into());
     }
     // The annotation identifies the change that was shown, so a different change is not approved by accident.
     let approval = json!({"metadata": {"annotations": {APPROVED_ANNOTATION: withheld}}});
-    client.patch(&address, &approval).await?;
+    writer.send(&WriteRequest::merge_patch(address, approval)).await??;
     output.line(format!("applicationset '{namespace}/{name}': pending changes approved ({withheld})"))
 }
 
@@ -69,8 +69,12 @@ pub(super) async fn undelete(client: &Client, options: Undelete, output: &mut Ou
         options.applications
     };
     let mut left = Vec::new();
-    for some in names.chunks(BATCH) {
-        let answer = client.create(&address, &json!({"applications": some})).await?;
+    let requests = names.chunks(BATCH).map(|some| WriteRequest::post(&address, json!({"applications": some})));
+    let requests = Vec::from_iter(requests);
+    let writer = &mut options.write.writer(client, output);
+    writer.review(&requests).await?;
+    for request in &requests {
+        let answer = writer.send(request).await??;
         for item in view::items(&answer, &["items"]) {
             let application = json::text(item, &["application"]);
             let text = match json::text(item, &["state"]) {
@@ -89,7 +93,7 @@ pub(super) async fn undelete(client: &Client, options: Undelete, output: &mut Ou
                     "cannot be restored: the ApplicationSet did not delete it in the last day"
                 }
             };
-            output.line(format!("application '{namespace}/{application}' {text}"))?;
+            writer.output.line(format!("application '{namespace}/{application}' {text}"))?;
         }
     }
     if left.is_empty() {

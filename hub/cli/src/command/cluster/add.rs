@@ -8,9 +8,10 @@ use windlass_model::resource::{ClusterMode, Kind};
 
 use super::{install, join::Join};
 use crate::{
-    client::{Client, path},
+    client::{Client, WriteRequest, path},
     command::airgap,
     failure::Failure,
+    forecast::{WriteFlags, Writer},
     output::{Document, Output},
 };
 
@@ -25,6 +26,8 @@ pub(crate) struct Add {
     token: TokenOptions,
     #[command(flatten)]
     install: install::InstallOptions,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 /// The options that set the fields of a Cluster.
@@ -77,6 +80,15 @@ impl ClusterFields {
         patch
     }
 
+    /// Returns the request that creates the Cluster or, if it exists, updates the specified fields.
+    pub(super) fn request(&self, name: &str, exists: bool) -> WriteRequest {
+        if exists {
+            WriteRequest::merge_patch(path(Kind::Cluster, None, Some(name)), self.patch())
+        } else {
+            WriteRequest::post(path(Kind::Cluster, None, None), self.object(name))
+        }
+    }
+
     /// Returns a new Cluster object with the specified fields.
     pub(super) fn object(&self, name: &str) -> Value {
         let (mut object, info) = (self.patch(), Kind::Cluster.info());
@@ -96,6 +108,8 @@ pub(crate) struct Token {
     name: String,
     #[command(flatten)]
     token: TokenOptions,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 /// Options for creating and printing a join token.
@@ -119,14 +133,11 @@ pub(crate) struct TokenOptions {
 }
 
 impl TokenOptions {
-    /// Creates a join token for the Cluster `name`, and returns the hub's response.
-    pub(super) async fn create(&self, client: &Client, name: &str) -> Result<Value> {
-        let address = format!("{}/token", path(Kind::Cluster, None, Some(name)));
-        let request = json!({"kind": "JoinToken", "apiVersion": "windlass.io/v1alpha1",
+    /// Returns the request that creates a join token for the Cluster `name`.
+    pub(super) fn request(&self, name: &str) -> WriteRequest {
+        let token = json!({"kind": "JoinToken", "apiVersion": "windlass.io/v1alpha1",
             "spec": {"expirationSeconds": self.expires}});
-        let mut token = client.create(&address, &request).await?;
-        self.override_hubs(&mut token);
-        Ok(token)
+        WriteRequest::post(format!("{}/token", path(Kind::Cluster, None, Some(name))), token)
     }
 
     /// Replaces the hub addresses in a token response with those of `--hub`.
@@ -138,29 +149,41 @@ impl TokenOptions {
 }
 
 pub(super) async fn run(client: &Client, options: Add, output: &mut Output) -> Result<()> {
-    let Add { name, mut fields, token, install } = options;
+    let Add { name, mut fields, token, install, write } = options;
     if fields.project.is_none() {
         fields.project = client.tenant().await?;
     }
     match name {
         Some(name) if install.kube_context.is_none() => {
-            let verb = store(client, &name, &fields).await?;
+            let writer = &mut write.writer(client, output).with_format(token.output);
+            if writer.is_reviewing() {
+                let exists = client.get(&path(Kind::Cluster, None, Some(&name))).await.is_ok();
+                let mut requests = vec![fields.request(&name, exists && fields.upsert)];
+                if !fields.air_gapped && (!exists || fields.upsert) {
+                    requests.push(token.request(&name));
+                }
+                writer.review(&requests).await?;
+            }
+            let verb = store(writer, &name, &fields).await?;
             if fields.air_gapped {
                 return show_enrolment_by_file(client, &name, verb, output).await;
             }
-            show(client, &name, verb, token, output).await
+            show(writer, &name, verb, token).await
         }
-        name => Box::pin(install::run(client, name, (&fields, &token, &install), output)).await,
+        name => Box::pin(install::run(client, name, (&fields, &token, &install), write, output)).await,
     }
 }
 
 /// Creates and prints a join token for a cluster that is already registered.
 pub(super) async fn token(client: &Client, options: Token, output: &mut Output) -> Result<()> {
-    show(client, &options.name, "unchanged", options.token, output).await
+    let writer = &mut options.write.writer(client, output).with_format(options.token.output);
+    show(writer, &options.name, "unchanged", options.token).await
 }
 
-async fn show(client: &Client, name: &str, verb: &str, options: TokenOptions, output: &mut Output) -> Result<()> {
-    let token = options.create(client, name).await?;
+async fn show(writer: &mut Writer<'_>, name: &str, verb: &str, options: TokenOptions) -> Result<()> {
+    let mut token = writer.send(&options.request(name)).await??;
+    options.override_hubs(&mut token);
+    let (client, output) = (writer.client, &mut *writer.output);
     let join = Join::of(name, &token)?;
     let expires = json::text(&token, &["status", "expirationTimestamp"]);
     output
@@ -203,15 +226,14 @@ async fn show_enrolment_by_file(client: &Client, name: &str, verb: &str, output:
 }
 
 /// Creates the Cluster or, with `--upsert`, updates the specified fields. Returns the verb to print.
-async fn store(client: &Client, name: &str, fields: &ClusterFields) -> Result<&'static str> {
-    match client.create(&path(Kind::Cluster, None, None), &fields.object(name)).await {
+async fn store(writer: &mut Writer<'_>, name: &str, fields: &ClusterFields) -> Result<&'static str> {
+    match writer.send(&fields.request(name, false)).await? {
         Ok(_) => Ok("added"),
         Err(error) if error.is_already_exists() && fields.upsert => {
-            let patch = fields.patch();
-            if patch == json!({}) {
+            if fields.patch() == json!({}) {
                 return Ok("unchanged");
             }
-            client.patch(&path(Kind::Cluster, None, Some(name)), &patch).await?;
+            writer.send(&fields.request(name, true)).await??;
             Ok("updated")
         }
         Err(error) if error.is_already_exists() => {

@@ -8,9 +8,10 @@ use serde_json::{Value, json};
 use windlass_formats::{json, percent};
 
 use crate::{
-    client::Client,
+    client::{Client, WriteRequest},
     command::list::{self, Columns},
     failure::Failure,
+    forecast::{WriteFlags, Writer},
     output::{ListFormat, Output},
     view,
 };
@@ -37,6 +38,8 @@ pub(crate) struct Decision {
     /// without a terminal requires it
     #[arg(long, value_name = "FINGERPRINT", value_parser = fingerprint)]
     key: Vec<String>,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 #[derive(Args, Debug)]
@@ -73,26 +76,35 @@ pub(super) async fn request_notes(client: &Client, clusters: &[Value]) -> BTreeM
 pub(super) async fn approve(client: &Client, options: &Approval, output: &mut Output) -> Result<()> {
     let requests = reviewed_requests(client, &options.decision, "approve").await?;
     // Every confirmation comes first, so that a refusal approves nothing.
-    if options.decision.key.is_empty() {
+    let flags = options.decision.write;
+    if options.decision.key.is_empty() && !flags.dry_run {
         requests.iter().try_for_each(|request| confirm_key(request, output))?;
     }
+    let writer = &mut WriteFlags { yes: flags.yes || options.replace_connected, ..flags }.writer(client, output);
     for request in requests.iter().filter(|request| is_set(request, "connected") && !options.replace_connected) {
         let name = list::plain_name(request);
-        let question = format!("The request for cluster '{name}' {}. Revoke the connected agent?", message(request));
-        if !output.is_interactive() || !output.confirm(&question)? {
+        if !writer.is_reviewing() {
             return Err(Failure::new(format!(
                 "cannot approve cluster '{name}': its agent is still connected, and would be revoked; stop that agent, \
                  or pass --replace-connected"
             ))
             .into());
         }
+        writer.output.print_message(format!("The request for cluster '{name}' {}.", message(request)));
+        writer.always_ask();
     }
-    for request in &requests {
+    let approval = |request: &Value| {
         let mut spec = json!({});
         if let Some(uid) = existing(request, "uid") {
             spec = json!({"clusterUid": uid, "replaceConnected": options.replace_connected || is_set(request, "connected")});
         }
-        send(client, request, ("approve", "approved"), spec, output).await?;
+        decision(request, "approve", spec)
+    };
+    let approvals = Vec::from_iter(requests.iter().map(approval));
+    writer.review(&approvals).await?;
+    for (request, approval) in requests.iter().zip(&approvals) {
+        send(writer, request, approval, "approved").await?;
+        let output = &mut *writer.output;
         let name = list::plain_name(request);
         if existing(request, "uid").is_some() {
             output.print_message(format!("The new agent {}.", message(request)));
@@ -121,8 +133,12 @@ fn confirm_key(request: &Value, output: &mut Output) -> Result<()> {
 }
 
 pub(super) async fn reject(client: &Client, options: &Decision, output: &mut Output) -> Result<()> {
-    for request in reviewed_requests(client, options, "reject").await? {
-        send(client, &request, ("reject", "rejected"), json!({}), output).await?;
+    let requests = reviewed_requests(client, options, "reject").await?;
+    let rejections = Vec::from_iter(requests.iter().map(|request| decision(request, "reject", json!({}))));
+    let writer = &mut options.write.writer(client, output);
+    writer.review(&rejections).await?;
+    for (request, rejection) in requests.iter().zip(&rejections) {
+        send(writer, request, rejection, "rejected").await?;
     }
     Ok(())
 }
@@ -147,19 +163,18 @@ async fn reviewed_requests(client: &Client, options: &Decision, verb: &str) -> R
     Ok(options.names.iter().map(request_of).collect::<Result<Vec<_>, _>>()?)
 }
 
-/// Sends one decision. `verb` is the last part of the API path, and `done` is the word to print.
-async fn send(
-    client: &Client,
-    request: &Value,
-    (verb, done): (&str, &str),
-    mut spec: Value,
-    output: &mut Output,
-) -> Result<()> {
+/// Returns the decision about an agent's request. `verb` is the last part of the API path.
+fn decision(request: &Value, verb: &str, mut spec: Value) -> WriteRequest {
+    json::set(&mut spec, &["key"], json!(json::text(request, &["spec", "key"])));
+    let name = percent::encode(&list::plain_name(request));
+    WriteRequest::post(format!("{REQUESTS_PATH}/{name}/{verb}"), json!({"spec": spec}))
+}
+
+/// Sends one decision. `done` is the word to print.
+async fn send(writer: &mut Writer<'_>, request: &Value, decision: &WriteRequest, done: &str) -> Result<()> {
+    writer.send(decision).await??;
     let (name, key) = (list::plain_name(request), json::text(request, &["spec", "key"]));
-    json::set(&mut spec, &["key"], json!(key));
-    client.create(&format!("{REQUESTS_PATH}/{}/{verb}", percent::encode(&name)), &json!({"spec": spec})).await?;
-    output.line(format!("cluster '{name}' {done} (key {})", short(key)))?;
-    Ok(())
+    writer.output.line(format!("cluster '{name}' {done} (key {})", short(key)))
 }
 
 fn row(request: &Value) -> Vec<String> {

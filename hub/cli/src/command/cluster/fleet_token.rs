@@ -14,9 +14,10 @@ use super::{
     join::Join,
 };
 use crate::{
-    client::{Client, path},
+    client::{Client, WriteRequest, path},
     command::list::{self, Columns},
     failure::Failure,
+    forecast::{WriteFlags, Writer},
     output::{Document, ListFormat, Output},
     view,
 };
@@ -47,6 +48,8 @@ pub(crate) enum FleetTokenCommand {
         /// Names of the fleet tokens
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
+        #[command(flatten)]
+        write: WriteFlags,
     },
 }
 
@@ -94,21 +97,25 @@ pub(super) async fn run(client: &Client, command: FleetTokenCommand, output: &mu
             };
             list::print(output, format, &columns, tokens, list::plain_name, row)
         }
-        FleetTokenCommand::Revoke { names } => revoke(client, &names, output).await,
+        FleetTokenCommand::Revoke { names, write } => revoke(&mut write.writer(client, output), &names).await,
     }
 }
 
 /// Tries every name, so that one typo leaves no other token active.
-async fn revoke(client: &Client, names: &[String], output: &mut Output) -> Result<()> {
+async fn revoke(writer: &mut Writer<'_>, names: &[String]) -> Result<()> {
+    let requests =
+        names.iter().map(|name| WriteRequest::delete(format!("{TOKENS_PATH}/{}", percent::encode(name)), json!({})));
+    let requests = Vec::from_iter(requests);
+    writer.review(&requests).await?;
     let mut failures = Vec::new();
-    for name in names {
-        match client.delete(&format!("{TOKENS_PATH}/{}", percent::encode(name)), &json!({})).await {
-            Ok(_) => output.line(format!("fleet token '{name}' revoked"))?,
+    for (name, request) in names.iter().zip(&requests) {
+        match writer.send(request).await? {
+            Ok(_) => writer.output.line(format!("fleet token '{name}' revoked"))?,
             Err(error) => failures.push(anyhow::Error::from(error).context(format!("cannot revoke '{name}'"))),
         }
     }
     let last = failures.pop();
-    failures.iter().for_each(|error| output.print_message(format!("error: {error:#}")));
+    failures.iter().for_each(|error| writer.output.print_message(format!("error: {error:#}")));
     last.map_or(Ok(()), Err)
 }
 

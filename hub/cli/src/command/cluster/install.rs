@@ -38,9 +38,10 @@ use super::{
     join::Join,
 };
 use crate::{
-    client::{Client, Query, path},
+    client::{Client, Query, WriteRequest, path},
     command::now,
     failure::Failure,
+    forecast::{SharedWriter, WriteFlags},
     kubeconfig::Files,
     output::{Output, Table, clean},
 };
@@ -79,9 +80,6 @@ pub(super) struct InstallOptions {
     /// With --kube-context, enrol a new agent although a disconnected agent exists, for example after a rebuild
     #[arg(long, requires = "installation", conflicts_with_all = ["all_contexts", "waiting"], help_heading = HEADING)]
     reinstall: bool,
-    /// Inspect the clusters and print the plan, without changing anything
-    #[arg(long, requires = "installation", help_heading = HEADING)]
-    dry_run: bool,
     /// Do not wait until the agents have connected
     #[arg(long, requires = "installation", help_heading = HEADING)]
     no_wait: bool,
@@ -121,6 +119,7 @@ struct Installer<'a> {
     fields: &'a ClusterFields,
     token: &'a TokenOptions,
     options: &'a InstallOptions,
+    flags: WriteFlags,
     /// The Clusters on the hub when the run started, by name.
     clusters: BTreeMap<String, Value>,
 }
@@ -129,6 +128,7 @@ pub(super) async fn run(
     client: &Client,
     name: Option<String>,
     (fields, token, options): (&ClusterFields, &TokenOptions, &InstallOptions),
+    flags: WriteFlags,
     output: &mut Output,
 ) -> Result<()> {
     // A stale list could show a Cluster as waiting although its agent has enrolled.
@@ -147,8 +147,8 @@ pub(super) async fn run(
         output.print_message("no cluster is waiting for an agent");
         return Ok(());
     }
-    let installer = Installer { hub, kubeconfig, fields, token, options, clusters };
-    let mut reports = installer.install_all(candidates, output).await;
+    let installer = Installer { hub, kubeconfig, fields, token, options, flags, clusters };
+    let mut reports = installer.install_all(candidates, output).await?;
     if !options.no_wait {
         let late = wait_for_agents(hub, &mut reports, options.timeout.unwrap_or(TIMEOUT_DEFAULT), output).await;
         let parallel = usize::from(options.parallel.unwrap_or(PARALLEL_DEFAULT));
@@ -163,7 +163,7 @@ async fn list_clusters(hub: &Client, selector: Option<String>) -> Result<BTreeMa
 }
 
 impl Installer<'_> {
-    async fn install_all(&self, candidates: Vec<Candidate>, output: &mut Output) -> Vec<Report> {
+    async fn install_all(&self, candidates: Vec<Candidate>, output: &mut Output) -> Result<Vec<Report>> {
         let (parallel, total) = (usize::from(self.options.parallel.unwrap_or(PARALLEL_DEFAULT)), candidates.len());
         let mut inspections = stream::iter(candidates.iter().enumerate())
             .map(|(index, candidate)| async move { (index, self.inspect(candidate).await) })
@@ -184,8 +184,16 @@ impl Installer<'_> {
             now: now(),
         };
         let actions = plan::plan(&inspected, &self.clusters, &options);
+        let planned = candidates.iter().zip(&actions).flat_map(|(it, action)| self.requests(&it.name, action));
+        let requests = Vec::from_iter(planned);
+        let mut writer = WriteFlags::with_own_dry_run(self.flags.dry_run, self.flags.yes).writer(self.hub, output);
+        if self.flags.dry_run {
+            writer.mention(&requests).await?;
+        }
+        writer.review(&requests).await?;
+        let writer = &writer.shared();
         let mut results = stream::iter(inspected.iter().zip(actions))
-            .map(|((candidate, facts), action)| self.report(candidate, facts.as_ref().ok(), action))
+            .map(|((candidate, facts), action)| self.report(writer, candidate, facts.as_ref().ok(), action))
             .buffer_unordered(parallel);
         let mut reports = Vec::with_capacity(total);
         while let Some(report) = results.next().await {
@@ -194,7 +202,17 @@ impl Installer<'_> {
             reports.push(report);
         }
         reports.sort_by(|a, b| (&a.name, &a.context).cmp(&(&b.name, &b.context)));
-        reports
+        Ok(reports)
+    }
+
+    /// Returns the requests to the hub that an action for the Cluster `name` needs.
+    fn requests(&self, name: &str, action: &Action) -> Vec<WriteRequest> {
+        let fields = self.fields.request(name, self.clusters.contains_key(name));
+        match action {
+            Action::Install { token: None } => vec![fields, self.token.request(name)],
+            Action::Install { token: Some(_) } | Action::Update => vec![fields],
+            Action::Keep(_) | Action::Skip(_) | Action::Fail(_) => Vec::new(),
+        }
     }
 
     /// Replaces the advice for an agent that has not connected, if Kubernetes has refused its Pod.
@@ -220,14 +238,21 @@ impl Installer<'_> {
         Box::pin(facts).await.map_err(|error| Action::Fail(format!("{error:#}")))
     }
 
-    async fn report(&self, candidate: &Candidate, facts: Option<&TargetFacts>, action: Action) -> Report {
-        let result = Box::pin(self.carry_out(candidate, facts, action)).await;
+    async fn report(
+        &self,
+        writer: &SharedWriter,
+        candidate: &Candidate,
+        facts: Option<&TargetFacts>,
+        action: Action,
+    ) -> Report {
+        let result = Box::pin(self.carry_out(writer, candidate, facts, action)).await;
         let (outcome, message) = result.unwrap_or_else(|error| (Outcome::Failed, format!("{error:#}")));
         Report { name: candidate.name.clone(), context: candidate.context.clone(), outcome, message }
     }
 
     async fn carry_out(
         &self,
+        writer: &SharedWriter,
         candidate: &Candidate,
         facts: Option<&TargetFacts>,
         action: Action,
@@ -238,16 +263,16 @@ impl Installer<'_> {
             (Action::Fail(reason), _) => Ok((Outcome::Failed, reason)),
             (Action::Skip(reason), _) => Ok((Outcome::Skipped, reason)),
             (Action::Keep(note), _) => Ok((Outcome::Unchanged, note)),
-            (Action::Update, _) if self.options.dry_run => planned("update the cluster's fields"),
+            (Action::Update, _) if self.flags.dry_run => planned("update the cluster's fields"),
             (Action::Update, _) => {
-                self.hub.patch(&path(Kind::Cluster, None, Some(&candidate.name)), &self.fields.patch()).await?;
+                writer.send(&self.fields.request(&candidate.name, true)).await?;
                 Ok((Outcome::Updated, String::new()))
             }
-            (Action::Install { .. }, _) if self.options.dry_run => {
+            (Action::Install { .. }, _) if self.flags.dry_run => {
                 planned(if is_new { "register the cluster and install its agent" } else { "install the agent" })
             }
             (Action::Install { token }, Some(facts)) => {
-                self.install(candidate, facts, token).await.map(|()| (Outcome::Installed, String::new()))
+                self.install(writer, candidate, facts, token).await.map(|()| (Outcome::Installed, String::new()))
             }
             (Action::Install { .. }, None) => bail!("internal error: the cluster was not inspected"),
         }
@@ -257,18 +282,24 @@ impl Installer<'_> {
     ///
     /// Two conditional writes protect against a concurrent run: the Cluster is bound to one Kubernetes cluster, and the
     /// token Secret binds that Kubernetes cluster to one name.
-    async fn install(&self, candidate: &Candidate, facts: &TargetFacts, token: Option<Value>) -> Result<()> {
+    async fn install(
+        &self,
+        writer: &SharedWriter,
+        candidate: &Candidate,
+        facts: &TargetFacts,
+        token: Option<Value>,
+    ) -> Result<()> {
         let name = candidate.name.as_str();
         let target = TargetCluster::connect(&self.kubeconfig, &candidate.context).await?;
         let stored = self.clusters.get(name).map(ClusterMode::of_cluster).unwrap_or_default();
         let mode = if self.fields.observe { ClusterMode::Observe } else { stored };
         // The permissions come first, so that a user who may not install the agent leaves no Cluster behind.
         target.apply_permissions(name, &self.token.image, mode).await?;
-        let cluster = self.bind_cluster(name, &facts.kube_system_uid).await?;
+        let cluster = self.bind_cluster(writer, name, &facts.kube_system_uid).await?;
         let uid = ClusterRef::new(&cluster).metadata().uid();
         let mut token = match token {
             Some(token) => token,
-            None => self.token.create(self.hub, name).await?,
+            None => writer.send(&self.token.request(name)).await?,
         };
         self.token.override_hubs(&mut token);
         json::set(&mut token, &["metadata", "uid"], json!(uid));
@@ -287,11 +318,13 @@ impl Installer<'_> {
 
     /// Creates or updates the Cluster with the identity of its Kubernetes cluster. Fails if the Cluster has changed
     /// since it was listed, for example because an agent has enrolled.
-    async fn bind_cluster(&self, name: &str, kube_system_uid: &str) -> Result<Value> {
+    async fn bind_cluster(&self, writer: &SharedWriter, name: &str, kube_system_uid: &str) -> Result<Value> {
         let known = self.clusters.get(name);
         let mut body = if known.is_some() { self.fields.patch() } else { self.fields.object(name) };
         json::set(&mut body, &["metadata", "annotations", KUBE_SYSTEM_ANNOTATION], json!(kube_system_uid));
-        let Some(known) = known else { return Ok(self.hub.create(&path(Kind::Cluster, None, None), &body).await?) };
+        let Some(known) = known else {
+            return writer.send(&WriteRequest::post(path(Kind::Cluster, None, None), body)).await;
+        };
         let address = path(Kind::Cluster, None, Some(name));
         let current = self.hub.get(&address).await?;
         let identity = |cluster: &Value| {
@@ -311,7 +344,7 @@ impl Installer<'_> {
         }
         let version = ClusterRef::new(&current).metadata().resource_version();
         json::set(&mut body, &["metadata", "resourceVersion"], json!(version));
-        Ok(self.hub.patch(&address, &body).await?)
+        writer.send(&WriteRequest::merge_patch(address, body)).await
     }
 }
 

@@ -8,8 +8,9 @@ use windlass_model::resource::{ClusterMode, Kind};
 
 use super::add::pair;
 use crate::{
-    client::{Client, path},
+    client::{Client, WriteRequest, path},
     failure::Failure,
+    forecast::WriteFlags,
     output::Output,
 };
 
@@ -47,6 +48,8 @@ pub(crate) struct Set {
     /// Not supported: a cluster cannot be renamed, because its name is part of the agent's certificate
     #[arg(long, hide = true, value_name = "NAME")]
     name: Option<String>,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 pub(super) async fn run(client: &Client, options: &Set, output: &mut Output) -> Result<()> {
@@ -87,6 +90,7 @@ pub(super) async fn run(client: &Client, options: &Set, output: &mut Output) -> 
     if patch == json!({}) {
         return Err(Failure::usage("nothing to change: pass at least one flag, such as --label KEY=VALUE").into());
     }
-    client.patch(&path(Kind::Cluster, None, Some(&options.cluster)), &patch).await?;
+    let request = WriteRequest::merge_patch(path(Kind::Cluster, None, Some(&options.cluster)), patch);
+    options.write.writer(client, output).send(&request).await??;
     output.line(format!("Cluster '{}' updated.", options.cluster))
 }

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_decide::change_plan::{
-    ApplicationAction, ChangePlan, ChangedApplication, ChangedResource, PlanOmissions, PlanProblem, PlanRollout,
-    PlanStep, PlanSummary, ProblemType, ResourceAction,
+    ApplicationAction, ChangePlan, ChangedApplication, ChangedResource, PlanOmissions, PlanRollout, PlanStep,
+    ProblemType, ResourceAction,
 };
 
-/// The maximum number of names in one line.
-const NAMES_MAX: usize = 10;
+use crate::forecast::wording::{Line, condition, count, problem, title, totals};
+
 /// The maximum number of lines in one section. The JSON output has all entries.
 const LINES_MAX: usize = 200;
 /// The length to which commit IDs are shortened.
@@ -17,46 +17,6 @@ const BEHIND: &str = "Warning: the revision is behind the base branch, and the h
     of a conflict. This plan shows the newer commits as reverted. Rebase the revision, and plan again.";
 const PERHAPS_BEHIND: &str = "Warning: the hub has not found where the revision left the base branch. If it is behind, \
     this plan shows the newer commits as reverted.";
-
-/// A line of text. Parts that come from Git or from the hub are kept apart, so that each format can quote them.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Line(Vec<Part>);
-
-#[derive(Clone, Debug)]
-enum Part {
-    Own(String),
-    Quoted(String),
-}
-
-impl Line {
-    fn text(mut self, text: impl Into<String>) -> Self {
-        self.0.push(Part::Own(text.into()));
-        self
-    }
-
-    fn quote(mut self, text: impl Into<String>) -> Self {
-        self.0.push(Part::Quoted(text.into()));
-        self
-    }
-
-    /// Appends the first names of a list with `total` entries.
-    fn names<'a>(mut self, names: impl Iterator<Item = &'a String>, total: usize) -> Self {
-        let mut shown = 0;
-        for name in names.take(NAMES_MAX) {
-            self = self.text(if shown == 0 { "" } else { ", " }).quote(name);
-            shown += 1;
-        }
-        if total > shown { self.text(format!(" and {} more", total - shown)) } else { self }
-    }
-
-    pub(super) fn render(&self, quote: impl Fn(&str) -> String) -> String {
-        let part = |part: &Part| match part {
-            Part::Own(text) => text.clone(),
-            Part::Quoted(text) => quote(text),
-        };
-        self.0.iter().map(part).collect()
-    }
-}
 
 #[derive(Debug)]
 pub(super) struct Section {
@@ -77,23 +37,19 @@ pub(super) struct Outline {
     pub(super) groups: Vec<(String, Line)>,
 }
 
-pub(super) fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
 impl Outline {
     pub(super) fn of(plan: &ChangePlan) -> Self {
-        let problems = |kind| plan.problems.iter().filter(|problem| problem.kind == kind).map(problem).collect();
+        let problems = |kind| (title(kind), plan.problems.iter().filter(|it| it.kind == kind).map(problem).collect());
         let applications =
             |action| plan.applications.iter().filter(|it| it.action == action).map(application).collect();
         let is_updated = |application: &ChangedApplication| application.action == ApplicationAction::Update;
         let steps = plan.rollouts.iter().flat_map(steps);
         let sections: [(&'static str, Vec<Line>); 13] = [
-            ("Errors", problems(ProblemType::Error)),
-            ("Denied", problems(ProblemType::Denied)),
+            problems(ProblemType::Error),
+            problems(ProblemType::Denied),
             ("Deleted resources that may contain data", resources(plan, |_, it| it.endangers_data())),
-            ("Blocked by the deletion safeguard until approved", problems(ProblemType::ApprovalRequired)),
-            ("Not planned, and may change", problems(ProblemType::NotPlanned)),
+            problems(ProblemType::ApprovalRequired),
+            problems(ProblemType::NotPlanned),
             ("Deleted Applications", applications(ApplicationAction::Delete)),
             ("Created Applications", applications(ApplicationAction::Create)),
             ("Rollout steps", steps.collect()),
@@ -106,8 +62,8 @@ impl Outline {
                 resources(plan, |_, it| matches!(it.action, ResourceAction::Keep | ResourceAction::Move)),
             ),
             ("Created resources", resources(plan, |of, it| is_updated(of) && it.action == ResourceAction::Create)),
-            ("Warnings", problems(ProblemType::Warning)),
-            ("Problems that exist without this change", problems(ProblemType::Existing)),
+            problems(ProblemType::Warning),
+            problems(ProblemType::Existing),
         ];
         let section = |(title, mut lines): (&'static str, Vec<Line>)| {
             let more = lines.len().saturating_sub(LINES_MAX);
@@ -151,19 +107,11 @@ fn subject(plan: &ChangePlan) -> Line {
 
 fn verdict(plan: &ChangePlan) -> String {
     let summary = &plan.summary;
-    let PlanSummary { created, updated, deleted, data_deletions, errors, approvals_required, not_planned } = *summary;
-    if !summary.may_change() && errors == 0 {
+    if !summary.may_change() && summary.errors == 0 {
         let scope = if plan.partial { " to the Applications that you may read and plan" } else { "" };
         return format!("No changes{scope}.");
     }
-    let extras = [
-        (errors, format!(" {}.", count(errors, "error"))),
-        (data_deletions, format!(" {} may contain data.", count(data_deletions, "deleted resource"))),
-        (approvals_required, format!(" {} required.", count(approvals_required, "approval"))),
-        (not_planned, format!(" {} not planned.", count(not_planned, "object"))),
-    ];
-    let extras: String = extras.into_iter().filter(|(number, _)| *number > 0).map(|(_, text)| text).collect();
-    format!("Applications: {created} to create, {updated} to update, {deleted} to delete.{extras}")
+    totals(summary)
 }
 
 fn notes(plan: &ChangePlan) -> Vec<String> {
@@ -204,10 +152,6 @@ fn groups(plan: &ChangePlan) -> Vec<(String, Line)> {
     plan.groups.iter().enumerate().map(describe).collect()
 }
 
-fn problem(problem: &PlanProblem) -> Line {
-    Line::default().names(problem.objects.iter(), problem.count).text(": ").quote(&problem.message)
-}
-
 fn application(application: &ChangedApplication) -> Line {
     let line = Line::default().quote(&application.name).text(" on ").quote(&application.cluster);
     line.text(format!(" ({})", count(application.resources.len(), "resource")))
@@ -244,22 +188,13 @@ fn resources(plan: &ChangePlan, is_selected: impl Fn(&ChangedApplication, &Chang
     let mut clusters = BTreeMap::<_, BTreeSet<&String>>::new();
     for application in &plan.applications {
         for resource in application.resources.iter().filter(|resource| is_selected(application, resource)) {
-            let condition = match resource.action {
-                ResourceAction::DeleteAfterConfirmation => " (after a confirmation)",
-                ResourceAction::DeleteWhenPruned => " (by a manual sync with pruning)",
-                ResourceAction::Recreate => " (deleted and created again)",
-                ResourceAction::RecreateIfRefused => " (deleted and created again if the update is refused)",
-                ResourceAction::Keep => " (stays in the cluster)",
-                ResourceAction::Move => " (moves to another Application)",
-                ResourceAction::Create | ResourceAction::Update | ResourceAction::Delete => "",
-            };
-            clusters.entry((&resource.key, condition)).or_default().insert(application.cluster_of(resource));
+            let outcome = (condition(resource.action), &resource.reason);
+            clusters.entry((&resource.key, outcome)).or_default().insert(application.cluster_of(resource));
         }
     }
-    let lines = clusters.into_iter().map(|((key, condition), clusters)| {
-        let name = [key.namespace.as_str(), &key.name].join("/");
-        let line = Line::default().quote(format!("{} {}", key.kind, name.trim_start_matches('/'))).text(" on ");
-        line.names(clusters.iter().copied(), clusters.len()).text(condition)
+    let lines = clusters.into_iter().map(|((key, (condition, reason)), clusters)| {
+        let line = Line::default().resource(key).text(" on ");
+        line.names(clusters.iter().copied(), clusters.len()).outcome(condition, reason)
     });
     lines.collect()
 }

@@ -5,20 +5,21 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
+use windlass_decide::change_plan::ProblemType;
 use windlass_formats::json;
 use windlass_model::resource::{INHERIT_ANNOTATION, Kind};
 
 use super::{
     edit::{self, Change},
     options::SpecOptions,
-    private_clusters::ProjectRules,
     tenant::{self, Tenant, TenantOptions},
 };
 use crate::{
-    client::{Client, path},
+    client::{Client, WriteRequest, path},
     failure::Failure,
+    forecast::{Stop, WriteFlags, Writer, wording},
     manifest::{self, Depth},
-    output::{Document, Output},
+    output::{Document, Output, clean},
     patch,
 };
 
@@ -38,12 +39,12 @@ pub(crate) struct Create {
     /// Give the project the Secrets and clusters that a deleted project with the same name has left
     #[arg(long)]
     inherit: bool,
-    /// Skip the confirmation prompt of --upsert
+    /// Proceed without a confirmation prompt
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
     tenant: TenantOptions,
-    /// Print the objects instead of creating them
+    /// Print the objects and the forecast instead of creating them
     #[arg(long)]
     dry_run: bool,
     /// Format of --dry-run [default: yaml]
@@ -58,9 +59,8 @@ pub(crate) struct Set {
     name: String,
     #[command(flatten)]
     spec: SpecOptions,
-    /// Skip the confirmation prompt
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 pub(super) async fn create(client: &Client, options: Create, output: &mut Output) -> Result<()> {
@@ -97,13 +97,27 @@ pub(super) async fn create(client: &Client, options: Create, output: &mut Output
         .into());
     }
     let tenant = Box::pin(Tenant::prepare(client, &options.tenant, &mut wanted)).await?;
+    let writer = &mut WriteFlags::with_own_dry_run(options.dry_run, options.yes).writer(client, output);
+    let change = Box::pin(change_for(client, (&namespace, &name), &wanted, options.upsert)).await;
+    let mut requests = Vec::from_iter(change.as_ref().ok().and_then(|it| it.request.clone()));
+    if let Some(tenant) = tenant.as_ref().filter(|_| options.dry_run || writer.is_reviewing()) {
+        requests.extend(tenant.missing(client).await?);
+    }
     if options.dry_run {
         let objects: Vec<Value> = tenant.iter().map(Tenant::namespace).chain([wanted]).collect();
-        print(output, options.output.unwrap_or(Document::Yaml), &objects)?;
+        print(writer.output, options.output.unwrap_or(Document::Yaml), &objects)?;
+        writer.mention(&requests).await?;
     } else {
-        let verb = Box::pin(store(client, (&namespace, &name), &wanted, &options, output)).await?;
+        let ProjectChange { request, update, verb } = change?;
+        if let Some((live, changed)) = &update {
+            Box::pin(confirm_lost_destinations(writer, live, changed, options.yes)).await?;
+        }
+        writer.review(&requests).await?;
+        if let Some(request) = &request {
+            writer.send(request).await??;
+        }
         if let Some(tenant) = &tenant {
-            Box::pin(tenant.complete(client)).await?;
+            Box::pin(tenant.complete(writer)).await?;
         }
         output.line(format!("project '{name}' {verb}"))?;
     }
@@ -122,18 +136,24 @@ fn print(output: &mut Output, format: Document, objects: &[Value]) -> Result<()>
     }
 }
 
-/// Creates or updates a project, and returns the verb to print.
-async fn store(
+/// The change that stores a project.
+struct ProjectChange {
+    request: Option<WriteRequest>,
+    /// The project before and after the request, if it exists.
+    update: Option<(Value, Value)>,
+    verb: &'static str,
+}
+
+async fn change_for(
     client: &Client,
     (namespace, name): (&str, &str),
     wanted: &Value,
-    options: &Create,
-    output: &mut Output,
-) -> Result<&'static str> {
+    upsert: bool,
+) -> Result<ProjectChange> {
     let address = path(Kind::AppProject, Some(namespace), Some(name));
     let Some(live) = client.find(&address).await? else {
-        client.create(&path(Kind::AppProject, Some(namespace), None), wanted).await?;
-        return Ok("created");
+        let request = WriteRequest::post(path(Kind::AppProject, Some(namespace), None), wanted.clone());
+        return Ok(ProjectChange { request: Some(request), update: None, verb: "created" });
     };
     let (mut update, mut changed) = (json!({}), live.clone());
     json::set(&mut changed, &["spec"], spec(wanted).clone());
@@ -148,27 +168,26 @@ async fn store(
         }
     }
     if update == json!({}) {
-        return Ok("unchanged");
+        return Ok(ProjectChange { request: None, update: None, verb: "unchanged" });
     }
-    if !options.upsert {
+    if !upsert {
         let message = format!("project {name} already exists with a different spec: pass --upsert to update it");
         return Err(Failure::new(message).into());
     }
-    confirm_invalidation(client, &ProjectRules::read(client).await?, &changed, options.yes, output).await?;
-    client.patch(&address, &update).await?;
-    Ok("updated")
+    let request = Some(WriteRequest::merge_patch(address, update));
+    Ok(ProjectChange { request, update: Some((live, changed)), verb: "updated" })
 }
 
 pub(super) async fn set(client: &Client, options: Set, output: &mut Output) -> Result<()> {
-    if options.spec.affect_destinations() {
-        let ((_, name), rules) = (client.project(&options.name).await?, ProjectRules::read(client).await?);
-        // The update itself reports a project that is missing or forbidden.
-        if let Some(mut changed) = rules.project(&name).cloned() {
-            options.spec.write(&mut changed)?;
-            confirm_invalidation(client, &rules, &changed, options.yes, output).await?;
-        }
+    let writer = &mut options.write.writer(client, output);
+    if options.spec.affect_destinations() && !options.write.dry_run {
+        let (namespace, name) = client.project(&options.name).await?;
+        let live = client.get(&path(Kind::AppProject, Some(&namespace), Some(&name))).await?;
+        let mut changed = live.clone();
+        options.spec.write(&mut changed)?;
+        confirm_lost_destinations(writer, &live, &changed, options.write.yes).await?;
     }
-    edit::project(client, &options.name, |project| {
+    edit::project(writer, &options.name, |project| {
         if options.spec.write(project)? == 0 {
             return Err(Failure::usage("nothing to change: pass at least one flag, such as --description").into());
         }
@@ -178,27 +197,41 @@ pub(super) async fn set(client: &Client, options: Set, output: &mut Output) -> R
     output.line(format!("project '{}' updated", options.name))
 }
 
-/// Lists the Applications that would lose their destination, and fails unless the user confirms the change.
-async fn confirm_invalidation(
-    client: &Client,
-    rules: &ProjectRules,
-    changed: &Value,
-    is_confirmed: bool,
-    output: &mut Output,
-) -> Result<()> {
-    let invalidated = rules.invalidated_by(client, changed).await?;
-    if invalidated.is_empty() {
+/// Requires a confirmation, even in a script, if the hub forecasts that Applications lose their destination.
+///
+/// Only the fields that permit destinations are forecast, because no other denial stops a script.
+async fn confirm_lost_destinations(writer: &mut Writer<'_>, live: &Value, changed: &Value, yes: bool) -> Result<()> {
+    let [before, after] = [live, changed].map(|project| {
+        let mut part = json!({"metadata": {}, "spec": {}});
+        for field in
+            [["metadata", "annotations"], ["spec", "destinations"], ["spec", "permitOnlyProjectScopedClusters"]]
+        {
+            json::at(project, &field).into_iter().for_each(|value| json::set(&mut part, &field, value.clone()));
+        }
+        part
+    });
+    let Some(patch) = patch::three_way(Some(&before), &after, &before) else { return Ok(()) };
+    let [namespace, name] = ["namespace", "name"].map(|field| json::text(live, &["metadata", field]));
+    let request = WriteRequest::merge_patch(path(Kind::AppProject, Some(namespace), Some(name)), patch);
+    let problems = match writer.client.forecast(&[request]).await {
+        Ok(forecast) => forecast.problems,
+        Err(_) if yes => return Ok(()),
+        Err(error) => return Err(Stop::NoForecast(error).into()),
+    };
+    let denials = problems.iter().filter(|problem| problem.kind == ProblemType::Denied);
+    let lines = Vec::from_iter(denials.map(|problem| wording::problem(problem).render(clean)));
+    if lines.is_empty() {
         return Ok(());
     }
-    output.print_message(format!(
+    if writer.is_reviewing() {
+        writer.always_ask();
+        return Ok(());
+    }
+    writer.output.print_message(format!(
         "warning: with this change, these Applications lose their destination. They stop updating, and are not deleted:\n  {}",
-        invalidated.join("\n  ")
+        lines.join("\n  ")
     ));
-    let name = json::text(changed, &["metadata", "name"]);
-    if is_confirmed || output.confirm_deletion(&format!("Change project '{name}' anyway?"))? {
-        return Ok(());
-    }
-    Err(Failure::new(format!("cancelled: project {name} was not changed")).into())
+    writer.require_yes(&format!("Change project '{name}' anyway?"))
 }
 
 /// Returns the `spec` of an object, or null if it is missing.

@@ -9,8 +9,9 @@ use windlass_formats::{json, yaml};
 use windlass_model::resource::Kind;
 
 use crate::{
-    client::{Client, path},
+    client::{Client, WriteRequest, path},
     failure::Failure,
+    forecast::{WriteFlags, Writer},
     output::Output,
 };
 
@@ -19,6 +20,8 @@ pub(crate) struct Edit {
     /// Name of the project
     #[arg(value_name = "PROJECT")]
     name: String,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 /// The result of an edit function: whether the project must be written back.
@@ -34,28 +37,35 @@ pub(super) enum Change {
 /// # Errors
 /// `change` failed, the hub rejected the update, or every attempt ended in a conflict.
 pub(super) async fn project(
-    client: &Client,
+    writer: &mut Writer<'_>,
     name: &str,
     mut change: impl FnMut(&mut Value) -> Result<Change>,
-) -> Result<Value> {
-    let (namespace, name) = client.project(name).await?;
-    let address = path(Kind::AppProject, Some(&namespace), Some(&name));
+) -> Result<()> {
     let mut last = None;
     for _ in 0..ATTEMPTS {
-        let mut project = client.get(&address).await?;
-        if !project.get("spec").is_some_and(Value::is_object) {
-            json::set(&mut project, &["spec"], json!({}));
-        }
-        if change(&mut project)? == Change::None {
-            return Ok(project);
-        }
-        match client.replace(&address, &project).await {
+        let Some(request) = request(writer.client, name, &mut change).await? else { return writer.review(&[]).await };
+        match writer.send(&request).await? {
             Err(error) if error.is_conflict() => last = Some(error),
-            result => return Ok(result?),
+            result => return Ok(result.map(drop)?),
         }
     }
     Err(last.map_or_else(|| anyhow::anyhow!("no attempt was made"), anyhow::Error::new))
         .context("cannot update the project because another client keeps changing it: try again")
+}
+
+/// Reads a project, and returns the request that applies `change` to it, if one is needed.
+pub(super) async fn request(
+    client: &Client,
+    name: &str,
+    mut change: impl FnMut(&mut Value) -> Result<Change>,
+) -> Result<Option<WriteRequest>> {
+    let (namespace, name) = client.project(name).await?;
+    let address = path(Kind::AppProject, Some(&namespace), Some(&name));
+    let mut project = client.get(&address).await?;
+    if !project.get("spec").is_some_and(Value::is_object) {
+        json::set(&mut project, &["spec"], json!({}));
+    }
+    Ok((change(&mut project)? == Change::Write).then(|| WriteRequest::put(address, project)))
 }
 
 /// Returns the list `spec.<field>` of a project, creating an empty list if the field is missing.
@@ -88,7 +98,7 @@ pub(super) async fn run(client: &Client, options: Edit, output: &mut Output) -> 
     let mut wanted = project;
     json::set(&mut wanted, &["spec"], after);
     // Report a conflict instead of retrying, because the user edited an outdated version.
-    client.replace(&address, &wanted).await?;
+    options.write.writer(client, output).send(&WriteRequest::put(address, wanted)).await??;
     output.line(format!("project '{name}' updated"))
 }
 

@@ -10,7 +10,12 @@ use windlass_formats::json;
 use windlass_model::repository_url::mask_passwords;
 
 use super::edit::{self, Change};
-use crate::{client::Client, failure::Failure, output::Output};
+use crate::{
+    client::Client,
+    failure::Failure,
+    forecast::{WriteFlags, Writer},
+    output::Output,
+};
 
 #[derive(Args, Debug)]
 pub(crate) struct Source {
@@ -18,6 +23,8 @@ pub(crate) struct Source {
     project: String,
     /// Repository URL, a pattern, or * for all repositories
     url: String,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 #[derive(Args, Debug)]
@@ -27,6 +34,8 @@ pub(crate) struct SourceNamespace {
     /// Namespace on the hub that contains Applications, or a pattern
     #[arg(value_name = "NAMESPACE")]
     source_namespace: String,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 #[derive(Args, Debug)]
@@ -42,6 +51,8 @@ pub(crate) struct Destination {
     /// Treat SERVER as a cluster name instead of a URL
     #[arg(long)]
     name: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 /// The arguments that identify a destination and the service account that deploys to it.
@@ -61,6 +72,8 @@ pub(crate) struct ServiceAccount {
     /// Namespace of the service account, if it differs from the destination namespace
     #[arg(long, value_name = "NAMESPACE")]
     service_account_namespace: Option<String>,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 /// The values of `--list`.
@@ -85,6 +98,8 @@ pub(crate) struct ClusterKind {
     /// List to change: the project's allow list or its deny list
     #[arg(short, long, value_enum, default_value = "allow")]
     list: KindList,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 #[derive(Args, Debug)]
@@ -98,6 +113,8 @@ pub(crate) struct NamespacedKind {
     /// List to change: the project's allow list or its deny list
     #[arg(short, long, value_enum, default_value = "deny")]
     list: KindList,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 #[derive(Args, Debug)]
@@ -111,10 +128,13 @@ pub(crate) struct Orphaned {
     /// Pattern for the names of the resources [default: all names]
     #[arg(long, value_name = "PATTERN", default_value = "", hide_default_value = true)]
     name: String,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 pub(super) async fn add_source(client: &Client, options: Source, output: &mut Output) -> Result<()> {
-    let added = add(client, &options.project, "sourceRepos", json!(options.url)).await?;
+    let added =
+        add(&mut options.write.writer(client, output), &options.project, "sourceRepos", json!(options.url)).await?;
     if added == Change::None {
         output.line(format!("Source repository '{}' already allowed in project", mask_passwords(&options.url)))?;
     }
@@ -122,7 +142,8 @@ pub(super) async fn add_source(client: &Client, options: Source, output: &mut Ou
 }
 
 pub(super) async fn remove_source(client: &Client, options: Source, output: &mut Output) -> Result<()> {
-    let removed = remove(client, &options.project, "sourceRepos", &json!(options.url)).await?;
+    let removed =
+        remove(&mut options.write.writer(client, output), &options.project, "sourceRepos", &json!(options.url)).await?;
     if removed == Change::None {
         output.line(format!("Source repository '{}' does not exist in project", mask_passwords(&options.url)))?;
     }
@@ -130,7 +151,13 @@ pub(super) async fn remove_source(client: &Client, options: Source, output: &mut
 }
 
 pub(super) async fn add_source_namespace(client: &Client, options: SourceNamespace, output: &mut Output) -> Result<()> {
-    let added = add(client, &options.project, "sourceNamespaces", json!(options.source_namespace)).await?;
+    let added = add(
+        &mut options.write.writer(client, output),
+        &options.project,
+        "sourceNamespaces",
+        json!(options.source_namespace),
+    )
+    .await?;
     if added == Change::None {
         output.line(format!("Source namespace '{}' already allowed in project", options.source_namespace))?;
     }
@@ -142,7 +169,13 @@ pub(super) async fn remove_source_namespace(
     options: SourceNamespace,
     output: &mut Output,
 ) -> Result<()> {
-    let removed = remove(client, &options.project, "sourceNamespaces", &json!(options.source_namespace)).await?;
+    let removed = remove(
+        &mut options.write.writer(client, output),
+        &options.project,
+        "sourceNamespaces",
+        &json!(options.source_namespace),
+    )
+    .await?;
     if removed == Change::None {
         output.line(format!("Source namespace '{}' does not exist in project", options.source_namespace))?;
     }
@@ -180,8 +213,8 @@ impl Destination {
     }
 }
 
-pub(super) async fn add_destination(client: &Client, options: Destination) -> Result<()> {
-    edit::project(client, &options.project, |project| {
+pub(super) async fn add_destination(client: &Client, options: Destination, output: &mut Output) -> Result<()> {
+    edit::project(&mut options.write.writer(client, output), &options.project, |project| {
         let list = edit::list(project, "destinations")?;
         if list.iter().any(|entry| options.fits(entry)) {
             return Err(Failure::new("Specified destination is already defined in project").into());
@@ -190,11 +223,10 @@ pub(super) async fn add_destination(client: &Client, options: Destination) -> Re
         Ok(Change::Write)
     })
     .await
-    .map(drop)
 }
 
-pub(super) async fn remove_destination(client: &Client, options: Destination) -> Result<()> {
-    edit::project(client, &options.project, |project| {
+pub(super) async fn remove_destination(client: &Client, options: Destination, output: &mut Output) -> Result<()> {
+    edit::project(&mut options.write.writer(client, output), &options.project, |project| {
         let list = edit::list(project, "destinations")?;
         let before = list.len();
         list.retain(|entry| !options.fits(entry));
@@ -205,7 +237,6 @@ pub(super) async fn remove_destination(client: &Client, options: Destination) ->
         Ok(Change::Write)
     })
     .await
-    .map(drop)
 }
 
 impl ServiceAccount {
@@ -226,15 +257,33 @@ impl ServiceAccount {
     }
 }
 
-pub(super) async fn add_service_account(client: &Client, options: ServiceAccount) -> Result<()> {
-    match add(client, &options.project, "destinationServiceAccounts", options.value()?).await? {
+pub(super) async fn add_service_account(client: &Client, options: ServiceAccount, output: &mut Output) -> Result<()> {
+    match add(
+        &mut options.write.writer(client, output),
+        &options.project,
+        "destinationServiceAccounts",
+        options.value()?,
+    )
+    .await?
+    {
         Change::Write => Ok(()),
         Change::None => Err(Failure::new("Specified destination service account is already defined in project").into()),
     }
 }
 
-pub(super) async fn remove_service_account(client: &Client, options: ServiceAccount) -> Result<()> {
-    match remove(client, &options.project, "destinationServiceAccounts", &options.value()?).await? {
+pub(super) async fn remove_service_account(
+    client: &Client,
+    options: ServiceAccount,
+    output: &mut Output,
+) -> Result<()> {
+    match remove(
+        &mut options.write.writer(client, output),
+        &options.project,
+        "destinationServiceAccounts",
+        &options.value()?,
+    )
+    .await?
+    {
         Change::Write => Ok(()),
         Change::None => Err(Failure::new("Specified destination service account does not exist in project").into()),
     }
@@ -252,7 +301,7 @@ pub(super) async fn cluster_kind(
     };
     let place =
         Kinds { project: &options.project, field, list: options.list, scope: "cluster", name: options.name.as_deref() };
-    place.change(client, &options.group, &options.kind, allow, output).await
+    place.change(&mut options.write.writer(client, output), &options.group, &options.kind, allow).await
 }
 
 pub(super) async fn namespaced_kind(
@@ -266,7 +315,7 @@ pub(super) async fn namespaced_kind(
         KindList::Deny => "namespaceResourceBlacklist",
     };
     let place = Kinds { project: &options.project, field, list: options.list, scope: "namespaced", name: None };
-    place.change(client, &options.group, &options.kind, allow, output).await
+    place.change(&mut options.write.writer(client, output), &options.group, &options.kind, allow).await
 }
 
 /// One of a project's four resource kind lists: allow or deny, for cluster-scoped or namespaced kinds.
@@ -281,7 +330,7 @@ struct Kinds<'a> {
 impl Kinds<'_> {
     /// Allows or denies a kind. Allowing adds the kind to an allow list or removes it from a deny list, and denying
     /// does the reverse.
-    async fn change(&self, client: &Client, group: &str, kind: &str, allow: bool, output: &mut Output) -> Result<()> {
+    async fn change(&self, writer: &mut Writer<'_>, group: &str, kind: &str, allow: bool) -> Result<()> {
         let (grows, which) = match self.list {
             KindList::Allow => (allow, "allowed"),
             KindList::Deny => (!allow, "denied"),
@@ -289,9 +338,9 @@ impl Kinds<'_> {
         let mut entry = json!({"group": group, "kind": kind});
         self.name.into_iter().for_each(|name| json::set(&mut entry, &["name"], json!(name)));
         let change = if grows {
-            add(client, self.project, self.field, entry).await?
+            add(writer, self.project, self.field, entry).await?
         } else {
-            remove(client, self.project, self.field, &entry).await?
+            remove(writer, self.project, self.field, &entry).await?
         };
         let did = match (change, grows) {
             (Change::Write, true) => "is added to",
@@ -300,7 +349,7 @@ impl Kinds<'_> {
             (Change::None, false) => "not in",
         };
         let name = self.name.map(|name| format!(" with name '{name}'")).unwrap_or_default();
-        output.line(format!("Group '{group}' and kind '{kind}'{name} {did} {which} {} resources", self.scope))
+        writer.output.line(format!("Group '{group}' and kind '{kind}'{name} {did} {which} {} resources", self.scope))
     }
 }
 
@@ -311,8 +360,8 @@ impl Orphaned {
     }
 }
 
-pub(super) async fn add_orphaned(client: &Client, options: Orphaned) -> Result<()> {
-    edit::project(client, &options.project, |project| {
+pub(super) async fn add_orphaned(client: &Client, options: Orphaned, output: &mut Output) -> Result<()> {
+    edit::project(&mut options.write.writer(client, output), &options.project, |project| {
         let path = ["spec", "orphanedResources"];
         if json::at(project, &path).is_none_or(|value| !value.is_object()) {
             json::set(project, &path, json!({}));
@@ -332,11 +381,10 @@ pub(super) async fn add_orphaned(client: &Client, options: Orphaned) -> Result<(
         Ok(Change::Write)
     })
     .await
-    .map(drop)
 }
 
-pub(super) async fn remove_orphaned(client: &Client, options: Orphaned) -> Result<()> {
-    edit::project(client, &options.project, |project| {
+pub(super) async fn remove_orphaned(client: &Client, options: Orphaned, output: &mut Output) -> Result<()> {
+    edit::project(&mut options.write.writer(client, output), &options.project, |project| {
         let path = ["spec", "orphanedResources", "ignore"];
         let mut ignore = json::at(project, &path).and_then(Value::as_array).cloned().unwrap_or_default();
         let before = ignore.len();
@@ -349,7 +397,6 @@ pub(super) async fn remove_orphaned(client: &Client, options: Orphaned) -> Resul
         Ok(Change::Write)
     })
     .await
-    .map(drop)
 }
 
 /// Returns an entry as the hub serves it, which is without the password of a URL.
@@ -358,9 +405,9 @@ fn as_served(entry: &Value) -> Value {
 }
 
 /// Adds an entry to the list `spec.<field>` of a project, unless it is already present.
-async fn add(client: &Client, project: &str, field: &str, entry: Value) -> Result<Change> {
+async fn add(writer: &mut Writer<'_>, project: &str, field: &str, entry: Value) -> Result<Change> {
     let mut change = Change::None;
-    edit::project(client, project, |project| {
+    edit::project(writer, project, |project| {
         let list = edit::list(project, field)?;
         change = if list.contains(&as_served(&entry)) { Change::None } else { Change::Write };
         if change == Change::Write {
@@ -373,9 +420,9 @@ async fn add(client: &Client, project: &str, field: &str, entry: Value) -> Resul
 }
 
 /// Removes an entry from the list `spec.<field>` of a project, if it is present.
-async fn remove(client: &Client, project: &str, field: &str, entry: &Value) -> Result<Change> {
+async fn remove(writer: &mut Writer<'_>, project: &str, field: &str, entry: &Value) -> Result<Change> {
     let mut change = Change::None;
-    edit::project(client, project, |project| {
+    edit::project(writer, project, |project| {
         let list = edit::list(project, field)?;
         let before = list.len();
         list.retain(|known| *known != as_served(entry));

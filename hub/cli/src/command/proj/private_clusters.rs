@@ -1,4 +1,4 @@
-//! Explains which projects can deploy to a tenant's clusters, and which Applications lose their destination.
+//! Explains which projects can deploy to a tenant's clusters.
 
 use std::collections::BTreeSet;
 
@@ -6,10 +6,9 @@ use anyhow::Result;
 use serde_json::Value;
 use windlass_decide::{
     planner::Admission,
-    projects::{self, ClusterEntry, ProjectRule, ResolvedDestination},
+    projects::{self, ClusterEntry, ResolvedDestination},
 };
 use windlass_model::{
-    ids::NamespacedName,
     manifest,
     resource::{
         AppProjectSpec, ApplicationSpec, ClusterPrivacy, FORMER_TENANT_ANNOTATION, Kind, SETTINGS_CONFIG_MAP,
@@ -25,14 +24,14 @@ use crate::{
 };
 
 /// The projects and settings of a hub, as far as the user may read them.
-pub(super) struct ProjectRules {
+struct ProjectRules {
     control: String,
     settings: Value,
     projects: Vec<Value>,
 }
 
 impl ProjectRules {
-    pub(super) async fn read(client: &Client) -> Result<Self> {
+    async fn read(client: &Client) -> Result<Self> {
         let control = client.control_namespace().await?.to_owned();
         let settings = client.control_path(Kind::ConfigMap, Some(SETTINGS_CONFIG_MAP)).await?;
         let settings = or_unreadable(client.find(&settings).await)?.unwrap_or_default();
@@ -40,28 +39,13 @@ impl ProjectRules {
         Ok(Self { control, settings, projects })
     }
 
-    pub(super) fn project(&self, name: &str) -> Option<&Value> {
+    fn project(&self, name: &str) -> Option<&Value> {
         self.projects.iter().find(|it| manifest::name(it) == name)
     }
 
-    /// Returns the rules for these Clusters. `changed` replaces the stored project of its name.
-    fn admission(&self, clusters: &[Value], changed: Option<&Value>) -> Admission {
-        let objects: Vec<&Value> =
-            clusters.iter().chain([&self.settings]).chain(&self.projects).chain(changed).collect();
+    fn admission(&self, cluster: &Value) -> Admission {
+        let objects: Vec<&Value> = [cluster, &self.settings].into_iter().chain(&self.projects).collect();
         Admission::of_objects(&self.control, &objects)
-    }
-
-    /// Returns the Applications, of any project, whose destination would no longer be permitted with the `changed` project.
-    pub(super) async fn invalidated_by(&self, client: &Client, changed: &Value) -> Result<Vec<String>> {
-        let clusters = or_unreadable(client.list(Kind::Cluster, None, &Query::default()).await)?;
-        let (before, after) = (self.admission(&clusters, None), self.admission(&clusters, Some(changed)));
-        applications(client, |name, spec| {
-            let denies = |rules: &Admission| {
-                rules.check(name, spec).denials.iter().any(|denial| denial.rule == ProjectRule::Destination)
-            };
-            denies(&after) && !denies(&before)
-        })
-        .await
     }
 }
 
@@ -74,15 +58,11 @@ fn or_unreadable<T: Default>(result: Result<T, ApiError>) -> Result<T, ApiError>
 }
 
 /// Returns the qualified names of the Applications that pass a test.
-async fn applications(
-    client: &Client,
-    is_selected: impl Fn(&NamespacedName, &ApplicationSpec) -> bool,
-) -> Result<Vec<String>> {
+async fn applications(client: &Client, is_selected: impl Fn(&ApplicationSpec) -> bool) -> Result<Vec<String>> {
     let all = or_unreadable(client.list(Kind::Application, None, &Query::default()).await)?;
     let selected = all.iter().filter(|app| {
-        let name = NamespacedName::new(manifest::namespace(app), manifest::name(app));
         let spec = app.get("spec").and_then(|spec| parse::<ApplicationSpec>("spec", spec).ok());
-        spec.is_some_and(|spec| is_selected(&name, &spec.value))
+        spec.is_some_and(|spec| is_selected(&spec.value))
     });
     Ok(selected.map(view::qualified).collect())
 }
@@ -111,7 +91,7 @@ pub(crate) async fn show(client: &Client, cluster: &Value, output: &mut Output) 
              runs `{remedy}`"
         ),
     )?;
-    let admission = rules.admission(std::slice::from_ref(cluster), None);
+    let admission = rules.admission(cluster);
     let shared = ResolvedDestination { is_private: false, ..private.clone() };
     let is_left_out = |name: &&str| {
         admission.project(name).is_some_and(|spec| {
@@ -125,7 +105,7 @@ pub(crate) async fn show(client: &Client, cluster: &Value, output: &mut Output) 
     output.field("Left out by", &left_out.join(", "))?;
     for (label, stays) in [("No new Secrets", true), ("Not updated", false)] {
         let may_stay = |project: &AppProjectSpec| projects::may_stay(project, &private, entry.privacy);
-        let listed = applications(client, |_, spec| {
+        let listed = applications(client, |spec| {
             admission.is_excluded(spec) && admission.project(spec.project_name()).is_some_and(may_stay) == stays
         });
         let listed = listed.await?;

@@ -11,6 +11,7 @@ use crate::{
     client::{Client, path},
     command::tokens,
     failure::Failure,
+    forecast::{WriteFlags, Writer},
     output::{Document, ListFormat, Output, Table},
     view,
 };
@@ -69,9 +70,8 @@ pub(crate) struct DeleteRole {
     project: String,
     /// Name of the role
     role: String,
-    /// Accepted for compatibility; this command never prompts for confirmation
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 #[derive(Args, Debug)]
@@ -83,6 +83,8 @@ pub(crate) struct Create {
     /// Description of the role
     #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
     description: String,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 #[derive(Args, Debug)]
@@ -106,6 +108,8 @@ pub(crate) struct Policy {
         value_parser = ["applications", "applicationsets", "repositories", "clusters", "logs", "exec", "projects"]
     )]
     resource: String,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 #[derive(Args, Debug)]
@@ -116,6 +120,8 @@ pub(crate) struct Group {
     role: String,
     /// Name of the group, as the identity provider reports it
     group: String,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 pub(super) async fn run(client: &Client, command: Role, output: &mut Output) -> Result<()> {
@@ -181,7 +187,7 @@ async fn get(client: &Client, options: Get, output: &mut Output) -> Result<()> {
 
 async fn create(client: &Client, options: Create, output: &mut Output) -> Result<()> {
     let mut exists = false;
-    edit::project(client, &options.project, |project| {
+    edit::project(&mut options.write.writer(client, output), &options.project, |project| {
         let list = edit::list(project, "roles")?;
         exists = list.iter().any(|role| is(role, &options.role));
         if exists {
@@ -200,13 +206,20 @@ async fn create(client: &Client, options: Create, output: &mut Output) -> Result
 }
 
 async fn delete(client: &Client, options: DeleteRole, output: &mut Output) -> Result<()> {
-    tokens::revoke_all_of_role(client, &options.project, &options.role).await?;
-    let mut change = Change::None;
-    edit::project(client, &options.project, |project| {
+    let remove = |project: &mut Value| {
         let list = edit::list(project, "roles")?;
         let before = list.len();
         list.retain(|role| !is(role, &options.role));
-        change = if list.len() == before { Change::None } else { Change::Write };
+        Ok(if list.len() == before { Change::None } else { Change::Write })
+    };
+    let writer = &mut options.write.writer(client, output);
+    if writer.is_reviewing() {
+        writer.review(edit::request(client, &options.project, remove).await?.as_slice()).await?;
+    }
+    tokens::revoke_all_of_role(client, &options.project, &options.role).await?;
+    let mut change = Change::None;
+    edit::project(writer, &options.project, |project| {
+        change = remove(project)?;
         Ok(change)
     })
     .await?;
@@ -215,7 +228,8 @@ async fn delete(client: &Client, options: DeleteRole, output: &mut Output) -> Re
 }
 
 async fn policy(client: &Client, options: Policy, add: bool, output: &mut Output) -> Result<()> {
-    let change = member(client, &options.project, &options.role, "policies", add, |name| {
+    let writer = &mut options.write.writer(client, output);
+    let change = member(writer, &options.project, &options.role, "policies", add, |name| {
         // The object is always prefixed with the project name, for repositories and clusters too.
         format!(
             "p, proj:{name}:{}, {}, {}, {name}/{}, {}",
@@ -234,7 +248,8 @@ async fn policy(client: &Client, options: Policy, add: bool, output: &mut Output
 }
 
 async fn group(client: &Client, options: Group, add: bool, output: &mut Output) -> Result<()> {
-    let change = member(client, &options.project, &options.role, "groups", add, |_| options.group.clone()).await?;
+    let writer = &mut options.write.writer(client, output);
+    let change = member(writer, &options.project, &options.role, "groups", add, |_| options.group.clone()).await?;
     let did = match (change, add) {
         (Change::Write, true) => "added to",
         (Change::Write, false) => "removed from",
@@ -246,7 +261,7 @@ async fn group(client: &Client, options: Group, add: bool, output: &mut Output) 
 
 /// Adds a string to the list `field` of a role, or removes it. `entry` builds the string from the project's name.
 async fn member(
-    client: &Client,
+    writer: &mut Writer<'_>,
     project: &str,
     role: &str,
     field: &str,
@@ -254,7 +269,7 @@ async fn member(
     entry: impl Fn(&str) -> String,
 ) -> Result<Change> {
     let mut change = Change::None;
-    edit::project(client, project, |project| {
+    edit::project(writer, project, |project| {
         let entry = json!(entry(&project_name(project)));
         let list = edit::list(project, "roles")?;
         let found = list.iter_mut().find(|one| is(one, role)).ok_or_else(|| unknown(role))?;

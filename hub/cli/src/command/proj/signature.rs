@@ -7,7 +7,7 @@ use windlass_decide::projects;
 use windlass_formats::json;
 
 use super::edit::{self, Change};
-use crate::{client::Client, view};
+use crate::{client::Client, forecast::WriteFlags, output::Output, view};
 
 #[derive(Args, Debug)]
 pub(crate) struct Key {
@@ -16,6 +16,8 @@ pub(crate) struct Key {
     /// ID or fingerprint of the GPG key
     #[arg(value_name = "KEY-ID", value_parser = key_id)]
     key: String,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 pub(super) fn key_id(text: &str) -> Result<String, &'static str> {
@@ -23,7 +25,7 @@ pub(super) fn key_id(text: &str) -> Result<String, &'static str> {
 }
 
 impl Key {
-    pub(super) async fn add(&self, client: &Client) -> Result<()> {
+    pub(super) async fn add(&self, client: &Client, output: &mut Output) -> Result<()> {
         let change = |project: &mut Value| {
             let policies = view::items(project, &["spec", "sourceIntegrity", "git", "policies"]).count();
             ensure!(
@@ -35,17 +37,17 @@ impl Key {
             keys.push(json!({"keyID": self.key}));
             Ok(Change::Write)
         };
-        edit::project(client, &self.project, change).await.map(drop)
+        edit::project(&mut self.write.writer(client, output), &self.project, change).await
     }
 
-    pub(super) async fn remove(&self, client: &Client) -> Result<()> {
+    pub(super) async fn remove(&self, client: &Client, output: &mut Output) -> Result<()> {
         let change = |project: &mut Value| {
             let keys = edit::list(project, "signatureKeys")?;
             ensure!(keys.iter().any(|key| self.is(key)), "the project does not have the signature key {}", self.key);
             keys.retain(|key| !self.is(key));
             Ok(Change::Write)
         };
-        edit::project(client, &self.project, change).await.map(drop)
+        edit::project(&mut self.write.writer(client, output), &self.project, change).await
     }
 
     fn is(&self, entry: &Value) -> bool {

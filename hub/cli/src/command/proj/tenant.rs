@@ -20,8 +20,9 @@ use windlass_model::{
 
 use super::{overlaps, private_clusters};
 use crate::{
-    client::{Client, Query, path},
+    client::{Client, Query, WriteRequest, path},
     failure::Failure,
+    forecast::Writer,
     view,
 };
 
@@ -134,17 +135,31 @@ impl Tenant {
         json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
     }
 
+    /// Returns the requests that create and enable the hub namespace.
+    async fn requests(&self, client: &Client) -> Result<Vec<WriteRequest>> {
+        let address = client.control_path(Kind::ConfigMap, Some(PARAMETERS_CONFIG_MAP)).await?;
+        let mut requests = vec![WriteRequest::post(path(Kind::Namespace, None, None), self.namespace())];
+        for (key, value) in &self.parameters {
+            requests.push(WriteRequest::merge_patch(&address, json!({"data": {*key: value}})));
+        }
+        Ok(requests)
+    }
+
+    /// Returns the requests of [`Self::complete`] for a forecast, without the creation of a namespace that exists.
+    pub(super) async fn missing(&self, client: &Client) -> Result<Vec<WriteRequest>> {
+        let exists = client.get(&path(Kind::Namespace, None, Some(&self.name))).await.is_ok();
+        Ok(self.requests(client).await?.into_iter().skip(usize::from(exists)).collect())
+    }
+
     /// Creates and enables the hub namespace.
-    pub(super) async fn complete(&self, client: &Client) -> Result<()> {
+    pub(super) async fn complete(&self, writer: &mut Writer<'_>) -> Result<()> {
         let unfinished =
             || format!("the project exists, but its namespace {} is not ready: repeat the command", self.name);
-        match client.create(&path(Kind::Namespace, None, None), &self.namespace()).await {
-            Err(error) if !error.is_already_exists() => return Err(error).with_context(unfinished),
-            _ => {}
-        }
-        for (key, value) in &self.parameters {
-            let address = client.control_path(Kind::ConfigMap, Some(PARAMETERS_CONFIG_MAP)).await?;
-            client.patch(&address, &json!({"data": {*key: value}})).await.with_context(unfinished)?;
+        for request in self.requests(writer.client).await? {
+            match writer.send(&request).await? {
+                Err(error) if !error.is_already_exists() => return Err(error).with_context(unfinished),
+                _ => {}
+            }
         }
         Ok(())
     }

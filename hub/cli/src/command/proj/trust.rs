@@ -20,8 +20,9 @@ use windlass_model::{
 };
 
 use crate::{
-    client::{Client, Query, path},
+    client::{Client, Query, WriteRequest, path},
     command::trusted,
+    forecast::{WriteFlags, Writer},
     output::{Output, clean},
 };
 
@@ -30,6 +31,8 @@ pub(crate) struct TrustedProject {
     /// Name of the project
     #[arg(value_name = "PROJECT")]
     name: String,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 impl TrustedProject {
@@ -40,7 +43,10 @@ impl TrustedProject {
             self.set_listed(data, UNTRUSTED_PROJECTS, false);
             Ok(self.set_listed(data, TRUSTED_PROJECTS, true))
         };
-        trusted::edit(client, SETTINGS_CONFIG_MAP, change).await?;
+        let writer = &mut self.write.writer(client, output);
+        trusted::edit_with(client, SETTINGS_CONFIG_MAP, change, async |request| writer.send(request).await).await?;
+        // A dry run ends here if the project is already trusted.
+        writer.review(&[]).await?;
         output.line(format!("project {} is trusted", self.name))
     }
 
@@ -54,11 +60,24 @@ impl TrustedProject {
             );
             Ok(self.set_listed(data, UNTRUSTED_PROJECTS, true))
         };
-        trusted::edit(client, SETTINGS_CONFIG_MAP, change).await?;
+        let writer = &mut self.write.writer(client, output);
+        if writer.is_reviewing() {
+            let mut requests = Vec::from_iter(trusted::request(client, SETTINGS_CONFIG_MAP, change).await?.0);
+            let own = client.find(&address).await?;
+            for project in own.iter().chain(&passed_on(client, name).await?.0) {
+                requests.extend(removal(client, project).await?);
+            }
+            writer.review(&requests).await?;
+        }
+        trusted::edit_with(client, SETTINGS_CONFIG_MAP, change, async |request| writer.send(request).await).await?;
         // Until now, the project's Applications could add grants.
         let project = client.find(&address).await?.unwrap_or_default();
-        remove_settings(client, &project, output).await?;
-        remove_passed_on(client, name, output).await?;
+        remove_settings(writer, &project).await?;
+        let (granted, warnings) = passed_on(client, name).await?;
+        for other in &granted {
+            remove_settings(writer, other).await?;
+        }
+        warnings.iter().for_each(|warning| output.print_message(clean(warning)));
         let children = patterns(&project, CHILD_PROJECTS).join(", ");
         if !children.is_empty() {
             output.print_message(clean(&format!(
@@ -83,12 +102,18 @@ impl TrustedProject {
     }
 }
 
-async fn remove_settings(client: &Client, project: &Value, output: &mut Output) -> Result<()> {
+/// Returns the request that removes a project's grants for settings, if it has any.
+async fn removal(client: &Client, project: &Value) -> Result<Option<WriteRequest>> {
     let (name, annotations) = (manifest::name(project), without_settings(project));
-    if !annotations.is_empty() {
-        let address = client.control_path(Kind::AppProject, Some(name)).await?;
-        client.patch(&address, &json!({"metadata": {"annotations": annotations}})).await?;
-    }
+    let address = client.control_path(Kind::AppProject, Some(name)).await?;
+    let patch = (!annotations.is_empty()).then(|| json!({"metadata": {"annotations": annotations}}));
+    Ok(patch.map(|patch| WriteRequest::merge_patch(address, patch)))
+}
+
+async fn remove_settings(writer: &mut Writer<'_>, project: &Value) -> Result<()> {
+    let Some(request) = removal(writer.client, project).await? else { return Ok(()) };
+    writer.send(&request).await??;
+    let (name, annotations, output) = (manifest::name(project), without_settings(project), &mut *writer.output);
     for annotation in annotations.keys() {
         let removed = patterns(project, annotation).into_iter().filter(|pattern| matches_setting(pattern));
         let removed = removed.collect::<Vec<_>>().join(", ");
@@ -97,12 +122,13 @@ async fn remove_settings(client: &Client, project: &Value, output: &mut Output) 
     Ok(())
 }
 
-/// Removes the grants for settings that a project has passed on to the projects in which it can still act. Warns about those
-/// that an administrator has given.
-async fn remove_passed_on(client: &Client, name: &str, output: &mut Output) -> Result<()> {
+/// Returns the projects to which a project has passed on grants for settings, and in which it can still act. Also returns a
+/// warning for each grant that an administrator has given.
+async fn passed_on(client: &Client, name: &str) -> Result<(Vec<Value>, Vec<String>)> {
     let control = client.control_namespace().await?;
     let projects = client.list(Kind::AppProject, Some(control), &Query::default()).await?;
-    let settings = client.get(&client.control_path(Kind::ConfigMap, Some(SETTINGS_CONFIG_MAP)).await?).await?;
+    let settings = client.find(&client.control_path(Kind::ConfigMap, Some(SETTINGS_CONFIG_MAP)).await?).await?;
+    let (settings, mut granted, mut warnings) = (settings.unwrap_or_default(), Vec::new(), Vec::new());
     let trusted = trusted_in(json::text(&settings, &["data", TRUSTED_PROJECTS]));
     let reached = reached_projects(name, &projects);
     for project in projects.iter().filter(|it| reached.contains(manifest::name(it))) {
@@ -110,18 +136,18 @@ async fn remove_passed_on(client: &Client, name: &str, output: &mut Output) -> R
         if let Some(parent) = tracker(control, project).filter(|_| has_grants) {
             let parent = client.find(&path(Kind::Application, Some(&parent.namespace), Some(&parent.name))).await?;
             if parent.is_some_and(|parent| reached.contains(application::project(&parent))) {
-                remove_settings(client, project, output).await?;
+                granted.push(project.clone());
                 has_grants = false;
             }
         }
         if has_grants || trusted.contains(other) {
-            output.print_message(clean(&format!(
+            warnings.push(format!(
                 "warning: project {name} can still change settings of the hub through Applications in project {other}; to \
                  end that, run `windlass proj untrust {other}`"
-            )));
+            ));
         }
     }
-    Ok(())
+    Ok((granted, warnings))
 }
 
 /// Returns a project with all projects in which it can create Applications, directly or through others.

@@ -11,6 +11,7 @@ use super::edit::{self, Change};
 use crate::{
     client::Client,
     failure::Failure,
+    forecast::WriteFlags,
     output::{Document, ListFormat, Output, Table},
     view,
 };
@@ -24,7 +25,7 @@ pub(crate) enum Windows {
     Add(Box<Add>),
     /// Delete a sync window from a project
     #[command(visible_alias = "rm")]
-    Delete(Delete),
+    Delete(WindowId),
     /// Change the schedule, duration or scope of a sync window
     Update(Box<Update>),
     /// Allow manual syncs when a sync window blocks syncing
@@ -49,15 +50,8 @@ pub(crate) struct WindowId {
     project: String,
     /// ID of the sync window, as shown by `windlass proj windows list`
     id: usize,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct Delete {
     #[command(flatten)]
-    window: WindowId,
-    /// Skip the confirmation prompt
-    #[arg(short, long)]
-    yes: bool,
+    write: WriteFlags,
 }
 
 /// The flags that select the Applications, namespaces and clusters that a sync window applies to.
@@ -101,6 +95,8 @@ pub(crate) struct Add {
     /// Require --applications, --namespaces and --clusters to all match, instead of any one of them
     #[arg(long)]
     use_and_operator: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 #[derive(Args, Debug)]
@@ -123,11 +119,11 @@ pub(crate) struct Update {
 pub(super) async fn run(client: &Client, command: Windows, output: &mut Output) -> Result<()> {
     match command {
         Windows::List(options) => list(client, options, output).await,
-        Windows::Add(options) => add(client, *options).await,
+        Windows::Add(options) => add(client, *options, output).await,
         Windows::Delete(options) => delete(client, options, output).await,
-        Windows::Update(options) => update(client, *options).await,
-        Windows::EnableManualSync(window) => manual(client, window, true).await,
-        Windows::DisableManualSync(window) => manual(client, window, false).await,
+        Windows::Update(options) => update(client, *options, output).await,
+        Windows::EnableManualSync(window) => manual(client, window, true, output).await,
+        Windows::DisableManualSync(window) => manual(client, window, false, output).await,
     }
 }
 
@@ -231,7 +227,7 @@ impl Scope {
     }
 }
 
-async fn add(client: &Client, options: Add) -> Result<()> {
+async fn add(client: &Client, options: Add, output: &mut Output) -> Result<()> {
     options.scope.check()?;
     let scope = &options.scope;
     if scope.applications.is_empty() && scope.namespaces.is_empty() && scope.clusters.is_empty() {
@@ -249,25 +245,20 @@ async fn add(client: &Client, options: Add) -> Result<()> {
         json::set(&mut window, &["andOperator"], json!(true));
     }
     options.scope.write(&mut window);
-    edit::project(client, &options.project, |project| {
+    edit::project(&mut options.write.writer(client, output), &options.project, |project| {
         edit::list(project, "syncWindows")?.push(window.clone());
         Ok(Change::Write)
     })
     .await
-    .map(drop)
 }
 
-async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result<()> {
-    let WindowId { project: name, id } = &options.window;
-    if !options.yes
-        && !output.confirm_deletion(&format!("Are you sure you want to delete sync window {id} of {name}?"))?
-    {
-        output.print_message("cancelled: the sync window was not deleted");
-        return Ok(());
-    }
+async fn delete(client: &Client, options: WindowId, output: &mut Output) -> Result<()> {
+    let WindowId { project: name, id, write } = &options;
+    let writer = &mut write.writer(client, output);
+    writer.require_yes(&format!("Are you sure you want to delete sync window {id} of {name}?"))?;
     // IDs shift if another window is deleted concurrently, so a retry deletes only the window that was seen first.
     let mut seen: Option<Value> = None;
-    edit::project(client, name, |project| {
+    edit::project(writer, name, |project| {
         let list = edit::list(project, "syncWindows")?;
         let found = list.get(*id).cloned().ok_or_else(|| unknown(*id))?;
         let wanted = seen.get_or_insert_with(|| found.clone());
@@ -282,12 +273,11 @@ async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result
         Ok(Change::Write)
     })
     .await
-    .map(drop)
 }
 
-async fn update(client: &Client, options: Update) -> Result<()> {
+async fn update(client: &Client, options: Update, output: &mut Output) -> Result<()> {
     options.scope.check()?;
-    change(client, &options.window, |window| {
+    change(client, &options.window, output, |window| {
         let mut given = options.scope.write(window);
         for (field, text) in
             [("schedule", &options.schedule), ("duration", &options.duration), ("timeZone", &options.time_zone)]
@@ -306,22 +296,26 @@ async fn update(client: &Client, options: Update) -> Result<()> {
     .await
 }
 
-async fn manual(client: &Client, window: WindowId, enabled: bool) -> Result<()> {
-    change(client, &window, |window| {
+async fn manual(client: &Client, window: WindowId, enabled: bool, output: &mut Output) -> Result<()> {
+    change(client, &window, output, |window| {
         json::set(window, &["manualSync"], json!(enabled));
         Ok(())
     })
     .await
 }
 
-async fn change(client: &Client, place: &WindowId, change: impl Fn(&mut Value) -> Result<()>) -> Result<()> {
-    edit::project(client, &place.project, |project| {
+async fn change(
+    client: &Client,
+    place: &WindowId,
+    output: &mut Output,
+    change: impl Fn(&mut Value) -> Result<()>,
+) -> Result<()> {
+    edit::project(&mut place.write.writer(client, output), &place.project, |project| {
         let window = edit::list(project, "syncWindows")?.get_mut(place.id).ok_or_else(|| unknown(place.id))?;
         change(window)?;
         Ok(Change::Write)
     })
     .await
-    .map(drop)
 }
 
 fn unknown(id: usize) -> Failure {

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 use windlass_decide::rollouts::images::ImageNotes;
 use windlass_hub_core::rollouts::Action;
 use windlass_model::{
@@ -11,20 +11,21 @@ use windlass_model::{
 };
 
 use super::{
-    RolloutName, address, candidates_or_fail,
+    DecisionTarget, address, candidates_or_fail,
     choice::{Candidate, Candidates, is_numbered, label},
     explain, no_rollout, owner_text,
 };
 use crate::{
-    client::{ApiError, Client},
+    client::{Client, WriteRequest},
     failure::Failure,
+    forecast::Writer,
     output::{Output, clean},
 };
 
 #[derive(Args, Debug)]
 pub(crate) struct Approve {
     #[command(flatten)]
-    of: RolloutName,
+    of: DecisionTarget,
     /// Approve the rollout with this commit ID, revision or name, instead of the newest that waits for an approval
     #[arg(long)]
     revision: Option<String>,
@@ -38,21 +39,23 @@ pub(super) async fn approve(
     Approve { of, revision, resources }: Approve,
     output: &mut Output,
 ) -> Result<()> {
+    let name = of.rollout.name.as_str();
     if !resources.is_empty() {
-        return approve_swap(client, (&of.name, revision.as_deref()), &resources, output).await;
+        return approve_swap(&mut of.write.writer(client, output), (name, revision.as_deref()), &resources).await;
     }
     let Some(revision) = revision else { return run(client, &of, Decision::Approve, output).await };
-    let matching = candidates_or_fail(client, &of.name).await?.with_revision(&of.name, &revision)?;
-    let rollout = matching.next_to_approve().ok_or_else(|| no_rollout(client, &of.name))?;
-    decide(client, (&of.name, rollout), Decision::Approve, output).await
+    let matching = candidates_or_fail(client, name).await?.with_revision(name, &revision)?;
+    let rollout = matching.next_to_approve().ok_or_else(|| no_rollout(client, name))?;
+    announce(client, name, rollout, output);
+    decide(&mut of.write.writer(client, output), rollout, Decision::Approve).await
 }
 
 async fn approve_swap(
-    client: &Client,
+    writer: &mut Writer<'_>,
     (named, revision): (&str, Option<&str>),
     resources: &[String],
-    output: &mut Output,
 ) -> Result<()> {
+    let client = writer.client;
     let mut candidates = candidates_or_fail(client, named).await?;
     if let Some(revision) = revision {
         candidates = candidates.with_revision(named, revision)?;
@@ -65,9 +68,9 @@ async fn approve_swap(
             rollout.qualified_name()
         )).into());
     }
-    announce(client, named, rollout, output);
-    send(client, rollout, &Action::text_for_swap(resources)).await?;
-    output.line(clean(&format!(
+    announce(client, named, rollout, writer.output);
+    writer.send(&request(rollout, &Action::text_for_swap(resources))).await??;
+    writer.output.line(clean(&format!(
         "rollout {} may replace {} with empty copies",
         rollout.qualified_name(),
         resources.join(", ")
@@ -76,19 +79,39 @@ async fn approve_swap(
 
 /// Sends a decision to the named rollout, or to the rollout of the named owner for which it makes sense. An abort goes to all
 /// of those.
-pub(super) async fn run(client: &Client, of: &RolloutName, decision: Decision, output: &mut Output) -> Result<()> {
-    let candidates = candidates_or_fail(client, &of.name).await?;
-    let rollout = choose(client, (&of.name, &candidates), decision).await?;
-    if !is_named(client, &of.name, rollout) {
+pub(super) async fn run(client: &Client, of: &DecisionTarget, decision: Decision, output: &mut Output) -> Result<()> {
+    let name = of.rollout.name.as_str();
+    let candidates = candidates_or_fail(client, name).await?;
+    let rollout = choose(client, (name, &candidates), decision).await?;
+    if !is_named(client, name, rollout) {
         candidates.require_name_for_images(rollout, decision)?;
     }
-    decide(client, (&of.name, rollout), decision, output).await?;
-    if decision == Decision::Abort {
-        // An older rollout may still wait for a window, and would deploy after the user has stopped the owner.
-        for Candidate { rollout: other, .. } in candidates.for_decision(decision) {
-            if other.qualified_name() != rollout.qualified_name() && accepts(client, other, decision).await? {
-                decide(client, (&of.name, other), decision, output).await?;
+    announce(client, name, rollout, output);
+    let writer = &mut of.write.writer(client, output);
+    if decision != Decision::Abort {
+        return decide(writer, rollout, decision).await;
+    }
+    // An older rollout may still wait for a window, and would deploy after the user has stopped the owner.
+    let mut others = Vec::new();
+    for Candidate { rollout: other, .. } in candidates.for_decision(decision) {
+        if other.qualified_name() != rollout.qualified_name() {
+            others.push(other);
+        }
+    }
+    if writer.is_reviewing() {
+        let mut requests = vec![request(rollout, decision.as_str())];
+        for other in &others {
+            if accepts(client, *other, decision).await? {
+                requests.push(request(*other, decision.as_str()));
             }
+        }
+        writer.review(&requests).await?;
+    }
+    decide(writer, rollout, decision).await?;
+    for other in others {
+        if accepts(client, other, decision).await? {
+            announce(client, name, other, writer.output);
+            decide(writer, other, decision).await?;
         }
     }
     Ok(())
@@ -125,29 +148,23 @@ pub(super) fn announce(client: &Client, named: &str, rollout: RolloutRef<'_>, ou
     }
 }
 
-async fn decide(
-    client: &Client,
-    (named, rollout): (&str, RolloutRef<'_>),
-    decision: Decision,
-    output: &mut Output,
-) -> Result<()> {
-    announce(client, named, rollout, output);
+async fn decide(writer: &mut Writer<'_>, rollout: RolloutRef<'_>, decision: Decision) -> Result<()> {
     if matches!(decision, Decision::Approve | Decision::Promote | Decision::Emergency) {
         for warning in ImageNotes::of(rollout.as_json()).warnings() {
-            output.print_message(clean(&format!("Warning: {warning}")));
+            writer.output.print_message(clean(&format!("Warning: {warning}")));
         }
     }
     if decision == Decision::Approve {
-        warn_of_skipped_steps(client, rollout, output).await;
+        warn_of_skipped_steps(writer.client, rollout, writer.output).await;
     }
-    let decided = send(client, rollout, decision.as_str()).await?;
+    let decided = writer.send(&request(rollout, decision.as_str())).await??;
     if decision == Decision::Retry {
         // A retry creates a new Rollout, so the phase of this one is of no interest.
-        return output.line(format!("rollout {} is being retried", rollout.qualified_name()));
+        return writer.output.line(format!("rollout {} is being retried", rollout.qualified_name()));
     }
-    output.line(clean(&format!("rollout {}", super::summary(RolloutRef::new(&decided)))))?;
+    writer.output.line(clean(&format!("rollout {}", super::summary(RolloutRef::new(&decided)))))?;
     if decision == Decision::Skip {
-        warn_of_skipped_steps(client, rollout, output).await;
+        warn_of_skipped_steps(writer.client, rollout, writer.output).await;
     }
     Ok(())
 }
@@ -158,6 +175,6 @@ async fn warn_of_skipped_steps(client: &Client, rollout: RolloutRef<'_>, output:
     explain::warn_unverified_steps(ExplanationRef::of(&explanation), output);
 }
 
-pub(super) async fn send(client: &Client, rollout: RolloutRef<'_>, decision: &str) -> Result<Value, ApiError> {
-    client.patch(&address(rollout), &json!({"metadata": {"annotations": {DECISION_ANNOTATION: decision}}})).await
+pub(super) fn request(rollout: RolloutRef<'_>, decision: &str) -> WriteRequest {
+    WriteRequest::merge_patch(address(rollout), json!({"metadata": {"annotations": {DECISION_ANNOTATION: decision}}}))
 }

@@ -7,7 +7,7 @@ use windlass_model::{
     views::{ExplanationRef, RolloutRef},
 };
 
-use super::{RolloutName, candidates_or_fail, decide, explain, no_rollout};
+use super::{DecisionTarget, candidates_or_fail, decide, explain, no_rollout};
 use crate::{
     client::Client,
     command::app::logs::{self, Logs},
@@ -19,8 +19,8 @@ const LOGS_MAX: usize = 3;
 /// The number of lines that are shown of each Pod.
 const LOG_LINES: u64 = 20;
 
-pub(super) async fn verify(client: &Client, of: &RolloutName, output: &mut Output) -> Result<()> {
-    let candidates = candidates_or_fail(client, &of.name).await?;
+pub(super) async fn verify(client: &Client, of: &DecisionTarget, output: &mut Output) -> Result<()> {
+    let candidates = candidates_or_fail(client, &of.rollout.name).await?;
     // If no rollout accepts the command, the hub's refusal for the likeliest one gives the reason.
     let mut chosen = candidates.current();
     for candidate in candidates.for_decision(Decision::Skip) {
@@ -30,9 +30,10 @@ pub(super) async fn verify(client: &Client, of: &RolloutName, output: &mut Outpu
             break;
         }
     }
-    let rollout = chosen.ok_or_else(|| no_rollout(client, &of.name))?;
-    decide::announce(client, &of.name, rollout, output);
-    let decided = decide::send(client, rollout, Action::Verify.as_str()).await?;
+    let rollout = chosen.ok_or_else(|| no_rollout(client, &of.rollout.name))?;
+    decide::announce(client, &of.rollout.name, rollout, output);
+    let request = decide::request(rollout, Action::Verify.as_str());
+    let decided = of.write.writer(client, output).send(&request).await??;
     output.line(clean(&format!("rollout {}", super::summary(RolloutRef::new(&decided)))))
 }
 

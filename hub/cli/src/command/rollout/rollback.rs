@@ -8,19 +8,20 @@ use serde_json::Value;
 use windlass_formats::percent;
 use windlass_hub_core::rollouts::Action;
 use windlass_model::{
-    resource::{Decision, Kind, MemberProgress, RolloutPhase},
+    resource::{Decision, MemberProgress, RolloutPhase},
     views::{ApplicationNamesRef, ExplanationRef, RollbackPreviewRef, RollbackRef, RolloutRef},
 };
 
 use super::{
     RolloutName, address, candidates_or_fail,
     choice::{Candidates, is_numbered, label},
-    decide::{announce, choose, send},
+    decide::{self, announce, choose},
     explain, no_rollout, of_owner, owner_text, summary,
 };
 use crate::{
-    client::{Client, path},
+    client::Client,
     failure::Failure,
+    forecast::WriteFlags,
     output::{Output, clean},
     view,
 };
@@ -35,9 +36,8 @@ pub(crate) struct Rollback {
     /// Undo the rollout that this step runs, in this step and in later steps
     #[arg(long, conflicts_with = "to")]
     step: Option<String>,
-    /// Print what the rollback would do, and change nothing
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 /// A decision, the rollout that it is sent to, and the rollouts that it undoes.
@@ -50,7 +50,7 @@ struct Request<'a> {
 }
 
 pub(super) async fn run(client: &Client, options: Rollback, output: &mut Output) -> Result<()> {
-    let Rollback { of: RolloutName { name }, to, step, dry_run } = options;
+    let Rollback { of: RolloutName { name }, to, step, write } = options;
     let named = candidates_or_fail(client, &name).await?;
     if let Some(to) = to {
         let latest = named.latest().ok_or_else(|| no_rollout(client, &name))?;
@@ -61,7 +61,7 @@ pub(super) async fn run(client: &Client, options: Rollback, output: &mut Output)
         let all = Candidates::new(all);
         let matching = all.with_revision(&name, &to)?;
         let target = matching.rollback_target().ok_or_else(|| no_rollout(client, &name))?;
-        return carry_out(client, return_to(target, &all)?, dry_run, output).await;
+        return carry_out(client, return_to(target, &all)?, write, output).await;
     }
     let (rollout, decision) = match &step {
         Some(step) => match running_in(client, &named, (&name, step)).await? {
@@ -74,7 +74,7 @@ pub(super) async fn run(client: &Client, options: Rollback, output: &mut Output)
         return output.line(already_undone(rollout));
     }
     announce(client, &name, rollout, output);
-    carry_out(client, Request { decision, rollout, undone: vec![rollout], is_return: false }, dry_run, output).await
+    carry_out(client, Request { decision, rollout, undone: vec![rollout], is_return: false }, write, output).await
 }
 
 fn return_to<'a>(target: RolloutRef<'a>, all: &'a Candidates) -> Result<Request<'a>, Failure> {
@@ -146,7 +146,8 @@ fn unsupported(flag: &str, rollout: RolloutRef<'_>) -> Failure {
     ))
 }
 
-async fn carry_out(client: &Client, request: Request<'_>, is_dry_run: bool, output: &mut Output) -> Result<()> {
+async fn carry_out(client: &Client, request: Request<'_>, flags: WriteFlags, output: &mut Output) -> Result<()> {
+    let is_dry_run = flags.dry_run;
     let Request { decision, rollout, undone, is_return } = request;
     let has_step = Action::step_in(&decision).is_some();
     let before = if is_dry_run { None } else { explanations(client, &undone).await };
@@ -155,19 +156,15 @@ async fn carry_out(client: &Client, request: Request<'_>, is_dry_run: bool, outp
         let planned = planned?;
         let preview = preview_in(&planned).ok_or_else(|| unsupported("--dry-run", rollout))?;
         print_steps(preview, has_step, output)?;
+        flags.writer(client, output).mention(&[decide::request(rollout, &decision)]).await?;
         output.print_message("Dry run: nothing was changed");
         return fail_if_queued(&[preview.queued()], is_dry_run);
     }
-    let decided = send(client, rollout, &decision).await?;
+    let decided = flags.writer(client, output).send(&decide::request(rollout, &decision)).await??;
     output.line(clean(&match is_return {
         true => format!("rolling back all rollouts after {}", label(rollout)),
         false => format!("rollout {}", summary(RolloutRef::new(&decided))),
     }))?;
-    // The owner can be an ApplicationSet. The rollout's message then names the frozen children of its Applications.
-    let (namespace, owner) = client.qualified(&rollout.spec().owner().qualified());
-    if let Ok(parent) = client.get(&path(Kind::Application, Some(&namespace), Some(&owner))).await {
-        crate::command::freeze::warn_of_frozen_children(client, &parent, output).await;
-    }
     if !is_numbered(rollout) {
         return Ok(());
     }

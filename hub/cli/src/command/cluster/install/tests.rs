@@ -123,7 +123,6 @@ fn an_option_that_would_have_no_effect_is_a_usage_error() {
     for rest in [
         "--kube-context c",
         "a --all-contexts",
-        "a --dry-run",
         "a --reinstall",
         "a --timeout 1m",
         "a --kube-context c --manifest",
