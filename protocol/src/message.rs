@@ -18,6 +18,7 @@ mod download;
 pub mod history;
 mod index_search;
 mod receipt;
+mod resource_facts;
 pub(crate) mod site_action;
 
 use std::collections::BTreeMap;
@@ -25,9 +26,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use windlass_formats::{added, json::Json, time::Millis};
 use windlass_model::{
+    confirmed_deletions::ConfirmedDeletions,
     ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, OperationId, Ordinal, ReceiptSeq},
     manifest::ResourceKey,
-    permitted::{KindPattern, Permitted},
+    permitted::Permitted,
     resource::CONTROL_NAMESPACE,
     version::ProductVersion,
 };
@@ -40,6 +42,7 @@ pub use self::{
         FETCH_BYTES_MAX, FetchRequest, ResumeOffset, WantedBlob,
     },
     receipt::{AssignmentReceipt, OperationReport, Receipt, ReleaseHealth},
+    resource_facts::{Presence, Protection, ReportedFacts, ResourceFacts},
 };
 
 /// The newest protocol version that this build supports. From version 2, messages have named fields.
@@ -342,7 +345,7 @@ impl Default for RetryPolicy {
 }
 
 /// A sync, or the termination of a sync, that a user or the hub has requested.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
     /// The sequence number, which increases with each operation of the Application.
     pub id: OperationId,
@@ -362,6 +365,12 @@ pub struct Operation {
     pub terminate: bool,
     /// The user who requested the operation, for display.
     pub initiated_by: String,
+    /// The only resources that the operation may delete or recreate, apart from hooks. `None` sets no limit.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub confirmed_deletions: Option<ConfirmedDeletions>,
+    /// Whether the running operation is stopped at once, even while its hooks run.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub ends_running: bool,
 }
 
 /// An explicit instruction to delete an Application from a cluster.
@@ -379,9 +388,7 @@ impl Tombstone {
     /// project allowed these resources when they were applied. Its tracking name assumes the default control namespace.
     #[must_use]
     pub fn assignment(&self) -> Assignment {
-        let everything = KindPattern { group: "*".to_owned(), kind: "*".to_owned() };
-        let permitted =
-            Permitted { cluster_allow: vec![everything], namespaces: vec!["*".to_owned()], ..Permitted::default() };
+        let permitted = Permitted::everything();
         Assignment {
             application: self.application.clone(),
             uid: self.uid.clone(),
@@ -506,6 +513,9 @@ pub struct Detail {
     pub images: Option<Vec<String>>,
     #[serde(skip_serializing_if = "ComparisonState::is_empty")]
     pub comparison: ComparisonState,
+    /// The facts of the unusual `resources`. Agents of 0.4.0 report none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub resource_facts: ReportedFacts,
 }
 
 impl Detail {
@@ -541,13 +551,16 @@ pub struct ComparisonState {
     /// The group and kind of each resource that has left Git. A restore of the cluster can bring it back.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub removed_kinds: Vec<(String, String)>,
+    /// The Jobs and hooks that have run, as JSON that only an agent reads.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub runs: String,
 }
 
 impl ComparisonState {
     /// Returns whether the state equals the default.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        !self.is_upgrade_checked && self.displaced.is_empty() && self.removed_kinds.is_empty()
+        !self.is_upgrade_checked && self.displaced.is_empty() && self.removed_kinds.is_empty() && self.runs.is_empty()
     }
 }
 

@@ -95,6 +95,8 @@ fn assignment() -> Assignment {
             sync_options: Vec::new(),
             terminate: false,
             initiated_by: text("user:admin"),
+            confirmed_deletions: None,
+            ends_running: false,
         }),
     }
 }

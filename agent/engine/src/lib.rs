@@ -29,6 +29,7 @@
 //! | whether a resource is deleted and created again | `recreate.rs` |
 //! | which settings apply to a kind | `customizations.rs` |
 //! | whether an object is pruned or deleted | `may_delete.rs`, from the facts that the next files supply |
+//! | what the hub predicts for each resource | `forecast.rs`, with the same functions |
 //! | whether an object's own options allow pruning | `prune.rs` |
 //! | whether a hook with data is replaced | `hook/deletion.rs` |
 //! | whether an object moved to another Application | `neighbours.rs` |
@@ -50,6 +51,7 @@ pub mod diff;
 pub mod discovery;
 pub mod drift;
 pub mod extension;
+pub mod forecast;
 mod guards;
 pub mod health;
 pub mod helm;

@@ -2,12 +2,16 @@
 //! an air-gap import all call [`may_delete`].
 //!
 //! The facts have no default. A reconciler collects its [`DeleteFacts`] in `sync/decision/delete_facts.rs`, and the agent adds the
-//! [`ClusterFacts`]. A forecast lists the facts that it lacks in [`crate::prune::PruneForecast::facts`].
+//! [`ClusterFacts`]. The hub builds them in [`crate::forecast`], and a site's dry run in [`crate::prune::PruneForecast::facts`].
 //!
 //! Invariant: nothing is deleted without a [`DeletePermit`]. Other modules only supply facts, so a new safeguard is one
 //! fact and one row of [`RULES`]. The manual's table is generated from those rows.
 
-use windlass_model::status::blocker::{Blocker, Reason};
+use windlass_model::{
+    confirmed_deletions::ConfirmedDeletions,
+    manifest::ResourceKey,
+    status::blocker::{Blocker, Reason},
+};
 
 use crate::neighbours::{Disposal, Obstacle};
 
@@ -50,8 +54,45 @@ pub struct DeleteFacts {
     pub has_unknown_receiver: bool,
     /// Whether the hub makes all resources wait for an Application that the same change broke.
     pub has_broken_receiver: bool,
+    /// The result of [`is_unconfirmed`].
+    pub is_unconfirmed: bool,
     /// Whether manifests in Git need the resource, or it existed before the Application took it over.
     pub is_needed: bool,
+}
+
+impl DeleteFacts {
+    /// Returns the facts about a resource that is not pruned, so that neither earlier syncs nor moves matter.
+    pub(crate) const fn without_history(is_data: bool, option: DeletionPermission) -> Self {
+        Self {
+            is_data,
+            option,
+            is_prune_disabled: false,
+            is_kept_after_restore: false,
+            is_restored_data: false,
+            is_leftover: false,
+            may_be_taken_over: false,
+            is_kept_for_rollback: false,
+            is_kept_since_upgrade: false,
+            is_bundle_incomplete: false,
+            is_in_large_prune: false,
+            is_replaced_data: false,
+            is_frozen: false,
+            has_unknown_receiver: false,
+            has_broken_receiver: false,
+            is_unconfirmed: false,
+            is_needed: false,
+        }
+    }
+}
+
+/// Returns whether a resource is outside the `limit` of a request, or `is_kept` by an earlier one and not pruned by a user.
+pub(crate) fn is_unconfirmed(
+    limit: Option<&ConfirmedDeletions>,
+    key: &ResourceKey,
+    is_kept: bool,
+    consent: Consent,
+) -> bool {
+    limit.is_some_and(|limit| !limit.contains(key)) || (is_kept && !consent.prunes)
 }
 
 /// The facts about a resource that only the owner of all reconcilers of a cluster has.
@@ -178,13 +219,14 @@ impl Rule {
 const UNDO: &[DeleteAction] = &[DeleteAction::Undo];
 const MOVE: &[DeleteAction] = &[DeleteAction::Undo, DeleteAction::Cascade];
 const CASCADE: &[DeleteAction] = &[DeleteAction::Undo, DeleteAction::Cascade, DeleteAction::Recreate];
+const WRITE: &[DeleteAction] = &[DeleteAction::Undo, DeleteAction::Recreate];
 const ALL: &[DeleteAction] = &[DeleteAction::Undo, DeleteAction::Cascade, DeleteAction::Hook];
 const PROTECTED: &[DeleteAction] =
     &[DeleteAction::Undo, DeleteAction::Cascade, DeleteAction::Recreate, DeleteAction::Hook];
 const CONFIRM: Override = Override::Command("confirm-deletion", "");
 
 /// All safeguards. A sync's result shows the first one that applies.
-pub const RULES: [Rule; 18] = [
+pub const RULES: [Rule; 19] = [
     rule(Reason::Protected, PROTECTED, Override::None, |it| it.option == DeletionPermission::Kept),
     rule(Reason::PruneDisabled, &[], Override::Prune, |it| it.is_prune_disabled),
     rule(Reason::KeptAfterRestore, &[], Override::Prune, |it| it.is_kept_after_restore),
@@ -201,6 +243,7 @@ pub const RULES: [Rule; 18] = [
     rule(Reason::UnknownReceiver, MOVE, Override::Approval, |it| it.has_unknown_receiver)
         .or_in_cluster(|it| it.has_unknown_receiver),
     rule(Reason::BrokenReceiver, UNDO, Override::Approval, |it| it.has_broken_receiver),
+    rule(Reason::Unconfirmed, WRITE, Override::Command("sync", " --prune"), |it| it.is_unconfirmed),
     rule(Reason::Confirmation, CASCADE, CONFIRM, |it| it.option == DeletionPermission::NeedsConfirmation),
     cluster_rule(Reason::ReceiverLoading, ALL, Override::None, |it| {
         it.neighbours.as_ref().is_err_and(|it| !it.is_content())

@@ -5,14 +5,23 @@ use std::{
     fmt,
 };
 
+use serde_json::{Value, json};
 use windlass_model::{
     data_kinds::{is_claim, is_container, may_own_data},
-    manifest::ResourceKey,
+    ids::Digest,
+    manifest::{REPLACES_ANNOTATION, ResourceKey},
     resource::{DELETION_APPROVED_ANNOTATION, KINDS},
 };
+use windlass_protocol::{message::Protection, rules::ApplicationRules};
 
 pub use crate::may_delete::DeletionPermission;
-use crate::{may_delete::DeleteFacts, metadata::Metadata, options::SyncOptions, settings::Settings, tracking};
+use crate::{
+    may_delete::DeleteFacts,
+    metadata::Metadata,
+    options::{self, SyncOptions},
+    settings::Settings,
+    tracking,
+};
 
 /// Returns whether a resource that is no longer in Git may be pruned, according to its own and the sync's options.
 #[must_use]
@@ -48,8 +57,40 @@ pub fn outlives_application(live: &impl Metadata, sync: &SyncOptions) -> bool {
     (helm_keeps(live) || sync.value_for(live, "Delete") == Some("false")) && !tracking::is_terminating(live)
 }
 
+const HELM_POLICY_ANNOTATION: &str = "helm.sh/resource-policy";
+
 fn helm_keeps(live: &impl Metadata) -> bool {
-    live.control_annotation("helm.sh/resource-policy") == Some("keep")
+    live.control_annotation(HELM_POLICY_ANNOTATION) == Some("keep")
+}
+
+/// Returns everything that [`prune_permission`] and [`delete_permission`] read from an object's metadata.
+pub(crate) fn protection(object: &impl Metadata) -> Protection {
+    // Only `false` and `confirm` have a meaning, and an annotation can be long.
+    let option = |name| {
+        options::on_object(object, name)
+            .map(|value| if matches!(value, "false" | "confirm") { value } else { "true" }.to_owned())
+    };
+    Protection {
+        prune: option("Prune"),
+        delete: option("Delete"),
+        is_kept_by_helm: helm_keeps(object),
+        is_controlled: tracking::is_controlled(object),
+        is_confirmed: is_approved(object),
+    }
+}
+
+/// Returns an object of a resource's kind that has this [`protection`].
+pub(crate) fn with_protection(key: &ResourceKey, protection: &Protection) -> Value {
+    let options = [("Prune", &protection.prune), ("Delete", &protection.delete)];
+    let options = options.iter().filter_map(|(name, value)| Some(format!("{name}={}", value.as_ref()?)));
+    json!({"kind": key.kind, "metadata": {
+        "annotations": {
+            options::OPTIONS_ANNOTATION: Vec::from_iter(options).join(","),
+            HELM_POLICY_ANNOTATION: if protection.is_kept_by_helm { "keep" } else { "" },
+            DELETION_APPROVED_ANNOTATION: if protection.is_confirmed { "true" } else { "" },
+        },
+        "ownerReferences": [{"controller": protection.is_controlled}],
+    }})
 }
 
 /// Returns whether the resource has `compare-options: IgnoreExtraneous`, so that it does not affect the sync status
@@ -108,9 +149,44 @@ impl PruneScope<'_> {
         }
     }
 
+    /// Returns the large prune, if the resources of an earlier one are still `waiting`. `is_partly_approved` is whether a user's
+    /// approval has left them out.
+    pub(crate) fn large_prune_after(
+        &self,
+        mut waiting: BTreeSet<ResourceKey>,
+        is_partly_approved: bool,
+        settings: &Settings,
+    ) -> BTreeSet<ResourceKey> {
+        let mut removed = self.removed.clone();
+        // The rest of a large prune is an ordinary one, for example after another Application has taken over the claim.
+        // That does not apply to data, or to the resources that a user's approval has left out.
+        let is_harmless = !is_partly_approved && !waiting.iter().any(self.is_data);
+        if is_harmless && waiting.len() <= settings.prune_budget {
+            removed.append(&mut waiting);
+        }
+        // An approval that nobody gives does not stop the small prunes of later commits.
+        let managed = self.managed.saturating_sub(waiting.len());
+        let scope = PruneScope { removed: &removed, created: self.created, managed, is_data: self.is_data };
+        waiting.append(&mut scope.large_prune(settings));
+        waiting
+    }
+
+    /// Returns the data for which the sync creates empty copies. A resource `has_volumes` if it is a claim, or a workload with
+    /// claim templates.
+    pub(crate) fn swapped_data(
+        &self,
+        settings: &Settings,
+        has_volumes: &dyn Fn(&ResourceKey) -> bool,
+    ) -> BTreeSet<ResourceKey> {
+        let mut found = self.replaced_data(settings);
+        if self.removed.iter().any(has_volumes) && self.created.iter().any(|key| has_volumes(key)) {
+            found.extend(self.removed.iter().filter(|key| has_volumes(key)).cloned());
+        }
+        found
+    }
+
     /// Returns the data that is pruned while most resources are replaced by others of their kind, in any namespace.
-    #[must_use]
-    pub fn replaced_data(&self, settings: &Settings) -> BTreeSet<ResourceKey> {
+    fn replaced_data(&self, settings: &Settings) -> BTreeSet<ResourceKey> {
         let replaced = self.pair(self.removed.iter(), |key| (&key.group, &key.kind, ""));
         if !self.is_most(settings, replaced) {
             return BTreeSet::new();
@@ -153,6 +229,42 @@ impl PruneScope<'_> {
     const fn is_most(&self, settings: &Settings, count: usize) -> bool {
         count.saturating_mul(100) > self.managed.saturating_mul(settings.prune_percent)
     }
+}
+
+/// Removes the `old` resources of a swap that a rollout's approval of `bundle` names, or an annotation of an `unsynced`
+/// manifest. An annotation that has done its work stays in Git, and must not approve a later swap.
+pub(crate) fn remove_approved_swaps<'a, M: Metadata + 'a>(
+    old: &mut BTreeSet<ResourceKey>,
+    rules: &ApplicationRules,
+    bundle: Digest,
+    unsynced: impl Iterator<Item = (&'a ResourceKey, &'a M)>,
+) {
+    let approval = rules.approved_swap.iter().filter(|approval| approval.bundles.contains(&bundle));
+    for selector in approval.flat_map(|approval| &approval.resources).filter_map(|it| ResourceKey::from_selector(it)) {
+        old.retain(|key| !selector.selects(key));
+    }
+    for (new, manifest) in unsynced {
+        let Some(names) = manifest.control_annotation(REPLACES_ANNOTATION) else { continue };
+        for name in names.split(',').map(str::trim) {
+            let mut named = ResourceKey::from_selector(name)
+                .unwrap_or_else(|| ResourceKey { name: name.to_owned(), ..new.clone() });
+            if !old.remove(&named) && named.namespace.is_empty() {
+                named.namespace.clone_from(&new.namespace);
+                old.remove(&named);
+            }
+        }
+    }
+}
+
+/// Returns whether Kubernetes deletes `other` together with a Namespace or CRD. `kind` is the one that a CRD defines. If it is
+/// unknown, every kind of the group counts.
+pub(crate) fn encloses(container: &ResourceKey, kind: Option<&str>, other: &ResourceKey) -> bool {
+    if container.group.is_empty() {
+        return is_container(container) && other.namespace == container.name;
+    }
+    is_container(container)
+        && container.name.split_once('.').is_some_and(|(_, group)| group == other.group)
+        && kind.is_none_or(|kind| kind == other.kind)
 }
 
 /// Returns the key of a generated ConfigMap or Secret without Kustomize's hash suffix, or `None` for any other resource.
@@ -211,6 +323,7 @@ impl<'a> PruneForecast<'a> {
             is_frozen: NOT_CHECKED,
             has_unknown_receiver: NOT_CHECKED,
             has_broken_receiver: NOT_CHECKED,
+            is_unconfirmed: NOT_CHECKED,
         }
     }
 }
@@ -221,14 +334,12 @@ fn is_approved(live: &impl Metadata) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
     fn options_and_owners_keep_objects() {
         let none = SyncOptions::default();
-        let with = |text: &str| json!({"metadata": {"annotations": {crate::options::OPTIONS_ANNOTATION: text}}});
+        let with = |text: &str| json!({"metadata": {"annotations": {options::OPTIONS_ANNOTATION: text}}});
         assert_eq!(prune_permission(&json!({}), &none), DeletionPermission::Allowed);
         assert_eq!(prune_permission(&with("Prune=false"), &none), DeletionPermission::Kept);
         assert_eq!(prune_permission(&with("Prune=confirm"), &none), DeletionPermission::NeedsConfirmation);

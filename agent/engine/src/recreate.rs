@@ -1,4 +1,4 @@
-//! Decides when a sync may delete a resource in order to create it again. The agent and `windlass plan` both call
+//! Decides when a sync may delete a resource in order to create it again. The agent and the hub's forecasts both call
 //! [`may_recreate`].
 //!
 //! Invariant: recreating is deleting, so every [`Recreation`] has a permit from [`may_delete`].
@@ -6,6 +6,7 @@
 use windlass_model::{
     data_kinds::is_container, deletion_cause::DeletionCause, manifest::ResourceKey, status::blocker::Reason,
 };
+use windlass_protocol::message::Operation;
 
 use crate::{
     may_delete::{Consent, DeleteAction, DeleteFacts, DeletePermit, DeletionPermission, may_delete},
@@ -24,6 +25,8 @@ pub struct RecreateFacts<'a, O> {
     pub is_data: bool,
     /// Whether the sync is a self-heal during a freeze.
     pub is_frozen: bool,
+    /// Whether the request has confirmed deletions, and the resource is not among them.
+    pub is_unconfirmed: bool,
     pub request: ForceRequest,
 }
 
@@ -35,6 +38,17 @@ pub enum ForceRequest {
     Unnamed,
     /// The request selects only this resource, with `--resource`.
     Named,
+}
+
+impl ForceRequest {
+    pub(crate) fn of(request: &Operation, key: &ResourceKey) -> Self {
+        match request.resources.as_slice() {
+            _ if !request.force => Self::None,
+            // The CLIs expand wildcards, exclusions and labels to lists, so a longer list does not show that a user named it.
+            [only] if only.selects(key) => Self::Named,
+            _ => Self::Unnamed,
+        }
+    }
 }
 
 /// The permission to recreate one resource.
@@ -69,6 +83,8 @@ pub enum RecreateRefusal {
     Protected,
     #[error("the Application is frozen")]
     Frozen,
+    #[error("the sync was confirmed without its deletion")]
+    Unconfirmed,
 }
 
 /// Returns the permit to recreate a resource.
@@ -95,24 +111,11 @@ pub fn may_recreate<O: Metadata>(facts: &RecreateFacts<'_, O>) -> Result<Recreat
         DeletionPermission::Allowed => prune::prune_permission(facts.live, facts.options),
         protection => protection,
     };
+    // Git still contains the resource, so it is neither pruned nor moved.
     let deletion = DeleteFacts {
-        is_data: facts.is_data,
-        option,
         is_frozen: facts.is_frozen,
-        // Git still contains the resource, so it is neither pruned nor moved.
-        is_prune_disabled: false,
-        is_kept_after_restore: false,
-        is_restored_data: false,
-        is_leftover: false,
-        may_be_taken_over: false,
-        is_kept_for_rollback: false,
-        is_kept_since_upgrade: false,
-        is_bundle_incomplete: false,
-        is_in_large_prune: false,
-        is_replaced_data: false,
-        has_unknown_receiver: false,
-        has_broken_receiver: false,
-        is_needed: false,
+        is_unconfirmed: facts.is_unconfirmed,
+        ..DeleteFacts::without_history(facts.is_data, option)
     };
     match may_delete(&deletion, DeleteAction::Recreate, Consent::default()) {
         Ok(deletion) => {
@@ -126,8 +129,22 @@ pub fn may_recreate<O: Metadata>(facts: &RecreateFacts<'_, O>) -> Result<Recreat
         Err(blockers) if blockers.iter().all(|blocker| blocker.reason == Reason::Frozen) => {
             Err(RecreateRefusal::Frozen)
         }
+        Err(blockers) if blockers.iter().all(|blocker| blocker.reason == Reason::Unconfirmed) => {
+            Err(RecreateRefusal::Unconfirmed)
+        }
         Err(_) => Err(RecreateRefusal::Protected),
     }
+}
+
+/// Returns whether the resource is a Job that runs in every sync, as a hook does. Argo CD's manual recommends its options for
+/// that purpose.
+pub(crate) fn runs_in_every_sync(key: &ResourceKey, manifest: &impl Metadata, options: &SyncOptions) -> bool {
+    runs_once(key) && options::on_object(manifest, "Force") == Some("true") && options.is(manifest, "Replace", "true")
+}
+
+/// Returns whether a resource runs to completion. Its spec is immutable, so a needless write can only fail or run it again.
+pub(crate) fn runs_once(key: &ResourceKey) -> bool {
+    matches!((key.group.as_str(), key.kind.as_str()), ("batch", "Job") | ("", "Pod") | ("argoproj.io", "Workflow"))
 }
 
 /// Returns whether the resource is a RoleBinding or a ClusterRoleBinding.

@@ -146,6 +146,9 @@ pub struct ResumePoint {
     pub last_synced: Option<(Digest, bool)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applied_hooks: Option<AppliedHooks>,
+    /// The changed hooks that a sync without hooks has left to the next one.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub skipped_hooks: BTreeSet<ResourceKey>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub expiring_jobs: Vec<ExpiringJob>,
 }
@@ -160,19 +163,28 @@ pub struct AppliedHooks {
     pub is_of_release: bool,
 }
 
-/// The last run of a Job with `ttlSecondsAfterFinished`.
+/// The last run of one manifest of a Job with `ttlSecondsAfterFinished`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct ExpiringJob {
     pub key: ResourceKey,
-    pub manifest: Digest,
+    pub manifest: Fingerprint,
     pub end: JobEnd,
+    /// The last bundle that was deployed with this manifest.
+    pub bundle: Digest,
+    /// The start of the last operation during which the Job was running.
+    pub seen_in: Option<Millis>,
 }
 
 /// The result of an [`ExpiringJob`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobEnd {
     /// The Job had not finished when it was last seen.
-    None,
+    Unseen,
+    /// The Job was removed unseen, and a user's sync or another bundle has continued without its result.
+    Accepted,
+    /// A client has deleted the Job before it finished, which is drift.
+    Interrupted,
     Succeeded,
     Failed,
 }
@@ -366,7 +378,8 @@ pub struct RunningPoint {
     pub retries: u32,
     /// The start time according to the agent's clock.
     pub started_at: Millis,
-    /// The run IDs of the hooks that succeeded in this attempt. Their objects may have been deleted since.
+    /// The run IDs of the hooks that succeeded in this attempt, and of Helm's that ran in an earlier one. Their objects may have
+    /// been deleted since.
     #[serde(default)]
     pub done: Vec<String>,
     /// The error message of each hook that failed in this attempt, by run ID.
@@ -408,6 +421,9 @@ pub struct RunningPoint {
     /// Whether another placement has been released since the tasks were planned.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_old_placement: bool,
+    /// Whether the operation runs no hook, so that [`ResumePoint::skipped_hooks`] outlast its success.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_hooks: bool,
 }
 
 /// The reason why an operation is stopped before it completes.
@@ -545,6 +561,8 @@ mod tests {
             sync_options: Vec::new(),
             terminate: false,
             initiated_by: String::new(),
+            confirmed_deletions: None,
+            ends_running: false,
         };
         assert_eq!(
             serde_json::to_value(Cause::Requested(Box::new(request.clone()))).unwrap(),

@@ -14,7 +14,7 @@ use windlass_model::{
 };
 use windlass_protocol::message::{
     Assignment, AssignmentReceipt, ComparisonState, LongMessage, OPERATION_MESSAGE_MAX, OperationReport,
-    RECEIPT_MESSAGE_MAX, Receipt, ReleaseHealth, SyncResultResource,
+    RECEIPT_MESSAGE_MAX, Receipt, ReleaseHealth, ReportedFacts, SyncResultResource,
 };
 
 use self::list::write_field;
@@ -65,6 +65,8 @@ pub struct StatusView {
     pub images: Vec<String>,
     /// The state that the hub returns to an agent that has lost its checkpoint.
     pub comparison: ComparisonState,
+    /// The facts with which the hub forecasts deletions.
+    pub resource_facts: ReportedFacts,
     /// The progress of the Application's deletion, or `None` if it is not being deleted.
     pub end: Option<DeletionProgress>,
 }
@@ -105,6 +107,7 @@ impl StatusView {
             blockers: vec![Blocker::new(Reason::ComparisonFailed, reason)],
             images: Vec::new(),
             comparison: ComparisonState::default(),
+            resource_facts: Vec::new(),
             end: None,
         }
     }
@@ -194,6 +197,9 @@ impl StatusView {
         write_field(&mut json, r#","images":"#, &self.images)?;
         if !self.comparison.is_empty() {
             write_field(&mut json, r#","comparison":"#, &self.comparison)?;
+        }
+        if !self.resource_facts.is_empty() {
+            write_field(&mut json, r#","resourceFacts":"#, &self.resource_facts)?;
         }
         json.push(b'}');
         Ok(json)

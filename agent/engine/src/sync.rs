@@ -50,6 +50,10 @@ mod operation;
 mod reconciler;
 mod report;
 
+pub(crate) use self::{
+    decision::large_prune::{approves_prune, names},
+    inputs::facts::has_claim_templates,
+};
 pub use self::{
     decision::{
         site_request::{SiteRefusal, SiteRequest},

@@ -28,6 +28,7 @@ fn view(health: HealthStatus) -> StatusView {
         warnings: Vec::new(),
         blockers: Vec::new(),
         comparison: Default::default(),
+        resource_facts: Vec::new(),
         images: Vec::new(),
         end: None,
     }

@@ -6,7 +6,6 @@ use windlass_formats::json;
 use windlass_formats::time::Millis;
 use windlass_model::resource::RetryStrategy;
 use windlass_model::{
-    ids::OperationId,
     manifest::ResourceKey,
     resource::{APPLY_ONLY_OPTION, ApplicationOperation},
     sources,
@@ -65,15 +64,14 @@ pub fn operation(asked: &ApplicationOperation, bundle: Option<BundleRef>) -> Ope
     let refresh = asked.retry.as_ref().is_some_and(|strategy| strategy.refresh);
     sync_options.push(OperationRetry { policy, refresh }.to_option());
     Operation {
-        id: OperationId::ZERO,
         bundle,
         prune: sync.prune,
         dry_run: sync.dry_run,
         force,
         resources: resources.collect(),
         sync_options,
-        terminate: false,
         initiated_by: asked.initiated_by.clone().unwrap_or_default().username,
+        ..Operation::default()
     }
 }
 

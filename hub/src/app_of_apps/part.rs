@@ -44,9 +44,9 @@ use windlass_store::blobs::BlobLease;
 
 use super::port::HubApiAdapter;
 
-const GROUP: &str = "windlass.io";
+const GROUP: &str = windlass_model::manifest::WAVE_KIND.0;
 const VERSION: &str = "v1alpha1";
-const KIND: &str = "Part";
+const KIND: &str = windlass_model::manifest::WAVE_KIND.1;
 const OPTIONS_ANNOTATION: &str = "argocd.argoproj.io/sync-options";
 /// The sync options with which a requested sync writes an unchanged `Part`, so that the agent corrects drift.
 const ALWAYS_WRITTEN: &str = "Replace=true,ApplyOutOfSyncOnly=false";

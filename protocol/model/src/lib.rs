@@ -23,6 +23,7 @@ pub mod backup;
 pub mod chart_signatures;
 pub mod cluster_apis;
 pub mod cluster_values;
+pub mod confirmed_deletions;
 pub mod data_kinds;
 pub mod deletion_cause;
 pub mod generated_values;

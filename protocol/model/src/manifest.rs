@@ -23,6 +23,8 @@ pub const HOOK_RUN_ANNOTATION: &str = "windlass.io/hook-run";
 pub const REPLACES_ANNOTATION: &str = "windlass.io/replaces";
 /// The label that lets agents filter their watches cheaply. It never proves that an Application owns a resource.
 pub const OWNER_LABEL: &str = "windlass.io/owner";
+/// The group and kind of the objects that stand for the agent's sync waves in the hub's sync of a parent.
+pub const WAVE_KIND: (&str, &str) = ("windlass.io", "Part");
 /// The field manager name that Windlass uses for server-side apply.
 pub const FIELD_MANAGER: &str = "windlass";
 

@@ -77,6 +77,13 @@ pub enum NotPermitted {
 }
 
 impl Permitted {
+    /// Returns the permission for every kind in every namespace.
+    #[must_use]
+    pub fn everything() -> Self {
+        let all = KindPattern { group: "*".to_owned(), kind: "*".to_owned() };
+        Self { cluster_allow: vec![all], namespaces: vec!["*".to_owned()], ..Self::default() }
+    }
+
     /// Checks that the project permits a kind and, if it is namespaced, a namespace. For a known object, use
     /// [`Self::check_key`].
     ///

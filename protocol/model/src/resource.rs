@@ -25,6 +25,10 @@ pub use self::{
 
 /// The name of the `operation.info` entry that contains the ID of the history entry to roll back to.
 pub const HISTORY_ID_INFO: &str = "windlass.io/history-id";
+/// The name of the `operation.info` entry that, with the value `true`, lets a sync delete no resource.
+pub const KEEP_RESOURCES_INFO: &str = "windlass.io/keep-resources";
+/// The name of the `operation.info` entry that, with the value `true`, makes a sync end the running one.
+pub const TERMINATE_OPERATION_INFO: &str = "windlass.io/terminate-operation";
 /// The default control namespace, which contains the hub's configuration and, by default, Applications, as in Argo CD.
 ///
 /// A hub cluster can have another one, so use this constant only where no hub state is available.

@@ -184,6 +184,8 @@ async fn a_manual_assignment_waits_for_its_operation(plane: &ControlPlane) -> Re
             sync_options: Vec::new(),
             terminate: false,
             initiated_by: "test".to_owned(),
+            confirmed_deletions: None,
+            ends_running: false,
         });
     });
     world

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize, Serializer};
-use windlass_model::{manifest::ResourceKey, postponed::PostponedPrune};
+use windlass_model::{ids::Digest, manifest::ResourceKey, postponed::PostponedPrune};
 
 use super::earlier_lists::StoredRecords;
 
@@ -71,6 +71,9 @@ pub struct ResourceRecord {
     pub holds: BTreeSet<PruneHold>,
     #[serde(skip_serializing_if = "is_default")]
     pub swap: Option<SwapStage>,
+    /// The bundle whose sync was confirmed without this prune. While it is released, only a user prunes the resource.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unconfirmed_in: Option<Digest>,
     /// The request of a parent's sync to prune the resource, which waits for a rollout.
     #[serde(skip_serializing_if = "is_default")]
     pub postponed: Option<Box<PostponedPrune>>,
@@ -83,6 +86,7 @@ static NO_RECORD: ResourceRecord = ResourceRecord {
     is_terminating: false,
     holds: BTreeSet::new(),
     swap: None,
+    unconfirmed_in: None,
     postponed: None,
 };
 
@@ -120,7 +124,8 @@ impl ResourceRecord {
         // These two end with the rollout and with the restored hub's release.
         self.holds.retain(|hold| matches!(hold, PruneHold::Rollback | PruneHold::Restore));
         self.removed_by = None;
-        self.swap.take().is_some() || self.holds.len() != count
+        let was_unconfirmed = self.unconfirmed_in.take().is_some();
+        self.swap.take().is_some() || was_unconfirmed || self.holds.len() != count
     }
 }
 

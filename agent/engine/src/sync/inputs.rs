@@ -160,6 +160,11 @@ impl Inputs {
         (has(&self.assignment.policy.sync_options) || requested) && !self.assignment.namespace.is_empty()
     }
 
+    /// Returns whether the running operation creates the namespace. Its request can turn the Application's option off.
+    pub(crate) fn sync_creates_namespace(&self, record: &Record) -> bool {
+        self.creates_namespace() && self.sync_options(record).value("CreateNamespace") != Some("false")
+    }
+
     /// Returns the Application's sync options, overridden by those of the running operation.
     pub(crate) fn sync_options(&self, record: &Record) -> SyncOptions {
         let requested = match record.running.as_ref().map(|running| &running.cause) {

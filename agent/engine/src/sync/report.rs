@@ -3,11 +3,13 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `remarks` | the messages and conditions that explain a comparison |
+//! | `resource_facts` | the facts with which the hub forecasts deletions |
 //! | `managed`, `diff_view` | desired and live objects for diffs |
 
 mod diff_view;
 pub(super) mod managed;
 mod remarks;
+mod resource_facts;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -39,7 +41,7 @@ use super::{
         permits::ON_HOLD,
         postponed,
         pruning::PruneGuard,
-        rollback,
+        rollback, run_history,
         site_rollback::{self, SiteRollbacks, SyncProgress},
         strays, suspension,
     },
@@ -66,7 +68,6 @@ use crate::{
 /// The maximum number of characters in the blocker of a retried sync, whose message lists the error of each resource.
 const RETRY_MESSAGE_MAX: usize = 2_000;
 
-const JOB_EXPIRED: &str = "the Job has succeeded, and was removed after its TTL";
 const HOOK_CHANGED: &str = "the hook has changed, and runs with the next sync";
 const UNMANAGED_SECRET: &str = "the Secret exists in the cluster, but this Application does not manage it yet, so it \
      is reported as different";
@@ -125,10 +126,12 @@ impl Reporter<'_> {
             warnings,
             blockers,
             images: self.images(),
+            resource_facts: comparison.map(|comparison| self.resource_facts(comparison)).unwrap_or_default(),
             comparison: ComparisonState {
                 is_upgrade_checked: self.record.is_upgrade_checked,
                 displaced: self.baselines.displaced_to_report(self.view.cache),
                 removed_kinds: self.record.removed_kinds.iter().map(|it| (it.group.clone(), it.kind.clone())).collect(),
+                runs: run_history::report(self.record),
             },
             end: self.deletion.map(|deletion| match deletion.progress() {
                 DeletionProgress::Pending(_) | DeletionProgress::Failing(_)
@@ -233,6 +236,7 @@ impl Reporter<'_> {
         let mut lines: Vec<KeyedLine<'_>> = Vec::with_capacity(comparison.placed.items.len());
         for ((item, verdict), known) in comparison.items().zip(self.view.cache.find_all(comparison.placed.keys())) {
             let (remark, failure) = (comparison.remarks().get(&item.key), failed.get(&*item.key).copied());
+            let failure = failure.or_else(|| comparison.jobs.removed.get(&*item.key).map(|end| end.describe()));
             lines.push((&*item.key, self.desired_line(item, (verdict, remark), known, failure)));
         }
         for (key, extra) in self.extra_lines(comparison, results) {
@@ -340,16 +344,17 @@ impl Reporter<'_> {
             }
         }
         // After a failed sync, the hooks have run, and the hub reports that failure.
-        let target = self.view.inputs.assignment.target.iter();
-        let target = target.filter(|it| self.record.last_synced.is_none_or(|(digest, _)| digest != it.digest));
-        for (key, version) in target.flat_map(|it| changed_hooks::of(self.view, self.record, it.digest)) {
+        let target = rollback::digest(self.view.inputs.assignment.target.as_ref());
+        let is_tried = self.record.last_synced.map(|(digest, _)| digest) == target;
+        let changed = target.into_iter().flat_map(|target| changed_hooks::of(self.view, self.record, target));
+        for (key, version) in changed.filter(|(key, _)| !is_tried || self.record.skipped_hooks.contains(*key)) {
             let hook = lines
                 .entry(key)
                 .or_insert_with(|| ResourceStatus { hook: true, ..ResourceStatus::unchanged(key, version) });
             (hook.status, hook.message) = (SyncStatus::OutOfSync, HOOK_CHANGED.to_owned());
         }
-        let expired = comparison.jobs.succeeded.iter();
-        lines.extend(expired.map(|key| (key, line(key, "v1", SyncStatus::Synced, JOB_EXPIRED.to_owned()))));
+        let expired = comparison.jobs.skipped();
+        lines.extend(expired.map(|(key, message)| (key, line(key, "v1", SyncStatus::Synced, message.to_owned()))));
         lines
     }
 

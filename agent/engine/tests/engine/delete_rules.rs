@@ -57,6 +57,7 @@ const EFFECTS: &[(Reason, Option<Attempt>, bool)] = &[
     (Reason::Frozen, Some(Attempt::Prune), true),
     (Reason::UnknownReceiver, Some(Attempt::ApproveByName), true),
     (Reason::BrokenReceiver, Some(Attempt::ApproveByName), false),
+    (Reason::Unconfirmed, Some(Attempt::Prune), false),
     (Reason::Confirmation, None, true),
     (Reason::ReceiverLoading, None, true),
     (Reason::KeptContents, None, true),
@@ -80,7 +81,7 @@ fn deployed(automated: Option<Automated>, data: Value) -> Driver {
 }
 
 /// Returns an Application whose newest release lacks its claim, with the cause of one rule.
-fn with_cause(reason: Reason) -> Driver {
+pub(crate) fn with_cause(reason: Reason) -> Driver {
     let options = match reason {
         Reason::Protected => "Prune=false,Delete=false",
         Reason::Confirmation => "Prune=confirm,Delete=confirm",
@@ -114,7 +115,8 @@ fn with_cause(reason: Reason) -> Driver {
         Reason::ForeignContents => facts.foreign_contents = Some("other claims".to_owned()),
         _ => {}
     }
-    driver.release(&manifests);
+    let bundle = driver.release(&manifests);
+    stored.resources.update(&key(), |it| it.unconfirmed_in = (reason == Reason::Unconfirmed).then_some(bundle));
     driver.disk = Some(stored);
     driver.cluster_facts = Some(facts);
     driver.restart();
@@ -189,6 +191,28 @@ fn an_approval_covers_no_foreign_contents_that_the_status_has_not_shown() {
         let blockers = driver.status().blockers;
         let is_shown = blockers.iter().any(|it| it.reason == Reason::ForeignContents && it.resources.contains(&key()));
         assert_eq!((driver.live(CLAIM, "data").is_some(), is_shown), (stays, stays));
+    }
+}
+
+#[test]
+fn a_resource_of_a_rolled_back_commit_is_not_reported_as_removed_from_git() {
+    for added in [config("added", "1"), claim("added", "1Gi")] {
+        let mut driver = deployed(None, config("old", "1"));
+        let good = driver.assignment.released.clone();
+        driver.release(&[others(), vec![config("old", "2"), added]].concat());
+        driver.sync(|_| {});
+        driver.run(LONG);
+        driver.assignment.released.clone_from(&good);
+        driver.sync(|operation| operation.bundle = good);
+        driver.run(LONG);
+        let shown = |driver: &Driver| {
+            Vec::from_iter(driver.status().blockers.iter().map(|it| (it.reason, it.command.is_some())))
+        };
+        assert_eq!(shown(&driver), [(Reason::StillInGit, false)]);
+
+        driver.release(&[others(), vec![config("old", "1")]].concat());
+        driver.run(LONG);
+        assert_eq!(shown(&driver), [(Reason::PruneDisabled, true)], "after a revert");
     }
 }
 

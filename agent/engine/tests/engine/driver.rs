@@ -169,6 +169,8 @@ impl Driver {
             sync_options: Vec::new(),
             terminate: false,
             initiated_by: "test".to_owned(),
+            confirmed_deletions: None,
+            ends_running: false,
         };
         change(&mut operation);
         self.assignment.operation = Some(operation);
@@ -251,7 +253,7 @@ impl Driver {
                         let tracking = manifest::annotation(object, TRACKING_ANNOTATION);
                         !self.reconciler.wants(&ResourceKey::of(object), tracking)
                     }
-                    LiveChange::Gone { .. } => false,
+                    LiveChange::Gone { .. } | LiveChange::Vanished { .. } => false,
                 };
                 if unwanted {
                     continue;
@@ -376,6 +378,10 @@ impl Driver {
             }
             // The Job of a check is created outside an operation.
             Work::Apply(apply) if point.job_runs.iter().any(|run| *run.job == apply.key) => {}
+            // So is the deleted record of a Helm release.
+            Work::Apply(apply)
+                if apply.mode == windlass_engine::ApplyMode::Create
+                    && apply.manifest["type"] == "windlass.io/release" => {}
             Work::Apply(apply) if apply.key.kind != "Namespace" && apply.dry_run == DryRun::No => {
                 assert!(point.running.is_some(), "applies {} without an operation on the disk", apply.key);
                 let known = point.inventory.iter().any(|item| *item.key == apply.key);

@@ -131,6 +131,7 @@ proptest! {
             let (status, expected) = (reusing.status(), plain.status());
             let detail = Detail {
 comparison: status.comparison.clone(),
+                resource_facts: expected.resource_facts.clone(),
                 resources: expected.resources.to_vec(),
                 sync_result: expected.sync_result.to_vec(),
                 sync_started_at: expected.operation.as_ref().map(|it| it.started_at.rfc3339()).unwrap_or_default(),

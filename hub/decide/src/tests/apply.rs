@@ -541,6 +541,8 @@ fn an_operation_is_numbered_and_leaves_the_object() {
         sync_options: Vec::new(),
         terminate: false,
         initiated_by: String::new(),
+        confirmed_deletions: None,
+        ends_running: false,
     };
     let application = NamespacedName::new("argocd", "web");
     hub.apply(Command::Operate {

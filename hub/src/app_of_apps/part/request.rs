@@ -31,6 +31,8 @@ pub(super) fn for_wave(
             sync_options: vec![ONLY_DIFFERENCES.to_owned()],
             terminate: false,
             initiated_by: String::new(),
+            confirmed_deletions: None,
+            ends_running: false,
         },
     };
     operation.sync_options.push(format!("{FROM_WAVE_OPTION}={wave}"));

@@ -151,6 +151,7 @@ impl AgentWaves {
             operation.message = operation.message.replacen(&long.short, &long.whole, 1);
         }
         view.resources.extend(detail.resources);
+        view.resource_facts.extend(detail.resource_facts);
         // Of an object on the hub and in the cluster, a copy that is not in sync is shown.
         view.resources.sort_by_key(|line| (line.key(), line.status == SyncStatus::Synced));
         view.resources.dedup_by_key(|line| line.key());

@@ -37,6 +37,8 @@ fn with_sync(assignment: Assignment, sync_options: &[&str]) -> Assignment {
         sync_options: sync_options.iter().map(|option| (*option).to_owned()).collect(),
         terminate: false,
         initiated_by: "ann".to_owned(),
+        confirmed_deletions: None,
+        ends_running: false,
     };
     Assignment { operation: Some(operation), ..assignment }
 }

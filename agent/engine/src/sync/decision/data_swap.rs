@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use windlass_model::{
     data_kinds::is_claim,
     ids::Digest,
-    manifest::{REPLACES_ANNOTATION, ResourceKey},
-    status::blocker::{Blocker, RESOURCES_MAX, Reason},
+    manifest::ResourceKey,
+    status::blocker::{Blocker, Reason},
 };
 use windlass_protocol::{
     message::{BundleRef, Operation},
@@ -22,8 +22,7 @@ use super::{
     prune_blockers, rollback,
 };
 use crate::{
-    metadata::Metadata as _,
-    prune::PruneScope,
+    prune::{self, PruneScope},
     resume::{Cause, RunningPoint, SwapStage},
     sync::{
         comparison::{compare::Comparison, findings::ResourceComparison, observe, placement, view::View},
@@ -167,12 +166,11 @@ impl DataSwaps {
                 .count(),
             is_data: &|key| view.may_contain_data(key),
         };
-        let mut found = scope.replaced_data(&view.inputs.environment.settings);
-        let has_templates = |key: &ResourceKey| view.cache.get(key).is_some_and(|live| live.facts.has_claim_templates);
-        let has_volumes = |key: &&ResourceKey| is_claim(key) || has_templates(key);
-        if removed.iter().any(|key| has_volumes(&key)) && created.iter().any(|key| creates_volumes(comparison, key)) {
-            found.extend(removed.iter().filter(has_volumes).cloned());
-        }
+        let has_volumes = |key: &ResourceKey| match view.cache.get(key) {
+            Some(live) => is_claim(key) || live.facts.has_claim_templates,
+            None => creates_volumes(comparison, key),
+        };
+        let mut found = scope.swapped_data(&view.inputs.environment.settings, &has_volumes);
         found.retain(|key| !view.is_disposable(key));
         found
     }
@@ -188,24 +186,10 @@ fn approve(record: &mut Record) {
 /// Removes the old resources that a rollout's approval or an annotation in `bundle` names.
 fn without_approved(view: View<'_>, bundle: Option<Digest>, mut old: BTreeSet<ResourceKey>) -> BTreeSet<ResourceKey> {
     let Some(bundle) = bundle.filter(|_| !old.is_empty()) else { return old };
-    let approval = view.inputs.rules.approved_swap.iter().filter(|approval| approval.bundles.contains(&bundle));
-    for selector in approval.flat_map(|approval| &approval.resources).filter_map(|it| ResourceKey::from_selector(it)) {
-        old.retain(|key| !selector.selects(key));
-    }
-    let Some(comparison) = view.bundles.comparison(bundle) else { return old };
-    // An annotation that has done its work stays in Git, and must not approve a later swap.
-    for (new, _) in comparison.unsynced() {
-        let item = comparison.placed.items.get(new);
-        let Some(names) = item.and_then(|item| item.manifest.control_annotation(REPLACES_ANNOTATION)) else { continue };
-        for name in names.split(',').map(str::trim) {
-            let mut named = ResourceKey::from_selector(name)
-                .unwrap_or_else(|| ResourceKey { name: name.to_owned(), ..new.clone() });
-            if !old.remove(&named) && named.namespace.is_empty() {
-                named.namespace.clone_from(&new.namespace);
-                old.remove(&named);
-            }
-        }
-    }
+    let unsynced = view.bundles.comparison(bundle).into_iter().flat_map(|comparison| {
+        comparison.unsynced().filter_map(|(new, _)| Some((new, &comparison.placed.items.get(new)?.manifest)))
+    });
+    prune::remove_approved_swaps(&mut old, &view.inputs.rules, bundle, unsynced);
     old
 }
 
@@ -265,14 +249,13 @@ pub(crate) fn is_approving(view: View<'_>, record: &Record, running: &RunningPoi
 }
 
 fn blocker(view: View<'_>, old: &BTreeSet<ResourceKey>) -> Blocker {
-    let mut resources: Vec<ResourceKey> = old.iter().cloned().collect();
+    let resources: Vec<ResourceKey> = old.iter().cloned().collect();
     let command = prune_blockers::approval_by_name(view, &resources);
     let what = match resources.as_slice() {
         [] => "data".to_owned(),
         [only] => only.to_string(),
         [first, others @ ..] => format!("{first} and {} more", others.len()),
     };
-    resources.truncate(RESOURCES_MAX);
     let message = format!("the sync would replace {what} with an empty copy, so it needs an approval");
-    Blocker { resources, command, ..Blocker::new(Reason::DataSwap, message) }
+    Blocker { command, ..Blocker::new(Reason::DataSwap, message) }.with_resources(resources)
 }

@@ -3,18 +3,22 @@
 //! Invariant: [`collect`] is the only source of the facts for a prune, for the deletion of a hook, and for the deletion
 //! of an Application.
 
-use windlass_model::manifest::ResourceKey;
+use windlass_model::{data_kinds::is_container, kinds::defined_by, manifest::ResourceKey};
 
-use super::{freeze, hub_restore, lost_takeovers, rollback_grace::RollbackGrace, strays};
+use super::{freeze, hub_restore, lost_takeovers, pruning, rollback, rollback_grace::RollbackGrace, strays};
 use crate::{
     helm::hooks::HelmEvent,
     hook::deletion::{self, HookDeletion, HookFacts},
-    may_delete::{Consent, DeleteAction, DeleteFacts, DeletePermit, DeletionPermission, may_delete},
+    may_delete::{Consent, DeleteAction, DeleteFacts, DeletePermit, DeletionPermission, is_unconfirmed, may_delete},
     metadata::Metadata as _,
     options::SyncOptions,
+    packed::Packed,
     prune,
     resume::{Origin, PruneHold, SwapStage},
-    sync::{comparison::view::View, inputs::record::Record},
+    sync::{
+        comparison::{compare::Comparison, view::View},
+        inputs::record::Record,
+    },
 };
 
 /// The moment at which a deletion is decided.
@@ -64,6 +68,10 @@ pub(crate) fn collect(
     let is_data = is_postponed || view.may_contain_data(key);
     let is_restored_data = has_history && stored.has(PruneHold::ClusterRestore);
     let is_leftover = has_history && strays::is_leftover(view, record, key);
+    let limit = pruning::limit(view.inputs, record).filter(|_| has_history);
+    let is_needed = is_running && (stored.origin == Origin::TakenOver || is_given_up(view, record, key));
+    // The blocker would only repeat that a user must prune.
+    let is_kept = has_history && !plan.is_some_and(|it| it.is_prune_disabled) && is_kept_by_request(view, record, key);
     DeleteFacts {
         is_data,
         option: option(view, record, key, occasion),
@@ -92,8 +100,30 @@ pub(crate) fn collect(
         },
         has_unknown_receiver: is_prune && (rules.is_evaluating_receiver || (rules.has_pending_prune && is_data)),
         has_broken_receiver: is_prune && rules.has_delayed_prune && !rules.is_evaluating_receiver,
-        is_needed: is_running && stored.origin == Origin::TakenOver,
+        is_unconfirmed: !is_needed
+            && is_unconfirmed(limit, key, is_kept, pruning::consent(record, key))
+            && !view.cache.object(key).is_some_and(|live| live.is_terminating()),
+        is_needed,
     }
+}
+
+/// Returns whether a request for the released bundle has kept a resource from being pruned.
+pub(crate) fn is_kept_by_request(view: View<'_>, record: &Record, key: &ResourceKey) -> bool {
+    let kept_in = record.resources.get(key).unconfirmed_in;
+    kept_in.is_some() && kept_in == rollback::digest(view.inputs.assignment.released.as_ref())
+}
+
+/// Returns whether a request with confirmed deletions only untracks a resource. Without the limit, the caller would find
+/// that out when it is asked for the deletion.
+fn is_given_up(view: View<'_>, record: &Record, key: &ResourceKey) -> bool {
+    let Some(limit) = pruning::limit(view.inputs, record).filter(|limit| !limit.contains(key)) else { return false };
+    let comparison = record.running.as_ref().and_then(|running| view.bundles.comparison(running.bundle.digest));
+    let is_needed = |comparison: &Comparison| {
+        let live = view.cache.object(key).map(Packed::parse).unwrap_or_default();
+        let kind = defined_by(&live).map(|(_, kind, _)| kind);
+        comparison.placed.keys().any(|other| prune::encloses(key, kind, other))
+    };
+    limit.is_moved(key) || (is_container(key) && comparison.is_some_and(is_needed))
 }
 
 /// Returns the permit to delete a hook, or `None` if it must stay.

@@ -14,7 +14,6 @@ use super::{
     strays,
 };
 use crate::{
-    options::SyncOptions,
     prune::{self, DeletionPermission, PruneScope},
     resume::{Cause, PruneHold},
     sync::{
@@ -53,7 +52,7 @@ impl LargePrune {
         let Some(comparison) = comparison.filter(|it| view.cache.orphans(it).next().is_some()) else {
             return Self::default();
         };
-        let options = SyncOptions::new(&view.inputs.assignment.policy.sync_options);
+        let options = view.inputs.sync_options(record);
         let generated: BTreeSet<_> = comparison.placed.keys().filter_map(prune::generated_stem).collect();
         let mut resources = BTreeSet::new();
         let mut new = BTreeSet::new();
@@ -78,21 +77,14 @@ impl LargePrune {
                 new.insert(key.clone());
             }
         }
-        // The rest of a large prune is an ordinary one, for example after another Application has taken over the claim.
-        // That does not apply to data, or to the resources that a user's approval has left out.
-        let settings = &view.inputs.environment.settings;
-        let is_harmless = record.partial_approval.is_none() && !resources.iter().any(|key| view.may_contain_data(key));
-        if is_harmless && resources.len() <= settings.prune_budget {
-            new.append(&mut resources);
-        }
-        // An approval that nobody gives does not stop the small prunes of later commits.
         let scope = PruneScope {
             removed: &new,
             created: &created(comparison, record),
-            managed: managed.saturating_sub(resources.len()),
+            managed,
             is_data: &|key| view.may_contain_data(key),
         };
-        resources.append(&mut scope.large_prune(settings));
+        let resources =
+            scope.large_prune_after(resources, record.partial_approval.is_some(), &view.inputs.environment.settings);
         Self { resources, managed }
     }
 

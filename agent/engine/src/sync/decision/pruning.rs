@@ -10,6 +10,7 @@ use std::{
 
 use windlass_formats::time::Millis;
 use windlass_model::{
+    confirmed_deletions::ConfirmedDeletions,
     ids::NamespacedName,
     manifest::ResourceKey,
     status::blocker::{Blocker, Reason},
@@ -96,6 +97,7 @@ impl PruneGuard {
         } else if record.running.is_none() {
             let is_shown = |key: &ResourceKey| !view.cache.object(key).is_some_and(prune::ignores_extraneous);
             let found = self.decide_all(view, record, comparison, released).filter(|(key, _)| is_shown(key));
+            let found = found.map(|(key, blockers)| (key, prune_blockers::with_true_cause(view, key, blockers)));
             let pruned = view
                 .cache
                 .orphans(comparison)
@@ -273,5 +275,16 @@ pub(crate) fn consent(record: &Record, key: &ResourceKey) -> Consent {
         prunes: requested.prune && !rollback::is_of_release(cause),
         approves: approves_prune(requested),
         names: names(requested, key),
+    }
+}
+
+/// Returns the only resources that may be deleted now. Automated sync obeys a request that has yet to start, because the
+/// release that it would prune for can be the one that the request has made.
+pub(crate) fn limit<'a>(inputs: &'a Inputs, record: &'a Record) -> Option<&'a ConfirmedDeletions> {
+    match record.running.as_ref().map(|running| &running.cause) {
+        Some(Cause::Requested(requested)) => requested.confirmed_deletions.as_ref(),
+        Some(Cause::Automatic | Cause::Heal(_) | Cause::End(_)) | None => {
+            inputs.pending_request(record).filter(|it| !it.dry_run)?.confirmed_deletions.as_ref()
+        }
     }
 }

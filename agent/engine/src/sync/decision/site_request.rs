@@ -91,6 +91,8 @@ pub(crate) fn operation(request: &SiteRequest) -> Option<RequestedOperation> {
         sync_options: Vec::from_iter(approve_prune.then(|| APPROVE_PRUNE_OPTION.to_owned())),
         terminate: false,
         initiated_by: "a user at the site".to_owned(),
+        confirmed_deletions: None,
+        ends_running: false,
     })
 }
 

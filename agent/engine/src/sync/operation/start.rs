@@ -200,6 +200,7 @@ impl Decider<'_> {
             return;
         };
         let policy = match &running.cause {
+            _ if requested.ends_running => SupersedePolicy::None,
             _ if requested.bundle.as_ref().is_some_and(|bundle| self.is_rollback_to(bundle)) => SupersedePolicy::None,
             _ if requested.dry_run => SupersedePolicy::All,
             // A rollout step must not wait forever for a rollback that is stuck.

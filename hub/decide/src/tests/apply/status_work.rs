@@ -84,6 +84,8 @@ pub(super) fn run_status_step(hub: &mut Hub, seq: &mut u64, step: &StatusStep) {
                 sync_options: Vec::new(),
                 terminate: false,
                 initiated_by: String::new(),
+                confirmed_deletions: None,
+                ends_running: false,
             };
             request_sync(hub, &application);
             // The Application may be missing, or have a sync in progress.

@@ -171,6 +171,7 @@ Hotfix, User, QUARANTINED, "a user has synced a hotfix in place of the revision"
         skip: MayBeTakenOver;
     KeptForRollback, Wait, "", "a rollback or the newest commit needs the data",
         skip: KeptForRollback;
+    StillInGit, User, "", "the running revision lacks the resource, but the newest one contains it, as after a rollback";
     KeptSinceUpgrade, User, PRUNE_BLOCKED, "the prune was waiting when Windlass was upgraded";
     LeftByArgoCd, User, "", "the resource left Git before Windlass took over, and Argo CD has not pruned it";
     RestoredData, User, PRUNE_BLOCKED, "the data has returned to the cluster after its prune, as after a restore of etcd";
@@ -184,6 +185,7 @@ Hotfix, User, QUARANTINED, "a user has synced a hotfix in place of the revision"
     BrokenReceiver, Wait, PRUNE_DELAYED, "the change that removed the resource also broke a related Application",
         skip: MayHaveMoved;
     EarlierStep, Wait, PRUNE_DELAYED, "the same prune waits in an earlier rollout step";
+    Unconfirmed, User, "", "a sync or rollback was confirmed without the deletion of the resource";
     Confirmation, User, "", "the resource has the option Prune=confirm or Delete=confirm";
     ReceiverLoading, Wait, PRUNE_BLOCKED, "the agent does not have the manifests of another Application yet";
     KeptContents, Wait, PRUNE_BLOCKED, "the Namespace or CRD has a resource that an Application has not pruned";

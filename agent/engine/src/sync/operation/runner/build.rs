@@ -24,7 +24,7 @@ use crate::{
             view::view_of,
         },
         decision::{
-            baseline_health, data_swap,
+            baseline_health, changed_hooks, data_swap,
             delete_facts::PrunePlan,
             large_prune::{LargePrune, names},
             restarts,
@@ -63,7 +63,7 @@ impl Runner<'_> {
             // As in Argo CD, manifests that cannot be compared are not synced.
             return self.finish(operation, OperationPhase::Failed, problem, now);
         }
-        if self.bundles.comparison(digest).is_some_and(|it| it.jobs.is_outdated(self.record, digest)) {
+        if self.bundles.comparison(digest).is_some_and(|it| it.jobs.is_outdated(self.record, self.cache, digest)) {
             // The operation decides which finished Jobs the comparison skips.
             self.schedule.wake(now);
             return OperationStep::Wait;
@@ -74,6 +74,9 @@ impl Runner<'_> {
         {
             self.operations.results.clear();
             return self.finish(operation, OperationPhase::Failed, message, now);
+        }
+        if is_full_sync(&running.cause) && matches!(self.hooks_of(&running), Hooks::None) {
+            changed_hooks::note_skipped(view_of!(self), self.record, digest);
         }
         let Some(mut tasks) = self.tasks(&running, operation) else { return OperationStep::Wait };
         if let Some(message) = empty_selection_error(&running.cause, &tasks) {
@@ -93,6 +96,7 @@ impl Runner<'_> {
             });
         } else {
             LargePrune::note(view_of!(self), self.record, &running.bundle);
+            self.keep_unconfirmed(&running, &tasks);
             self.note_undo(digest, &tasks);
             baseline_health::note_unhealthy_before_sync(view_of!(self), self.record, digest);
             let changed =
@@ -133,7 +137,8 @@ impl Runner<'_> {
             }
             Cause::End(phase) => return Some(plan::hooks(comparison, &run, |of| of == *phase)),
         };
-        let namespace = self.inputs.creates_namespace().then(|| NewNamespace::of(&self.inputs.assignment));
+        let namespace =
+            self.inputs.sync_creates_namespace(self.record).then(|| NewNamespace::of(&self.inputs.assignment));
         let is_manual = requested.is_some() && !is_of_release(&running.cause);
         let planner = TaskPlanner {
             comparison,
@@ -158,6 +163,7 @@ impl Runner<'_> {
             hooks: self.hooks_of(running),
             is_deployed: self.record.first_sync.is_none()
                 && self.bundles.chart(running.bundle.digest).is_some_and(|chart| chart.is_deployed),
+            has_skipped_hooks: !self.record.skipped_hooks.is_empty(),
             run: &run,
             namespace,
         };
@@ -286,11 +292,11 @@ fn empty_selection_error(cause: &Cause, tasks: &[Task]) -> Option<String> {
     Some(format!("none of the resources selected for the sync belongs to this Application: {first}{others}"))
 }
 
-/// Restores the results of hooks that finished before the agent restarted.
+/// Restores the results of hooks that finished before the agent restarted, or in an earlier attempt.
 fn restore_hook_results(tasks: &mut [Task], running: &RunningPoint) {
     for task in tasks {
         let TaskWork::Hook { run, .. } = &task.work else { continue };
-        if running.done.contains(run) {
+        if running.done.iter().any(|done| done == run || task.is_completed_by(done)) {
             task.state = TaskState::Done;
         } else if let Some(message) = running.failed.get(run) {
             task.state = TaskState::Failed;

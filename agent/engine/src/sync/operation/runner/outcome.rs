@@ -241,7 +241,8 @@ impl Runner<'_> {
     /// are not watched, so only a failed write reveals the deletion. The tasks are rebuilt to create the namespace
     /// again.
     fn has_lost_namespace(&mut self, task: &Task) -> bool {
-        let is_ours = self.inputs.creates_namespace() && task.key.namespace == self.inputs.assignment.namespace;
+        let is_ours =
+            self.inputs.sync_creates_namespace(self.record) && task.key.namespace == self.inputs.assignment.namespace;
         let Some(operation) = self.operations.current.as_mut().filter(|_| is_ours) else { return false };
         operation.is_outdated = true;
         operation.rebuilds += 1;

@@ -18,6 +18,8 @@ use crate::{
     options::{self, SyncOptions},
     order::{self, Phase},
     packed::Packed,
+    recreate::{runs_in_every_sync, runs_once},
+    resume::JobEnd,
     sync::{
         comparison::{
             compare::Comparison,
@@ -65,6 +67,8 @@ pub(super) struct TaskPlanner<'a> {
     pub(super) hooks: Hooks,
     /// Whether the cluster runs the bundle already. Helm's hooks run once for each revision.
     pub(super) is_deployed: bool,
+    /// Whether a changed hook waits for a sync that runs hooks. Its revision stays pending until then.
+    pub(super) has_skipped_hooks: bool,
     /// The ID of this attempt, from which generated hook names are derived.
     pub(super) run: &'a str,
     /// The namespace to create, if `CreateNamespace=true` is set.
@@ -94,6 +98,7 @@ impl TaskPlanner<'_> {
     fn runs(&self, hook: &Task) -> bool {
         match (hook.helm_event(), self.hooks) {
             (None, Hooks::All) | (Some(HelmEvent::Rollback), Hooks::Passive) => true,
+            (Some(HelmEvent::Record), Hooks::None) if self.has_skipped_hooks && hook.phase == Phase::PostSync => false,
             (Some(HelmEvent::Release), Hooks::All) | (Some(HelmEvent::Record), _) => !self.is_deployed,
             _ => false,
         }
@@ -122,7 +127,10 @@ impl TaskPlanner<'_> {
 
     fn applies(&self) -> Vec<Task> {
         let compared = self.comparison.items().zip(self.cache.find_all(self.comparison.placed.keys()));
-        let applies = compared.filter(|((item, _), _)| self.includes(&item.key)).map(|((item, verdict), known)| {
+        let jobs = &self.comparison.jobs;
+        let is_unseen = |key: &ResourceKey| jobs.removed.get(key) == Some(&JobEnd::Unseen);
+        let is_planned = |key: &ResourceKey| self.includes(key) && (jobs.stops_sync || !is_unseen(key));
+        let applies = compared.filter(|((item, _), _)| is_planned(&item.key)).map(|((item, verdict), known)| {
             let key: &ResourceKey = &item.key;
             let remark = self.comparison.remarks().get(key);
             let is_applied_now = self.is_manual && matches!(remark, Some(Remark::Unapplied(..)));
@@ -145,6 +153,7 @@ impl TaskPlanner<'_> {
             task.changes = !synced || was_changed;
             task.is_left_out = in_sync && !was_changed && self.options.is(&item.manifest, "ApplyOutOfSyncOnly", "true");
             task.affects_result = was_changed || (!synced && !verdict.differs_only_in_tracking());
+            deny_task(&mut task, is_unseen(key).then(|| JobEnd::Unseen.describe()));
             deny_task(&mut task, self.cache.denial(item));
             if let ResourceComparison::Unknown(UnknownReason::IgnoreFailed, message) = verdict {
                 // Without the jq result, the apply could overwrite fields that must be ignored.
@@ -159,14 +168,11 @@ impl TaskPlanner<'_> {
         tasks
     }
 
-    /// Returns whether the resource is a Job that runs in every sync, as a hook does. Argo CD's manual recommends its options for
-    /// that purpose.
+    /// Returns whether this attempt repeats a Job that runs in every sync.
     fn runs_again(&self, key: &ResourceKey, manifest: &Packed) -> bool {
-        runs_once(key)
+        runs_in_every_sync(key, manifest, self.options)
             && matches!((self.only, self.hooks), (None, Hooks::All))
             && !self.is_continued
-            && options::on_object(manifest, "Force") == Some("true")
-            && self.options.is(manifest, "Replace", "true")
             && self.may_rewrite(manifest)
             // The failure of another resource must not interrupt a migration.
             && !(self.is_retry && self.is_running(key))
@@ -239,11 +245,6 @@ impl TaskPlanner<'_> {
         deny_task(&mut task, wanted.denied.as_deref());
         Some(task)
     }
-}
-
-/// Returns whether a resource runs to completion. Its spec is immutable, so a needless write can only fail or run it again.
-fn runs_once(key: &ResourceKey) -> bool {
-    matches!((key.group.as_str(), key.kind.as_str()), ("batch", "Job") | ("", "Pod") | ("argoproj.io", "Workflow"))
 }
 
 /// Returns the tasks for the bundle's hooks in the phases that `is_due` selects. `run` identifies the attempt.

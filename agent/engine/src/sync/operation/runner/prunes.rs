@@ -9,9 +9,10 @@ use windlass_model::{
     data_kinds::{is_container, is_volume},
     manifest::ResourceKey,
     postponed::PostponedPrune,
+    resource::FROM_WAVE_OPTION,
     status::{
         OperationReason, PRUNE_AWAITED,
-        blocker::{Blocker, Reason},
+        blocker::{Blocker, Ending, Reason},
     },
 };
 
@@ -27,7 +28,7 @@ use crate::{
     neighbours::Disposal,
     order::{self, Phase},
     prune,
-    resume::{Cause, PruneHold},
+    resume::{Cause, Origin, PruneHold, RunningPoint},
     sync::{
         comparison::view::view_of,
         decision::{
@@ -107,7 +108,11 @@ fn skip(task: &mut Task, blocker: &Blocker) {
         // The first two messages are Argo CD's.
         Reason::Protected => "no prune".to_owned(),
         Reason::PruneDisabled => "requires pruning".to_owned(),
-        Reason::KeptAfterRestore | Reason::LeftByArgoCd | Reason::MayBeTakenOver | Reason::KeptForRollback => {
+        Reason::KeptAfterRestore
+        | Reason::LeftByArgoCd
+        | Reason::MayBeTakenOver
+        | Reason::Unconfirmed
+        | Reason::KeptForRollback => {
             format!("not pruned: {message}; sync with --prune to delete it")
         }
         Reason::IncompleteBundle => format!("not pruned: the bundle is incomplete: {message}"),
@@ -131,7 +136,7 @@ impl Runner<'_> {
         });
         let action = if is_undone && self.record.confirmation().is_some() {
             DeleteAction::Rescue
-        } else if facts.is_needed || is_undone {
+        } else if is_undone || (facts.is_needed && self.record.resources.get(key).origin == Origin::TakenOver) {
             DeleteAction::Undo
         } else {
             DeleteAction::Prune
@@ -158,6 +163,25 @@ impl Runner<'_> {
         let is_approved = |it: &Blocker| Override::of(it.reason) == Override::Approval && consent.approves(true);
         let refusal = self.pruning.refusal(key).filter(|it| !is_manual || (is_dry_run && !is_approved(it))).cloned();
         blockers.into_iter().find(|blocker| !is_tried(blocker)).or(refusal)
+    }
+
+    /// Records the prunes that a request leaves out of its confirmed deletions, and that automated sync would carry out next.
+    pub(super) fn keep_unconfirmed(&mut self, running: &RunningPoint, tasks: &[Task]) {
+        let Cause::Requested(requested) = &running.cause else { return };
+        let Some(limit) = &requested.confirmed_deletions else { return };
+        // The agent's share of a parent gets the parent's automated pruning only after the sync.
+        let is_wave = self.inputs.sync_options(self.record).value(FROM_WAVE_OPTION).is_some();
+        let would_follow = |reason: Reason| match reason {
+            Reason::Unconfirmed => true,
+            Reason::PruneDisabled => is_wave,
+            // The request's own options can be the protection.
+            Reason::Protected => self.inputs.prunes_automatically(),
+            _ => self.inputs.prunes_automatically() && reason.ending() == Ending::Automatically,
+        };
+        let kept = tasks.iter().filter(|task| task.skipped_for.is_some_and(would_follow) && !limit.contains(&task.key));
+        for task in kept.collect::<Vec<_>>() {
+            self.record.edit().resources.update(&task.key, |it| it.unconfirmed_in = Some(running.bundle.digest));
+        }
     }
 
     /// Delays or skips the task at `index` if it prunes a resource that may have moved to an Application whose manifests

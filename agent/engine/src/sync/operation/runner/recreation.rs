@@ -72,7 +72,9 @@ impl Runner<'_> {
                     task.key, failure.message
                 )
             }
-            Some(Err(refusal @ (RecreateRefusal::Container | RecreateRefusal::Frozen))) => {
+            Some(Err(
+                refusal @ (RecreateRefusal::Container | RecreateRefusal::Frozen | RecreateRefusal::Unconfirmed),
+            )) => {
                 format!("{} is not recreated, because {refusal}: {}", task.key, failure.message)
             }
             Some(Ok(_) | Err(RecreateRefusal::NotForced)) | None => failure.message,
@@ -98,13 +100,7 @@ impl Runner<'_> {
     ) -> Result<RecreatePermit, RecreateRefusal> {
         let cause = self.record.running.as_ref().map(|running| &running.cause);
         let request = match cause {
-            // The CLIs expand wildcards, exclusions and labels to lists, so a longer list does not show that a user named it.
-            Some(Cause::Requested(requested))
-                if requested.force && requested.resources.len() == 1 && pruning::consent(self.record, key).names =>
-            {
-                ForceRequest::Named
-            }
-            Some(Cause::Requested(requested)) if requested.force => ForceRequest::Unnamed,
+            Some(Cause::Requested(requested)) => ForceRequest::of(requested, key),
             Some(_) | None => ForceRequest::None,
         };
         may_recreate(&RecreateFacts {
@@ -115,6 +111,7 @@ impl Runner<'_> {
             is_data: view_of!(self).may_contain_data(key),
             // Any other sync during a freeze has been permitted, or had started before it.
             is_frozen: matches!(cause, Some(Cause::Heal(_))) && self.inputs.rules.freeze.is_some(),
+            is_unconfirmed: pruning::limit(self.inputs, self.record).is_some_and(|limit| !limit.contains(key)),
             request,
         })
     }

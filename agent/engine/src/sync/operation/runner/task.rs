@@ -210,6 +210,16 @@ impl Task {
         }
     }
 
+    /// Returns whether this is a hook of Helm that the run `done` of any attempt has completed for its revision. Other kinds than
+    /// workloads are written in each attempt, because a failure may have deleted them.
+    pub(super) fn is_completed_by(&self, done: &str) -> bool {
+        let TaskWork::Hook { run, .. } = &self.work else { return false };
+        // A run ID ends with the hook's phase and position.
+        run.rsplit('/').take(2).eq(done.rsplit('/').take(2))
+            && crate::recreate::runs_once(&self.key)
+            && self.helm_event().is_some()
+    }
+
     pub(super) const fn is_prune(&self) -> bool {
         matches!(self.work, TaskWork::Prune)
     }
