@@ -46,6 +46,7 @@ pub mod regeneration;
 mod rejected_change;
 pub mod removal_gate;
 mod renders;
+mod request_limits;
 pub mod requests;
 mod rerendering;
 mod restored_release;

@@ -6,7 +6,7 @@ use windlass_formats::json;
 use windlass_model::{
     application::{can_replace_operation, is_operating},
     application_status::{ApplicationStatus, ApplicationStatusMut},
-    resource::{HISTORY_ID_INFO, Kind},
+    resource::{HISTORY_ID_INFO, KEEP_RESOURCES_INFO, Kind, TERMINATE_OPERATION_INFO},
     sources,
     status::OperationPhase,
 };
@@ -28,7 +28,7 @@ pub(super) const ATTEMPTS_MAX: usize = 100;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OperationKind {
     Sync,
-    Rollback,
+    Rollback { ends_running: bool },
 }
 
 /// Starts a sync of an Application. Handles `POST {name}/sync`.
@@ -110,11 +110,24 @@ pub(super) async fn rollback(gate: &ArgoRequest<'_>, account: &str, name: &str, 
         None => Some(0),
     };
     let revision = json::text(input, &["revision"]);
-    let mut request = input.clone();
-    if let Some(id) = id.filter(|_| revision.is_empty()) {
-        json::set(&mut request, &["infos"], json!([{"name": HISTORY_ID_INFO, "value": id.to_string()}]));
+    let is_set = |field: &str| input.get(field) == Some(&json!(true));
+    if is_set("keepResources") && is_set("prune") {
+        return Err(ArgoError::invalid("keepResources cannot be combined with prune: remove one of the two"));
     }
-    operate(gate, account, name, &request, OperationKind::Rollback, |application| {
+    let ends_running = is_set("terminateOperation") && !is_set("dryRun");
+    let own = [
+        (HISTORY_ID_INFO, id.filter(|_| revision.is_empty()).map(|id| id.to_string())),
+        (KEEP_RESOURCES_INFO, is_set("keepResources").then(|| true.to_string())),
+        (TERMINATE_OPERATION_INFO, ends_running.then(|| true.to_string())),
+    ];
+    let own = own.into_iter().filter_map(|(name, value)| Some(json!({"name": name, "value": value?})));
+    let infos: Vec<Value> =
+        own.chain(input.get("infos").and_then(Value::as_array).into_iter().flatten().cloned()).collect();
+    let mut request = input.clone();
+    if !infos.is_empty() {
+        json::set(&mut request, &["infos"], Value::Array(infos));
+    }
+    operate(gate, account, name, &request, OperationKind::Rollback { ends_running }, |application| {
         let mut history = ApplicationStatus::of(application).history().iter();
         // Argo CD supports only `id`. Windlass also accepts a commit, and uses its latest deployment.
         let entry = if revision.is_empty() {
@@ -171,8 +184,9 @@ async fn operate(
             return Err(ArgoError::precondition("application is deleting"));
         }
         let sync = sync(&application)?;
-        if is_operating(&application) && !can_replace_operation(&application, sync.get("dryRun") == Some(&json!(true)))
-        {
+        let may_replace = kind == OperationKind::Rollback { ends_running: true }
+            || can_replace_operation(&application, sync.get("dryRun") == Some(&json!(true)));
+        if is_operating(&application) && !may_replace {
             return Err(ArgoError::precondition("another operation is already in progress"));
         }
         let mut operation = json!({"sync": sync, "initiatedBy": {"username": account}});
@@ -193,6 +207,7 @@ async fn operate(
             }
         }
         let revision = json::text(&application, &["metadata", "resourceVersion"]);
+        remove_other_fields(&mut operation, application.get("operation"));
         let patch = json!({"metadata": {"resourceVersion": revision}, "operation": operation});
         match gate.merge(&path, &patch).await {
             Err(error) if error.is_conflict() && attempt < ATTEMPTS_MAX => attempt += 1,
@@ -202,6 +217,14 @@ async fn operate(
                 return Ok(request::json(&applications::with_project(started)));
             }
         }
+    }
+}
+
+/// Turns `new` into the merge patch that replaces `old`. A request that has yet to start would otherwise pass on its `prune`.
+fn remove_other_fields(new: &mut Value, old: Option<&Value>) {
+    let (Some(new), Some(old)) = (new.as_object_mut(), old.and_then(Value::as_object)) else { return };
+    for (field, value) in old {
+        remove_other_fields(new.entry(field.as_str()).or_insert(Value::Null), Some(value));
     }
 }
 

@@ -144,6 +144,8 @@ const OPERATION: &[Parameter] = &[
     plain("retryStrategy", Shape::Fields(&[any("limit"), any("backoff"), any("refresh")])),
     selecting("revision"),
 ];
+const ROLLBACK: &[Parameter] =
+    &[limiting("id", Shape::Any), limiting("keepResources", Shape::Flag), plain("terminateOperation", Shape::Flag)];
 const SYNC: &[Parameter] = &[
     limiting("manifests", Shape::List),
     limiting(
@@ -309,7 +311,7 @@ const ROUTES: &[Route] = &[
         "POST applications/*/rollback",
         READ_APPLICATION,
         &[APPLICATION],
-        &[APPLICATION_BODY, OPERATION, &[limiting("id", Shape::Any)]],
+        &[APPLICATION_BODY, OPERATION, ROLLBACK],
     ),
     route("DELETE applications/*/operation", READ_APPLICATION, &[APPLICATION]),
     route(

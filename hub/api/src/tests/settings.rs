@@ -272,3 +272,30 @@ async fn notification_services_are_checked_with_their_secret() {
     let east = json!({"metadata": {"name": "east", "annotations": annotations}});
     assert_warns(&hub.post("/apis/windlass.io/v1alpha1/clusters", &east).await, "on-cluster-disconnected");
 }
+
+#[tokio::test]
+async fn a_rollback_replaces_a_waiting_sync_only_on_request_and_inherits_nothing_from_it() {
+    let hub = Hub::start().await;
+    hub.create(APPLICATIONS, &application("web")).await;
+    let history = json!([{"id": 0, "revision": "abc", "deployedAt": "2026-01-01T00:00:00Z"}]);
+    hub.merge(&format!("{APPLICATIONS}/web/status"), &json!({"status": {"history": history}})).await;
+    let sync = json!({"prune": true, "strategy": {"hook": {"force": true}}});
+    assert_eq!(rest(&hub, "POST applications/web/sync", sync).await.code, 200);
+    for refused in [
+        json!({}),
+        json!({"terminateOperation": true, "dryRun": true}),
+        json!({"terminateOperation": true, "keepResources": true, "prune": true}),
+    ] {
+        assert_eq!(rest(&hub, "POST applications/web/rollback", refused.clone()).await.code, 400, "{refused}");
+    }
+    let body = json!({"terminateOperation": true, "keepResources": true, "infos": [{"name": "ticket", "value": "7"}]});
+    let started = rest(&hub, "POST applications/web/rollback", body).await;
+    assert_eq!((started.code, warnings(&started)), (200, Vec::new()), "{}", started.body);
+    let operation = &started.body["operation"];
+    assert_eq!(operation["sync"], json!({"revision": "abc", "syncStrategy": {"apply": {}}}));
+    let names = Vec::from_iter(operation["info"].as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap()));
+    assert_eq!(
+        names,
+        ["windlass.io/history-id", "windlass.io/keep-resources", "windlass.io/terminate-operation", "ticket"]
+    );
+}

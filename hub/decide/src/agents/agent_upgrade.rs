@@ -40,6 +40,13 @@ pub fn is_unsupported(state: &State, cluster: &str) -> bool {
     reported_version(state, cluster).is_some_and(|version| version < ProductVersion::OLDEST_PEER)
 }
 
+/// Returns whether the agent of the cluster with this UID neither limits a sync to its confirmed deletions, nor reports the
+/// facts of a forecast.
+#[must_use]
+pub fn ignores_confirmations(state: &State, cluster: &str) -> bool {
+    reported_version(state, cluster).is_some_and(|version| version < ProductVersion::new(0, 5, 0))
+}
+
 /// The delivery of a cluster's desired state to its agent.
 pub(crate) struct Delivery<'a> {
     pub(crate) table: VersionTable,

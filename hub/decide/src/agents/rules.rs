@@ -388,6 +388,40 @@ pub fn of_application(state: &State, name: &NamespacedName, moment: Moment<'_>) 
     rules
 }
 
+/// Returns the part of an Application's rules that decides its prunes. It reads no project, so a forecast can afford it for a fleet.
+#[must_use]
+pub fn for_prunes(state: &State, name: &NamespacedName) -> ApplicationRules {
+    let Some((record, assignment)) = state.object(&ObjectKey::application(name)).zip(state.assignment(name)) else {
+        return ApplicationRules::default();
+    };
+    let mut all = ApplicationRules::default();
+    rollouts::add_agent_rules(state, &assignment.cluster, name, &mut all);
+    let ApplicationRules { rollback_target, keeps_data, approved_swap, .. } = all;
+    let mut rules = ApplicationRules { rollback_target, keeps_data, approved_swap, ..ApplicationRules::default() };
+    add_receiver_waits(record, &mut rules);
+    // Only the presence matters, and equal rules share a result.
+    rules.preview_since = crate::planner::previews::is_preview(state, record).then_some(Millis(0));
+    rules
+}
+
+/// Returns whether a user has confirmed the deletion of a Terminating Application's resources.
+#[must_use]
+pub fn is_deletion_confirmed(state: &State, name: &NamespacedName) -> bool {
+    state.object(&ObjectKey::application(name)).is_some_and(|record| {
+        record.deleting
+            && has_rule_metadata(record)
+            && rules_from_metadata(record).deletion_approved.is_some()
+            && !state.has_approval_from_git(name, &record.uid)
+    })
+}
+
+fn add_receiver_waits(record: &ObjectRecord, rules: &mut ApplicationRules) {
+    let flags = record.status_flags();
+    (rules.has_pending_prune, rules.has_delayed_prune) = (flags.has_pending_prune, flags.has_delayed_prune);
+    rules.is_evaluating_receiver = is_evaluating_receiver(record);
+    rules.awaits_repair = !rules.is_evaluating_receiver && awaits_repair(record);
+}
+
 /// A builder of per-Application rules. It caches timetables, because many Applications have the same sync windows.
 struct RulesBuilder<'a> {
     state: &'a State,
@@ -449,12 +483,9 @@ impl<'a> RulesBuilder<'a> {
             ReleaseCheck::Verified(bundle) => rules.verified_release = Some(bundle),
             ReleaseCheck::Blocked => rules.unverified = true,
         }
-        let flags = record.status_flags();
-        (rules.has_pending_prune, rules.has_delayed_prune) = (flags.has_pending_prune, flags.has_delayed_prune);
-        rules.is_evaluating_receiver = is_evaluating_receiver(record);
-        rules.awaits_repair = !rules.is_evaluating_receiver && awaits_repair(record);
+        add_receiver_waits(record, &mut rules);
         // The hub learns from OutOfSync that an air-gapped site needs an export in order to prune.
-        rules.stays_synced = (flags.has_pending_prune || flags.has_delayed_prune)
+        rules.stays_synced = (rules.has_pending_prune || rules.has_delayed_prune)
             && !state.on_agent(name).is_some_and(|it| state.is_air_gapped(&it.cluster));
         origins::add(self.state, name, record, &mut rules);
         if self.is_preview(record) {

@@ -133,9 +133,10 @@ pub fn admit(
 pub fn start(
     state: &State,
     (name, record): (&NamespacedName, &ObjectRecord),
-    (operation, notes): (Operation, BundleNotes),
+    (mut operation, notes): (Operation, BundleNotes),
     moment: Moment<'_>,
 ) -> Result<Command, String> {
+    super::request_limits::apply(state, (name, record), &mut operation)?;
     if let Some(message) = placement_rejection(state, name, &operation) {
         return Err(message);
     }

@@ -1,26 +1,24 @@
-//! Determines what a sync does with each resource, by the agent's rules for pruning and deletion.
+//! Determines what a planned change does with each resource, and describes the effects that [`windlass_engine::forecast`] finds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use windlass_decide::change_plan::{ChangedResource, Finding, ProblemType, ResourceAction};
-use windlass_engine::{
-    hook::{self, Role},
-    may_delete::{Consent, DeleteAction, may_delete},
-    options::SyncOptions,
-    prune::{self, DeletionPermission, PruneForecast, PruneScope},
-    recreate::{ForceRequest, RecreateFacts, is_binding, may_recreate},
+use windlass_engine::forecast::{
+    DeletionForecast, Effect, KnownCluster, PlacedManifests, RecreateCause, ResourceEffect, SyncForecast, SyncTrigger,
+    UntrackCause,
 };
 use windlass_hub_core::app_of_apps;
 use windlass_model::{
-    argo_cd::{Component, is_controller},
-    data_kinds::{DataKinds, spec_has_data},
+    data_kinds::DataKinds,
     helm_release::{CarriedChart, is_carrier},
     kinds::KnownScopes,
     manifest::{self, ResourceKey, Scope},
+    permitted::Permitted,
     resource::{Kind, RESOURCES_FINALIZER},
     status::blocker::Reason,
 };
+use windlass_protocol::{message::AssignmentPolicy, rules::ApplicationRules};
 use windlass_rollout::Version;
 
 use super::applications::Comparison;
@@ -30,10 +28,11 @@ type Resources<'a> = BTreeMap<ResourceKey, &'a Value>;
 /// Returns the resources before and after a change, without hooks, and with the destination namespace filled in.
 pub(super) fn by_key(comparison: &Comparison) -> (Resources<'_>, Resources<'_>) {
     let scopes = known_scopes(comparison);
-    let after: Resources<'_> = with_keys(&comparison.after, comparison.to.as_deref(), &scopes).into_iter().collect();
-    let unpruned =
-        with_keys(&comparison.unpruned, None, &scopes).into_iter().filter(|(key, _)| !after.contains_key(key));
-    (unpruned.chain(with_keys(&comparison.before, comparison.from.as_deref(), &scopes)).collect(), after)
+    let after = place(&comparison.after, comparison.to.as_deref(), &scopes).resources;
+    let mut before = place(&comparison.unpruned, None, &scopes).resources;
+    before.retain(|key, _| !after.contains_key(key));
+    before.extend(place(&comparison.before, comparison.from.as_deref(), &scopes).resources);
+    (before, after)
 }
 
 /// Returns the scopes for both sides of a change, so that a resource keeps its key if its CRD is added or removed.
@@ -71,163 +70,140 @@ pub(super) fn inexact_previews(comparison: &Comparison) -> Vec<Finding> {
 
 fn duplicates(manifests: &[Value], version: Option<&Version>, scopes: &KnownScopes<'_>) -> BTreeSet<ResourceKey> {
     let mut seen = BTreeSet::new();
-    let keys = with_keys(manifests, version, scopes).into_iter().map(|(key, _)| key);
+    let keys = manifests.chunks(1).flat_map(|one| place(one, version, scopes).resources.into_keys());
     keys.filter(|key| !key.name.is_empty() && !seen.insert(key.clone())).collect()
 }
 
-fn with_keys<'a>(
-    manifests: &'a [Value],
-    version: Option<&Version>,
-    scopes: &KnownScopes<'_>,
-) -> Vec<(ResourceKey, &'a Value)> {
-    with_role(manifests, version, scopes, &Role::Resource)
-}
-
-fn with_role<'a>(
-    manifests: &'a [Value],
-    version: Option<&Version>,
-    scopes: &KnownScopes<'_>,
-    role: &Role,
-) -> Vec<(ResourceKey, &'a Value)> {
+fn place<'a>(manifests: &'a [Value], version: Option<&Version>, scopes: &KnownScopes<'_>) -> PlacedManifests<'a> {
     let namespace = version.map_or("", |version| &version.placement.namespace);
-    let keyed = manifests.iter().filter(|object| hook::role(*object) == *role).map(|object| {
-        let mut key = ResourceKey::of(object);
-        if scopes.scope(&key.group, &key.kind) == Some(Scope::Cluster) {
-            key.namespace.clear();
-        } else if key.namespace.is_empty() {
-            namespace.clone_into(&mut key.namespace);
-        }
-        (key, object)
-    });
-    keyed.collect()
+    PlacedManifests::new(manifests, namespace, &|key| scopes.scope(&key.group, &key.kind) == Some(Scope::Cluster))
 }
 
 /// Returns the resources that would be created, updated or removed.
 pub(super) fn changes(comparison: &Comparison) -> Vec<ChangedResource> {
-    let (before, after) = by_key(comparison);
-    let clusters = [&comparison.from, &comparison.to].map(|it| it.as_ref().map(|it| it.placement.cluster.as_str()));
-    let is_moved =
-        matches!(clusters, [Some(old), Some(new)] if old != new && ![old, new].contains(&app_of_apps::CLUSTER));
-    let options = SyncOptions::new(&comparison.policy.sync_options);
-    let describe = |key: &ResourceKey, object: &Value, action| ChangedResource {
+    let Comparison { from, to, policy, data_kinds, .. } = comparison;
+    let scopes = known_scopes(comparison);
+    let after = place(&comparison.after, to.as_deref(), &scopes);
+    let mut cluster = KnownCluster::of_manifests(&place(&comparison.before, from.as_deref(), &scopes), data_kinds);
+    let mut unpruned = place(&comparison.unpruned, None, &scopes);
+    unpruned.resources.retain(|key, _| !after.resources.contains_key(key));
+    cluster.add_unpruned(&unpruned);
+    if let Some(namespace) = &comparison.argo_cd_namespace {
+        cluster.spare_argo_cd(namespace);
+    }
+    // A plan reports a denial by the project as a problem.
+    let policy = &AssignmentPolicy { permitted: Permitted::everything(), ..policy.clone() };
+    let effects = match to {
+        None if comparison.cascades => DeletionForecast { policy, is_confirmed: false }.effects(&cluster),
+        None => cluster.abandon(UntrackCause::Orphaned),
+        Some(to) => {
+            let sync = SyncForecast {
+                bundle: to.bundle.digest,
+                desired: &after,
+                newest: None,
+                policy,
+                rules: &ApplicationRules::default(),
+                trigger: SyncTrigger::Automated,
+                is_undo: false,
+                is_confirmed: false,
+            };
+            if from.as_ref().is_some_and(|from| is_move(&from.placement.cluster, &to.placement.cluster)) {
+                moved(&sync, &cluster, data_kinds)
+            } else {
+                sync.effects_after_approvals(&cluster)
+            }
+        }
+    };
+    let describe = |resource: &ResourceEffect| {
+        // A plan also shows the deletions that need a user's sync.
+        let action = match resource.effect {
+            Effect::Keep(Reason::PruneDisabled | Reason::EmptyManifests) => ResourceAction::DeleteWhenPruned,
+            Effect::Keep(Reason::LargePrune) | Effect::DeleteLater(_) => ResourceAction::DeleteAfterConfirmation,
+            effect => action_of(effect),
+        };
+        ChangedResource { action, ..describe(resource, &after, &cluster) }
+    };
+    effects.iter().map(describe).collect()
+}
+
+/// Returns whether an Application leaves its resources behind. A parent's objects on the hub and in its cluster stay its own.
+pub(super) fn is_move(old_cluster: &str, new_cluster: &str) -> bool {
+    old_cluster != new_cluster && ![old_cluster, new_cluster].contains(&app_of_apps::CLUSTER)
+}
+
+/// Returns the effects of a sync in a new cluster, and those on the resources in the `old` one.
+pub(super) fn moved(sync: &SyncForecast<'_>, old: &KnownCluster<'_>, kinds: &DataKinds) -> Vec<ResourceEffect> {
+    let mut effects = sync.effects(&KnownCluster::of_manifests(&PlacedManifests::default(), kinds));
+    effects.extend(old.abandon(UntrackCause::OtherCluster));
+    effects
+}
+
+pub(super) fn describe(
+    resource: &ResourceEffect,
+    desired: &PlacedManifests<'_>,
+    cluster: &KnownCluster<'_>,
+) -> ChangedResource {
+    let key = &resource.key;
+    let manifest = desired.resources.get(key).copied().or_else(|| cluster.manifest(key));
+    let may_hold_data =
+        match manifest.and_then(|it| Some((Kind::of(manifest::api_version(it), manifest::kind(it))?, it))) {
+            Some((Kind::Application, application)) => cascades(application),
+            Some((Kind::AppProject | Kind::RolloutPolicy, _)) => false,
+            _ => resource.is_data,
+        };
+    ChangedResource {
         key: key.clone(),
-        action,
-        may_hold_data: contains_data(&comparison.data_kinds, key, object),
-    };
-    let applied = after.iter().filter_map(|(key, object)| match before.get(key).filter(|_| !is_moved) {
-        None => Some(describe(key, object, ResourceAction::Create)),
-        Some(old) if old == object => None,
-        Some(old) => {
-            let is_data = contains_data(&comparison.data_kinds, key, old);
-            Some(describe(key, object, update(key, old, object, &options, is_data)))
+        action: action_of(resource.effect),
+        may_hold_data,
+        reason: explain(resource.effect),
+    }
+}
+
+pub(super) const fn action_of(effect: Effect) -> ResourceAction {
+    match effect {
+        Effect::Create => ResourceAction::Create,
+        Effect::Update => ResourceAction::Update,
+        Effect::Recreate(_) => ResourceAction::Recreate,
+        Effect::RecreateIfRefused => ResourceAction::RecreateIfRefused,
+        Effect::DeleteLater(Reason::Confirmation) => ResourceAction::DeleteAfterConfirmation,
+        Effect::Delete | Effect::DeleteLater(_) => ResourceAction::Delete,
+        Effect::Untrack(UntrackCause::Moved) => ResourceAction::Move,
+        Effect::Keep(_) | Effect::Untrack(_) => ResourceAction::Keep,
+    }
+}
+
+/// Returns the reason for an effect. It names no object, so that equal effects of different Applications form one group.
+pub(super) fn explain(effect: Effect) -> String {
+    let text = match effect {
+        Effect::Create | Effect::Update | Effect::Delete => "",
+        Effect::Recreate(RecreateCause::Forced) => "Replace=true applies together with Force",
+        Effect::Recreate(RecreateCause::NewRole) => "the role of a binding cannot be changed",
+        Effect::Recreate(RecreateCause::Hook) => "the hook has the delete policy BeforeHookCreation",
+        Effect::RecreateIfRefused => "the update may change an immutable field",
+        Effect::DeleteLater(Reason::Confirmation) => {
+            "the deletion needs a confirmation, because of an option Prune=confirm or Delete=confirm"
         }
-    });
-    let spared = spared(comparison, &before);
-    let removed: Resources<'_> = before
-        .iter()
-        .filter(|(key, _)| is_moved || !after.contains_key(*key))
-        .map(|(key, it)| (key.clone(), *it))
-        .collect();
-    let candidates =
-        removed.iter().filter(|(_, it)| prune::prune_permission(**it, &options) != DeletionPermission::Kept);
-    let scope = PruneScope {
-        removed: &candidates.map(|(key, _)| key.clone()).collect(),
-        created: &Vec::from_iter(after.keys().filter(|key| !before.contains_key(*key))),
-        managed: before.len(),
-        is_data: &|key| comparison.data_kinds.is_data(key, before.get(key).is_some_and(|it| spec_has_data(it))),
-    };
-    let forecast = PruneForecast::new(&scope, after.keys());
-    let removed = removed.iter().map(|(key, object)| {
-        // Resources on the previous cluster are left unmanaged.
-        let is_kept = is_moved || spared.contains(key);
-        describe(
-            key,
-            object,
-            if is_kept { ResourceAction::Keep } else { removal(comparison, &forecast, (key, object), &options) },
-        )
-    });
-    applied.chain(removed).collect()
-}
-
-/// Returns the resources that no sync deletes: those that the new manifests skip, and those of a skipped Argo CD.
-fn spared(comparison: &Comparison, before: &Resources<'_>) -> BTreeSet<ResourceKey> {
-    let skipped = with_role(&comparison.after, comparison.to.as_deref(), &known_scopes(comparison), &Role::Skipped);
-    let mut keys: BTreeSet<ResourceKey> = skipped.into_iter().map(|(key, _)| key).collect();
-    let Some(namespace) = comparison.argo_cd_namespace.as_deref() else { return keys };
-    let has_controller = before.iter().any(|(key, object)| key.namespace == namespace && is_controller(object));
-    for (key, object) in before {
-        let is_namespace = key.group.is_empty() && key.kind == "Namespace" && key.name == namespace;
-        let is_installed = |it: Component| it.is_installed(&key.kind, key.namespace == namespace, has_controller);
-        if is_namespace || Component::of(object).is_some_and(is_installed) {
-            keys.insert(key.clone());
+        Effect::DeleteLater(Reason::KeptForRollback) => "the deletion waits until no rollback can need the data",
+        Effect::DeleteLater(reason) => return format!("the deletion waits, because {}", reason.summary()),
+        // After a rollback, Git still contains the resource.
+        Effect::Keep(Reason::PruneDisabled) => "the synced revision lacks the resource, and the sync does not prune",
+        Effect::Keep(Reason::Unconfirmed) => "this request or an earlier one keeps the resource",
+        Effect::Keep(reason @ (Reason::LargePrune | Reason::DataSwap | Reason::RestoredData)) => {
+            return format!("{}, so its deletion needs an approval", reason.summary());
         }
-    }
-    keys
-}
-
-fn update(key: &ResourceKey, old: &Value, new: &Value, options: &SyncOptions, is_data: bool) -> ResourceAction {
-    let facts = RecreateFacts {
-        key,
-        manifest: new,
-        live: old,
-        options,
-        is_data,
-        is_frozen: false,
-        request: ForceRequest::None,
+        Effect::Keep(reason) => reason.summary(),
+        Effect::Untrack(UntrackCause::Needed) => "resources that stay need the Namespace or CRD",
+        Effect::Untrack(UntrackCause::TakenOver) => "the resource existed before the Application took it over",
+        Effect::Untrack(UntrackCause::Moved) => "another Application needs the resource",
+        Effect::Untrack(UntrackCause::Orphaned) => "the deletion does not include the Application's resources",
+        Effect::Untrack(UntrackCause::OtherCluster) => "the resource stays in the previous cluster",
     };
-    match may_recreate(&facts) {
-        Ok(permit) if permit.is_unconditional => ResourceAction::Recreate,
-        Ok(_) if is_binding(key) && old.get("roleRef") != new.get("roleRef") => ResourceAction::Recreate,
-        Ok(_) if may_change_immutable_field(old, new) => ResourceAction::RecreateIfRefused,
-        Ok(_) | Err(_) => ResourceAction::Update,
-    }
-}
-
-/// Some kinds have immutable fields outside `spec`, such as the type of a Secret or the parameters of a StorageClass.
-fn may_change_immutable_field(old: &Value, new: &Value) -> bool {
-    let mut fields = [old, new].into_iter().filter_map(Value::as_object).flat_map(|object| object.keys());
-    fields.any(|field| match field.as_str() {
-        _ if old.get(field) == new.get(field) => false,
-        "apiVersion" | "metadata" | "rules" | "subjects" | "webhooks" => false,
-        "data" | "binaryData" | "stringData" => old.get("immutable") == Some(&Value::Bool(true)),
-        _ => true,
-    })
-}
-
-fn removal(
-    comparison: &Comparison,
-    forecast: &PruneForecast<'_>,
-    (key, object): (&ResourceKey, &Value),
-    options: &SyncOptions,
-) -> ResourceAction {
-    let automated = comparison.policy.automated.as_ref();
-    let prunes = automated.is_some_and(|it| it.prune && (it.allow_empty || !comparison.after.is_empty()));
-    let (action, option) = match comparison.to {
-        None if !comparison.cascades => return ResourceAction::Keep,
-        None => (DeleteAction::Cascade, prune::delete_permission(object, options)),
-        Some(_) => (DeleteAction::Prune, prune::prune_permission(object, options)),
-    };
-    let facts = forecast.facts(key, Some(option), prunes);
-    match may_delete(&facts, action, Consent::default()).map_err(|all| all.first().map(|first| first.reason)) {
-        _ if facts.is_needed => ResourceAction::Keep,
-        Ok(_) => ResourceAction::Delete,
-        Err(Some(Reason::Protected)) => ResourceAction::Keep,
-        Err(Some(Reason::PruneDisabled)) => ResourceAction::DeleteWhenPruned,
-        Err(_) => ResourceAction::DeleteAfterConfirmation,
-    }
+    text.to_owned()
 }
 
 /// Returns whether deleting an Application also deletes its resources.
 pub(super) fn cascades(application: &Value) -> bool {
     manifest::finalizers(application).iter().any(|name| name.starts_with(RESOURCES_FINALIZER))
-}
-
-fn contains_data(kinds: &DataKinds, key: &ResourceKey, object: &Value) -> bool {
-    match Kind::of(manifest::api_version(object), manifest::kind(object)) {
-        Some(Kind::Application) => cascades(object),
-        Some(Kind::AppProject | Kind::RolloutPolicy) => false,
-        _ => kinds.is_data(key, spec_has_data(object)),
-    }
 }
 
 #[cfg(test)]

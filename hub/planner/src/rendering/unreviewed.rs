@@ -1,7 +1,8 @@
 //! Renders unreviewed files for a plan, and remembers which files the deployed manifests were rendered from.
 //!
 //! Invariant: such a render stores no blob, and changes neither the render cache nor the timeouts and metrics of real
-//! renders. It gets neither SOPS keys nor the seed of the deployed random values, which a chart could print.
+//! renders. It gets neither SOPS keys nor the seed of the deployed random values, which a chart could print. A forecast
+//! renders only what its user may deploy, so it gets both.
 
 use std::{
     collections::BTreeSet,
@@ -53,6 +54,8 @@ pub(crate) struct Captured {
     /// The change, if the render is of its side. Such a render is confined to the repositories of its project.
     change: Option<Arc<dyn ChangedBranch>>,
     permitted_remotes: Option<BTreeSet<String>>,
+    /// Whether the result must equal that of a real render.
+    is_exact: bool,
 }
 
 impl Captured {
@@ -60,6 +63,11 @@ impl Captured {
     /// `permitted_remotes`, if given.
     pub(crate) fn new(change: Option<Arc<dyn ChangedBranch>>, permitted_remotes: Option<BTreeSet<String>>) -> Self {
         Self { change, permitted_remotes, ..Self::default() }
+    }
+
+    /// Returns the start of a render for a request that the API has authorized.
+    pub(crate) fn for_forecast() -> Self {
+        Self { is_exact: true, ..Self::default() }
     }
 }
 
@@ -122,6 +130,16 @@ impl PlanRenderer {
         self.real.bundles.manifests(bundle).await
     }
 
+    /// Returns the resources of a bundle without reading their manifests.
+    pub(crate) async fn index(&self, bundle: Digest) -> Option<Arc<Vec<windlass_protocol::message::ResourceRef>>> {
+        self.real.bundles.indexes(vec![bundle]).await?.pop()
+    }
+
+    /// Returns a part of an agent's detailed status report. It is fetched from another hub if this one lacks it.
+    pub(crate) async fn report<T: serde::de::DeserializeOwned + Send + 'static>(&self, digest: Digest) -> Option<T> {
+        self.real.bundles.fetch_json(digest).await
+    }
+
     /// Returns the container images that a query asks for, or `None` if they cannot be read.
     pub(crate) async fn images(
         &self,
@@ -158,6 +176,11 @@ impl Renderer {
         lock(&self.reads).insert(Digest::of(record.uid.as_bytes()), known, bytes);
     }
 
+    /// Returns whether this render is for a plan, whose files no user with write access has chosen.
+    pub(super) fn is_unreviewed(&self) -> bool {
+        self.captured.as_ref().is_some_and(|captured| !lock(captured).is_exact)
+    }
+
     /// Passes newly rendered manifests to the plan, if this render is for one.
     pub(super) fn capture(&self, manifests: Vec<Value>, has_charts: bool) {
         if let Some(captured) = &self.captured {
@@ -168,7 +191,7 @@ impl Renderer {
 
     /// Withholds the project's SOPS keys from a plan, and gives its charts a seed that does not reveal the real one.
     pub(super) fn withhold_secrets(&self, parts: &mut [SourceInput]) {
-        let Some(captured) = &self.captured else { return };
+        let Some(captured) = self.captured.as_ref().filter(|_| self.is_unreviewed()) else { return };
         for SourceInput { environment, .. } in parts {
             if let Randomness::Kept(chance) = &mut environment.chance {
                 chance.seed = Digest::keyed(&chance.seed, b"plan").0;

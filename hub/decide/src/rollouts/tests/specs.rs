@@ -505,3 +505,31 @@ fn a_dry_run_is_refused_if_the_sync_would_also_deploy_a_waiting_namespace() {
     site.commit("v2");
     assert!(site.operate("b", dry_run()).unwrap().contains("its new destination"));
 }
+
+#[test]
+fn the_info_of_a_request_limits_its_operation_and_a_malformed_entry_refuses_it() {
+    use windlass_model::{
+        confirmed_deletions::ConfirmedDeletions,
+        manifest::ResourceKey,
+        resource::{KEEP_RESOURCES_INFO, TERMINATE_OPERATION_INFO},
+    };
+
+    let one = ConfirmedDeletions::of(&ResourceKey::from_selector(":ConfigMap:shop/a"));
+    let (confirmed, none) = ((ConfirmedDeletions::INFO, one.to_info_value()), ConfirmedDeletions::default());
+    let flag = |name, value: &str| (name, value.to_owned());
+    for (info, expected) in [
+        (vec![], Some((None, false))),
+        (vec![confirmed.clone()], Some((Some(one), false))),
+        (vec![confirmed, flag(KEEP_RESOURCES_INFO, "true")], Some((Some(none), false))),
+        (vec![flag(TERMINATE_OPERATION_INFO, "true")], Some((None, true))),
+        (vec![flag(ConfirmedDeletions::INFO, "all")], None),
+        (vec![flag(KEEP_RESOURCES_INFO, "yes")], None),
+    ] {
+        let mut site = site(APPROVAL);
+        let info = Vec::from_iter(info.iter().map(|(name, value)| json!({"name": name, "value": value})));
+        site.write_as("user", |it| it["operation"] = json!({"sync": {}, "info": info}));
+        let started = site.start_sync("b", Site::operation(None, false)).ok();
+        let operation = started.and_then(|()| site.state().assignment(&app("b"))?.operation.clone());
+        assert_eq!(operation.map(|it| (it.confirmed_deletions, it.ends_running)), expected, "{info:?}");
+    }
+}
