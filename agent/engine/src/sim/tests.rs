@@ -36,6 +36,18 @@ fn deployments_become_available_and_roll() {
 }
 
 #[test]
+fn a_role_may_have_any_name_that_fits_into_a_path() {
+    let is_valid = |version: &str, kind: &str, name: &str| {
+        let object = json!({"apiVersion": version, "kind": kind, "metadata": {"name": name, "namespace": "default"}});
+        cluster().apply(&object, "me", DryRun::No).is_ok()
+    };
+    for (name, expected) in [("Read only_team:a", true), ("a/b", false), ("100%", false), ("..", false)] {
+        assert_eq!(is_valid("rbac.authorization.k8s.io/v1", "Role", name), expected, "{name}");
+    }
+    assert!(!is_valid("v1", "ConfigMap", "Read only"));
+}
+
+#[test]
 fn bad_images_exceed_the_progress_deadline() {
     let mut cluster = cluster();
     let mut manifest = deployment("bad:1", 1);

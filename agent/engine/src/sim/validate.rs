@@ -11,7 +11,7 @@ use crate::{
 
 /// Rejects an object with an invalid name, a wrong field type or a missing required field.
 pub(super) fn object(object: &Value) -> Result<(), Failure> {
-    let (kind, name) = (manifest::kind(object), manifest::name(object));
+    let kind = manifest::kind(object);
     let (_, version) = manifest::group_version(object);
     let unmarshal = |found: &Value, field: &str, wanted: &str| {
         let found = match found {
@@ -25,11 +25,7 @@ pub(super) fn object(object: &Value) -> Result<(), Failure> {
             "{kind} in version \"{version}\" cannot be handled as a {kind}: json: cannot unmarshal {found} into Go struct field {field} of type {wanted}"
         ))
     };
-    if name.is_empty() || name.chars().any(|it| it.is_ascii_uppercase() || it == '_' || it == ' ' || it == '/') {
-        return Err(invalid(format!(
-            "{kind} \"{name}\" is invalid: metadata.name: Invalid value: \"{name}\": a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character"
-        )));
-    }
+    object_name(object)?;
     match kind {
         "ConfigMap" | "Secret" => {
             let data = object.get("data").and_then(Value::as_object).into_iter().flatten();
@@ -49,6 +45,25 @@ pub(super) fn object(object: &Value) -> Result<(), Failure> {
         _ => {}
     }
     Ok(())
+}
+
+/// Rejects an invalid name. The name of a role or a binding only has to fit into a URL's path.
+fn object_name(object: &Value) -> Result<(), Failure> {
+    let (kind, name) = (manifest::kind(object), manifest::name(object));
+    let is_rbac = manifest::group_version(object).0 == "rbac.authorization.k8s.io";
+    let rule = match name {
+        "." | ".." if is_rbac => format!("may not be '{name}'"),
+        _ if is_rbac && name.contains('/') => "may not contain '/'".to_owned(),
+        _ if is_rbac && name.contains('%') => "may not contain '%'".to_owned(),
+        _ if is_rbac && !name.is_empty() => return Ok(()),
+        _ if name.is_empty() || name.chars().any(|it| it.is_ascii_uppercase() || "_ /".contains(it)) => {
+            "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must \
+             start and end with an alphanumeric character"
+                .to_owned()
+        }
+        _ => return Ok(()),
+    };
+    Err(invalid(format!("{kind} \"{name}\" is invalid: metadata.name: Invalid value: \"{name}\": {rule}")))
 }
 
 fn template(object: &Value) -> Result<(), Failure> {
