@@ -7,6 +7,7 @@ mod hosted;
 mod registries;
 mod senders;
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::HeaderMap;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
@@ -78,7 +79,12 @@ pub fn receive(secret: &[u8], headers: &HeaderMap, body: &[u8]) -> Result<Event,
         return Err(WebhookError::TooLarge { limit: MAX_BODY_BYTES });
     }
     if let Some(event) = header("X-Gitlab-Event") {
-        verify_token(secret, header("X-Gitlab-Token"))?;
+        // While a webhook has both a signing token and a secret token, the hub may know either.
+        match header("X-Gitlab-Token") {
+            _ if has_standard_signature(secret, headers, body) => {}
+            None if headers.contains_key("webhook-signature") => return Err(WebhookError::WrongSignature),
+            token => verify_token(secret, token)?,
+        }
         return match event {
             "Push Hook" | "Tag Push Hook" => parse_push(body),
             "Merge Request Hook" => parse_merge_request(body),
@@ -121,6 +127,21 @@ fn verify_signature(secret: &[u8], name: &'static str, digits: Option<&str>, bod
     let tag = digits.and_then(decode_hex).ok_or(WebhookError::MalformedSignature(name))?;
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
     hmac::verify(&key, body, &tag).map_err(|_| WebhookError::WrongSignature)
+}
+
+/// Returns whether a request is signed with GitLab's signing token, which follows the Standard Webhooks specification.
+/// The age of the signature is not checked, because a repeated webhook only causes a poll.
+fn has_standard_signature(secret: &[u8], headers: &HeaderMap, body: &[u8]) -> bool {
+    let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let key = secret.strip_prefix(b"whsec_").and_then(|key| STANDARD.decode(key).ok());
+    let Some(key) = key.filter(|key| !key.is_empty()) else { return false };
+    let key = hmac::Key::new(hmac::HMAC_SHA256, &key);
+    let mut signer = hmac::Context::with_key(&key);
+    signer.update(format!("{}.{}.", header("webhook-id"), header("webhook-timestamp")).as_bytes());
+    signer.update(body);
+    // The body is hashed only once, however many signatures the header lists.
+    let expected = format!("v1,{}", STANDARD.encode(signer.sign()));
+    header("webhook-signature").split(' ').any(|given| verify_token(expected.as_bytes(), Some(given)).is_ok())
 }
 
 /// Verifies GitLab's token, which is the secret itself. It compares HMACs of the two values, so the comparison takes
@@ -304,6 +325,26 @@ mod tests {
             let names: Vec<String> = hint.urls.iter().map(|url| RepositoryUrl::new(url).identity()).collect();
             assert_eq!(names, vec!["github.com/codertocat/hello-world"; 3]);
         }
+    }
+
+    /// Uses the example of the Standard Webhooks libraries. Its event is authentic, but not one that the hub handles.
+    #[test]
+    fn gitlab_can_sign_with_a_signing_token() {
+        let (token, body) = (b"whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", br#"{"test": 2432232314}"#);
+        let mut headers = HeaderMap::new();
+        for (name, value) in [
+            ("x-gitlab-event", "Note Hook"),
+            ("webhook-id", "msg_p5jXN8AQM9LWM0D4loKWxJek"),
+            ("webhook-timestamp", "1614265330"),
+            ("webhook-signature", "v1,b2xk v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="),
+        ] {
+            headers.insert(name, value.parse().unwrap());
+        }
+        assert_eq!(receive(token, &headers, body), Err(unknown("Note Hook")));
+        assert_eq!(receive(token, &headers, b"{}"), Err(WebhookError::WrongSignature));
+        assert_eq!(receive(b"older", &headers, body), Err(WebhookError::WrongSignature));
+        headers.insert("x-gitlab-token", "older".parse().unwrap());
+        assert_eq!(receive(b"older", &headers, body), Err(unknown("Note Hook")));
     }
 
     #[test]
