@@ -101,12 +101,20 @@ impl Registry {
         request.header(header::ACCEPT, MEDIA_TYPES.join(", "))
     }
 
-    /// Checks that the registry is reachable and accepts the credentials.
+    /// Checks that the registry is reachable and accepts the credentials. Without credentials, it is enough that the
+    /// registry has a token service, which may issue anonymous tokens only for its public repositories.
     ///
     /// # Errors
     /// Fails like [`Self::fetch`].
     pub async fn check(&mut self) -> Result<(), Failure> {
-        self.fetch("", Request::get(self.base.clone())).await.map(drop)
+        let request = Request::get(self.base.clone()).time(self.time);
+        let Err(failure) = self.fetch("", request.clone()).await else { return Ok(()) };
+        if failure.kind != FailureKind::Refused || (self.find_login)().await?.is_some() {
+            return Err(failure);
+        }
+        let response = Box::pin(self.client.send(request)).await?;
+        let is_own = response.url().origin() == self.base.origin();
+        if is_own && bearer_challenge(&response).is_some() { Ok(()) } else { Err(failure) }
     }
 
     /// Sends a request, and returns the response if it is successful.
@@ -161,9 +169,7 @@ impl Registry {
             return Ok(response);
         }
         let is_write = ![Method::GET, Method::HEAD].contains(&request.method);
-        let challenges = response.headers().get_all(header::WWW_AUTHENTICATE).iter();
-        let challenge =
-            challenges.filter_map(|value| strip_scheme(value.to_str().ok()?, "bearer")).map(parameters).next();
+        let challenge = bearer_challenge(&response);
         // Some registries refuse a write with a token for reading without sending a new challenge.
         let challenge = challenge.or_else(|| self.grants.get(repository)?.for_reading.clone().filter(|_| is_write));
         if challenge.is_none() && response.status() != StatusCode::UNAUTHORIZED {
@@ -220,6 +226,11 @@ impl Registry {
         realm.query_pairs_mut().extend_pairs(fields);
         Ok(Request::get(realm).authorization(authorization.as_deref()))
     }
+}
+
+fn bearer_challenge(response: &Response) -> Option<Challenge> {
+    let challenges = response.headers().get_all(header::WWW_AUTHENTICATE).iter();
+    challenges.filter_map(|value| strip_scheme(value.to_str().ok()?, "bearer")).map(parameters).next()
 }
 
 fn malformed(reason: &str) -> Failure {
