@@ -205,7 +205,9 @@ impl Repositories {
         let registered = RepositoryUrl::new(url)
             .chart_credential_scope()
             .and_then(|wanted| self.exact.iter().find(|entry| entry.reach.is(&wanted)));
-        let mut repository = match charts(&field) {
+        // A URL with `oci://` is a chart repository even in a request that has no settings of its own.
+        let has_settings = requested.has_credentials || requested.fields.keys().any(|field| field != "project");
+        let mut repository = match charts(&field).filter(|_| has_settings || !registered.is_some_and(is_chart)) {
             Some(requested) => self.with_credentials(
                 Repository::new(url).with_chart(requested),
                 RepositoryUrl::new(url).chart_credential_scope(),

@@ -40,6 +40,19 @@ fn a_registered_registry_serves_only_permitted_dependencies_below_its_url() {
 }
 
 #[test]
+fn the_check_of_a_stored_registry_uses_its_options() {
+    let url = "oci://registry.test/charts";
+    let all = registered(&[json!({"url": url, "type": "oci", "insecureOCIForceHttp": "true"})]);
+    let is_plain = |field: &str, value: &str| {
+        let fields = [(field.to_owned(), value.to_owned())].into();
+        let requested = RepositoryFields { fields, ..RepositoryFields::default() };
+        all.with_overrides(url, &requested, &State::default()).chart.unwrap().is_plain
+    };
+    assert!(is_plain("project", ""));
+    assert!(!is_plain("insecureOCIForceHttp", "false"));
+}
+
+#[test]
 fn an_ssh_url_without_a_colon_uses_the_registered_url_and_key() {
     let url = "ssh://git@git.test/acme/gitops.git";
     let found = registered(&[json!({"url": url, "sshPrivateKey": "key"})])
