@@ -7,6 +7,10 @@ use serde::Deserialize;
 use serde_json::Value;
 use windlass_protocol::checks::CheckResult;
 
+/// The start of a note about a complete result. Thanos, and Prometheus before 2.54, list these among the warnings. A
+/// `PromQL warning` is different: the engine has dropped samples, or could not evaluate an argument.
+const NOTE_PREFIX: &str = "PromQL info: ";
+
 #[derive(Deserialize)]
 struct QueryResponse {
     #[serde(default)]
@@ -79,7 +83,9 @@ fn parse_samples(status: u16, body: &[u8]) -> Result<Vec<(f64, String)>, Unusabl
     }
     let is_success = status == 200 && response.status == "success";
     let data = response.data.filter(|_| is_success).ok_or(UnusableResponse::NotPrometheus(status))?;
-    if let Some(warnings) = response.warnings.filter(|warnings| !warnings.is_empty()) {
+    let mut warnings = response.warnings.unwrap_or_default();
+    warnings.retain(|warning| !warning.starts_with(NOTE_PREFIX));
+    if !warnings.is_empty() {
         return Err(UnusableResponse::Partial(warnings.join("; ")));
     }
     if response.is_partial {
@@ -139,6 +145,13 @@ mod tests {
         response["warnings"] = json!([]);
         response["isPartial"] = json!(false);
         check(200, &response.to_string(), "1");
+        response["warnings"] = response["infos"].take();
+        check(200, &response.to_string(), "1");
+        for warning in ["store eu-1 is unavailable", "PromQL warning: bucket label is missing"] {
+            response["warnings"] = json!(["PromQL info: metric might not be a counter", warning]);
+            let expected = format!("no answer: the Prometheus query result may be incomplete: {warning}");
+            check(200, &response.to_string(), &expected);
+        }
     }
 
     #[test]
