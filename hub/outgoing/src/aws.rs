@@ -1,11 +1,14 @@
-//! Obtains AWS credentials, for backups and for Amazon ECR: from an access key, a web identity (IRSA), the container
-//! endpoint (EKS Pod Identity, ECS), or the EC2 instance metadata service (IMDSv2).
+//! Obtains AWS credentials, for backups, Amazon ECR and rollout checks: from an access key, a web identity (IRSA), the
+//! container endpoint (EKS Pod Identity, ECS), or the EC2 instance metadata service (IMDSv2).
+
+mod signature;
 
 use std::{fmt, time::Duration};
 
 use reqwest::{Method, Url};
 use windlass_formats::{json, percent};
 
+pub use self::signature::{SignedRequest, canonical_query};
 use crate::{Cause, Client, Failure, Purpose, Redirects, Request, TimeLimit, failure::xml_element};
 
 const WEB_TOKEN_FILE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
@@ -47,6 +50,18 @@ pub struct Sts {
     pub session_name: &'static str,
 }
 
+/// Returns the domain of the services in an AWS region.
+#[must_use]
+pub fn domain(region: &str) -> &'static str {
+    if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" }
+}
+
+/// Returns the URL of AWS STS in a region.
+#[must_use]
+pub fn sts_url(region: &str) -> String {
+    format!("https://sts.{region}.{}", domain(region))
+}
+
 /// A source of AWS credentials whose variables are complete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
@@ -84,7 +99,7 @@ impl Source {
     /// # Errors
     /// Fails if a variable of the web identity is missing.
     pub fn web_identity(environment: Environment<'_>) -> Result<Self, Failure> {
-        let advice = "on EKS, annotate the hub's ServiceAccount with eks.amazonaws.com/role-arn and restart the Pod";
+        let advice = "on EKS, annotate the Pod's ServiceAccount with eks.amazonaws.com/role-arn and restart the Pod";
         let token_file = require(environment, WEB_TOKEN_FILE, advice)?;
         Ok(Self::WebIdentity { token_file, role: require(environment, "AWS_ROLE_ARN", advice)? })
     }
@@ -124,7 +139,7 @@ impl Source {
         match self {
             Self::KeyVariables => "check that both belong to the same active access key",
             Self::WebIdentity { .. } => {
-                "check AWS_ROLE_ARN, that the role's trust policy allows the hub's ServiceAccount, and that the hub \
+                "check AWS_ROLE_ARN, that the role's trust policy allows the Pod's ServiceAccount, and that the Pod \
                  can reach AWS STS"
             }
             Self::Container { .. } => "check the Pod Identity association and its agent, or the ECS task role",
@@ -231,6 +246,12 @@ fn invalid(reason: impl Into<String>) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_regions_in_china_have_their_own_domain() {
+        assert_eq!(sts_url("cn-north-1"), "https://sts.cn-north-1.amazonaws.com.cn");
+        assert_eq!(sts_url("ca-central-1"), "https://sts.ca-central-1.amazonaws.com");
+    }
 
     #[test]
     fn invalid_responses_are_refused_without_quoting_them() {

@@ -9,6 +9,7 @@ pub mod aws;
 mod client;
 mod connection;
 mod failure;
+pub mod gcp;
 pub mod github;
 pub mod jwt;
 mod private_hosts;

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_outgoing::{Client, Failure, Method, Purpose, Request, Url, jwt};
+use windlass_outgoing::{Client, Failure, Url, gcp, jwt};
 use windlass_transport::clock::system_time;
 
 use super::{
@@ -17,10 +17,7 @@ use crate::Credentials;
 const TOKEN_USER: &str = "oauth2accesstoken";
 
 pub(super) async fn registry_login(environment: &IdentityEnvironment) -> Result<Issued, Failure> {
-    let host = environment.get("GCE_METADATA_HOST").unwrap_or("metadata.google.internal");
-    let url = format!("http://{host}/computeMetadata/v1/instance/service-accounts/default/token");
-    let request = Request::parse(Method::GET, &url)?.header("Metadata-Flavor", "Google");
-    issued(TOKEN_USER, &call(&Client::new(Purpose::Metadata), "Google's metadata server", request).await?)
+    issued(TOKEN_USER, &gcp::metadata_token(&|name: &str| environment.get(name).map(str::to_owned)).await?)
 }
 
 /// Exchanges a service account's key, in Google's JSON format, for a token. Other types of credential files would make
