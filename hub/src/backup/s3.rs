@@ -14,15 +14,19 @@ mod transport;
 use std::{env, io, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::StreamExt as _;
 use object_store::{
-    ClientOptions, Error, MultipartUpload as _, ObjectStore, ObjectStoreExt as _, RetryConfig,
+    ClientOptions, Error, MultipartUpload as _, ObjectStoreExt as _, RetryConfig,
     aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum},
+    list::{PaginatedListOptions, PaginatedListStore as _},
     path::Path,
 };
 use tokio::sync::{OnceCell, mpsc};
 use windlass_model::backup::is_backup_name;
-use windlass_outgoing::{Attempts, Failure, FailureKind, aws::Sts};
+use windlass_outgoing::{
+    Attempts, Failure, FailureKind,
+    aws::{Sts, sts_url},
+};
 
 pub use self::error::S3Error;
 use self::{
@@ -37,8 +41,8 @@ use crate::config::S3Settings;
 /// The size of one multipart upload part. S3 requires at least 5 MiB and allows 10,000 parts, so a backup can reach
 /// about 80 GiB.
 const PART_BYTES: usize = 8 << 20;
-/// The maximum number of objects listed under the prefix, which is far above any usual retention.
-const NAMES_MAX: usize = 100_000;
+/// The maximum number of pages in a listing. At S3's 1,000 entries per page, that is far above any usual retention.
+const PAGES_MAX: usize = 1_000;
 /// The maximum number of times that the library resumes a download.
 const RETRIES_MAX: usize = 3;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(60);
@@ -213,18 +217,24 @@ impl S3 {
 
     async fn list(&self, client: &AmazonS3) -> Result<Vec<String>, S3Error> {
         let prefix = Path::from(self.settings.prefix.as_str());
-        let prefix = (!prefix.as_ref().is_empty()).then_some(prefix);
-        let listed: Vec<_> = client
-            .list(prefix.as_ref())
-            .take(NAMES_MAX)
-            .try_collect()
-            .await
-            .map_err(|error| self.error(Operation::List, "", &error))?;
-        let ours = listed.into_iter().filter_map(|object| {
-            let name = object.location.filename().filter(|name| is_backup_name(name))?;
-            (self.path(name) == object.location).then(|| name.to_owned())
-        });
-        Ok(ours.collect())
+        let prefix = (!prefix.as_ref().is_empty()).then(|| format!("{prefix}/"));
+        let (mut names, mut page_token) = (Vec::new(), None);
+        for _ in 0..PAGES_MAX {
+            // With a delimiter, a folder is one entry, however many objects it has.
+            let options = PaginatedListOptions { delimiter: Some("/".into()), page_token, ..Default::default() };
+            let page = client.list_paginated(prefix.as_deref(), options).await;
+            let page = page.map_err(|error| self.error(Operation::List, "", &error))?;
+            names.extend(page.result.objects.iter().filter_map(|object| {
+                let name = object.location.filename().filter(|name| is_backup_name(name))?;
+                (self.path(name) == object.location).then(|| name.to_owned())
+            }));
+            page_token = page.page_token.filter(|token| !token.is_empty());
+            if page_token.is_none() {
+                return Ok(names);
+            }
+        }
+        let message = format!("its listing has more than {PAGES_MAX} pages; use a prefix that contains only backups");
+        Err(S3Error::Settings { name: "prefix", message })
     }
 
     /// Deletes an object. In a versioned bucket this only adds a delete marker, which Object Lock permits.
@@ -257,7 +267,7 @@ fn builder_for(
             let region = settings.region.clone().or_else(|| builder.get_config_value(&AmazonS3ConfigKey::Region));
             let sts = Sts {
                 client: transport.client.clone(),
-                url: format!("https://sts.{}.amazonaws.com", region.as_deref().unwrap_or("us-east-1")),
+                url: sts_url(region.as_deref().unwrap_or("us-east-1")),
                 session_name: "WebIdentitySession",
             };
             builder.with_credentials(Arc::new(Provider::new(source.clone(), sts)))

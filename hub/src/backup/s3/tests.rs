@@ -140,6 +140,18 @@ async fn a_listing_follows_its_pages_after_a_failure() {
 }
 
 #[tokio::test]
+async fn a_listing_skips_folders_and_fails_instead_of_ending_early() {
+    let server = Server::start(|_, request| {
+        assert!(request.uri().to_string().contains("delimiter=%2F"), "{}", request.uri());
+        serve(200, &[], "<ListBucketResult><NextContinuationToken>next</NextContinuationToken></ListBucketResult>")
+    })
+    .await;
+    let s3 = S3::open(&server.settings()).unwrap();
+    assert!(matches!(Box::pin(s3.names()).await, Err(S3Error::Settings { name: "prefix", .. })));
+    assert_eq!(server.requests(), PAGES_MAX);
+}
+
+#[tokio::test]
 async fn a_web_page_is_not_an_empty_listing() {
     let server = Server::start(|_, _| serve(200, &[], "<html><body><p>Sign in</p></body></html>")).await;
     let s3 = S3::open(&server.settings()).unwrap();
