@@ -242,10 +242,8 @@ impl<'a> GoRenderer<'a> {
 impl Renderer for GoRenderer<'_> {
     fn render(&mut self, source: &str) -> Result<Rendered, String> {
         let data = go::Value::Map(self.data.clone());
-        variables::parse_template(source)
-            .and_then(|templates| templates.execute_with_actions(TEMPLATE_NAME, &data, &self.session))
-            .map(|(text, actions)| Rendered { text, actions })
-            .map_err(|error| error.to_string())
+        let templates = variables::parse_template(source).map_err(|error| error.to_string())?;
+        Rendered::of(&templates, TEMPLATE_NAME, &data, &self.session)
     }
 }
 

@@ -18,6 +18,7 @@ mod googlechat;
 mod grafana;
 mod kind;
 mod listing;
+mod markup;
 mod mattermost;
 mod message;
 mod opsgenie;

@@ -30,6 +30,7 @@ mod function;
 mod lex;
 mod number;
 mod parse;
+mod printed;
 mod printf;
 mod quote;
 mod read;
@@ -46,6 +47,7 @@ pub use self::{
     call::Call,
     entries::{Entries, Iter},
     function::{Arguments, Body, Function, Functions, Signature, Type},
+    printed::PrintedAction,
     session::{Drawn, Draws, Objects, Session, TimeAndSeed},
     text::Text,
     value::{Element, GoSlice, Map, NamedMap, Object, Value, Width},
@@ -201,8 +203,8 @@ impl Templates {
         self.run(name, data, session).map(Text::from)
     }
 
-    /// Like [`Self::execute`], but also returns the byte ranges of the output that actions printed, so that the caller
-    /// can escape them. Invalid UTF-8 becomes U+FFFD.
+    /// Like [`Self::execute`], but also returns the output of each action, so that the caller can escape it. `watched`
+    /// lists the groups of functions whose use matters for that. Invalid UTF-8 becomes U+FFFD.
     ///
     /// # Errors
     /// Fails like [`Self::execute`].
@@ -211,12 +213,13 @@ impl Templates {
         name: &str,
         data: &Value,
         session: &Session,
-    ) -> Result<(String, Vec<std::ops::Range<usize>>), Error> {
+        watched: &'static [&'static [&'static str]],
+    ) -> Result<(String, Vec<PrintedAction>), Error> {
         let tree = self.tree(name).ok_or_else(|| format!("template: no template {}", quoted(name)))?;
-        let (output, mut actions) = execute::run(self, tree, data, session, Some(Vec::new()))?;
+        let (output, mut actions) = execute::run(self, tree, data, session, Some(printed::Recorder::new(watched)))?;
         let piece = |start: usize, end: usize| lossy(output.get(start..end).unwrap_or_default());
         let (mut text, mut end) = (String::new(), 0);
-        for action in &mut actions {
+        for PrintedAction { range: action, .. } in &mut actions {
             text.push_str(&piece(end, action.start));
             let start = text.len();
             text.push_str(&piece(action.start, action.end));

@@ -13,10 +13,15 @@ use crate::{
     sprig::{self, Duration, Time},
 };
 
-/// Returns the functions of notification templates: Go's built-in functions and Sprig's.
+/// The function that returns its argument, and so marks a value that must not be escaped.
+pub const RAW: &str = "raw";
+
+/// Returns the functions of notification templates: Go's built-in functions, Sprig's and [`RAW`].
 #[must_use]
 pub fn functions() -> Functions {
-    sprig::functions()
+    let mut functions = sprig::functions();
+    sprig::add(&mut functions, &[(RAW, &[Type::Any], None, |_, arguments| Ok(arguments.at(0).clone()))]);
+    functions
 }
 
 /// Converts JSON as Kubernetes decodes an unstructured object, so whole numbers become `int64`.

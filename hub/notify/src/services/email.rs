@@ -32,7 +32,7 @@ pub(super) const SETTINGS: &[Field] = &[
     ("localName", Shape::Literal),
 ];
 
-pub(super) const PART: &[Field] = &[("subject", TEXT), ("body", Shape::Template(Format::MailBody))];
+pub(super) const PART: &[Field] = &[("subject", TEXT), ("body", Shape::Template(Format::Markup))];
 
 /// An SMTP server and the login for it.
 #[derive(Clone, PartialEq, Eq)]

@@ -17,8 +17,8 @@ const BODY_BYTES_MAX: usize = 13_500;
 pub(super) const SETTINGS: &[Field] = &[("recipientUrls", Shape::Map(&Shape::Secret))];
 
 pub(super) const PART: &[Field] = &[
-    ("title", TEXT),
-    ("text", TEXT),
+    ("title", Shape::Template(Format::Markup)),
+    ("text", Shape::Template(Format::Markup)),
     ("themeColor", TEXT),
     ("facts", JSON_LIST),
     ("sections", JSON_LIST),

@@ -12,6 +12,9 @@ use super::{
 /// The longest message that Telegram accepts.
 const TEXT_CHARS_MAX: usize = 4096;
 
+/// The field of a message's part that contains the `message` of the templates, escaped as Markdown.
+pub(super) const MARKDOWN_MESSAGE: &str = "markdownMessage";
+
 pub(super) const SETTINGS: &[Field] = &[("apiURL", Shape::Literal), ("token", Shape::Secret)];
 
 #[derive(Clone, PartialEq, Eq)]
@@ -31,15 +34,16 @@ impl Telegram {
 
     pub(super) async fn send(&self, delivery: &Delivery<'_>, transport: &mut impl Transport) -> Sent {
         let url = join_url(&self.api_url, &format!("bot{}/sendMessage", self.token));
-        let mut plain = parse_chat(delivery.recipient)?;
-        plain.push(("text", truncate(&delivery.message.text, TEXT_CHARS_MAX)));
-        let mut form = plain.clone();
-        // Built-in messages are not Markdown, and pairs of underscores in names would disappear.
-        if !delivery.message.use_defaults {
-            form.push(("parse_mode", "Markdown".to_owned()));
-        }
+        let (message, chat) = (delivery.message, parse_chat(delivery.recipient)?);
+        let with_text = |text: &str| [chat.clone(), vec![("text", truncate(text, TEXT_CHARS_MAX))]].concat();
+        let plain = with_text(&message.text);
+        // Built-in messages are not Markdown.
+        let form = match message.part.non_empty(MARKDOWN_MESSAGE).filter(|_| !message.use_defaults) {
+            Some(markdown) => [with_text(markdown), vec![("parse_mode", "Markdown".to_owned())]].concat(),
+            None => plain.clone(),
+        };
         let mut response = transport.request(Request::form(url.clone(), &form)).await?;
-        // A single underscore or asterisk in an error message is invalid Markdown.
+        // A single underscore or asterisk in the template is invalid Markdown.
         if response.status == 400 && response.json().text("description").contains("parse entities") {
             response = transport.request(Request::form(url, &plain)).await?;
         }

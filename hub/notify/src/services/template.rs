@@ -8,11 +8,12 @@ use super::{
     fields::{self, Checked, Field, Fields as _, InvalidField, Shape, TEXT, join_path},
     github, googlechat,
     kind::ServiceKind,
+    markup::Markup,
     mattermost,
     message::Message,
     opsgenie, pagerduty,
     settings::Service,
-    slack, teams, webhook,
+    slack, teams, telegram, webhook,
 };
 
 const REFUSED_PART: Shape = Shape::Unused("Windlass does not support this type of service");
@@ -106,17 +107,27 @@ pub fn compose(
     renderer: &mut dyn Renderer,
 ) -> Result<Message, ComposeError> {
     let kind = service.kind();
-    let mut composer = Composer { renderer, is_html: service.sends_html(), invalid: Vec::new() };
+    let mut composer = Composer { renderer, is_html: service.sends_html(), markup: Markup::Plain, invalid: Vec::new() };
     let part = composer.merge_parts(templates, kind, service.name(), app)?;
     let (source, rendered) = composer.last_message(templates)?;
     let mut message = Message { part, ..Message::default() };
-    if composer.is_html {
-        let html = rendered.clone().escape(source, Format::MailBody, true);
-        message.part.insert(email::HTML_MESSAGE.to_owned(), html.into());
-    }
-    // A webhook without a part sends the message as its body.
-    let format = if kind == ServiceKind::Webhook { Format::RequestBody } else { Format::Text };
-    message.text = rendered.escape(source, format, false).unwrap_or_default();
+    let markup = Markup::of_service(kind, composer.is_html);
+    // These two services send built-in messages as plain text, so they get both forms.
+    message.text = match markup {
+        Markup::Html => {
+            message.part.insert(email::HTML_MESSAGE.to_owned(), rendered.to_markup(markup).into());
+            rendered.text
+        }
+        Markup::Telegram => {
+            message.part.insert(telegram::MARKDOWN_MESSAGE.to_owned(), rendered.to_markup(markup).into());
+            rendered.to_markup(Markup::TelegramPlain)
+        }
+        // A webhook without a part sends the message as its body.
+        _ if kind == ServiceKind::Webhook => {
+            rendered.escape(source, Format::RequestBody, markup, "message").unwrap_or_default()
+        }
+        _ => rendered.to_markup(markup),
+    };
     if let Some(error) = composer.invalid.first()
         && (message.text.is_empty() || !kind.accepts_digest())
     {
@@ -131,7 +142,7 @@ pub fn compose(
 /// # Errors
 /// Fails if a Go template fails, or if a field is not valid JSON or YAML.
 pub fn preview(templates: &[&Template], app: &Value, renderer: &mut dyn Renderer) -> Result<Value, ComposeError> {
-    let mut composer = Composer { renderer, is_html: false, invalid: Vec::new() };
+    let mut composer = Composer { renderer, is_html: false, markup: Markup::Plain, invalid: Vec::new() };
     let mut merged = Map::new();
     merged.insert("message".to_owned(), composer.last_message(templates)?.1.text.into());
     for kind in ServiceKind::ALL {
@@ -158,6 +169,8 @@ fn is_empty(value: &Value) -> bool {
 struct Composer<'a> {
     renderer: &'a mut dyn Renderer,
     is_html: bool,
+    /// The markup of the service whose parts are being merged.
+    markup: Markup,
     /// The fields that did not render to valid JSON or YAML.
     invalid: Vec<ComposeError>,
 }
@@ -183,6 +196,7 @@ impl Composer<'_> {
         service: &str,
         app: &Value,
     ) -> Result<Map<String, Value>, ComposeError> {
+        self.markup = Markup::of_service(kind, self.is_html);
         let mut merged = Map::new();
         for template in templates {
             let Some((part, path, table)) = template.part(kind, service) else { continue };
@@ -225,7 +239,8 @@ impl Composer<'_> {
     fn render(&mut self, template: &Template, value: &Value, shape: Shape, path: &str) -> Result<Value, ComposeError> {
         match (value, shape) {
             (Value::String(source), Shape::Template(format)) => {
-                let text = self.execute(template, path, source)?.escape(source, format, self.is_html);
+                let field = path.rsplit('.').next().unwrap_or_default();
+                let text = self.execute(template, path, source)?.escape(source, format, self.markup, field);
                 if text.is_none() {
                     self.invalid.push(error(template, path, format!("the output is not {}", describe(format))));
                 }
@@ -267,6 +282,6 @@ fn describe(format: Format) -> &'static str {
         Format::JsonList => "a JSON list of objects",
         Format::JsonObject => "a JSON object",
         Format::YamlList => "a YAML list of objects",
-        Format::Text | Format::RequestBody | Format::MailBody | Format::UrlPath => "text",
+        Format::Text | Format::Markup | Format::RequestBody | Format::UrlPath => "text",
     }
 }

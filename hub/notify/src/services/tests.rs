@@ -6,6 +6,7 @@ mod escaping;
 mod github;
 mod incidents;
 mod listing;
+mod markup;
 mod settings;
 
 use std::{
@@ -19,7 +20,7 @@ use windlass_formats::{percent, time::Millis, yaml};
 use windlass_template::{
     Limits,
     go::{self, Session, Templates},
-    sprig,
+    notification,
 };
 
 use super::*;
@@ -127,12 +128,10 @@ struct Variables<'a>(&'a Value);
 
 impl Renderer for Variables<'_> {
     fn render(&mut self, source: &str) -> Result<Rendered, String> {
-        let mut templates = Templates::new(sprig::functions());
+        let mut templates = Templates::new(notification::functions());
         templates.parse("t", source).map_err(|error| error.to_string())?;
         let (data, session) = (go::Value::from_json(self.0).unwrap(), Session::new(&Limits::default(), None));
-        let (text, actions) =
-            templates.execute_with_actions("t", &data, &session).map_err(|error| error.to_string())?;
-        Ok(Rendered { text, actions })
+        Rendered::of(&templates, "t", &data, &session)
     }
 }
 

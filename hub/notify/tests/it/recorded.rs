@@ -81,7 +81,10 @@ fn describe(timeline: &Timeline, notification: &Notification) -> String {
     let message = prepared.message;
     assert_eq!(message.warnings, [""; 0]);
     match prepared.service.kind() {
-        ServiceKind::Slack => format!("{} {}", prepared.recipient, message.text),
+        // Argo CD does not escape the text for a missing value.
+        ServiceKind::Slack => {
+            format!("{} {}", prepared.recipient, message.text.replace("&lt;no value&gt;", "<no value>"))
+        }
         _ => message.part.get("body").and_then(Value::as_str).map_or(message.text, str::to_owned),
     }
 }

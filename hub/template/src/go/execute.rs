@@ -5,6 +5,7 @@ use super::{
     Error, MissingKey, Templates,
     format::display,
     number::Number,
+    printed::{PrintedAction, Recorder},
     quote::quoted,
     session::Session,
     text::{Text, lossy},
@@ -24,26 +25,23 @@ pub(super) fn execute(templates: &Templates, tree: &Tree, data: &Value, session:
     run(templates, tree, data, session, None).map(|(output, _)| output)
 }
 
-/// The byte ranges of a template's output that its actions printed.
-pub(super) type Printed = Vec<std::ops::Range<usize>>;
-
-/// Executes one template of a set. Returns its output, and `printed` with the output of each action added.
+/// Executes one template of a set. Returns its output, and the actions that `recorder` has recorded.
 pub(super) fn run(
     templates: &Templates,
     tree: &Tree,
     data: &Value,
     session: &Session,
-    printed: Option<Printed>,
-) -> Result<(Vec<u8>, Printed), Error> {
+    recorder: Option<Recorder>,
+) -> Result<(Vec<u8>, Vec<PrintedAction>), Error> {
     let dot = Operand::from(data.clone());
     let mut variables = Vec::with_capacity(VARIABLES);
     variables.push(("$", dot.clone()));
     let output = Vec::with_capacity(OUTPUT);
     let mut executor =
-        Executor { templates, session, tree, at: CurrentNode::Nothing, variables, base: 0, output, printed };
+        Executor { templates, session, tree, at: CurrentNode::Nothing, variables, base: 0, output, recorder };
     executor.statements(&dot, tree.root)?;
     session.charge_text(executor.output.len())?;
-    Ok((executor.output, executor.printed.unwrap_or_default()))
+    Ok((executor.output, executor.recorder.map(|recorder| recorder.actions).unwrap_or_default()))
 }
 
 /// A template value and whether Go would store it in an `interface {}`, which affects error messages.
@@ -100,8 +98,8 @@ pub(super) struct Executor<'t> {
     variables: Vec<(&'t str, Operand)>,
     base: usize,
     output: Vec<u8>,
-    /// The output of the actions so far, if the caller requested it.
-    printed: Option<Printed>,
+    /// The record of the actions so far, if the caller requested it.
+    recorder: Option<Recorder>,
 }
 
 impl<'t> Executor<'t> {
@@ -153,12 +151,12 @@ impl<'t> Executor<'t> {
             Statement::Text(text) => self.write(self.parsed().bytes(*text))?,
             Statement::Action(pipe) => {
                 let value = self.pipeline(dot, pipe)?.value;
+                let start = self.output.len();
                 if pipe.variables.is_empty() {
-                    let start = self.output.len();
                     self.print(&value)?;
-                    if let Some(printed) = &mut self.printed {
-                        printed.push(start..self.output.len());
-                    }
+                }
+                if let Some(recorder) = &mut self.recorder {
+                    recorder.record(&self.tree.parsed, pipe, &value, start..self.output.len());
                 }
             }
             Statement::If(branches) => return self.branches(dot, branches, false),
@@ -169,6 +167,12 @@ impl<'t> Executor<'t> {
             Statement::Continue => return Ok(Flow::Continue),
         }
         Ok(Flow::Next)
+    }
+
+    fn forget_origins(&mut self, pipe: &Pipe) {
+        if let Some(recorder) = &mut self.recorder {
+            recorder.forget(&self.tree.parsed, pipe);
+        }
     }
 
     fn print(&mut self, value: &Value) -> Result<(), Error> {
@@ -186,6 +190,7 @@ impl<'t> Executor<'t> {
         let mark = self.variables.len();
         for Arm { pipe, body } in self.parsed().arms(branches.arms) {
             let value = self.pipeline(dot, pipe)?;
+            self.forget_origins(pipe);
             if value.value.is_true() {
                 let flow = self.statements(if with { &value } else { dot }, *body)?;
                 self.variables.truncate(mark);
@@ -200,6 +205,7 @@ impl<'t> Executor<'t> {
     fn range(&mut self, dot: &Operand, range: &'t Range) -> Result<Flow, Error> {
         let mark = self.variables.len();
         let over = self.pipeline(dot, &range.pipe)?.value.plain();
+        self.forget_origins(&range.pipe);
         let empty = match &over {
             Value::Int(count, width) => {
                 if self.parsed().variables(range.pipe.variables).len() > 1 {

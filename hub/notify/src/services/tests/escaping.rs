@@ -66,7 +66,7 @@ fn values_cannot_change_the_endpoint_of_a_webhook() {
     recorder.send(&hook, "", &message(&hook, template.clone(), &json!({"p": "a/b#", "e": "x&y=1\n"})), None);
     let escape = message(&hook, template, &json!({"p": "a/%2e%2E/admin", "e": ""}));
     assert_fails(&recorder.send(&hook, "", &escape, None), "`..`");
-    assert_eq!(recorder.calls(), ["GET https://hook.test/apps/a/b%23?m=x%26y=1%0A"]);
+    assert_eq!(recorder.calls(), ["GET https://hook.test/apps/a/b%23?m=x%26y%3D1%0A"]);
 }
 
 #[test]
@@ -104,13 +104,14 @@ proptest! {
         text in "[\"\\\\\n{}\\[\\],:\\-&<?#ä\u{f8f0} 0]{0,30}",
         ranges in prop::collection::vec((0..40_usize, 0..40_usize), 0..4),
     ) {
-        use super::super::escape::Format::*;
-        let rendered = Rendered { text, actions: ranges.into_iter().map(|(start, end)| start..end).collect() };
-        for format in [RequestBody, MailBody, UrlPath] {
-            prop_assert!(rendered.clone().escape("", format, true).is_some());
+        use super::super::{escape::Format, markup::Markup};
+        let action = |(start, end)| go::PrintedAction { range: start..end, ..go::PrintedAction::default() };
+        let rendered = Rendered { text, actions: ranges.into_iter().map(action).collect() };
+        for format in [Format::RequestBody, Format::Markup, Format::UrlPath] {
+            prop_assert!(rendered.clone().escape("", format, Markup::Telegram, "").is_some());
         }
-        for format in [JsonList, JsonObject, YamlList] {
-            let json = rendered.clone().escape("", format, false).filter(|json| !json.is_empty());
+        for format in [Format::JsonList, Format::JsonObject, Format::YamlList] {
+            let json = rendered.clone().escape("", format, Markup::Slack, "attachments").filter(|json| !json.is_empty());
             prop_assert!(json.is_none_or(|json| serde_json::from_str::<Value>(&json).is_ok()));
         }
     }
