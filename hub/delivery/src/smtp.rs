@@ -32,7 +32,6 @@ use crate::{Certificates, trust_advice};
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long the server may take to close the session after it has accepted a mail.
 const QUIT_TIME_MAX: Duration = Duration::from_secs(2);
-const MECHANISMS: [Mechanism; 2] = [Mechanism::Plain, Mechanism::Login];
 
 /// The name of this machine, if it is fully qualified. Servers refuse other names and loopback addresses in `EHLO`.
 static HOST_NAME: LazyLock<Option<String>> = LazyLock::new(|| {
@@ -51,19 +50,22 @@ pub(crate) async fn send(
     let (message, from) = (build(mail)?, mailbox(&mail.from)?);
     let name = server.local_name.as_deref().or_else(|| HOST_NAME.as_deref()).unwrap_or_else(|| from.email.domain());
     let mut connection = connect(server, &ClientId::Domain(name.to_owned()), addresses, certificates).await?;
-    let can_log_in = connection.server_info().get_auth_mechanism(&MECHANISMS).is_some();
+    let (mechanisms, missing): (&[Mechanism], _) = if server.has_access_token {
+        (&[Mechanism::Xoauth2], "does not offer XOAUTH2")
+    } else {
+        (&[Mechanism::Plain, Mechanism::Login], "offers neither PLAIN nor LOGIN")
+    };
+    let can_log_in = connection.server_info().get_auth_mechanism(mechanisms).is_some();
     if let Some((username, password)) = server.login.as_ref().filter(|_| can_log_in) {
         let credentials = Credentials::new(username.clone(), password.clone());
-        connection.auth(&MECHANISMS, &credentials).await.map_err(|error| failure(server, "log in to", &error))?;
+        connection.auth(mechanisms, &credentials).await.map_err(|error| failure(server, "log in to", &error))?;
     }
     let submitted = submit(&mut connection, server, mail, &message).await;
     // If the mail is accepted, a failure to close the session must not cause a second one.
     let _ = timeout(QUIT_TIME_MAX, connection.quit()).await;
     // As in Argo CD, a relay that offers no authentication is used without it.
     let explain = |failure: Failure| match server.login {
-        Some(_) if !can_log_in => {
-            failure.with_remark("the login was not used, because the server offers neither PLAIN nor LOGIN")
-        }
+        Some(_) if !can_log_in => failure.with_remark(&format!("the login was not used, because the server {missing}")),
         _ => failure,
     };
     Ok(submitted.map_err(explain)?.into_iter().map(|(address, failure)| (address, explain(failure))).collect())

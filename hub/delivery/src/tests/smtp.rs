@@ -1,5 +1,10 @@
 //! Tests of email against Mailpit, with TLS and authentication.
 
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+    net::TcpListener,
+};
+
 use super::{mailpit::SMTP_TLS, *};
 
 fn email(mailpit: &Mailpit, extra: &Value) -> Service {
@@ -99,4 +104,42 @@ async fn the_greeting_has_a_host_name() {
         names.contains(&"hub.corp.test") && names.iter().all(|name| name.contains('.') && !name.starts_with('[')),
         "{names:?}"
     );
+}
+
+/// Serves one SMTP session that offers PLAIN and XOAUTH2, which Mailpit lacks. Returns the client's `AUTH` command.
+async fn serve_xoauth2(listener: TcpListener) -> String {
+    let (reader, mut writer) = listener.accept().await.unwrap().0.into_split();
+    let (mut lines, mut login, mut in_data) = (BufReader::new(reader).lines(), String::new(), false);
+    writer.write_all(b"220 ready\r\n").await.unwrap();
+    while let Some(line) = lines.next_line().await.unwrap() {
+        let reply = match line.split(' ').next().unwrap() {
+            _ if in_data && line != "." => continue,
+            "EHLO" => "250-mail.test\r\n250 AUTH PLAIN XOAUTH2",
+            "AUTH" => {
+                login.clone_from(&line);
+                "235 accepted"
+            }
+            "DATA" => "354 continue",
+            _ => "250 done",
+        };
+        in_data = line == "DATA";
+        writer.write_all(format!("{reply}\r\n").as_bytes()).await.unwrap();
+    }
+    login
+}
+
+#[tokio::test]
+async fn an_oauth_client_logs_in_with_an_access_token() {
+    let tokens = Mock::start(&json!([{"body": {"access_token": "t"}}])).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let oauth = json!({"tokenURL": tokens.url("/token"), "clientID": "c", "clientSecret": "s&", "scope": "mail"});
+    let port = listener.local_addr().unwrap().port();
+    let settings =
+        json!({"host": "127.0.0.1", "port": port, "from": "hub@mail.test", "username": "u", "oauth2": oauth});
+    let session = tokio::spawn(serve_xoauth2(listener));
+    assert_eq!(send(&service("email", &settings), &Message::plain("m"), &Certificates::new()).await, SENT);
+    // The argument is `user=u^Aauth=Bearer t^A^A` in base64.
+    assert_eq!(session.await.unwrap(), "AUTH XOAUTH2 dXNlcj11AWF1dGg9QmVhcmVyIHQBAQ==");
+    let form = "grant_type=client_credentials&client_id=c&client_secret=s%26&scope=mail";
+    assert_eq!(tokens.requests()[0]["text"], form);
 }

@@ -2,12 +2,14 @@
 
 use std::fmt;
 
+use serde_json::Value;
+
 use super::{
     escape::Format,
-    exchange::{Delivery, Failure, Sent, StateChange, Transport},
+    exchange::{Delivery, Failure, Request, Sent, StateChange, Transport},
     fields::{Field, Fields as _, InvalidField, Shape, TEXT},
     message::truncate,
-    settings::{SettingsReader, is_loopback},
+    settings::{SettingsReader, host_of, is_loopback},
 };
 
 /// The maximum number of addresses in one recipient. SMTP servers must accept at least this many.
@@ -30,6 +32,14 @@ pub(super) const SETTINGS: &[Field] = &[
     ("insecure_skip_verify", Shape::Flag),
     ("tls", Shape::Literal),
     ("localName", Shape::Literal),
+    ("oauth2", Shape::Object(OAUTH_SETTINGS)),
+];
+
+const OAUTH_SETTINGS: &[Field] = &[
+    ("tokenURL", Shape::Literal),
+    ("clientID", Shape::Literal),
+    ("clientSecret", Shape::Secret),
+    ("scope", Shape::Literal),
 ];
 
 pub(super) const PART: &[Field] = &[("subject", TEXT), ("body", Shape::Template(Format::Markup))];
@@ -43,6 +53,8 @@ pub struct MailServer {
     pub insecure_skip_verify: bool,
     /// The user name and the password.
     pub login: Option<(String, String)>,
+    /// Whether the password is an access token, for the mechanism XOAUTH2.
+    pub has_access_token: bool,
     /// The name for `EHLO`, if the settings specify one.
     pub local_name: Option<String>,
 }
@@ -76,9 +88,44 @@ pub struct Mail {
     pub is_html: bool,
 }
 
+/// An OAuth client that obtains access tokens with its own credentials, as Exchange Online requires.
+#[derive(Clone, PartialEq, Eq)]
+struct OauthClient {
+    token_url: String,
+    form: Vec<(&'static str, String)>,
+}
+
+impl OauthClient {
+    fn read(settings: &Value) -> Result<Self, InvalidField> {
+        let required = |name: &str| match settings.text(name).trim() {
+            "" => Err(InvalidField::new(&format!("oauth2.{name}"), "this field is required")),
+            text => Ok(text.to_owned()),
+        };
+        let token_url = required("tokenURL")?;
+        let is_local = token_url.starts_with("http://") && is_loopback(host_of(&token_url));
+        if !token_url.starts_with("https://") && !is_local {
+            return Err(InvalidField::new("oauth2.tokenURL", "expected a URL that starts with https://"));
+        }
+        let form = vec![
+            ("grant_type", "client_credentials".to_owned()),
+            ("client_id", required("clientID")?),
+            ("client_secret", required("clientSecret")?),
+            ("scope", required("scope")?),
+        ];
+        Ok(Self { token_url, form })
+    }
+
+    async fn access_token(&self, transport: &mut impl Transport) -> Result<String, Failure> {
+        let response = transport.request(Request::form(self.token_url.clone(), &self.form)).await?;
+        let token = response.success("oauth2.tokenURL")?.non_empty("access_token").map(str::to_owned);
+        token.ok_or_else(|| Failure::permanent("oauth2.tokenURL returned no access_token; check that URL"))
+    }
+}
+
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Email {
     server: MailServer,
+    oauth: Option<OauthClient>,
     from: String,
     pub(super) is_html: bool,
 }
@@ -100,6 +147,10 @@ impl Email {
         if login.is_none() && settings.values.non_empty("password").is_some() {
             settings.warnings.push("password has no effect without username".to_owned());
         }
+        let oauth = settings.values.get("oauth2").map(OauthClient::read).transpose()?;
+        if oauth.is_some() && login.as_ref().is_none_or(|(_, password)| !password.is_empty()) {
+            return Err(InvalidField::new("oauth2", "set username to the mailbox, and remove password"));
+        }
         let security = match settings.values.text("tls") {
             "implicit" => MailSecurity::Implicit,
             "starttls" => MailSecurity::StartTls,
@@ -114,8 +165,9 @@ impl Email {
         if local_name.as_ref().is_some_and(|name| !name.bytes().all(|byte| byte.is_ascii_graphic())) {
             return Err(InvalidField::new("localName", "expected a host name"));
         }
-        let server = MailServer { host, port, security, insecure_skip_verify, login, local_name };
-        Ok(Self { server, from, is_html: settings.values.flag("html") })
+        let has_access_token = oauth.is_some();
+        let server = MailServer { host, port, security, insecure_skip_verify, login, has_access_token, local_name };
+        Ok(Self { server, oauth, from, is_html: settings.values.flag("html") })
     }
 
     pub(super) async fn send(&self, delivery: &Delivery<'_>, transport: &mut impl Transport) -> Sent {
@@ -138,7 +190,11 @@ impl Email {
         if mail.recipients.is_empty() {
             return Ok(StateChange::Keep);
         }
-        let refused = transport.send_mail(&self.server, &mail).await?;
+        let mut server = self.server.clone();
+        if let (Some(oauth), Some((_, token))) = (&self.oauth, &mut server.login) {
+            *token = oauth.access_token(transport).await?;
+        }
+        let refused = transport.send_mail(&server, &mail).await?;
         let accepted = mail.recipients.iter().filter(|address| refused.iter().all(|(other, _)| other != *address));
         transport.delivered_parts().extend(accepted.cloned());
         let remark =
