@@ -1,4 +1,4 @@
-//! Opsgenie: creates, closes and lists alerts.
+//! Opsgenie and its successor, Jira Service Management: creates, closes and lists alerts.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +15,9 @@ use super::{
 
 /// The source of every alert. Alert policies that were written for Argo CD can match this name.
 const SOURCE: &str = "Argo CD";
+/// The host of Jira Service Management, and the path below which it serves Opsgenie's API.
+const JIRA_HOST: &str = "api.atlassian.com";
+const JIRA_PATH: &str = "jsm/ops/integration";
 /// The length at which Opsgenie cuts the title of an alert.
 const TITLE_CHARS_MAX: usize = 130;
 /// The longest description that Opsgenie accepts. It accepts longer notes.
@@ -49,7 +52,18 @@ impl Opsgenie {
             _ if is_loopback(host_of(host)) => format!("http://{host}"),
             _ => format!("https://{host}"),
         };
+        // Jira Service Management shows its URL with and without the version, which each request adds.
+        let below_jira = api_url.strip_prefix("https://").and_then(|rest| rest.strip_prefix(JIRA_HOST));
+        let api_url = match below_jira.map(|path| path.trim_matches('/')) {
+            Some(path) if path.is_empty() || path.starts_with(JIRA_PATH) => format!("https://{JIRA_HOST}/{JIRA_PATH}"),
+            _ => api_url,
+        };
         Ok(Self { api_url, keys: settings.recipients("apiKeys") })
+    }
+
+    /// Returns the name of the service for messages.
+    fn name(&self) -> &'static str {
+        if host_of(&self.api_url) == JIRA_HOST { "Jira Service Management" } else { "Opsgenie" }
     }
 
     /// Reads the open alerts with the key of each recipient, because a team's key sees only the alerts of that team.
@@ -75,7 +89,7 @@ impl Opsgenie {
         };
         let paged = |query: &str| {
             let request = get(format!("v2/alerts?{}", encode_query(&[("query", query)])));
-            PagedList { server: "Opsgenie", request, field: "data" }
+            PagedList { server: self.name(), request, field: "data" }
         };
         let select = |alert: &Value| (listing::field(alert, &["id"]), listing::field(alert, &["alias"]));
         let marked = paged(&format!("status:open AND details.key:{ORIGIN}")).read(transport, select).await?;
@@ -84,8 +98,10 @@ impl Opsgenie {
         let unmarked: Vec<_> = all.iter().flatten().filter(|(_, alias)| listing::is_bare_key(alias)).cloned().collect();
         for (id, alias) in [marked, unmarked].concat() {
             if !read.contains(&id) && !listing.watches(&alias) {
-                let alert =
-                    transport.request(get(format!("v2/alerts/{}", percent::encode(&id)))).await?.success("Opsgenie")?;
+                let alert = transport
+                    .request(get(format!("v2/alerts/{}", percent::encode(&id))))
+                    .await?
+                    .success(self.name())?;
                 listing.add(json::text(&alert, &["data", "details", ORIGIN]), &alias, &alias);
                 read.insert(id);
             }
@@ -108,7 +124,7 @@ impl Opsgenie {
         let request = Request::json("POST", join_url(&self.api_url, &path), &body)
             .header("content-type", "application/json; charset=utf-8")
             .header("authorization", format!("GenieKey {key}"));
-        transport.request(request).await?.success("Opsgenie")?;
+        transport.request(request).await?.success(self.name())?;
         Ok(StateChange::for_incident(message, alias))
     }
 }

@@ -164,3 +164,18 @@ fn the_pause_of_one_replica_does_not_delay_the_retry_of_another() {
     let outcome = recorder.send(&alertmanager, "", &Message::plain("m"), None);
     assert!(matches!(outcome, Outcome::Retry { retry_after: None, .. }), "{outcome:?}");
 }
+
+#[test]
+fn jira_service_management_opens_and_closes_the_alerts_of_opsgenie() {
+    let base = "https://api.atlassian.com/jsm/ops/integration";
+    for url in ["api.atlassian.com".to_owned(), format!("{base}/"), format!("{base}/v2/alerts")] {
+        let jira = service("opsgenie", &format!("{{apiUrl: '{url}', apiKeys: {{ops: key}}}}"));
+        let mut recorder = Recorder::default();
+        for (action, state) in [(IncidentAction::Open, None), (IncidentAction::Resolve, Some("a"))] {
+            recorder.send(&jira, "ops", &with_incident(Message::plain("m"), action), state);
+        }
+        let close = format!("POST {base}/v2/alerts/a/close?identifierType=alias");
+        assert_eq!(recorder.calls(), [format!("POST {base}/v2/alerts"), close]);
+        assert_eq!(recorder.header(0, "authorization"), Some("GenieKey key"));
+    }
+}
