@@ -4,6 +4,7 @@
 //! connected, only the newest result of each check is kept.
 
 mod endpoint;
+mod identity;
 mod prometheus;
 
 use std::{
@@ -15,12 +16,13 @@ use std::{
 use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
+use windlass_outgoing::aws::Environment;
 use windlass_protocol::{
     checks::{CHECK_INTERVAL, CheckDefinition, CheckResult},
     message::Receipt,
 };
 
-use self::endpoint::Endpoint;
+use self::{endpoint::Endpoint, identity::CredentialCache};
 pub use crate::config::EndpointConfig;
 use crate::executor::{
     Command, ExecutorShared,
@@ -40,7 +42,7 @@ pub(crate) async fn run(
     executor: Option<tokio::sync::mpsc::Sender<Command>>,
     shutdown: CancellationToken,
 ) {
-    let mut asker = CheckRunner { endpoints, due: BTreeMap::new() };
+    let mut asker = CheckRunner { endpoints, due: BTreeMap::new(), credentials: CredentialCache::default() };
     let mut news = shared.wanted.subscribe();
     loop {
         let wanted = news.borrow_and_update().clone();
@@ -66,6 +68,7 @@ struct CheckRunner {
     endpoints: BTreeMap<String, EndpointConfig>,
     /// The time at which each Application's checks run next.
     due: BTreeMap<CheckSubject, Instant>,
+    credentials: CredentialCache,
 }
 
 impl CheckRunner {
@@ -88,7 +91,7 @@ impl CheckRunner {
         let mut endpoints = BTreeMap::new();
         for name in names {
             // Created for each round, because certificates and credentials may have been rotated.
-            endpoints.insert(name, self.endpoint(name).await);
+            endpoints.insert(name, self.endpoint(name, &variable).await);
         }
         let asked: Vec<_> = questions.into_iter().map(|question| run_check(&endpoints, question)).collect();
         let answers: BTreeMap<&CheckDefinition, CheckResult> =
@@ -105,14 +108,25 @@ impl CheckRunner {
         told.collect()
     }
 
-    async fn endpoint(&self, name: &str) -> Result<Endpoint, String> {
+    async fn endpoint(&mut self, name: &str, environment: Environment<'_>) -> Result<Endpoint, String> {
         let Some(config) = self.endpoints.get(name) else {
             return Err(format!(
                 "the agent has no endpoint {name:?} in its configuration; add it with --endpoint {name}=URL"
             ));
         };
-        Endpoint::new(config).await.map_err(|why| format!("endpoint {name}: {why}"))
+        let failed = |why: String| format!("endpoint {name}: {why}");
+        let endpoint = Endpoint::new(config).await.map_err(failed)?;
+        let Some(identity) = config.cloud_identity().map_err(|error| failed(error.to_string()))? else {
+            return Ok(endpoint);
+        };
+        let credentials = self.credentials.get(&identity, environment).await;
+        Ok(endpoint.with_credentials(credentials.map_err(|failure| failed(failure.to_string()))?))
     }
+}
+
+/// Returns the value of an environment variable, unless it is empty.
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 async fn run_check<'a>(

@@ -8,7 +8,7 @@ use clap::ValueEnum;
 use serde::Deserialize;
 use windlass_protocol::message::FLEET_TOKEN_PREFIX;
 
-pub use self::endpoint::{EndpointConfig, EndpointConfigError};
+pub use self::endpoint::{Cloud, EndpointConfig, EndpointConfigError};
 use crate::limits::Limits;
 
 /// The default namespace of the Lease and of the identity Secret.

@@ -13,11 +13,9 @@ use reqwest::{
 use windlass_protocol::checks::{CheckDefinition, CheckResult};
 use windlass_transport::{outgoing, servers};
 
-use super::prometheus;
+use super::{identity::CloudCredentials, prometheus};
 use crate::config::endpoint::{EndpointConfig, EndpointConfigError, header_name, header_value};
 
-/// The timeout for one request, including connecting and reading the body.
-const TIME_MAX: Duration = Duration::from_secs(10);
 /// The maximum size of a response body. It allows thousands of Prometheus series.
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// The maximum size of a credential or certificate file.
@@ -27,6 +25,8 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 pub(super) struct Endpoint {
     url: Url,
     client: reqwest::Client,
+    timeout: Duration,
+    credentials: Option<CloudCredentials>,
 }
 
 impl Endpoint {
@@ -35,7 +35,7 @@ impl Endpoint {
         let mut builder = servers::http_client()
             .user_agent("windlass-agent")
             .default_headers(read_headers(config).await?)
-            .timeout(TIME_MAX)
+            .timeout(config.timeout())
             // Redirects and proxies could both bypass the check for forbidden addresses.
             .redirect(Policy::none())
             .no_proxy()
@@ -47,7 +47,11 @@ impl Endpoint {
             );
         }
         let client = builder.build().map_err(describe)?;
-        Ok(Self { url, client })
+        Ok(Self { url, client, timeout: config.timeout(), credentials: None })
+    }
+
+    pub(super) fn with_credentials(self, credentials: CloudCredentials) -> Self {
+        Self { credentials: Some(credentials), ..self }
     }
 
     pub(super) async fn check(&self, question: &CheckDefinition) -> CheckResult {
@@ -55,14 +59,25 @@ impl Endpoint {
     }
 
     async fn try_check(&self, question: &CheckDefinition) -> Result<CheckResult, String> {
-        let request = self.client.get(address(&self.url, question)?);
-        let mut response = request.send().await.map_err(describe)?;
+        let mut url = address(&self.url, question)?;
+        let headers = self.credentials.as_ref().map(|credentials| credentials.authorize(&mut url));
+        let mut request = self.client.get(url);
+        for (name, value) in headers.unwrap_or_default() {
+            request = request.header(name, header_value(name, &value).map_err(|error| error.to_string())?);
+        }
+        let failed = |error: reqwest::Error| {
+            if !error.is_timeout() {
+                return describe(error);
+            }
+            format!("the endpoint did not respond within {} s, its timeout_seconds", self.timeout.as_secs())
+        };
+        let mut response = request.send().await.map_err(failed)?;
         let status = response.status().as_u16();
         if question.query.is_empty() {
             return Ok(CheckResult::Status(status));
         }
         let mut body = Vec::new();
-        while let Some(part) = response.chunk().await.map_err(describe)? {
+        while let Some(part) = response.chunk().await.map_err(failed)? {
             if body.len().saturating_add(part.len()) > BODY_BYTES_MAX {
                 return Err(format!("the response is larger than the limit of {BODY_BYTES_MAX} bytes"));
             }
@@ -135,9 +150,6 @@ async fn read(path: &Path) -> Result<Vec<u8>, String> {
 
 /// Returns the innermost cause, never the URL: its parameters may be credentials.
 fn describe(error: reqwest::Error) -> String {
-    if error.is_timeout() {
-        return format!("the endpoint did not respond within {} s", TIME_MAX.as_secs());
-    }
     let error = error.without_url();
     let mut cause: &dyn std::error::Error = &error;
     while let Some(source) = cause.source() {

@@ -14,7 +14,7 @@ use windlass_protocol::{
 };
 
 use super::*;
-use crate::{executor::requested_checks::requested_checks, limits::Limits, reporter::Cursor};
+use crate::{config::Cloud, executor::requested_checks::requested_checks, limits::Limits, reporter::Cursor};
 
 /// Starts a server with a fixed response. It records each request line, and the authorization and `x-` headers.
 async fn server(status: u16, body: String) -> (String, Arc<Mutex<Vec<String>>>) {
@@ -138,6 +138,55 @@ async fn a_request_carries_the_parameters_headers_and_basic_authentication_of_it
         "x-scope-orgid: shop",
     ];
     assert_eq!(lines, expected);
+}
+
+/// Runs a query twice with a cloud identity, whose credentials come from `variables`. Returns the last request.
+async fn query_with_identity(cloud: Cloud, variables: &[(&str, &str)]) -> Vec<String> {
+    windlass_transport::install_crypto_provider();
+    let (url, seen) = server(200, vector("1")).await;
+    let region = (cloud == Cloud::Aws).then(|| "eu-west-1".to_owned());
+    let endpoints = BTreeMap::from([("a".to_owned(), EndpointConfig { identity: Some(cloud), region, ..at(&url) })]);
+    let mut runner = CheckRunner { endpoints, due: BTreeMap::new(), credentials: CredentialCache::default() };
+    let environment = |name: &str| variables.iter().find(|(known, _)| *known == name).map(|(_, it)| (*it).to_owned());
+    for _ in 0..2 {
+        seen.lock().unwrap().clear();
+        let endpoint = runner.endpoint("a", &environment).await.unwrap();
+        assert_eq!(endpoint.check(&question("a", "a + b", "")).await.to_string(), "1");
+    }
+    let mut lines = seen.lock().unwrap().clone();
+    lines.sort();
+    lines
+}
+
+#[tokio::test]
+async fn a_query_is_signed_for_amazons_prometheus() {
+    let key = r#"{"AccessKeyId": "id", "SecretAccessKey": "secret", "Token": "session"}"#;
+    let (container, issued) = server(200, key.to_owned()).await;
+    let lines = query_with_identity(Cloud::Aws, &[("AWS_CONTAINER_CREDENTIALS_FULL_URI", &container)]).await;
+    let [request, authorization, _date, session] = lines.as_slice() else { panic!("{lines:?}") };
+    assert_eq!([request, session], ["GET /api/v1/query?query=a%20%2B%20b HTTP/1.1", "x-amz-security-token: session"]);
+    let scope = "/eu-west-1/aps/aws4_request, SignedHeaders=host;x-amz-date;x-amz-security-token, Signature=";
+    assert!(authorization.contains("Credential=id/") && authorization.contains(scope), "{authorization}");
+    assert_eq!(issued.lock().unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_query_has_the_token_for_googles_prometheus() {
+    let (metadata, issued) = server(200, r#"{"access_token": "t", "expires_in": 3599}"#.to_owned()).await;
+    let lines = query_with_identity(Cloud::Gcp, &[("GCE_METADATA_HOST", metadata.trim_start_matches("http://"))]).await;
+    assert_eq!(lines[1], "authorization: Bearer t");
+    assert_eq!(issued.lock().unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_endpoint_has_its_own_timeout() {
+    windlass_transport::install_crypto_provider();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let endpoint = Endpoint::new(&EndpointConfig { timeout_seconds: Some(40), ..at(&url) }).await.unwrap();
+    let start = Instant::now();
+    let answer = endpoint.check(&question("a", "a", "")).await.to_string();
+    assert!(answer.contains("within 40 s") && start.elapsed().as_secs() == 40, "{answer}");
 }
 
 #[tokio::test]

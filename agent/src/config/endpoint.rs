@@ -1,6 +1,6 @@
 //! The configuration of an endpoint for checks: its URL, credentials and extra headers.
 
-use std::{collections::BTreeMap, fmt, path::PathBuf};
+use std::{collections::BTreeMap, fmt, net::IpAddr, path::PathBuf, time::Duration};
 
 use reqwest::{
     Url,
@@ -8,6 +8,26 @@ use reqwest::{
 };
 use serde::Deserialize;
 use windlass_transport::outgoing;
+
+/// The default timeout for one request, including connecting and reading the body.
+const TIMEOUT_SECONDS: u64 = 10;
+/// The longest timeout. A slower result would be stale before the next one arrives.
+const TIMEOUT_SECONDS_MAX: u64 = 45;
+
+/// The cloud whose identity authorizes the requests to an endpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Cloud {
+    Aws,
+    Gcp,
+}
+
+/// A cloud identity with the settings that it needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum EndpointIdentity {
+    Aws { region: String },
+    Gcp,
+}
 
 /// The configuration of one endpoint. Files are read for each round of checks, so that rotated credentials take effect.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]
@@ -27,6 +47,12 @@ pub struct EndpointConfig {
     pub header_files: BTreeMap<String, PathBuf>,
     /// The file with certificates (PEM) to trust in addition to those of the system.
     pub ca_file: Option<PathBuf>,
+    /// The cloud identity of the agent. Without other credentials, the host of a managed Prometheus selects it.
+    pub identity: Option<Cloud>,
+    /// The AWS region, if the host does not contain it.
+    pub region: Option<String>,
+    /// The timeout for one request.
+    pub timeout_seconds: Option<u64>,
 }
 
 impl fmt::Debug for EndpointConfig {
@@ -53,10 +79,18 @@ pub enum EndpointConfigError {
     #[error("Basic authentication needs both username and password_file")]
     IncompleteBasicAuth,
     #[error(
-        "more than one form of authorization is set; keep only one of token_file, username and the Authorization \
-         header"
+        "more than one form of authorization is set; keep only one of token_file, username, identity and the \
+         Authorization header"
     )]
     SeveralAuthorizations,
+    #[error("identity needs an https URL, because the agent's cloud credentials must be encrypted")]
+    IdentityWithoutTls,
+    #[error("identity = \"aws\" needs the region of the workspace; set region to a value such as eu-west-1")]
+    MissingRegion,
+    #[error("region has no effect without identity = \"aws\"; remove it")]
+    UnusedRegion,
+    #[error("timeout_seconds must be between 1 and {TIMEOUT_SECONDS_MAX}")]
+    Timeout,
     #[error("{0:?} is not a valid header name")]
     HeaderName(String),
     #[error("the value of the header {0} has a line break or another control character")]
@@ -86,11 +120,50 @@ impl EndpointConfig {
         for (name, value) in &self.headers {
             header_value(name, value)?;
         }
-        let authorizations = [self.token_file.is_some(), self.username.is_some(), names.contains(&AUTHORIZATION)];
-        if authorizations.into_iter().filter(|is_set| *is_set).count() > 1 {
+        if self.authorizations() > 1 {
             return Err(EndpointConfigError::SeveralAuthorizations);
         }
+        if !(1..=TIMEOUT_SECONDS_MAX).contains(&self.timeout().as_secs()) {
+            return Err(EndpointConfigError::Timeout);
+        }
+        self.cloud_identity()?;
         Ok(url)
+    }
+
+    pub(crate) fn timeout(&self) -> Duration {
+        Duration::from_secs(self.timeout_seconds.unwrap_or(TIMEOUT_SECONDS))
+    }
+
+    /// Returns the cloud identity that authorizes the requests, if any.
+    pub(crate) fn cloud_identity(&self) -> Result<Option<EndpointIdentity>, EndpointConfigError> {
+        let url = self.parse_url()?;
+        let host = url.host_str().unwrap_or_default();
+        let host_region = workspace_region(host);
+        let cloud = match (self.identity, host_region) {
+            (Some(cloud), _) => Some(cloud),
+            _ if self.authorizations() > 0 || url.scheme() != "https" => None,
+            (None, Some(_)) => Some(Cloud::Aws),
+            (None, None) => (host == "monitoring.googleapis.com").then_some(Cloud::Gcp),
+        };
+        let is_loopback = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+        match cloud {
+            Some(_) if url.scheme() != "https" && !is_loopback => Err(EndpointConfigError::IdentityWithoutTls),
+            Some(Cloud::Aws) => match self.region.as_deref().or(host_region).filter(|region| is_region(region)) {
+                Some(region) => Ok(Some(EndpointIdentity::Aws { region: region.to_owned() })),
+                None => Err(EndpointConfigError::MissingRegion),
+            },
+            Some(Cloud::Gcp) | None if self.region.is_some() => Err(EndpointConfigError::UnusedRegion),
+            Some(Cloud::Gcp) => Ok(Some(EndpointIdentity::Gcp)),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the number of settings that set the `Authorization` header.
+    fn authorizations(&self) -> usize {
+        let mut names = self.headers.keys().chain(self.header_files.keys());
+        let has_header = names.any(|name| name.eq_ignore_ascii_case(AUTHORIZATION.as_str()));
+        let settings = [self.token_file.is_some(), self.username.is_some(), self.identity.is_some(), has_header];
+        settings.into_iter().filter(|is_set| *is_set).count()
     }
 
     fn parse_url(&self) -> Result<Url, EndpointConfigError> {
@@ -111,6 +184,23 @@ impl EndpointConfig {
             None => Ok(url),
         }
     }
+}
+
+/// Returns the region in the host of a workspace of Amazon Managed Service for Prometheus.
+fn workspace_region(host: &str) -> Option<&str> {
+    let (service, rest) = host.split_once('.')?;
+    let (region, domain) = rest.split_once('.')?;
+    let is_workspace = matches!(service, "aps-workspaces" | "aps-workspaces-fips")
+        && matches!(domain, "amazonaws.com" | "amazonaws.com.cn" | "api.aws");
+    (is_workspace && is_region(region)).then_some(region)
+}
+
+/// Returns whether `text` has the form of an AWS region. Customers can choose hosts below other labels, such as `s3`.
+fn is_region(text: &str) -> bool {
+    let area = text.split_once('-').unwrap_or_default().0;
+    area.len() >= 2
+        && area.bytes().all(|byte| byte.is_ascii_lowercase())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
 }
 
 pub(crate) fn header_name(name: &str) -> Result<HeaderName, EndpointConfigError> {
@@ -142,6 +232,22 @@ mod tests {
     }
 
     #[test]
+    fn the_host_of_a_managed_prometheus_selects_its_identity() {
+        let aws = |region: &str| Some(EndpointIdentity::Aws { region: region.to_owned() });
+        for (text, expected) in [
+            ("url = 'https://aps-workspaces.eu-west-1.amazonaws.com/workspaces/ws-1'", aws("eu-west-1")),
+            ("url = 'https://vpce.example'\nidentity = 'aws'\nregion = 'us-east-2'", aws("us-east-2")),
+            ("url = 'https://monitoring.googleapis.com/v1/projects/p'", Some(EndpointIdentity::Gcp)),
+            ("url = 'https://monitoring.googleapis.com'\ntoken_file = '/t'", None),
+            ("url = 'http://monitoring.googleapis.com'", None),
+            ("url = 'https://aps-workspaces.s3-eu-west-1.amazonaws.com'", None),
+            ("url = 'https://aps-workspaces.eu-west-1.amazonaws.com.example'", None),
+        ] {
+            assert_eq!(toml::from_str::<EndpointConfig>(text).unwrap().cloud_identity(), Ok(expected), "{text}");
+        }
+    }
+
+    #[test]
     fn errors_name_the_mistake_and_omit_secrets() {
         for (text, expected) in [
             ("url = 'prometheus:9090?key=s3cret'", "not an HTTP or HTTPS URL"),
@@ -152,6 +258,11 @@ mod tests {
             ("url = 'http://prometheus/?query=s3cret'", "`query`"),
             ("url = 'http://169.254.169.254/latest'", "not allowed"),
             ("url = 'http://[fe80::1]/'", "not allowed"),
+            ("url = 'http://p'\nidentity = 'gcp'", "needs an https URL"),
+            ("url = 'https://p'\nidentity = 'gcp'\ntoken_file = '/t'", "more than one"),
+            ("url = 'https://p'\nidentity = 'aws'", "set region"),
+            ("url = 'https://p'\nregion = 'eu-west-1'", "no effect"),
+            ("url = 'http://p'\ntimeout_seconds = 0", "between 1 and 45"),
             ("url = 'http://p'\nusername = 'u'", "both username and password_file"),
             ("url = 'http://p'\ntoken_file = '/t'\nheaders = {authorization = 's3cret'}", "more than one"),
             ("url = 'http://p'\nheaders = {'a b' = 's3cret'}", "not a valid header name"),

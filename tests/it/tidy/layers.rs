@@ -160,6 +160,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "windlass-compression",
             "windlass-encryption",
             "windlass-images",
+            "windlass-outgoing",
             "windlass-protocol",
             "windlass-metrics",
             "windlass-transport",
