@@ -132,10 +132,16 @@ impl Fixture {
             "an SSO user named admin got the built-in administrator's permissions"
         );
         for path in ["/auth/session", "/api/v1/session"] {
-            let logout = self.at(0, Method::DELETE, path).bearer_auth(&good).send().await?;
-            let (status, text) = (logout.status(), logout.text().await?);
-            ensure!(status == 400 && text.contains("cannot revoke an ID token"), "{path}: {status} {text}");
+            let mut own = claims.clone();
+            own["jti"] = json!(path);
+            let token = self.provider.sign(&own).await?;
+            let exchange = self.at(0, Method::POST, "/auth/token").json(&json!({"token": token}));
+            let session: Value = exchange.send().await?.error_for_status()?.json().await?;
+            self.at(0, Method::DELETE, path).bearer_auth(&token).send().await?.error_for_status()?;
+            self.refuses(&token).await.context(path)?;
+            self.refuses(json::text(&session, &["token"])).await.context("a session of the revoked token")?;
         }
+        ensure!(self.user_info(&good).await?["loggedIn"] == true, "the logout revoked another token of the user");
 
         let other = IdentityProvider::start(&self.group.folder().join("other-idp"), "").await?;
         self.refuses(&other.sign(&claims).await?).await.context("another key")?;

@@ -43,7 +43,7 @@ pub(super) use self::{
     browser::{is_cross_site, require_same_site},
     credentials::CredentialRoute,
     dex::is_dex_path,
-    sign_in::{NOT_REVOCABLE, SignInRoute},
+    sign_in::SignInRoute,
     throttle::network,
 };
 use crate::server::{context::ApiContext, entry::ApiServer, error::ApiError, proxies::ClientAddress, serve::Remote};
@@ -197,6 +197,7 @@ impl ApiServer {
         }
         match (find(&state, &settings), &settings.provider) {
             (None, Ok(provider)) => match Box::pin(provider.accept(token, vault.now())).await {
+                Ok(grant) if grant.bearer.as_ref().is_some_and(|token| token.is_revoked(vault, &state)) => Ok(None),
                 Ok(grant) => Ok(VerifiedCredential::by_provider(provider, grant)),
                 Err(OidcError::Refused(reason)) => {
                     tracing::debug!(reason, "the bearer token is not a valid ID token of the identity provider");
@@ -252,9 +253,10 @@ impl From<OidcError> for ApiError {
     fn from(error: OidcError) -> Self {
         match error {
             OidcError::NotSetUp => Self::bad_request(error.to_string()),
-            OidcError::Settings(_) | OidcError::Unavailable(_) | OidcError::UnknownRefreshToken => {
-                Self::unavailable(error.to_string())
-            }
+            OidcError::Settings(_)
+            | OidcError::Unavailable(_)
+            | OidcError::UnknownRefreshToken
+            | OidcError::ScopeRequired => Self::unavailable(error.to_string()),
             OidcError::Refused(_) => refusal(error.to_string()),
         }
     }

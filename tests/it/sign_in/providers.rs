@@ -41,6 +41,10 @@ enum Quirk {
     NeedsAccessType,
     /// As at Dex, only the refresh token of the last sign-in is valid. The groups are the scopes of that sign-in.
     OneRefreshToken,
+    /// As at Dex whose connector lacks `offline_access`, every refresh fails with HTTP 500.
+    FailingRefresh,
+    /// As at Entra ID with a scope of the client's own API, a refresh must name its scopes.
+    RefreshNeedsScope,
 }
 
 struct Mock {
@@ -77,6 +81,16 @@ async fn respond(State(mock): State<Arc<Mock>>, uri: Uri, headers: HeaderMap, bo
             mock.consents.lock().expect("not poisoned").push(authorization.contains_key("prompt"));
             let back = format!("{}?code=c&state={}", authorization["redirect_uri"], authorization["state"]);
             return Redirect::to(&back).into_response();
+        }
+        "/token" if quirk == Quirk::FailingRefresh && body.contains("grant_type=refresh_token") => {
+            return (StatusCode::INTERNAL_SERVER_ERROR, Json(json!({"error": "invalid_request"}))).into_response();
+        }
+        "/token" if quirk == Quirk::RefreshNeedsScope && body.contains("grant_type=refresh_token") => {
+            if parameters(&body).get("scope") != authorization.get("scope") {
+                let error = json!({"error": "invalid_request", "error_codes": [90_009]});
+                return (StatusCode::BAD_REQUEST, Json(error)).into_response();
+            }
+            tokens(&mock, Quirk::OddTypes, &authorization)
         }
         "/token" => match token_error(quirk, &authorization, &headers, &parameters(&body)) {
             Some(code) => return (StatusCode::BAD_REQUEST, Json(json!({"error": code}))).into_response(),
@@ -121,6 +135,7 @@ fn tokens(mock: &Mock, quirk: Quirk, authorization: &BTreeMap<String, String>) -
         Quirk::OddTypes => json!({"groups": "ops", "amr": "pwd", "address": "here", "locale": 5, "auth_time": "now"}),
         // The hub refreshes a minute before the ID token expires, and so at every request.
         Quirk::OneRefreshToken => json!({"groups": [authorization["scope"]], "exp": now + 55}),
+        Quirk::FailingRefresh | Quirk::RefreshNeedsScope => json!({"groups": ["unrefreshed"], "exp": now + 55}),
         Quirk::GroupOverage => json!({"_claim_names": {"groups": "src1"}}),
         Quirk::UserInfoGroups | Quirk::UserInfoOfAnotherUser => json!({"groups": ["outdated"]}),
         _ => json!({"groups": ["ops"]}),
@@ -216,6 +231,24 @@ fn all_sessions_of_a_user_are_renewed_with_the_only_valid_refresh_token() -> Res
             is_renewed_by(cookie, "phone").await?;
         }
         ensure!(site.get("/auth/session", &phone).await?["loggedIn"] != true);
+        Ok(())
+    })
+}
+
+#[test]
+fn a_refresh_repeats_its_scopes_on_demand_and_a_failure_names_its_cause() -> Result<()> {
+    scenario(async {
+        let (mock, mut site) = (start_mock().await?, SignInFixture::start("", &[]).await?);
+        let scopes = ["openid", "api://hub/access"];
+        let config = json!({"issuer": mock.url, "clientID": "hub", "clientSecret": "s", "requestedScopes": scopes});
+        site.configure("argocd-cm", &json!({"oidc.config": config.to_string()}))?;
+        for (quirk, group) in [(Quirk::RefreshNeedsScope, "ops"), (Quirk::FailingRefresh, "unrefreshed")] {
+            *mock.quirk.lock().expect("not poisoned") = quirk;
+            let session = site.get("/auth/session", &site.sign_in_with_browser().await?).await?;
+            ensure!(session["groups"] == json!([group]), "{quirk:?}: {session}");
+        }
+        let log = site.group.log(0)?;
+        ensure!(log.contains("connector lack offline_access") && log.contains("until its ID token expires"), "{log}");
         Ok(())
     })
 }

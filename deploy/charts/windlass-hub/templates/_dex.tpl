@@ -59,7 +59,8 @@ Replaces each string `$KEY` or `$SECRET:KEY` with a reference to an environment 
 {{- /* Dex lets a public client without redirectURIs return to any port of localhost. */}}
 {{- $clients := list
   (dict "id" "argo-cd" "name" "Windlass" "public" true "redirectURIs" $callbacks)
-  (dict "id" "argo-cd-cli" "name" "Windlass CLI" "public" true) }}
+  (dict "id" "argo-cd-cli" "name" "Argo CD CLI" "public" true)
+  (dict "id" "windlass-cli" "name" "Windlass CLI" "public" true) }}
 {{- range $client := $resolved.staticClients }}
 {{- /* Dex does not expand variables in clients, but has fields for their names. */}}
 {{- range $field := list "id" "secret" }}

@@ -12,10 +12,7 @@ use super::{
     error::{ArgoError, Code},
     request::{self, ArgoRequest, object},
 };
-use crate::{
-    authentication::{NOT_REVOCABLE, require_same_site},
-    server::slots::ANONYMOUS_BODY_BYTES_MAX,
-};
+use crate::{authentication::require_same_site, server::slots::ANONYMOUS_BODY_BYTES_MAX};
 
 const ACCOUNTS: &str = "/apis/windlass.io/v1alpha1/accounts";
 /// Argo CD's error message for a failed sign-in.
@@ -47,12 +44,8 @@ pub(super) async fn create(gate: &ArgoRequest<'_>, body: Body) -> ArgoResult {
 
 /// Signs out and clears the cookie. Handles `DELETE /api/v1/session`.
 pub(super) async fn delete(gate: &ArgoRequest<'_>) -> ArgoResult {
-    let mut response = match gate.api.sign_out(&gate.credentials(), gate.address()).await {
-        Ok(_) => request::json(&json!({"token": ""})),
-        // The token stays valid, but the browser should still forget it.
-        Err(error) if error.reason == NOT_REVOCABLE => ArgoError::invalid(error.message).response(),
-        Err(error) => return Err(error.into()),
-    };
+    gate.api.sign_out(&gate.credentials(), gate.address()).await?;
+    let mut response = request::json(&json!({"token": ""}));
     let gone = format!("argocd.token=; Max-Age=0; {COOKIE_ATTRIBUTES}");
     if let Ok(cookie) = HeaderValue::from_str(&gone) {
         response.headers_mut().insert(header::SET_COOKIE, cookie);

@@ -4,6 +4,7 @@
 pub(crate) mod fingerprints;
 mod inventory;
 pub(crate) mod jwt;
+pub(crate) mod logouts;
 pub(crate) mod oidc;
 pub(crate) mod password;
 pub(crate) mod password_owners;

@@ -9,6 +9,7 @@ use windlass_formats::{json, time::Millis};
 use super::{
     accounts::{
         jwt::Jwt,
+        logouts::USERS_MAX,
         oidc::{Frontend, OidcError},
         sessions::{Purpose, SESSIONS_MAX, Session, SessionCredential, Ticket, VerifiedCredential},
         tokens::TokenHash,
@@ -24,8 +25,8 @@ use crate::{
 /// The maximum body size of a sign-in request. It fits an ID token with many groups, and is small because these
 /// requests are unauthenticated.
 const BODY_BYTES_MAX: usize = 64 * 1024;
-/// The error `reason` for a sign-out with a credential that the hub cannot revoke.
-pub(crate) const NOT_REVOCABLE: &str = "NotRevocable";
+/// The maximum number of attempts to revoke an ID token, which conflict with the user's other logouts.
+const REVOCATION_ATTEMPTS_MAX: usize = 8;
 
 /// A sign-in route under `/auth`. These routes need no prior authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,8 +126,8 @@ impl ApiServer {
         Ok(session.long_ticket(Purpose::Bearer).write_jwt(vault, &identity)?)
     }
 
-    /// Ends the session that a request's credential refers to, even if its ticket has expired. Returns the session if
-    /// it was still valid.
+    /// Ends the session that a request's credential refers to, even if its ticket has expired, or revokes its ID token.
+    /// Returns the session if it was still valid.
     pub(crate) async fn sign_out(
         &self,
         headers: &HeaderMap,
@@ -137,7 +138,9 @@ impl ApiServer {
             Some(text) => [Purpose::Bearer, Purpose::Renewal].into_iter().find_map(|it| Ticket::read(vault, it, text)),
             None => browser::ticket(vault, headers),
         };
-        let Some(ticket) = ticket else { return self.refuse_id_token(bearer(headers)).await.map(|()| None) };
+        let Some(ticket) = ticket else {
+            return Box::pin(self.revoke_id_token(bearer(headers), address)).await.map(|()| None);
+        };
         if ticket.purpose == Purpose::Cookie {
             browser::require_csrf_token(vault, headers, &ticket)?;
         }
@@ -150,20 +153,40 @@ impl ApiServer {
         Ok(Some(session))
     }
 
-    /// Fails if a sign-out presents a valid ID token. The hub keeps no record of such a token, so it cannot revoke it.
-    async fn refuse_id_token(&self, token: Option<&str>) -> Result<(), ApiError> {
-        let settings = self.sign_in_settings(&self.context.replica.state())?;
+    /// Revokes the token of a sign-out, if it is a valid ID token.
+    async fn revoke_id_token(&self, token: Option<&str>, address: Option<ClientAddress>) -> Result<(), ApiError> {
+        let (vault, settings) = (self.vault()?, self.sign_in_settings(&self.context.replica.state())?);
         let token = token.filter(|token| !TokenHash::of(token).is_issued());
         let (Some(token), Ok(provider)) = (token, &settings.provider) else { return Ok(()) };
-        match Box::pin(provider.accept(token, self.vault()?.now())).await {
-            Ok(_) => {
-                let message = "not logged out: the hub cannot revoke an ID token of the identity provider, so the token stays valid \
-                               until it expires. To block it now, remove the roles of its user and groups";
-                Err(ApiError::new(StatusCode::BAD_REQUEST, NOT_REVOCABLE, message))
+        let grant = match provider.accept(token, vault.now()).await {
+            Ok(grant) => grant,
+            Err(OidcError::Refused(_)) => return Ok(()),
+            Err(error) => return Err(error.into()),
+        };
+        let Some(token) = grant.bearer.clone() else { return Ok(()) };
+        let Some(VerifiedCredential { identity, .. }) = VerifiedCredential::by_provider(provider, grant) else {
+            return Ok(());
+        };
+        let mut attempt = 1;
+        loop {
+            let state = self.newest_state().await?;
+            if token.is_revoked(vault, &state) {
+                return Ok(());
             }
-            Err(OidcError::Refused(_)) => Ok(()),
-            Err(error) => Err(error.into()),
+            match token.revoke(vault, &state).await {
+                Ok(true) => break,
+                Ok(false) => {
+                    return Err(ApiError::too_many_requests(format!(
+                        "not logged out: {USERS_MAX} users have revoked ID tokens that have not expired; try again \
+                         later, or remove the roles of the user and the user's groups"
+                    )));
+                }
+                Err(error) if error.is_conflict() && attempt < REVOCATION_ATTEMPTS_MAX => attempt += 1,
+                Err(error) => return Err(error.into()),
+            }
         }
+        self.audit_sign_in(&identity.label(), address, SignInOutcome::SignedOut);
+        Ok(())
     }
 
     async fn handle_sign_out(&self, parts: &Parts, address: Option<ClientAddress>) -> Result<Response<Body>, ApiError> {

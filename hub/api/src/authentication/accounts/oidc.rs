@@ -31,7 +31,7 @@ use self::{
     consent::{ConsentNeed, OfflineRequest},
     http::{Http, unavailable},
 };
-use super::jwt::Jwt;
+use super::{jwt::Jwt, logouts::BearerIdToken};
 
 /// How long the provider's metadata and signing keys are cached. A withdrawn key is still accepted for this long.
 const DISCOVERY_AGE_MAX: Duration = Duration::from_secs(600);
@@ -96,6 +96,9 @@ pub(crate) enum OidcError {
          clientID and clientSecret in oidc.config are wrong"
     )]
     UnknownRefreshToken,
+    /// Entra ID's response if the client has a scope of its own API, and a request does not name it.
+    #[error("the identity provider returned AADSTS90009: check the scopes of the client's own API in requestedScopes")]
+    ScopeRequired,
 }
 
 /// The client with which a user signs in: the web UI or the CLI.
@@ -117,6 +120,16 @@ pub(crate) struct Flow {
     offline: OfflineRequest,
 }
 
+/// The results of the refreshes of a grant.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum RefreshHistory {
+    Untried,
+    /// Every refresh has failed, so a failure reveals nothing about the user.
+    NeverWorked,
+    #[default]
+    HasWorked,
+}
+
 /// The claims and tokens that the identity provider issued for a user.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Grant {
@@ -128,6 +141,11 @@ pub(crate) struct Grant {
     /// The refresh token of a newer session that has signed out. It is used only if it has replaced `refresh_token`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     inherited_token: Option<RefreshToken>,
+    #[serde(default)]
+    history: RefreshHistory,
+    /// The ID token of this grant, if a client has sent it as a bearer token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) bearer: Option<BearerIdToken>,
     pub(super) confirmed_at: u64,
     pub(super) refresh_at: u64,
     /// Whether another sign-in, with the user's consent, may yield the refresh token that this grant lacks.
@@ -144,6 +162,8 @@ impl Grant {
             id_token: None,
             refresh_token: None,
             inherited_token: None,
+            history: RefreshHistory::Untried,
+            bearer: None,
             confirmed_at: now,
             refresh_at,
             needs_consent: false,
@@ -155,6 +175,20 @@ impl Grant {
         self.refresh_token.is_none().then(|| time(&self.claims, "exp"))
     }
 
+    /// Records a failed refresh. Returns whether that changes the grant.
+    pub(super) fn note_failed_refresh(&mut self) -> bool {
+        let is_first = self.history == RefreshHistory::Untried;
+        if is_first {
+            self.history = RefreshHistory::NeverWorked;
+        }
+        is_first
+    }
+
+    /// Returns the time at which the ID token expires, if every refresh has failed.
+    pub(super) fn unrefreshed_until(&self) -> Option<u64> {
+        (self.history == RefreshHistory::NeverWorked).then(|| time(&self.claims, "exp"))
+    }
+
     pub(super) fn has_user_and_client_of(&self, other: &Self) -> bool {
         ["iss", "sub", "aud"].iter().all(|claim| self.claims.get(claim) == other.claims.get(claim))
     }
@@ -164,6 +198,9 @@ impl Grant {
         if newer.confirmed_at >= self.confirmed_at {
             self.claims.clone_from(&newer.claims);
             (self.confirmed_at, self.refresh_at) = (newer.confirmed_at, newer.refresh_at);
+        }
+        if newer.history == RefreshHistory::HasWorked {
+            self.history = RefreshHistory::HasWorked;
         }
     }
 
@@ -293,8 +330,7 @@ impl Provider {
 
     async fn refresh_with(&self, token: &RefreshToken, old: &Grant, now: u64) -> Result<Grant, OidcError> {
         let discovered = self.cached_discovery(DISCOVERY_AGE_MAX).await?;
-        let parameters = [("grant_type", "refresh_token"), ("refresh_token", token.secret().as_str())];
-        let tokens = exchange::request_tokens(&self.config, &discovered, old.frontend, &parameters).await?;
+        let tokens = exchange::refresh_tokens(&self.config, &discovered, old.frontend, token.secret()).await?;
         let mut new = match &tokens.id {
             Some(token) => {
                 let audiences = [self.config.client_of(old.frontend).to_owned()];
@@ -315,7 +351,8 @@ impl Provider {
             }
         }
         let refresh_token = Some(tokens.refresh.map_or_else(|| token.clone(), RefreshToken::new));
-        Ok(Grant { id_token: old.id_token.clone(), refresh_token, inherited_token: None, ..new })
+        let history = RefreshHistory::HasWorked;
+        Ok(Grant { id_token: old.id_token.clone(), refresh_token, inherited_token: None, history, ..new })
     }
 
     /// Sends a client's request to the Dex server.
@@ -335,7 +372,10 @@ impl Provider {
                  as a bearer token",
             ));
         }
-        Ok(Grant::new(claims, Frontend::Web, now))
+        let signed = token.rsplit_once('.').map_or(token, |(signed, _)| signed);
+        let user = ["iss", "sub"].map(|claim| json::text(&claims, &[claim]));
+        let bearer = Some(BearerIdToken::new(signed, user, time(&claims, "iat"), time(&claims, "exp")));
+        Ok(Grant { bearer, ..Grant::new(claims, Frontend::Web, now) })
     }
 
     /// Returns the URL at which a browser ends its session with the identity provider, if there is one. `home` is the
@@ -345,10 +385,9 @@ impl Provider {
         if let Some(url) = &self.config.logout_url {
             return Some(url.replace("{{token}}", token).replace("{{logoutRedirectURL}}", &percent::encode(home)));
         }
-        // Send no redirect URL, because providers reject one that is not registered.
         let discovered = self.cached_discovery(DISCOVERY_AGE_MAX).await.ok()?;
         let mut url = discovered.metadata.additional_metadata().end_session_endpoint.as_ref()?.url().clone();
-        url.query_pairs_mut().append_pair("id_token_hint", token);
+        url.query_pairs_mut().extend_pairs(self.config.logout_parameters(grant.frontend, token, home));
         http::is_protected(&url).then(|| url.into())
     }
 

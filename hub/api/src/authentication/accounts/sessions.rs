@@ -123,6 +123,11 @@ impl Session {
                 (settings.password(account)?.fingerprint() == *fingerprint).then(|| Identity::account(account))
             }
             SessionCredential::Token(hash) => hash.check(vault, state, settings).map(|(identity, _)| identity),
+            SessionCredential::Provider(grant)
+                if grant.bearer.as_ref().is_some_and(|it| it.is_revoked(vault, state)) =>
+            {
+                None
+            }
             SessionCredential::Provider(grant) => settings.provider.as_ref().ok()?.identity(grant),
         }
     }
@@ -134,11 +139,8 @@ impl Session {
 
     /// Returns a short-lived ticket for this session, which the client has to renew.
     pub(crate) fn short_ticket(&self, purpose: Purpose, now: u64) -> Ticket {
-        let confirmed_at = match &self.basis {
-            SessionCredential::Provider(grant) if grant.ends_at().is_none() => grant.confirmed_at,
-            SessionCredential::Provider(_) | SessionCredential::Password { .. } | SessionCredential::Token(_) => now,
-        };
-        let until = (now + TICKET_SECONDS).min(confirmed_at + UNCONFIRMED_SECONDS_MAX).min(self.ends_at);
+        let confirmed_until = self.renewable_grant().map_or(u64::MAX, confirmed_until);
+        let until = (now + TICKET_SECONDS).min(confirmed_until).min(self.ends_at);
         Ticket { session: self.id.clone(), purpose, until }
     }
 
@@ -211,6 +213,12 @@ impl Ticket {
     }
 }
 
+/// Returns the time until which a grant with a refresh token is valid without another refresh. If no refresh has ever
+/// worked, the grant is as good as one without a refresh token.
+fn confirmed_until(grant: &Grant) -> u64 {
+    (grant.confirmed_at + UNCONFIRMED_SECONDS_MAX).max(grant.unrefreshed_until().unwrap_or_default())
+}
+
 /// Returns the expiry time, Secret key and owner label of every session.
 pub(super) fn all(state: &State) -> impl Iterator<Item = (u64, &ObjectKey, &str)> {
     let secrets = state.objects(Kind::Secret, Some(state.control_namespace()));
@@ -231,4 +239,30 @@ fn owner(identity: &Identity) -> String {
     let project = identity.subject.rsplit_once(':').filter(|_| identity.origin == Origin::ProjectRole);
     let name = project.map_or(identity.subject.as_str(), |(project, _)| project);
     short_digest(format!("{:?}/{name}", identity.origin).as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_refreshes_end_a_session_early_only_if_one_has_worked() {
+        let valid_until = |history: &str, has_failed: bool| {
+            let stored = json!({
+                "claims": {"exp": 2_000}, "frontend": "Web", "refresh_token": "r", "history": history,
+                "confirmed_at": 0, "refresh_at": 300,
+            });
+            let mut grant: Grant = serde_json::from_value(stored).unwrap();
+            if has_failed {
+                grant.note_failed_refresh();
+            }
+            let basis = SessionCredential::Provider(Box::new(grant));
+            let session =
+                Session { id: String::new(), basis, ends_at: 9_000, owner: String::new(), began_at_millis: 0 };
+            session.short_ticket(Purpose::Cookie, 1_500).until
+        };
+        assert_eq!(valid_until("Untried", true), 2_000);
+        assert_eq!(valid_until("Untried", false), UNCONFIRMED_SECONDS_MAX);
+        assert_eq!(valid_until("HasWorked", true), UNCONFIRMED_SECONDS_MAX);
+    }
 }

@@ -1,4 +1,4 @@
-//! The leader's cleanup of ended sessions, and of the tokens of deleted accounts and project roles.
+//! The leader's cleanup of ended sessions, of expired logouts, and of the tokens of deleted accounts and project roles.
 //!
 //! These credentials are already invalid. Deleting them frees space, keeps a new role with the same name from
 //! inheriting tokens, and keeps a restored password from reviving its old sessions. The cleanup also ends the passwords
@@ -16,7 +16,7 @@ use windlass_model::{
 use windlass_source::Addresses;
 
 use super::{
-    ACCOUNTS_SECRET, password_owners,
+    ACCOUNTS_SECRET, logouts, password_owners,
     revocations::Revocations,
     sessions::{self, Session, SessionCredential},
     settings::{SETTINGS_SECRET, Settings},
@@ -88,6 +88,8 @@ async fn pass(vault: &Vault, swept: &mut SweptRevisions) -> Result<(), VaultErro
         ended.extend(lost.map(|key| (key.clone(), Vec::new())));
     }
     ended.extend(sessions::all(&state).filter(|(end, ..)| *end <= now).map(|(_, key, _)| (key.clone(), Vec::new())));
+    let expired = logouts::all(&state).filter(|(end, ..)| *end <= now);
+    ended.extend(expired.map(|(_, key, record)| (key.clone(), vec![unchanged(key, record)])));
     for (key, preconditions) in ended {
         vault.remove(key, preconditions).await?;
     }

@@ -10,6 +10,9 @@ use super::{Frontend, OFFLINE, OidcError};
 const SCOPES: [&str; 4] = ["openid", "profile", "email", "groups"];
 /// The path at which the hub serves Dex, as in Argo CD.
 pub(crate) const DEX_PATH: &str = "/api/dex";
+/// The client of `windlass login` in the chart's Dex. Dex keeps one refresh token for each user and client, so with
+/// `cliClientID`, a sign-in of `argocd` would replace the hub's token.
+const DEX_CLI_CLIENT: &str = "windlass-cli";
 const GOOGLE_ISSUER: &str = "https://accounts.google.com";
 /// The scopes for which Google refuses the whole sign-in.
 const NOT_AT_GOOGLE: [&str; 2] = ["groups", OFFLINE];
@@ -85,7 +88,7 @@ impl OidcConfig {
         })
     }
 
-    /// Returns the settings for the chart's Dex server at `server`. `url` is the hub's external URL. Both clients are
+    /// Returns the settings for the chart's Dex server at `server`. `url` is the hub's external URL. All clients are
     /// public, so the hubs and Dex share no secret.
     pub(crate) fn of_dex(server: &str, url: Option<&str>) -> Result<Self, OidcError> {
         let failed = |message: &str| OidcError::Settings(message.to_owned());
@@ -107,7 +110,26 @@ impl OidcConfig {
 
     /// Returns the client ID with which `frontend` signs in.
     pub(super) fn client_of(&self, frontend: Frontend) -> &str {
-        self.cli_client_id.as_ref().filter(|_| frontend == Frontend::CommandLine).unwrap_or(&self.client_id)
+        match frontend {
+            Frontend::CommandLine if self.dex_server.is_some() => DEX_CLI_CLIENT,
+            Frontend::CommandLine => self.cli_client_id.as_ref().unwrap_or(&self.client_id),
+            Frontend::Web => &self.client_id,
+        }
+    }
+
+    /// Returns the parameters for the provider's `end_session_endpoint`. `home` is the URL of the web UI.
+    pub(super) fn logout_parameters<'a>(
+        &'a self,
+        frontend: Frontend,
+        id_token: &'a str,
+        home: &'a str,
+    ) -> Vec<(&'static str, &'a str)> {
+        if ["https://cognito-idp.", "https://issuer-cognito-idp."].iter().any(|it| self.issuer.starts_with(it)) {
+            // Amazon Cognito does not implement the standard.
+            return vec![("client_id", self.client_of(frontend)), ("logout_uri", home)];
+        }
+        // Send no redirect URL, because providers reject one that is not registered.
+        vec![("id_token_hint", id_token)]
     }
 
     pub(super) fn is_google(&self) -> bool {
@@ -163,6 +185,26 @@ pub(super) fn wrong(field: &str, why: &str) -> OidcError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn cognito_gets_its_own_logout_parameters() {
+        for (issuer, expected) in [
+            ("https://cognito-idp.eu-west-1.amazonaws.com/pool", vec![("client_id", "a"), ("logout_uri", "home")]),
+            ("https://id.example", vec![("id_token_hint", "token")]),
+        ] {
+            let config = OidcConfig::parse(&format!("{{issuer: '{issuer}', clientID: a}}"), |_| None).unwrap();
+            assert_eq!(config.logout_parameters(Frontend::Web, "token", "home"), expected);
+        }
+    }
+
+    #[test]
+    fn the_two_clis_have_different_clients_in_the_charts_dex() {
+        let config = OidcConfig::of_dex("http://dex", Some("https://hub.example")).unwrap();
+        assert_ne!(config.cli_client_id.as_deref(), Some(config.client_of(Frontend::CommandLine)));
+        let chart =
+            include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/charts/windlass-hub/templates/_dex.tpl"));
+        assert!(chart.contains(&format!(r#""id" "{DEX_CLI_CLIENT}""#)));
+    }
 
     #[test]
     fn google_is_not_sent_the_scopes_that_it_refuses() {

@@ -17,6 +17,8 @@ const ASSERTION_FILE: &str = "AZURE_FEDERATED_TOKEN_FILE";
 const ASSERTION_TYPE: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
 /// The maximum length of an OAuth error code in a message.
 const CODE_CHARS_MAX: usize = 40;
+/// Entra ID's number for [`OidcError::ScopeRequired`].
+const SCOPE_REQUIRED: u64 = 90_009;
 
 /// The tokens in a response of the token endpoint.
 pub(super) struct IssuedTokens {
@@ -53,6 +55,23 @@ fn client_methods(config: &OidcConfig, frontend: Frontend, offers_basic: bool) -
     methods
 }
 
+/// Exchanges a refresh token. The scopes are repeated only on demand, because a provider refuses the request if it has
+/// granted fewer.
+pub(super) async fn refresh_tokens(
+    config: &OidcConfig,
+    discovered: &ProviderDiscovery,
+    frontend: Frontend,
+    token: &str,
+) -> Result<IssuedTokens, OidcError> {
+    let scope = config.scopes.join(" ");
+    let with_scope = [("grant_type", "refresh_token"), ("refresh_token", token), ("scope", scope.as_str())];
+    let [without_scope @ .., _] = &with_scope;
+    match request_tokens(config, discovered, frontend, without_scope).await {
+        Err(OidcError::ScopeRequired) => request_tokens(config, discovered, frontend, &with_scope).await,
+        result => result,
+    }
+}
+
 /// Sends the `grant` parameters to the token endpoint. Errors contain only the OAuth error code, because descriptions
 /// and unparsed responses may contain tokens.
 pub(super) async fn request_tokens(
@@ -77,10 +96,18 @@ pub(super) async fn request_tokens(
             let (id, access, refresh) = (token("id_token"), token("access_token"), token("refresh_token"));
             return Ok(IssuedTokens { id, access, refresh });
         }
-        is_token_unknown |= status == StatusCode::BAD_REQUEST
-            && code == "invalid_request"
-            && grant.contains(&("grant_type", "refresh_token"));
+        if body.get("error_codes").and_then(Value::as_array).is_some_and(|it| it.contains(&SCOPE_REQUIRED.into())) {
+            return Err(OidcError::ScopeRequired);
+        }
+        let is_refresh = grant.contains(&("grant_type", "refresh_token"));
+        is_token_unknown |= is_refresh && status == StatusCode::BAD_REQUEST && code == "invalid_request";
         match code.as_str() {
+            "invalid_request" if is_refresh && status.is_server_error() => {
+                return Err(unusable(
+                    "could not refresh the user; with Dex, either the user was removed upstream, or the scopes of \
+                     its connector lack offline_access",
+                ));
+            }
             "invalid_grant" | "access_denied" => {
                 return Err(OidcError::Refused(format!("the identity provider returned {code}")));
             }

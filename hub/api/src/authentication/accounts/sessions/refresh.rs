@@ -4,11 +4,13 @@
 //! session takes its claims from the user's newest session.
 //!
 //! Invariant: a session is only as recently confirmed as the provider's last response for the same user and client. A
-//! session whose own token the provider has refused with `invalid_grant` always ends.
+//! session whose own token the provider has refused with `invalid_grant` always ends. After any other failure, a session
+//! that the provider has never refreshed lasts until its ID token expires.
 
+use windlass_formats::time::Millis;
 use windlass_hub_core::State;
 
-use super::{Session, SessionCredential, UNCONFIRMED_SECONDS_MAX, all};
+use super::{Session, SessionCredential, all, confirmed_until};
 use crate::authentication::accounts::{
     oidc::{Grant, OidcError, Provider},
     vault::{Vault, VaultError},
@@ -50,9 +52,9 @@ impl Session {
         match newest.and_then(|it| Self::find(vault, &state, &it.id)).as_ref().and_then(Self::renewable_grant) {
             Some(newest) => grant.follow(newest),
             // A later sign-in must not revive a session whose token was revoked.
-            None if grant.confirmed_at + UNCONFIRMED_SECONDS_MAX <= vault.now() => return Self::end(vault, id).await,
+            None if confirmed_until(grant) <= vault.now() => return Self::end(vault, id).await,
             None => {
-                tracing::warn!(error = %OidcError::UnknownRefreshToken, "failed to refresh a session");
+                log_failure(grant, &OidcError::UnknownRefreshToken);
                 return Ok(());
             }
         }
@@ -85,15 +87,23 @@ impl Session {
         // Providers treat a reused refresh token as stolen. Only one of the concurrent requests, across all hubs, wins
         // this write and refreshes.
         grant.refresh_at = now + REFRESH_SECONDS_MAX;
-        let old = grant.clone();
+        let mut old = grant.clone();
         session.save(vault, &state).await?;
+        let mut result = OwnRefresh::Continues;
         match provider.refresh(&old, now).await {
             Ok(grant) => session.basis = SessionCredential::Provider(Box::new(grant)),
             Err(OidcError::Refused(_)) => return Self::end(vault, id).await.map(|()| OwnRefresh::Refused),
-            Err(OidcError::UnknownRefreshToken) => return Ok(OwnRefresh::UnknownToken),
             Err(error) => {
-                tracing::warn!(%error, "failed to refresh a session with the identity provider");
-                return Ok(OwnRefresh::Continues);
+                let is_first = old.note_failed_refresh();
+                if matches!(error, OidcError::UnknownRefreshToken) {
+                    result = OwnRefresh::UnknownToken;
+                } else {
+                    log_failure(&old, &error);
+                }
+                if !is_first {
+                    return Ok(result);
+                }
+                session.basis = SessionCredential::Provider(old);
             }
         }
         let state = vault.replica.state();
@@ -101,7 +111,7 @@ impl Session {
         if Self::find(vault, &state, id).is_some() {
             session.save(vault, &state).await?;
         }
-        Ok(OwnRefresh::Continues)
+        Ok(result)
     }
 
     /// Returns the newest other session that has a refresh token for the same user and client.
@@ -117,7 +127,7 @@ impl Session {
         sessions.filter(is_sibling).max_by_key(Self::order)
     }
 
-    fn renewable_grant(&self) -> Option<&Grant> {
+    pub(super) fn renewable_grant(&self) -> Option<&Grant> {
         match &self.basis {
             SessionCredential::Provider(grant) => grant.ends_at().is_none().then_some(grant.as_ref()),
             SessionCredential::Password { .. } | SessionCredential::Token(_) => None,
@@ -127,5 +137,17 @@ impl Session {
     /// Returns a key that sorts sessions by the time of their sign-in.
     const fn order(&self) -> (u64, u64) {
         (self.began_at_millis, self.ends_at)
+    }
+}
+
+fn log_failure(grant: &Grant, error: &OidcError) {
+    match grant.unrefreshed_until().map(|end| Millis::from_secs(end).rfc3339()) {
+        Some(until) => tracing::warn!(
+            %error,
+            until,
+            "failed to refresh a session that the identity provider has never refreshed; it lasts until its ID token \
+             expires, even if the user is removed there"
+        ),
+        None => tracing::warn!(%error, "failed to refresh a session with the identity provider"),
     }
 }
