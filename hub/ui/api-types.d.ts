@@ -92,7 +92,6 @@ declare namespace Api {
       actions: unknown;
       manifests: List<Manifest>;
       token: { status: JoinToken };
-      undelete: List<UndeleteResult>;
     };
     DELETE: { managedresources: unknown };
   }
@@ -161,6 +160,8 @@ declare namespace Api {
     error?: boolean;
     object?: ObjectName & { kind: string };
     resources?: ResourceKey[];
+    /** The number of resources that are not listed. */
+    moreResources?: number;
     since?: string;
     ends: string;
     until?: string;
@@ -446,10 +447,8 @@ declare namespace Api {
     rollback?: { runningIn: string[]; preview?: RollbackPreview };
   }
 
-  /** The effect that a rollback would have now. A group without `to` stays unchanged. */
+  /** The Applications that a rollback would leave unchanged. */
   interface RollbackPreview {
-    steps: { name: string; groups: { from: string; to?: string; pending: boolean; applications: number }[] }[];
-    queued: { count: number };
     dependants: { count: number };
     deleted: { count: number };
   }
@@ -492,13 +491,13 @@ declare namespace Api {
     manualSync: boolean;
     group: number | null;
     step: string | null;
-    resources: { kind: string; namespace: string; name: string; action: string; mayHoldData: boolean }[];
+    resources: ChangedResource[];
   }
   interface PlanGroup {
     applications: number;
     clusters: number;
     example: string;
-    diffs: { kind: string; name: string; before: Manifest | null; after: Manifest | null }[];
+    diffs: { kind: string; namespace?: string; name: string; before: Manifest | null; after: Manifest | null }[];
     omittedDiffs: number;
   }
   interface PlanRollout {
@@ -520,9 +519,10 @@ declare namespace Api {
     more: number;
     /** The Application whose manifests are shown, as `NAMESPACE/NAME`. */
     example: string;
-    destination?: { before: Destination | null; after: Destination };
+    /** `after` is null if the Applications are deleted. */
+    destination?: { before: Destination | null; after: Destination | null };
     spec?: { before: unknown; after: unknown };
-    resources: { kind: string; name: string; before: Manifest | null; after: Manifest | null }[];
+    resources: { kind: string; namespace?: string; name: string; before: Manifest | null; after: Manifest | null }[];
     omittedResources: number;
   }
 
@@ -565,6 +565,8 @@ declare namespace Api {
       | "Proven";
     /** True if the decision `skip` would skip this member. */
     stuck?: boolean;
+    /** True if the rollout deletes the Application. */
+    deletes?: boolean;
   }
 
   interface CheckReport {
@@ -778,8 +780,13 @@ declare namespace Api {
   interface Freeze {
     id: string;
     by: string;
+    at: string;
     reason: string;
     until?: string;
+    project: string;
+    selector: string;
+    clusterSelector: string;
+    coversNewApplications: boolean;
     applicationCount: number;
     unconfirmed: { cluster: string; reason: string }[];
   }

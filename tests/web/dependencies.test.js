@@ -57,7 +57,7 @@ test("the sync dialog can ignore dependencies", async () => {
   await admin.waitForText("The dependencies cannot be met");
   await admin.waitForStatus("OutOfSync");
   await admin.press("Sync");
-  await admin.page.getByLabel("Ignore dependencies").check();
+  await admin.find("checkbox", /^Override/).check();
   await admin.clickInDialog("Sync");
   await admin.waitForStatus("Healthy");
 });

@@ -44,8 +44,8 @@ test("one step is rolled back, and its deletion shows the cause", async () => {
 
   await admin.open(`/rollouts/${(await finished(second)).metadata.name}`);
   await admin.press("Roll back this step", admin.page.locator("li.card", { has: admin.find("heading", "production") }));
-  await admin.waitForText(`Step production: 1 Application will return from ${second} to ${first}.`, "dialog");
-  await admin.waitForText(`Step staging: 1 Application will stay on ${second}.`, "dialog");
+  await admin.page.locator(".effect", { hasText: new RegExp(`shop-production on production\\s+to ${first}.*added\\s+Deleted`) }).waitFor();
+  assert.doesNotMatch(await admin.page.innerText(".forecast"), /shop-staging/);
   await admin.clickInDialog("Roll back");
   await until(() => runs("shop-production", first));
   assert.ok(await runs("shop-staging", second));

@@ -160,14 +160,14 @@ test("the banner can be dismissed until its text changes, unless it is permanent
   await configure({ "ui.bannercontent": null });
 });
 
-test("the sync dialog lists every change, and syncs only the selected resources", async () => {
+test("the sync dialog lists every resource, and syncs only the selected resources", async () => {
   const kept = configMap("kept", "1", { "argocd.argoproj.io/sync-options": "Prune=false" });
   fleet.commit("maps", [...["same", "changed", "skipped", "gone"].map((name) => configMap(name, "1")), kept]);
   await create("maps", manual("maps"));
   await admin.open("/applications/maps");
   await admin.waitForStatus("OutOfSync");
   await admin.press("Sync");
-  await admin.waitForText("Create 5", "dialog");
+  await admin.waitForText("maps/skipped", ".forecast");
   await admin.clickInDialog("Sync");
   await admin.waitForStatus("Synced");
   await untilStatus("maps", ({ operationState }) => operationState?.phase === "Succeeded");
@@ -176,22 +176,25 @@ test("the sync dialog lists every change, and syncs only the selected resources"
   await admin.waitForText(fleet.commit("maps", [configMap("same", "1"), ...changed, hook]));
   await admin.waitForStatus("OutOfSync");
   await admin.press("Sync");
-  await admin.find("checkbox", "ConfigMap maps/gone Keep (Prune is off)").waitFor();
+  await admin.find("checkbox", "ConfigMap maps/gone Extraneous").waitFor();
   await admin.find("checkbox", /^Prune Delete/).check();
   const rows = (await admin.page.locator(".changes li").allTextContents()).map((text) => text.replace("ConfigMap maps/", ""));
-  const expected = [
-    "gone Prune",
-    "kept Keep (Prune=false)",
-    "new Create",
-    "changed Update",
-    "skipped Update",
+  const states = [
+    "gone Extraneous",
+    "kept Extraneous",
+    "new Missing",
+    "changed OutOfSync",
+    "skipped OutOfSync",
     "hook Hook",
-    "same Unchanged",
+    "same Synced",
   ];
-  assert.deepEqual(rows, expected);
+  assert.deepEqual(rows, states);
   await admin.press("None");
-  await admin.press("Sync", dialog());
   await admin.waitForText("No resources are selected");
+  await admin.fill({ "Filter resources": "changed" });
+  await admin.press("All");
+  await admin.fill({ "Filter resources": "" });
+  await admin.waitForText("1 of 7 selected");
   await admin.press("Out of sync");
   await admin.find("checkbox", /maps\/skipped/).uncheck();
   await admin.checkAccessibility("sync-review");
@@ -203,30 +206,24 @@ test("the sync dialog lists every change, and syncs only the selected resources"
   assert.deepEqual(await liveValues("maps"), { changed: "2", kept: "1", new: "2", same: "1", skipped: "1" });
 });
 
-test("the hub refuses to sync or delete another version than the dialog shows", async () => {
+test("the sync dialog offers a newer revision, and the hub refuses a sync after an edit of the spec", async () => {
   const first = fleet.commit("race", [configMap("race", "1")]);
   await create("race", manual("race"));
   await admin.open("/applications/race");
   await admin.waitForText(first);
   await admin.press("Sync");
+  await admin.waitForText(first, ".forecast");
   const second = fleet.commit("race", [configMap("race", "2")]);
+  await admin.waitForText("A newer revision is available");
+  await fleet.api("PATCH", pathOf("race"), { spec: { revisionHistoryLimit: 5 } });
   await admin.press("Sync", dialog());
-  await admin.waitForText(`the target revision changed from ${first}`, "dialog [role=alert]");
+  await admin.waitForText("the Application was edited or synced", "dialog [role=alert]");
   assert.equal((await stored("race")).status.operationState, undefined);
   await admin.press("Review");
-  await admin.waitForText(second, "wl-sync-review");
-  await dialog().getByText("The action failed").waitFor({ state: "detached" });
+  await admin.waitForText(second, ".forecast");
   await admin.clickInDialog("Sync");
   await admin.waitForStatus("Synced");
   assert.deepEqual(await liveValues("race"), { race: "2" });
-  await admin.press("Delete");
-  await admin.fill({ "Type “race” to confirm": "race" });
-  await untilRevision("race", fleet.commit("race", [configMap("race", "3")]));
-  await admin.press("Delete", dialog());
-  await admin.waitForText("the target revision changed", "dialog [role=alert]");
-  await admin.clickInDialog("Cancel");
-  const { finalizers, deletionTimestamp } = (await stored("race")).metadata;
-  assert.deepEqual([finalizers, deletionTimestamp], [undefined, undefined]);
 });
 
 test("an accepted sync applies the reviewed revision or nothing", async () => {

@@ -258,31 +258,34 @@ sequentialTest("the deletion safeguard requires approval, and deleted Applicatio
   const text = await admin.page.inputValue("textarea");
   for (const [from, to, expected] of [
     ["shop-{{name}}", "same", "duplicate name"],
-    ["namespace: shop", "namespace: moved", "namespace or project: shop-berlin, shop-dublin, shop-ohio."],
+    ["namespace: shop", "namespace: moved", /^Applications: .*3 to update/],
   ]) {
     await admin.fill({ YAML: text.replaceAll(from, to) });
     await admin.press("Check");
-    await admin.waitForText(expected);
+    await admin.waitForText(expected, "dialog");
   }
   await admin.fill({ YAML: text.replace(/\n {2}generators:\n.*/, `\n  generators: ${JSON.stringify(generators)}`) });
   await admin.press("Check");
-  await admin.waitForText("It generates 1 application. No longer generated: shop-berlin, shop-ohio.");
+  await admin.waitForText("Blocked by the deletion safeguard", ".forecast");
   // The first write has an outdated resource version, as it has after a concurrent status update.
   let writes = 0;
-  const setUrl = /applicationsets\/shop/;
-  await admin.page.route(setUrl, (route) => {
-    const request = route.request();
-    if (request.method() !== "PUT" || writes++ > 0) return route.fallback();
-    return route.continue({ postData: request.postData().replace(/resourceVersion: "\d+"/, 'resourceVersion: "1"') });
+  await admin.page.route("**/actions", (route) => {
+    if (writes++ > 0) return route.fallback();
+    return route.continue({
+      postData: route
+        .request()
+        .postData()
+        .replace(/(resourceVersion: \\")\d+/, (_, name) => `${name}1`),
+    });
   });
-  await admin.clickInDialog("Save");
-  await admin.page.unroute(setUrl);
+  await admin.clickInDialog("Save anyway");
+  await admin.page.unroute("**/actions");
   assert.ok(writes > 1);
   await admin.waitForStatus("Approval required");
   await admin.waitForText("generators[0].clusters");
   await admin.checkAccessibility("deletion-approval");
   await admin.press("Approve");
-  await admin.waitForText("shop-ohio", "dialog");
+  await admin.waitForText("shop-ohio", ".forecast");
   await admin.clickInDialog("Approve");
   await admin.waitForText(/for [45]:\d\d/, "table");
   await admin.press("Undelete all that are still running");
@@ -410,7 +413,7 @@ sequentialTest("projects, policies and repositories can be configured", async ()
     YAML: "apiVersion: windlass.io/v1alpha1\nkind: RolloutPolicy\nmetadata: {name: typo}\nspec: {steps: [{soak: soon}]}",
   });
   await admin.press("Check");
-  await admin.waitForText(/has warnings:.*\bsoak\b/s, "dialog [role=alert]");
+  await admin.waitForText(/\bsoak\b/i, ".forecast .notice");
   for (const _ of "many") await admin.page.keyboard.press("Escape");
   await admin.waitForText("You have unsaved changes");
   await admin.clickInDialog("Cancel");
@@ -523,13 +526,9 @@ sequentialTest("a dialog refuses to act on changed data, and the list shows a Co
   await make();
   await admin.open("/applications/swap");
   await admin.waitForText(first);
-  await admin.press("Sync");
-  await admin.waitForText(fleet.commit("swap", workload("swap", "2.0")));
-  await admin.press("Sync", admin.page.getByRole("dialog"));
-  await admin.waitForText("The target revision changed");
-  await admin.clickInDialog("Cancel");
   await admin.press("Delete");
   await admin.fill({ "Type “swap” to confirm": "swap" });
+  await admin.waitForText("swap on ohio", ".forecast");
   const { creationTimestamp } = (await stored("swap")).metadata;
   await until(() => Date.now() > Date.parse(creationTimestamp) + 2000);
   await fleet.api("DELETE", `${ARGO}/applications/swap`);
@@ -633,8 +632,6 @@ sequentialTest("a tenant works in its own namespace, and its project cannot be d
 
   await admin.open("/settings");
   await admin.press("Delete", admin.row("team-*"));
-  await admin.fill({ "Type “team” to confirm": "team" });
-  await admin.press("Delete", admin.page.getByRole("dialog"));
   await admin.waitForText("referenced by 2 applications");
   await admin.clickInDialog("Cancel");
 });

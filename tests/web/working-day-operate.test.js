@@ -97,7 +97,7 @@ function workingDay(user, project) {
     await reader.waitForText(`ask a user with the permission to run windlass app sync argocd/${mail}`);
     assert.equal(await reader.find("button", "Sync now").count(), 0);
     await user.press("Sync now");
-    await user.waitForText("Update 1", "dialog");
+    await user.waitForText(/^Updated$/, ".forecast");
     await user.clickInDialog("Sync now");
     await untilDeployed(mail, second);
   });
@@ -106,7 +106,7 @@ function workingDay(user, project) {
     await setMailPolicy({ prune: false });
     const commit = fleet.commit(mail, [configMap("kept", "2")]);
     await user.press("Sync and prune");
-    await user.waitForText("Prune 1", "dialog");
+    await user.waitForText(/^Deleted$/, ".forecast");
     await user.clickInDialog("Sync and prune");
     await untilDeployed(mail, commit);
     await until(async () => (await statusOf(mail)).resources.length === 1);
@@ -120,7 +120,7 @@ function workingDay(user, project) {
     await findBy("Frozen", mail, before);
     for (const verb of ["Sync", "Delete"]) {
       await user.press(verb);
-      await user.waitForText("This overrides a freeze", "dialog");
+      await user.waitForText(/freeze|frozen/i, ".forecast .notice.bad");
       await user.clickInDialog("Cancel");
     }
     await reader.open(`/applications/${mail}`);

@@ -10,7 +10,9 @@ export const controlNamespace = () => session?.controlNamespace ?? "argocd";
 /** Returns the namespace and project for a new object: those of the user's tenant, if there is exactly one. */
 export const defaultScope = () => ({ namespace: session?.tenant ?? controlNamespace(), project: session?.tenant ?? "default" });
 const WINDLASS_API = "/apis/windlass.io/v1alpha1";
+export const FREEZES = `${WINDLASS_API}/freezes`;
 const TABLE = "application/json;as=Table;g=meta.k8s.io;v=v1";
+const NOT_RESPONDING = "The hub is not responding.";
 /** The request timeout. It is slightly longer than the hub's own timeout of one minute. */
 const REQUEST_MS = 65_000;
 /** The interval in which watch events are batched, both by the hub and for redrawing. */
@@ -29,6 +31,8 @@ const GROUPS = {
 /** @typedef {Record<string, string | number | boolean | undefined>} Query */
 /** @typedef {{query?: Query, body?: unknown, type?: string, accept?: string, signal?: AbortSignal}} Options */
 
+/** @typedef {Kind | "accounts" | "auditrecords" | "freezes" | "hubstatus" | "notificationdeliveries" | "plans"} ReviewedResource */
+
 /** A failed request, with the hub's error message. `code` is the HTTP status, or 0 if the hub did not respond. */
 export class ApiError extends Error {
   /** @param {number} code @param {string} message */
@@ -44,6 +48,10 @@ export const hasCode = (error, code) => error instanceof ApiError && error.code 
 /** The current session. Undefined until the hub has responded. @type {Api.Session | undefined} */
 export let session;
 
+/** Returns the parameters that have a value. @param {Query} query */
+const searchOf = (query) =>
+  new URLSearchParams(Object.entries(query).flatMap(([name, value = ""]) => (value === "" ? [] : [[name, String(value)]])));
+
 /**
  * Sends a request, and throws an `ApiError` unless it succeeds.
  * @param {string} method @param {string} path @param {Options} options @returns {Promise<Response>}
@@ -52,9 +60,7 @@ async function send(method, path, options) {
   const { query = {}, body, type = "application/json", accept = "application/json", signal } = options;
   const before = session;
   const url = new URL(rooted(path), location.origin);
-  for (const [name, value] of Object.entries(query)) {
-    if (value !== undefined && value !== "") url.searchParams.set(name, String(value));
-  }
+  for (const [name, value] of searchOf(query)) url.searchParams.set(name, value);
   const response = await fetch(url, {
     method,
     headers: { Accept: accept, ...(method !== "GET" && { "Content-Type": type, "X-CSRF-Token": session?.csrfToken ?? "" }) },
@@ -64,9 +70,7 @@ async function send(method, path, options) {
   }).catch(() => {
     throw new ApiError(
       0,
-      method === "GET"
-        ? "The hub is not responding."
-        : "The hub did not respond. Check whether the change was applied before you try again.",
+      method === "GET" ? NOT_RESPONDING : "The hub did not respond. Check whether the change was applied before you try again.",
     );
   });
   if (response.ok) return response;
@@ -115,6 +119,27 @@ function pathOf(kind, { namespace, name } = {}) {
 
 /** @type {Promise<void> | undefined} */
 let renewal;
+/** The key under which the tab keeps the reason for the end of a session across the reload. */
+const END_REASON_KEY = "session end";
+const SESSION_ENDED = "Your session has ended, for example because it expired or your password was changed. Sign in again.";
+let endReason = SESSION_ENDED;
+let isSigningOut = false;
+
+/** Returns the reason why the tab's last session has ended, once. It is empty after a sign-out. */
+export function takeEndReason() {
+  const reason = sessionStorage.getItem(END_REASON_KEY) ?? "";
+  sessionStorage.removeItem(END_REASON_KEY);
+  return reason;
+}
+
+/** Sets the password of an account, which ends its sessions. @param {{name: string, currentPassword?: string, newPassword: string}} body */
+export async function setPassword(body) {
+  await argo("PUT", ["account", "password"], { body });
+  endReason = "Your password was changed. Sign in with the new password.";
+  // The password is set, so a failed renewal is no error.
+  await renewSession().catch(() => {});
+  endReason = SESSION_ENDED;
+}
 
 /** Renews the session. Concurrent calls share one request, because the hub reports a single sign-on error only once. */
 export function renewSession() {
@@ -131,6 +156,7 @@ async function renew() {
     session = before;
     throw new ApiError(401, "Your session has expired. Sign in again in another tab, then retry here.");
   }
+  if (before?.loggedIn && !session?.loggedIn && !isSigningOut) sessionStorage.setItem(END_REASON_KEY, endReason);
   // Reload after a sign-out or a change of user, so that the previous user's data does not remain in the tab.
   if (before?.loggedIn && (!session?.loggedIn || session.username !== before.username)) location.reload();
   if (before?.anonymous && !session?.anonymous) location.reload();
@@ -146,6 +172,7 @@ export async function signIn(body) {
 }
 
 export async function signOut() {
+  isSigningOut = true;
   /** @type {{logoutURL: string | null}} */
   const { logoutURL } = await call("DELETE", "/auth/session");
   location.assign(logoutURL ?? rooted("/"));
@@ -156,11 +183,13 @@ export const ssoAddress = (returnUrl) => rooted(`/auth/login?return_url=${encode
 
 /**
  * Returns whether the user may perform a Kubernetes verb on a resource.
- * @param {string} verb @param {Kind | "auditrecords"} resource @param {Partial<ObjectName>} objectName @returns {Promise<boolean>}
+ * @param {string} verb @param {ReviewedResource} resource @param {Partial<ObjectName>} objectName @param {string} [subresource]
+ * @returns {Promise<boolean>}
  */
-export async function review(verb, resource, { namespace, name }) {
-  const group = resource === "auditrecords" ? "windlass.io" : GROUPS[resource];
-  const spec = { resourceAttributes: { verb, group, resource, namespace, name } };
+export async function review(verb, resource, { namespace, name }, subresource) {
+  /** @type {Record<string, string | undefined>} */
+  const groups = GROUPS;
+  const spec = { resourceAttributes: { verb, group: groups[resource] ?? "windlass.io", resource, namespace, name, subresource } };
   const body = { apiVersion: "authorization.k8s.io/v1", kind: "SelfSubjectAccessReview", spec };
   /** @type {{status: {allowed: boolean}}} */
   const { status } = await call("POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", { body });
@@ -177,6 +206,57 @@ export async function canI(segments) {
   return value === "yes";
 }
 
+// Forecasts, and actions that are bound to them
+
+/** @param {string} method @param {string} path @param {Options} options @returns {Api.ActionRequest} */
+function describeRequest(method, path, { query = {}, body, type }) {
+  const search = String(searchOf(query));
+  return { method, path: search ? `${path}?${search}` : path, body, contentType: type };
+}
+
+/**
+ * Returns a request for an object, or for its subresource `part`.
+ * @param {string} method @param {Kind} kind @param {Partial<ObjectName>} objectName @param {Options & {part?: string}} options
+ */
+export const objectRequest = (method, kind, objectName, options = {}) =>
+  describeRequest(method, `${pathOf(kind, objectName)}${options.part ? `/${options.part}` : ""}`, options);
+
+/** @param {Kind} kind @param {ObjectName} objectName @param {Record<string, string | null>} annotations null removes an annotation */
+export const annotationRequest = (kind, objectName, annotations) =>
+  objectRequest("PATCH", kind, objectName, { body: { metadata: { annotations } }, type: "application/merge-patch+json" });
+
+/** @param {Kind} kind @param {Api.Manifest} body */
+export const creationRequest = (kind, body) =>
+  objectRequest("POST", kind, { namespace: body.metadata.namespace }, { body, query: { fieldValidation: "Strict" } });
+
+/** Returns a request to Argo CD's REST API. @param {string} method @param {string[]} path @param {Options} options */
+export const argoRequest = (method, path, options = {}) => describeRequest(method, argoPath(path), options);
+
+/** @param {string} id */
+export const endFreezeRequest = (id) => describeRequest("DELETE", `${WINDLASS_API}/freezes/${encodeURIComponent(id)}`, {});
+
+/** @param {Api.ActionRequest[]} requests */
+const withoutSubjects = (requests) => requests.map(({ subject, ...request }) => request);
+
+/** Returns what the requests would do. @param {Api.ActionRequest[]} requests */
+export async function forecast(requests) {
+  /** @type {Promise<{status: Api.Forecast}>} */
+  const reply = call("POST", `${WINDLASS_API}/forecasts`, { body: { spec: { requests: withoutSubjects(requests) } } });
+  const { status } = await reply.catch((error) => {
+    throw hasCode(error, 0) ? new ApiError(0, NOT_RESPONDING) : error;
+  });
+  return status;
+}
+
+/** Carries out the requests, unless they have a harmful effect beyond `confirmation`. @param {Api.ActionRequest[]} requests @param {string} confirmation */
+export async function act(requests, confirmation) {
+  /** @type {{status: Api.ActionResult}} */
+  const { status } = await call("POST", `${WINDLASS_API}/actions`, {
+    body: { spec: { requests: withoutSubjects(requests), confirmation } },
+  });
+  return status;
+}
+
 // Objects stored on the hub
 
 /** @template {Kind} K @param {K} kind @param {ObjectName} objectName @returns {Promise<Api.Objects[K]>} */
@@ -191,32 +271,6 @@ export const getList = (kind, scope) => call("GET", pathOf(kind, scope));
  */
 export const getExact = (kind, objectName) => callExact("GET", pathOf(kind, objectName));
 
-/** @param {Kind} kind @param {Api.Manifest} body */
-export function create(kind, body) {
-  return call("POST", pathOf(kind, { namespace: body.metadata.namespace }), { body, query: { fieldValidation: "Strict" } });
-}
-
-/**
- * Replaces an object with a YAML manifest, or creates the object if `objectName` has no name.
- * @param {Kind} kind
- * @param {Partial<ObjectName>} objectName
- * @param {string} body
- * @param {boolean} isDryRun
- * @returns {Promise<WithWarnings<Api.Objects[Kind]>>}
- */
-export async function writeYaml(kind, objectName, body, isDryRun) {
-  const query = { fieldValidation: "Strict", dryRun: isDryRun ? "All" : "" };
-  return withWarnings(await send(objectName.name ? "PUT" : "POST", pathOf(kind, objectName), { body, query, type: "application/yaml" }));
-}
-
-/** @template Body @typedef {{object: Body, warnings: string[]}} WithWarnings a response body with its `Warning` headers */
-
-/** @template Body @param {Response} response @returns {Promise<WithWarnings<Body>>} */
-async function withWarnings(response) {
-  const quoted = [...(response.headers.get("Warning") ?? "").matchAll(/"((?:[^"\\]|\\.)*)"/g)];
-  return { object: await response.json(), warnings: quoted.map(([, text]) => text.replace(/\\(.)/g, "$1")) };
-}
-
 /**
  * @template {Kind} K
  * @param {K} kind
@@ -227,12 +281,6 @@ async function withWarnings(response) {
 export function annotate(kind, objectName, annotations) {
   return call("PATCH", pathOf(kind, objectName), { body: { metadata: { annotations } }, type: "application/merge-patch+json" });
 }
-
-/** @param {Kind} kind @param {ObjectName} objectName @param {unknown[]} body the operations of a JSON patch */
-export const jsonPatch = (kind, objectName, body) => call("PATCH", pathOf(kind, objectName), { body, type: "application/json-patch+json" });
-
-/** @param {Kind} kind @param {ObjectName} objectName */
-export const remove = (kind, objectName) => call("DELETE", pathOf(kind, objectName));
 
 /**
  * Requests a subresource of an object, such as the `explanation` of a Rollout.
@@ -246,13 +294,6 @@ export const remove = (kind, objectName) => call("DELETE", pathOf(kind, objectNa
  * @returns {Promise<Api.Subresources[Method][Part]>}
  */
 export const subresource = (method, kind, objectName, part, options) => callExact(method, `${pathOf(kind, objectName)}/${part}`, options);
-
-/**
- * Returns the Applications that an ApplicationSet would generate.
- * @param {Api.ApplicationSet} set @returns {Promise<WithWarnings<Api.List<Pick<Api.Application, "metadata" | "spec">>>>}
- */
-export const generate = async (set) =>
-  withWarnings(await send("POST", `${pathOf("applicationsets", { namespace: set.metadata.namespace })}/generate`, { body: set }));
 
 /**
  * Lists the summary or inventory rows of all objects of a kind.
@@ -294,10 +335,7 @@ export const auditRecords = (query) => call("GET", `${WINDLASS_API}/auditrecords
 export const images = (query) => call("GET", `${WINDLASS_API}/images`, { query });
 
 /** @returns {Promise<{items: Api.Freeze[]}>} */
-export const freezes = () => call("GET", `${WINDLASS_API}/freezes`);
-
-/** @param {string} id */
-export const endFreeze = (id) => call("DELETE", `${WINDLASS_API}/freezes/${encodeURIComponent(id)}`);
+export const freezes = () => call("GET", FREEZES);
 
 /** @returns {Promise<{status: Api.HubStatus}>} */
 export const hubStatus = () => call("GET", `${WINDLASS_API}/hubstatus`);
@@ -319,7 +357,10 @@ export async function checkRepository(spec) {
  * Calls Argo CD's REST API, which the UI uses for operations, accounts and repositories (returned without credentials).
  * @template [Body=unknown] @param {string} method @param {string[]} path @param {Options} [options] @returns {Promise<Body>}
  */
-export const argo = (method, path, options) => call(method, `/api/v1/${path.map(encodeURIComponent).join("/")}`, options);
+export const argo = (method, path, options) => call(method, argoPath(path), options);
+
+/** @param {string[]} path */
+const argoPath = (path) => `/api/v1/${path.map(encodeURIComponent).join("/")}`;
 
 /** @returns {Promise<Api.List<Api.Account>>} */
 export const accounts = () => argo("GET", ["account"]);

@@ -42,14 +42,50 @@ export const showFailure = (error) => dialog({ title: "The action failed", body:
 /** @param {HTMLFormElement} form @returns {Values} */
 export const valuesOf = (form) => Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value)]));
 
+/** @typedef {{element: HTMLDialogElement, form: HTMLFormElement}} Modal */
+
+/**
+ * Creates a dialog with an empty form, which the caller fills and shows. Escape does not discard input, but calls `warn`.
+ * @param {string} title @param {(warning: Content) => void} warn @returns {Modal}
+ */
+function createModal(title, warn) {
+  const element = document.body.appendChild(document.createElement("dialog"));
+  const form = element.appendChild(document.createElement("form"));
+  form.oninput = ({ target }) => {
+    if (!(target instanceof Element) || !target.matches("textarea, .field input:not([name=typed])")) return;
+    element.oncancel = (event) => {
+      event.preventDefault();
+      warn(notice("warn", "You have unsaved changes", "Click Cancel to discard them."));
+    };
+    // Browsers allow the `cancel` event to be prevented only twice, so Escape is also intercepted here.
+    element.onkeydown = (event) => {
+      if (event.key === "Escape") element.oncancel?.(event);
+    };
+  };
+  element.onclose = () => element.remove();
+  element.ariaLabel = title;
+  return { element, form };
+}
+
+/**
+ * Like `createModal`, unless that dialog is already open. A button that loads data first gets both clicks of a double click.
+ * @param {string} title @param {(warning: Content) => void} warn
+ */
+export function openModal(title, warn) {
+  const isOpen = [...document.querySelectorAll("dialog[open]")].some(({ ariaLabel }) => ariaLabel === title);
+  return isOpen ? undefined : createModal(title, warn);
+}
+
 /**
  * Opens a dialog. `run` handles the submit button; without it, the dialog only shows information. `check` adds a Check button, which
  * validates the input and leaves the dialog open.
  * @param {{title: string, body: Content, verb?: string, run?: Run, check?: Run, isDangerous?: boolean}} options
  */
 export function dialog({ title, body, verb, run, check, isDangerous }) {
-  const element = document.body.appendChild(document.createElement("dialog"));
-  const form = element.appendChild(document.createElement("form"));
+  // Two failures have the same title, and both must be shown.
+  const modal = run ? openModal(title, draw) : createModal(title, draw);
+  if (!modal) return;
+  const { element, form } = modal;
   let isBusy = false;
 
   /** @param {Content} [outcome] */
@@ -84,27 +120,12 @@ export function dialog({ title, body, verb, run, check, isDangerous }) {
     event.preventDefault();
     if (run) runHandler(run);
   };
-  form.oninput = ({ target }) => {
-    if (!(target instanceof Element) || !target.matches("textarea, .field input:not([name=typed])")) return;
-    element.oncancel = (event) => {
-      event.preventDefault();
-      draw(notice("warn", "You have unsaved changes", "Click Cancel to discard them."));
-    };
-    // Browsers allow the `cancel` event to be prevented only twice, so Escape is also intercepted here.
-    element.onkeydown = (event) => {
-      if (event.key === "Escape") element.oncancel?.(event);
-    };
-  };
-  // The body sends this event when its content has changed, so that the last outcome no longer applies.
-  form.addEventListener("reviewed", () => draw());
-  element.onclose = () => element.remove();
-  element.ariaLabel = title;
   draw();
   element.showModal();
 }
 
 /**
- * Opens a confirmation dialog that describes `effect`, and calls `work` if the user confirms.
+ * Opens a dialog that describes `effect`, and calls `work` if the user confirms. Use `confirmAction` if the hub can forecast the action.
  * @param {string} verb @param {string} subject @param {Content} effect @param {() => Promise<unknown>} work
  */
 export function confirm(verb, subject, effect, work, isDangerous = true) {

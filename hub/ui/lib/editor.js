@@ -2,19 +2,13 @@
 // kubectl.
 
 import * as api from "./api.js";
-import { confirm, dialog, field, reportOutcome } from "./dialog.js";
-import { applications } from "./live.js";
+import { confirmAction } from "./confirm.js";
+import { dialog, field, reportOutcome } from "./dialog.js";
+import { h } from "./dom.js";
 import { manifest } from "./manifest.js";
 import { button, notice } from "./parts.js";
 import { may } from "./rights.js";
-import { asArray } from "./status.js";
-import { count, number } from "./words.js";
 import { yaml } from "./yaml.js";
-
-/** The maximum number of Application names listed per kind of change when an ApplicationSet is checked. */
-const NAMES_MAX = 12;
-/** The maximum number of attempts to save an edit. A status update between the read and the write causes a conflict. */
-const SAVE_ATTEMPTS_MAX = 5;
 
 /** Returns an object as YAML, without its status and server-managed metadata. @param {Api.Manifest} object */
 function editableYaml({ apiVersion, kind, metadata, status, ...rest }, resourceVersion = metadata.resourceVersion) {
@@ -22,66 +16,34 @@ function editableYaml({ apiVersion, kind, metadata, status, ...rest }, resourceV
   return yaml({ apiVersion, kind, metadata: { ...own, resourceVersion }, ...rest });
 }
 
-/** @param {string} title @param {string[]} names */
-function listNames(title, names) {
-  const more = names.length > NAMES_MAX ? ` and ${number(names.length - NAMES_MAX)} more` : "";
-  return names.length > 0 ? ` ${title}: ${names.slice(0, NAMES_MAX).join(", ")}${more}.` : "";
-}
-
 /**
- * Returns a description of how an edited ApplicationSet would change its Applications, and the hub's warnings.
- * @param {Api.ApplicationSet} set
+ * Returns the request that replaces an object with a YAML manifest, or creates the object if `objectName` has no name.
+ * @param {Kind} kind @param {Partial<ObjectName>} objectName @param {string} body
  */
-async function previewGeneration(set) {
-  const { namespace, name } = set.metadata;
-  const { object, warnings } = await api.generate(set);
-  const wanted = new Map(asArray(object.items).map(({ metadata, spec }) => [String(metadata.name), spec]));
-  const current = applications.all.filter((app) => app.set === name && app.namespace === namespace);
-  const names = new Set(current.map((app) => app.name));
-  /** @param {ApplicationRow} app */
-  const isMoved = (app) => {
-    const { project, destination: to = {} } = wanted.get(app.name) ?? {};
-    return (project || "default") !== app.project || (to.namespace ?? "") !== app.destination || (to.name || to.server) !== app.target;
-  };
-  const changes = {
-    New: [...wanted.keys()].filter((one) => !names.has(one)),
-    "No longer generated": [...names].filter((one) => !wanted.has(one)),
-    "Moved to another cluster, namespace or project": current.filter((app) => wanted.has(app.name) && isMoved(app)).map((app) => app.name),
-  };
-  return {
-    summary: `It generates ${count(wanted.size, "application")}.${Object.entries(changes)
-      .map(([title, all]) => listNames(title, all))
-      .join("")}`,
-    warnings,
-  };
-}
+const yamlRequest = (kind, objectName, body) =>
+  api.objectRequest(objectName.name ? "PUT" : "POST", kind, objectName, {
+    body,
+    query: { fieldValidation: "Strict" },
+    type: "application/yaml",
+  });
 
-/**
- * @param {string} title
- * @param {Api.Manifest} object
- * @param {(text: string, isDryRun: boolean) => Promise<api.WithWarnings<Api.Objects[Kind]>>} write
- */
+/** @param {string} title @param {Api.Manifest} object @param {(text: string) => Promise<Api.ActionRequest> | Api.ActionRequest} write */
 function editor(title, object, write) {
   const parent = object.metadata.annotations?.["argocd.argoproj.io/tracking-id"]?.split(":")[0];
   const owner = object.metadata.ownerReferences?.[0] ?? (parent && { kind: "Application", name: parent });
-  dialog({
+  confirmAction({
     title,
     body: [
       owner && notice("warn", `This object is managed by ${owner.kind} ${owner.name}`, `The ${owner.kind} may overwrite your changes.`),
       field("YAML", "text", { rows: 22, value: editableYaml(object), wrap: "off", class: "editor" }),
     ],
-    verb: "Save",
-    check: async ({ text }) => {
-      const { object, warnings } = await write(text, true);
-      if (object.kind === "Application") await api.subresource("POST", "applications", object.metadata, "manifests", { body: object });
-      const preview = object.kind === "ApplicationSet" ? await previewGeneration(object) : { summary: "", warnings: [] };
-      warnings.push(...preview.warnings);
-      if (warnings.length > 0) throw new Error(`The manifest can be saved, but has warnings:\n${warnings.join("\n")}\n${preview.summary}`);
-      return `The manifest is valid. ${preview.summary}`;
-    },
-    run: async ({ text }) => {
-      const { object, warnings } = await write(text, false);
-      const message = `Saved ${object.kind} ${object.metadata.name}.`;
+    button: "Save",
+    isEdit: true,
+    hasCheck: true,
+    requests: async ({ text }) => [await write(text)],
+    done: ([{ body, warnings = [] }]) => {
+      const { kind, metadata } = /** @type {Api.Manifest} */ (body);
+      const message = `Saved ${kind} ${metadata.name}.`;
       if (warnings.length === 0) return message;
       dialog({ title: message, body: notice("warn", "The manifest has warnings", warnings.join("\n")) });
     },
@@ -94,8 +56,7 @@ async function edit(kind, objectName) {
   let lastSeen = opened;
   /** @param {Api.Manifest} object */
   const versionLine = ({ metadata }) => `resourceVersion: "${metadata.resourceVersion}"`;
-  /** @param {string} text @param {boolean} isDryRun */
-  const save = async (text, isDryRun) => {
+  editor(`Edit ${objectName.name}`, opened, async (text) => {
     // A status update since the editor was opened is not a conflict, but any other change to the object is.
     const now = await api.getExact(kind, objectName);
     const [before, after] = [lastSeen, now].map((object) => editableYaml(object, "").split("\n"));
@@ -106,17 +67,7 @@ async function edit(kind, objectName) {
       const advice = "To keep these changes, copy them into your YAML. Saving again will overwrite them.";
       throw new Error([`${objectName.name} was modified while you were editing it:`, ...removed, ...added, advice].join("\n"));
     }
-    return api.writeYaml(kind, objectName, text.replace(versionLine(opened), versionLine(now)), isDryRun);
-  };
-  editor(`Edit ${objectName.name}`, opened, async (text, isDryRun) => {
-    for (let attempt = 1; attempt < SAVE_ATTEMPTS_MAX; attempt++) {
-      try {
-        return await save(text, isDryRun);
-      } catch (error) {
-        if (!api.hasCode(error, 409)) throw error;
-      }
-    }
-    return save(text, isDryRun);
+    return yamlRequest(kind, objectName, text.replace(versionLine(opened), versionLine(now)));
   });
 }
 
@@ -133,9 +84,11 @@ export function newButton(label, kind, example) {
     const { namespace, project } = api.defaultScope();
     const fallback = kind === "appprojects" ? api.controlNamespace() : namespace;
     const own = JSON.parse(JSON.stringify(example, (key, value) => (key === "project" ? project : value)));
-    return editor(label, own, (text, isDryRun) => api.writeYaml(kind, { namespace: namespaceOf(text) ?? fallback }, text, isDryRun));
+    return editor(label, own, (text) => yamlRequest(kind, { namespace: namespaceOf(text) ?? fallback }, text));
   };
-  return may("create", kind) && button(label, open);
+  // A tenant may create policies only in its own namespace.
+  const scope = kind === "rolloutpolicies" ? { namespace: api.defaultScope().namespace } : {};
+  return may("create", kind, scope) && button(label, open);
 }
 
 /**
@@ -148,21 +101,24 @@ function namespaceOf(text) {
   return /(?:^ +|[{,] *)namespace: *["']?([\w-]+)/m.exec(metadata)?.[1];
 }
 
-/** @param {Kind} kind @param {ObjectName} objectName @param {string} effect */
-export function deleteButton(kind, objectName, effect) {
-  const pattern = objectName.name.replaceAll(".", "\\.");
-  const confirmField =
-    ["applicationsets", "appprojects", "clusters"].includes(kind) &&
-    field(`Type “${objectName.name}” to confirm`, "typed", { required: true, pattern });
+/** @param {Kind} kind @param {ObjectName} objectName @param {string} [note] a fact about deleting any object of the kind */
+export function deleteButton(kind, objectName, note) {
+  const { name } = objectName;
   // Argo CD's REST endpoint refuses to delete a project that still has Applications.
-  const remove = () => (kind === "appprojects" ? api.argo("DELETE", ["projects", objectName.name]) : api.remove(kind, objectName));
+  const request = kind === "appprojects" ? api.argoRequest("DELETE", ["projects", name]) : api.objectRequest("DELETE", kind, objectName);
   const uid = async () => (await api.get(kind, objectName)).metadata.uid;
   const openDialog = async () => {
     const originalUid = await uid();
-    confirm("Delete", objectName.name, [effect, confirmField], async () => {
-      if ((await uid()) !== originalUid)
-        throw new Error(`${objectName.name} was recreated after this dialog was opened. Nothing was deleted.`);
-      return remove();
+    confirmAction({
+      title: `Delete ${name}?`,
+      body: note && h("p", {}, note),
+      button: "Delete",
+      isDangerous: true,
+      typedName: ["applicationsets", "appprojects", "clusters"].includes(kind) ? name : undefined,
+      requests: [request],
+      verify: async () => {
+        if ((await uid()) !== originalUid) throw new Error(`${name} was recreated after this dialog was opened. Nothing was deleted.`);
+      },
     });
   };
   return may("delete", kind, objectName) && button("Delete", () => reportOutcome(openDialog(), ""), "danger");

@@ -1,5 +1,7 @@
 // Formats numbers, times and messages for display, and filters rows by search terms.
 
+/** The maximum number of names in one list. */
+const NAMES_MAX = 12;
 /** @type {[string, number][]} */
 const UNITS = [
   ["d", 86_400],
@@ -15,6 +17,12 @@ export const number = (value) => String(value).replace(/\B(?=(\d{3})+$)/g, ",");
 
 /** Formats a count with its noun, such as `2 clusters`. @param {number} value @param {string} noun */
 export const count = (value, noun) => `${number(value)} ${noun}${value === 1 ? "" : "s"}`;
+
+/** Lists the first names, and counts the others. @param {string[]} names */
+export function listNames(names, total = names.length, separator = ", ") {
+  const shown = names.slice(0, NAMES_MAX);
+  return shown.join(separator) + (total > shown.length ? ` and ${number(total - shown.length)} more` : "");
+}
 
 /** Shortens the commit SHAs in a string to seven characters. @param {string} text */
 export const shortenShas = (text = "") => text.replace(/\b([0-9a-f]{7})[0-9a-f]{33}\b/g, "$1");
@@ -40,6 +48,9 @@ export function countdown(until) {
   const parts = [Math.floor(left / 3600), Math.floor(left / 60) % 60, left % 60].slice(left < 3600 ? 1 : 0);
   return parts.map((part, index) => String(part).padStart(index ? 2 : 1, "0")).join(":");
 }
+
+/** Formats a resource as `KIND NAMESPACE/NAME`. @param {{kind: string, namespace?: string, name?: string}} resource */
+export const resourceTitle = ({ kind, namespace, name }) => `${kind} ${[namespace, name].filter(Boolean).join("/")}`;
 
 /** @param {Record<string, string>} labels */
 export const labelPairs = (labels) => Object.entries(labels).map(([key, value]) => `${key}=${value}`);

@@ -1,8 +1,8 @@
 // The Application view: status, actions, and tabs for resources, diff, history, last operation, events, logs, parameters and manifest.
 
-import { urlWith } from "../lib/address.js";
+import { NO_POD, urlWith } from "../lib/address.js";
 import * as api from "../lib/api.js";
-import { confirm } from "../lib/dialog.js";
+import { confirmAction } from "../lib/confirm.js";
 import { h } from "../lib/dom.js";
 import { editButton } from "../lib/editor.js";
 import { favouriteButton } from "../lib/favourites.js";
@@ -25,14 +25,14 @@ import {
   time,
 } from "../lib/parts.js";
 import { mayApp } from "../lib/rights.js";
-import { asArray, displayPhaseOf, phaseOf, revisionsOf, sourcesOf } from "../lib/status.js";
+import { asArray, DRY_RUN_FAILED, displayPhaseOf, phaseOf, revisionsOf, sourcesOf } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 import { formatMessage, shortenShas } from "../lib/words.js";
 import { clusterLink, deployedRevisions } from "./application-table.js";
 import { advice, blockers } from "./blockers.js";
 import { commits } from "./commit.js";
 import { dependencies } from "./dependencies.js";
-import { history, initiator } from "./history.js";
+import { history, initiator, rollbackButton } from "./history.js";
 import { applicationLinks, externalLink, revisionLinks, sourceLinks } from "./links.js";
 import { logs } from "./logs.js";
 import { operationButtons } from "./operations.js";
@@ -64,25 +64,29 @@ class Application extends View {
           blockers(fullApp, shownReasons(app)),
           dependencies(fullApp),
         ),
-        tabs("tab", {
-          Resources: () => tree({ app, fullApp }),
-          Diff: () =>
-            app.sync === "Unknown"
-              ? h("p.quiet", {}, "No diff is available while the sync status is Unknown.")
-              : renderContent(
-                  this.request(
-                    "diff",
-                    async () => syncDiff((await api.subresource("GET", "applications", app, "managedresources")).items),
-                    [app.version, every(10)],
+        tabs(
+          "tab",
+          {
+            Resources: () => tree({ app, fullApp }),
+            Diff: () =>
+              app.sync === "Unknown"
+                ? h("p.quiet", {}, "No diff is available while the sync status is Unknown.")
+                : renderContent(
+                    this.request(
+                      "diff",
+                      async () => syncDiff((await api.subresource("GET", "applications", app, "managedresources")).items),
+                      [app.version, every(10)],
+                    ),
                   ),
-                ),
-          History: () => history({ app, fullApp }),
-          Operation: () => operation(fullApp.status?.operationState),
-          Events: () => events(this, app, {}),
-          Logs: mayApp("get", app, "logs") && (() => logs({ app, query: {} })),
-          Parameters: () => parameters(app, fullApp),
-          Manifest: () => manifest({ ...fullApp, status: undefined }),
-        }),
+            History: () => history({ app, fullApp }),
+            Operation: () => operation(fullApp.status?.operationState),
+            Events: () => events(this, app, {}),
+            Logs: mayApp("get", app, "logs") && (() => logs({ app, query: {} })),
+            Parameters: () => parameters(app, fullApp),
+            Manifest: () => manifest({ ...fullApp, status: undefined }),
+          },
+          NO_POD,
+        ),
       ]),
     ];
   }
@@ -150,19 +154,23 @@ function syncNotice(app, fullApp) {
   const details = h("a.button", { href: urlWith({ tab: "operation" }) }, "Details");
   const failure = asArray(fullApp.status?.blockers).find(({ reason }) => reason === "SyncFailed" || reason === "SyncRetrying");
   const advised = [message, advice(failure)];
+  if (app.activity === DRY_RUN_FAILED) return notice("warn", "The dry run failed, and changed nothing", message, details);
   if (app.activity === "SyncFailed") return notice("bad", "The last sync failed", advised, remedyButtons(app, failure), details);
-  const stop = () => api.argo("DELETE", ["applications", app.name, "operation"], { query: { appNamespace: app.namespace } });
   const openDialog = () =>
-    confirm(
-      "Terminate",
-      `the sync of ${app.name}`,
-      "Resources that were already applied are kept. The remaining resources will not be applied.",
-      stop,
-    );
+    confirmAction({
+      title: `Terminate the sync of ${app.name}?`,
+      body: h("p", {}, "Resources that were already applied are kept. The remaining resources will not be applied."),
+      button: "Terminate",
+      isDangerous: true,
+      requests: [api.argoRequest("DELETE", ["applications", app.name, "operation"], { query: { appNamespace: app.namespace } })],
+    });
   if (app.activity !== "Syncing") return false;
-  const terminate = mayApp("sync", app) && button("Terminate", openDialog, "danger");
-  if (wait?.reason === "SyncRetrying") return notice("bad", "The sync has failed and is being retried", advised, details, terminate);
-  return notice("busy", "A sync is running", message, details, terminate);
+  const exits = [
+    !app.isDryRun && rollbackButton(app, asArray(fullApp.status?.history).at(-1)),
+    mayApp("sync", app) && button("Terminate", openDialog, "danger"),
+  ];
+  if (wait?.reason === "SyncRetrying") return notice("bad", "The sync has failed and is being retried", advised, details, exits);
+  return notice("busy", "A sync is running", message, details, exits);
 }
 
 /**
@@ -174,16 +182,26 @@ function deletionConfirmation(view, app, { metadata }) {
   const mayWait = app.activity === "Syncing" || metadata.deletionTimestamp;
   const pending = mayWait && mayApp("update", app) && view.request("confirmation", load, [app.version]).value;
   if (!pending) return false;
-  const approve = async () => {
+  const verify = async () => {
     const now = await load();
     const isSame = now?.message === pending.message && now.since === pending.since;
     if (!isSame) throw new Error("The pending deletions changed after this dialog was opened. Nothing was confirmed. Review them again.");
+  };
+  const requests = () => {
     // The approval must not be older than the operation or deletion that needs it, and the browser's clock may be behind.
     const requestedAt = Date.parse(pending.since) || 0;
     const at = new Date(Math.max(Date.now(), requestedAt)).toISOString().replace(/\.\d+/, "");
-    return api.annotate("applications", app, { "argocd.argoproj.io/deletion-approved": at });
+    return [api.annotationRequest("applications", app, { "argocd.argoproj.io/deletion-approved": at })];
   };
-  const openDialog = () => confirm("Confirm", `the deletions of ${app.name}`, pending.message, approve);
+  const openDialog = () =>
+    confirmAction({
+      title: `Confirm the deletions of ${app.name}?`,
+      body: h("p", {}, pending.message),
+      button: "Confirm",
+      isDangerous: true,
+      requests,
+      verify,
+    });
   return notice("warn", "Deleting these resources requires confirmation", "", button("Confirm", openDialog, "danger"));
 }
 

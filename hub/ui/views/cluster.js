@@ -31,15 +31,13 @@ class Cluster extends View {
     const isStale = live.isStale();
     const lastSeenNow = isStale ? "unknown (the data is stale)" : "now";
     const apps = live.applications.all.filter((app) => app.cluster === found.name);
-    const effect =
-      "The agent's access will be revoked, and ApplicationSets will delete the Applications that they generated for this cluster. No resources in the cluster are deleted, and the agent continues to self-heal them until you stop it.";
     return [
       heading(
         found.name,
         isStale ? status(`${phase} (stale)`, "unknown") : status(phase),
-        !airGap && may("update", "clusters", found) && button("Join command", () => rejoin(found)),
+        !airGap && may("create", "clusters", found, "token") && button("Join command", () => rejoin(found)),
         editButton("clusters", found),
-        deleteButton("clusters", found, effect),
+        deleteButton("clusters", found, "A running agent continues to self-heal the resources in the cluster until you stop it."),
       ),
       airGapNotice(found),
       advice && (!airGap || phase === "Revoked") && notice("unknown", "No agent is connected", advice),

@@ -2,12 +2,13 @@
 
 import { param, setParams } from "../lib/address.js";
 import * as api from "../lib/api.js";
-import { checkbox, dialog } from "../lib/dialog.js";
+import { confirmAction } from "../lib/confirm.js";
+import { checkbox } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { manifestDiffs } from "../lib/manifest.js";
-import { button, renderContent, row, section, table, time } from "../lib/parts.js";
+import { button, notice, renderContent, row, section, table, time } from "../lib/parts.js";
 import { mayApp } from "../lib/rights.js";
-import { asArray, revisionsOf, sourcesOf } from "../lib/status.js";
+import { asArray, revisionsOf } from "../lib/status.js";
 import { findRollbacks } from "../lib/versions.js";
 import { define, View } from "../lib/view.js";
 import { shortenShas } from "../lib/words.js";
@@ -73,12 +74,7 @@ class History extends View {
           ["Commit", (entry) => commits(app, revisionsOf(entry)), "prose minor"],
           ["Deployed", (entry) => time(entry.deployedAt)],
           ["Initiated by", initiator, "minor"],
-          [
-            "Actions",
-            (entry) =>
-              (entry !== entries[0] || app.sync !== "Synced") && mayApp("rollback", app) && button("Roll back", () => rollBack(app, entry)),
-            "bare",
-          ],
+          ["Actions", (entry) => (entry !== entries[0] || hasMovedOn(app)) && rollbackButton(app, entry), "bare"],
         ],
         "This Application has not been deployed yet.",
       ),
@@ -108,22 +104,7 @@ class History extends View {
    * @param {Api.HistoryEntry} entry
    */
   async #manifests(entry) {
-    const { app, fullApp } = this.props;
-    const [sources, commits] = [sourcesOf(entry), revisionsOf(entry)];
-    const pinned = sources.map((source, index) => ({ ...source, targetRevision: commits[index] }));
-    const spec = {
-      ...fullApp.spec,
-      source: undefined,
-      sources: undefined,
-      ...(pinned.length > 1 ? { sources: pinned } : { source: pinned[0] }),
-    };
-    // Use GET if possible: read-only users may render the current source at another revision, but not a different source.
-    /** @param {Api.Source[]} all */
-    const withoutRevision = (all) => JSON.stringify(all.map(({ targetRevision, ...rest }) => rest));
-    const isCurrentSource = sources.length === 1 && withoutRevision(sources) === withoutRevision(sourcesOf(fullApp.spec));
-    const { items } = await (isCurrentSource
-      ? api.subresource("GET", "applications", app, "manifests", { query: { revision: commits[0] } })
-      : api.subresource("POST", "applications", app, "manifests", { body: { ...fullApp, spec, status: undefined } }));
+    const { items } = await api.subresource("GET", "applications", this.props.app, "manifests", { query: { history: entry.id } });
     return new Map(
       asArray(items).map((item) => [
         `${item.kind} ${[item.metadata.namespace, item.metadata.name ?? item.metadata.generateName].filter(Boolean).join("/")}`,
@@ -135,26 +116,40 @@ class History extends View {
 
 export const history = define("wl-history", History);
 
+/** Returns whether the cluster may differ from the latest entry. The history lacks a running or failed sync. @param {ApplicationRow} app */
+const hasMovedOn = ({ sync, activity }) => sync !== "Synced" || activity === "Syncing" || activity === "SyncFailed";
+
+/** @param {ApplicationRow} app @param {Api.HistoryEntry | undefined} entry */
+export const rollbackButton = (app, entry) => entry && mayApp("rollback", app) && button("Roll back", () => rollBack(app, entry));
+
 /** @param {ApplicationRow} app @param {Api.HistoryEntry} entry */
 function rollBack(app, entry) {
-  dialog({
+  const terminateOperation = app.activity === "Syncing";
+  confirmAction({
     title: `Roll ${app.name} back to ${nameOf(entry)}?`,
     body: [
+      terminateOperation && notice("warn", "A sync is running", "The rollback ends it."),
       h(
         "p",
         {},
-        `The manifests of that revision will be deployed to cluster ${app.cluster}. Automated sync will not undo the rollback. It lasts until a new commit changes the manifests or a user syncs the Application.`,
+        "Automated sync will not undo the rollback. It lasts until a new commit changes the manifests or a user syncs the Application.",
       ),
-      checkbox("Prune", "prune", false, "Delete resources that are not in that revision, even if they may contain data."),
+      checkbox(
+        "Delete resources",
+        "resources",
+        true,
+        "Delete the resources that are not in that revision, except those that may contain data.",
+      ),
+      checkbox("Delete data", "data", false, "Also delete those that may contain data, such as PersistentVolumeClaims."),
     ],
-    verb: "Roll back",
+    button: "Roll back",
     isDangerous: true,
-    async run({ prune }) {
-      await getUnlessRecreated(app);
-      await api.argo("POST", ["applications", app.name, "rollback"], {
-        body: { id: entry.id, appNamespace: app.namespace, prune: Boolean(prune) },
-      });
-      return `Requested a rollback of ${app.name}.`;
+    requests({ resources, data }) {
+      if (data && !resources) throw new Error("Select Delete resources too, or clear Delete data.");
+      const body = { id: entry.id, appNamespace: app.namespace, keepResources: !resources, prune: Boolean(data), terminateOperation };
+      return [api.argoRequest("POST", ["applications", app.name, "rollback"], { body })];
     },
+    verify: () => getUnlessRecreated(app),
+    done: () => `Requested a rollback of ${app.name}.`,
   });
 }

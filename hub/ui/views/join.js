@@ -1,6 +1,7 @@
 // Dialogs for adding a cluster and for creating the command that starts its agent.
 
 import * as api from "../lib/api.js";
+import { confirmAction } from "../lib/confirm.js";
 import { copyable, dialog, field } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { button } from "../lib/parts.js";
@@ -10,9 +11,8 @@ import { asArray } from "../lib/status.js";
 /** Quotes an argument for a POSIX shell, if necessary. @param {string} arg */
 const quoted = (arg) => (/^[\w./:,@%+=-]+$/.test(arg) ? arg : `'${arg.replaceAll("'", "'\\''")}'`);
 
-/** @param {string} name @returns {Promise<undefined>} */
-async function showJoinCommand(name) {
-  const { status: join } = await api.subresource("POST", "clusters", { name }, "token", { body: {} });
+/** @param {string} name @param {{status: Api.JoinToken}} reply @returns {undefined} */
+function showJoinCommand(name, { status: join }) {
   const args = [
     ...asArray(join.hubs).flatMap((hub) => ["--hub", hub]),
     "--root-pin",
@@ -44,33 +44,37 @@ export function rejoin({ name }) {
     {},
     "Anyone who has the command can join as this cluster's agent and receive all manifests that are deployed to the cluster.",
   );
-  dialog({ title: `Create a join command for ${name}?`, body, verb: "Create", run: () => showJoinCommand(name) });
+  confirmAction({
+    title: `Create a join command for ${name}?`,
+    body,
+    button: "Create",
+    requests: [api.objectRequest("POST", "clusters", { name }, { part: "token", body: {} })],
+    done: ([response]) => showJoinCommand(name, /** @type {{status: Api.JoinToken}} */ (response.body)),
+  });
 }
 
 function addCluster() {
-  dialog({
+  confirmAction({
     title: "Add a cluster",
     body: [
       field("Name", "name", { required: true }),
       field("Labels", "labels", { placeholder: "region=eu ring=canary" }),
       field("Restrict to project", "project", { value: api.session?.tenant ?? "" }),
     ],
-    verb: "Add",
-    async run(values) {
+    button: "Add",
+    isEdit: true,
+    requests(values) {
       const pairs = values.labels
         .split(/[\s,]+/)
         .filter(Boolean)
         .map((pair) => pair.split("="));
       if (pairs.some((pair) => pair.length !== 2)) throw new Error("Invalid labels. Enter KEY=VALUE pairs separated by spaces.");
       const metadata = { name: values.name, labels: Object.fromEntries(pairs) };
-      await api.create("clusters", {
-        apiVersion: "windlass.io/v1alpha1",
-        kind: "Cluster",
-        metadata,
-        spec: { project: values.project || undefined },
-      });
-      return showJoinCommand(values.name);
+      const spec = { project: values.project || undefined };
+      return [api.creationRequest("clusters", { apiVersion: "windlass.io/v1alpha1", kind: "Cluster", metadata, spec })];
     },
+    // As a second request of the action, this would also be sent if the name is taken, and would revoke that cluster's agent.
+    done: async (_, { name }) => showJoinCommand(name, await api.subresource("POST", "clusters", { name }, "token", { body: {} })),
   });
 }
 

@@ -2,13 +2,20 @@
 
 import { navigate, pageOf } from "../lib/address.js";
 import * as api from "../lib/api.js";
-import { checkbox, columns, dialog, field } from "../lib/dialog.js";
+import { confirmAction } from "../lib/confirm.js";
+import { checkbox, columns, field } from "../lib/dialog.js";
 import * as live from "../lib/live.js";
 import { asArray } from "../lib/status.js";
 import { linesOf } from "./parameters.js";
 import { isLiteral, sourceFields, withLocation } from "./source-fields.js";
 
 const required = true;
+/** The attributes of a field for the name of a Kubernetes namespace. */
+const NAMESPACE = {
+  required,
+  pattern: "[a-z0-9]([a-z0-9\\-]{0,61}[a-z0-9])?",
+  title: "Use up to 63 lowercase letters, digits and hyphens. Start and end with a letter or digit.",
+};
 
 /**
  * Returns the project or namespace of the user's tenant, or else the one that all visible Applications share, or else the hub's default.
@@ -33,7 +40,7 @@ function sourceAndDestination(fields) {
     isHelm && checkbox("Follow Helm's lifecycle: lookup, revisions and hooks", "followsHelm", true),
     columns(
       fields.picker("Cluster", "cluster", clusters, { required }),
-      fields.picker("Namespace", "namespace", destinations.map(({ namespace }) => namespace).filter(isLiteral), { required }),
+      fields.picker("Namespace", "namespace", destinations.map(({ namespace }) => namespace).filter(isLiteral), NAMESPACE),
     ),
   ];
 }
@@ -59,10 +66,13 @@ function specOf(values) {
 }
 
 export function createApplication() {
-  dialog({
+  confirmAction({
     title: "New application",
     body: [
-      columns(field("Name", "name", { required }), field("Namespace on the hub", "home", { required, value: initialValue("namespace") })),
+      columns(
+        field("Name", "name", { required }),
+        field("Namespace on the hub", "home", { ...NAMESPACE, value: initialValue("namespace") }),
+      ),
       sourceFields({ project: initialValue("project"), source: { repoURL: "" }, show: sourceAndDestination }),
       columns(
         checkbox("Create the namespace", "creates", true),
@@ -71,16 +81,19 @@ export function createApplication() {
         checkbox("Skip source validation", "unchecked"),
       ),
     ],
-    verb: "Create",
-    async run(values) {
+    button: "Create",
+    isEdit: true,
+    async requests(values) {
       const { name, home, cluster, unchecked } = values;
       const isUnknown = cluster !== "in-cluster" && !live.clusters.find({ name: cluster }) && (await api.canI(["clusters", "get", "*"]));
       if (isUnknown) throw new Error(`Cluster “${cluster}” does not exist. Select a cluster from the list, or add it under Fleet.`);
       const metadata = { name, namespace: home };
       const body = { apiVersion: "argoproj.io/v1alpha1", kind: "Application", metadata, spec: specOf(values) };
       if (!unchecked) await api.subresource("POST", "applications", metadata, "manifests", { body });
-      await api.create("applications", body);
-      navigate(pageOf("applications", metadata));
+      return [api.creationRequest("applications", body)];
+    },
+    done(_, { name, home }) {
+      navigate(pageOf("applications", { name, namespace: home }));
       return `Created Application ${name}.`;
     },
   });

@@ -4,41 +4,14 @@ import { param, setParams } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { columns, field } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
+import { ACTION_TONES, isDestroyed, PROBLEMS, REMOVALS } from "../lib/forecast.js";
 import { manifestDiffs } from "../lib/manifest.js";
 import { empty, heading, link, notice, renderContent, revisions, row, section, status, table } from "../lib/parts.js";
 import { define, redraw, View } from "../lib/view.js";
-import { count, messageOf, number } from "../lib/words.js";
+import { count, listNames, messageOf, number, resourceTitle } from "../lib/words.js";
 
-/** The maximum number of names in one list. */
-const NAMES_MAX = 12;
 /** The maximum number of problems of one type, and of different diffs, that are shown. */
 const SHOWN_MAX = 20;
-
-/** The tone and title of each type of problem. @type {Record<Api.PlanProblem["type"], [Tone, string]>} */
-const PROBLEMS = {
-  Error: ["bad", "Error"],
-  Denied: ["bad", "Denied"],
-  ApprovalRequired: ["warn", "Blocked by the deletion safeguard"],
-  NotPlanned: ["warn", "Not planned, and may change"],
-  Existing: ["idle", "Exists without this change"],
-  Warning: ["idle", "Warning"],
-};
-/** The description of each action that removes a resource from an Application. @type {Record<string, string | undefined>} */
-const REMOVALS = {
-  Delete: "Deleted",
-  DeleteAfterConfirmation: "Deleted after a confirmation",
-  DeleteWhenPruned: "Deleted by a manual sync with pruning",
-  Recreate: "Deleted and created again",
-  RecreateIfRefused: "Deleted and created again if the update is refused",
-  Keep: "Stays in the cluster",
-  Move: "Moves to another Application",
-};
-/** @type {Record<Api.PlannedApplication["action"], Tone>} */
-const TONES = { Create: "good", Update: "busy", Delete: "bad" };
-
-/** @param {string[]} all @param {number} total */
-const names = (all, total) =>
-  all.slice(0, NAMES_MAX).join(", ") + (total > NAMES_MAX ? ` and ${number(total - Math.min(all.length, NAMES_MAX))} more` : "");
 
 /** @param {Api.PlannedApplication} application */
 function applicationName({ name: qualified, action }) {
@@ -86,7 +59,7 @@ function problems(all) {
   return Object.entries(PROBLEMS).map(([type, [tone, title]]) => {
     const own = all.filter((one) => one.type === type);
     return [
-      own.slice(0, SHOWN_MAX).map((one) => notice(tone, `${title}: ${names(one.objects, one.count)}`, one.message)),
+      own.slice(0, SHOWN_MAX).map((one) => notice(tone, `${title}: ${listNames(one.objects, one.count)}`, one.message)),
       own.length > SHOWN_MAX && notice(tone, `${title}: ${number(own.length - SHOWN_MAX)} more`, "Run windlass plan to see them."),
     ];
   });
@@ -97,7 +70,7 @@ function removals(applications) {
   const rows = applications.flatMap((application) =>
     application.resources
       .filter(({ action }) => REMOVALS[action])
-      .map((resource) => ({ ...resource, application, isData: resource.mayHoldData && /^(Delete|Recreate)/.test(resource.action) })),
+      .map((resource) => ({ ...resource, application, isData: resource.mayHoldData && isDestroyed(resource) })),
   );
   rows.sort((a, b) => Number(b.isData) - Number(a.isData));
   return (
@@ -105,7 +78,7 @@ function removals(applications) {
     section(
       "Removed resources",
       table(rows, [
-        ["Resource", (one) => `${one.kind} ${[one.namespace, one.name].filter(Boolean).join("/")}`, "prose"],
+        ["Resource", resourceTitle, "prose"],
         ["Effect", (one) => row(REMOVALS[one.action], one.isData && status("May contain data", "bad")), "prose"],
         ["Cluster", (one) => one.application.previousCluster ?? one.application.cluster],
         ["Application", (one) => applicationName(one.application), "minor"],
@@ -122,7 +95,7 @@ const steps = ({ owner, steps: all }) =>
       ["Step", (step) => step.name],
       ["Applications", (step) => number(step.applications)],
       ["Gates", (step) => step.gates.join(", "), "prose"],
-      ["Canaries", (step) => names(step.canaries, step.canaries.length), "prose"],
+      ["Canaries", (step) => listNames(step.canaries), "prose"],
     ]),
   );
 
@@ -130,11 +103,11 @@ const steps = ({ owner, steps: all }) =>
 function diffs({ groups, applications }) {
   const shown = groups.slice(0, SHOWN_MAX).map((group, index) => {
     const members = applications.filter((one) => one.group === index).map((one) => one.name);
-    const versions = group.diffs.map(({ kind, name, before, after }) => ({ title: `${kind} ${name}`, before, after }));
+    const versions = group.diffs.map((one) => ({ ...one, title: resourceTitle(one) }));
     const example = group.applications > 1 ? ` Names and unchanged lines are from ${group.example}.` : "";
     return section(
       `${count(group.applications, "Application")} on ${count(group.clusters, "cluster")}`,
-      row(names(members, group.applications)),
+      row(listNames(members, group.applications)),
       group.omittedDiffs > 0 && notice("warn", `${count(group.omittedDiffs, "changed resource")} not shown`, "The diff is too large."),
       manifestDiffs(versions, `− is the current manifest, + is this change.${example}`, "There is no difference to show."),
     );
@@ -156,7 +129,7 @@ function result(plan) {
         "Applications",
         table(plan.applications, [
           ["Application", applicationName],
-          ["Change", (one) => row(status(one.action, TONES[one.action]), one.manualSync && "after a manual sync")],
+          ["Change", (one) => row(status(one.action, ACTION_TONES[one.action]), one.manualSync && "after a manual sync")],
           ["Cluster", (one) => one.cluster],
           ["Step", (one) => one.step, "minor"],
           ["Resources", (one) => number(one.resources.length), "minor"],

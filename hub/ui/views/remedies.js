@@ -1,6 +1,7 @@
 // The button for a blocker's remedy, and the menu for its override. The hub decides which action is which.
 
 import * as api from "../lib/api.js";
+import { confirmAction } from "../lib/confirm.js";
 import { dialog, showFailure } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import * as live from "../lib/live.js";
@@ -8,16 +9,15 @@ import { menu } from "../lib/menu.js";
 import { button, notice } from "../lib/parts.js";
 import { may, mayApp, maySync } from "../lib/rights.js";
 import { asArray, pendingApprovalId } from "../lib/status.js";
-import { formatMessage } from "../lib/words.js";
 import { describeFreeze, findFreeze } from "./freezes.js";
-import { expectations, getUnlessRecreated } from "./operations.js";
+import { getUnlessRecreated, ownOptions, syncRequest } from "./operations.js";
 import { deleteResource, mayDeleteResource } from "./resource-menu.js";
-import { confirmDecision, DECISIONS, explain } from "./rollout-decisions.js";
-import { SyncReview, syncReview } from "./sync-review.js";
+import { confirmDecision, DECISIONS, decisionRequest, explain } from "./rollout-decisions.js";
 
 const SKIP_RECONCILE = "argocd.argoproj.io/skip-reconcile";
 
-/** @typedef {(subject: string, body: Content, work: () => Promise<unknown>) => void} Confirm opens the confirmation of an action */
+/** @typedef {Pick<import("../lib/confirm.js").ActionOptions, "requests" | "body" | "done">} Forecastable */
+/** @typedef {(subject: string, action: Forecastable | {run: () => Promise<unknown>}) => void} Confirm opens the confirmation of an action */
 /** @typedef {{label: string, isAllowed: boolean, open: (confirm: Confirm, risk?: string) => unknown}} Offer */
 
 /** @param {ApplicationRow} app @param {Api.SyncAction} action @returns {Offer} */
@@ -25,23 +25,14 @@ function syncOffer(app, { prune, force, syncOptions, resources }) {
   const isOverride = syncOptions.includes("Override=true");
   /** @param {Confirm} confirm */
   const open = async (confirm) => {
-    const review = new SyncReview(app, await getUnlessRecreated(app));
-    const idOf = (/** @type {Required<Api.ResourceKey>} */ { group, kind, namespace, name }) => [group, kind, namespace, name].join("/");
-    if (resources.length > 0) review.selected = new Map(resources.map((key) => [idOf(key), key]));
-    // The selection is fixed, because naming a resource in a forced sync or an approval permits the deletion of its data.
-    const changes = h("div.fixed-selection", {}, syncReview({ review }));
-    // The review reads from the form whether the sync prunes.
-    confirm(`(${app.name})`, [changes, prune && h("input", { type: "hidden", name: "prune", value: "on" })], () => {
-      const body = {
-        appNamespace: app.namespace,
-        prune,
-        strategy: { hook: { force } },
-        syncOptions: { items: [...asArray(review.fullApp.spec.syncPolicy?.syncOptions), ...syncOptions] },
-        resources: resources.length > 0 ? resources : undefined,
-        ...expectations(app, review.fullApp, review.revisions),
-      };
-      return api.argo("POST", ["applications", app.name, "sync"], { body });
-    });
+    const fullApp = await getUnlessRecreated(app);
+    const fields = {
+      prune,
+      strategy: { hook: { force } },
+      syncOptions: { items: [...ownOptions(fullApp), ...syncOptions] },
+      resources: resources.length > 0 ? resources : undefined,
+    };
+    confirm(`(${app.name})`, { requests: [syncRequest(app, fullApp, fields)] });
   };
   const label = force ? "Force sync" : prune ? "Sync and prune" : isOverride ? "Sync anyway" : "Sync now";
   return { label, isAllowed: maySync(app) && (!isOverride || may("override", "applications", app)), open };
@@ -55,7 +46,7 @@ function deletionOffer(app, isNotMoved) {
     // The approval must not be older than the deletion, and the browser's clock may be behind.
     const now = () => new Date(Math.max(Date.now(), Date.parse(deletionTimestamp) || 0)).toISOString().replace(/\.\d+/, "");
     const [name, value] = isNotMoved ? ["windlass.io/not-moved", () => deletionTimestamp] : ["argocd.argoproj.io/deletion-approved", now];
-    confirm(`of ${app.name}`, "", () => api.annotate("applications", app, { [name]: value() }));
+    confirm(`of ${app.name}`, { requests: () => [api.annotationRequest("applications", app, { [name]: value() })] });
   };
   return { label: "Confirm the deletion", isAllowed: mayApp("update", app), open };
 }
@@ -67,18 +58,23 @@ function approvalOffer(set) {
     const fullSet = await api.get("applicationsets", set);
     const id = pendingApprovalId(fullSet);
     if (!id) throw new Error(`ApplicationSet ${set.name} no longer has changes that wait for an approval.`);
-    const changes = asArray(fullSet.status?.conditions).find(({ type }) => type === "ErrorOccurred")?.message ?? "";
-    confirm(`of ${set.name}`, h("p", {}, formatMessage(changes)), () => approveChanges(set, id));
+    confirm(`of ${set.name}`, approvalOf(set, id));
   };
   return { label: "Approve the changes", isAllowed: may("update", "applicationsets", set), open };
 }
 
-/** Approves the pending changes of an ApplicationSet. Different changes have a different ID. @param {ObjectName} set @param {string} id */
-export async function approveChanges(set, id) {
-  const after = await api.annotate("applicationsets", set, { "windlass.io/approved": id });
-  if (![id, ""].includes(pendingApprovalId(after) || ""))
-    throw new Error("The pending changes are no longer the ones shown. Nothing was approved. Review them again.");
-}
+/**
+ * Returns the approval of an ApplicationSet's pending changes. Different changes have a different ID.
+ * @param {ObjectName} set @param {string} id @returns {Forecastable}
+ */
+export const approvalOf = (set, id) => ({
+  requests: [api.annotationRequest("applicationsets", set, { "windlass.io/approved": id })],
+  done([{ body }]) {
+    if (![id, ""].includes(pendingApprovalId(/** @type {Api.ApplicationSet} */ (body)) || ""))
+      throw new Error("The pending changes are no longer the ones shown. Nothing was approved. Review them again.");
+    return `Approved the changes of ${set.name}.`;
+  },
+});
 
 /** @param {RolloutRow} rollout @param {string[]} resources @returns {Offer} */
 function swapOffer(rollout, resources) {
@@ -90,24 +86,24 @@ function swapOffer(rollout, resources) {
       resources.map((selector) => h("li", {}, h("code", {}, selector))),
     ),
   ];
-  const approve = () => api.annotate("rollouts", rollout, { "windlass.io/decision": `approve-swap=${resources.join(",")}` });
+  const requests = [decisionRequest(rollout, `approve-swap=${resources.join(",")}`)];
   const isAllowed = may("approve", "rollouts", rollout);
-  return { label: "Approve the swap", isAllowed, open: (confirm) => confirm(`for rollout ${rollout.name}`, body, approve) };
+  return { label: "Approve the swap", isAllowed, open: (confirm) => confirm(`for rollout ${rollout.name}`, { body, requests }) };
 }
 
 /** @param {Api.Freeze[]} freezes @returns {Offer} */
 function unfreezeOffer(freezes) {
   const body = freezes.map((one) => h("p", {}, describeFreeze(one)));
-  const end = () => Promise.all(freezes.map(({ id }) => api.endFreeze(id)));
-  return { label: "End the freeze", isAllowed: freezes.every((one) => one.mayEnd), open: (confirm) => confirm("", body, end) };
+  const requests = freezes.map(({ id }) => api.endFreezeRequest(id));
+  return { label: "End the freeze", isAllowed: freezes.every((one) => one.mayEnd), open: (confirm) => confirm("", { body, requests }) };
 }
 
 /** @param {"applications" | "clusters"} kind @param {ObjectName} paused @returns {Offer} */
 function unpauseOffer(kind, paused) {
-  const effect = h("p", {}, `The annotation ${SKIP_RECONCILE} will be removed. Automated sync and self-heal then apply again.`);
-  const unpause = () => api.annotate(kind, paused, { [SKIP_RECONCILE]: null });
+  const body = h("p", {}, `The annotation ${SKIP_RECONCILE} will be removed. Automated sync and self-heal then apply again.`);
+  const requests = [api.annotationRequest(kind, paused, { [SKIP_RECONCILE]: null })];
   const isAllowed = may("patch", kind, paused);
-  return { label: "Resume reconciliation", isAllowed, open: (confirm) => confirm(`of ${paused.name}`, effect, unpause) };
+  return { label: "Resume reconciliation", isAllowed, open: (confirm) => confirm(`of ${paused.name}`, { body, requests }) };
 }
 
 /**
@@ -145,7 +141,7 @@ export function offerOf(action) {
       if (!app) return undefined;
       const { resource } = action;
       /** @type {Offer["open"]} */
-      const open = (confirm) => confirm(`${resource.kind} ${resource.name}`, "", () => deleteResource(app, resource));
+      const open = (confirm) => confirm(`${resource.kind} ${resource.name}`, { run: () => deleteResource(app, resource) });
       return { label: "Delete", isAllowed: mayDeleteResource(app, resource), open };
     }
     case "UnpauseApplication":
@@ -168,8 +164,8 @@ function commandOf(app, blocker, role) {
   const { label } = offer;
   const risk = isDangerous ? `This ${blocker.override?.risk}.` : undefined;
   /** @type {Confirm} */
-  const confirm = (subject, body, work) => {
-    const run = async () => {
+  const confirm = (subject, offered) => {
+    const verify = async () => {
       // A new blocker can turn a remedy into an override, or add to the risk of an override.
       const now = asArray((await api.get("applications", app)).status?.blockers);
       const isSame = (/** @type {Api.Blocker} */ other) =>
@@ -177,11 +173,18 @@ function commandOf(app, blocker, role) {
         other[role]?.command === command &&
         (!isDangerous || other.override?.risk === blocker.override?.risk);
       if (!now.some(isSame)) throw new Error("The blocker changed after this dialog was opened. Nothing was done. Review it again.");
-      await work();
+    };
+    const title = `${`${label} ${subject}`.trim()}?`;
+    const warning = risk && notice("bad", "This overrides a safeguard", risk);
+    if ("requests" in offered)
+      return confirmAction({ ...offered, title, body: [warning, offered.body], button: label, isDangerous, verify });
+    // The hub has no forecast for a write to a live resource.
+    const run = async () => {
+      await verify();
+      await offered.run();
       return `${label}: request accepted.`;
     };
-    const warning = risk && notice("bad", "This overrides a safeguard", risk);
-    dialog({ title: `${`${label} ${subject}`.trim()}?`, body: [warning, body], verb: label, run, isDangerous });
+    dialog({ title, body: warning, verb: label, run, isDangerous });
   };
   return { label, hint: risk, isDangerous, run: () => Promise.resolve(offer.open(confirm, risk)).catch(showFailure) };
 }

@@ -5,7 +5,7 @@ import { h } from "../lib/dom.js";
 import { manifestDiffs } from "../lib/manifest.js";
 import { link, notice, renderContent, row, section } from "../lib/parts.js";
 import { asArray, nameOf } from "../lib/status.js";
-import { count, number } from "../lib/words.js";
+import { count, number, resourceTitle } from "../lib/words.js";
 
 /** @import { View } from "../lib/view.js" */
 
@@ -45,6 +45,15 @@ function groups(diff) {
 function oneGroup(group) {
   const { applications, example, destination, spec, resources, omittedResources } = group;
   const size = sizeOf(group);
+  const members = [
+    applications.slice(0, NAMES_MAX).map((one) => link("applications", nameOf(one.application))),
+    size > NAMES_MAX && `and ${number(size - NAMES_MAX)} more`,
+  ];
+  if (destination?.after === null)
+    return notice("bad", `An approval deletes ${count(size, "Application")}`, [
+      row(members),
+      "Its confirmation lists the deleted resources.",
+    ]);
   const versions = [
     ...(destination
       ? [
@@ -56,17 +65,13 @@ function oneGroup(group) {
         ]
       : []),
     ...(spec ? [{ title: "Sync settings", before: { spec: spec.before }, after: { spec: spec.after } }] : []),
-    ...resources.map(({ kind, name, before, after }) => ({ title: `${kind} ${name}`, before, after })),
+    ...resources.map((one) => ({ ...one, title: resourceTitle(one) })),
   ];
   const whose = size > 1 ? ` Resource names and unchanged lines are from ${nameOf(example).name}.` : "";
   return h(
     "div.stack",
     { key: example },
-    row(
-      h("strong", {}, `${count(size, "Application")}:`),
-      applications.slice(0, NAMES_MAX).map((one) => link("applications", nameOf(one.application))),
-      size > NAMES_MAX && `and ${number(size - NAMES_MAX)} more`,
-    ),
+    row(h("strong", {}, `${count(size, "Application")}:`), members),
     omittedResources > 0 && notice("warn", `${count(omittedResources, "changed resource")} not shown`, "The diff is too large."),
     manifestDiffs(versions, `− is running now, + is this rollout.${whose}`, "There is no difference to show."),
   );

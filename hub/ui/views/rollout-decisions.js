@@ -2,14 +2,14 @@
 
 import { navigate, pageOf } from "../lib/address.js";
 import * as api from "../lib/api.js";
-import { confirm } from "../lib/dialog.js";
+import { confirmAction } from "../lib/confirm.js";
 import { h } from "../lib/dom.js";
 import { menu } from "../lib/menu.js";
 import { button } from "../lib/parts.js";
 import { may } from "../lib/rights.js";
 import { rooted } from "../lib/root.js";
 import { asArray, isFinished, isOpen, keyOf, nameOf } from "../lib/status.js";
-import { count, messageOf, number, shortenShas } from "../lib/words.js";
+import { count, number, shortenShas } from "../lib/words.js";
 
 /** The maximum number of members that are listed by name in the Skip dialog. */
 const SKIPPED_MAX = 12;
@@ -81,6 +81,9 @@ export const DECISIONS = {
 /** @param {ObjectName} rollout @param {api.Query} [query] */
 export const explain = async (rollout, query) => (await api.subresource("GET", "rollouts", rollout, "explanation", { query })).status;
 
+/** @param {ObjectName} rollout @param {string} decision */
+export const decisionRequest = (rollout, decision) => api.annotationRequest("rollouts", rollout, { "windlass.io/decision": decision });
+
 /** @param {Api.Explanation} explanation */
 export const currentStep = (explanation) => asArray(explanation.steps).find(({ state }) => state === "Current");
 
@@ -96,19 +99,17 @@ function leftOut(explanation) {
  * Opens the confirmation of a decision. `risk` is the warning of a blocker's override.
  * @param {RolloutRow} found @param {Api.Explanation} explanation @param {string} decision @param {Content} [risk]
  */
-export function confirmDecision(found, explanation, decision, risk) {
+export async function confirmDecision(found, explanation, decision, risk) {
   const { label, permission, effect, isDangerous } = DECISIONS[decision];
   const step = currentStep(explanation);
   const commit = shortenShas(found.object.spec?.revision ?? "");
-  const decide = async () => {
+  const verify = async () => {
     // The next step may have started while the dialog was open. The user's decision must not apply to that step.
     const now = permission !== "rollback" && (await explain(found));
     if (now && currentStep(now)?.name !== step?.name)
       throw new Error("The rollout moved to another step after this dialog was opened. Review it again.");
     if (now && decision === "skip" && leftOut(now) !== leftOut(explanation))
       throw new Error("The Applications to skip changed after this dialog was opened. Review them again.");
-    await api.annotate("rollouts", found, { "windlass.io/decision": decision });
-    if (decision === "retry") navigate(rooted("/rollouts"));
   };
   const [href, isElsewhere] = [pageOf("rollouts", found), !document.querySelector("wl-rollout")];
   const text = [
@@ -119,7 +120,15 @@ export function confirmDecision(found, explanation, decision, risk) {
     decision === "skip" && leftOut(explanation),
     decision === "approve" && isElsewhere && [" ", h("a", { href, target: "_blank" }, "Review the changes")],
   ];
-  confirm(label, `the rollout of ${found.object.spec?.owner?.name}`, text, decide, Boolean(isDangerous || risk));
+  const isSent = await confirmAction({
+    title: `${label} the rollout of ${found.object.spec?.owner?.name}?`,
+    body: h("p", {}, text),
+    button: label,
+    isDangerous: Boolean(isDangerous || risk),
+    requests: [decisionRequest(found, decision)],
+    verify,
+  });
+  if (isSent && decision === "retry") navigate(rooted("/rollouts"));
 }
 
 /** Renders a link to the object on which the hub recommends an action, if that is not the rollout. @param {Api.Action | undefined} next */
@@ -146,22 +155,11 @@ export function decisions(found, explanation) {
   ];
 }
 
-/** Returns the sentences that describe the effect of a rollback. @param {Api.RollbackPreview} preview */
-function rollbackEffects({ steps, queued, dependants, deleted }) {
-  const groups = steps.flatMap(({ name, groups }) =>
-    groups.map(({ from, to, pending, applications }) => {
-      const path = to === from ? "to earlier cluster values or settings of" : `from ${from} to`;
-      const effect = to ? `will return ${path} ${to}` : `will ${pending ? "still get" : "stay on"} ${from}`;
-      return shortenShas(`Step ${name}: ${count(applications, "Application")} ${effect}.`);
-    }),
-  );
-  return [
-    ...groups,
-    queued.count > 0 && `A sync window will delay the rollback of ${count(queued.count, "Application")}.`,
-    dependants.count > 0 && `${count(dependants.count, "dependant")} will not be rolled back, and may need the newer version.`,
-    deleted.count > 0 && `${count(deleted.count, "deleted Application")} will not be restored.`,
-  ].flatMap((sentence) => sentence || []);
-}
+/** Returns the sentences about what a rollback leaves unchanged, which a forecast does not list. @param {Api.RollbackPreview} preview */
+const rollbackLimits = ({ dependants, deleted }) => [
+  dependants.count > 0 && ` ${count(dependants.count, "dependant")} will not be rolled back, and may need the newer version.`,
+  deleted.count > 0 && ` ${count(deleted.count, "deleted Application")} will not be restored.`,
+];
 
 /**
  * Renders the button that undoes the rollout in one step and in later steps, if that step runs it.
@@ -172,13 +170,17 @@ export function stepRollback(found, explanation, step) {
   const decision = `rollback-step=${step}`;
   const openDialog = async () => {
     // A preview that cannot be read must not prevent a rollback.
-    const effects = await explain(found, { preview: decision }).then(
-      ({ rollback }) => (rollback?.preview ? rollbackEffects(rollback.preview) : []),
-      (error) => [`The effect cannot be previewed: ${messageOf(error)}`],
+    const limits = await explain(found, { preview: decision }).then(
+      ({ rollback }) => rollback?.preview && rollbackLimits(rollback.preview),
+      () => " The dependants that will not be rolled back are unknown.",
     );
-    const text = ["This rollout will be undone in this step and in later steps.", ...effects].join(" ");
-    const decide = () => api.annotate("rollouts", found, { "windlass.io/decision": decision });
-    confirm("Roll back", `step ${step} of ${found.object.spec?.owner?.name}`, text, decide);
+    confirmAction({
+      title: `Roll back step ${step} of ${found.object.spec?.owner?.name}?`,
+      body: h("p", {}, "This rollout will be undone in this step and in later steps.", limits),
+      button: "Roll back",
+      isDangerous: true,
+      requests: [decisionRequest(found, decision)],
+    });
   };
   return h("div", {}, button("Roll back this step", openDialog, "plain"));
 }

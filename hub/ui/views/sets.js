@@ -2,7 +2,7 @@
 
 import { param } from "../lib/address.js";
 import * as api from "../lib/api.js";
-import { confirm } from "../lib/dialog.js";
+import { confirmAction } from "../lib/confirm.js";
 import { h } from "../lib/dom.js";
 import { deleteButton, editButton, newButton } from "../lib/editor.js";
 import * as live from "../lib/live.js";
@@ -34,7 +34,7 @@ import { count, countdown, filterBySearch, formatMessage, number } from "../lib/
 import { yaml } from "../lib/yaml.js";
 import { appTable } from "./application-table.js";
 import { images } from "./images.js";
-import { approveChanges } from "./remedies.js";
+import { approvalOf } from "./remedies.js";
 import { rolloutSummary } from "./rollout.js";
 import { recentRollbacks, rolloutsOf, rolloutTable } from "./rollouts.js";
 
@@ -60,12 +60,8 @@ const EXAMPLE = {
     },
   },
 };
-/** The effect of undeleting an Application, for each state in which that is possible. @type {Record<string, string | undefined>} */
-const UNDELETE_EFFECTS = {
-  Held: "The resources are still running, so the Application will be restored unchanged.",
-  Deleted:
-    "The Application will be recreated from its last deployed manifests. Its resources were deleted with it, unless its cluster had been removed first.",
-};
+/** The states in which an Application can be undeleted. */
+const UNDELETABLE = ["Held", "Deleted"];
 
 const bySet = memo((/** @type {ApplicationRow[]} */ apps) => Map.groupBy(apps, (app) => `${app.namespace}/${app.set}`));
 /** @param {ObjectName} set */
@@ -123,9 +119,8 @@ class ApplicationSet extends View {
     if (!found) return notFound(live.sets, this.props.name);
     const apps = generatedBy(found);
     const deleted = this.request("taken", () => api.subresource("GET", KIND, found, "undelete"), [found.version, every(5)]);
-    const effect = `All Applications that this ApplicationSet generated will also be deleted (${number(apps.length)} visible to you). Their resources will be deleted too, unless the ApplicationSet preserves them.`;
     return [
-      heading(found.name, state(found), editButton(KIND, found), deleteButton(KIND, found, effect)),
+      heading(found.name, state(found), editButton(KIND, found), deleteButton(KIND, found)),
       renderResult(
         this.request("whole", () => api.get(KIND, found), [found.version, every(10)]),
         (fullSet) => [
@@ -142,7 +137,7 @@ class ApplicationSet extends View {
           ),
           deletedApplications(
             found,
-            asArray(deleted.value?.items).filter((one) => UNDELETE_EFFECTS[one.state]),
+            asArray(deleted.value?.items).filter((one) => UNDELETABLE.includes(one.state)),
           ),
           tabs("tab", {
             Applications: () => [
@@ -176,7 +171,8 @@ function problem(fullSet, { type, message }) {
   const [held, objectName] = [pendingApprovalId(fullSet), fullSet.metadata];
   if (!held || type !== "ErrorOccurred") return notice("bad", "The ApplicationSet has an error", message);
   const text = formatMessage(message);
-  const approve = () => confirm("Approve", `the changes of ${objectName.name}`, text, () => approveChanges(objectName, held));
+  const approve = () =>
+    confirmAction({ title: `Approve the changes of ${objectName.name}?`, button: "Approve", ...approvalOf(objectName, held) });
   return notice(
     "warn",
     "These changes wait until you approve them or the generators produce a different result",
@@ -190,14 +186,10 @@ function problem(fullSet, { type, message }) {
  * @param {ObjectName} objectName @param {Api.DeletedApplication[]} items
  */
 function deletedApplications(objectName, items) {
-  /** @param {string} label @param {Api.DeletedApplication[]} some Applications that are all in the same state */
+  /** @param {string} label @param {Api.DeletedApplication[]} some */
   const undeleteButton = (label, some) => {
     const names = some.map((one) => one.application);
-    const subject = names.length === 1 ? names[0] : count(names.length, "application");
-    return (
-      may("update", KIND, objectName) &&
-      button(label, () => confirm("Undelete", subject, UNDELETE_EFFECTS[some[0].state], () => undelete(objectName, names), false))
-    );
+    return may("update", KIND, objectName) && button(label, () => undelete(objectName, names));
   };
   const held = items.filter((one) => one.state === "Held");
   return (
@@ -206,8 +198,10 @@ function deletedApplications(objectName, items) {
       "Deleted in the last 24 hours",
       table(items, [
         ["Application", (one) => one.application, "name"],
-        ["State", (one) => row(status(one.state), one.state === "Held" && one.heldUntil && `for ${countdown(one.heldUntil)}`)],
-        ["Effect of undelete", (one) => UNDELETE_EFFECTS[one.state], "prose minor"],
+        [
+          "State",
+          (one) => row(status(one.state), one.state === "Held" && one.heldUntil && `still running for ${countdown(one.heldUntil)}`),
+        ],
         ["Actions", (one) => undeleteButton("Undelete", [one]), "bare"],
       ]),
       held.length > 1 && row(undeleteButton("Undelete all that are still running", held)),
@@ -216,13 +210,20 @@ function deletedApplications(objectName, items) {
 }
 
 /** @param {ObjectName} objectName @param {string[]} names */
-async function undelete(objectName, names) {
-  const failed = [];
-  for (let at = 0; at < names.length; at += BATCH) {
-    const { items } = await api.subresource("POST", KIND, objectName, "undelete", { body: { applications: names.slice(at, at + BATCH) } });
-    failed.push(...asArray(items).filter((one) => !["Restored", "Recreated"].includes(one.state)));
-  }
-  if (failed.length > 0) throw new Error(`Failed to undelete: ${failed.map((one) => `${one.application} (${one.state})`).join(", ")}`);
+function undelete(objectName, names) {
+  const subject = names.length === 1 ? names[0] : count(names.length, "application");
+  const batches = [...Map.groupBy(names, (_, index) => Math.floor(index / BATCH)).values()];
+  confirmAction({
+    title: `Undelete ${subject}?`,
+    button: "Undelete",
+    requests: batches.map((applications) => api.objectRequest("POST", KIND, objectName, { part: "undelete", body: { applications } })),
+    done(responses) {
+      const results = responses.flatMap(({ body }) => asArray(/** @type {Api.List<Api.UndeleteResult>} */ (body).items));
+      const failed = results.filter((one) => !["Restored", "Recreated"].includes(one.state));
+      if (failed.length > 0) throw new Error(`Failed to undelete: ${failed.map((one) => `${one.application} (${one.state})`).join(", ")}`);
+      return `Undeleted ${subject}.`;
+    },
+  });
 }
 
 /** @param {Api.ApplicationSet} fullSet */

@@ -1,7 +1,8 @@
 // Dialogs that edit a part of an Application's spec, and the switch for automated sync. They explain an edit that would be overwritten.
 
 import * as api from "../lib/api.js";
-import { checkbox, dialog } from "../lib/dialog.js";
+import { confirmAction } from "../lib/confirm.js";
+import { checkbox } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { button, notice } from "../lib/parts.js";
 import { may } from "../lib/rights.js";
@@ -61,18 +62,19 @@ async function refuseOverwrittenEdit(app, spec, paths) {
  */
 export function editSpec(app, opened, { title, body, verb, renders, edit }) {
   const manager = managerOf(opened);
-  dialog({
+  confirmAction({
     title,
     body: [
       manager && notice("warn", `${manager} manages this Application`, "The hub checks whether it would overwrite your change."),
       body,
       manager && checkbox(SAVE_ANYWAY, "anyway"),
     ],
-    verb,
-    async run(values) {
+    button: verb,
+    isEdit: true,
+    async requests(values) {
       const spec = edit(values);
       const changes = patchBetween(opened.spec, spec, "/spec");
-      if (changes.length === 0) return "Nothing was changed.";
+      if (changes.length === 0) return [];
       const now = await api.get("applications", app);
       if (now.metadata.uid !== opened.metadata.uid || patchBetween(opened.spec, now.spec, "").length > 0)
         throw new Error("The Application was edited after this dialog was opened. Nothing was saved. Cancel and review its spec.");
@@ -81,9 +83,9 @@ export function editSpec(app, opened, { title, body, verb, renders, edit }) {
       if (renders) await api.subresource("POST", "applications", app, "manifests", { body: { ...now, spec, status: undefined } });
       const { uid, generation } = now.metadata;
       const guards = Object.entries({ uid, generation }).map(([name, value]) => ({ op: "test", path: `/metadata/${name}`, value }));
-      await api.jsonPatch("applications", app, [...guards, ...changes]);
-      return `Saved Application ${app.name}.`;
+      return [api.objectRequest("PATCH", "applications", app, { body: [...guards, ...changes], type: "application/json-patch+json" })];
     },
+    done: () => `Saved Application ${app.name}.`,
   });
 }
 
@@ -92,7 +94,6 @@ function editAutomatedSync(app, fullApp, verb) {
   const { spec } = fullApp;
   const before = spec.syncPolicy?.automated ?? {};
   const options = [
-    verb === "Enable" && app.sync === "OutOfSync" && notice("warn", "This Application is out of sync", "It may be synced immediately."),
     checkbox("Prune", "prune", Boolean(before.prune), "Delete resources that are no longer in Git."),
     checkbox("Self-heal", "selfHeal", Boolean(before.selfHeal), "Undo changes that are made in the cluster."),
   ];
