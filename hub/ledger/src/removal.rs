@@ -6,8 +6,8 @@
 //! | state | meaning |
 //! |---|---|
 //! | `Waiting` | The step has not started. |
-//! | `Updating` | The deletion is released. |
-//! | `Gone` | The deletion has begun after the release. |
+//! | `Updating` | The deletion is released, and the Application still exists. |
+//! | `Gone` | The Application is gone after the release. |
 //! | `Quarantined` | A rollout with the deletion was aborted or rolled back. |
 //! | `Superseded` | The deletion is no longer needed, or another rollout has it. |
 

@@ -78,6 +78,11 @@ pub trait Fleet {
         !self.applications().contains_key(application)
     }
 
+    /// Returns whether the deletion of an Application has finished, which includes that of its resources.
+    fn is_gone(&self, application: &NamespacedName) -> bool {
+        self.is_deleted(application)
+    }
+
     /// Returns the state of the session of the cluster that an Application is assigned to.
     fn presence(&self, application: &NamespacedName) -> crate::Presence;
 

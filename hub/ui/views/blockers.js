@@ -4,7 +4,7 @@ import { pageOf } from "../lib/address.js";
 import { h } from "../lib/dom.js";
 import { notice, time, withCode } from "../lib/parts.js";
 import { asArray } from "../lib/status.js";
-import { formatMessage } from "../lib/words.js";
+import { formatMessage, number } from "../lib/words.js";
 import { offerOf, remedyButtons } from "./remedies.js";
 
 /** The title for a blocker's reason or a condition's type. Others show their name. @type {Record<string, string | undefined>} */
@@ -36,6 +36,7 @@ const TITLES = {
   OwnerFailing: "The Application's spec may be behind Git",
   OwnerPaused: "The Application's spec may be behind Git",
   RemovedFromGit: "Git no longer contains the Application",
+  StillInGit: "Resources of a newer revision remain in the cluster",
   SyncRetrying: "The sync has failed and is being retried",
   Terminating: "Pruned resources are still being deleted",
   SharedResourceWarning: "A resource is also managed by another Application",
@@ -88,7 +89,7 @@ export function advice(blocker) {
 
 /** @param {ObjectName} app @param {string} reason @param {Api.Blocker[]} all */
 function blockerNotice(app, reason, all) {
-  const { error, ends, since, until, object, resources = [] } = all[0];
+  const { error, ends, since, until, object, resources = [], moreResources } = all[0];
   const names = resources.map(({ kind, name }) => `${kind} ${name}`).join(", ");
   const isManual = ends === "Manually";
   return notice(
@@ -96,7 +97,7 @@ function blockerNotice(app, reason, all) {
     TITLES[reason] ?? (names ? "Resources are not pruned" : reason),
     [
       messages(all),
-      names && h("p", {}, names),
+      names && h("p", {}, names, Boolean(moreResources) && ` and ${number(moreResources ?? 0)} more`),
       since && h("p.dim", {}, "Began ", time(since), until && `, and ends on ${new Date(until).toLocaleString()} at the latest`),
       advice(all[0]),
       h("p.dim", {}, ADVICE[reason]),

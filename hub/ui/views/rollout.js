@@ -46,6 +46,8 @@ const STATE_LABELS = {
   Within: "Within limits",
   Outside: "Outside limits",
 };
+/** Display names for the states of a member that the rollout deletes. @type {Record<string, string | undefined>} */
+const DELETION_LABELS = { Waiting: "To be deleted", Progressing: "Deleting", Unreachable: "Not deleted yet", NotUpdated: "Not deleted" };
 /** The description of each value of `waitingFor`. @type {Record<string, string | undefined>} */
 const WAITS = {
   Approval: "an approval",
@@ -142,6 +144,9 @@ export const rolloutSummary = define("wl-rollout-summary", RolloutSummary);
 /** Renders the state of a member or a check. @param {string} state */
 const stateBadge = (state) => status(STATE_LABELS[state] ?? state, toneOf(state));
 
+/** @param {Api.MemberReport} member */
+const memberLabel = ({ state, deletes }) => (deletes && DELETION_LABELS[state]) || (STATE_LABELS[state] ?? state);
+
 /** @param {{application: string}} member */
 const applicationOf = (member) => nameOf(member.application);
 
@@ -195,7 +200,7 @@ function commitPipeline(found, explanation) {
       asArray(explanation.members).some((one) => one.step === step.name && one.state === "Returned");
     return {
       name: step.name,
-      state: status(isUndone ? "RolledBack" : step.state),
+      state: isUndone ? status("RolledBack") : stepState(explanation, step),
       isCurrent: step.state === "Current",
       summary: stepProgress(step),
       running: running.map(runningLine),
@@ -204,6 +209,17 @@ function commitPipeline(found, explanation) {
     };
   });
   return pipeline(stages);
+}
+
+/**
+ * Renders the state of a step. One that has passed is green only if it has verified all members.
+ * @param {Api.Explanation} explanation @param {Api.StepReport} step
+ */
+function stepState(explanation, { name, state, proven, failed, leftOut }) {
+  if (state !== "Done" || failed + leftOut === 0) return status(state);
+  if (proven > 0) return status("Partly verified", "warn");
+  const isSkipped = asArray(explanation.members).some((one) => one.step === name && one.state === "Skipped");
+  return status(isSkipped ? "Skipped" : "Not verified", "warn");
 }
 
 /** @param {Api.StepReport} step */
@@ -229,9 +245,9 @@ function memberCells(explanation) {
   const groups = asArray(explanation.steps).map(({ name }) => {
     const cells = asArray(byStep.get(name)).map((member) => {
       const app = applicationOf(member);
-      const isDegraded = member.state === "Progressing" && live.applications.find(app)?.health === "Degraded";
+      const isDegraded = member.state === "Progressing" && !member.deletes && live.applications.find(app)?.health === "Degraded";
       const shown = isDegraded ? "Degraded" : member.state;
-      return { name: app.name, href: pageOf("applications", app), tone: toneOf(shown), note: STATE_LABELS[shown] ?? shown };
+      return { name: app.name, href: pageOf("applications", app), tone: toneOf(shown), note: isDegraded ? shown : memberLabel(member) };
     });
     const grid = cellsOf({ cells, total: members.length, label: `Step ${name}` });
     return cells.length > 0 && h("div", { key: name }, h("span.dim", {}, name), grid);
@@ -314,7 +330,7 @@ function waitingMembers(explanation) {
     section(
       currentStep(explanation) ? "Why Applications are waiting" : "Applications that were not verified",
       table(groups, [
-        ["State", ([one]) => stateBadge(one.state)],
+        ["State", ([one]) => status(memberLabel(one), toneOf(one.state))],
         ["Applications", names],
         ["Reason", ([one]) => formatMessage(one.why), "prose"],
       ]),

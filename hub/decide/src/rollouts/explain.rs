@@ -39,6 +39,7 @@ pub(crate) fn explain(view: &RolloutView<'_>, hub: MemberExplainer<'_>) -> Expla
         step: view.step_name(member.step).to_owned(),
         state,
         stuck: member.is_stuck(view.rollout),
+        deletes: false,
         wait: member_wait(view, hub, (name, member), (&own, &exits)),
     };
     let mut members: Vec<MemberReport> = members.into_iter().take(MEMBERS_MAX).map(report).collect();
@@ -270,12 +271,13 @@ fn outsiders<'a>(view: &'a RolloutView<'a>) -> impl Iterator<Item = MemberReport
             None => view.scope.member(view.id, name).is_none() && track.pending().is_some_and(|target| is_new(target)),
         }
     });
-    waiting.take(OUTSIDERS_MAX).map(|(name, _)| MemberReport {
+    waiting.take(OUTSIDERS_MAX).map(|(name, track)| MemberReport {
         application: name.to_string(),
         cluster: cluster_name(view, name),
         step: String::new(),
         state: MemberProgress::Waiting,
         stuck: false,
+        deletes: track.is_leaving(),
         wait: Wait::new(blocker(view.state, name).map(|condition| condition.message).unwrap_or_default()),
     })
 }
@@ -284,7 +286,9 @@ fn step_report(view: &RolloutView<'_>, step: usize) -> StepReport {
     let members = || view.members().filter(|(_, member)| member.step == step && member.state != MemberState::Gone);
     let count = |states: &[MemberState]| members().filter(|(_, member)| states.contains(&member.state)).count();
     let (rollout, size) = (view.rollout, members().count());
+    let deleting = view.count_removals(Some(step), &[MemberProgress::Progressing]);
     let state = match (step.cmp(&rollout.step), rollout.is_open()) {
+        _ if deleting > 0 && view.awaits_removals() => StepState::Current,
         // Such a step has passed without an update, and without its approval.
         (std::cmp::Ordering::Less, _)
             if size > 0 && members().all(|(name, _)| view.overriding_hotfix(name).is_some()) =>
@@ -304,7 +308,7 @@ fn step_report(view: &RolloutView<'_>, step: usize) -> StepReport {
         members: size + view.count_removals(Some(step), &super::removals::COUNTED),
         proven: count(&[MemberState::Verified, MemberState::Unchanged]).saturating_sub(under_test)
             + view.count_removals(Some(step), &[MemberProgress::Deleted]),
-        on_way: count(&[MemberState::Updating, MemberState::RollingBack]) + under_test,
+        on_way: count(&[MemberState::Updating, MemberState::RollingBack]) + under_test + deleting,
         failed: view.failed().filter(|(_, member)| member.step == step).count(),
         left_out: count(&[
             MemberState::Deferred,
@@ -312,7 +316,7 @@ fn step_report(view: &RolloutView<'_>, step: usize) -> StepReport {
             MemberState::Quarantined,
             MemberState::Unrendered,
             MemberState::Excluded,
-        ]),
+        ]) + view.count_removals(Some(step), &[MemberProgress::Unreachable]),
         gates: rollout.rules(step).map(|rules| gates(rules, size)).unwrap_or_default(),
         max_failures: rollout
             .rules(step)

@@ -558,6 +558,10 @@ impl Fleet for HubFleet<'_> {
         self.hub.state.object(&ObjectKey::application(application)).is_none_or(|record| record.deleting)
     }
 
+    fn is_gone(&self, application: &NamespacedName) -> bool {
+        self.hub.state.object(&ObjectKey::application(application)).is_none()
+    }
+
     fn presence(&self, application: &NamespacedName) -> Presence {
         super::losses::presence(self.hub.state, application)
     }

@@ -57,15 +57,17 @@ pub(super) fn remaining_parts(state: &State, scope: &ScopeId) -> Option<Vec<Comm
 }
 
 /// Returns the rollouts whose object has another phase than it should. The phase of a step that cannot be verified depends on
-/// freezes and pauses, which can change without a transition.
+/// freezes and pauses, and that of a deletion on its cluster's session. Those can change without a transition.
 pub(super) fn outdated_phases(state: &State, id: &ScopeId, scope: &Scope) -> Vec<RolloutId> {
     let is_outdated = |view: &RolloutView<'_>| {
         let stored = state.object(&ObjectKey { kind: Kind::Rollout, name: view.name.clone() });
         stored.is_some_and(|it| json::text(&it.brief_status(), &["status", "phase"]) != view.phase().as_str())
     };
-    let unverified =
-        scope.rollouts().filter(|(_, it)| it.stage == Stage::Running && matches!(it.wait, Wait::Unverified(_)));
-    let views = unverified.filter_map(|(rollout, _)| RolloutView::new(state, id, scope, rollout));
+    let may_change = scope.rollouts().filter(|(rollout, it)| {
+        let is_deleting = || scope.removals(*rollout).any(|(_, member)| member.state == MemberState::Updating);
+        (it.stage == Stage::Running && matches!(it.wait, Wait::Unverified(_))) || (it.has_succeeded() && is_deleting())
+    });
+    let views = may_change.filter_map(|(rollout, _)| RolloutView::new(state, id, scope, rollout));
     views.filter(is_outdated).map(|view| view.id).collect()
 }
 
@@ -167,7 +169,7 @@ impl RolloutView<'_> {
             self.spec(cause.unwrap_or_else(|| if self.is_edit() { RolloutCause::Spec } else { RolloutCause::Commit }));
         let spec = Some(serde_json::to_value(spec).unwrap_or_default()).filter(|it| Some(it) != stored.get("spec"));
         let mut status = self.status();
-        if self.rollout.is_finished() {
+        if self.rollout.is_finished() && !self.awaits_removals() {
             let is_same =
                 json::at(&stored, &["status", "phase"]) == status.get("phase") || self.rollout.has_succeeded();
             let known = json::at(&stored, &["status", "finishedAt"]).filter(|_| is_same).cloned();
@@ -219,7 +221,7 @@ impl RolloutView<'_> {
             "proven": self.proven() + self.count_removals(None, &[MemberProgress::Deleted]),
             "manual": 0,
             "superseded": self.count(&[MemberState::Superseded]),
-            "unreached": self.count(&[MemberState::Deferred]),
+            "unreached": self.count(&[MemberState::Deferred]) + self.count_removals(None, &[MemberProgress::Unreachable]),
             "failed": list(&mut self.failed().map(|(name, _)| name)),
             "released": rollout.has_released,
             // Watches and Events show this copy. A request gets the message for the moment at which it reads.
@@ -240,10 +242,8 @@ impl RolloutView<'_> {
         set("evidence", Some(self.passed_steps()).filter(|it| !it.is_empty()).map(|it| json!(it)));
         set("pausedBy", self.pause().map(|pause| json!(pause.by)));
         set("waitingFor", self.waiting_for().map(|it| json!(it)));
-        set(
-            "exceptions",
-            rollout.has_succeeded().then(|| list(&mut self.exceptions())).filter(|it| !it.is_empty()).map(Value::from),
-        );
+        let exceptions = rollout.has_succeeded().then(|| list(&mut self.exceptions().chain(self.removals_behind())));
+        set("exceptions", exceptions.filter(|it| !it.is_empty()).map(Value::from));
         for (field, reason) in [("unaffectedSteps", IdleReason::Unaffected), ("emptySteps", IdleReason::Empty)] {
             let names: Vec<&str> = self.idle_steps(reason).into_iter().map(|(_, name)| name).collect();
             set(field, Some(names).filter(|it| !it.is_empty()).map(Value::from));

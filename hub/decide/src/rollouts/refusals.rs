@@ -71,6 +71,9 @@ impl RolloutView<'_> {
     pub(super) fn refusal_message(&self, action: Action, refusal: Refusal) -> String {
         let paused_by = self.scope.pause().map(|(_, pause)| pause.by.as_str()).unwrap_or("a user");
         let why = match refusal {
+            Refusal::Finished if self.awaits_removals() => {
+                "it has passed all steps, and waits only for deletions that it has released".to_owned()
+            }
             Refusal::Finished
                 if action == Action::Verify
                     && windlass_rollout::refusal(self.scope, self.id, Action::Decide(Decision::Retry)).is_none() =>

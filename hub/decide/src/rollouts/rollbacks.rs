@@ -162,7 +162,7 @@ impl<'a> RolloutView<'a> {
             applications,
         };
         let removals = undone.iter().flat_map(|view| after.removals(view.id));
-        let deleted = removals.filter(|(_, member)| member.state == MemberState::Gone);
+        let deleted = removals.filter(|(name, member)| self.has_removal_begun(name, member));
         RollbackPreview {
             steps: steps
                 .into_iter()

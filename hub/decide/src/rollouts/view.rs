@@ -94,6 +94,7 @@ impl<'a> RolloutView<'a> {
             Some(_) => RolloutPhase::Degraded,
             // Like a closed window, a freeze is a planned wait.
             None if self.awaits_only_freezes() => RolloutPhase::Paused,
+            None if self.awaits_removals() => RolloutPhase::Progressing,
             None => self.rollout.phase(self.scope.pause().is_some()),
         }
     }

@@ -137,6 +137,9 @@ pub struct MemberReport {
     /// Whether `windlass rollout skip` would continue without this Application.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stuck: bool,
+    /// Whether the Rollout deletes the Application.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub deletes: bool,
     #[serde(flatten)]
     pub wait: Wait,
 }
@@ -260,6 +263,7 @@ impl Explainer<'_> {
             step: step.saturating_add(1).to_string(),
             state,
             stuck: false,
+            deletes: false,
             wait,
         }
     }

@@ -27,7 +27,9 @@ impl Pass<'_> {
         for (id, name, state) in self.live_removals() {
             let is_deleted = self.fleet.is_deleted(&name);
             if is_deleted && state == MemberState::Updating {
-                self.set_removal_state(id, &name, MemberState::Gone);
+                if self.fleet.is_gone(&name) {
+                    self.set_removal_state(id, &name, MemberState::Gone);
+                }
             } else if is_deleted || self.scope.track(&name).is_none_or(|track| !track.is_leaving()) {
                 self.set_removal_state(id, &name, MemberState::Superseded);
             }
@@ -86,7 +88,8 @@ impl Pass<'_> {
     /// Blocks the deletions of stopped rollouts, and frees those of rollouts that have ended in another way.
     fn follow_rollouts(&mut self) {
         for (id, name, state) in self.live_removals() {
-            let Some(rollout) = self.rollout(id) else { continue };
+            // No abort or rollback stops a deletion that has begun.
+            let Some(rollout) = self.rollout(id).filter(|_| !self.fleet.is_deleted(&name)) else { continue };
             let removal = self.scope.track(&name).and_then(|track| track.extension.removal.as_ref());
             if removal.is_some_and(|removal| removal.stopped_by.is_some()) {
                 self.set_removal_state(id, &name, MemberState::Quarantined);

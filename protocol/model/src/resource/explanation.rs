@@ -48,7 +48,7 @@ pub enum MemberProgress {
     Superseded,
     /// The Application was rolled back to its previous revision.
     Returned,
-    /// The rollout has released the deletion of the Application, and that deletion has begun.
+    /// The rollout has deleted the Application, and its agent has finished with its resources.
     Deleted,
     Proven,
 }

@@ -1,8 +1,8 @@
-//! Explains the resources that stay in the cluster although Git no longer contains them, with one blocker for each cause.
+//! Explains the resources that stay in the cluster although the running revision lacks them, with one blocker for each cause.
 
 use windlass_model::{
     manifest::ResourceKey,
-    status::blocker::{Blocker, RESOURCES_MAX, Reason},
+    status::blocker::{Blocker, Ending, Reason},
 };
 
 use crate::{may_delete::Override, sync::comparison::view::View};
@@ -11,6 +11,18 @@ use crate::{may_delete::Override, sync::comparison::view::View};
 const BLOCKERS_MAX: usize = 16;
 /// The maximum number of resources that one command names. The next command names the rest.
 const NAMED_MAX: usize = 200;
+
+/// Replaces the blockers of a resource that only the running revision lacks, as after a rollback. Their commands sync the
+/// newest revision, which would deploy that revision and prune nothing.
+pub(crate) fn with_true_cause(view: View<'_>, key: &ResourceKey, blockers: Vec<Blocker>) -> Vec<Blocker> {
+    let newest = view.inputs.assignment.target.as_ref().and_then(|target| view.bundles.comparison(target.digest));
+    let outlasts_wait = |it: &Blocker| it.ends == Ending::Manually || it.reason == Reason::KeptForRollback;
+    if blockers.iter().any(outlasts_wait) && newest.is_some_and(|newest| newest.desires(key)) {
+        vec![Blocker::of(Reason::StillInGit)]
+    } else {
+        blockers
+    }
+}
 
 /// Merges the blockers of single resources, and adds the commands. A cause keeps the start that it has in `earlier`.
 pub(crate) fn group<'a>(
@@ -47,7 +59,8 @@ pub(crate) fn group<'a>(
         // A sync with only `--prune` would fail on the other wait.
         let is_enough = !needs_approval || Override::of(group.reason) != Override::Prune;
         group.command = command(view, group.reason, &group.resources).filter(|_| is_enough);
-        group.resources.truncate(RESOURCES_MAX);
+        let resources = std::mem::take(&mut group.resources);
+        *group = std::mem::take(group).with_resources(resources);
     }
     groups
 }

@@ -207,6 +207,13 @@ impl SourceReads {
             let others = explanation.members().into_iter().filter(|it| has_state(it.application(), &left_out));
             exceptions.extend(others.map(|it| clean(&format!("{}: {}", it.application(), it.state()))));
             runs = verified > 0 || members == 0;
+        } else {
+            let deleted = applications.iter().filter(|app| is_deleted(app));
+            let behind = deleted.filter(|app| has_state(&view::qualified(app), &[MemberProgress::Unreachable]));
+            let behind = Vec::from_iter(behind.map(described));
+            // A rollout that only deletes has nothing to deploy to the other Applications.
+            runs |= !behind.is_empty() && u64::try_from(behind.len()) == Ok(members);
+            exceptions.extend(behind);
         }
         match waiting {
             Some(cause) => Verdict::Waiting(cause),

@@ -21,6 +21,7 @@ use windlass_model::{
         conditions::DELETION_PENDING,
     },
 };
+use windlass_protocol::message::Receipt;
 
 use super::{APPROVAL, Site, app, site};
 use crate::{
@@ -167,8 +168,60 @@ fn a_tenant_that_is_removed_during_a_pause_stays_until_its_step_is_approved() {
     assert!(site.message().contains("has not begun"), "{}", site.message());
     site.generate(&WITHOUT_D);
     assert!(!site.is_living("d") && site.up_to_date().starts_with("True"));
-    let members = site.explain(&site.newest()).members;
-    assert_eq!(members.iter().map(|it| it.state).collect::<Vec<_>>(), [MemberProgress::Deleted]);
+}
+
+/// Returns a site whose rollout has made the Application `d` Terminating.
+fn deleting() -> Site {
+    let mut site = unlimited();
+    site.edit(Kind::Application, "d", |it| it["metadata"]["finalizers"] = json!([RESOURCES_FINALIZER]));
+    site.edit(Kind::ApplicationSet, "fleet", |set| {
+        set["metadata"]["annotations"]["windlass.io/undelete-hold"] = json!("0");
+    });
+    site.generate(&WITHOUT_D);
+    site.decide("approve");
+    assert_eq!(site.deletion_progress(), ("Progressing".to_owned(), MemberProgress::Progressing));
+    site.generate(&WITHOUT_D);
+    assert!(!site.is_living("d"));
+    site
+}
+
+impl Site {
+    /// Returns the stored phase of the newest rollout, and the state of its only deletion.
+    fn deletion_progress(&self) -> (String, MemberProgress) {
+        let (phase, explanation) = (self.phase(), self.explain(&self.newest()));
+        assert!(explanation.phase == phase && explanation.members.len() == 1 && explanation.members[0].deletes);
+        (phase, explanation.members[0].state)
+    }
+
+    fn report_deletion(&mut self, name: &str) {
+        self.send(name, Receipt::Ended { application: app(name), uid: name.to_owned(), kept: String::new() });
+        self.run();
+    }
+}
+
+#[test]
+fn a_rollout_succeeds_only_when_the_agent_has_deleted_the_resources() {
+    let mut site = deleting();
+    site.wait(600);
+    assert_eq!(site.deletion_progress(), ("Progressing".to_owned(), MemberProgress::Progressing));
+    assert_eq!(site.object(&site.newest())["status"].get("finishedAt"), None);
+    site.report_deletion("d");
+    assert_eq!(site.deletion_progress(), ("Succeeded".to_owned(), MemberProgress::Deleted));
+}
+
+#[test]
+fn a_deletion_on_an_offline_cluster_is_listed_as_behind() {
+    let mut site = deleting();
+    site.set_reachable("d", false);
+    site.run();
+    assert_eq!(site.deletion_progress(), ("Succeeded".to_owned(), MemberProgress::Unreachable));
+    assert_eq!(site.object(&site.newest())["status"]["exceptions"], json!(["argocd/d"]));
+    site.set_reachable("d", true);
+    site.run();
+    assert_eq!(site.deletion_progress(), ("Succeeded".to_owned(), MemberProgress::Progressing));
+    site.report_deletion("d");
+    assert_eq!(site.deletion_progress(), ("Succeeded".to_owned(), MemberProgress::Deleted));
+    assert_eq!(site.object(&site.newest())["status"].get("exceptions"), None);
 }
 
 #[test]

@@ -53,7 +53,13 @@ pub fn advise(blockers: &mut [Blocker]) {
         let Some(sync) = own_sync(blocker) else { continue };
         let Some(guard) = guards.iter().find(|guard| is_passed_by(**guard, sync)) else { continue };
         let name = guard.as_str();
-        let risk = format!("also overrides the blocker {name}: {}", guard.summary());
+        let risk = match (guard, remedies::of(*guard).1) {
+            (
+                Reason::Quarantined | Reason::Aborted | Reason::Hotfix | Reason::RolledBackAtSite,
+                CommandRole::Overrides(risk),
+            ) => format!("also overrides the blocker {name}, and so {risk}"),
+            _ => format!("also overrides the blocker {name}: {}", guard.summary()),
+        };
         demote(blocker, format!("resolve the blocker {name} first"), risk);
     }
 }
@@ -185,6 +191,9 @@ mod tests {
         for guard in [Reason::RolloutDecision, Reason::Quarantined, Reason::Frozen, Reason::KeptAfterRestore] {
             assert_eq!(with(Blocker::of(guard)), (None, Some(prune.clone())));
         }
+        let mut rolled_back = [Blocker::of(Reason::PruneDisabled).ended_by(&prune), Blocker::of(Reason::Quarantined)];
+        advise(&mut rolled_back);
+        assert!(rolled_back[0].r#override.as_ref().unwrap().risk.contains("deploys a revision that has failed"));
         assert_eq!(with(Blocker::of(Reason::Protected)), (Some(prune.clone()), None));
         assert_eq!(with(Blocker::of(Reason::RolloutDecision).ended_by(SYNC)), (Some(prune.clone()), None));
     }
