@@ -223,7 +223,8 @@ impl<'a> StatusInputs<'a> {
     }
 
     /// Returns the newest known revision that renders to the bundle with this digest.
-    pub(crate) fn revision_of(&self, digest: &Digest) -> Option<&'a str> {
+    #[must_use]
+    pub fn revision_of(&self, digest: &Digest) -> Option<&'a str> {
         let record = self.assignment?;
         let target = record.target.as_ref().filter(|target| target.digest == *digest);
         let same = self.tried.filter(|tried| target.is_some() && tried.outcome == TriedOutcome::Same);

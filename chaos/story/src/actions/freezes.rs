@@ -16,7 +16,7 @@ use crate::{
 
 /// The longest time that a user waits for the agents to confirm a freeze.
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(8);
-const FILTERS: [&[&str]; 4] = [&[], &[], &["--project", "shop"], &["--selector", "ring=production"]];
+const FILTERS: [&[&str]; 4] = [&[], &[], &["--project", "shop"], &["--selector", "ring=production", "--allow-empty"]];
 
 pub(super) const KINDS: &[Kind] = &[Kind::obstacle("freeze", switch_freeze)];
 

@@ -13,10 +13,14 @@ use windlass_decide::{
 use windlass_formats::{hex, json, time::Millis};
 use windlass_hub_core::{
     ObjectKey, Rejection, State,
-    freeze::{Freeze, FreezeCommand},
+    freeze::{Freeze, FreezeCommand, TEXT_CHARS_MAX},
 };
 use windlass_hub_state::replica::CommandError;
-use windlass_model::{ids::NamespacedName, resource::Kind};
+use windlass_model::{
+    ids::NamespacedName,
+    resource::Kind,
+    selector::{Grammar, TextSelector},
+};
 
 use crate::{
     kubernetes::read::off_thread,
@@ -28,13 +32,20 @@ use crate::{
     },
 };
 
+const SELECTS_NOTHING: &str = "the freeze matches no Application. --selector matches the labels of Applications, and \
+                               --cluster-selector those of their clusters. To freeze Applications that match later, \
+                               pass --allow-empty";
+
 /// The body of a request that begins a freeze. An unknown field is an error, because ignoring a misspelled filter would
 /// freeze more than intended.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 struct FreezeRequest {
     reason: String,
     selector: String,
+    cluster_selector: String,
+    /// Whether the selectors may match no Application yet.
+    allow_empty: bool,
     project: String,
     /// An RFC 3339 time, or a duration from the hub's current time.
     until: Option<String>,
@@ -84,17 +95,23 @@ impl ApiServer {
 
     async fn begin_freeze(&self, request: &ApiRequest, body: Body) -> Result<Response<Body>, ApiError> {
         let (bytes, replica) = (self.read_body(body).await?, &self.context.replica);
-        let FreezeRequest { reason, selector, project, until } =
+        let FreezeRequest { reason, selector, cluster_selector, allow_empty, project, until } =
             FreezeRequest::deserialize(&body::optional_object(&request.headers, &bytes)?)
                 .map_err(|error| rejected(Rejection::Invalid(error.to_string())))?;
         let until = until.map(|text| parse_until(&text, replica.time_of_day())).transpose()?;
         let state = self.newest_state().await?;
-        let mut freeze = Freeze { reason, selector, project, until, ..Freeze::default() };
+        check_cluster_selector(&cluster_selector)?;
+        let mut freeze = Freeze { reason, selector, cluster_selector, project, until, ..Freeze::default() };
         let reach = self.view_of(request, Arc::clone(&state)).guarded(|it| it.freeze_reach(&request.rights, &freeze));
         freeze.reach = reach.map_err(|lack| denied(request, "freeze", &lack))?;
         let project = state.control_key(Kind::AppProject, &freeze.project);
         if !freeze.project.is_empty() && state.object(&project).is_none() {
             return Err(ApiError::not_found(&project));
+        }
+        let needs_match = !allow_empty && (!freeze.selector.is_empty() || !freeze.cluster_selector.is_empty());
+        let view = self.view_of(request, Arc::clone(&state));
+        if needs_match && view.guarded(|it| it.selects_nothing(&request.rights, &freeze)) {
+            return Err(rejected(Rejection::Invalid(SELECTS_NOTHING.to_owned())));
         }
         let id = hex::encode(&replica.random_bytes::<4>()?);
         let command = FreezeCommand::begin(id.clone(), freeze);
@@ -136,6 +153,17 @@ impl ApiServer {
         });
         Ok(views)
     }
+}
+
+/// Fails unless a cluster selector is valid. `State::apply` would store an invalid one, which matches no cluster.
+fn check_cluster_selector(text: &str) -> Result<(), ApiError> {
+    let is_line = text.chars().count() <= TEXT_CHARS_MAX && !text.chars().any(char::is_control);
+    if is_line && TextSelector::parse(text, Grammar::Api).is_ok() {
+        return Ok(());
+    }
+    Err(rejected(Rejection::Invalid(format!(
+        "clusterSelector: must be a label selector, such as env=prod, of at most {TEXT_CHARS_MAX} characters"
+    ))))
 }
 
 fn parse_until(text: &str, now: Millis) -> Result<Millis, ApiError> {

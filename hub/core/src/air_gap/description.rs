@@ -14,7 +14,7 @@ use windlass_model::ids::{Digest, Epoch, Generation, NamespacedName};
 use windlass_protocol::{message::BundleRef, site_status::SiteAction};
 
 use super::{AirGapCommand, KitChange, KitRecord, ReportHeader};
-use crate::{Command, State, status_inputs::StatusInputs};
+use crate::{Command, State};
 
 /// The maximum number of releases in transit that are recorded for one site. The oldest are forgotten first.
 pub const IN_TRANSIT_MAX: usize = 1_000;
@@ -74,7 +74,7 @@ pub struct SiteDelivery {
     pub(crate) withdrawn: BTreeMap<String, Vec<Digest>>,
     /// The bundle that the site last reported as applied for each Application. The hub may have forgotten its revision.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) running: BTreeMap<String, BundleRef>,
+    pub running: BTreeMap<String, BundleRef>,
 }
 
 /// A release that the site may still import.
@@ -279,28 +279,5 @@ impl State {
         }
         let is_taken = self.clusters().any(|(uid, record)| uid.as_str() != cluster && record.key == Some(key));
         is_taken.then_some(KeyRefusal::OtherCluster)
-    }
-}
-
-impl StatusInputs<'_> {
-    /// Returns a message with the revision that the agent last reported as applied, if another one is released.
-    #[must_use]
-    pub fn reported_revision_message(&self) -> Option<String> {
-        let record = self.assignment?;
-        let released = record.released.as_ref()?;
-        let applied = record.receipt.as_ref()?.applied.filter(|applied| *applied != released.digest)?;
-        let reported = || {
-            let (state, name) = self.stored?;
-            let bundle = state.site_delivery(&record.cluster)?.running.get(&name.to_string())?;
-            (bundle.digest == applied).then_some(bundle.revision.as_str())
-        };
-        let released = &released.revision;
-        // Parameters change the manifests of one revision.
-        Some(match self.revision_of(&applied).or_else(reported).filter(|running| *running != released.as_str()) {
-            Some(running) => {
-                format!("the site last reported running revision {running}, and not the released revision {released}")
-            }
-            None => format!("the site last reported running other manifests than those released for {released}"),
-        })
     }
 }

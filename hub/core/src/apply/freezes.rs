@@ -48,7 +48,8 @@ impl Transaction {
         self.state.freezes.by_id.insert_mut(id.to_owned(), Arc::new(freeze.clone()));
         let state = self.state.clone();
         for (key, record) in state.objects(Kind::Application, None) {
-            if freeze.reaches(&record.uid, record.project()) && matches(&record.labels, record.project()) {
+            let is_match = freeze.reaches(&record.uid, record.project()) && matches(&record.labels, record.project());
+            if is_match && state.selects_cluster(&freeze, state.running_cluster(&key.name, record)) {
                 self.join_freeze(&key.name, record, id);
             }
         }
@@ -128,9 +129,7 @@ impl Transaction {
         if self.state.cluster(app_of_apps::CLUSTER).is_some() {
             self.clusters_with_new_rules.insert(app_of_apps::CLUSTER.to_owned());
         }
-        let running = self.state.on_agent(name).map(|record| record.cluster.as_str());
-        let cluster =
-            running.or_else(|| object.deleting.then(|| self.state.ending_cluster(name, &object.uid))?)?.to_owned();
+        let cluster = self.state.running_cluster(name, object)?.to_owned();
         let generation = match self.desired.get(&cluster) {
             Some(generation) => *generation,
             None => self.next_generation(&cluster),
@@ -191,16 +190,30 @@ impl Transaction {
             return;
         }
         let Some(object) = self.state.object(key).cloned() else { return };
-        let ids = self.state.matching_freezes(&object.uid, &object.labels, object.project());
-        for id in ids.into_iter().cloned().collect::<Vec<_>>() {
-            self.join_freeze(&key.name, &object, &id);
-        }
+        self.join_matching_freezes(&key.name, &object, None);
         if has_new_operation {
             let is_permitted = self.is_by_user() && object.has_operation();
             self.edit_frozen(&key.name, |frozen| {
                 (frozen.has_permitted_operation, frozen.has_rollback_request) =
                     (is_permitted, has_rollback_request(&object));
             });
+        }
+    }
+
+    /// Adds an Application to the freezes that select a cluster, on which it runs or for which it is planned.
+    pub(super) fn follow_cluster_freezes(&mut self, name: &NamespacedName, cluster: Option<&str>) {
+        if self.state.freezes().any(|(_, freeze)| !freeze.cluster_selector.is_empty())
+            && let Some(object) = self.state.object(&ObjectKey::application(name)).cloned()
+        {
+            self.join_matching_freezes(name, &object, cluster);
+        }
+    }
+
+    fn join_matching_freezes(&mut self, name: &NamespacedName, object: &ObjectRecord, planned: Option<&str>) {
+        let state = self.state.clone();
+        let cluster = planned.or_else(|| state.running_cluster(name, object));
+        for id in state.matching_freezes((&object.uid, &object.labels, object.project()), cluster) {
+            self.join_freeze(name, object, id);
         }
     }
 

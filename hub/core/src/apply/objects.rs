@@ -322,6 +322,7 @@ impl Transaction {
                 }
                 self.dirty_clusters.insert(uid.to_owned());
                 self.follow_air_gap(uid);
+                self.state.clone().assignments_of(uid).for_each(|(name, _)| self.follow_cluster_freezes(name, None));
             }
             Kind::Cluster => self.forget_cluster(uid),
             Kind::Application if self.state.object(key).is_some_and(|record| record.deleting) => {

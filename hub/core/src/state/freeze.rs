@@ -20,11 +20,12 @@ use windlass_formats::time::Millis;
 use windlass_ledger::Named;
 use windlass_model::{
     ids::{Generation, NamespacedName, OperationId, Ordinal},
+    resource::Kind,
     selector::{Grammar, TextSelector},
 };
 
 use crate::{
-    Command, State,
+    Command, ObjectKey, ObjectRecord, State,
     changes::sync_request::{is_rollback, non_empty_field},
     state::Map,
 };
@@ -38,6 +39,9 @@ pub const TEXT_CHARS_MAX: usize = 500;
 /// The maximum number of freezes that one message names.
 const NAMED_MAX: usize = 3;
 
+/// The UID, the labels and the project of an Application.
+pub type FreezeCandidate<'a> = (&'a str, &'a BTreeMap<String, String>, &'a str);
+
 /// One freeze. It is stored with named fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -45,6 +49,9 @@ pub struct Freeze {
     pub reason: String,
     /// The label selector. An empty one matches every Application.
     pub selector: String,
+    /// The label selector for the cluster that an Application runs on or is planned for. An empty one is no condition.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub cluster_selector: String,
     /// The project that the Applications must belong to, or an empty string for any.
     pub project: String,
     /// The wall-clock time at which the freeze ends by itself.
@@ -151,10 +158,10 @@ impl FreezeCommand {
     /// Returns the verb, the object and the details for the audit log.
     pub(crate) fn describe(&self) -> (&'static str, String, String) {
         match self {
-            Self::Begin { id, freeze: Freeze { reason, selector, project, until, .. } } => {
+            Self::Begin { id, freeze: Freeze { reason, selector, cluster_selector, project, until, .. } } => {
                 let until = until.map(Millis::rfc3339).unwrap_or_default();
                 let fields = [("reason", reason), ("selector", selector), ("project", project), ("until", &until)];
-                let given = fields.into_iter().filter(|(_, value)| !value.is_empty());
+                let given = fields.into_iter().chain([("clusters", cluster_selector)]).filter(|it| !it.1.is_empty());
                 let details: Vec<String> = given.map(|(name, value)| format!("{name}: {value}")).collect();
                 ("freeze", format!("Freeze {id}"), details.join("; "))
             }
@@ -236,12 +243,27 @@ impl State {
         format!("the Application was frozen {summaries}; `windlass unfreeze {ids}` ends the freeze")
     }
 
-    /// Returns the IDs of the freezes that an Application with this UID, labels and project joins.
+    /// Returns the IDs of the freezes that an Application with this UID, labels and project joins on a cluster.
     #[must_use]
-    pub fn matching_freezes(&self, uid: &str, labels: &BTreeMap<String, String>, project: &str) -> Vec<&String> {
-        let reaching = self.freezes().filter(|(_, freeze)| freeze.reaches(uid, project));
+    pub fn matching_freezes(&self, (uid, labels, project): FreezeCandidate<'_>, cluster: Option<&str>) -> Vec<&String> {
+        let reaching = self.freezes().filter(|(_, it)| it.reaches(uid, project) && self.selects_cluster(it, cluster));
         let matching = reaching.filter(|(_, freeze)| freeze.filter().is_some_and(|matches| matches(labels, project)));
         matching.map(|(id, _)| id).collect()
+    }
+
+    /// Returns whether a freeze has no cluster selector, or one that matches the cluster with this UID.
+    #[must_use]
+    pub fn selects_cluster(&self, Freeze { cluster_selector: text, .. }: &Freeze, uid: Option<&str>) -> bool {
+        let object = || self.object(&ObjectKey::new(Kind::Cluster, "", self.cluster(uid?)?.name.as_str()));
+        let matches = |labels| TextSelector::parse(text, Grammar::Api).is_ok_and(|selector| selector.matches(labels));
+        text.is_empty() || object().is_some_and(|object| matches(&object.labels))
+    }
+
+    /// Returns the UID of the cluster whose agent runs or deletes an Application.
+    #[must_use]
+    pub fn running_cluster(&self, name: &NamespacedName, object: &ObjectRecord) -> Option<&str> {
+        let running = self.on_agent(name).map(|record| record.cluster.as_str());
+        running.or_else(|| object.deleting.then(|| self.ending_cluster(name, &object.uid))?)
     }
 }
 

@@ -48,7 +48,8 @@ impl Authorizer<'_> {
         let Some(matches) = freeze.filter() else { return Ok(reach) };
         for (key, record) in self.state.objects(Kind::Application, None) {
             let project = record.project();
-            if reach.has_project(project) || !matches(&record.labels, project) {
+            let is_on_cluster = || self.state.selects_cluster(freeze, self.state.running_cluster(&key.name, record));
+            if reach.has_project(project) || !matches(&record.labels, project) || !is_on_cluster() {
                 continue;
             }
             let need = Need::new(Resource::Applications, OVERRIDE, self.qualified(project, &key.name));
@@ -66,6 +67,18 @@ impl Authorizer<'_> {
         }
         reach.binds_overrides = true;
         Ok(reach)
+    }
+
+    /// Returns whether the selectors of a new freeze match no Application that the caller can see. It is false for an
+    /// invalid label selector, which `State::apply` reports.
+    #[must_use]
+    pub fn selects_nothing(&self, rights: &Rights, freeze: &Freeze) -> bool {
+        let Some(matches) = freeze.filter() else { return false };
+        !self.state.objects(Kind::Application, None).any(|(key, record)| {
+            matches(&record.labels, record.project())
+                && self.state.selects_cluster(freeze, self.state.running_cluster(&key.name, record))
+                && rights.show_application(record.project(), &key.name)
+        })
     }
 
     /// Returns whether a caller may end a freeze. That needs `override` for all Applications that it covers or may cover.
@@ -117,7 +130,8 @@ impl Authorizer<'_> {
         }
         let labels = json::at(new, &["metadata", "labels"]).and_then(|labels| BTreeMap::deserialize(labels).ok());
         let (uid, project) = (json::text(old, &["metadata", "uid"]), application::project(new));
-        let joins = self.state.matching_freezes(uid, &labels.unwrap_or_default(), project);
+        let cluster = self.state.object(key).and_then(|record| self.state.running_cluster(&key.name, record));
+        let joins = self.state.matching_freezes((uid, &labels.unwrap_or_default(), project), cluster);
         let own = self.on_override_of_freezes(&key.name, project, &joins);
         if is_sync && items(sync.get("syncOptions")).any(|option| option == OVERRIDE_OPTION) {
             return own.and(self.on_takeover(project, json::text(new, &["spec", "destination", "namespace"])));

@@ -71,6 +71,7 @@ pub struct FreezeView {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
     pub selector: String,
+    pub cluster_selector: String,
     pub project: String,
     /// Whether Applications that match later can join the freeze.
     pub covers_new_applications: bool,
@@ -94,6 +95,7 @@ pub fn views(state: &State, is_shown: impl Fn(&NamespacedName) -> bool) -> Vec<F
             at: freeze.at.rfc3339(),
             until: freeze.until.map(Millis::rfc3339),
             selector: freeze.selector.clone(),
+            cluster_selector: freeze.cluster_selector.clone(),
             project: freeze.project.clone(),
             covers_new_applications: freeze.reach.is_everywhere || !freeze.reach.projects.is_empty(),
             ..FreezeView::default()

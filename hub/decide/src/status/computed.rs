@@ -216,7 +216,7 @@ fn age_condition(inputs: &StatusInputs<'_>, now: Millis) -> Option<Condition> {
     let uid = &state.on_agent(application)?.cluster;
     if let Some(site) = state.air_gap(uid).filter(|site| site.report > 0) {
         let (name, age) = (&cluster.name, age(now.since(site.imported_at)));
-        let running = inputs.reported_revision_message().map(|running| format!("; {running}")).unwrap_or_default();
+        let running = reported_revision_message(inputs).map(|running| format!("; {running}")).unwrap_or_default();
         let message =
             format!("the status is from the last report of the air-gapped cluster {name}, imported {age} ago{running}");
         let last_transition_time = Some(site.imported_at.rfc3339());
@@ -227,6 +227,26 @@ fn age_condition(inputs: &StatusInputs<'_>, now: Millis) -> Option<Condition> {
     let message = format!("the status is {age} old: {}", absence.message(&cluster.name));
     let last_transition_time = Some(absence.last_contact.rfc3339());
     Some(Condition { last_transition_time, ..Condition::new(conditions::STATUS_OUTDATED, message) })
+}
+
+/// Returns a message with the revision that the agent last reported as applied, if another one is released.
+fn reported_revision_message(inputs: &StatusInputs<'_>) -> Option<String> {
+    let record = inputs.assignment?;
+    let released = record.released.as_ref()?;
+    let applied = record.receipt.as_ref()?.applied.filter(|applied| *applied != released.digest)?;
+    let reported = || {
+        let (state, name) = inputs.stored?;
+        let bundle = state.site_delivery(&record.cluster)?.running.get(&name.to_string())?;
+        (bundle.digest == applied).then_some(bundle.revision.as_str())
+    };
+    let released = &released.revision;
+    // Parameters change the manifests of one revision.
+    Some(match inputs.revision_of(&applied).or_else(reported).filter(|running| *running != released.as_str()) {
+        Some(running) => {
+            format!("the site last reported running revision {running}, and not the released revision {released}")
+        }
+        None => format!("the site last reported running other manifests than those released for {released}"),
+    })
 }
 
 /// The time for which an Application lists the resources in a former cluster. No agent reports their deletion.

@@ -37,6 +37,23 @@ async fn a_tenant_never_freezes_the_applications_of_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_selector_must_match_a_visible_application_unless_it_may_be_empty() {
+    let hub = Hub::shared(OWNER).await;
+    let cluster =
+        hub.create(CLUSTERS, &json!({"metadata": {"name": "c", "labels": {"env": "prod"}}, "spec": {}})).await;
+    crate::tests::deletes::deploy(&hub, "till", &[], cluster["metadata"]["uid"].as_str().unwrap()).await;
+    for (field, selector) in [("selector", "env=prod"), ("clusterSelector", "env=test"), ("clusterSelector", "a b")] {
+        assert_eq!(hub.post(FREEZES, &json!({"reason": "x", field: selector})).await.code, 422, "{field} {selector}");
+    }
+    let by_cluster = json!({"reason": "x", "clusterSelector": "env=prod"});
+    assert_eq!(hub.guest("POST", FREEZES, &by_cluster).await.code, 422, "the tenant cannot see the Application");
+    let freeze = hub.create(FREEZES, &by_cluster).await;
+    assert_eq!((&freeze["applications"], &freeze["clusterSelector"]), (&json!(["argocd/till"]), &json!("env=prod")));
+    let empty = hub.create(FREEZES, &json!({"reason": "x", "selector": "env=prod", "allowEmpty": true})).await;
+    assert_eq!(empty["applicationCount"], 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_tenant_sees_its_part_of_a_freeze_and_cannot_end_it() {
     let hub = Hub::shared(OWNER).await;
     let other = hub.create(FREEZES, &json!({"reason": "audit", "project": "bank"})).await;

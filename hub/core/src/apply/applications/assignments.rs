@@ -61,6 +61,7 @@ impl Transaction {
                 continue;
             }
             self.hold_namesake(change);
+            self.follow_cluster_freezes(&change.application, change.cluster.as_deref());
             match (self.target(change)?, self.state.restraint(&change.application)) {
                 (false, _) => {}
                 (true, None) => members.push(change.application.clone()),

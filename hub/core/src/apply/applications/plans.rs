@@ -231,6 +231,7 @@ impl Transaction {
         let cluster = change.cluster.as_deref().unwrap_or_default();
         let is_gated = !self.state.has_legacy_rollouts() && self.is_gated(&change.application, cluster);
         self.hold_namesake(change);
+        self.follow_cluster_freezes(&change.application, change.cluster.as_deref());
         let is_restrained = self.state.restraint(&change.application).is_some();
         let requested = rollouts::requested_placement(change).filter(|_| is_restrained && !is_gated);
         let inherited = self.inherited_quarantine(change);

@@ -12,7 +12,7 @@ pub(super) fn serialize<S: Serializer>(freeze: &Freeze, serializer: S) -> Result
     if serializer.is_human_readable() {
         return freeze.serialize(serializer);
     }
-    let mut released = freeze.clone();
+    let mut released = Freeze { cluster_selector: String::new(), ..freeze.clone() };
     if std::mem::take(&mut released.reach.binds_overrides) {
         released.reach.applications.insert(BINDS_OVERRIDES.to_owned());
     }

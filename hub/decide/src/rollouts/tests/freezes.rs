@@ -122,6 +122,42 @@ fn new_and_relabelled_applications_join_a_freeze_until_its_time_ends() {
 }
 
 #[test]
+fn a_cluster_selector_follows_labelled_clusters_and_new_applications() {
+    fn label(site: &mut Site, cluster: &str, region: &str) {
+        let key = ObjectKey::new(Kind::Cluster, "", cluster);
+        let mut value = site.state().object(&key).unwrap().value();
+        value["metadata"]["labels"] = json!({"region": region});
+        let write = Write::Replace { key, part: Part::Main, body: value.to_string(), sealed: None };
+        site.propose_as("user:alice", write).unwrap();
+    }
+    let mut site = Site::without_policy(STATE_VERSION);
+    label(&mut site, "b", "eu");
+    site.freeze(Freeze { cluster_selector: "region=eu".to_owned(), ..freeze_of("") });
+    site.add("e");
+    label(&mut site, "e", "eu");
+    site.commit("v2");
+    assert_eq!(site.runs(), "v2 v1 v2 v2 -");
+    label(&mut site, "b", "us");
+    label(&mut site, "c", "eu");
+    assert!(site.state().frozen(&app("c")).is_some());
+    site.restart_from_snapshot();
+    site.git.get_mut("d").unwrap().cluster = Some("e".to_owned());
+    site.commit("v3");
+    assert!(site.deployment("d").starts_with("v2 on d"), "{}", site.deployment("d"));
+    assert_eq!(site.runs(), "v3 v1 v2 v2 -");
+    site.unfreeze();
+    assert_eq!(site.runs(), "v3 v3 v3 v3 v3");
+}
+
+#[test]
+fn a_cluster_selector_is_refused_while_an_older_hub_would_ignore_it() {
+    let freeze = Freeze { cluster_selector: "region=eu".to_owned(), ..freeze_of("") };
+    let mut site = Site::without_policy(8);
+    let envelope = site.hub.envelope(FreezeCommand::begin("f1".to_owned(), freeze).into(), Vec::new());
+    assert!(envelope.encode(site.state().layout()).is_err());
+}
+
+#[test]
 fn a_manual_sync_deploys_the_postponed_change_and_a_manual_rollback_outlasts_the_freeze() {
     let mut site = Site::without_policy(STATE_VERSION);
     site.commit("v2");
