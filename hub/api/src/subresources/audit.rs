@@ -37,18 +37,19 @@ pub(crate) enum SignInOutcome {
 }
 
 impl ApiServer {
-    /// Lists audit records. Handles `GET .../auditrecords`. The parameters `subject` and `object` filter by substring,
-    /// `verdict` by result, and `since` by time.
+    /// Lists audit records. Handles `GET .../auditrecords`. The parameters `subject`, `verb` and `object` filter by
+    /// substring, `verdict` by result, and `since` and `until` by time. All ignore case.
     pub(crate) async fn audit_records(&self, request: &ApiRequest) -> Result<Response<Body>, ApiError> {
         self.recorder.flush().await;
-        let [subject, object, verdict] =
-            ["subject", "object", "verdict"].map(|name| request.query.get(name).map(str::to_owned));
-        let since = number(request, "since")?.unwrap_or_default();
+        let [subject, verb, object, verdict] =
+            ["subject", "verb", "object", "verdict"].map(|name| request.query.get(name).map(str::to_lowercase));
+        let times = number(request, "since")?.unwrap_or_default()..number(request, "until")?.unwrap_or(u64::MAX);
         self.records(request, "AuditRecordList", move |_, decision| {
-            decision.at.0 >= since
-                && subject.as_ref().is_none_or(|subject| decision.by.contains(subject))
+            times.contains(&decision.at.0)
+                && subject.as_ref().is_none_or(|subject| decision.by.to_lowercase().contains(subject))
+                && verb.as_ref().is_none_or(|verb| verb_of(decision).to_lowercase().contains(verb))
                 && verdict.as_ref().is_none_or(|verdict| decision.verdict.eq_ignore_ascii_case(verdict))
-                && object.as_ref().is_none_or(|object| audit::object(decision).contains(object))
+                && object.as_ref().is_none_or(|object| audit::object(decision).to_lowercase().contains(object))
         })
         .await
     }
@@ -129,6 +130,14 @@ impl ApiServer {
             verdict,
             detail: String::new(),
         });
+    }
+}
+
+/// Returns the action of an audit record, as clients show it. A decision about a Rollout stores none.
+fn verb_of(decision: &Decision) -> &str {
+    match audit::input(decision, "verb") {
+        "" => "decide",
+        verb => verb,
     }
 }
 

@@ -12,6 +12,7 @@ use windlass_model::{
     secrets, status::conditions,
 };
 
+use super::audit::number;
 use crate::server::{
     body,
     entry::{ApiRequest, ApiServer, require_method},
@@ -60,9 +61,36 @@ fn stored_revision(
     Ok(if is_outdated { target } else { inputs.revision() }.unwrap_or_default().to_owned())
 }
 
+/// Returns an Application with the sources of one entry of its history, pinned to the revisions that were deployed.
+fn as_deployed(key: &ObjectKey, application: &Value, id: u64) -> Result<Value, ApiError> {
+    let mut history = ApplicationStatus::of(application).history().iter();
+    let Some(entry) = history.rfind(|entry| entry.get("id").and_then(Value::as_u64) == Some(id)) else {
+        return Err(ApiError::new(StatusCode::NOT_FOUND, "NotFound", format!("the history of {key} has no ID {id}")));
+    };
+    let pinned = |source: &Value, revision: Option<&Value>| {
+        let mut source = source.clone();
+        if let Some(revision) = revision {
+            json::set(&mut source, &["targetRevision"], revision.clone());
+        }
+        source
+    };
+    let mut deployed = application.clone();
+    for field in ["source", "sources"] {
+        json::remove(&mut deployed, &["spec", field]);
+    }
+    if let Some(sources) = entry.get("sources").and_then(Value::as_array).filter(|sources| !sources.is_empty()) {
+        let revision = |index: usize| entry.get("revisions")?.get(index);
+        let sources = sources.iter().enumerate().map(|(index, source)| pinned(source, revision(index)));
+        json::set(&mut deployed, &["spec", "sources"], sources.collect());
+    } else if let Some(source) = entry.get("source") {
+        json::set(&mut deployed, &["spec", "source"], pinned(source, entry.get("revision")));
+    }
+    Ok(deployed)
+}
+
 impl ApiServer {
     /// Handles `.../applications/NAME/manifests`. `GET` returns the manifests of the stored Application, and `POST`
-    /// renders the Application in the body. `?revision=` selects another revision.
+    /// renders the Application in the body. `?revision=` selects another revision, and `?history=` an entry of the history.
     pub(crate) async fn manifests(
         &self,
         request: &ApiRequest,
@@ -73,7 +101,10 @@ impl ApiServer {
         let backend = &self.context.backend;
         let (key, name) = (ObjectKey::new(Kind::Application, namespace, name), NamespacedName::new(namespace, name));
         let revision = request.query.get("revision").unwrap_or_default();
-        let mut rendered = revision.to_owned();
+        let (mut rendered, history) = (revision.to_owned(), number(request, "history")?);
+        if history.is_some() && (!revision.is_empty() || request.method != Method::GET) {
+            return Err(ApiError::bad_request("the query parameter history needs a GET request without a revision"));
+        }
         let (mut items, warnings) = if request.method == Method::POST {
             let bytes = self.read_body(body).await?;
             let mut application = body::object(&request.headers, &bytes)?.value;
@@ -91,10 +122,12 @@ impl ApiServer {
                 && status
                     .conditions()
                     .all(|it| ![conditions::COMPARISON_ERROR, conditions::QUARANTINED].contains(&it.kind()));
-            if revision.is_empty() {
+            if revision.is_empty() && history.is_none() {
                 rendered = stored_revision(&state, &key, record, status)?;
             }
-            if revision.is_empty() || is_stored {
+            if let Some(id) = history {
+                backend.preview(&name, as_deployed(&key, &application, id)?, "").await?
+            } else if revision.is_empty() || is_stored {
                 (backend.manifests(&name).await?, Vec::new())
             } else {
                 backend.preview(&name, application, revision).await?

@@ -49,7 +49,7 @@ impl ApiServer {
         let view = self.view_of(request, state);
         let found = off_thread(move || {
             let selected = rows(&view).into_iter().rev().filter(|row| {
-                status.is_none_or(|status| row.status == status)
+                status.is_none_or(|status| row.has_status(status))
                     && object.as_ref().is_none_or(|object| row.header.subject.to_string().contains(object))
                     && may_see(&view, row)
             });
@@ -117,6 +117,11 @@ fn may_see(view: &View, row: &Row<'_>) -> bool {
 }
 
 impl Row<'_> {
+    /// Returns whether a filter selects the row. A message that is retried is pending, and has also failed.
+    fn has_status(&self, status: &str) -> bool {
+        self.status == status || (status == FAILED && self.status == PENDING && !self.header.error.is_empty())
+    }
+
     fn to_json(&self) -> Value {
         let MessageHeader { subject, trigger, created_at, attempts, error, .. } = self.header;
         let object = match subject {

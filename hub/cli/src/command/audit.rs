@@ -55,6 +55,9 @@ pub(crate) struct ListRecords {
     /// Show only records whose subject (the acting user) contains this text
     #[arg(long, value_name = "TEXT")]
     subject: Option<String>,
+    /// Show only records whose verb, such as sync or delete, contains this text
+    #[arg(long, value_name = "TEXT")]
+    verb: Option<String>,
     /// Show only records whose object kind, namespace or name contains this text
     #[arg(long, value_name = "TEXT")]
     object: Option<String>,
@@ -64,6 +67,9 @@ pub(crate) struct ListRecords {
     /// Show only records newer than a duration, such as 24h, or a time, such as 2026-01-31T08:00:00Z
     #[arg(long, value_name = "TIME", value_parser = parse_since)]
     since: Option<Millis>,
+    /// Show only records older than a duration or a time
+    #[arg(long, value_name = "TIME", value_parser = parse_since)]
+    until: Option<Millis>,
     /// Show only the last COUNT records
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=1_000))]
     tail: Option<u64>,
@@ -112,10 +118,10 @@ pub(super) async fn kept_resources(client: &Client, deleted: &str, since: Millis
 }
 
 async fn list(client: &Client, options: ListRecords, output: &mut Output) -> Result<()> {
-    let [since, last] =
-        [options.since.map(|since| since.0), options.tail].map(|number| number.map(|number| number.to_string()));
+    let [since, until] = [options.since, options.until].map(|time| time.map(|time| time.0.to_string()));
     let filters = [
         ("subject", options.subject),
+        ("verb", options.verb),
         ("object", options.object),
         // Also accept the spelling of RBAC policies, `allow` and `deny`.
         (
@@ -128,7 +134,8 @@ async fn list(client: &Client, options: ListRecords, output: &mut Output) -> Res
             }),
         ),
         ("since", since),
-        ("last", last),
+        ("until", until),
+        ("last", options.tail.map(|tail| tail.to_string())),
     ];
     let query: String =
         filters.into_iter().filter_map(|(name, value)| Some(format!("{name}={}&", percent::encode(&value?)))).collect();

@@ -24,7 +24,7 @@ pub(crate) struct ListDeliveries {
     /// Show only deliveries about objects whose kind, namespace or name contains this text
     #[arg(long, value_name = "TEXT")]
     object: Option<String>,
-    /// Show only deliveries with this status
+    /// Show only deliveries with this status; failed includes the pending ones whose last attempt has failed
     #[arg(long, value_parser = ["pending", "delivered", "failed"], ignore_case = true)]
     status: Option<String>,
     /// Show only the last COUNT deliveries

@@ -36,7 +36,7 @@ async fn a_tenant_sees_only_the_deliveries_of_its_project_and_never_their_conten
     let writes = vec![
         NotificationWrite::Thread(Destination::default(), DeliveryRecord::warning_key(4), Some(warning)),
         queued(1, of("shop", "web", "")),
-        queued(2, of("bank", "web", "")),
+        queued(2, of("bank", "web", "status 403")),
         finished(3, of("shop", "deleted", "status 500"), 1),
         finished(4, of("bank", "web", ""), 1),
         finished(5, of("shop", "web", ""), 30),
@@ -52,7 +52,7 @@ async fn a_tenant_sees_only_the_deliveries_of_its_project_and_never_their_conten
     assert_eq!(all["items"][1]["error"], "delivered with a warning: another label");
     assert!(!all.to_string().contains("the content"));
     assert_eq!(numbers(&hub.guest("GET", DELIVERIES, &Value::Null).await.body), [3, 1]);
-    assert_eq!(numbers(&hub.get(&format!("{DELIVERIES}?status=failed")).await.body), [3]);
+    assert_eq!(numbers(&hub.get(&format!("{DELIVERIES}?status=failed")).await.body), [3, 2]);
     assert_eq!(numbers(&hub.get(&format!("{DELIVERIES}?object=bank&last=1")).await.body), [2]);
     assert_eq!(hub.get(&format!("{DELIVERIES}?status=lost")).await.code, 400);
 }

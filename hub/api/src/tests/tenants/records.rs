@@ -35,6 +35,12 @@ async fn writes_refusals_and_reads_of_secrets_are_chained_records_without_secret
     ];
     assert_eq!(links("subject=guest").await.iter().map(said).collect::<Vec<_>>(), expected);
     assert!(said(&links("object=argocd-rbac-cm&last=1").await[0]).contains("+[p, guest, namespaces, *, shop, allow]"));
+    let found = links("subject=GUEST&verb=Sync&object=application+ARGOCD").await;
+    assert_eq!(found.iter().map(said).collect::<Vec<_>>(), [expected[1]]);
+    let at = found[0].decision.at.0;
+    for (until, count) in [(at, 0), (at + 1, 1)] {
+        assert_eq!(links(&format!("verb=sync&since={at}&until={until}")).await.len(), count);
+    }
     let (all, mut verifier) = (links("").await, Verifier::default());
     all.iter().for_each(|link| verifier.check(link).unwrap());
     let text = json!(all).to_string();

@@ -129,3 +129,23 @@ async fn a_tenant_reads_its_shared_clusters_but_no_policy_of_the_control_namespa
     assert_eq!(hub.sees(&policies("")).await[0], "argocd/slow");
     assert_eq!(hub.allows("GET", details, &Value::Null).await["sharedClusters"], json!([]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_gets_the_manifests_of_a_history_entry_with_other_sources() {
+    let hub = Hub::shared(&["applications, get, shop/*"]).await;
+    let (path, source) =
+        (format!("{APPLICATIONS}/shop"), json!({"repoURL": "https://git.example/shop", "path": "old"}));
+    let history = json!([
+        {"id": 0, "revision": "a", "source": source, "deployedAt": "2026-01-01T00:00:00Z"},
+        {"id": 1, "revisions": ["b", "c"], "sources": [source, source], "deployedAt": "2026-01-02T00:00:00Z"},
+    ]);
+    assert_eq!(hub.merge(&format!("{path}/status"), &json!({"status": {"history": history}})).await.code, 200);
+    let get = async |query: &str| hub.guest("GET", &format!("{path}/manifests?{query}"), &Value::Null).await;
+    // The test's backend returns the Application that it was given.
+    let spec = get("history=0").await.body["items"][0]["spec"].clone();
+    assert_eq!((&spec["source"]["path"], &spec["source"]["targetRevision"]), (&json!("old"), &json!("a")));
+    let spec = get("history=1").await.body["items"][0]["spec"].clone();
+    assert_eq!((&spec["source"], &spec["sources"][1]["targetRevision"]), (&Value::Null, &json!("c")));
+    assert_eq!(get("history=2").await.code, 404);
+    assert_eq!(get("history=0&revision=b").await.code, 400);
+}
