@@ -41,7 +41,7 @@ windlass app list --waiting
 |---|---|
 | `error` | `true` if something has failed. Otherwise, the wait is intended. |
 | `object` | The cause, if it is an object of the hub. If you may not read that object, its name is hidden everywhere in the list. |
-| `resources` | The first 20 resources whose prune waits. |
+| `resources`, `moreResources` | The first 20 resources whose prune waits, and the number of the others. |
 | `since` | The start of the wait, if it is recorded. For the agent's blockers, it is at the earliest the agent's start. |
 | `ends` | `Automatically` when the cause ends, `AtTime` at `until` at the latest, or `Manually`. |
 | `remedy` | The next step: a `message` to follow, a `command` to run, or both in that order. Every blocker has one. |

@@ -17,7 +17,8 @@ pub(crate) fn blockers(output: &mut Output, app: &Value) -> Result<()> {
         output.line("")?;
         output.field(if blocker.error { "Error" } else { "Waiting" }, blocker.reason.as_str())?;
         output.field("  Message", &blocker.message)?;
-        let resources = blocker.resources.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let more = (blocker.more_resources > 0).then(|| format!("and {} more", blocker.more_resources));
+        let resources = blocker.resources.iter().map(ToString::to_string).chain(more).collect::<Vec<_>>().join(", ");
         let ends = match (blocker.ends, &blocker.until) {
             (Ending::AtTime, Some(until)) => format!("at {until} at the latest"),
             (Ending::Automatically | Ending::AtTime, _) => "automatically, when the cause has ended".to_owned(),

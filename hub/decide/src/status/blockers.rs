@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use windlass_hub_core::{
     ObjectKey, ObjectRecord, State, app_of_apps,
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
+    deletion_safeguard::is_undeleted,
     state::{AssignmentRecord, ClusterRecord},
     status_inputs::StatusInputs,
 };
@@ -146,6 +147,7 @@ pub fn collect(
     let inputs = state.status_inputs(name, &record.uid);
     let mut blockers = of_hub;
     blockers.iter_mut().for_each(|blocker| crate::rollouts::add_current_wait(state, blocker));
+    name_undeletion(&mut blockers, record);
     blockers.extend(of_modes(state, name, record));
     let pending = inputs.agent_pending().zip(inputs.cluster);
     blockers.extend(pending.map(|(it, cluster)| of_cluster(Reason::AgentPending, it.message, &cluster.name)));
@@ -181,6 +183,19 @@ pub fn collect(
     }
     blockers.sort_by_key(|blocker| blocker.reason);
     blockers
+}
+
+/// Replaces the advice to repair the source or the spec of an undeleted Application. The change that caused its deletion
+/// has usually removed its directory or its cluster too.
+fn name_undeletion(blockers: &mut [Blocker], record: &ObjectRecord) {
+    const REMEDY: &str = "revert the change that made the ApplicationSet delete this Application, or delete it again. \
+                          It was undeleted, which does not bring back a removed directory or cluster";
+    for blocker in blockers.iter_mut().filter(|it| matches!(it.reason, Reason::ComparisonFailed | Reason::InvalidSpec))
+    {
+        if is_undeleted(record) {
+            *blocker = std::mem::take(blocker).with_remedy(REMEDY);
+        }
+    }
 }
 
 /// Returns the blocker that marks a status as outdated, from the moment that its Cluster is Disconnected.
@@ -230,7 +245,8 @@ fn merge_reported(blockers: &mut Vec<Blocker>, reported: Vec<Blocker>) {
         };
         match blockers.iter_mut().take(of_hub).find(is_same) {
             Some(own) if !blocker.resources.is_empty() => {
-                (own.resources, own.command) = (blocker.resources, blocker.command)
+                (own.resources, own.more_resources) = (blocker.resources, blocker.more_resources);
+                own.command = blocker.command;
             }
             Some(_) => {}
             // The hub sets this mode, so the report of a disconnected agent can outlast it.

@@ -22,7 +22,7 @@ use super::{Condition, conditions};
 use crate::{ids::NamespacedName, manifest::ResourceKey, older_peers};
 
 /// The maximum number of resources that one blocker lists, which keeps its command short enough to paste.
-pub const RESOURCES_MAX: usize = 20;
+const RESOURCES_MAX: usize = 20;
 /// The text that replaces the name of an object that the reader may not see.
 const HIDDEN: &str = "(name hidden)";
 
@@ -38,9 +38,12 @@ pub struct Blocker {
     /// The object of the hub that causes the wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub object: Option<BlockingObject>,
-    /// The first [`RESOURCES_MAX`] resources whose prune waits.
+    /// The first resources whose prune waits.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub resources: Vec<ResourceKey>,
+    /// The number of further resources whose prune waits.
+    #[serde(skip_serializing_if = "windlass_formats::added::is_default")]
+    pub more_resources: usize,
     /// The start of the wait in RFC 3339 format, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,
@@ -138,6 +141,14 @@ impl Blocker {
     #[must_use]
     pub fn until(self, time: Option<Millis>) -> Self {
         Self { ends: time.map_or(self.ends, |_| Ending::AtTime), until: time.map(Millis::rfc3339), ..self }
+    }
+
+    /// Lists the first of these resources, and counts the others.
+    #[must_use]
+    pub fn with_resources(self, mut resources: Vec<ResourceKey>) -> Self {
+        let more_resources = resources.len().saturating_sub(RESOURCES_MAX);
+        resources.truncate(RESOURCES_MAX);
+        Self { resources, more_resources, ..self }
     }
 
     /// Sets the command for scripts. [`advise`] decides whether it is the remedy or the override.
@@ -261,6 +272,12 @@ mod tests {
             let found = reported_conditions(std::slice::from_ref(&blocker), &[]);
             assert_eq!(found.first().map(|it| it.kind.as_str()), expected, "{blocker:?}");
         }
+    }
+
+    #[test]
+    fn resources_beyond_the_limit_are_counted() {
+        let blocker = Blocker::of(Reason::LargePrune).with_resources(vec![ResourceKey::default(); RESOURCES_MAX + 3]);
+        assert_eq!((blocker.resources.len(), blocker.more_resources), (RESOURCES_MAX, 3));
     }
 
     #[test]

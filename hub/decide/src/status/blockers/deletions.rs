@@ -9,7 +9,7 @@ use windlass_model::{
     manifest::ResourceKey,
     older_peers,
     resource::Kind,
-    status::blocker::{Blocker, RESOURCES_MAX, Reason},
+    status::blocker::{Blocker, Reason},
 };
 
 use super::{Owners, is_stalled, stored};
@@ -96,12 +96,11 @@ pub(super) fn add_receiver_wait(
     // The last status report also lists the resources without data, which may be gone by now.
     let kinds = data_kinds(state);
     kept.retain(|key| Some(key) == reported.as_ref() || (!key.name.is_empty() && kinds.may_own(key)));
-    kept.truncate(RESOURCES_MAX);
     let command = Some(format!("windlass app confirm-deletion {name} --not-moved"));
     let blocker = Blocker::new(Reason::DeletionBlocked, message)
         .caused_by(Kind::Application.info().name, &cause)
         .with_remedy(remedy);
     let since = Some(json::text(&record.value(), &["metadata", "deletionTimestamp"]).to_owned());
     blockers.retain(|blocker| reported_in(blocker).is_none());
-    blockers.push(Blocker { resources: kept, since, command, ..blocker });
+    blockers.push(Blocker { since, command, ..blocker }.with_resources(kept));
 }
