@@ -50,6 +50,7 @@ const audit = lazy(async () => (await import("./views/audit.js")).audit);
  * @property {VNode} icon
  * @property {(props: {}) => Content} listView
  * @property {(name: ObjectName) => Content} [detailView]
+ * @property {[verb: string, resource: api.ReviewedResource]} [needs] the permission for a section without a live list
  * @property {{tone: Tone, title: string, items: () => unknown[]}} [badge] the counter next to the section's title
  */
 
@@ -87,11 +88,18 @@ const SECTIONS = [
       items: () => live.sets.all.filter(({ object }) => pendingApprovalId(object)),
     },
   },
-  { path: "plan", title: "Plan", key: "p", icon: icon("plan"), listView: plan },
-  { path: "hubs", title: "Hubs", key: "h", icon: icon("hubs"), listView: hubs },
-  { path: "notifications", title: "Notifications", key: "n", icon: icon("notifications"), listView: notifications },
+  { path: "plan", title: "Plan", key: "p", icon: icon("plan"), listView: plan, needs: ["create", "plans"] },
+  { path: "hubs", title: "Hubs", key: "h", icon: icon("hubs"), listView: hubs, needs: ["list", "hubstatus"] },
+  {
+    path: "notifications",
+    title: "Notifications",
+    key: "n",
+    icon: icon("notifications"),
+    listView: notifications,
+    needs: ["list", "notificationdeliveries"],
+  },
   { path: "settings", title: "Settings", key: "c", icon: icon("settings"), listView: settings },
-  { path: "audit", title: "Audit", key: "u", icon: icon("audit"), listView: audit },
+  { path: "audit", title: "Audit", key: "u", icon: icon("audit"), listView: audit, needs: ["list", "auditrecords"] },
 ];
 
 /** @extends {View<{}>} */
@@ -141,9 +149,9 @@ function connection() {
 }
 
 /** Returns whether the user has permission to open a section. @param {Section} section */
-function isPermitted({ path }) {
+function isPermitted({ path, needs }) {
   const shown = [live.clusters, live.rollouts, live.sets].find(({ kind }) => kind === path);
-  return path === "audit" ? may("list", "auditrecords") : !shown?.isForbidden;
+  return needs ? may(...needs) : !shown?.isForbidden;
 }
 
 /** @param {Section} open */
@@ -185,7 +193,7 @@ function showShortcuts() {
     ["/", "Search"],
     ["j k", "Select the next or previous row, cell or resource"],
     ["Esc", "Close the dialog or resource panel"],
-    ...SECTIONS.map(({ key, title }) => [`g ${key}`, `Go to ${title}`]),
+    ...SECTIONS.filter(isPermitted).map(({ key, title }) => [`g ${key}`, `Go to ${title}`]),
     ["t", "Toggle the dark theme"],
     ["?", "Show keyboard shortcuts"],
   ];
@@ -234,7 +242,7 @@ addEventListener("keydown", (event) => {
     }
     return;
   }
-  const section = lastKey === "g" && SECTIONS.find(({ key }) => key === event.key);
+  const section = lastKey === "g" && SECTIONS.filter(isPermitted).find(({ key }) => key === event.key);
   const action = section ? () => navigate(rooted(`/${section.path}`)) : SHORTCUTS[event.key];
   lastKey = event.key;
   if (action) event.preventDefault();

@@ -56,7 +56,7 @@ interface ApplicationRow extends ListRow {
   blockers: (Api.BriefBlocker & { label: string })[];
   /** The row as the hub sent it, if this one is marked because its cluster is disconnected. */
   unmarked?: ApplicationRow;
-  /** `Syncing`, `SyncFailed`, `Deleting` or the type of an error condition. Empty if none applies. */
+  /** `Syncing`, `SyncFailed`, `Dry run failed`, `Deleting` or the type of an error condition. Empty if none applies. */
   activity: string;
   createdAt: string;
   /** The time at which the last operation finished. */

@@ -45,7 +45,7 @@ async function canListen(socket) {
   return isListening;
 }
 
-async function freeAddress() {
+export async function freeAddress() {
   for (let attempt = 0; attempt < PORTS; attempt++) {
     lastPort = (lastPort + 1) % PORTS;
     const port = FIRST_PORT + lastPort;
@@ -89,11 +89,13 @@ export class Fleet {
   folder = mkdtempSync(join(tmpdir(), "windlass-"));
   repoURL = `file://${this.folder}/gitops`;
   agents = [];
+  peers = [];
 
-  async start() {
+  /** Starts the hub. `settings` are further top-level lines of its configuration. */
+  async start(settings = "") {
     const address = await freeAddress();
     this.url = `https://${address}`;
-    const listen = `listen_api = "${address}"\nlisten_agents = "${address}"\nlisten_peers = "${await freeAddress()}"`;
+    const listen = `listen_api = "${address}"\nlisten_agents = "${address}"\nlisten_peers = "${await freeAddress()}"\n${settings}`;
     writeFileSync(join(this.folder, "hub.toml"), `data = "${this.folder}/hub"\n${listen}\n[git]\npoll_seconds = 1\njitter_seconds = 0\n`);
     this.#run("windlass-hub", "init", "--config", "hub.toml");
     this.#run("git", "init", "--initial-branch=main", "gitops");
@@ -154,7 +156,7 @@ export class Fleet {
   }
 
   async stop() {
-    await Promise.all([this.hub, this.secondHub, ...this.agents].filter(Boolean).map(kill));
+    await Promise.all([this.hub, this.secondHub, ...this.agents, ...this.peers].filter(Boolean).map(kill));
     if (!process.env.WINDLASS_KEEP) rmSync(this.folder, { recursive: true });
   }
 
@@ -170,6 +172,12 @@ export class Fleet {
   #spawn(command) {
     const log = openSync(join(this.folder, "log"), "a");
     return spawn("sh", ["-c", `exec ${command}`], { cwd: this.folder, env, stdio: ["ignore", log, log] });
+  }
+
+  /** Starts another server, which `stop` ends. Its standard input stays open. */
+  startPeer(binary, ...args) {
+    const peer = spawn(binary, args, { cwd: this.folder, env, stdio: ["pipe", "ignore", openSync(join(this.folder, "log"), "a")] });
+    this.peers.push(peer);
   }
 
   /** Sends an API request as the admin, and throws unless it succeeds. */

@@ -6,13 +6,17 @@ import { redraw } from "./view.js";
 /** Returns a query parameter of the current URL, or an empty string. @param {string} name */
 export const param = (name) => new URLSearchParams(location.search).get(name) ?? "";
 
+/** The changes that remove the selection of a Pod and a container, which belongs to one resource. */
+export const NO_POD = { pod: "", container: "", run: "" };
+
 /**
- * Returns the current URL with changed query parameters. Empty values remove a parameter, and paging is reset unless `page` is given.
+ * Returns the current URL with changed query parameters. Empty values remove a parameter, and paging is reset unless `page` or `before` is
+ * given.
  * @param {Record<string, string>} changes
  */
 export function urlWith(changes) {
   const url = new URL(location.href);
-  for (const [name, value] of Object.entries({ page: "", ...changes })) {
+  for (const [name, value] of Object.entries({ page: "", before: "", ...changes })) {
     if (value) url.searchParams.set(name, value);
     else url.searchParams.delete(name);
   }

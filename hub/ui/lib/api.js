@@ -125,12 +125,9 @@ const SESSION_ENDED = "Your session has ended, for example because it expired or
 let endReason = SESSION_ENDED;
 let isSigningOut = false;
 
-/** Returns the reason why the tab's last session has ended, once. It is empty after a sign-out. */
-export function takeEndReason() {
-  const reason = sessionStorage.getItem(END_REASON_KEY) ?? "";
-  sessionStorage.removeItem(END_REASON_KEY);
-  return reason;
-}
+/** The reason why the session ended just before this page was loaded. It is empty after a sign-out. */
+export const lastEndReason = sessionStorage.getItem(END_REASON_KEY) ?? "";
+sessionStorage.removeItem(END_REASON_KEY);
 
 /** Sets the password of an account, which ends its sessions. @param {{name: string, currentPassword?: string, newPassword: string}} body */
 export async function setPassword(body) {

@@ -4,7 +4,7 @@ import { diff, folded, sideBySide } from "./diff.js";
 import { h } from "./dom.js";
 import { parseExact } from "./exact-json.js";
 import { define, View } from "./view.js";
-import { count } from "./words.js";
+import { count, resourceTitle } from "./words.js";
 import { yamlLines } from "./yaml.js";
 
 /** The maximum number of lines with syntax highlighting. Further lines are rendered as plain text. */
@@ -92,7 +92,7 @@ export function syncDiff(resources) {
   const versions = resources
     .filter((one) => !one.hook && (one.modified || [one.targetState, one.liveState].includes("null")))
     .map((one) => ({
-      title: `${one.kind} ${one.name}${one.withheld ? ` (live state not shown: ${one.withheld})` : ""}`,
+      title: `${resourceTitle(one)}${one.withheld ? ` (live state not shown: ${one.withheld})` : ""}`,
       before: parseState(one.normalizedLiveState),
       after: parseState(one.targetState) && (parseState(one.predictedLiveState) ?? parseState(one.targetState)),
     }));

@@ -213,13 +213,13 @@ export function choice(label, name, values, unset = "all") {
 
 /**
  * Renders tabs whose selection is stored in the query parameter `name`. Only the selected tab's content is rendered.
- * @param {string} name @param {Record<string, false | (() => Content)>} all
+ * @param {string} name @param {Record<string, false | (() => Content)>} all @param {Record<string, string>} changes to other parameters
  */
-export function tabs(name, all) {
+export function tabs(name, all, changes = {}) {
   const titles = Object.keys(all).filter((title) => all[title]);
   const open = titles.find((title) => title.toLowerCase() === param(name)) ?? titles[0];
   const links = titles.map((title) =>
-    h("a", { key: title, href: urlWith({ [name]: title.toLowerCase() }), "aria-current": title === open }, title),
+    h("a", { key: title, href: urlWith({ ...changes, [name]: title.toLowerCase() }), "aria-current": title === open }, title),
   );
   const show = all[open];
   return [h("nav.tabs", { "aria-label": `Choose a ${name}` }, links), h("div.stack", { key: open }, show ? show() : "")];

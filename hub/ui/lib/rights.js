@@ -36,11 +36,12 @@ export function expirePermissions() {
 
 /**
  * Returns whether the user may perform a Kubernetes verb on an object, or on any object of the kind if no name is given.
- * @param {string} verb @param {Kind | "auditrecords"} kind @param {Partial<ObjectName>} objectName
+ * @param {string} verb @param {api.ReviewedResource} kind @param {Partial<ObjectName>} objectName @param {string} [subresource]
  */
-export function may(verb, kind, objectName = {}) {
+export function may(verb, kind, objectName = {}, subresource = undefined) {
   const ttl = objectName.namespace || objectName.name ? TTL_MS : Infinity;
-  return cachedPermission([verb, kind, objectName.namespace, objectName.name].join(" "), () => api.review(verb, kind, objectName), ttl);
+  const key = [verb, kind, objectName.namespace, objectName.name, subresource].join(" ");
+  return cachedPermission(key, () => api.review(verb, kind, objectName, subresource), ttl);
 }
 
 /**

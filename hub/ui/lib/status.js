@@ -23,6 +23,7 @@ export const TONE_TITLES = {
 };
 const TONE_OF = new Map(TONES.flatMap((tone) => STATUSES[tone].map((status) => [status, tone])));
 const NO_LABELS = Object.freeze({});
+export const DRY_RUN_FAILED = "Dry run failed";
 /** The status to display for each phase of a sync operation. */
 const ACTIVITIES = new Map([
   ["Running", "Syncing"],
@@ -61,7 +62,7 @@ const WAIT_REASONS = {
     "GeneratedValue",
     ...["DataSwap", "EmptyManifests", "Protected", "KeptAfterRestore", "MayBeTakenOver", "KeptForRollback", "KeptSinceUpgrade"],
     ...["IncompleteBundle", "LargePrune", "ReplacedClaim", "UnknownReceiver", "BrokenReceiver", "EarlierStep", "ReceiverLoading"],
-    ...["KeptContents", "ForeignContents", "RestoredData"],
+    ...["KeptContents", "ForeignContents", "RestoredData", "StillInGit"],
   ],
 };
 const WAIT_LABELS = new Map(Object.entries(WAIT_REASONS).flatMap(([label, reasons]) => reasons.map((reason) => [reason, label])));
@@ -172,7 +173,10 @@ export function appOf({ cells }) {
   const cell = cells[column.wait];
   const wait = typeof cell === "string" ? undefined : cell;
   const operation = ACTIVITIES.get(cells[column.operationPhase] ?? "");
-  const activity = cells[column.deletionTimestamp] ? "Deleting" : (operation ?? cells[column.error] ?? "");
+  // A dry run has changed nothing, so its failure does not affect the tone, and hides no error.
+  const hasDryRunFailed = operation === "SyncFailed" && cells[column.dryRun];
+  const ownActivity = hasDryRunFailed ? (cells[column.error] ?? DRY_RUN_FAILED) : (operation ?? cells[column.error] ?? "");
+  const activity = cells[column.deletionTimestamp] ? "Deleting" : ownActivity;
   return {
     key: keyOf({ name, namespace }),
     name,

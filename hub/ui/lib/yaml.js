@@ -2,8 +2,10 @@
 
 /** Matches strings that every YAML parser reads as a string without quotes. All other strings are quoted. */
 const PLAIN = /^(?!(?:y|n|yes|no|on|off|true|false|null)$)[a-z_/](?:[\w./@=+-]|[: ](?=[\w/]))*$/i;
+/** The characters that YAML prints as they are, other than the space. */
+const VISIBLE = "!-~\\u00a0-\\u2027\\u202a-\\ud7ff\\ue000-\\ufefe\\uff00-\\ufffd\\u{10000}-\\u{10ffff}";
 /** Matches multi-line strings that a literal block scalar preserves exactly. */
-const BLOCK = /^[!-~][ -~\n]*[!-~]\n?$/;
+const BLOCK = new RegExp(`^[${VISIBLE}][${VISIBLE} \\n]*[${VISIBLE}]\\n?$`, "u");
 /** Matches characters that JSON does not escape but that YAML rejects or treats as line breaks. */
 const UNPRINTABLE = /[\u007f-\u009f\u2028\u2029\ufeff]/g;
 
@@ -22,7 +24,7 @@ const indent = (line) => line && `  ${line}`;
 /** @param {unknown} value @returns {string[]} */
 export function yamlLines(value) {
   if (typeof value === "string" && value.includes("\n") && BLOCK.test(value)) {
-    return [value.endsWith("\n") ? "|" : "|-", ...value.trimEnd().split("\n")];
+    return [value.endsWith("\n") ? "|" : "|-", ...value.replace(/\n$/, "").split("\n")];
   }
   if (!isNested(value)) return [scalar(value)];
   return Object.entries(value).flatMap(([key, inner]) => {

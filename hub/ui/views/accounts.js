@@ -4,14 +4,11 @@ import * as api from "../lib/api.js";
 import { confirm, copyable, dialog, field } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { button, facts, renderResult, row, section, status, table, tags, time } from "../lib/parts.js";
-import { canI } from "../lib/rights.js";
+import { may } from "../lib/rights.js";
 import { asArray } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 
 const DAY_SECONDS = 86_400;
-
-/** @param {string} name */
-const mayChange = (name) => name === api.session?.username || canI("accounts", "update", name);
 
 /** Fetches the accounts that the user may view. It checks the permission first, because a denied request adds an audit record. */
 async function visibleAccounts() {
@@ -50,13 +47,9 @@ export const accounts = define("wl-accounts", Accounts);
 
 /** @param {Api.Account} account */
 function buttons({ name, capabilities }) {
-  return (
-    mayChange(name) &&
-    row(
-      asArray(capabilities).includes("login") && button("Set password", () => setPassword(name)),
-      asArray(capabilities).includes("apiKey") && canI("accounts", "update", name) && button("New token", () => newToken(name)),
-    )
-  );
+  const maySetPassword = asArray(capabilities).includes("login") && may("update", "accounts", { name }, "password");
+  const mayAddToken = asArray(capabilities).includes("apiKey") && may("create", "accounts", { name }, "tokens");
+  return row(maySetPassword && button("Set password", () => setPassword(name)), mayAddToken && button("New token", () => newToken(name)));
 }
 
 /** @typedef {Api.AccountToken & {name: string}} OwnedToken a token with the name of its account */
@@ -75,7 +68,12 @@ function tokens(all) {
       ["Account", (one) => one.name],
       ["Created", (one) => time(one.issuedAt * 1000 || undefined), "minor"],
       ["Expires", (one) => (one.expiresAt > 0 ? new Date(one.expiresAt * 1000).toLocaleDateString() : "never")],
-      ["Actions", (one) => one.id !== "admin" && mayChange(one.name) && button("Revoke", () => revoke(one), "danger"), "bare"],
+      [
+        "Actions",
+        (one) =>
+          one.id !== "admin" && may("delete", "accounts", { name: one.name }, "tokens") && button("Revoke", () => revoke(one), "danger"),
+        "bare",
+      ],
     ],
     "No tokens yet.",
   );
@@ -95,7 +93,7 @@ function setPassword(name) {
     verb: "Save",
     async run({ currentPassword, newPassword, again }) {
       if (newPassword !== again) throw new Error("The new passwords do not match.");
-      await api.argo("PUT", ["account", "password"], { body: { name, currentPassword, newPassword } });
+      await api.setPassword({ name, currentPassword, newPassword });
       return "Password updated.";
     },
   });

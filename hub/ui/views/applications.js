@@ -13,6 +13,7 @@ import { worstFirst } from "../lib/status.js";
 import { define, memo, View } from "../lib/view.js";
 import { number } from "../lib/words.js";
 import { appLink, COLUMNS, deployedRevisions, lastSync, SOURCE_COLUMN, syncStatuses } from "./application-table.js";
+import { newFreezeButton } from "./freeze-list.js";
 import { createApplication } from "./new-application.js";
 import { operationButtons } from "./operations.js";
 
@@ -79,6 +80,7 @@ class Applications extends View {
       heading(
         "Applications",
         size,
+        all.length > 0 && newFreezeButton(),
         may("create", "applications") && button("New application", createApplication),
         newButton("From YAML", "applications", EXAMPLE),
       ),

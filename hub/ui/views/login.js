@@ -26,6 +26,7 @@ class Login extends View {
       "form.card.stack",
       { onsubmit: this.#submit },
       h("h1.brand", {}, h("img", { src: rooted("/ui/icon.svg"), alt: "" }), "Windlass"),
+      api.lastEndReason && h("p", { role: "status" }, api.lastEndReason),
       sso &&
         h("a.button.primary", { href: api.ssoAddress(location.pathname + location.search), target: "_self" }, `Sign in with ${sso.name}`),
       h("div.stack", { key: this.#byToken }, fields),

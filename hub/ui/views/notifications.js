@@ -23,7 +23,7 @@ function subject({ object, messages }) {
 /** @type {Column<Api.NotificationDelivery>[]} */
 const COLUMNS = [
   ["Time", (one) => time(one.createdAt)],
-  ["Status", (one) => status(one.status, one.status === "Pending" && one.error ? "warn" : TONES[one.status])],
+  ["Status", (one) => (one.status === "Pending" && one.error ? status("Retrying", "warn") : status(one.status, TONES[one.status]))],
   ["Trigger", (one) => one.trigger],
   ["Object", subject, "prose"],
   ["Destination", (one) => [one.service, one.recipient].filter(Boolean).join(":"), "prose"],

@@ -1,6 +1,6 @@
 // The commands for one resource of an Application: sync, logs, edit, resource actions and delete.
 
-import { navigate } from "../lib/address.js";
+import { navigate, pageOf } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { confirm, dialog, field, showFailure } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
@@ -53,20 +53,23 @@ function runAction(app, node, { name: action, params }) {
  */
 export function resourceCommands(view, app, node, isManaged) {
   const { group = "", kind, namespace = "", name } = node;
+  // A child Application is stored on the hub, where no agent can change it. Its own view has Edit and Delete.
+  const isChild = app.isParent && group === "argoproj.io" && kind === "Application";
   const load = () => api.subresource("GET", "applications", app, "actions", { query: queryOf(node) });
-  const available = isManaged && node.uid ? view.request("actions", load, app.version).value?.actions : [];
+  const available = isManaged && node.uid && !isChild ? view.request("actions", load, app.version).value?.actions : [];
   const allowed = asArray(available).filter((action) => !action.disabled && mayApp(`action/${group}/${kind}/${action.name}`, app));
   const openSync = () => getUnlessRecreated(app).then((fullApp) => sync([app], fullApp, { group, kind, namespace, name }), showFailure);
   const effect = `The resource and all resources that it owns will be deleted from cluster ${app.cluster}. ${isManaged ? "A sync or self-heal" : "Its owner"} may recreate it.`;
   const remove = () => confirm("Delete", `${kind} ${name}`, effect, () => deleteResource(app, node));
   return [
     ...(isManaged && maySync(app) ? [{ label: "Sync", run: openSync }] : []),
-    ...(mayEditLive(app, node) ? [{ label: "Edit", run: () => editLive(app, node) }] : []),
+    ...(isChild && node.uid ? [{ label: "Open", run: () => navigate(pageOf("applications", node)) }] : []),
+    ...(!isChild && mayEditLive(app, node) ? [{ label: "Edit", run: () => editLive(app, node) }] : []),
     ...allowed.map((action) => ({
       label: action.name.charAt(0).toUpperCase() + action.name.slice(1),
       run: () => runAction(app, node, action),
     })),
-    ...(node.uid && mayDeleteResource(app, node) ? [{ label: "Delete", isDangerous: true, run: remove }] : []),
+    ...(!isChild && node.uid && mayDeleteResource(app, node) ? [{ label: "Delete", isDangerous: true, run: remove }] : []),
   ];
 }
 

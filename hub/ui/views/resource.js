@@ -1,6 +1,6 @@
 // The panel next to the resource tree that shows one resource: manifests, diff, events, logs and actions.
 
-import { setParams } from "../lib/address.js";
+import { NO_POD, setParams } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { manifest, parseState, syncDiff } from "../lib/manifest.js";
@@ -16,7 +16,7 @@ import { terminalTab } from "./terminal.js";
 /** Closes the resource panel and returns the focus to the resource's node in the tree. */
 export function closeResource() {
   const node = document.querySelector("a.node[aria-current=true]");
-  setParams({ resource: "", part: "" });
+  setParams({ ...NO_POD, resource: "", part: "" });
   requestAnimationFrame(() => node instanceof HTMLElement && node.focus());
 }
 

@@ -1,4 +1,4 @@
-// The Settings view: projects, repositories, rollout policies, accounts and the hub's ConfigMaps.
+// The Settings view: projects, repositories, rollout policies, freezes, accounts and the hub's ConfigMaps.
 
 import { param, urlWith } from "../lib/address.js";
 import * as api from "../lib/api.js";
@@ -11,6 +11,7 @@ import { define, every, View } from "../lib/view.js";
 import { filterBySearch } from "../lib/words.js";
 import { yaml } from "../lib/yaml.js";
 import { accounts } from "./accounts.js";
+import { freezeList } from "./freeze-list.js";
 import { images } from "./images.js";
 import { projectLinks } from "./links.js";
 import { repositories } from "./repositories.js";
@@ -46,6 +47,7 @@ class Settings extends View {
         Projects: () => this.#projects(),
         Repositories: () => repositories({}),
         Policies: () => this.#policies(),
+        Freezes: may("list", "freezes") && (() => freezeList({})),
         Accounts: () => accounts({}),
         Configuration: may("list", "configmaps", control()) && (() => this.#configuration()),
       }),

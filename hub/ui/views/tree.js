@@ -1,7 +1,7 @@
 // The resources of an Application down to Pods, as a tree or a list. They are requested from the agent, whose data is more recent than the
 // status stored on the hub.
 
-import { pageOf, param, urlWith } from "../lib/address.js";
+import { NO_POD, pageOf, param, urlWith } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { kindIcon } from "../lib/kind-icons.js";
@@ -114,7 +114,7 @@ function controlsOf(app, node, ownerOf) {
   const hrefWith = (more) =>
     child
       ? `${pageOf("applications", child)}?${new URLSearchParams({ resource: node.id, ...more })}`
-      : urlWith({ resource: node.id, page: param("page"), ...more });
+      : urlWith({ ...NO_POD, resource: node.id, page: param("page"), ...more });
   const [own, isManaged] = [asApplication(node), !node.parentRefs || Boolean(asApplication(ownerOf(node)))];
   return {
     href: own ? pageOf("applications", own) : hrefWith(),
@@ -169,7 +169,9 @@ function forest(app, nodes) {
     );
   };
   const roots = owned.get(undefined);
-  const style = ZOOMS.includes(param("zoom")) ? `zoom: ${param("zoom")}` : undefined;
+  /** @param {TreeNode[]} level @returns {number} */
+  const depthOf = (level) => (level.length > 0 ? 1 + depthOf(level.flatMap((node) => owned.get(node) ?? [])) : 0);
+  const style = `--depth: ${depthOf(asArray(roots))}; zoom: ${ZOOMS.includes(param("zoom")) ? param("zoom") : "100%"}`;
   return roots
     ? paged(roots, (some) => h("div.tree", {}, h("ul", { style }, some.map(branch))))
     : h("p.quiet", {}, "No matching resources.");
