@@ -185,6 +185,32 @@ fn an_application_that_cannot_be_edited_delays_no_other() -> Result<()> {
 }
 
 #[test]
+fn a_service_that_exceeds_a_limit_is_named_and_fails_the_command() -> Result<()> {
+    scenario(async {
+        let fixture = Fixture::start(1).await?;
+        let write = |step: &str, tag: &str| {
+            fixture.write(&format!("web-{step}/web.yaml"), &deployment("web", &format!("web:{tag}.0")))?;
+            // The hub accepts either file in a plan, but not both.
+            ["one", "two"].iter().try_for_each(|name| {
+                let text = format!("{}\n# {}\n", deployment(name, &format!("api:{tag}.1")), "x".repeat(700_000));
+                fixture.repository.write(&format!("api-{step}/{name}.yaml"), &text)
+            })
+        };
+        ["staging", "production"].iter().try_for_each(|step| write(step, "1.0"))?;
+        fixture.create_services(json!([fixture.source("{{name}}")]), &["web-", "api-"]).await?;
+        write("staging", "2.0")?;
+        fixture.push("main")?;
+        for row in ["api 2.0.1 Verified", "web 2.0.0 Verified"] {
+            fixture.shows(&["image", "list", "shop"], row).await?;
+        }
+        fixture.promote(&[], 1, "cannot promote api:2.0.1 for argocd/api-production").await?;
+        let changed = fixture.repository.git(&["diff", "--name-only"])?;
+        ensure!(changed.trim() == "web-production/web.yaml", "{changed}");
+        Ok(())
+    })
+}
+
+#[test]
 fn a_value_that_sets_two_images_delays_no_other_service() -> Result<()> {
     scenario(async {
         let fixture = Fixture::start(1).await?;

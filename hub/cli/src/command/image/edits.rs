@@ -13,7 +13,7 @@ use super::{
     checkout::Files,
     listed,
     selection::{ApplicationImages, Promotion},
-    trials::{Trials, VersionNotFound},
+    trials::{TrialFailure, Trials, VersionNotFound},
 };
 use crate::{client::ApiError, output::Output};
 
@@ -39,7 +39,7 @@ impl Refusal {
     }
 }
 
-/// Makes the edits, and returns the promotions that they achieve.
+/// Makes the edits. Returns the promotions that they achieve, and a message for each that a [`TrialFailure`] has prevented.
 ///
 /// A refusal is an error only if the user has named the images, or if no promotion remains.
 pub(super) async fn edit_files(
@@ -48,7 +48,7 @@ pub(super) async fn edit_files(
     applications: &StepApplications,
     trials: &mut Trials<'_>,
     output: &mut Output,
-) -> Result<Vec<Promotion>> {
+) -> Result<(Vec<Promotion>, Vec<String>)> {
     let (unedited, mut refusals) = (trials.save(), Vec::new());
     // Each further pass has fewer candidates.
     loop {
@@ -88,16 +88,20 @@ pub(super) async fn edit_files(
             refusals.push((withdraw(&mut candidates, &refusal.promotion), refusal));
         }
     }
-    let mut refusals = refusals.into_iter();
+    let (mut refusals, mut failures) = (refusals.into_iter(), Vec::new());
     let fatal = if candidates.is_empty() { refusals.next() } else { None };
     for (others, refusal) in refusals {
         let (to, names, error) = (&refusal.promotion.to, listed(&refusal.promotion.applications), &refusal.error);
         let together = if others.is_empty() { String::new() } else { format!(", together with {}", listed(others)) };
-        output.print_message(format!("Warning: {to} is left out for {names}{together}: {error:#}."));
+        if error.is::<TrialFailure>() && fatal.is_none() {
+            failures.push(format!("cannot promote {to} for {names}{together}: {error:#}"));
+        } else {
+            output.print_message(format!("Warning: {to} is left out for {names}{together}: {error:#}."));
+        }
     }
     match fatal {
         Some((_, refusal)) => Err(refusal.into_error()),
-        None => Ok(candidates),
+        None => Ok((candidates, failures)),
     }
 }
 
@@ -107,8 +111,8 @@ async fn edit(promotion: &Promotion, candidates: &[Promotion], trials: &mut Tria
     let (files, images) = (trials.checkout.edited.clone(), trials.images());
     // One value can set the version in several Applications, as for a server and its worker.
     let alike = candidates.iter().filter(|it| it.from.version() == from.version() && it.to.version() == to.version());
-    let permitted = alike.flat_map(|it| it.applications.iter().cloned()).collect();
-    if let Err(error) = trials.promote(promotion, permitted).await {
+    let permitted: BTreeSet<String> = alike.flat_map(|it| it.applications.iter().cloned()).collect();
+    if let Err(error) = trials.promote(promotion, permitted.clone()).await {
         let images = trials.images();
         let is_unfinished = |name: &String| images.get(name).is_some_and(|it| it.contains(from) || !it.contains(to));
         return Err(Refusal::new(promotion, is_unfinished, error));
@@ -123,7 +127,9 @@ async fn edit(promotion: &Promotion, candidates: &[Promotion], trials: &mut Tria
         );
         return Err(Refusal::new(promotion, |name| effects.contains_key(name), error));
     }
-    lock_charts(promotion, &files, trials)
+    lock_charts(promotion, &files, trials)?;
+    trials.record_edits(&files, &permitted);
+    Ok(())
 }
 
 fn lock_charts(promotion: &Promotion, before: &Files, trials: &mut Trials<'_>) -> Result<(), Box<Refusal>> {

@@ -87,12 +87,14 @@ pub(super) async fn run(client: &Client, options: &Promote, output: &mut Output)
     let is_target = |name: &String| trials.stored.contains_key(name) || trials.left_out.contains(name);
     trials.layout = applications.layout(&trials.checkout, is_target);
     let are_named = !options.selection.image.is_empty();
-    let promotions = edit_files(candidates, are_named, &applications, &mut trials, output).await?;
+    let (promotions, failures) = edit_files(candidates, are_named, &applications, &mut trials, output).await?;
     warn_before_writing(&promotions, &trials, output);
     if !options.dry_run {
         trials.checkout.write()?;
     }
-    print(options, &promotions, &trials.checkout, output)
+    print(options, &promotions, &trials.checkout, output)?;
+    ensure!(failures.is_empty(), "the promotion is incomplete:\n{}", failures.join("\n"));
+    Ok(())
 }
 
 fn warn_before_writing(promotions: &[Promotion], trials: &Trials<'_>, output: &mut Output) {

@@ -5,6 +5,7 @@
 
 mod digest_keys;
 mod inherited;
+mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +17,7 @@ use windlass_decide::{
 };
 use windlass_model::resource::Kind;
 
+use self::uploads::Uploads;
 use super::{
     checkout::{Checkout, Files, VersionPlace},
     comments::update_comments,
@@ -26,7 +28,10 @@ use super::{
     tags::written_forms,
     yaml_edit::keyed_scalars,
 };
-use crate::{client::Client, command::plan};
+use crate::{
+    client::{ApiError, Client},
+    command::plan,
+};
 
 /// The maximum number of trial plans for one version.
 const TRIALS_MAX: usize = 200;
@@ -48,6 +53,7 @@ pub(super) struct Trials<'a> {
     pub(super) layout: Layout,
     /// The Applications that get a new version of a chart's dependency.
     upgraded: BTreeSet<String>,
+    uploads: Uploads,
 }
 
 /// The replacement of one version in some Applications. Both images have the same repository.
@@ -66,6 +72,7 @@ pub(super) struct SavedEdits {
     files: Files,
     plan: ChangePlan,
     upgraded: BTreeSet<String>,
+    uploads: Uploads,
 }
 
 /// The places of a version that were not edited.
@@ -82,6 +89,11 @@ struct SkippedPlaces {
 #[error("no file in the checkout sets {0} for {1}. {NOT_FOUND}")]
 pub(super) struct VersionNotFound(Image, String);
 
+/// An error or a limit that prevents an edit. Unlike a refusal, it fails the command even if other images are promoted.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct TrialFailure(String);
+
 impl<'a> Trials<'a> {
     pub(super) async fn start(client: &'a Client, request: PlanRequest, checkout: Checkout) -> Result<Self> {
         let plan = plan::parse(&plan::request(client, &request).await?)?;
@@ -93,16 +105,17 @@ impl<'a> Trials<'a> {
         if let Some(problem) = problem(&plan) {
             bail!("cannot render the checkout's own changes: {problem}. See `windlass plan --local .`");
         }
-        let (stored, left_out, layout, upgraded) = Default::default();
-        Ok(Self { client, request, checkout, plan, stored, left_out, layout, upgraded })
+        let (stored, left_out, layout, upgraded, uploads) = Default::default();
+        Ok(Self { client, request, checkout, plan, stored, left_out, layout, upgraded, uploads })
     }
 
     pub(super) fn save(&self) -> SavedEdits {
-        SavedEdits { files: self.checkout.edited.clone(), plan: self.plan.clone(), upgraded: self.upgraded.clone() }
+        let (upgraded, uploads) = (self.upgraded.clone(), self.uploads.clone());
+        SavedEdits { files: self.checkout.edited.clone(), plan: self.plan.clone(), upgraded, uploads }
     }
 
-    pub(super) fn restore(&mut self, SavedEdits { files, plan, upgraded }: SavedEdits) {
-        (self.checkout.edited, self.plan, self.upgraded) = (files, plan, upgraded);
+    pub(super) fn restore(&mut self, SavedEdits { files, plan, upgraded, uploads }: SavedEdits) {
+        (self.checkout.edited, self.plan, self.upgraded, self.uploads) = (files, plan, upgraded, uploads);
     }
 
     /// Returns a warning if the checkout lacks the commit that the hub now has for the base branch.
@@ -142,25 +155,48 @@ impl<'a> Trials<'a> {
                 all.insert(application.name.clone(), images.iter().cloned().collect());
             }
         }
+        all.extend(self.uploads.known.clone());
         all
     }
 
+    /// Records that the edits since `before` may affect those of the `permitted` Applications that the plan changes.
+    pub(super) fn record_edits(&mut self, before: &Files, permitted: &BTreeSet<String>) {
+        let changed = self.plan.applications.iter().map(|it| &it.name);
+        let affected = changed.filter(|name| permitted.contains(*name)).cloned().collect();
+        for (path, ..) in self.checkout.changes_since(before) {
+            self.uploads.record(path, &affected);
+        }
+    }
+
     async fn render(&self, files: &Files) -> Result<ChangePlan> {
+        self.upload(&self.uploads.of(files)).await
+    }
+
+    async fn upload(&self, files: &Files) -> Result<ChangePlan> {
         let mut request = self.request.clone();
         request.files.extend(files.iter().map(|(path, text)| (path.clone(), Some(STANDARD.encode(text)))));
-        plan::parse(&plan::request(self.client, &request).await?)
+        let plan = plan::request(self.client, &request).await.and_then(|response| plan::parse(&response));
+        let plan = plan
+            .map_err(|error| if error.is::<ApiError>() { error } else { TrialFailure(format!("{error:#}")).into() })?;
+        ensure!(plan.omitted.applications == 0, TrialFailure(CUT.to_owned()));
+        Ok(plan)
     }
 
     /// Returns the plans before and after an edit. Both upload the same files, or a commit to one of those would look like
     /// an effect of the edit.
     async fn render_both(&self, edited: &Files) -> Result<(ChangePlan, ChangePlan)> {
-        let baseline = self.render(&self.checkout.before(edited)).await?;
-        Ok((baseline, self.render(edited).await?))
+        let edited = self.uploads.of(edited);
+        let baseline = self.upload(&self.checkout.before(&edited)).await?;
+        Ok((baseline, self.upload(&edited).await?))
     }
 
     /// Makes the edits for one promotion, unless an earlier edit has had that effect.
     pub(super) async fn promote(&mut self, promotion: &Promotion, permitted: BTreeSet<String>) -> Result<()> {
         let Promotion { from, to, applications, .. } = promotion;
+        let images = self.images();
+        if self.uploads.choose(&self.checkout.edited, applications, images) {
+            self.plan = self.render(&self.checkout.edited).await?;
+        }
         let users =
             self.images().into_iter().filter(|(name, images)| applications.contains(name) && images.contains(from));
         let change = VersionChange { from, to, applications: users.map(|(name, _)| name).collect(), permitted };
@@ -209,8 +245,10 @@ impl<'a> Trials<'a> {
              Set the version in the step's own file manually this time",
             listed(skipped.inherited.keys())
         );
-        if let Some(obstacle) = skipped.obstacle.or(archive) {
-            bail!(obstacle);
+        match (skipped.obstacle, archive) {
+            (Some(obstacle), None) => bail!(TrialFailure(obstacle)),
+            (obstacle, Some(archive)) => bail!(obstacle.unwrap_or(archive)),
+            (None, None) => {}
         }
         ensure!(self.checkout.edited != *before, VersionNotFound(from.clone(), names));
         bail!("no file in the checkout sets {from} for {names}. {NOT_FOUND}")
@@ -271,7 +309,7 @@ impl<'a> Trials<'a> {
         let (plan, others) = compare_plans(|| self.render_both(&edited), intended).await?;
         let files = listed(BTreeSet::from_iter(places.iter().map(|place| &place.path)));
         if let Some(problem) = problem(&plan) {
-            bail!("the edit of {files} cannot be rendered: {problem}");
+            bail!(TrialFailure(format!("the edit of {files} cannot be rendered: {problem}")));
         }
         ensure!(
             others.is_empty(),
@@ -324,8 +362,10 @@ impl<'a> Trials<'a> {
         let left = BTreeSet::from_iter(open.into_iter().flatten().map(|place| &place.path));
         ensure!(
             left.is_empty(),
-            "{old} is ambiguous: after {TRIALS_MAX} trials, it may still be set in {}. Edit the files manually",
-            listed(left)
+            TrialFailure(format!(
+                "{old} is ambiguous: after {TRIALS_MAX} trials, it may still be set in {}. Edit the files manually",
+                listed(&left)
+            ))
         );
         found.sort();
         Ok((
@@ -374,6 +414,7 @@ fn unintended<'p>(old: &'p ChangePlan, new: &'p ChangePlan, intended: &BTreeSet<
     all.filter(|it| !is_in(new, it) || !is_in(old, it)).map(|it| &it.name).collect()
 }
 
+const CUT: &str = "more Applications change than a plan can list";
 const NOT_FOUND: &str = "Name the branch that the step deploys with --base. If a template computes the version, edit that \
                          manually, and promote the other images with --image";
 
@@ -397,7 +438,7 @@ fn problem(plan: &ChangePlan) -> Option<String> {
     let problem = plan.problems.iter().find(|it| it.kind <= ProblemType::NotPlanned);
     let is_cut = plan.omitted.applications > 0;
     let problem = problem.map(|it| format!("{}: {}", listed(&it.objects), it.message));
-    problem.or_else(|| is_cut.then(|| "more Applications change than a plan can list".to_owned()))
+    problem.or_else(|| is_cut.then(|| CUT.to_owned()))
 }
 
 #[cfg(test)]
