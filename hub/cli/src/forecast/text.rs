@@ -45,7 +45,7 @@ pub(super) fn render(forecast: &Forecast, requests: &[WriteRequest]) -> String {
     let mut text = String::new();
     for (title, lines) in sections.iter().filter(|(_, lines)| !lines.is_empty()) {
         text.extend([&title.render(clean), ":\n"]);
-        lines.iter().for_each(|line| text.extend(["  ", &line.render(clean), "\n"]));
+        lines.iter().for_each(|line| text.extend(["  ", line.render(clean).trim_end(), "\n"]));
         text.push('\n');
     }
     let is_unchanged = forecast.groups.is_empty() && !forecast.summary.may_change() && forecast.summary.errors == 0;

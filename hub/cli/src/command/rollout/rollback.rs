@@ -147,7 +147,8 @@ fn unsupported(flag: &str, rollout: RolloutRef<'_>) -> Failure {
 }
 
 async fn carry_out(client: &Client, request: Request<'_>, flags: WriteFlags, output: &mut Output) -> Result<()> {
-    let is_dry_run = flags.dry_run;
+    // Only a rollout with steps has a preview of its own. For any other, the writer ends a dry run with the forecast.
+    let is_dry_run = flags.dry_run && is_numbered(request.rollout);
     let Request { decision, rollout, undone, is_return } = request;
     let has_step = Action::step_in(&decision).is_some();
     let before = if is_dry_run { None } else { explanations(client, &undone).await };
