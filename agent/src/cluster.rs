@@ -347,6 +347,8 @@ pub enum Change {
     },
     /// An object was deleted. The watch confirms this by reading the object.
     Gone { resource: ResourceType, key: ResourceKey, uid: String },
+    /// An object was deleted while the watch was interrupted.
+    Vanished { resource: ResourceType, key: ResourceKey, uid: String },
     /// The watch failed and will be retried.
     Interrupted { resource: ResourceType, error: ClusterError },
     /// The watch of unlabelled objects reports every change from now on. It may have missed earlier ones.

@@ -388,10 +388,13 @@ impl ReportedResources {
         }
     }
 
-    /// Returns whether no resource is listed.
+    /// Returns whether no resource and no run is listed.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.desired.is_empty() && self.extraneous.is_empty() && self.hooks.is_empty()
+        self.desired.is_empty()
+            && self.extraneous.is_empty()
+            && self.hooks.is_empty()
+            && self.comparison.runs.is_empty()
     }
 
     /// Returns the keys of the listed resources, without the hooks.

@@ -419,6 +419,8 @@ pub enum LiveChange<O = Arc<Value>> {
         /// The UID of the deleted object. A newer object with the same name is not affected.
         uid: String,
     },
+    /// The object was deleted while the watch was interrupted, so its last changes are unknown.
+    Vanished { key: ResourceKey, uid: String },
 }
 
 impl LiveChange {
@@ -426,6 +428,7 @@ impl LiveChange {
         match self {
             Self::Present(object) => LiveChange::Present(Packed::of(&object)),
             Self::Gone { key, uid } => LiveChange::Gone { key, uid },
+            Self::Vanished { key, uid } => LiveChange::Vanished { key, uid },
         }
     }
 }
@@ -436,6 +439,7 @@ impl<O: Metadata> fmt::Debug for LiveChange<O> {
         match self {
             Self::Present(object) => write!(f, "Present({})", object.key()),
             Self::Gone { key, uid } => write!(f, "Gone({key}, {uid})"),
+            Self::Vanished { key, uid } => write!(f, "Vanished({key}, {uid})"),
         }
     }
 }

@@ -344,7 +344,7 @@ impl Watch {
             changes.extend(self.filter(LiveChange::Present(object)));
         }
         for (key, uid) in before.into_objects(&self.resource) {
-            changes.push(Change::Gone { resource: self.resource.clone(), key, uid });
+            changes.push(Change::Vanished { resource: self.resource.clone(), key, uid });
         }
         changes.push(Change::Complete { resource: self.resource.clone() });
         for change in changes {
@@ -370,7 +370,7 @@ impl Watch {
                 }
                 Some(Change::Present { resource, object: Packed::of(&object) })
             }
-            LiveChange::Gone { key, uid } => {
+            LiveChange::Gone { key, uid } | LiveChange::Vanished { key, uid } => {
                 let was_known = kind_of(&resource).is_kind_of(&key) && self.known.remove(&key);
                 was_known.then_some(Change::Gone { resource, key, uid })
             }

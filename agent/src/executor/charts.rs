@@ -13,10 +13,11 @@ use windlass_formats::time::Millis;
 use windlass_model::{
     helm_release::{CHART_ANNOTATION, Query},
     ids::Digest,
+    manifest::ResourceKey,
 };
 
 use self::lookups::Lookups;
-pub(super) use self::release::ChartRenderer;
+pub(super) use self::release::{ChartRenderer, unexported_images};
 use super::{Executor, Key, TaskResult};
 
 /// The interval at which the looked-up objects are read. A watch would need the right to list every Secret of the namespace.
@@ -34,6 +35,19 @@ pub(super) struct RenderedCharts {
     pub(super) warnings: Vec<String>,
     /// The records as they are after a sync of the bundle, by their Secret.
     records: BTreeMap<Query, ReleaseRecord>,
+}
+
+impl RenderedCharts {
+    /// Returns the Secrets in which the releases are recorded.
+    pub(super) fn record_keys(&self) -> Vec<ResourceKey> {
+        let key = |secret: &Query| ResourceKey {
+            group: String::new(),
+            kind: secret.kind.clone(),
+            namespace: secret.namespace.clone(),
+            name: secret.name.clone(),
+        };
+        self.records.keys().map(key).collect()
+    }
 }
 
 /// The rendered charts of one assignment.

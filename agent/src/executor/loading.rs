@@ -128,6 +128,7 @@ struct LoadRequest {
     known_records: BTreeMap<Query, ReleaseRecord>,
     /// Whether the applied bundle has the same manifests, apart from the charts that this one carries.
     runs_preview: bool,
+    is_air_gapped: bool,
     charts: Option<RenderedCharts>,
 }
 
@@ -145,7 +146,12 @@ impl LoadRequest {
             let (now, runs_preview) = (self.now, self.runs_preview);
             let renderer = ChartRenderer { reader, now, runs_preview, has_applied, is_applied, known_records };
             match renderer.render(manifests.clone()).await {
-                Ok((rendered, charts)) => (manifests, self.charts) = (rendered, Some(charts)),
+                Ok((rendered, mut charts)) => {
+                    if self.is_air_gapped {
+                        charts.warnings.extend(charts::unexported_images(&manifests, &rendered));
+                    }
+                    (manifests, self.charts) = (rendered, Some(charts));
+                }
                 // A deletion can remove what a chart reads, and needs only the delete hooks, which the preview has too.
                 Err(_) if self.is_ending => {}
                 Err(error) => return Err(error),
@@ -326,6 +332,7 @@ impl Executor {
             known_records: slot.charts.records(slot.reconciler.applied()),
             now: self.time.offset.apply(self.clock.now()),
             runs_preview: false,
+            is_air_gapped: slot.reconciler.is_air_gapped(),
             charts: None,
         })
     }
@@ -371,7 +378,8 @@ impl Executor {
                 slot.repairs.remove(&digest);
                 slot.reconciler.handle_packed_desired(digest, Ok(manifests));
                 if let Some(charts) = charts {
-                    slot.reconciler.handle_rendered_charts(digest, last_synced, charts.warnings.clone());
+                    let (warnings, records) = (charts.warnings.clone(), charts.record_keys());
+                    slot.reconciler.handle_rendered_charts(digest, last_synced, warnings, records);
                     slot.charts.accept(digest, charts, self.clock.now());
                 }
             }

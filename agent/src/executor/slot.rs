@@ -214,7 +214,7 @@ impl Slot {
         }
         let change = match *change {
             LiveChange::Present(object) => LiveChange::Present(self.reducer()(object.clone())),
-            gone @ LiveChange::Gone { .. } => gone.clone(),
+            gone @ (LiveChange::Gone { .. } | LiveChange::Vanished { .. }) => gone.clone(),
         };
         match self.observing.values_mut().find(|(observing, _)| observing == kind) {
             Some((_, waiting)) => waiting.push(change),
@@ -283,7 +283,7 @@ impl<'a> RoutedChange<'a> {
     pub(super) fn new(resource: &'a ResourceType, change: &'a LiveChange<Packed>) -> Self {
         let (key, tracking) = match change {
             LiveChange::Present(object) => (object.key(), object.control_annotation(TRACKING_ANNOTATION)),
-            LiveChange::Gone { key, .. } => (key.clone(), None),
+            LiveChange::Gone { key, .. } | LiveChange::Vanished { key, .. } => (key.clone(), None),
         };
         Self { resource, kind: GroupKind::new(&*resource.group, &*resource.kind), key, tracking, change }
     }

@@ -268,6 +268,9 @@ impl Watches {
                 Some(WatchUpdate::Changed(resource, LiveChange::Present(object)))
             }
             Change::Gone { resource, key, uid } => Some(WatchUpdate::Changed(resource, LiveChange::Gone { key, uid })),
+            Change::Vanished { resource, key, uid } => {
+                Some(WatchUpdate::Changed(resource, LiveChange::Vanished { key, uid }))
+            }
             Change::Complete { resource } => {
                 self.outage.end();
                 self.accepted();

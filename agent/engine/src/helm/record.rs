@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use windlass_model::{generated_values::secret_data, helm_release::Query, ids::Digest};
 
 use super::hooks::HelmEvent;
-use crate::order::Phase;
+use crate::{hook::DELETE_POLICY_ANNOTATION, order::Phase};
 
 /// The maximum size of a stored record. Kubernetes limits a Secret to 1 MiB.
 const STORED_BYTES_MAX: usize = 1_000_000;
@@ -118,9 +118,11 @@ impl ReleaseRecord {
         let hook = |record: Self, phase: Phase, wave: i32| {
             let bytes = serde_json::to_vec(&record).ok().and_then(|it| windlass_compression::compress(&it).ok());
             let stored = bytes.filter(|it| it.len() <= STORED_BYTES_MAX).ok_or(RecordError::TooLarge)?;
+            // With this policy, the record is updated in place. The default would delete it first.
+            let annotations = json!({DELETE_POLICY_ANNOTATION: "HookFailed"});
             let mut hook = json!({
                 "apiVersion": "v1", "kind": "Secret", "type": "windlass.io/release",
-                "metadata": {"name": secret.name, "namespace": secret.namespace},
+                "metadata": {"name": secret.name, "namespace": secret.namespace, "annotations": annotations},
                 "data": {"release": STANDARD.encode(stored)},
             });
             HelmEvent::Record.mark(&mut hook, &[phase], wave);

@@ -25,6 +25,7 @@
 //! | `lost_takeovers` | | resources that a rollout may have taken over before the checkpoint was lost |
 //! | `strays` | | resources that a restore of the cluster has brought back, or that Argo CD has left |
 //! | `postponed` | | prunes of an app-of-apps parent that wait for a rollout |
+//! | `run_history` | | the Jobs and hooks that have run, for an agent without a checkpoint |
 //! | `deletion_cause` | | the commit or user, and the approvals, behind each deletion |
 //!
 //! # Failed releases and rollbacks
@@ -60,6 +61,7 @@ pub(super) mod rebuild;
 pub(super) mod restarts;
 pub(super) mod rollback;
 pub(super) mod rollback_grace;
+pub(super) mod run_history;
 mod site_checks;
 pub(super) mod site_request;
 pub(super) mod site_rollback;

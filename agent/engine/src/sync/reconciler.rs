@@ -40,6 +40,7 @@ use super::{
     operation::{
         deletion::{Deleter, Deletion, DeletionStep},
         job_checks::JobChecks,
+        release_records::{self, ReleaseRecords},
         runner::{OperationStep, Operations, Runner},
         start::{Decider, Decisions},
     },
@@ -70,6 +71,7 @@ pub struct Reconciler {
     pods: PodChecks,
     restarts: RestartChecks,
     jobs: JobChecks,
+    releases: ReleaseRecords,
     history: HealthHistory,
     decisions: Decisions,
     pruning: PruneGuard,
@@ -104,6 +106,7 @@ impl Reconciler {
             pods: PodChecks::default(),
             restarts: RestartChecks::default(),
             jobs: JobChecks::default(),
+            releases: ReleaseRecords::default(),
             history: HealthHistory::default(),
             decisions: Decisions::default(),
             pruning: PruneGuard::default(),
@@ -296,6 +299,9 @@ impl Reconciler {
                 let context = self.inputs.assessment(&self.operations);
                 self.jobs.settle((&key, request), outcome, &mut self.record, &mut self.cache, &context);
             }
+            Purpose::ReleaseRecord(key) => {
+                release_records::settle(key, outcome, &mut self.cache, &self.inputs.assessment(&self.operations));
+            }
             Purpose::InspectPods(key) => {
                 if let Some(pods) = pod_list::parse(&outcome) {
                     self.pods.settle(&self.cache, &mut self.schedule, &key, &pods, now);
@@ -342,6 +348,7 @@ impl Reconciler {
                 .retain(count, |key| inventory.contains_key(key) || bundles.comparisons().any(|it| it.has(key)));
         }
         self.decisions.note_settled(view_of!(self), &changed, has_new_bundle);
+        self.releases.update(view_of!(self));
     }
 
     /// Returns whether the agent has compared every resource, with the knowledge of which manifests count as applied.
@@ -386,9 +393,11 @@ impl Reconciler {
         needed
     }
 
-    /// Returns the next request for Pods or for the Job of a check. These requests start only when nothing else can be done.
+    /// Returns the next request for Pods, for the Job of a check or for the record of a release. These requests start only when
+    /// nothing else can be done.
     fn poll_pods(&mut self, now: Millis) -> Option<Action> {
-        if let Some(action) = self.poll_jobs(now) {
+        let restored = self.releases.poll(view_of!(self), &self.record, &mut self.schedule, now);
+        if let Some(action) = restored.or_else(|| self.poll_jobs(now)) {
             return Some(action);
         }
         let restarts = self.restarts.poll(view_of!(self), &mut self.record, &mut self.schedule, now);

@@ -98,7 +98,10 @@ impl Watch {
             }
         };
         for (key, uid) in before.into_objects(&self.resource) {
-            let change = self.check(key, uid).await.map_err(WatchEnd::Failed)?;
+            let change = match self.check(key, uid).await.map_err(WatchEnd::Failed)? {
+                Change::Gone { resource, key, uid } => Change::Vanished { resource, key, uid },
+                present => present,
+            };
             self.send(change).await?;
         }
         self.send(Change::Complete { resource: self.resource.clone() }).await?;

@@ -1,6 +1,9 @@
 //! Replaces the preview of each chart in a bundle with the revision that Helm would deploy in this cluster.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
@@ -14,7 +17,10 @@ use windlass_engine::{
 };
 use windlass_formats::time::Millis;
 use windlass_interpreter::{ChartError, render_chart};
-use windlass_model::helm_release::{CarriedChart, ChartInputs, Query, ReleaseRequest, RenderedRelease};
+use windlass_model::{
+    helm_release::{CarriedChart, ChartInputs, Query, ReleaseRequest, RenderedRelease},
+    images::{self, IMAGES_ANNOTATION},
+};
 
 use super::{
     CERTIFICATE_INTERVAL, RenderedCharts, is_carrier,
@@ -108,6 +114,22 @@ impl ChartRenderer {
         };
         tokio::task::spawn_blocking(work).await.unwrap_or_else(|_| Err("rendering a chart ended abnormally".to_owned()))
     }
+}
+
+/// Returns a warning for each rendered resource with an image that the bundle lacks, and that no export contains. It does not name
+/// the image, which may come from a Secret.
+pub(in crate::executor) fn unexported_images(bundle: &[Packed], rendered: &[Packed]) -> BTreeSet<String> {
+    let exported: BTreeSet<String> = bundle.iter().flat_map(|it| images::find(&it.parse())).collect();
+    let lacking = rendered.iter().filter(|it| images::find(&it.parse()).iter().any(|image| !exported.contains(image)));
+    let describe = |resource: &Packed| {
+        format!(
+            "the chart gives {} {} an image that the hub's preview lacks, so exports omit it: set the image in the chart's \
+             values, or list it in the annotation {IMAGES_ANNOTATION} of one of the Application's manifests",
+            resource.kind(),
+            resource.name()
+        )
+    };
+    lacking.map(describe).collect()
 }
 
 /// Removes the manifests of a chart's preview from a bundle.

@@ -198,7 +198,7 @@ impl Process {
             LiveChange::Present(object) => {
                 (ResourceKey::of(object), manifest::annotation(object, TRACKING_ANNOTATION).map(ToOwned::to_owned))
             }
-            LiveChange::Gone { key, .. } => (key.clone(), None),
+            LiveChange::Gone { key, .. } | LiveChange::Vanished { key, .. } => (key.clone(), None),
         };
         let kind = windlass_engine::GroupKind::of(&key);
         for (name, slot) in &mut self.slots {

@@ -1,6 +1,10 @@
 //! Packs a chart for an agent, and renders it there as one revision of a release, with the answers of the cluster.
 
-use std::{collections::BTreeMap, io, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::Arc,
+};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use flate2::{Compression, write::GzEncoder};
@@ -10,6 +14,7 @@ use windlass_model::{
     generated_values::{CertificateFacts, secret_data},
     helm_release::{Query, ReleaseRequest, RenderedRelease},
     ids::Digest,
+    images::{self, IMAGES_ANNOTATION},
     manifest::{self, ResourceKey},
 };
 use windlass_template::go::{Map, TimeAndSeed};
@@ -206,7 +211,16 @@ pub(super) fn in_another_cluster(options: &HelmOptions) -> HelmOptions {
     HelmOptions { is_upgrade: true, skip_failures: true, chance, state: Some(state), ..options.clone() }
 }
 
-/// Returns each resource of `preview` that `other` has with other values, and the paths of those.
+/// Lists the images that only an upgrade has on the manifest that carries the chart, so that an air-gap export has them.
+pub(super) fn list_further_images(carrier: &mut Value, preview: &[Value], upgrade: &[Value]) {
+    let [known, all] = [preview, upgrade].map(|it| it.iter().flat_map(images::find).collect::<BTreeSet<_>>());
+    let further: Vec<&str> = all.difference(&known).map(String::as_str).collect();
+    if !further.is_empty() {
+        windlass_formats::json::set(carrier, &["metadata", "annotations", IMAGES_ANNOTATION], further.join(",").into());
+    }
+}
+
+/// Returns each resource that only one of `preview` and `other` has, and those with other values with the paths of these.
 pub(super) fn differing_fields(preview: &[Value], other: &[Value]) -> Vec<String> {
     let scalars = |resource: &Value| {
         let mut found = BTreeMap::new();
@@ -215,11 +229,14 @@ pub(super) fn differing_fields(preview: &[Value], other: &[Value]) -> Vec<String
         });
         found
     };
-    let other: BTreeMap<ResourceKey, &Value> = other.iter().map(|it| (ResourceKey::of(it), it)).collect();
+    if other.is_empty() {
+        return Vec::new();
+    }
+    let mut other: BTreeMap<ResourceKey, &Value> = other.iter().map(|it| (ResourceKey::of(it), it)).collect();
     let mut described = Vec::new();
-    for resource in preview.iter().filter(|_| !other.is_empty()) {
+    for resource in preview {
         let (kind, name) = (manifest::kind(resource), manifest::name(resource));
-        let Some(counterpart) = other.get(&ResourceKey::of(resource)).map(|it| scalars(it)) else {
+        let Some(counterpart) = other.remove(&ResourceKey::of(resource)).map(scalars) else {
             described.push(format!("{kind} {name}"));
             continue;
         };
@@ -229,6 +246,7 @@ pub(super) fn differing_fields(preview: &[Value], other: &[Value]) -> Vec<String
             described.push(format!("{kind} {name} ({})", paths.join(", ")));
         }
     }
+    described.extend(other.keys().map(|key| format!("{} {}", key.kind, key.name)));
     described
 }
 

@@ -193,11 +193,13 @@ fn preview_with_chart(
         result => result?,
     };
     let is_dynamic = reader.empty_lookup.is_some() || reader.has_used_chance || reads_release;
-    let mut cluster_fields = Vec::new();
+    let (mut cluster_fields, mut upgrade) = (Vec::new(), Vec::new());
+    if reads_release || (is_dynamic && lists_cluster_fields) {
+        // An upgrade may need the answers of a cluster, so its failure is no error here.
+        upgrade = manifests(reader, chart, given, &release::in_another_cluster(options)).unwrap_or_default();
+    }
     if is_dynamic && lists_cluster_fields {
-        // The other manifests only add to a message, so their failure is no error.
-        let other = manifests(reader, chart, given, &release::in_another_cluster(options)).unwrap_or_default();
-        cluster_fields = release::differing_fields(&preview, &other);
+        cluster_fields = release::differing_fields(&preview, &upgrade);
         cluster_fields.extend(reader.empty_lookup.iter().map(|query| format!("whatever depends on {query}")));
     }
     reader.empty_lookup = None;
@@ -215,7 +217,11 @@ fn preview_with_chart(
     };
     let (release, namespace) = (options.release.clone(), options.namespace.clone());
     let keys = preview.iter().map(ResourceKey::of).collect();
-    preview.push(CarriedChart { release, namespace, id, preview: keys, inputs, cluster_fields }.to_manifest());
+    let mut carrier = CarriedChart { release, namespace, id, preview: keys, inputs, cluster_fields }.to_manifest();
+    if reads_release {
+        release::list_further_images(&mut carrier, &preview, &upgrade);
+    }
+    preview.push(carrier);
     Ok(preview)
 }
 

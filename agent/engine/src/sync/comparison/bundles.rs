@@ -56,6 +56,8 @@ pub(crate) struct RenderedChart {
     /// The bundle of the last full sync at that time. The chart is the revision that follows it.
     pub(crate) follows: Option<Digest>,
     pub(crate) warnings: Vec<String>,
+    /// The Secrets in which the releases are recorded.
+    pub(crate) records: Vec<ResourceKey>,
     /// Whether a sync has succeeded with these manifests. Helm's hooks run once for each revision.
     pub(crate) is_deployed: bool,
 }
@@ -155,22 +157,29 @@ impl Bundles {
         self.charts.get(&digest)
     }
 
+    /// Returns the Secrets in which the releases of the loaded charts are recorded.
+    pub(crate) fn release_records(&self) -> impl Iterator<Item = &ResourceKey> {
+        let loaded = self.charts.iter().filter(|(digest, _)| self.is_loaded(**digest));
+        loaded.flat_map(|(_, chart)| &chart.records)
+    }
+
     /// Unloads the charts whose revision another bundle has taken since they were rendered.
     fn unload_outdated_charts(&mut self, record: &Record) {
         let last = record.last_synced.map(|(digest, _)| digest);
         if let Some(chart) = last.and_then(|digest| self.charts.get_mut(&digest)) {
             chart.follows = last;
-            chart.is_deployed |= record.last_synced.is_some_and(|(_, has_succeeded)| has_succeeded);
+            chart.is_deployed |=
+                record.last_synced.is_some_and(|(_, has_succeeded)| has_succeeded) && record.skipped_hooks.is_empty();
         }
         let outdated: Vec<Digest> = self.charts.extract_if(.., |_, it| it.follows != last).map(|(it, _)| it).collect();
         outdated.into_iter().for_each(|digest| self.unload(digest));
     }
 
     /// Discards the comparisons whose manifests depend on a live object that has changed.
-    fn discard_outdated_comparisons(&mut self, record: &Record, changed: &BTreeSet<ResourceKey>) {
+    fn discard_outdated_comparisons(&mut self, record: &Record, cache: &LiveCache, changed: &BTreeSet<ResourceKey>) {
         let is_outdated = |digest: &Digest, it: &mut Comparison| {
             it.generated.secrets.iter().chain(&it.jobs.keys).any(|key| changed.contains(key))
-                || it.jobs.is_outdated(record, *digest)
+                || it.jobs.is_outdated(record, cache, *digest)
         };
         let outdated = self.comparisons.extract_if(.., is_outdated).last();
         self.replaced = outdated.map(|(_, comparison)| comparison).or_else(|| self.replaced.take());
@@ -263,7 +272,7 @@ impl Bundles {
         if needed.contains(&NOT_INSTALLED) {
             self.manifests.insert(*NOT_INSTALLED, Ok(Vec::new()));
         }
-        self.discard_outdated_comparisons(record, changed);
+        self.discard_outdated_comparisons(record, cache, changed);
         let criteria = criteria(&self.ignore, inputs);
         let mut comparer = Comparer {
             cache,
@@ -294,7 +303,7 @@ impl Bundles {
             kinds,
             customizations: &environment.customizations,
         };
-        let mut has_new_bundle = false;
+        let (mut has_new_bundle, record_key) = (false, environment.record_key.unwrap_or_default());
         for digest in assumed.into_iter().chain(needed.iter().copied()) {
             if self.comparisons.contains_key(&digest) {
                 continue;
@@ -304,9 +313,9 @@ impl Bundles {
             let share = |key: ResourceKey| cache.share_key(key);
             let mut resolved =
                 scope::resolve_packed_bundle(manifests, &destination, earlier.map(|it| &it.placed), &share);
-            let hook_fingerprints = hook_fingerprints(&resolved, environment.record_key.unwrap_or_default());
+            let hook_fingerprints = hook_fingerprints(&resolved, record_key);
             let generated = generated::keep(&mut resolved, cache, &self.ignore);
-            let jobs = finished_jobs::skip(&mut resolved, digest, cache, record);
+            let jobs = finished_jobs::skip(&mut resolved, (digest, record_key), cache, record);
             comparer.baselines.assume(
                 (digest, &resolved),
                 assumed == Some(digest),

@@ -17,7 +17,7 @@ use windlass_model::{
 use crate::{
     diff::IgnoreRules,
     scope::{ResolvedBundle, ResolvedManifest},
-    sync::inputs::live_cache::LiveCache,
+    sync::inputs::{Inputs, live_cache::LiveCache},
     tracking::Owner,
 };
 
@@ -133,6 +133,22 @@ pub(crate) fn describe(secret: &ResourceKey, key: &str) -> String {
          value. To keep it, add the sync option HelmLifecycle=true, or set it in the chart's values. To replace it, remove that \
          key from the live Secret"
     )
+}
+
+/// Returns the command that removes a key from a live Secret, if the hub can reach that Secret.
+pub(crate) fn removal_command(
+    inputs: &Inputs,
+    cache: &LiveCache,
+    (secret, key): (&ResourceKey, &str),
+) -> Option<String> {
+    let is_reachable = inputs.rules.site.is_none() && cache.get(secret).is_some_and(|live| live.owner == Owner::Ours);
+    let (application, ResourceKey { namespace, name, .. }) = (&inputs.assignment.application, secret);
+    is_reachable.then(|| {
+        format!(
+            "windlass app patch-resource {application} --kind Secret --resource-namespace {namespace} --resource-name {name} \
+             --patch '{{\"data\":{{\"{key}\":null}}}}'"
+        )
+    })
 }
 
 fn find(text: &[u8], part: &[u8]) -> Option<usize> {

@@ -118,12 +118,9 @@ impl<'a> PermitRequest<'a> {
             Guard::Dependency => self.dependency(),
             Guard::GeneratedValue => {
                 let (secret, key) = self.generated_conflict()?;
-                let command = format!(
-                    r#"kubectl --context CLUSTER patch secret {} -n {} --type merge -p '{{"data":{{"{key}":null}}}}'"#,
-                    secret.name, secret.namespace
-                );
-                let blocker = Blocker::new(reason, generated::describe(secret, key)).ended_by(command);
-                Some(Blocker { resources: vec![secret.clone()], ..blocker })
+                let blocker = Blocker::new(reason, generated::describe(secret, key));
+                let command = generated::removal_command(self.view.inputs, self.view.cache, (secret, key));
+                Some(Blocker { resources: vec![secret.clone()], command, ..blocker })
             }
             Guard::RolloutDecision => Some(suspension::blocker(self.view.inputs)),
             _ => Some(Blocker::of(reason)),

@@ -58,12 +58,13 @@ pub(crate) fn update(view: View<'_>, record: &mut Record) -> Option<ResourceKey>
     let absent: Vec<&ResolvedManifest> = items.filter(is_absent).collect();
     let is_lost = |item: &&ResolvedManifest| !check.missing.contains(&*item.key) && !may_remove_itself(item);
     let is_rebuilt = (check.was_installed && absent.iter().any(is_lost)) || is_newer_than_sync(view, check);
-    let has_absent = !absent.is_empty() || !comparison.jobs.succeeded.is_empty();
+    let has_absent = !absent.is_empty() || !comparison.jobs.removed.is_empty();
     if has_absent && is_rebuilt {
         // A release that the old cluster never synced waits for its own request.
         let repeats_step = check.is_synced_by_steps && record.attempt.as_ref().is_some_and(|it| it.digest == released);
         let point = record.edit();
         point.repeats_step = repeats_step;
+        point.expiring_jobs.clear();
         (point.attempt, point.rebuild_check, point.first_sync) = (None, None, Some(released));
     } else if has_absent && check.synced_at.is_some() && !check.needs_cluster_age {
         record.edit().rebuild_check.as_mut()?.needs_cluster_age = true;

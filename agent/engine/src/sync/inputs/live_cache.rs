@@ -604,9 +604,18 @@ impl LiveCache {
                 self.removed_jobs.clear();
             }
             let job = self.live.get(key).filter(|_| is_job(key));
-            self.removed_jobs.extend(job.map(|job| (key.clone(), JobEnd::of(&job.object))));
+            self.removed_jobs
+                .extend(job.map(|job| (key.clone(), JobEnd::of(&job.object).unwrap_or(JobEnd::Interrupted))));
             self.gone.extend(uid.map(|uid| (key.clone(), uid.to_owned())));
             self.remove(key, context);
+        }
+    }
+
+    /// Removes an object whose last changes no watch has reported. A Job may have finished meanwhile.
+    pub(crate) fn vanished(&mut self, key: &ResourceKey, uid: &str, context: &AssessmentContext<'_>) {
+        self.gone(key, Some(uid), context);
+        if self.end_of_removed_job(key) == Some(JobEnd::Interrupted) {
+            self.removed_jobs.remove(key);
         }
     }
 

@@ -42,6 +42,8 @@ pub(crate) enum Purpose {
     Restarts(ResourceKey),
     /// A request about the Job of a rollout check.
     CheckJob(ResourceKey, JobRequest),
+    /// Creating the deleted record of a Helm release.
+    ReleaseRecord(ResourceKey),
 }
 
 /// A request about one Job.

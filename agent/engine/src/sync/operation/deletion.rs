@@ -154,7 +154,9 @@ impl Deleter<'_> {
             return DeletionStep::Operate;
         }
         // An apply that is still in flight could recreate a deleted resource.
-        let may_create = |purpose: &Purpose| matches!(purpose, Purpose::Task { .. } | Purpose::CheckJob(..));
+        let may_create = |purpose: &Purpose| {
+            matches!(purpose, Purpose::Task { .. } | Purpose::CheckJob(..) | Purpose::ReleaseRecord(_))
+        };
         if running.is_none() && self.schedule.in_flight().any(may_create) {
             return DeletionStep::Wait;
         }

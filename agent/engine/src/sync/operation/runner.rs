@@ -439,6 +439,7 @@ fn record_start(
         deadline: None,
         is_overdue: false,
         has_old_placement: false,
+        skips_hooks: false,
     });
 }
 

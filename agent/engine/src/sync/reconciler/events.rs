@@ -21,8 +21,8 @@ use crate::{
     packed::Packed,
     settings::Environment,
     sync::{
-        comparison::{baselines::Baselines, finished_jobs, placement, view::view_of},
-        decision::{changed_hooks, hub_restore, lost_takeovers, rebuild, site_rollback, strays},
+        comparison::{baselines::Baselines, bundles::RenderedChart, placement, view::view_of},
+        decision::{hub_restore, lost_takeovers, rebuild, run_history, site_rollback, strays},
         inputs::{dependency_status::DependencyStatuses, time_of_day::TimeOfDay},
         operation::{deletion::Deletion, job_checks},
     },
@@ -88,15 +88,14 @@ impl Reconciler {
             hub_restore::recall_kept(&mut self.record, &last);
             strays::recall(&mut self.record, &last);
             rebuild::recall(&mut self.record, &last);
-            finished_jobs::recall(&mut self.record, &last);
-            changed_hooks::recall(&mut self.record, &last);
             self.history.recall(&last);
             let mut sent = self.inputs.assignment.target.iter().chain(&self.inputs.assignment.released);
             let has_applied_bundle = sent.any(|bundle| Some(bundle.digest) == last.applied);
             self.baselines.recall(&last);
             self.record.edit().has_assumed_manifests = !has_applied_bundle;
             self.record.edit().is_upgrade_checked &= last.resources.comparison.is_upgrade_checked;
-            self.operations.recall(&self.inputs, &mut self.record, *last);
+            self.operations.recall(&self.inputs, &mut self.record, &last);
+            run_history::recall(&mut self.record, &last);
         }
         is_new
     }
@@ -154,12 +153,15 @@ impl Reconciler {
     }
 
     /// Records that the agent has rendered the charts of a supplied bundle after a sync of the bundle `follows`. The bundle is
-    /// missing again once a third one is synced.
-    pub fn handle_rendered_charts(&mut self, digest: Digest, follows: Option<Digest>, warnings: Vec<String>) {
-        self.bundles.mark_rendered(
-            digest,
-            crate::sync::comparison::bundles::RenderedChart { follows, warnings, is_deployed: false },
-        );
+    /// missing again once a third one is synced. `records` are the Secrets in which the releases are recorded.
+    pub fn handle_rendered_charts(
+        &mut self,
+        digest: Digest,
+        follows: Option<Digest>,
+        warnings: Vec<String>,
+        records: Vec<ResourceKey>,
+    ) {
+        self.bundles.mark_rendered(digest, RenderedChart { follows, warnings, records, is_deployed: false });
     }
 
     /// Frees the manifests of a replaced bundle, which are otherwise kept until its successor has been compared.
@@ -222,7 +224,7 @@ impl Reconciler {
     pub fn handle_packed_live(&mut self, change: LiveChange<Packed>) {
         let key = match &change {
             LiveChange::Present(object) => object.key(),
-            LiveChange::Gone { key, .. } => key.clone(),
+            LiveChange::Gone { key, .. } | LiveChange::Vanished { key, .. } => key.clone(),
         };
         match change {
             // A watch repeats the response to each write, which need not be parsed and compared twice.
@@ -236,6 +238,9 @@ impl Reconciler {
             }
             LiveChange::Gone { key, uid } => {
                 self.cache.gone(&key, Some(&uid), &self.inputs.assessment(&self.operations))
+            }
+            LiveChange::Vanished { key, uid } => {
+                self.cache.vanished(&key, &uid, &self.inputs.assessment(&self.operations))
             }
         }
         self.history.note_resource(view_of!(self), &mut self.record, &key);

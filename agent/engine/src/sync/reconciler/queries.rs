@@ -111,6 +111,12 @@ impl Reconciler {
             || self.cache.inventory().contains_key(key)
     }
 
+    /// Returns whether the Application's cluster gets its manifests from exports.
+    #[must_use]
+    pub const fn is_air_gapped(&self) -> bool {
+        self.inputs.rules.site.is_some()
+    }
+
     /// Returns the prunes that the cluster has postponed.
     pub fn postponed_prunes(&self) -> impl Iterator<Item = &PostponedPrune> {
         self.record.resources.postponed()

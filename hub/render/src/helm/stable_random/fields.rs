@@ -11,7 +11,7 @@ use crate::helm::manifest::ChartDocument;
 const MASKED_MIN: usize = 4;
 /// The minimum length of a word that identifies a position in a line. Shorter words could match by accident.
 const WORD_MIN: usize = 3;
-/// The kinds that a chart creates anew for each run of a Job.
+/// The kinds that a chart creates again for each run of a Job.
 const KINDS_OF_A_RUN: [&str; 4] = ["Job", "Role", "RoleBinding", "ServiceAccount"];
 
 /// A scalar field of a rendered resource.

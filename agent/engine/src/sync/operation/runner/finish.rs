@@ -114,6 +114,9 @@ fn record_attempt(inputs: &Inputs, record: &mut ResumePoint, running: &RunningPo
         return;
     }
     record.applied = Some(running.bundle.clone());
+    if !running.skips_hooks {
+        record.skipped_hooks.clear();
+    }
     if !running.has_old_placement {
         record.placement_change = None;
         record.undo.take_if(|undo| undo.is_undone_by(running.bundle.digest, &inputs.assignment.namespace));

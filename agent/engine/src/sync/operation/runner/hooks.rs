@@ -22,7 +22,7 @@ use crate::{
     metadata::Metadata as _,
     order::Phase,
     packed::Packed,
-    resume::Cause,
+    resume::{Cause, JobEnd},
     retries,
     sync::{
         comparison::view::view_of,
@@ -86,6 +86,7 @@ impl Runner<'_> {
     /// Updates applied tasks from the live state: finished hooks, completed prunes and vanished resources.
     /// [`Self::evaluate_stage`] evaluates health.
     pub(super) fn refresh_tasks(&mut self, operation: &mut Operation) {
+        self.settle_removed_jobs(operation);
         for task in operation.tasks.iter_mut().flatten().filter(|task| task.state == TaskState::Applied) {
             let live = self.cache.get(&task.key);
             match &task.work {
@@ -125,6 +126,28 @@ impl Runner<'_> {
                     );
                 }
             }
+        }
+    }
+
+    /// Ends the tasks of the Jobs that their TTL has removed during the operation, so that they are not created again.
+    fn settle_removed_jobs(&self, operation: &mut Operation) {
+        let comparison = self.record.running.as_ref().and_then(|it| self.bundles.comparison(it.bundle.digest));
+        let Some(jobs) = comparison.map(|it| &it.jobs).filter(|jobs| !jobs.keys.is_empty()) else { return };
+        for task in operation.tasks.iter_mut().flatten() {
+            let TaskWork::Apply { in_sync, .. } = task.work else { continue };
+            let has_run = task.state == TaskState::Applied || (in_sync && task.state == TaskState::Pending);
+            if !has_run || !jobs.keys.contains(&*task.key) || self.cache.get(&task.key).is_some() {
+                continue;
+            }
+            let end = self.cache.end_of_removed_job(&task.key).or_else(|| jobs.removed.get(&*task.key).copied());
+            task.state = match end {
+                Some(JobEnd::Succeeded | JobEnd::Accepted) => TaskState::Done,
+                Some(JobEnd::Failed) if !task.affects_result => TaskState::Done,
+                Some(JobEnd::Failed | JobEnd::Unseen) => TaskState::Failed,
+                Some(JobEnd::Interrupted) | None => continue,
+            };
+            task.message = end.map(JobEnd::describe).unwrap_or_default().to_owned();
+            task.was_written |= task.state == TaskState::Failed;
         }
     }
 

@@ -16,7 +16,7 @@ use crate::{
 impl Operations {
     /// Restores the state from the last report that the hub received. The inventory and baselines are rebuilt from the
     /// cluster.
-    pub(in crate::sync) fn recall(&mut self, inputs: &Inputs, record: &mut Record, last: LastReportedStatus) {
+    pub(in crate::sync) fn recall(&mut self, inputs: &Inputs, record: &mut Record, last: &LastReportedStatus) {
         let record = record.edit();
         record.applied =
             last.applied.and_then(|applied| find_bundle(&inputs.assignment, |bundle| bundle.digest == applied));
@@ -24,7 +24,7 @@ impl Operations {
         if let Some(released) = released.as_ref().filter(|released| last.applied == Some(released.digest)) {
             record.attempt = Some(inputs.attempt(released, true));
         }
-        let Some(report) = last.operation else { return };
+        let Some(report) = last.operation.clone() else { return };
         if let Some(id) = report.id {
             record.last_requested = id;
         }

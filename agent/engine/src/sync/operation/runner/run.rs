@@ -136,11 +136,12 @@ impl Runner<'_> {
         let released = self.inputs.assignment.released.clone();
         if let Some(running) = &mut self.record.edit().running {
             running.retries = running.retries.saturating_add(1);
-            running.done.clear();
+            running.done.retain(|done| operation.tasks().iter().any(|task| task.is_completed_by(done)));
             running.failed.clear();
             running.failure = None;
             (running.tried, running.prunes_last) = (false, false);
             if let Some(released) = released.filter(|_| refreshes(&running.cause)) {
+                running.done.retain(|_| released.digest == running.bundle.digest);
                 running.bundle = released;
             }
         }

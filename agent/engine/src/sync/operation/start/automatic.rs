@@ -144,7 +144,7 @@ impl Decider<'_> {
         let drifted = comparison
             .unsynced()
             .filter(|(key, verdict)| heals || (matches!(verdict, ResourceComparison::Different(_)) && follows(key)))
-            .filter(|(key, verdict)| is_healable(verdict) && !comparison.jobs.failed.contains(*key))
+            .filter(|(key, verdict)| is_healable(verdict) && !comparison.jobs.removed.contains_key(*key))
             .map(|(key, _)| key)
             .filter(|key| succeeded || self.decisions.settled.contains(*key))
             .filter(|key| is_writable(key));
