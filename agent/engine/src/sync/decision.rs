@@ -19,6 +19,7 @@
 //! |---|---|---|
 //! | `pruning`, `prune_blockers` | `PruneGuard` | the prunes that wait, and their explanation |
 //! | `delete_facts` | | all facts for [`crate::may_delete`] |
+//! | `consent` | | the deletions that a request permits, and those to which it is limited |
 //! | `large_prune` | | the prunes that need an approval |
 //! | `rollback_grace` | `RollbackGrace` | resources with data that a rollback may need |
 //! | `hub_restore` | | resources with data after the hub is restored from a backup |
@@ -43,6 +44,7 @@ pub(super) mod argo_cd;
 pub(super) mod baseline_health;
 pub(super) mod changed_hooks;
 pub(super) mod confirmation;
+pub(super) mod consent;
 pub(super) mod data_swap;
 pub(super) mod delete_facts;
 pub(super) mod deletion_cause;

@@ -5,7 +5,7 @@
 
 use windlass_model::{data_kinds::is_container, kinds::defined_by, manifest::ResourceKey};
 
-use super::{freeze, hub_restore, lost_takeovers, pruning, rollback, rollback_grace::RollbackGrace, strays};
+use super::{consent, freeze, hub_restore, lost_takeovers, rollback, rollback_grace::RollbackGrace, strays};
 use crate::{
     helm::hooks::HelmEvent,
     hook::deletion::{self, HookDeletion, HookFacts},
@@ -68,7 +68,7 @@ pub(crate) fn collect(
     let is_data = is_postponed || view.may_contain_data(key);
     let is_restored_data = has_history && stored.has(PruneHold::ClusterRestore);
     let is_leftover = has_history && strays::is_leftover(view, record, key);
-    let limit = pruning::limit(view.inputs, record).filter(|_| has_history);
+    let limit = consent::limit(view.inputs, record).filter(|_| has_history);
     let is_needed = is_running && (stored.origin == Origin::TakenOver || is_given_up(view, record, key));
     // The blocker would only repeat that a user must prune.
     let is_kept = has_history && !plan.is_some_and(|it| it.is_prune_disabled) && is_kept_by_request(view, record, key);
@@ -101,7 +101,7 @@ pub(crate) fn collect(
         has_unknown_receiver: is_prune && (rules.is_evaluating_receiver || (rules.has_pending_prune && is_data)),
         has_broken_receiver: is_prune && rules.has_delayed_prune && !rules.is_evaluating_receiver,
         is_unconfirmed: !is_needed
-            && is_unconfirmed(limit, key, is_kept, pruning::consent(record, key))
+            && is_unconfirmed(limit, key, is_kept, consent::for_prune(record, key))
             && !view.cache.object(key).is_some_and(|live| live.is_terminating()),
         is_needed,
     }
@@ -116,7 +116,7 @@ pub(crate) fn is_kept_by_request(view: View<'_>, record: &Record, key: &Resource
 /// Returns whether a request with confirmed deletions only untracks a resource. Without the limit, the caller would find
 /// that out when it is asked for the deletion.
 fn is_given_up(view: View<'_>, record: &Record, key: &ResourceKey) -> bool {
-    let Some(limit) = pruning::limit(view.inputs, record).filter(|limit| !limit.contains(key)) else { return false };
+    let Some(limit) = consent::limit(view.inputs, record).filter(|limit| !limit.contains(key)) else { return false };
     let comparison = record.running.as_ref().and_then(|running| view.bundles.comparison(running.bundle.digest));
     let is_needed = |comparison: &Comparison| {
         let live = view.cache.object(key).map(Packed::parse).unwrap_or_default();

@@ -10,7 +10,6 @@ use std::{
 
 use windlass_formats::time::Millis;
 use windlass_model::{
-    confirmed_deletions::ConfirmedDeletions,
     ids::NamespacedName,
     manifest::ResourceKey,
     status::blocker::{Blocker, Reason},
@@ -20,7 +19,7 @@ use windlass_protocol::message::BundleRef;
 use super::{
     data_swap::DataSwaps,
     delete_facts::{self, Occasion, PrunePlan},
-    large_prune::{LargePrune, approves_prune, names},
+    large_prune::LargePrune,
     prune_blockers, rollback,
     rollback_grace::RollbackGrace,
     strays,
@@ -29,7 +28,7 @@ use crate::{
     may_delete::{Consent, DeleteAction, may_delete},
     metadata::Metadata,
     prune,
-    resume::{Cause, PruneHold},
+    resume::PruneHold,
     sync::{
         comparison::{compare::Comparison, observe, view::View},
         inputs::{Inputs, record::Record, walk::seeker},
@@ -264,27 +263,4 @@ fn termination_blocker(key: &ResourceKey, live: &impl Metadata) -> Blocker {
 /// confirmation, and the first sync also for the hub, because most of its waits end within a second.
 pub(crate) fn is_tried(record: &Record, key: &ResourceKey, reason: Reason) -> bool {
     reason == Reason::Confirmation || (reason.awaits_receiver() && !record.resources.get(key).has(PruneHold::LeftOut))
-}
-
-/// Returns the consent that the running operation has for the prune of a resource.
-pub(crate) fn consent(record: &Record, key: &ResourceKey) -> Consent {
-    let Some(cause @ Cause::Requested(requested)) = record.running.as_ref().map(|running| &running.cause) else {
-        return Consent::default();
-    };
-    Consent {
-        prunes: requested.prune && !rollback::is_of_release(cause),
-        approves: approves_prune(requested),
-        names: names(requested, key),
-    }
-}
-
-/// Returns the only resources that may be deleted now. Automated sync obeys a request that has yet to start, because the
-/// release that it would prune for can be the one that the request has made.
-pub(crate) fn limit<'a>(inputs: &'a Inputs, record: &'a Record) -> Option<&'a ConfirmedDeletions> {
-    match record.running.as_ref().map(|running| &running.cause) {
-        Some(Cause::Requested(requested)) => requested.confirmed_deletions.as_ref(),
-        Some(Cause::Automatic | Cause::Heal(_) | Cause::End(_)) | None => {
-            inputs.pending_request(record).filter(|it| !it.dry_run)?.confirmed_deletions.as_ref()
-        }
-    }
 }

@@ -32,6 +32,7 @@ use crate::{
     sync::{
         comparison::view::view_of,
         decision::{
+            consent,
             delete_facts::{self, Occasion, PrunePlan},
             deletion_cause, freeze, prune_blockers, pruning, rollback,
         },
@@ -141,7 +142,7 @@ impl Runner<'_> {
         } else {
             DeleteAction::Prune
         };
-        let decided = may_delete(&facts, action, pruning::consent(self.record, key));
+        let decided = may_delete(&facts, action, consent::for_prune(self.record, key));
         decided.map(|permit| permit.after_refusal(self.pruning.refusal(key))).map_err(|mut blockers| {
             for blocker in blockers.iter_mut().filter(|it| Override::of(it.reason) == Override::Approval) {
                 blocker.command = prune_blockers::command(view, blocker.reason, std::slice::from_ref(key));
@@ -152,7 +153,7 @@ impl Runner<'_> {
 
     /// Returns the blocker because of which the running operation does not try a prune.
     pub(super) fn planned_blocker(&self, key: &ResourceKey, plan: PrunePlan) -> Option<Blocker> {
-        let consent = pruning::consent(self.record, key);
+        let consent = consent::for_prune(self.record, key);
         let (is_manual, is_dry_run) = (consent.prunes, self.record.is_dry_run());
         let is_tried = |blocker: &Blocker| match blocker.reason.awaits_receiver() {
             true if is_dry_run || is_manual => !is_dry_run,

@@ -14,7 +14,7 @@ use crate::{
     resume::Cause,
     sync::{
         comparison::view::view_of,
-        decision::{deletion_cause, pruning},
+        decision::{consent, deletion_cause},
     },
     tracking,
 };
@@ -111,7 +111,7 @@ impl Runner<'_> {
             is_data: view_of!(self).may_contain_data(key),
             // Any other sync during a freeze has been permitted, or had started before it.
             is_frozen: matches!(cause, Some(Cause::Heal(_))) && self.inputs.rules.freeze.is_some(),
-            is_unconfirmed: pruning::limit(self.inputs, self.record).is_some_and(|limit| !limit.contains(key)),
+            is_unconfirmed: consent::limit(self.inputs, self.record).is_some_and(|limit| !limit.contains(key)),
             request,
         })
     }
