@@ -23,6 +23,8 @@ use crate::change_plan::resources::{cascades, is_move};
 const OFFLINE: &str = "the cluster is not connected, so its resources may have changed since its last report";
 const UNREPORTED_SYNC: &str = "the agent has not reported the end of an earlier sync, which may still change resources";
 const DELETING: &str = "the deletion has begun, so some of the resources may be gone already";
+const HIDDEN_DRIFT: &str =
+    "the agent compares the cluster only with the newest revision, so the sync may also revert edits";
 const OLD_AGENT: &str = "the agent is older than 0.5.0: it does not report all that protects a resource, and does not \
                          limit a sync to the confirmed deletions";
 
@@ -151,7 +153,11 @@ impl Case {
             request.confirmed_deletions = None;
         }
         let has_other_sync = self.sent.is_some() && self.sync().is_none_or(|sync| Some(sync.bundle) != self.sent);
+        let hides_drift = self.applied.is_some()
+            && self.compared != self.applied
+            && self.sync().is_some_and(|sync| Some(sync.bundle) == self.applied);
         let unknowns = [
+            (hides_drift, HIDDEN_DRIFT),
             (is_offline, OFFLINE),
             (has_other_sync, UNREPORTED_SYNC),
             (live.assignment(name).is_none(), DELETING),
