@@ -3,6 +3,7 @@
 //! Invariant: every object gets exactly one report, and no message contains a value of a Secret. Validation and
 //! unsupported settings use the hub's own rules.
 
+pub mod charts;
 mod image_updater;
 mod impact;
 mod leftovers;
@@ -109,6 +110,11 @@ fn action(message: impl Into<String>) -> Finding {
 
 /// Returns a report for each object, for the tokens, and for Argo CD's own cluster if it is used without a Secret.
 pub fn assess(installation: &Installation) -> Vec<ObjectReport> {
+    assess_with(installation, &BTreeMap::new())
+}
+
+/// Does the same as [`assess`], with the rendered charts of Applications by their qualified name.
+pub fn assess_with(installation: &Installation, rendered: &BTreeMap<String, charts::ChartCheck>) -> Vec<ObjectReport> {
     let (parents, colliding) = (Parents::of(installation), installation.colliding_clusters());
     let shadowed = installation.shadowed_clusters();
     let listed = installation.objects().filter(|object| manifest::kind(object) == "ImageUpdater");
@@ -136,7 +142,12 @@ pub fn assess(installation: &Installation) -> Vec<ObjectReport> {
         if counts.get(&identity(object)).is_some_and(|count| *count > 1) {
             findings.push(action("appears more than once, and the last copy replaces the others: keep only one"));
         }
-        ObjectReport { not_in_git: leftovers::of(object), ..ObjectReport::new(manifest::kind(object), name, findings) }
+        let is_application = kind_of(object) == Some(Kind::Application);
+        let chart = rendered.get(&fields::qualified(object)).filter(|_| is_application);
+        findings.extend(is_application.then(|| charts::of(installation, object, chart)).flatten());
+        let report = ObjectReport::new(manifest::kind(object), name, findings);
+        let is_unrendered = report.is_unrendered && !matches!(chart, Some(charts::ChartCheck::Rendered(_)));
+        ObjectReport { not_in_git: leftovers::of(object), is_unrendered, ..report }
     };
     let mut reports: Vec<ObjectReport> = installation.objects().map(report).collect();
     if installation.has_implicit_in_cluster() {
@@ -192,7 +203,6 @@ fn of_object(installation: &Installation, parents: &Parents<'_>, object: &Value)
             findings.extend(of_parent(parents, object));
             findings.extend(of_status(installation, object));
             findings.extend(of_hashed_secrets(installation, object));
-            findings.extend(of_chart_secrets(object));
         }
         Kind::ApplicationSet => {
             findings.extend(json::at(object, &["spec", "template"]).into_iter().flat_map(of_sources));
@@ -412,19 +422,6 @@ fn of_hashed_secrets(installation: &Installation, application: &Value) -> Option
              that use it: `windlass migrate cutover` then needs --allow-differences"
         ))
     })
-}
-
-/// Reports a chart with a Secret. Most charts that need Helm's lifecycle have one, and this check cannot read the chart.
-fn of_chart_secrets(application: &Value) -> Option<Finding> {
-    let mut types =
-        fields::items(application, &["status", "sourceTypes"]).chain(json::at(application, &["status", "sourceType"]));
-    let secret = resources(application).find(|it| json::text(it, &["kind"]) == "Secret")?;
-    let message = format!(
-        "its Helm chart has the Secret {}: if the chart generates or looks up its values, add the sync option \
-         HelmLifecycle=true before the cutover (how-to/helm.md)",
-        json::text(secret, &["name"])
-    );
-    types.any(|kind| kind == "Helm").then(|| finding(Support::Works, message))
 }
 
 /// Returns the findings about `argocd-cm`, which include those about the whole installation.

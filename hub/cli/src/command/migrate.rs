@@ -1,5 +1,6 @@
 //! `windlass migrate`: moves a fleet from Argo CD to a hub. [`windlass_migrate`] makes the decisions.
 
+mod charts;
 mod check;
 mod compare;
 mod cutover;
@@ -22,7 +23,7 @@ pub(crate) enum Migrate {
     /// Report which objects of an Argo CD installation work with Windlass
     ///
     /// The command reads a file that `argocd admin export` wrote, or a running Argo CD. It needs no hub and writes
-    /// nothing. Each object works, needs an action, or has an unsupported setting. Applications are not rendered.
+    /// nothing. Each object works, needs an action, or has an unsupported setting. Only --render-charts renders Applications.
     ///
     /// The exit code is 1 if Windlass is known to deploy differently or to grant other access, and 20 if the installation
     /// cannot be read.

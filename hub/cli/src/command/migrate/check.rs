@@ -1,6 +1,6 @@
 //! `migrate check`: prints which objects of an Argo CD installation work with Windlass. It writes to no server.
 
-use std::path::PathBuf;
+use std::{collections::BTreeMap, path::PathBuf};
 
 use anyhow::Result;
 use clap::Args;
@@ -25,6 +25,9 @@ pub(crate) struct Check {
     /// Output format
     #[arg(short, long, value_name = "FORMAT")]
     output: Option<Document>,
+    /// Fetch and render Helm charts with Argo CD's credentials, and list those that need HelmLifecycle=true
+    #[arg(long)]
+    render_charts: bool,
     #[command(flatten)]
     argocd: ArgoCdFlags,
 }
@@ -33,7 +36,10 @@ pub(super) async fn run(global: &Global, options: &Check, output: &mut Output) -
     let installation = super::read(global, options.file.as_deref(), &options.argocd, output).await;
     let mut installation = installation.map_err(|error| Failure::with_code(NOT_CHECKED, format!("{error:#}")))?;
     installation.assume_argo_cd();
-    let mut reports = findings::assess(&installation);
+    let charts =
+        if options.render_charts { Box::pin(super::charts::check(&installation)).await } else { Ok(BTreeMap::new()) };
+    let charts = charts.map_err(|error| Failure::with_code(NOT_CHECKED, format!("{error:#}")))?;
+    let mut reports = findings::assess_with(&installation, &charts);
     // The objects that need attention come last, where a terminal shows them.
     reports.sort_by_key(|report| report.result);
     let count = |result| reports.iter().filter(|report| report.result == result).count();
@@ -46,8 +52,8 @@ pub(super) async fn run(global: &Global, options: &Check, output: &mut Output) -
     let unrendered = reports.iter().filter(|it| it.result == Support::Works && it.is_unrendered).count();
     if reports.iter().any(|report| report.is_unrendered) {
         output.print_message(
-            "This check reads no repository. To check the manifests, run `windlass lint` in each one, and `windlass migrate \
-             compare` after the import.",
+            "This check renders only Helm charts, and only with --render-charts. To check the manifests, run `windlass lint` in each \
+             repository, and `windlass migrate compare` after the import.",
         );
     }
     let works = works - unrendered;
