@@ -14,7 +14,7 @@ use http::HeaderMap;
 use serde_json::Value;
 use windlass_decide::{
     access::PlanAccess,
-    change_plan::{ChangePlan, PlanRequest},
+    change_plan::{BoundForecast, ChangePlan, Draft, PlanRequest},
     hubs::recovery::ObjectChange,
     projects::SourceRules,
     settings::validate::OBJECT_BYTES_MAX,
@@ -28,6 +28,7 @@ use windlass_hub_api::{
 use windlass_hub_core::{Command, ObjectKey, State};
 use windlass_hub_planner::{
     change_plan::{ChangePlanner, PlanError},
+    generator_previews::GeneratorPreview,
     polls::Polls,
     previews::Previews,
     providers::Providers,
@@ -55,7 +56,6 @@ use windlass_source::{
 use windlass_transport::identity::RootPin;
 
 pub(crate) use self::diagnostics::{DiagnosticsLink, DiagnosticsSource};
-use self::generators::GeneratorPreview;
 use crate::{
     airgap_export::Exporter,
     app_of_apps,
@@ -172,6 +172,13 @@ fn application_list(applications: Vec<GeneratedApplication>) -> String {
     list.push_str("]}");
     list.shrink_to_fit();
     list
+}
+
+fn plan_error(error: PlanError) -> BackendError {
+    match error {
+        PlanError::Invalid(message) => BackendError::Invalid(message),
+        PlanError::Unavailable(message) => BackendError::Unavailable(message),
+    }
 }
 
 impl Backend for NodeBackend {
@@ -380,12 +387,16 @@ impl Backend for NodeBackend {
         access: PlanAccess,
         tenant: String,
     ) -> BoxFuture<'_, Result<ChangePlan, BackendError>> {
-        Box::pin(async move {
-            self.plans.plan(live, request, access, &tenant).await.map_err(|error| match error {
-                PlanError::Invalid(message) => BackendError::Invalid(message),
-                PlanError::Unavailable(message) => BackendError::Unavailable(message),
-            })
-        })
+        Box::pin(async move { self.plans.plan(live, request, access, &tenant).await.map_err(plan_error) })
+    }
+
+    fn forecast(
+        &self,
+        states: (Arc<State>, Draft),
+        access: PlanAccess,
+        tenant: String,
+    ) -> BoxFuture<'_, Result<BoundForecast, BackendError>> {
+        Box::pin(async move { self.plans.forecast(states, access, &tenant).await.map_err(plan_error) })
     }
 
     fn check_repository<'a>(

@@ -298,6 +298,7 @@ impl Components {
                 sources.clone(),
                 providers.clone(),
                 Arc::clone(sealer),
+                planner.deployed_bundles(),
                 limits.generation(),
             ),
             exporter: Exporter::new(replica.clone(), bundles.clone(), Arc::clone(trust)),

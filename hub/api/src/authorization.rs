@@ -190,7 +190,7 @@ impl ApiServer {
 }
 
 impl ApiRequest {
-    fn audit_event(&self, verb: &str, object: String, lack: Option<&str>) -> AuditEvent {
+    pub(crate) fn audit_event(&self, verb: &str, object: String, lack: Option<&str>) -> AuditEvent {
         AuditEvent {
             subject: self.subject.clone(),
             address: self.source.clone(),

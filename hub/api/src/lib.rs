@@ -10,7 +10,7 @@
 //! | `authorization` | the RBAC check of every route and every write |
 //! | `kubernetes` | discovery, OpenAPI, and get, list, watch, create, update, patch and delete |
 //! | `argo` | Argo CD's REST and gRPC APIs, translated into requests to this crate's Kubernetes API; badges and webhooks |
-//! | `subresources` | Windlass's own endpoints: manifests, logs, live resources, previews, join tokens and the audit log |
+//! | `subresources` | Windlass's own endpoints: manifests, logs, live resources, previews, forecasts, join tokens and the audit log |
 //! | `administration` | hub membership, backups, operator keys and the root certificate |
 //! | `web` | the static files of the web UI |
 //!

@@ -5,6 +5,7 @@ pub(crate) mod confirmation;
 pub(crate) mod explanation;
 pub(crate) mod export;
 pub(crate) mod fleet_tokens;
+pub(crate) mod forecasts;
 pub(crate) mod freezes;
 pub(crate) mod generate;
 mod images;

@@ -9,6 +9,7 @@ mod argo_input;
 mod argo_parity;
 mod deletes;
 mod fixture;
+mod forecasts;
 mod grpc;
 mod hub_problems;
 mod key_groups;

@@ -6,10 +6,7 @@ use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{Digest, NamespacedName},
     site::LocalHold,
-    status::{
-        HealthStatus, SyncStatus,
-        blocker::{Blocker, Reason},
-    },
+    status::{HealthStatus, SyncStatus},
 };
 use windlass_protocol::message::BundleRef;
 
@@ -184,22 +181,6 @@ impl<'a> StatusInputs<'a> {
         self.quarantine.map(|record| record.revision.as_str()).or_else(|| blocked.map(|it| it.bundle.revision.as_str()))
     }
 
-    /// Returns the `AgentPending` blocker if no agent has joined the Application's cluster yet. It is not an error,
-    /// because the agent may be about to join.
-    pub fn agent_pending(&self) -> Option<Blocker> {
-        let name = &self.cluster.filter(|cluster| cluster.key.is_none() && cluster.session.is_none())?.name;
-        (self.has_no_report() && self.unreachable_since.is_none()).then(|| {
-            let next = if self.is_air_gapped() {
-                "Run `windlass-agent report` at the site, and import its file with `windlass airgap import`"
-            } else {
-                "Check that windlass-agent is running and can reach the hub over UDP or TCP"
-            };
-            let message =
-                format!("No agent has joined cluster {name} yet, so this Application cannot be synced. {next}");
-            Blocker::new(Reason::AgentPending, message)
-        })
-    }
-
     /// Returns the message for an operation that has been requested but that no agent has reported on yet.
     pub fn pending_operation_message(&self) -> String {
         if self.has_frozen_operation() {
@@ -252,7 +233,9 @@ impl<'a> StatusInputs<'a> {
         dependant.is_some_and(|dependant| dependant.wait_reason().is_some())
     }
 
-    fn is_air_gapped(&self) -> bool {
+    /// Returns whether the Application runs at an air-gapped site.
+    #[must_use]
+    pub fn is_air_gapped(&self) -> bool {
         self.stored
             .zip(self.assignment)
             .is_some_and(|((state, _), record)| state.offline_site(&record.cluster).is_some())

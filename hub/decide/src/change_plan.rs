@@ -33,7 +33,7 @@ pub use self::{
         ACTIONS_PATH, ActionRequest, ActionResponse, ActionResult, ActionSpec, ChangedObject, FORECASTS_PATH, Forecast,
         ForecastApplication, ForecastGroup, ForecastNote, HiddenEffects, RequestRefusal,
     },
-    forecast_builder::{BoundForecast, FateEffects, ForecastBuilder},
+    forecast_builder::{BoundForecast, FateEffects, ForecastBuilder, ForecastReader},
     harms::{Harms, MalformedConfirmation},
     rehearsal::{Branch, Rehearsal},
     report::{

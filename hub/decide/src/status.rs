@@ -71,7 +71,7 @@ pub fn add_computed_conditions(value: &mut Value, standing: &StatusInputs<'_>, n
         let message = format!("{UNFINISHED}, was rolled back, or none has run: sync revision {revision}");
         computed.block(Blocker::new(Reason::SyncFailed, message));
     }
-    let mut agent_pending = standing.agent_pending();
+    let mut agent_pending = blockers::agent_pending(standing);
     if let Some((blocker, cluster)) = agent_pending.as_mut().zip(standing.cluster)
         && let Some((state, _)) = standing.stored
         && let Some(message) = blockers::agent_request_message(state, &cluster.name)

@@ -55,6 +55,7 @@ mod connectivity;
 mod dependencies;
 mod deployed;
 mod events;
+pub mod generator_previews;
 pub mod generator_trees;
 mod joins;
 pub mod metrics;

@@ -3,8 +3,6 @@
 //! Each preview has the same limits as one ApplicationSet. In addition, all previews on a hub share one memory limit. A
 //! preview keeps its share until its response has been sent.
 
-mod run;
-
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -12,8 +10,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use windlass_formats::fair::{FairPermit, FairPool};
 use windlass_generate::{GenerateLimits, Interruption};
-
-pub use self::run::{GeneratorPreview, GeneratorServices, PreviewError};
 
 /// The maximum number of previews whose generators run at the same time; others wait. Each needs a thread, and memory
 /// for the file that it parses. One project cannot take the last slot.

@@ -301,7 +301,7 @@ impl Renderer {
         outputs: &[Option<Arc<[String]>>],
     ) -> Result<Rendering, NotRendered> {
         let mut environment = self.surroundings.of(application, &self.bundles);
-        environment.lists_cluster_fields = self.captured.is_some();
+        environment.lists_cluster_fields = self.is_unreviewed();
         let mut parts = SourceInput::all(application, opened, &environment);
         for (part, output) in parts.iter_mut().zip(outputs) {
             part.environment.plugin_output.clone_from(output);

@@ -4,7 +4,7 @@ use serde_json::Value;
 use windlass_decide::hubs::recovery::{self, ObjectChange};
 use windlass_hub_api::BackendError;
 use windlass_hub_core::ObjectKey;
-use windlass_hub_planner::previews::{GeneratorPreview, GeneratorServices, PreviewError};
+use windlass_hub_planner::generator_previews::{GeneratorPreview, GeneratorServices, PreviewError};
 
 use super::{NodeBackend, preview_error};
 

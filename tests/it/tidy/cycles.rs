@@ -12,7 +12,7 @@ pub(super) const EXCEPTIONS: &[(&str, &str)] = &[
     ("chaos/src", "invariants sim"),
     ("chaos/src", "cli cluster load slow_links"),
     ("hub/api/src", "administration argo authentication authorization kubernetes server subresources web"),
-    ("hub/cli/src", "argocd args client command demo follow kubeconfig manifest output secret_input view"),
+    ("hub/cli/src", "argocd args client command demo follow forecast kubeconfig manifest output secret_input view"),
     (
         "hub/core/src",
         "air_gap app_of_apps applications apply audit changes cluster_modes command deletion_safeguard \

@@ -57,7 +57,7 @@ impl<'a> ArgoRequest<'a> {
             .map_err(|error| ArgoError::invalid(format!("failed to parse the query string: {error}")))?;
         let authorization = parts.headers.get(header::AUTHORIZATION).cloned().or_else(|| cookie(&parts.headers));
         let Parts { method, headers, extensions, .. } = parts;
-        let (identity, warnings) = (OnceCell::new(), Mutex::default());
+        let (identity, warnings) = (OnceCell::new_with(extensions.get::<Identity>().cloned()), Mutex::default());
         let control_namespace = api.context.replica.state().control_namespace().to_owned();
         let parameters = query.0;
         Ok(Self { api, method, headers, authorization, identity, control_namespace, extensions, parameters, warnings })
@@ -141,6 +141,11 @@ impl<'a> ArgoRequest<'a> {
     /// Returns whether the request is a translated gRPC call.
     pub(super) fn is_grpc(&self) -> bool {
         self.extensions.get::<super::grpc::GrpcProtocol>().is_some()
+    }
+
+    /// Returns whether the request is part of a forecast or an action.
+    pub(super) fn has_forecast(&self) -> bool {
+        self.extensions.get::<crate::subresources::forecasts::Confirmed>().is_some()
     }
 
     pub(super) fn address(&self) -> Option<ClientAddress> {

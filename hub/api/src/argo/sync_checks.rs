@@ -30,6 +30,10 @@ pub(super) async fn check(gate: &ArgoRequest<'_>, application: &Value, sync: &Va
     {
         return Err(ArgoError::new(Code::PermissionDenied, message));
     }
+    // A forecast resolves each revision once for all of its requests.
+    if gate.has_forecast() {
+        return Ok(Vec::new());
+    }
     let listed: Vec<String> =
         sync.get("revisions").and_then(|it| serde_json::from_value(it.clone()).ok()).unwrap_or_default();
     let revision =

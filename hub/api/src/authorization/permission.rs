@@ -41,6 +41,9 @@ impl Route {
             | Self::OpenApiV2
             | Self::OpenApiV3
             | Self::OpenApiV3Of { .. }
+            // Each of their requests is authorized by itself.
+            | Self::Forecast
+            | Self::Action
             | Self::Review(Review::Access | Review::Rules | Review::Identity) => Permission::NONE,
             Self::Review(Review::AccessOf | Review::LocalAccessOf)
             | Self::HubBackup

@@ -171,6 +171,8 @@ fn internal_request(
         source: SOURCE.to_owned(),
         stopping: CancellationToken::new(),
         permit: None,
+        remote: None,
+        confirmed: None,
     })
 }
 

@@ -99,10 +99,13 @@ impl ApiServer {
         &self,
         request: &ApiRequest,
         mut preconditions: Vec<Precondition>,
-        writes: Vec<Write>,
+        mut writes: Vec<Write>,
         mode: WriteMode,
     ) -> Result<Reply, CommandError> {
         let replica = &self.context.replica;
+        if let Some(confirmed) = &request.confirmed {
+            writes.iter_mut().for_each(|write| confirmed.bind(&replica.state(), write));
+        }
         self.authorize_writes(request, &writes, mode, &mut preconditions)?;
         for write in &writes {
             self.check_decision(write).await?;

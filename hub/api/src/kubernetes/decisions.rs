@@ -59,7 +59,8 @@ impl ApiServer {
     ) -> Result<Reply, ApiError> {
         let replica = &self.context.replica;
         let action = |text| RolloutView::find(&replica.state(), &key.name)?.action(text).ok();
-        let Some(action) = decision.filter(|_| mode == WriteMode::Commit).and_then(action) else { return Ok(reply) };
+        let is_evaluated = mode == WriteMode::Commit && !replica.is_rehearsal();
+        let Some(action) = decision.filter(|_| is_evaluated).and_then(action) else { return Ok(reply) };
         let (mut changes, committed) = (replica.live().changes_of(Kind::Rollout), reply.revision);
         let evaluated = async {
             loop {

@@ -34,7 +34,7 @@ const LISTING_ATTEMPTS_MAX: u32 = 2_400;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The facts about key groups that this hub has gathered since its start. They are never stored, so no revert brings them back.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct GroupEvidence {
     /// The digests of the copies of keys that existed at the start.
     inherited: OnceCell<BTreeSet<Digest>>,

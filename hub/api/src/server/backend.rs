@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_decide::{
     access::PlanAccess,
-    change_plan::{ChangePlan, PlanRequest},
+    change_plan::{BoundForecast, ChangePlan, Draft, PlanRequest},
     hubs::recovery::ObjectChange,
     settings::quotas::StoredContent,
 };
@@ -144,6 +144,14 @@ pub trait Backend: Send + Sync {
         access: PlanAccess,
         tenant: String,
     ) -> BoxFuture<'_, Result<ChangePlan, BackendError>>;
+
+    /// Returns the effect of the requests that have turned the live state into the draft, without storing anything.
+    fn forecast(
+        &self,
+        states: (Arc<State>, Draft),
+        access: PlanAccess,
+        tenant: String,
+    ) -> BoxFuture<'_, Result<BoundForecast, BackendError>>;
 
     /// Tests the connection to a repository. Returns the problem, or `None` if the connection works.
     fn check_repository<'a>(

@@ -38,7 +38,10 @@ use crate::{
     kubernetes::{
         definitions, discovery, encoded_events::EncodedEvents, key_groups, openapi, pins::PinnedSnapshots, query::Query,
     },
-    subresources::live::terminal,
+    subresources::{
+        forecasts::{self, Confirmed, REHEARSALS_MAX},
+        live::terminal,
+    },
 };
 
 /// The HTTP API server of one hub.
@@ -59,6 +62,7 @@ pub struct ApiServer {
     pub(crate) connection_states: argo::connection_states::ConnectionStates,
     /// Lets one write at a time through for each project that grows within a quota.
     pub(crate) quota_checks: windlass_formats::fair::FairPool,
+    pub(crate) rehearsals: windlass_formats::fair::FairPool,
     pub(crate) key_groups: key_groups::GroupEvidence,
     pub(crate) webhooks: ConcurrencyLimit,
     pub(crate) downloads: ConcurrencyLimit,
@@ -92,6 +96,9 @@ pub(crate) struct ApiRequest {
     pub(crate) stopping: CancellationToken,
     /// The slot that this request occupies in the concurrency limit for requests or for watches.
     pub(crate) permit: Option<Arc<Permit>>,
+    pub(crate) remote: Option<Remote>,
+    /// Set if the request is part of a forecast or an action.
+    pub(crate) confirmed: Option<Confirmed>,
 }
 
 impl ApiServer {
@@ -112,6 +119,7 @@ impl ApiServer {
             encoded_events: Arc::default(),
             connection_states: argo::connection_states::ConnectionStates::default(),
             quota_checks: windlass_formats::fair::FairPool::limited(usize::MAX, 1),
+            rehearsals: windlass_formats::fair::FairPool::limited(REHEARSALS_MAX.0, REHEARSALS_MAX.1),
             key_groups: key_groups::GroupEvidence::default(),
             // One client network cannot take the last slot.
             webhooks: ConcurrencyLimit::new(limits.webhooks.saturating_add(1), limits.webhooks),
@@ -252,6 +260,8 @@ impl ApiServer {
             stopping: remote.map(|remote| remote.stopping.clone()).unwrap_or_default(),
             // The watches of a multiplexed request share one slot, which is passed as an extension.
             permit: parts.extensions.get().cloned(),
+            remote: remote.cloned(),
+            confirmed: parts.extensions.get().cloned(),
             method: parts.method,
             headers: parts.headers,
         })
@@ -311,6 +321,8 @@ impl ApiServer {
             Route::HubToken => self.hub_token(&request, body).await,
             Route::RepositoryCheck => self.repository_check(&request, body).await,
             Route::Plan => self.plan(&request, body).await,
+            Route::Forecast => forecasts::forecast(self, &request, body).await,
+            Route::Action => forecasts::act(self, &request, body).await,
             Route::RecoveryReview => Box::pin(self.review_holds(&request, body)).await,
             Route::RecoveryResume => Box::pin(self.resume_holds(&request, body)).await,
             Route::Images => Box::pin(self.images(&request)).await,

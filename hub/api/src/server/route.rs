@@ -108,6 +108,10 @@ pub(crate) enum Route {
     RepositoryCheck,
     /// The plan of an unmerged change, at `/apis/windlass.io/v1alpha1/plans`.
     Plan,
+    /// The effect that other requests would have, at `/apis/windlass.io/v1alpha1/forecasts`.
+    Forecast,
+    /// Other requests with the confirmation of their forecast, at `/apis/windlass.io/v1alpha1/actions`.
+    Action,
     /// The images of an ApplicationSet or a project by step, at `/apis/windlass.io/v1alpha1/images`.
     Images,
     /// The changes that resuming the held objects would make, at `/apis/windlass.io/v1alpha1/recovery/review`.
@@ -270,6 +274,8 @@ impl Route {
             ["apis", "windlass.io", "v1alpha1", "hubtokens"] => Some(Self::HubToken),
             ["apis", "windlass.io", "v1alpha1", "repositorychecks"] => Some(Self::RepositoryCheck),
             ["apis", "windlass.io", "v1alpha1", "plans"] => Some(Self::Plan),
+            ["apis", "windlass.io", "v1alpha1", "forecasts"] => Some(Self::Forecast),
+            ["apis", "windlass.io", "v1alpha1", "actions"] => Some(Self::Action),
             ["apis", "windlass.io", "v1alpha1", "images"] => Some(Self::Images),
             ["apis", "windlass.io", "v1alpha1", "recovery", "review"] => Some(Self::RecoveryReview),
             ["apis", "windlass.io", "v1alpha1", "recovery", "resume"] => Some(Self::RecoveryResume),

@@ -16,7 +16,7 @@ pub(super) const ANONYMOUS_NETWORKS_MIN: usize = 4;
 
 /// The slot of an authenticated request. As a request extension, it also covers the internal requests that serve it.
 #[derive(Clone, Debug)]
-pub(crate) struct RequestSlot(pub(super) Arc<Permit>);
+pub(crate) struct RequestSlot(pub(crate) Arc<Permit>);
 
 /// Returns the network of a request's client, by which requests without an account share slots.
 pub(crate) fn client_network(extensions: &Extensions) -> String {

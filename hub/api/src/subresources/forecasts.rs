@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use windlass_decide::{
     access::PlanAccess,
-    change_plan::{ActionResponse, ActionResult, ActionSpec, BoundForecast, RequestRefusal},
+    change_plan::{ActionResponse, ActionResult, ActionSpec, BoundForecast, PlanProblem, ProblemType, RequestRefusal},
 };
 use windlass_formats::{fair::tenant_of, json};
 
@@ -35,6 +35,8 @@ use crate::{
 
 /// The maximum number of requests in one forecast or action. It covers the Applications of the largest ApplicationSet.
 const REQUESTS_MAX: usize = 10_000;
+/// The maximum number of different warnings of the requests that a forecast lists. It is more than a user reads.
+const WARNINGS_MAX: usize = 100;
 /// The maximum size of the body, which has a confirmation of up to 16 bytes for each deleted resource.
 const BODY_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of bodies that a hub reads and rehearses at the same time, in all and for one account or project.
@@ -99,13 +101,19 @@ async fn rehearse(api: &ApiServer, request: &ApiRequest, body: Body) -> Result<(
     let replica = api.context.replica.rehearsal(&live);
     let mut stage = ApiServer::new(ApiContext { replica: replica.clone(), ..api.context.clone() });
     stage.key_groups = api.key_groups.clone();
-    let mut refusals = Vec::new();
+    let (mut refusals, mut problems) = (Vec::new(), Vec::<PlanProblem>::new());
     for (index, inner) in spec.requests.iter().enumerate() {
         if requests::is_for_secret(inner) {
             // A refused patch reveals something about the Secret's data, as that of a dry run does.
             api.recorder.record(requests::audit_event(request, inner, None)).await;
         }
-        let ActionResponse { code, body, .. } = requests::send(&stage, request, inner, &Confirmed::Rehearsal).await;
+        let ActionResponse { code, body, warnings } =
+            requests::send(&stage, request, inner, &Confirmed::Rehearsal).await;
+        for message in warnings {
+            if problems.len() < WARNINGS_MAX && problems.iter().all(|known| known.message != message) {
+                problems.push(PlanProblem { kind: ProblemType::Warning, message, objects: Vec::new(), count: 0 });
+            }
+        }
         if !StatusCode::from_u16(code).is_ok_and(|code| code.is_success()) {
             refusals.push(RequestRefusal { request: index, code, message: json::text(&body, &["message"]).to_owned() });
         }
@@ -114,6 +122,7 @@ async fn rehearse(api: &ApiServer, request: &ApiRequest, body: Body) -> Result<(
     let access = PlanAccess(api.policies.rights(&live, &request.identity));
     let mut bound = api.context.backend.forecast((live, acted), access, tenant).await?;
     bound.forecast.refusals = refusals;
+    bound.forecast.problems.extend(problems);
     Ok((spec, bound))
 }
 

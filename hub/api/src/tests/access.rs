@@ -88,6 +88,9 @@ routes! {
     Route::Terminal { .. } => Admin [],
     Route::RecoveryReview => Admin ["/apis/windlass.io/v1alpha1/recovery/review"],
     Route::RecoveryResume => Admin ["/apis/windlass.io/v1alpha1/recovery/resume"],
+    // Each of their requests is authorized by itself.
+    Route::Forecast => Open ["/apis/windlass.io/v1alpha1/forecasts"],
+    Route::Action => Open ["/apis/windlass.io/v1alpha1/actions"],
     Route::Plan => Admin ["/apis/windlass.io/v1alpha1/plans"],
     Route::Generate { .. } => Admin ["/apis/argoproj.io/v1alpha1/namespaces/a/applicationsets/generate"],
     Route::CancelDeletion { .. } => Admin ["/apis/argoproj.io/v1alpha1/namespaces/a/applications/b/undelete"],

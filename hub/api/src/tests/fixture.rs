@@ -208,6 +208,17 @@ impl Backend for Stub {
         })
     }
 
+    fn forecast(
+        &self,
+        (live, acted): (Arc<windlass_hub_core::State>, windlass_decide::change_plan::Draft),
+        access: PlanAccess,
+        _: String,
+    ) -> BoxFuture<'_, Result<windlass_decide::change_plan::BoundForecast, BackendError>> {
+        let rehearsal = windlass_decide::change_plan::Rehearsal::new(live, acted);
+        let bound = windlass_decide::change_plan::ForecastBuilder::new(&rehearsal, &access, [0; 32]).finish();
+        Box::pin(async move { Ok(bound) })
+    }
+
     fn hub_objects<'a>(
         &'a self,
         _application: &'a NamespacedName,

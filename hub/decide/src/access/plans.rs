@@ -5,10 +5,13 @@ use std::sync::Arc;
 use serde_json::Value;
 use windlass_generate::ClusterView;
 use windlass_hub_core::{ObjectKey, State};
-use windlass_model::{ids::NamespacedName, secrets::MASK};
+use windlass_model::{ids::NamespacedName, resource::Kind, secrets::MASK};
 
 use super::{Need, Permission, Resource, Rights, qualified, sets};
-use crate::projects::set_projects::masked_names;
+use crate::{
+    change_plan::{Branch, ForecastReader, Rehearsal},
+    projects::set_projects::masked_names,
+};
 
 /// The RBAC action on `applications` that permits a plan.
 const PLAN_ACTION: &str = "plan";
@@ -16,6 +19,20 @@ const PLAN_ACTION: &str = "plan";
 /// The caller's permissions under the live RBAC policy.
 #[derive(Clone, Debug)]
 pub struct PlanAccess(pub Arc<Rights>);
+
+impl ForecastReader for PlanAccess {
+    fn may_read_affected(&self, rehearsal: &Rehearsal, key: &ObjectKey) -> bool {
+        let states = [rehearsal.live(), rehearsal.state(Branch::Acted)];
+        match key.kind {
+            Kind::Application => self.may_read(&states, &key.name),
+            Kind::ApplicationSet => {
+                let mut sets = states.into_iter().filter_map(|state| state.object(key));
+                sets.all(|set| self.may_read_set(rehearsal.live(), &key.name, &set.value()))
+            }
+            _ => rehearsal.written().contains(key) || !self.is_partial(),
+        }
+    }
+}
 
 impl PlanAccess {
     /// Returns the permission that the API route requires. Each Application is checked separately.

@@ -140,12 +140,13 @@ impl FateReader<'_> {
         let key = ObjectKey::application(name);
         let (before, after) = (live.object(&key)?, self.state.object(&key));
         let is_thawed = live.is_deletion_restrained(name) && !self.state.is_deletion_restrained(name);
-        if !was_living && !fate.is_written && !is_thawed {
+        if !was_living && !fate.is_written && !is_thawed && !self.rehearsal.woken_deletions.contains(name) {
             return None;
         }
         let is_confirmed = before.deleting && after.is_some_and(|after| confirms(before, after));
         fate.work = if is_confirmed { Work::Confirmation } else { Work::Deletion { cascades: self.cascades(name) } };
-        if fate.is_written && !is_thawed && !self.state.is_deletion_restrained(name) {
+        let stays_frozen = live.freezes_of(name).any(|(id, _)| self.state.freeze(id).is_some());
+        if fate.is_written && stays_frozen && !self.state.is_deletion_restrained(name) {
             fate.bypasses = bypasses::of_freezes(live, name);
         }
         fate.delay = match after {
@@ -222,7 +223,8 @@ impl FateReader<'_> {
             fate.bypasses.push(Bypass::new(format!("gates {}", version.bundle.digest), message));
         }
         let by_step = heading.is_some() || (track.is_some() && (has_moved || running.is_none()));
-        let delays = [self.stop(name, record, is_undo), heading.map(|it| it.delay), fate.delay.take()];
+        let manual = (policy.automated.is_none() && !by_step && !is_undo).then(|| Delay::manual("a manual sync"));
+        let delays = [self.stop(name, record, is_undo), heading.map(|it| it.delay), fate.delay.take(), manual];
         let mut delays: Vec<Delay> = delays.into_iter().flatten().chain(self.link_delay(name)).collect();
         delays.sort_by_key(|delay| !delay.needs_user);
         fate.delay = delays.into_iter().next();

@@ -19,10 +19,7 @@ use super::{
     ForecastGroup, ForecastNote, Harms, PlanBuilder, ProblemType, Rehearsal, ResourceAction, Work, living,
     revocations::revocations,
 };
-use crate::{
-    access::PlanAccess,
-    rollouts::{Bypass, RolloutView, bypasses},
-};
+use crate::rollouts::{Bypass, RolloutView, bypasses};
 
 /// The maximum number of groups that a forecast lists.
 const GROUPS_MAX: usize = 200;
@@ -74,11 +71,17 @@ struct OpenGroup {
 #[derive(Debug, Default)]
 struct Notes(BTreeMap<String, ForecastNote>);
 
+/// The caller of a forecast.
+pub trait ForecastReader: std::fmt::Debug + Sync {
+    /// Returns whether the caller may read an object on which the requests have an effect.
+    fn may_read_affected(&self, rehearsal: &Rehearsal, key: &ObjectKey) -> bool;
+}
+
 /// A [`Forecast`] to which results are being added.
 #[derive(Debug)]
 pub struct ForecastBuilder<'a> {
     rehearsal: &'a Rehearsal,
-    access: &'a PlanAccess,
+    access: &'a dyn ForecastReader,
     forecast: Forecast,
     harms: Harms,
     deletions: BTreeMap<NamespacedName, ConfirmedDeletions>,
@@ -97,7 +100,7 @@ const fn destroys(resource: &ChangedResource) -> bool {
 impl<'a> ForecastBuilder<'a> {
     /// Starts a forecast. `key` is the key of its confirmation.
     #[must_use]
-    pub fn new(rehearsal: &'a Rehearsal, access: &'a PlanAccess, key: [u8; 32]) -> Self {
+    pub fn new(rehearsal: &'a Rehearsal, access: &'a dyn ForecastReader, key: [u8; 32]) -> Self {
         let (forecast, deletions, lists, groups, bypasses, unknowns) = Default::default();
         Self { rehearsal, access, forecast, harms: Harms::new(key), deletions, lists, groups, bypasses, unknowns }
     }
@@ -106,17 +109,8 @@ impl<'a> ForecastBuilder<'a> {
         [self.rehearsal.live(), self.rehearsal.state(Branch::Acted)]
     }
 
-    /// Returns whether the caller may read an object on which the requests have an effect.
     fn may_read(&self, key: &ObjectKey) -> bool {
-        let states = self.states();
-        match key.kind {
-            Kind::Application => self.access.may_read(&states, &key.name),
-            Kind::ApplicationSet => {
-                let mut sets = states.into_iter().filter_map(|state| state.object(key));
-                sets.all(|set| self.access.may_read_set(self.rehearsal.live(), &key.name, &set.value()))
-            }
-            _ => self.rehearsal.written().contains(key) || !self.access.is_partial(),
-        }
+        self.access.may_read_affected(self.rehearsal, key)
     }
 
     /// Records a harmful effect. An object that was recreated since the confirmation is another one.

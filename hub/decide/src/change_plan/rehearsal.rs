@@ -64,6 +64,8 @@ pub struct Rehearsal {
     pub(super) touched: BTreeSet<NamespacedName>,
     /// Those of them whose agents may have work even without a new release.
     pub(super) woken: BTreeSet<NamespacedName>,
+    /// The deleted Applications whose data stops waiting for a broken Application.
+    pub(super) woken_deletions: BTreeSet<NamespacedName>,
     /// The manual syncs that have started, each with the safeguards that it bypasses.
     pub(super) syncs: BTreeMap<NamespacedName, Vec<Bypass>>,
     pub(super) findings: Vec<(ObjectKey, Finding)>,
@@ -85,6 +87,7 @@ impl Rehearsal {
             baseline: branch(Draft::for_forecast(&live)),
             live,
             woken: BTreeSet::new(),
+            woken_deletions: BTreeSet::new(),
             syncs: BTreeMap::new(),
             findings: Vec::new(),
             renders: Renders::default(),

@@ -135,7 +135,7 @@ impl<'a> RemovalGate<'a> {
     }
 
     /// Returns the objects of the hub's API that the deletion of a parent deletes.
-    fn deleted_children(&self, parent: &NamespacedName, record: &ObjectRecord) -> Vec<&'a ObjectKey> {
+    pub(crate) fn deleted_children(&self, parent: &NamespacedName, record: &ObjectRecord) -> Vec<&'a ObjectKey> {
         let state = self.state;
         let is_parent = state.assignment(parent).is_some_and(|it| it.cluster == app_of_apps::CLUSTER);
         if !is_parent || !deletes_resources(record) {

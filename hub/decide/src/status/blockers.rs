@@ -149,7 +149,7 @@ pub fn collect(
     blockers.iter_mut().for_each(|blocker| crate::rollouts::add_current_wait(state, blocker));
     name_undeletion(&mut blockers, record);
     blockers.extend(of_modes(state, name, record));
-    let pending = inputs.agent_pending().zip(inputs.cluster);
+    let pending = agent_pending(&inputs).zip(inputs.cluster);
     blockers.extend(pending.map(|(it, cluster)| of_cluster(Reason::AgentPending, it.message, &cluster.name)));
     let is_gated = blockers.iter().any(|it| it.reason == Reason::DeletionPending);
     blockers.extend(owners.blocker(key, record).filter(|it| !is_gated || it.reason != Reason::RemovedFromGit));
@@ -388,4 +388,19 @@ fn has_finished_request(assignment: &AssignmentRecord) -> bool {
     let Some(operation) = assignment.receipt.as_ref().and_then(|it| it.operation.as_ref()) else { return false };
     let is_of_target = assignment.target.as_ref().is_some_and(|target| target.digest == operation.bundle);
     is_of_target && operation.id.is_some() && operation.phase == OperationPhase::Succeeded
+}
+
+/// Returns the `AgentPending` blocker if no agent has joined the Application's cluster yet. It is not an error, because the
+/// agent may be about to join.
+pub(super) fn agent_pending(inputs: &StatusInputs<'_>) -> Option<Blocker> {
+    let name = &inputs.cluster.filter(|cluster| cluster.key.is_none() && cluster.session.is_none())?.name;
+    (inputs.has_no_report() && inputs.unreachable_since.is_none()).then(|| {
+        let next = if inputs.is_air_gapped() {
+            "Run `windlass-agent report` at the site, and import its file with `windlass airgap import`"
+        } else {
+            "Check that windlass-agent is running and can reach the hub over UDP or TCP"
+        };
+        let message = format!("No agent has joined cluster {name} yet, so this Application cannot be synced. {next}");
+        Blocker::new(Reason::AgentPending, message)
+    })
 }

@@ -2,10 +2,12 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use windlass_decide::{
     agents::rules::argo_cd,
-    change_plan::{ApplicationAction, ApplicationChange, ChangedApplication, Finding, ProblemType, SourceUse},
+    change_plan::{
+        ApplicationAction, ApplicationChange, ChangedApplication, Finding, ProblemType, SourceUse, declared,
+    },
     planner::{ApplicationRender, PreparedApplication, RenderableApplication},
     projects::{PLAN_PLUGINS_ANNOTATION, SourceRules},
     rollouts::{PendingChange, changed_resources, images::Image},
@@ -485,20 +487,8 @@ fn is_same_record(live: &State, draft: &State, key: &ObjectKey) -> bool {
     live.object(key).zip(draft.object(key)).is_some_and(|(old, new)| Arc::ptr_eq(old, new))
 }
 
-/// Returns the fields of an Application that a manifest or template sets.
-fn declared(application: &Value) -> Value {
-    let mut kept =
-        json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "spec": application.get("spec")});
-    for field in ["name", "namespace", "labels", "annotations", "finalizers"] {
-        if let Some(value) = json::at(application, &["metadata", field]) {
-            json::set(&mut kept, &["metadata", field], value.clone());
-        }
-    }
-    kept
-}
-
 /// Returns the blockers and warnings that the planner would store, as problems of a plan.
-fn findings(change: &TargetChange) -> Vec<Finding> {
+pub(super) fn findings(change: &TargetChange) -> Vec<Finding> {
     let kind = |reason: Reason| match reason {
         Reason::ComparisonFailed | Reason::UnverifiedSignature => ProblemType::Error,
         Reason::SyncFailed => ProblemType::Denied,

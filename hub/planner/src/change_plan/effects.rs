@@ -19,11 +19,17 @@ use std::{
 
 use serde_json::Value;
 use tokio::sync::OnceCell;
-use windlass_decide::{agents::rules::data_kinds, change_plan::ChangedResource};
+use windlass_decide::{
+    agents::rules::data_kinds,
+    change_plan::{ChangedResource, ResourceAction},
+    status::blockers::{AwaitedReceiver, receiver_of_deletion},
+};
+use windlass_engine::forecast::Effect;
 use windlass_hub_core::{ObjectKey, State};
 use windlass_model::{
     data_kinds::DataKinds,
     ids::{Digest, NamespacedName},
+    status::blocker::Reason,
 };
 use windlass_protocol::message::AssignmentPolicy;
 use windlass_rollout::Version;
@@ -33,7 +39,7 @@ use self::{
     neighbours::NeighbourCache,
     prediction::{Bundles, Prediction},
 };
-use super::PlanServices;
+use super::{PlanServices, resources::explain};
 
 /// The maximum number of stored bundles that stay parsed. A fleet shares few, or else has one for each Application.
 const PARSED_MAX: usize = 128;
@@ -126,11 +132,42 @@ impl EffectReader {
             return ResourceEffects::incomplete(UNREADABLE_BUNDLE);
         };
         let resources = self.without_moves(&prediction, (live, draft), name).await;
+        let resources = self.with_receiver_wait(resources, (live, draft), name);
         let mut unknowns = prediction.unknowns(&resources);
         unknowns.extend(case.unknowns.iter().filter(|_| !resources.is_empty()));
         unknowns.extend(lacks_report.then_some(UNREADABLE_REPORT));
         let unknowns = unknowns.into_iter().map(str::to_owned).collect();
         ResourceEffects { resources, unknowns, is_incomplete: lacks_report && case.may_delete() }
+    }
+
+    /// Marks the data that a deleted Application keeps for a broken one. If it already waits, only that data is left.
+    fn with_receiver_wait(
+        &self,
+        resources: Arc<[ChangedResource]>,
+        (live, draft): (&State, &State),
+        name: &NamespacedName,
+    ) -> Arc<[ChangedResource]> {
+        let is_data = |it: &ChangedResource| it.may_hold_data && it.action == ResourceAction::Delete;
+        let waits = |state: &State| {
+            let Some(record) = state.object(&ObjectKey::application(name)).filter(|it| it.deleting) else {
+                return false;
+            };
+            let content = self.services.renderer.stored_content();
+            receiver_of_deletion(state, content, (name, record)) == Some(AwaitedReceiver::Stalled)
+        };
+        if !resources.iter().any(is_data) {
+            return resources;
+        }
+        let (has_waited, will_wait) = (waits(live), waits(draft));
+        if !has_waited && !will_wait {
+            return resources;
+        }
+        let mut left = resources.to_vec();
+        left.retain(|it| !has_waited || is_data(it));
+        for resource in left.iter_mut().filter(|it| will_wait && is_data(it)) {
+            resource.reason = explain(Effect::DeleteLater(Reason::UnknownReceiver));
+        }
+        left.into()
     }
 
     /// Returns `None` if a bundle that decides the result cannot be read.

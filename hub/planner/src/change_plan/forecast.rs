@@ -21,6 +21,7 @@ use windlass_decide::{
     change_plan::{
         BoundForecast, Branch, Draft, Fate, FateEffects, Finding, ForecastBuilder, ProblemType, Rehearsal, Work, living,
     },
+    status::blockers::{AwaitedReceiver, receiver_of_deletion},
 };
 use windlass_hub_core::{ObjectKey, State, app_of_apps};
 use windlass_hub_state::{calendar::CronCalendar, repositories::Repositories};
@@ -33,7 +34,7 @@ use super::{
     effects::{EffectReader, Occasion, ResourceEffects},
     off_thread,
 };
-use crate::previews::{GeneratorServices, PreviewError};
+use crate::generator_previews::{GeneratorServices, PreviewError};
 
 /// The maximum duration of a forecast, including its wait for others.
 const FORECAST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -93,6 +94,9 @@ impl ForecastRun {
 
     async fn finish(mut self, access: &PlanAccess, key: [u8; 32]) -> Result<BoundForecast, PlanError> {
         Box::pin(self.follow()).await?;
+        let content = self.services.renderer.stored_content();
+        self.rehearsal
+            .follow_receivers(|state, it| receiver_of_deletion(state, content, it) == Some(AwaitedReceiver::Stalled));
         self.rehearsal.warn_of_overwrites();
         let fates = self.rehearsal.fates(&CronCalendar, |_| true);
         let mut builder = ForecastBuilder::new(&self.rehearsal, access, key);

@@ -130,6 +130,10 @@ impl PlanRenderer {
         self.real.bundles.manifests(bundle).await
     }
 
+    pub(crate) const fn stored_content(&self) -> &windlass_hub_state::blobs::Bundles {
+        self.real.stored_content()
+    }
+
     /// Returns the resources of a bundle without reading their manifests.
     pub(crate) async fn index(&self, bundle: Digest) -> Option<Arc<Vec<windlass_protocol::message::ResourceRef>>> {
         self.real.bundles.indexes(vec![bundle]).await?.pop()

@@ -245,7 +245,7 @@ impl Work {
     /// Returns a cached result as this Application's, if its files are unchanged.
     fn reuse(&self, known: &CachedRender) -> Option<Rendering> {
         // A plan compares charts with each other, and needs their manifests for that.
-        if known.has_charts && self.renderer.captured.is_some() {
+        if known.has_charts && self.renderer.is_unreviewed() {
             return None;
         }
         let mut own = Vec::new();

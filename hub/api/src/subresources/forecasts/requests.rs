@@ -120,7 +120,11 @@ async fn dispatch(
     let media = if inner.content_type.is_empty() { "application/json" } else { &inner.content_type };
     let request = Request::builder().method(inner.method.as_str()).uri(&inner.path);
     let request = request.header(header::CONTENT_TYPE, media).header(header::ACCEPT, "application/json");
-    let request = request.body(if inner.body.is_null() { Body::empty() } else { Body::from(inner.body.to_string()) });
+    let request = request.body(match &inner.body {
+        Value::Null => Body::empty(),
+        Value::String(text) if media.ends_with("yaml") => Body::from(text.clone()),
+        body => Body::from(body.to_string()),
+    });
     let (mut parts, body) =
         request.map_err(|error| ApiError::bad_request(format!("spec.requests: {error}")))?.into_parts();
     if !is_supported(&parts.method, parts.uri.path()) {

@@ -30,6 +30,37 @@ impl Rehearsal {
         }
     }
 
+    /// Records the data that waits for an Application which the requests delete or repair, because it may have moved there.
+    /// `waits` returns whether the deletion of an Application has such a wait.
+    pub fn follow_receivers(&mut self, waits: impl Fn(&State, (&NamespacedName, &ObjectRecord)) -> bool) {
+        let (live, state) = (self.live.as_ref(), self.acted.draft.state());
+        let mut clusters = BTreeSet::new();
+        for name in &self.touched {
+            let key = ObjectKey::application(name);
+            if living(live, &key).is_some_and(|it| has_error(it) || it.status_flags().has_invalid_spec)
+                && (living(state, &key).is_none() || self.has_new_spec(&key))
+            {
+                clusters.extend(live.assignment(name).map(|record| record.cluster.as_str()));
+            }
+        }
+        for cluster in clusters {
+            for (name, _) in live.endings_of(cluster) {
+                let key = ObjectKey::application(name);
+                let is_waiting = |state: &State| state.object(&key).is_some_and(|it| waits(state, (name, it)));
+                if is_waiting(live) && !is_waiting(state) {
+                    self.woken_deletions.insert(name.clone());
+                }
+            }
+            for key in live.assignments_of(cluster).map(|(name, _)| ObjectKey::application(name)) {
+                if living(state, &key).is_some_and(|it| it.status_flags().has_pending_prune) {
+                    let message = "its prune of data waits for another Application's manifests, and may proceed";
+                    self.findings.push((key, Finding::not_planned(message)));
+                }
+            }
+        }
+        self.touched.extend(self.woken_deletions.iter().cloned());
+    }
+
     /// Returns the ApplicationSets whose result can depend on the `changed` objects.
     #[must_use]
     pub fn due_sets(&self, changed: &BTreeSet<ObjectKey>) -> BTreeSet<ObjectKey> {
@@ -106,6 +137,11 @@ impl Rehearsal {
                 (Kind::AppProject, _) => drop(projects.insert(key.name.name.as_str())),
                 _ => {}
             }
+        }
+        // A project also decides which other projects may use its clusters.
+        let clusters = state.objects(Kind::Cluster, None).take_while(|_| !projects.is_empty());
+        for (_, cluster) in clusters.filter(|(_, it)| projects.contains(it.project())) {
+            suspects.extend(live.assignments_of(&cluster.uid).map(|(name, _)| name.clone()));
         }
         // A new Cluster or project can be the one that an Application has been waiting for.
         let has_new_place = changed.iter().any(|key| matches!(key.kind, Kind::Cluster | Kind::AppProject));

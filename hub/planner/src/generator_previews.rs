@@ -18,9 +18,9 @@ use windlass_model::{
 };
 use windlass_source::Sources;
 
-use super::{Previews, Reservation};
 use crate::{
     generator_trees::{self, Trees},
+    previews::{Previews, Reservation},
     providers::Providers,
 };
 
