@@ -66,6 +66,27 @@ async fn a_derived_value_blocks_the_sync_until_the_agent_renders(fleet: &Fleet) 
     same(&look.get("configmaps", "derived", "derived").await?, "/data/sum", sum)
 }
 
+async fn the_blocker_of_a_reverted_password_has_a_working_command(fleet: &Fleet) -> Result<()> {
+    let (look, repository) = (&fleet.first()?.look, fleet.repository("explicit")?);
+    let generated = [SECRET, CHECKSUM].concat();
+    let password = async || anyhow::Ok(decoded(&look.get("secrets", "explicit", "db").await?, "password"));
+    let commit = push_chart(&repository, &generated)?;
+    fleet.hub.apply(&fleet.application("explicit", &repository, "chart", automated(true, true))?).await?;
+    fleet.hub.settled("explicit", &commit).await?;
+    let first = password().await?;
+    let explicit = generated.replace("randAlphaNum 20", &format!("{LIVE:?}"));
+    synced_at(fleet, "explicit", &push_chart(&repository, &explicit)?).await?;
+    let commit = push_chart(&repository, &generated)?;
+    let blocked = reports(&fleet.hub, "explicit", "patch-resource").await?;
+    ensure!(password().await? == LIVE, "the revert has replaced the password");
+    let command = blocked["status"]["blockers"][0]["override"]["command"].as_str().unwrap_or_default();
+    let words: Vec<&str> = command.split(' ').skip(1).map(|word| word.trim_matches('\'')).collect();
+    windlass(&fleet.hub, &words).await?;
+    synced_at(fleet, "explicit", &commit).await?;
+    ensure!(password().await? == first, "the chart has generated another password");
+    Ok(())
+}
+
 async fn a_certificate_stays_whoever_issued_it(fleet: &Fleet) -> Result<()> {
     let (site, repository) = (fleet.first()?, fleet.repository("issued")?);
     let template = r#"{{- $issued := genSelfSignedCert "shop" nil nil 365 }}
@@ -136,6 +157,7 @@ fn generated_values_and_jobs_change_only_with_a_reason() -> Result<()> {
         parts(vec![
             ("copies", Box::pin(a_live_password_stays_with_its_copies(&fleet))),
             ("derived", Box::pin(a_derived_value_blocks_the_sync_until_the_agent_renders(&fleet))),
+            ("explicit", Box::pin(the_blocker_of_a_reverted_password_has_a_working_command(&fleet))),
             ("issued", Box::pin(a_certificate_stays_whoever_issued_it(&fleet))),
             ("expired", Box::pin(an_expired_job_runs_again_only_after_a_change(&fleet))),
             ("hook", Box::pin(a_changed_hook_runs_and_a_random_name_follows_the_manifests(&fleet))),

@@ -18,6 +18,8 @@ pub(super) enum Step {
     RotatePassword,
     /// Deletes the Secret of Windlass' release, and syncs. Helm's release is what the result must equal.
     DeleteSecret,
+    /// Deletes the record of Windlass' release, which the agent must restore before its Pod is replaced.
+    DeleteRecord,
 }
 
 /// The steps before a new agent Pod, those before a new hub, and the rest.
@@ -45,6 +47,7 @@ pub(super) fn generate(random: &mut Random, number: usize) -> History {
             _ => vec![Step::Sync, deploy(random)],
         });
     }
+    history[0].push(Step::DeleteRecord);
     history
 }
 

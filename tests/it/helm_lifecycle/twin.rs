@@ -134,6 +134,10 @@ impl<'p> Player<'p> {
                     plane.kubectl(&["patch", "secret", "db", "-n", namespace, "-p", &patch]).await?;
                 }
             }
+            Step::DeleteRecord => {
+                plane.kubectl(&["delete", "secret", "windlass-release.shop", "-n", &name]).await?;
+                fleet.first()?.look.until("secrets", &name, "windlass-release.shop", |_| Ok(())).await?;
+            }
             Step::DeleteSecret => {
                 plane.kubectl(&["delete", "secret", "db", "-n", &name]).await?;
                 windlass(&fleet.hub, &sync).await?;
