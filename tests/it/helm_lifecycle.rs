@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `defaults` | the rules for every Application |
 //! | `lookups` | the limits of `lookup`, and the switch to `HelmLifecycle=true` |
+//! | `migration` | the charts that `migrate check` lists |
 //! | `history`, `twin` | generated histories, which Helm and Windlass both play |
 //! | `public_charts` | takes public charts over from Helm |
 
 mod defaults;
 mod history;
 mod lookups;
+mod migration;
 mod public_charts;
 mod twin;
 
