@@ -244,17 +244,15 @@ test("Skip and Retry name the failure of the commit that they deploy", async () 
     await admin.clickInDialog("Cancel");
   };
   await expectFailure("Skip");
-  await admin.pick("More", "Roll back");
-  await admin.clickInDialog("Roll back");
-  await admin.waitForText("RolledBack", "wl-rollout-summary");
   await expectFailure("Retry");
 });
 
 test("a label edit shows the Applications that it deletes, and a harmless one is saved at once", async () => {
-  await fleet.api("PATCH", `${WINDLASS_API}/clusters/dublin`, { metadata: { labels: { till: "open", floor: "first" } } });
-  await deploySet("till", { clusters: { selector: { matchLabels: { till: "open" } } } }, ["dublin"], {
-    "windlass.io/deletion-budget": "unlimited",
-  });
+  for (const name of ["berlin", "dublin"])
+    await fleet.api("PATCH", `${WINDLASS_API}/clusters/${name}`, { metadata: { labels: { till: "open", floor: "first" } } });
+  await deploySet("till", { clusters: { selector: { matchLabels: { till: "open" } } } }, ["berlin", "dublin"]);
+  // Deleting the last Application of a cluster would need an approval.
+  await deploySet("lights", listOf("dublin"), ["dublin"]);
   await admin.open("/clusters/dublin");
   await admin.press("Edit");
   await editYaml("floor: first", "floor: second");

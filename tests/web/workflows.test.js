@@ -258,7 +258,7 @@ sequentialTest("the deletion safeguard requires approval, and deleted Applicatio
   const text = await admin.page.inputValue("textarea");
   for (const [from, to, expected] of [
     ["shop-{{name}}", "same", "duplicate name"],
-    ["namespace: shop", "namespace: moved", /^Applications: .*3 to update/],
+    ["namespace: shop", "namespace: moved", "change the destination or project of 3 Applications"],
   ]) {
     await admin.fill({ YAML: text.replaceAll(from, to) });
     await admin.press("Check");
@@ -271,7 +271,7 @@ sequentialTest("the deletion safeguard requires approval, and deleted Applicatio
   let writes = 0;
   await admin.page.route("**/actions", (route) => {
     if (writes++ > 0) return route.fallback();
-    return route.continue({
+    return route.fallback({
       postData: route
         .request()
         .postData()

@@ -124,7 +124,9 @@ function groupCard({ action, revision, wait, resources, omittedResources, applic
 /** @param {Api.Forecast} forecast @returns {Content} */
 export function renderForecast(forecast) {
   const { groups, objects, omittedApplications, hidden } = forecast;
-  const isQuiet = groups.length + omittedApplications + hidden.applications + forecast.unknowns.length + forecast.summary.notPlanned === 0;
+  const { notPlanned, approvalsRequired, errors } = forecast.summary;
+  const isQuiet =
+    groups.length + omittedApplications + hidden.applications + forecast.unknowns.length + notPlanned + approvalsRequired + errors === 0;
   return [
     totals(forecast),
     hiddenEffects(forecast),
