@@ -95,7 +95,9 @@ impl<'a> KnownCluster<'a> {
             let facts = all_facts.get(&key).copied().cloned().unwrap_or_default();
             let compared = report.compared.resources.get(&key).copied();
             let applied = report.applied.and_then(|applied| applied.resources.get(&key)).copied();
-            let is_missing = line.health.as_ref().is_some_and(|health| health.status == HealthStatus::Missing);
+            // An object that exists can have the health Missing, such as an Application that lacks a resource.
+            let exists = line.requires_pruning || line.status == SyncStatus::Synced || all_facts.contains_key(&key);
+            let is_missing = !exists && line.health.as_ref().is_some_and(|it| it.status == HealthStatus::Missing);
             // The Namespace of `CreateNamespace=true` is listed while its metadata differs.
             let is_unmanaged = key.kind == "Namespace" && !line.requires_pruning && !line.hook && compared.is_none();
             if is_missing || is_unmanaged {

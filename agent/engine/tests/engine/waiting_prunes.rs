@@ -311,6 +311,22 @@ fn a_dry_run_shows_a_prune_that_waits() {
 }
 
 #[test]
+fn a_dry_run_skips_a_claim_only_if_it_waits_for_a_repair() {
+    for (awaits_repair, expected) in [(false, "Pruned"), (true, "PruneSkipped")] {
+        let mut driver = synced(Automated { prune: false, ..ALL }, &[config("a", "1"), claim("data", "1Gi")]);
+        let rules = ApplicationRules { has_pending_prune: true, awaits_repair, ..ApplicationRules::default() };
+        driver.reconciler.handle_rules(rules);
+        driver.release(&[config("a", "1")]);
+        driver.run(MINUTE);
+        driver.sync(|operation| (operation.prune, operation.dry_run) = (true, true));
+        driver.run(MINUTE);
+        let results = driver.status().sync_result.to_vec();
+        assert_eq!(results.iter().find(|it| it.name == "data").unwrap().status, expected);
+        assert!(driver.live("PersistentVolumeClaim", "data").is_some());
+    }
+}
+
+#[test]
 fn a_write_that_needs_a_waiting_prune_waits_with_it() {
     let mut driver = synced(ALL, &[config("a", "1"), config("old", "1")]);
     driver.reconciler.handle_rules(ApplicationRules { has_delayed_prune: true, ..ApplicationRules::default() });

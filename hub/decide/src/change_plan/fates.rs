@@ -129,6 +129,9 @@ impl FateReader<'_> {
         } else if before.is_some_and(|before| fate.is_written && confirms(before, record)) {
             (fate.work, fate.delay) = (Work::Confirmation, self.link_delay(name));
         } else {
+            // The planner has refused the sync, which is all that the request has written.
+            fate.is_written &=
+                !record.has_operation() || before.is_none_or(|it| it.has_operation() || differs(it, record));
             self.add_release(&mut fate, record);
         }
         (fate.is_written || fate.work != Work::None).then_some(fate)
@@ -286,10 +289,10 @@ fn link_delay(state: &State, cluster: &str) -> Option<Delay> {
 }
 
 fn cluster_name(state: &State, name: &NamespacedName) -> Option<String> {
-    match state.assignment(name).map(|record| record.cluster.as_str()) {
-        Some(app_of_apps::CLUSTER) => Some(IN_CLUSTER_NAME.to_owned()),
-        Some(uid) => state.cluster(uid).map(|cluster| cluster.name.clone()),
-        None => state.clusters_deleting(name).next().map(|(_, cluster)| cluster.name.clone()),
+    let assigned = state.assignment(name).map(|record| &record.cluster);
+    match assigned.or_else(|| state.clusters_deleting(name).next().map(|(uid, _)| uid))?.as_str() {
+        app_of_apps::CLUSTER => Some(IN_CLUSTER_NAME.to_owned()),
+        uid => state.cluster(uid).map(|cluster| cluster.name.clone()),
     }
 }
 

@@ -6,7 +6,7 @@ use windlass_model::{
     resource::{Decision, OVERRIDE_OPTION},
 };
 use windlass_protocol::message::{BundleRef, Operation};
-use windlass_rollout::{Action, BlockCause, FailureReason, Request};
+use windlass_rollout::{Action, BlockCause, FailureReason, MemberState, Request};
 
 use super::{
     RolloutView,
@@ -123,7 +123,7 @@ pub(crate) fn of_decision(view: &RolloutView<'_>, request: &Request) -> Vec<Bypa
     if view.awaits_images() {
         bypasses.push(Bypass::new(format!("images {step}"), view.image_warning().why));
     }
-    bypasses.extend(failure(view).map(|failure| Bypass::new("failure", failure)));
+    bypasses.extend(failure(view).or_else(|| degradation(view)).map(|failure| Bypass::new("failure", failure)));
     bypasses
 }
 
@@ -137,11 +137,18 @@ fn failure(view: &RolloutView<'_>) -> Option<String> {
     };
     let cause = match failure.reason {
         FailureReason::SyncFailed => "the sync failed",
-        FailureReason::Degraded => "it was Degraded",
+        FailureReason::Degraded => "it was unhealthy",
         FailureReason::Deadline => "it was not healthy by the deadline",
         FailureReason::Check => "a check failed",
         FailureReason::RolledBackByUser => "a user rolled it back",
     };
     let detail = if failure.detail.is_empty() { String::new() } else { format!(" ({})", failure.detail) };
     Some(format!("revision {} has failed on {name}{more}: {cause}{detail}", view.rollout.revision))
+}
+
+/// Describes the first Application that is Degraded, and does not count as failed yet.
+fn degradation(view: &RolloutView<'_>) -> Option<String> {
+    let mut updating = view.members_where(|class| class.state == MemberState::Updating);
+    let (name, _) = updating.find(|(_, member)| member.degraded_since.is_some())?;
+    Some(format!("revision {} is Degraded on {name}, and may be about to fail", view.rollout.revision))
 }

@@ -198,6 +198,7 @@ impl ForecastRun {
                 }
             }
             Box::pin(renderer.plan(&mut self.rehearsal, checks, &due)).await;
+            Box::pin(renderer.render_receivers(&self.rehearsal, checks, &due)).await;
         }
         for _ in 0..=COMPARISON_ROUNDS_MAX {
             let open = self.rehearsal.advance_rollouts(&CronCalendar, &self.repetitions);

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use windlass_model::{manifest::ResourceKey, status::blocker::Reason};
+use windlass_model::{
+    manifest::ResourceKey,
+    status::{HealthStatus, blocker::Reason},
+};
 use windlass_protocol::message::{Presence, Protection, ReportedFacts, ResourceFacts};
 
 use super::Reporter;
@@ -41,7 +44,9 @@ impl Reporter<'_> {
                 is_taken_over: self.record.resources.get(&item.key).origin == Origin::TakenOver,
                 ..if is_removed { self.prune_history(&item.key, &large) } else { ResourceFacts::default() }
             };
-            if facts != ResourceFacts::default() {
+            // A health check can return Missing too, so the entry shows that the resource exists.
+            let seems_absent = live.health.as_ref().is_some_and(|(health, _)| health.status == HealthStatus::Missing);
+            if seems_absent || facts != ResourceFacts::default() {
                 found.push((ResourceKey::clone(&item.key), facts));
             }
         }

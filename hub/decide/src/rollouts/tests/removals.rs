@@ -12,7 +12,7 @@ use windlass_hub_core::{
     holds::{HoldCommand, Resumption},
 };
 use windlass_model::{
-    ids::{Digest, Incarnation},
+    ids::{Digest, Incarnation, ReceiptSeq},
     manifest::TRACKING_ANNOTATION,
     resource::{ApplicationSetSpec, ApplicationsSync, GATE_DELETIONS_ANNOTATION, Kind, RESOURCES_FINALIZER},
     status::{
@@ -194,7 +194,9 @@ impl Site {
     }
 
     fn report_deletion(&mut self, name: &str) {
-        self.send(name, Receipt::Ended { application: app(name), uid: name.to_owned(), kept: String::new() });
+        let receipts = vec![Receipt::Ended { application: app(name), uid: name.to_owned(), kept: String::new() }];
+        let (incarnation, up_to) = (Incarnation(1), ReceiptSeq(self.hub.requests + 1));
+        self.hub.apply(Command::Receipts { cluster: name.to_owned(), incarnation, up_to, receipts }).unwrap();
         self.run();
     }
 }

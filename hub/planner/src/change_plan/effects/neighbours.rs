@@ -34,6 +34,8 @@ pub(super) struct NeighbourCache {
     keys: Cells<(Digest, String), Keys>,
     /// The bundles of the Applications that stay in a cluster, by its UID.
     clusters: Cells<String, Arc<[(NamespacedName, Keys)]>>,
+    /// The bundles of a commit that the planner has yet to find.
+    upcoming: Mutex<BTreeMap<NamespacedName, Digest>>,
 }
 
 fn cell<K: Ord, T>(cells: &Cells<K, T>, key: K) -> Arc<OnceCell<T>> {
@@ -53,6 +55,16 @@ fn needs(keys: &BTreeSet<ResourceKey>, resource: &ResourceEffect) -> bool {
 }
 
 impl EffectReader {
+    /// Records the bundle that an Application gets as soon as the hub polls its repository.
+    pub(in crate::change_plan) fn add_upcoming(&self, name: &NamespacedName, bundle: Digest) {
+        lock(&self.neighbours.upcoming).insert(name.clone(), bundle);
+    }
+
+    /// Returns whether the bundle `old` has a resource that `new` lacks.
+    pub(in crate::change_plan) async fn removes_resources(&self, old: Digest, new: Digest) -> bool {
+        old != new && !self.read_keys(old, "").await.is_subset(&*self.read_keys(new, "").await)
+    }
+
     /// Returns the resources of a prediction, with a move in place of each deletion that a neighbour prevents.
     pub(super) async fn without_moves(
         &self,
@@ -88,6 +100,7 @@ impl EffectReader {
         let mut bundles = BTreeSet::new();
         for (name, record) in draft.assignments_of(cluster).filter(|(name, _)| stays(name)) {
             bundles.extend(record.target.iter().chain(&record.released).map(|it| (name, it.digest, &record.namespace)));
+            bundles.extend(lock(&self.neighbours.upcoming).get(name).map(|it| (name, *it, &record.namespace)));
         }
         let mut found = Vec::new();
         for (name, bundle, namespace) in bundles {

@@ -139,6 +139,45 @@ impl ActionRenderer {
         rehearsal.store_targets(results);
     }
 
+    /// Renders the Applications to which a new commit may have moved the resources that it removes from the `planned` ones.
+    pub(super) async fn render_receivers(
+        &self,
+        rehearsal: &Rehearsal,
+        checks: &Applications,
+        planned: &BTreeSet<NamespacedName>,
+    ) {
+        let (live, state) = (rehearsal.live(), rehearsal.state(Branch::Acted));
+        let prepare = |name: &NamespacedName| match checks.prepare(name, living(state, &ObjectKey::application(name))?)
+        {
+            PreparedApplication::Render(mut application) => {
+                checks.limit_secrets(state, &mut application);
+                Some((SourceRef::followed(&application, &self.repositories), application))
+            }
+            PreparedApplication::Blocked(_) => None,
+        };
+        let mut references: BTreeMap<&str, BTreeSet<(Origin, String)>> = BTreeMap::new();
+        for name in planned {
+            let Some((old, new)) = live.assignment(name).zip(state.assignment(name)) else { continue };
+            if let Some((before, after)) = old.target.as_ref().zip(new.target.as_ref())
+                && before.revision != after.revision
+                && self.effects.removes_resources(before.digest, after.digest).await
+                && let Some((named, _)) = prepare(name)
+            {
+                references.entry(&old.cluster).or_default().extend(named.iter().map(SourceRef::key));
+            }
+        }
+        for (cluster, references) in references {
+            for (name, _) in state.assignments_of(cluster).filter(|(name, _)| !planned.contains(name)) {
+                if let Some((named, application)) = prepare(name)
+                    && named.iter().any(|source| references.contains(&source.key()))
+                    && let Ok(Ok(rendering)) = Box::pin(self.render(&application, &named)).await
+                {
+                    self.effects.add_upcoming(name, rendering.observed.bundle.digest);
+                }
+            }
+        }
+    }
+
     async fn plan_one(
         &self,
         state: &State,

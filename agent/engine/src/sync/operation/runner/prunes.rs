@@ -151,12 +151,19 @@ impl Runner<'_> {
         })
     }
 
+    /// Returns whether a blocker is the search for receivers. Of all waits for a receiver, only that is likely to end soon.
+    fn is_searching(&self, blocker: &Blocker) -> bool {
+        blocker.reason == Reason::UnknownReceiver && !self.inputs.rules.awaits_repair
+    }
+
     /// Returns the blocker because of which the running operation does not try a prune.
     pub(super) fn planned_blocker(&self, key: &ResourceKey, plan: PrunePlan) -> Option<Blocker> {
         let consent = consent::for_prune(self.record, key);
         let (is_manual, is_dry_run) = (consent.prunes, self.record.is_dry_run());
         let is_tried = |blocker: &Blocker| match blocker.reason.awaits_receiver() {
-            true if is_dry_run || is_manual => !is_dry_run,
+            // A real sync would outlast the search, and then prune.
+            true if is_dry_run => self.is_searching(blocker),
+            true if is_manual => true,
             true | false => pruning::is_tried(self.record, key, blocker.reason),
         };
         let blockers = self.decide_prune(key, Occasion::Planned(plan)).err().unwrap_or_default();
@@ -197,9 +204,7 @@ impl Runner<'_> {
         if let Some((blocker, last_wave)) = wait {
             let was_left_out = self.record.resources.get(&task.key).has(PruneHold::LeftOut);
             let limit = if was_left_out { SHORT_WAIT_MAX } else { PRUNE_WAIT_MAX };
-            // Only the search for receivers is likely to end soon.
-            let is_searching = blocker.reason == Reason::UnknownReceiver && !self.inputs.rules.awaits_repair;
-            if is_searching && !has_waited(task, limit, now) {
+            if self.is_searching(&blocker) && !has_waited(task, limit, now) {
                 self.wait_behind(task, last_wave, PENDING, now);
                 (task.awaits_data_move, task.wait) = (true, OperationReason::Receiver);
             } else {
