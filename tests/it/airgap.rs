@@ -71,11 +71,16 @@ impl Centre {
 
     /// Adds a Cluster, and imports the first report of its site. The Application `name` deploys `web/` to it.
     pub(crate) async fn enrol(&self, name: &str) -> Result<Plant> {
+        let plant = self.register(name).await?;
+        self.deploy(name).await.map(|()| plant)
+    }
+
+    /// Does the same as [`Self::enrol`], without an Application.
+    pub(crate) async fn register(&self, name: &str) -> Result<Plant> {
         let printed = self.add_cluster(name).await?;
         let pin = printed.split_whitespace().find(|word| word.starts_with("sha256:")).context("no root pin")?;
         let plant = Plant { name: name.to_owned(), agent: None, folder: Workdir::new(name)? };
-        self.carry_report(&plant, &["--cluster", name, "--root-pin", pin]).await?;
-        self.deploy(name).await.map(|()| plant)
+        self.carry_report(&plant, &["--cluster", name, "--root-pin", pin]).await.map(|_| plant)
     }
 
     pub(crate) async fn add_cluster(&self, name: &str) -> Result<String> {
@@ -169,9 +174,14 @@ impl Plant {
 
     /// Starts or restarts the agent, and waits until it accepts commands.
     pub(crate) async fn start(&mut self, flags: &[&str]) -> Result<()> {
+        self.start_with(flags, &[]).await
+    }
+
+    /// Does the same as [`Self::start`], with these environment variables.
+    pub(crate) async fn start_with(&mut self, flags: &[&str], variables: &[(&str, &str)]) -> Result<()> {
         self.stop().await?;
         let mut command = self.command(flags)?;
-        command.env("RUST_LOG", "warn,windlass=debug");
+        command.env("RUST_LOG", "warn,windlass=debug").envs(variables.iter().copied());
         let agent = self.agent.insert(Process::start(&format!("agent-{}", self.name), self.folder.path(), command)?);
         let socket = self.folder.join("data/control.sock");
         wait_until(WAIT_DEADLINE, "the agent's socket", async || {

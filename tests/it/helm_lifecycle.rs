@@ -4,10 +4,12 @@
 //! |---|---|
 //! | `defaults` | the rules for every Application |
 //! | `lookups` | the limits of `lookup`, and the switch to `HelmLifecycle=true` |
+//! | `air_gap` | a release at an air-gapped site, and the renewal of Helm's certificates |
 //! | `migration` | the charts that `migrate check` lists |
 //! | `history`, `twin` | generated histories, which Helm and Windlass both play |
 //! | `public_charts` | takes public charts over from Helm |
 
+mod air_gap;
 mod defaults;
 mod history;
 mod lookups;
