@@ -29,6 +29,8 @@ const TITLES = {
   Dependency: "A sync is waiting to start",
   LocalHold: "A sync is waiting to start",
   DataSwap: "A sync would replace data with an empty copy",
+  LargePrune: "A large prune needs an approval",
+  FormerClusterWarning: "Resources remain in the previous cluster",
   GeneratedValue: "A sync would replace a live password",
   ManualSync: "A change is waiting for a manual sync",
   Drift: "Live resources differ from Git",

@@ -122,6 +122,9 @@ impl FateReader<'_> {
         }
         if let Some(bypasses) = self.rehearsal.syncs.get(name) {
             let assignment = self.state.assignment(name)?;
+            if assignment.operation.as_ref().is_some_and(|it| it.dry_run) {
+                return None;
+            }
             let bundle =
                 assignment.operation.as_ref().and_then(|it| it.bundle.as_ref()).or(assignment.released.as_ref());
             fate.revision = bundle.map(|bundle| bundle.revision.clone()).unwrap_or_default();

@@ -188,7 +188,10 @@ pub(super) fn explain(effect: Effect) -> String {
         // After a rollback, Git still contains the resource.
         Effect::Keep(Reason::PruneDisabled) => "the synced revision lacks the resource, and the sync does not prune",
         Effect::Keep(Reason::Unconfirmed) => "this request or an earlier one keeps the resource",
-        Effect::Keep(reason @ (Reason::LargePrune | Reason::DataSwap | Reason::RestoredData)) => {
+        Effect::Keep(reason @ Reason::DataSwap) => {
+            return format!("{}, so the whole sync waits for an approval", reason.summary());
+        }
+        Effect::Keep(reason @ (Reason::LargePrune | Reason::RestoredData)) => {
             return format!("{}, so its deletion needs an approval", reason.summary());
         }
         Effect::Keep(reason) => reason.summary(),

@@ -43,7 +43,9 @@ impl Confirmed {
             return;
         };
         let stored = state.object(key).filter(|record| record.has_operation()).map(|record| record.value());
-        let requested = object.get("operation").filter(|it| it.is_object());
+        // A dry run deletes nothing, and must show every prune.
+        let is_dry_run = json::at(&object, &["operation", "sync", "dryRun"]) == Some(&json!(true));
+        let requested = object.get("operation").filter(|it| it.is_object() && !is_dry_run);
         if requested.is_none() || requested == stored.as_ref().and_then(|stored| stored.get("operation")) {
             return;
         }

@@ -89,7 +89,7 @@ pub(super) struct SyncCase {
     /// `None` for automated sync.
     pub(super) request: Option<Operation>,
     pub(super) rules: ApplicationRules,
-    /// Whether automated sync has applied the bundle before.
+    /// Whether a sync has applied the bundle before.
     pub(super) is_repeated: bool,
     pub(super) is_undo: bool,
     pub(super) is_confirmed: bool,
@@ -270,8 +270,7 @@ impl SyncCase {
         }
         let is_moved = old.is_some_and(|old| is_move(&old.cluster, &placement.cluster));
         let is_repeated = old.is_some_and(|old| {
-            old.policy.automated.is_some()
-                && (old.policy.parameters, &old.policy.prune_approval) == (policy.parameters, &policy.prune_approval)
+            (old.policy.parameters, &old.policy.prune_approval) == (policy.parameters, &policy.prune_approval)
                 && (&old.cluster, &old.namespace) == (&placement.cluster, &placement.namespace)
                 && digest(old.released.as_ref()) == Some(bundle)
                 && old.receipt.as_ref().is_some_and(|receipt| receipt.applied == Some(bundle))
