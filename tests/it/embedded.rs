@@ -7,7 +7,7 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use windlass_agent::{Config as AgentConfig, checks::EndpointConfig, cluster::EmbeddedCluster};
+use windlass_agent::{Config as AgentConfig, checks::EndpointConfig, cluster::EmbeddedCluster, limits::Limits};
 use windlass_chaos::cluster::agent::Join;
 use windlass_formats::{json, time::Millis};
 use windlass_hub::{
@@ -32,6 +32,8 @@ pub(crate) struct InProcessFleet {
     pub(crate) node: Node,
     /// The rollout check endpoints to configure on agents that join from now on.
     pub(crate) endpoints: BTreeMap<String, EndpointConfig>,
+    /// The limits of those agents.
+    pub(crate) agent_limits: Limits,
     agents: TaskTracker,
     shutdown: CancellationToken,
 }
@@ -71,6 +73,7 @@ impl InProcessFleet {
             folder,
             node,
             endpoints: BTreeMap::new(),
+            agent_limits: Limits::default(),
             agents: TaskTracker::new(),
             shutdown: CancellationToken::new(),
         })
@@ -108,8 +111,8 @@ impl InProcessFleet {
         let command = Command::AddToken { hash, cluster: name.to_owned(), expires_at };
         self.node.replica.propose("test", "test", Vec::new(), command).await?;
         let join = Join { token, pin: self.node.pin.to_string(), hubs: vec![self.node.agents_address.to_string()] };
-        let config =
-            AgentConfig { endpoints: self.endpoints.clone(), ..join.agent_config(self.folder.path().join(name)) };
+        let (endpoints, limits) = (self.endpoints.clone(), self.agent_limits.clone());
+        let config = AgentConfig { endpoints, limits, ..join.agent_config(self.folder.path().join(name)) };
         let running = self.shutdown.child_token();
         let mut agent = InProcessAgent { cluster: EmbeddedCluster::new(number), config, running };
         self.restart(&mut agent);

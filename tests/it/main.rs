@@ -40,6 +40,7 @@ mod enrolment;
 mod evidence;
 mod fair_share;
 mod fleet;
+mod forecasts;
 mod formation;
 mod generated_edits;
 mod harness_services;

@@ -1,0 +1,182 @@
+//! Compares a forecast with the differences between two snapshots of the fleet. It uses none of the product's decisions.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use serde_json::Value;
+use windlass_decide::change_plan::{ApplicationAction, Forecast, ResourceAction};
+use windlass_formats::json;
+use windlass_model::manifest::ResourceKey;
+
+pub(super) type Snapshot = BTreeMap<Place, Object>;
+
+/// The name of an object in the fleet. An Application has no cluster.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Place {
+    cluster: String,
+    pub(super) kind: String,
+    pub(super) namespace: String,
+    name: String,
+}
+
+impl Place {
+    pub(super) fn resource(cluster: &str, key: &ResourceKey) -> Self {
+        let cluster = if key.kind == "Application" { "hub" } else { cluster }.to_owned();
+        Self { cluster, kind: key.kind.clone(), namespace: key.namespace.clone(), name: key.name.clone() }
+    }
+
+    pub(super) fn application(name: &str) -> Self {
+        let (kind, namespace) = ("Application".to_owned(), "argocd".to_owned());
+        Self::resource("", &ResourceKey { group: String::new(), kind, namespace, name: name.to_owned() })
+    }
+
+    pub(super) fn is_application(&self) -> bool {
+        self.kind == "Application"
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}/{}", self.cluster, self.namespace, self.name)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Object {
+    uid: String,
+    content: Value,
+    is_terminating: bool,
+}
+
+impl Object {
+    pub(super) fn of(object: &Value, content: Value) -> Self {
+        let is_terminating = json::at(object, &["metadata", "deletionTimestamp"]).is_some();
+        Self { uid: json::text(object, &["metadata", "uid"]).to_owned(), content, is_terminating }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Effect {
+    Create,
+    Update,
+    Recreate,
+    Delete,
+    /// A deletion was cancelled.
+    Restore,
+    /// The object exists as it did before.
+    Keep,
+    /// The object has never existed, or was already Terminating.
+    Nothing,
+}
+
+impl Effect {
+    fn between(before: Option<&Object>, after: Option<&Object>) -> Self {
+        match (before, after) {
+            (None, None) => Self::Nothing,
+            (None, Some(_)) => Self::Create,
+            (Some(old), None) if old.is_terminating => Self::Nothing,
+            (Some(_), None) => Self::Delete,
+            (Some(old), Some(new)) if old.uid != new.uid && old.is_terminating => Self::Create,
+            (Some(old), Some(new)) if old.uid != new.uid => Self::Recreate,
+            (Some(old), Some(new)) => match (old.is_terminating, new.is_terminating) {
+                (false, true) => Self::Delete,
+                (true, false) => Self::Restore,
+                (true, true) => Self::Nothing,
+                (false, false) if old.content != new.content => Self::Update,
+                (false, false) => Self::Keep,
+            },
+        }
+    }
+
+    pub(super) const fn is_harmful(self) -> bool {
+        matches!(self, Self::Delete | Self::Recreate)
+    }
+}
+
+/// Returns the effects on all objects that have changed.
+pub(super) fn changes(before: &Snapshot, after: &Snapshot) -> BTreeMap<Place, Effect> {
+    let places = before.keys().chain(after.keys());
+    let effects = places.map(|place| (place.clone(), Effect::between(before.get(place), after.get(place))));
+    effects.filter(|(_, effect)| !matches!(effect, Effect::Keep | Effect::Nothing)).collect()
+}
+
+/// One statement of a forecast about one object.
+pub(super) struct Claim {
+    pub(super) place: Place,
+    /// The forecast's word for the effect.
+    pub(super) action: String,
+    /// The effects that make the statement true.
+    effects: &'static [Effect],
+    /// Whether the effect waits for something, so that it need not have happened yet.
+    pub(super) waits: bool,
+    /// Whether the forecast warns of a deletion, now or later.
+    pub(super) warns: bool,
+}
+
+pub(super) fn claims(forecast: &Forecast) -> Vec<Claim> {
+    use Effect::{Create, Delete, Keep, Nothing, Recreate, Restore, Update};
+    let mut claims = Vec::new();
+    for (group, application) in forecast.groups.iter().flat_map(|it| it.applications.iter().map(move |app| (it, app))) {
+        let effects: &[Effect] = match group.action {
+            ApplicationAction::Create => &[Create, Restore],
+            // A sync updates an Application without changing its spec.
+            ApplicationAction::Update => &[Update, Keep, Restore],
+            ApplicationAction::Delete => &[Delete, Nothing],
+        };
+        let (place, waits) =
+            (Place::application(application.name.trim_start_matches("argocd/")), !group.wait.is_empty());
+        let warns = group.action == ApplicationAction::Delete;
+        claims.push(Claim { place, action: format!("{:?}", group.action), effects, waits, warns });
+        for resource in &group.resources {
+            let effects: &[Effect] = match resource.action {
+                ResourceAction::Create => &[Create],
+                ResourceAction::Update => &[Update],
+                ResourceAction::Recreate => &[Recreate],
+                ResourceAction::RecreateIfRefused => &[Update, Recreate],
+                ResourceAction::Delete => &[Delete],
+                ResourceAction::DeleteAfterConfirmation
+                | ResourceAction::DeleteWhenPruned
+                | ResourceAction::Keep
+                | ResourceAction::Move => &[Keep],
+            };
+            let warns =
+                effects.iter().any(|it| it.is_harmful()) || resource.action == ResourceAction::DeleteAfterConfirmation;
+            // A deletion needs a reason only if it waits.
+            let waits = waits || (resource.action == ResourceAction::Delete && !resource.reason.is_empty());
+            let place = Place::resource(&application.cluster, &resource.key);
+            claims.push(Claim { place, action: format!("{:?}", resource.action), effects, waits, warns });
+        }
+    }
+    claims
+}
+
+/// Returns the places for which a forecast warns of a deletion.
+pub(super) fn warnings(forecast: &Forecast) -> BTreeSet<Place> {
+    claims(forecast).into_iter().filter(|claim| claim.warns).map(|claim| claim.place).collect()
+}
+
+/// Returns each way in which a forecast differs from what happened.
+pub(super) fn differences(forecast: &Forecast, before: &Snapshot, after: &Snapshot) -> Vec<String> {
+    let (claims, changes, mut found) = (claims(forecast), changes(before, after), Vec::new());
+    for Claim { place, action, effects, waits, .. } in &claims {
+        let effect = Effect::between(before.get(place), after.get(place));
+        let is_outstanding = *waits && !changes.contains_key(place);
+        if !effects.contains(&effect) && !is_outstanding {
+            found.push(format!("{place}: the forecast has {action}, but the effect is {effect:?}"));
+        }
+    }
+    for (place, effect) in changes.iter().filter(|(place, _)| claims.iter().all(|claim| claim.place != **place)) {
+        found.push(format!("{place}: the forecast lacks {effect:?}"));
+    }
+    let harmed = || changes.iter().filter(|(_, effect)| effect.is_harmful());
+    if harmed().next().is_some() && !forecast.harmful {
+        found.push("the forecast is not marked as harmful".to_owned());
+    }
+    let lost = harmed().filter(|(place, _)| place.kind == "PersistentVolumeClaim").count();
+    if lost > forecast.summary.data_deletions {
+        found.push(format!("{lost} claims are lost, but the summary has {}", forecast.summary.data_deletions));
+    }
+    found
+}
