@@ -260,7 +260,11 @@ pub const RULES: [Rule; 19] = [
 /// Returns every reason why the resource must stay, in the order of [`RULES`].
 pub fn may_delete(facts: &DeleteFacts, action: DeleteAction, consent: Consent) -> Result<DeletePermit, Vec<Blocker>> {
     let stopping = RULES.iter().filter(|rule| (rule.applies)(facts) && rule.stops(action, consent, facts.is_data));
-    let blockers: Vec<Blocker> = stopping.map(|rule| Blocker::of(rule.reason)).collect();
+    let mut blockers: Vec<Blocker> = stopping.map(|rule| Blocker::of(rule.reason)).collect();
+    if blockers.iter().any(|it| it.reason == Reason::LargePrune) {
+        // No forecast can have listed the deletion, and another sync would not carry it out.
+        blockers.retain(|it| it.reason != Reason::Unconfirmed);
+    }
     let disposal = if facts.is_needed { Disposal::Untrack } else { Disposal::Delete };
     if blockers.is_empty() {
         Ok(DeletePermit { action, consent, disposal, knows_contents: false })

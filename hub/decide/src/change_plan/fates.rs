@@ -158,6 +158,9 @@ impl FateReader<'_> {
         fate.delay = match after {
             None => None,
             Some(_) if self.state.is_deletion_restrained(name) => Some(Delay::manual("the end of the freeze or hold")),
+            Some(it) if is_skipped(it) || PausedCluster::of_application(live, name).is_some() => {
+                Some(Delay::manual("the end of the pause"))
+            }
             Some(it) if it.has_finalizer(HELD_FINALIZER) => Some(Delay::automatic("the end of the undelete period")),
             Some(_) => live.assignment(name).and_then(|record| link_delay(self.state, &record.cluster)),
         };

@@ -2,6 +2,7 @@
 
 use windlass_hub_core::state::{ObjectKey, ObjectRecord, State};
 use windlass_model::{
+    application_status::ApplicationStatus,
     ids::NamespacedName,
     resource::{Decision, OVERRIDE_OPTION},
 };
@@ -66,6 +67,7 @@ pub(crate) fn of_sync(
     if state.is_tracked(name) && !is_rollback {
         let message = format!("revision {} skips the steps, approvals and checks of a rollout", bundle.revision);
         bypasses.push(Bypass::new(format!("gates {}", bundle.digest), message));
+        bypasses.extend(failure_elsewhere(state, name).map(|failure| Bypass::new("failure", failure)));
     }
     bypasses
 }
@@ -123,7 +125,7 @@ pub(crate) fn of_decision(view: &RolloutView<'_>, request: &Request) -> Vec<Bypa
     if view.awaits_images() {
         bypasses.push(Bypass::new(format!("images {step}"), view.image_warning().why));
     }
-    bypasses.extend(failure(view).or_else(|| degradation(view)).map(|failure| Bypass::new("failure", failure)));
+    bypasses.extend(failure(view).or_else(|| early_failure(view)).map(|failure| Bypass::new("failure", failure)));
     bypasses
 }
 
@@ -146,9 +148,29 @@ fn failure(view: &RolloutView<'_>) -> Option<String> {
     Some(format!("revision {} has failed on {name}{more}: {cause}{detail}", view.rollout.revision))
 }
 
-/// Describes the first Application that is Degraded, and does not count as failed yet.
-fn degradation(view: &RolloutView<'_>) -> Option<String> {
-    let mut updating = view.members_where(|class| class.state == MemberState::Updating);
-    let (name, _) = updating.find(|(_, member)| member.degraded_since.is_some())?;
-    Some(format!("revision {} is Degraded on {name}, and may be about to fail", view.rollout.revision))
+/// Describes the first Application that is Degraded or retries its sync, and does not count as failed yet.
+fn early_failure(view: &RolloutView<'_>) -> Option<String> {
+    let revision = &view.rollout.revision;
+    for (name, member) in view.members_where(|class| class.state == MemberState::Updating) {
+        if member.degraded_since.is_some() {
+            return Some(format!("revision {revision} is Degraded on {name}, and may be about to fail"));
+        }
+        let Some(application) = view.state.object(&ObjectKey::application(name)) else { continue };
+        let application = application.value();
+        let operation = ApplicationStatus::of(&application).operation_state();
+        let retries = operation.as_json().and_then(|it| it.get("retryCount")?.as_u64()).unwrap_or_default();
+        if operation.is_in_progress() && retries > 0 {
+            return Some(format!("the sync of revision {revision} is failing on {name}: {}", operation.message()));
+        }
+    }
+    None
+}
+
+/// Describes the failure of an unfinished rollout that has yet to update an Application.
+fn failure_elsewhere(state: &State, name: &NamespacedName) -> Option<String> {
+    let (scope_id, scope, _) = state.ledger().track(name)?;
+    let is_waiting = |id| scope.member(id, name).is_some_and(|member| member.state == MemberState::Waiting);
+    let waiting = scope.rollouts().map(|(id, _)| id).filter(|id| is_waiting(*id));
+    let mut views = waiting.filter_map(|id| RolloutView::new(state, scope_id, scope, id));
+    views.find_map(|view| early_failure(&view))
 }
