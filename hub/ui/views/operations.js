@@ -78,7 +78,7 @@ function syncFields(fullApp) {
   );
   return [
     columns(
-      checkbox("Prune", "prune", false, "Delete resources that are no longer in Git."),
+      checkbox("Prune", "prune", false, "Delete resources that are no longer in Git. With automated pruning, a full sync always does."),
       checkbox("Dry run", "dryRun", false, "Preview the sync without changing the cluster."),
       checkbox("Apply only", "applyOnly", false, "Skip hooks."),
       checkbox("Force", "force", false, "Delete and recreate resources that cannot be updated."),

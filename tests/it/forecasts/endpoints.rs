@@ -9,8 +9,9 @@ use windlass_model::resource::Kind;
 use windlass_tests::scenario;
 
 use super::{
-    fleet::{FLAKY, OWN, PROBE, UntidyFleet, act, connect, delete, forecast, items, patch, post, sync},
+    fleet::{FLAKY, OWN, PROBE, UntidyFleet, act, connect, delete, forecast, items, name_of, patch, post, sync},
     oracle::{self, Snapshot},
+    repository::GATED,
 };
 use crate::plan::ARGO;
 
@@ -281,6 +282,31 @@ fn a_rollback_ends_a_waiting_sync_that_never_reached_the_history() -> Result<()>
         assert_eq!(oracle::differences(&shown, &before, &fleet.snapshot()), [""; 0]);
         let status = fleet.get(&format!("{ARGO}/applications/manual")).await?["status"].take();
         assert_eq!(status["operationState"]["phase"], "Succeeded");
+        Ok(())
+    })
+}
+
+#[test]
+fn an_approval_names_the_data_that_the_canary_keeps_for_a_rollback() -> Result<()> {
+    scenario(async {
+        let mut fleet = UntidyFleet::start().await?;
+        fleet.populate().await?;
+        let approvals = async |fleet: &UntidyFleet| {
+            let (path, body) =
+                (format!("{OWN}/namespaces/argocd/rollouts"), json!({"windlass.io/decision": "approve"}));
+            let mut rollouts = fleet.list(&path).await?;
+            rollouts.retain(|it| name_of(it).starts_with(GATED) && it["status"]["phase"] != "Succeeded");
+            let approve = |it| patch(format!("{path}/{}", name_of(it)), json!({"metadata": {"annotations": body}}));
+            anyhow::Ok(Vec::from_iter(rollouts.iter().map(approve)))
+        };
+        for approval in approvals(&fleet).await? {
+            fleet.send(&approval).await?;
+        }
+        fleet.settle().await?;
+        remove(&mut fleet, GATED, &["data"]).await?;
+        let shown = forecast(&fleet.api, &approvals(&fleet).await?).await?;
+        let deleted = Vec::from_iter(oracle::warnings(&shown).iter().map(ToString::to_string));
+        assert_eq!(deleted, ["north:shop/data", "south:shop/data", "west:shop/data"], "{shown:#?}");
         Ok(())
     })
 }

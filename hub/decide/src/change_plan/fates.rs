@@ -45,6 +45,8 @@ pub enum Work {
         /// Whether a rollout step starts the sync, even without automated sync.
         by_step: bool,
     },
+    /// The running version may pass its rollout, which releases the data that was kept for a rollback.
+    Settling(Arc<Version>),
     /// The assignment has a new manual sync.
     Operation,
     /// A user has confirmed a prune or a deletion that was waiting.
@@ -146,7 +148,7 @@ impl FateReader<'_> {
         let key = ObjectKey::application(name);
         let (before, after) = (live.object(&key)?, self.state.object(&key));
         let is_thawed = live.is_deletion_restrained(name) && !self.state.is_deletion_restrained(name);
-        if !was_living && !fate.is_written && !is_thawed && !self.rehearsal.woken_deletions.contains(name) {
+        if !was_living && !fate.is_written && !is_thawed && !self.rehearsal.woken_data.contains(name) {
             return None;
         }
         let is_confirmed = before.deleting && after.is_some_and(|after| confirms(before, after));
@@ -211,6 +213,10 @@ impl FateReader<'_> {
         let (version, policy) = match (&heading, running) {
             (Some(heading), _) => (Arc::clone(heading.version), self.state.requested_policy(name, assignment)),
             (None, Some(version)) if has_moved || is_woken => (Arc::clone(version), (*assignment.policy).clone()),
+            (None, Some(version)) if self.rehearsal.woken_data.contains(name) => {
+                fate.work = Work::Settling(Arc::clone(version));
+                return;
+            }
             (None, _) if is_woken => {
                 // A restraint keeps the target from being released, and the planner releases it afterwards.
                 let is_postponed = self.state.postponed_placement(name).is_some() && self.state.is_waiting(name);

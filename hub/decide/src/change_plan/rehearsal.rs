@@ -25,9 +25,8 @@ use windlass_model::{
 };
 use windlass_rollout::{Comparison, KeptFields, ScopeId};
 
-use super::{Draft, Finding, ProblemType, draft::set_error, living};
+use super::{Draft, Finding, ParentGate, ProblemType, draft::set_error, living};
 use crate::{
-    access::{Rights, authorize_run},
     planner::{
         ApplicationRender, Renders,
         removal_gate::{Dependents, RemovalGate},
@@ -64,8 +63,8 @@ pub struct Rehearsal {
     pub(super) touched: BTreeSet<NamespacedName>,
     /// Those of them whose agents may have work even without a new release.
     pub(super) woken: BTreeSet<NamespacedName>,
-    /// The deleted Applications whose data stops waiting for a broken Application.
-    pub(super) woken_deletions: BTreeSet<NamespacedName>,
+    /// The Applications whose data stops waiting for a broken Application, or for a rollout that may be rolled back.
+    pub(super) woken_data: BTreeSet<NamespacedName>,
     /// The manual syncs that have started, each with the safeguards that it bypasses.
     pub(super) syncs: BTreeMap<NamespacedName, Vec<Bypass>>,
     pub(super) findings: Vec<(ObjectKey, Finding)>,
@@ -87,7 +86,7 @@ impl Rehearsal {
             baseline: branch(Draft::for_forecast(&live)),
             live,
             woken: BTreeSet::new(),
-            woken_deletions: BTreeSet::new(),
+            woken_data: BTreeSet::new(),
             syncs: BTreeMap::new(),
             findings: Vec::new(),
             renders: Renders::default(),
@@ -184,18 +183,10 @@ impl Rehearsal {
         self.await_deletion(key, &Delay::manual("the confirmation of its parent's prune"));
     }
 
-    /// Applies a run of an ApplicationSet's generators to one branch. Apply that of the baseline first.
-    pub fn store_generated(
-        &mut self,
-        branch: Branch,
-        key: &ObjectKey,
-        spec: &ApplicationSetSpec,
-        mut run: GeneratorRun,
-    ) {
+    /// Applies an authorized run of an ApplicationSet's generators to one branch. Apply that of the baseline first.
+    pub fn store_generated(&mut self, branch: Branch, key: &ObjectKey, spec: &ApplicationSetSpec, run: &GeneratorRun) {
         let BranchState { draft, waiting } = if branch == Branch::Acted { &mut self.acted } else { &mut self.baseline };
-        let Some(record) = draft.state().object(key).cloned() else { return };
-        authorize_run(draft.state(), (key, &record), spec, &mut run);
-        let stored = draft.store_generated(key, spec, &run);
+        let stored = draft.store_generated(key, spec, run);
         let set = draft.state().object(key).map(|set| set.value()).unwrap_or_default();
         let gate = RemovalGate::new(draft.state());
         for name in stored.iter().flatten() {
@@ -209,7 +200,7 @@ impl Rehearsal {
         }
         if branch == Branch::Acted {
             self.touched.extend(self.acted.waiting.keys().cloned());
-            self.report_set(key, &set, &run);
+            self.report_set(key, &set, run);
             self.note_rejection(key, stored.map(drop));
         }
     }
@@ -310,7 +301,7 @@ impl Rehearsal {
 
     /// Carries out the deletions of children that a rollout has just released. Returns the ApplicationSets that have such
     /// deletions, and must be generated again for them.
-    pub fn follow_released_removals(&mut self) -> BTreeSet<ObjectKey> {
+    pub fn follow_released_removals<G: ParentGate>(&mut self) -> BTreeSet<ObjectKey> {
         let (state, mut sets) = (self.state(Branch::Acted).clone(), BTreeSet::new());
         for (name, id) in state.ledger().applications() {
             let key = ObjectKey::application(name);
@@ -324,7 +315,7 @@ impl Rehearsal {
             // The owner of a dropped Application is an ApplicationSet that its own parent may have dropped.
             let dropped = [&key, &owner].into_iter().find(|it| self.is_pruned_by_parent(it));
             match dropped.and_then(|it| Some((it, state.object(it)?.parent(state.control_namespace())?))) {
-                Some((dropped, parent)) => self.prune_child(parent, dropped),
+                Some((dropped, parent)) => self.prune_child::<G>(parent, dropped),
                 None => sets.extend((owner.kind == Kind::ApplicationSet).then_some(owner)),
             }
         }
@@ -343,25 +334,25 @@ impl Rehearsal {
     }
 
     /// Applies a manifest of a parent to the hub's own API. `previous` is the one that it has applied before.
-    pub fn apply_child(
+    pub fn apply_child<G: ParentGate>(
         &mut self,
         parent: &NamespacedName,
         key: &ObjectKey,
         previous: Option<&Value>,
         manifest: &Value,
     ) {
-        let result = self.acted.draft.apply_manifest::<Rights>(parent, key, previous, manifest);
+        let result = self.acted.draft.apply_manifest::<G>(parent, key, previous, manifest);
         self.note_rejection(&ObjectKey::application(parent), result);
     }
 
     /// Deletes an object that a parent prunes, or records that a gate delays that.
-    pub fn prune_child(&mut self, parent: &NamespacedName, key: &ObjectKey) {
+    pub fn prune_child<G: ParentGate>(&mut self, parent: &NamespacedName, key: &ObjectKey) {
         let state = self.state(Branch::Acted);
         if let Some(obstacle) = RemovalGate::new(state).obstacle(key, Dependents::Deleted) {
             let delay = gate_delay(state, &obstacle);
             self.await_deletion(key, &delay);
         } else {
-            let result = self.acted.draft.prune::<Rights>(parent, key);
+            let result = self.acted.draft.prune::<G>(parent, key);
             self.note_rejection(&ObjectKey::application(parent), result);
         }
     }

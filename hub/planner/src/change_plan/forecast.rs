@@ -17,16 +17,20 @@ use futures::{StreamExt as _, stream};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use windlass_decide::{
-    access::PlanAccess,
+    access::{PlanAccess, Rights, authorize_run, sets::has_generator},
     change_plan::{
-        BoundForecast, Branch, Draft, Fate, FateEffects, Finding, ForecastBuilder, ProblemType, Rehearsal, Work, living,
+        BoundForecast, Branch, ChangedResource, Draft, Fate, FateEffects, Finding, ForecastBuilder, ProblemType,
+        Rehearsal, ResourceAction, Work, living,
     },
     status::blockers::{AwaitedReceiver, receiver_of_deletion},
 };
-use windlass_hub_core::{ObjectKey, State, app_of_apps};
+use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps};
 use windlass_hub_state::{calendar::CronCalendar, repositories::Repositories};
-use windlass_model::resource::{ClusterSecret, Kind};
-use windlass_rollout::{Comparison, KeptFields};
+use windlass_model::{
+    ids::NamespacedName,
+    resource::{ClusterSecret, Kind},
+};
+use windlass_rollout::{Comparison, KeptFields, Version};
 
 use self::renders::ActionRenderer;
 use super::{
@@ -114,11 +118,12 @@ impl ForecastRun {
         let (mut changed, mut sets) = (self.rehearsal.written().clone(), BTreeSet::new());
         let mut parents = children::FollowedParents::default();
         self.rehearsal.follow_freezes();
+        self.rehearsal.follow_decisions();
         for _ in 0..ROUNDS_MAX {
             self.follow_cluster_secrets(&changed);
             changed.append(&mut self.rehearsal.take_changed());
             self.rehearsal.follow_deletions(&mut changed);
-            sets.append(&mut self.rehearsal.due_sets(&changed));
+            sets.append(&mut self.rehearsal.due_sets(&changed, reads_clusters));
             for key in &sets {
                 Box::pin(self.generate(key)).await;
             }
@@ -129,7 +134,7 @@ impl ForecastRun {
             Box::pin(self.deploy(&changed)).await?;
             // Those steps have written only statuses and assignments.
             self.rehearsal.take_changed();
-            sets = self.rehearsal.follow_released_removals();
+            sets = self.rehearsal.follow_released_removals::<Rights>();
             Box::pin(parents.follow(&mut self.rehearsal, &self.renderer)).await;
             changed = self.rehearsal.take_changed();
             if changed.is_empty() && sets.is_empty() {
@@ -166,11 +171,13 @@ impl ForecastRun {
         let services = GeneratorServices { sources, providers, sealer };
         for branch in [Branch::Baseline, Branch::Acted] {
             let state = Arc::new(self.rehearsal.state(branch).clone());
-            let Some(set) = living(&state, key).map(|record| record.value()) else { continue };
+            let Some(record) = living(&state, key).cloned() else { continue };
+            let set = record.value();
             let running = Box::pin(previews.run(services, state, &key.name.namespace, &set));
             let finding = match tokio::time::timeout(SOURCE_TIMEOUT, running).await {
-                Ok(Ok(preview)) => {
-                    self.rehearsal.store_generated(branch, key, &preview.spec, preview.run);
+                Ok(Ok(mut preview)) => {
+                    authorize_run(self.rehearsal.state(branch), (key, &record), &preview.spec, &mut preview.run);
+                    self.rehearsal.store_generated(branch, key, &preview.spec, &preview.run);
                     continue;
                 }
                 Ok(Err(PreviewError::Invalid(message))) => Finding::new(ProblemType::Error, message),
@@ -219,6 +226,11 @@ impl ForecastRun {
     }
 }
 
+fn reads_clusters(set: &ObjectRecord) -> bool {
+    let set = set.value();
+    has_generator(&set, "clusters") || has_generator(&set, "clusterDecisionResource")
+}
+
 async fn effects_of(reader: &EffectReader, rehearsal: &Rehearsal, fate: &Fate) -> ResourceEffects {
     let occasion = match &fate.work {
         Work::None => return ResourceEffects::default(),
@@ -226,8 +238,28 @@ async fn effects_of(reader: &EffectReader, rehearsal: &Rehearsal, fate: &Fate) -
         Work::Release { version, policy, is_undo, by_step } => {
             Occasion::Release { version, policy, is_undo: *is_undo, by_step: *by_step }
         }
+        Work::Settling(version) => return Box::pin(released_data(reader, rehearsal, &fate.name, version)).await,
         Work::Operation => Occasion::Operation,
         Work::Confirmation => Occasion::Confirmation,
     };
     reader.effects(rehearsal.live(), rehearsal.state(Branch::Acted), &fate.name, occasion).await
+}
+
+/// Returns the data that an Application deletes once the rollout of its running version has succeeded.
+async fn released_data(
+    reader: &EffectReader,
+    rehearsal: &Rehearsal,
+    name: &NamespacedName,
+    version: &Arc<Version>,
+) -> ResourceEffects {
+    let (live, state) = (rehearsal.live(), rehearsal.state(Branch::Acted));
+    let Some(assignment) = state.assignment(name) else { return ResourceEffects::default() };
+    let occasion = Occasion::Release { version, policy: &assignment.policy, is_undo: false, by_step: false };
+    let ResourceEffects { resources, unknowns, .. } = reader.effects(live, state, name, occasion).await;
+    let is_released = |it: &&ChangedResource| it.may_hold_data && it.action == ResourceAction::Delete;
+    let resources: Arc<[ChangedResource]> = resources.iter().filter(is_released).cloned().collect();
+    if resources.is_empty() {
+        return ResourceEffects::default();
+    }
+    ResourceEffects { resources, unknowns, is_incomplete: false }
 }

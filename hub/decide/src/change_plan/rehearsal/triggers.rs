@@ -7,11 +7,14 @@ use windlass_hub_core::{
     applications::is_skipped,
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
 };
-use windlass_model::{ids::NamespacedName, resource::Kind};
+use windlass_model::{
+    ids::NamespacedName,
+    resource::{Decision, Kind},
+};
+use windlass_rollout::{Action, Request};
 
 use super::{Branch, Rehearsal};
 use crate::{
-    access::sets::has_generator,
     change_plan::{Finding, ProblemType, living},
     planner::{Applications, PreparedApplication},
     projects::{effective_spec, windows},
@@ -28,6 +31,18 @@ impl Rehearsal {
             let message = "the Application is frozen: it gets no change, and keeps self-healing";
             self.findings.push((ObjectKey::application(name), Finding::new(ProblemType::Warning, message)));
         }
+    }
+
+    /// Records the Applications that keep data for a rollback, if a request lets their rollout advance.
+    pub fn follow_decisions(&mut self) {
+        use Decision::{Approve, Emergency, Promote, Resume, Skip};
+        let advances =
+            |it: &Request| matches!(it.action, Action::Decide(Approve | Emergency | Promote | Resume | Skip));
+        for (_, scope) in self.requested.ledger().scopes().filter(|(_, it)| it.requests().iter().any(advances)) {
+            let keeping = scope.tracks().filter(|(_, track)| track.guard.keeps_data);
+            self.woken_data.extend(keeping.map(|(name, _)| name.clone()));
+        }
+        self.touched.extend(self.woken_data.iter().cloned());
     }
 
     /// Records the data that waits for an Application which the requests delete or repair, because it may have moved there.
@@ -48,7 +63,7 @@ impl Rehearsal {
                 let key = ObjectKey::application(name);
                 let is_waiting = |state: &State| state.object(&key).is_some_and(|it| waits(state, (name, it)));
                 if is_waiting(live) && !is_waiting(state) {
-                    self.woken_deletions.insert(name.clone());
+                    self.woken_data.insert(name.clone());
                 }
             }
             for key in live.assignments_of(cluster).map(|(name, _)| ObjectKey::application(name)) {
@@ -58,22 +73,22 @@ impl Rehearsal {
                 }
             }
         }
-        self.touched.extend(self.woken_deletions.iter().cloned());
+        self.touched.extend(self.woken_data.iter().cloned());
     }
 
     /// Returns the ApplicationSets whose result can depend on the `changed` objects.
     #[must_use]
-    pub fn due_sets(&self, changed: &BTreeSet<ObjectKey>) -> BTreeSet<ObjectKey> {
+    pub fn due_sets(
+        &self,
+        changed: &BTreeSet<ObjectKey>,
+        reads_clusters: fn(&ObjectRecord) -> bool,
+    ) -> BTreeSet<ObjectKey> {
         let state = self.state(Branch::Acted);
         let has_new_clusters = changed.iter().any(|key| matches!(key.kind, Kind::Cluster | Kind::AppProject));
         let has_new_settings = changed.iter().any(|key| key.kind == Kind::ConfigMap);
         let mut due = BTreeSet::new();
         for (key, set) in state.objects(Kind::ApplicationSet, None).filter(|(_, set)| !set.deleting) {
-            let reads_clusters = || {
-                let set = set.value();
-                has_generator(&set, "clusters") || has_generator(&set, "clusterDecisionResource")
-            };
-            if changed.contains(key) || has_new_settings || (has_new_clusters && reads_clusters()) {
+            if changed.contains(key) || has_new_settings || (has_new_clusters && reads_clusters(set)) {
                 due.insert(key.clone());
             }
         }

@@ -235,7 +235,11 @@ impl SyncCase {
         let request = new.operation.as_deref().filter(|it| !it.dry_run && !it.terminate)?;
         let bundle = digest(request.bundle.as_ref().or(new.released.as_ref()))?;
         let is_moved = old.is_some_and(|old| is_move(&old.cluster, &new.cluster));
-        Some(Self { request: Some(anonymous(request)), is_moved, ..Self::new(draft, name, new, bundle) })
+        let mut sync = Self { request: Some(anonymous(request)), is_moved, ..Self::new(draft, name, new, bundle) };
+        // No rollout has verified a version that is synced ahead of it.
+        let is_ahead = old.is_some_and(|old| digest(old.released.as_ref()) != Some(bundle));
+        sync.rules.keeps_data |= is_ahead && draft.is_tracked(name);
+        Some(sync)
     }
 
     /// Returns the rest of the running sync. A confirmation applies to no later one.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use windlass_decide::access::Rights;
 use windlass_decide::change_plan::{Branch, ChangedResource, Fate, Rehearsal, ResourceAction, Work};
 use windlass_engine::prepare::prepare;
 use windlass_hub_core::{
@@ -33,7 +34,7 @@ impl FollowedParents {
             |name: &NamespacedName| state.assignment(name).is_some_and(|it| it.cluster == app_of_apps::CLUSTER);
         for fate in rehearsal.fates(&CronCalendar, is_parent) {
             // The deletion of a parent takes its children along in another way.
-            let is_sync = !matches!(fate.work, Work::None | Work::Deletion { .. });
+            let is_sync = !matches!(fate.work, Work::None | Work::Deletion { .. } | Work::Settling(_));
             if is_sync && self.0.insert(fate.name.clone(), fate.work.clone()).as_ref() != Some(&fate.work) {
                 Box::pin(sync(rehearsal, renderer, &fate)).await;
             }
@@ -57,7 +58,7 @@ async fn sync(rehearsal: &mut Rehearsal, renderer: &ActionRenderer, fate: &Fate)
         };
         let key = ObjectKey::new(info.kind, resource.namespace.as_str(), resource.name.as_str());
         match (action, &fate.delay) {
-            (ResourceAction::Delete, None) => rehearsal.prune_child(parent, &key),
+            (ResourceAction::Delete, None) => rehearsal.prune_child::<Rights>(parent, &key),
             (ResourceAction::Delete, Some(delay)) => rehearsal.await_deletion(&key, delay),
             (ResourceAction::DeleteAfterConfirmation, _) => rehearsal.await_confirmed_deletion(&key),
             (action, None) if action.is_applied() => {
@@ -66,7 +67,7 @@ async fn sync(rehearsal: &mut Rehearsal, renderer: &ActionRenderer, fate: &Fate)
                     continue;
                 };
                 let old = before.get(resource).map(|old| prepare(old, resource, &tracking));
-                rehearsal.apply_child(parent, &key, old.as_ref(), &prepare(new, resource, &tracking));
+                rehearsal.apply_child::<Rights>(parent, &key, old.as_ref(), &prepare(new, resource, &tracking));
             }
             _ => {}
         }
