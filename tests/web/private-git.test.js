@@ -59,7 +59,9 @@ describe("a private Git server", { skip: !TOOLS && "WINDLASS_TOOLS_BIN is not se
 
     await admin.open("/applications");
     const bodies = [];
-    admin.page.on("response", (response) => response.url().includes("/repositories") && bodies.push(response.text()));
+    // A cached script has no body.
+    const isListing = (response) => response.url().includes("/repositories") && response.status() !== 304;
+    admin.page.on("response", (response) => isListing(response) && bodies.push(response.text()));
     await admin.press("New application");
     await admin.fill({ Name: "mail", Namespace: "mail" });
     await admin.choose("Choose: Cluster", "berlin");
