@@ -241,7 +241,14 @@ sequentialTest("the Skip dialog names the Applications to skip", async () => {
   await fleet.create(`${ARGO}/applications`, "Application", metadata, { spec: fleet.spec("cart", "ohio") });
   await admin.follow(/^Rollouts/);
   await admin.follow("cart");
-  await admin.pick("More", "Skip");
+  // A failure that appears after the forecast would refuse the decision.
+  await until(async () => {
+    await admin.pick("More", "Skip");
+    await admin.waitForText("passes without having verified", "dialog");
+    if (/is Degraded on|has failed on/.test(await admin.page.getByRole("dialog").innerText())) return true;
+    await admin.clickInDialog("Cancel");
+    return false;
+  });
   await admin.waitForText("Will be skipped: cart.", "dialog");
   await admin.clickInDialog("Skip");
   await admin.waitForStatus("Succeeded");
