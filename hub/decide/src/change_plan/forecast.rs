@@ -95,7 +95,7 @@ pub struct ForecastGroup {
     /// The revision that the Applications get, or empty if they get none.
     #[serde(default)]
     pub revision: String,
-    /// What the effect waits for, such as an approval or an offline cluster. Empty if it begins at once.
+    /// The cause of the delay, such as an approval or an offline cluster. Empty if the effect begins at once.
     #[serde(default)]
     pub wait: String,
     /// The resources that change or are given up, with deletions first.

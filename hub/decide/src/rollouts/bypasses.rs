@@ -18,7 +18,7 @@ use crate::planner::keeps_rejected_change;
 /// A safeguard that does not apply to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bypass {
-    /// What a user confirms. It names manifests and not their revision, so that an unrelated commit leaves it as it is.
+    /// The key that a confirmation covers. It names manifests, not their revision, so an unrelated commit does not change it.
     pub(crate) identity: String,
     pub(crate) message: String,
 }
