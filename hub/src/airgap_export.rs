@@ -25,7 +25,7 @@ use windlass_decide::{
     planner,
 };
 use windlass_encryption::Recipient;
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_hub_api::BackendError;
 use windlass_hub_core::{
     Command, ObjectKey, State,
@@ -132,7 +132,8 @@ impl Exporter {
         let uid = uid.ok_or_else(|| BackendError::NotFound(format!("clusters.windlass.io {name:?} not found")))?;
         if !state.is_air_gapped(&uid) {
             return Err(BackendError::Invalid(format!(
-                "cluster {name:?} is not air-gapped: run `windlass cluster set {name} --air-gapped` first"
+                "cluster {name:?} is not air-gapped: run `{}` first",
+                command!("windlass cluster set {} --air-gapped", name)
             )));
         }
         let mut parts = desired::delta(&state, &uid, Epoch::ZERO, Generation::ZERO);

@@ -7,6 +7,7 @@ mod survivor;
 use std::{io::Write as _, net::Ipv4Addr, process::ExitCode, time::Duration};
 
 use clap::{Args, Parser, Subcommand};
+use windlass_formats::{command, command_line::CommandLine};
 use windlass_hub_state::trust::ADMIN_KUBECONFIG;
 
 use self::recovery::{RestoreFlags, VerifyFlags, restore_group, verify_backup};
@@ -142,35 +143,31 @@ async fn initialize(config: &Config) -> anyhow::Result<()> {
         "\nThe admin token is shown only once. To start the hub and check its status, run:\n  {}",
         serve_command(config)
     )?;
-    writeln!(talk, "  export WINDLASS_KUBECONFIG={}\n  windlass hub status", made.kubeconfig.display())?;
+    let export = command!("export WINDLASS_KUBECONFIG={}", made.kubeconfig.display());
+    writeln!(talk, "  {export}\n  windlass hub status")?;
     Ok(())
 }
 
 /// Returns the `windlass-hub serve` command line for `config`, omitting flags that have their default value.
-fn serve_command(config: &Config) -> String {
-    let mut words = vec!["windlass-hub serve --data".to_owned(), config.data.display().to_string()];
+fn serve_command(config: &Config) -> CommandLine {
+    let mut flags = Vec::new();
     for (flag, address, port) in [
         ("--listen-agents", config.listen_agents, DEFAULT_PORT),
         ("--listen-api", config.listen_api, DEFAULT_PORT),
         ("--listen-peers", config.listen_peers, DEFAULT_PEER_PORT),
     ] {
         if address != (Ipv4Addr::UNSPECIFIED, port).into() {
-            words.push(address_flag(flag, &address.to_string()));
+            flags.push(CommandLine::new(flag, &[]).operands([address]));
         }
     }
-    words.extend(config.advertise.iter().map(|address| address_flag("--advertise", address)));
+    flags.extend(config.advertise.iter().map(|address| command!("--advertise {}", address)));
     if config.api.advertise != config.advertise {
-        words.extend(config.api.advertise.iter().map(|address| address_flag("--advertise-api", address)));
+        flags.extend(config.api.advertise.iter().map(|address| command!("--advertise-api {}", address)));
     }
     if config.operator_key_file != config.data.join("operator.key") {
-        words.push(format!("--operator-key-file {}", config.operator_key_file.display()));
+        flags.push(command!("--operator-key-file {}", config.operator_key_file.display()));
     }
-    words.join(" ")
-}
-
-/// Returns a flag with an address for a shell, which would read the brackets of an IPv6 address as a pattern.
-fn address_flag(flag: &str, address: &str) -> String {
-    if address.starts_with('[') { format!("{flag} '{address}'") } else { format!("{flag} {address}") }
+    command!("windlass-hub serve --data {}", config.data.display()).with(flags)
 }
 
 async fn print_token(config: &Config, seconds: u64) -> anyhow::Result<()> {

@@ -19,6 +19,7 @@ mod argo_import;
 mod argo_rollouts;
 mod argo_settings;
 mod argocd_cli;
+mod awkward_text;
 mod backup;
 mod blockers;
 mod cases;

@@ -20,6 +20,7 @@ mod log_fields;
 mod manual;
 mod maps;
 mod precedence;
+mod printed_commands;
 mod shared;
 mod source;
 mod stored_json;
@@ -58,6 +59,7 @@ fn the_sources_follow_the_rules() -> Result<()> {
         ("every deletion has a cause", deletions::check(&sources)),
         ("the agent and the hub each collect guards once", guards::check(&sources)),
         ("printed kubectl commands name their context", kubectl::check_sources(&sources)),
+        ("printed commands quote their values", printed_commands::check(&sources)?),
         ("one crate makes all HTTP requests", http_clients::check_owners(&sources)),
         ("HTTP clients need no CA certificates", http_clients::check(&sources)),
         ("top level modules have no import cycles", cycles::check(&sources, cycles::EXCEPTIONS)),

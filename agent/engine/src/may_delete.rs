@@ -7,6 +7,7 @@
 //! Invariant: nothing is deleted without a [`DeletePermit`]. Other modules only supply facts, so a new safeguard is one
 //! fact and one row of [`RULES`]. The manual's table is generated from those rows.
 
+use windlass_formats::{command, command_line::CommandLine};
 use windlass_model::{
     confirmed_deletions::ConfirmedDeletions,
     manifest::ResourceKey,
@@ -243,7 +244,7 @@ pub const RULES: [Rule; 19] = [
     rule(Reason::UnknownReceiver, MOVE, Override::Approval, |it| it.has_unknown_receiver)
         .or_in_cluster(|it| it.has_unknown_receiver),
     rule(Reason::BrokenReceiver, UNDO, Override::Approval, |it| it.has_broken_receiver),
-    rule(Reason::Unconfirmed, WRITE, Override::Command("sync", " --prune"), |it| it.is_unconfirmed),
+    rule(Reason::Unconfirmed, WRITE, Override::Command("sync", "--prune"), |it| it.is_unconfirmed),
     rule(Reason::Confirmation, CASCADE, CONFIRM, |it| it.option == DeletionPermission::NeedsConfirmation),
     cluster_rule(Reason::ReceiverLoading, ALL, Override::None, |it| {
         it.neighbours.as_ref().is_err_and(|it| !it.is_content())
@@ -345,12 +346,15 @@ impl Override {
     /// Returns the command for an Application. `data` are the resources that an approval must name.
     #[must_use]
     pub fn command(self, application: &dyn std::fmt::Display, data: &[String]) -> Option<String> {
-        let named: String = data.iter().flat_map(|resource| [" --resource ", resource]).collect();
-        match self {
-            Self::None => None,
-            Self::Prune => Some(format!("windlass app sync {application} --prune")),
-            Self::Approval => Some(format!("windlass app sync {application} --prune --approve-prune{named}")),
-            Self::Command(verb, flags) => Some(format!("windlass app {verb} {application}{flags}")),
-        }
+        let command = match self {
+            Self::None => return None,
+            Self::Prune => command!("windlass app sync {} --prune", application),
+            Self::Approval => command!("windlass app sync {} --prune --approve-prune", application)
+                .with(data.iter().map(|resource| command!("--resource {}", resource))),
+            Self::Command(verb, flags) => {
+                command!("windlass app {} {}", verb, application).and(CommandLine::new(flags, &[]))
+            }
+        };
+        Some(command.to_string())
     }
 }

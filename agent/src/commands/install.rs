@@ -18,6 +18,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use windlass_airgap::{export::Export, kit::Kit};
 use windlass_encryption::Passphrase;
+use windlass_formats::command;
 use windlass_model::ids::Digest;
 
 use self::host::Host;
@@ -134,14 +135,10 @@ async fn install(
         );
     }
     let (binary, settings) = (host.service.binary.display(), host.service.settings.display());
-    next.push(format!(
-        "When the Applications run, write a report: {binary} report --config {settings} -o {cluster}.report"
-    ));
-    next.push(format!(
-        "Send the agent's key separately from the report. The hub needs it once: windlass airgap import \
-         {cluster}.report --key {}",
-        key.short()
-    ));
+    let report = command!("{} report --config {} -o {}.report", binary, settings, cluster);
+    next.push(format!("When the Applications run, write a report: {report}"));
+    let import = command!("windlass airgap import {}.report --key {}", cluster, key.short());
+    next.push(format!("Send the agent's key separately from the report. The hub needs it once: {import}"));
     let next: Vec<String> = next.iter().map(|step| format!("- {step}\n")).collect();
     Ok(format!("Agent key: {key}\n\nNext steps:\n{}", next.concat()))
 }

@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Context as _, ensure};
 use tokio::time::{Instant, sleep};
 use windlass_engine::sync::{SiteRollbackProgress, SiteRollbackView};
-use windlass_formats::time::Millis;
+use windlass_formats::{command, time::Millis};
 use windlass_model::{ids::NamespacedName, resource::CONTROL_NAMESPACE};
 
 use crate::control::{Client, Request};
@@ -72,7 +72,7 @@ pub(super) async fn run(args: RollbackArgs, control: &mut Client) -> anyhow::Res
         lines.push(match (args.cancel, &view.progress) {
             (true, _) if args.dry_run => format!("{name}: would cancel the rollback from {released}"),
             (true, _) if after.get(name).is_some_and(|view| view.needs_sync) => {
-                format!("{name}: rollback cancelled; run `windlass-agent sync {name}` to deploy {released} again")
+                format!("{name}: rollback cancelled; run `{}` to deploy {released} again", command!("windlass-agent sync {}", name))
             }
             (true, _) => format!("{name}: rollback cancelled. The agent will deploy {released} again; follow it with `windlass-agent status`"),
             (false, Some(SiteRollbackProgress::Applied)) => format!("{name}: already rolled back to {previous}"),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use tokio::time::{Instant, sleep};
 use windlass_engine::sync::SiteRequest;
+use windlass_formats::command;
 use windlass_model::{
     ids::NamespacedName,
     manifest::ResourceKey,
@@ -109,7 +110,10 @@ pub(super) async fn sync(args: SyncArgs, control: &mut Client) -> Result<String>
         } else if operation.phase.is_final() {
             bail!("the sync of {name} to {revision} failed: {message}");
         } else if operation.reason() == OperationReason::PruneConfirmation {
-            bail!("the sync of {name} has not finished ({message}); run `windlass-agent confirm-prune {name}`");
+            bail!(
+                "the sync of {name} has not finished ({message}); run `{}`",
+                command!("windlass-agent confirm-prune {}", name)
+            );
         } else if started.elapsed() >= timeout {
             bail!("the sync of {name} has not finished within {} s, and continues: {message}", timeout.as_secs());
         }

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 use windlass_encryption::Keyring;
 use windlass_engine::{Metadata as _, Packed};
-use windlass_formats::{json, time::Millis};
+use windlass_formats::{command, json, time::Millis};
 use windlass_model::{
     ids::Digest,
     secret_references::remove_reserved_keys,
@@ -150,7 +150,7 @@ impl Decrypter {
         match source {
             KeySource::Cluster => self.own_keys().await,
             KeySource::Group(name) => {
-                let advice = format!("run `windlass key-group add {name}` for this cluster");
+                let advice = format!("run `{}` for this cluster", command!("windlass key-group add {}", name));
                 let wrapped = context.groups.get(name);
                 let wrapped = wrapped.ok_or_else(|| {
                     format!("the cluster is not a member of the group, or must be confirmed; {advice}")

@@ -11,6 +11,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use serde::{Deserialize, Serialize};
+use windlass_formats::command;
 
 use crate::{
     checkpoint::{self, Checkpoint, DATABASE},
@@ -43,9 +44,9 @@ impl KeyLocations {
     }
 
     fn describe(&self) -> String {
-        let file = self.checkpoint_key_file.as_ref().map(|file| format!("--checkpoint-key-file {}", file.display()));
-        let secret = self.namespace.as_ref().map(|namespace| format!("--in-cluster --namespace {namespace}"));
-        let flags: Vec<String> = file.into_iter().chain(secret).collect();
+        let file = self.checkpoint_key_file.as_ref().map(|file| command!("--checkpoint-key-file {}", file.display()));
+        let secret = self.namespace.as_ref().map(|namespace| command!("--in-cluster --namespace {}", namespace));
+        let flags: Vec<String> = file.into_iter().chain(secret).map(String::from).collect();
         if flags.is_empty() { "neither --checkpoint-key-file nor --in-cluster".to_owned() } else { flags.join(" ") }
     }
 }

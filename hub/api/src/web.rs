@@ -28,6 +28,7 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
     "lib/api.js",
     "lib/application-search.js",
     "lib/cells.js",
+    "lib/command.js",
     "lib/confirm.js",
     "lib/dialog.js",
     "lib/diff.js",

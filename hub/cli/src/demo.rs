@@ -19,6 +19,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use windlass_formats::command;
 
 pub(crate) use self::hubs::{DemoHubArgs, serve};
 
@@ -171,18 +172,22 @@ fn explain(fleet: &Fleet, repository: &Repository, screen: &mut Screen) -> anyho
     screen.print_step(&format!(
         "open https://{address}, accept the hub's self-signed certificate, and sign in with the token from:"
     ));
-    screen.command(&format!("grep token: {kubeconfig}"));
+    screen.command(&command!("grep token: {}", kubeconfig).to_string());
     screen.print_step("or explore the demo in another terminal:");
-    screen.command(&format!("export KUBECONFIG={kubeconfig}"));
-    screen.command(&format!("{program} hub members"));
-    screen.command(&format!("{program} app list"));
-    screen.command(&format!("{program} app get shop-cluster-1"));
-    screen.command(&format!("{program} rollout explain shop"));
+    screen.command(&command!("export KUBECONFIG={}", kubeconfig).to_string());
+    screen.command(&command!("{} hub members", program).to_string());
+    screen.command(&command!("{} app list", program).to_string());
+    screen.command(&command!("{} app get shop-cluster-1", program).to_string());
+    screen.command(&command!("{} rollout explain shop", program).to_string());
     screen.command("kubectl --context windlass get clusters.windlass.io,applications.argoproj.io -A");
     let folder = repository.folder().display();
-    screen.command(&format!(
-        "cd {folder} && sed -i 's/blue/green/; s/:bad/:1.0/' base/deployment.yaml && git commit -qam green"
-    ));
+    screen.command(
+        &command!(
+            "cd {} && sed -i 's/blue/green/; s/:bad/:1.0/' base/deployment.yaml && git commit -qam green",
+            folder
+        )
+        .to_string(),
+    );
     screen.print_step("press Ctrl-C to stop the demo");
     Ok(())
 }

@@ -17,7 +17,7 @@ use std::{
 };
 
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use windlass_formats::time::Millis;
+use windlass_formats::{command, time::Millis};
 use windlass_notify::services::{
     self, DeliveredParts, Delivery, Failure, GithubApp, Listing, Mail, MailServer, Message, Outcome, Request, Response,
     RetryPolicy, Service, ServiceKind, Transport,
@@ -239,5 +239,5 @@ fn installation(app: &GithubApp) -> Installation<'_> {
 
 /// Returns the advice for a server whose certificate is signed by an unknown CA.
 fn trust_advice(host: &str) -> String {
-    format!("if you trust the server's CA, add it with `windlass cert add-tls {host} --from ca.pem`")
+    format!("if you trust the server's CA, add it with `{}`", command!("windlass cert add-tls {} --from ca.pem", host))
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use windlass_engine::{Customizations, Extension, diff::IgnoreRules};
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_model::{
     application_status::ApplicationStatus,
     manifest::{self, OWNER_LABEL, ResourceKey, TRACKING_ANNOTATION},
@@ -75,7 +75,7 @@ pub fn sync_reason(argo: &Value, hub: &Value) -> String {
     });
     let reason =
         error.or(resource).unwrap_or_else(|| "has not compared the newest manifests with the cluster".to_owned());
-    format!("{system} {reason}: see `{program} app get {}`", fields::qualified(application))
+    format!("{system} {reason}: see `{}`", command!("{} app get {}", program, fields::qualified(application)))
 }
 
 /// Returns the fields in which the specs of two Applications differ, or `None` if they have the same meaning.

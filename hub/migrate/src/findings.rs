@@ -22,7 +22,7 @@ use windlass_decide::{
         validate::{Scope, validate},
     },
 };
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_hub_core::ObjectKey;
 use windlass_model::{
     application,
@@ -123,12 +123,13 @@ pub fn assess_with(installation: &Installation, rendered: &BTreeMap<String, char
     for object in installation.objects() {
         *counts.entry(identity(object)).or_default() += 1;
     }
+    let described = installation.clusters().into_iter().map(|cluster| cluster.name).collect();
     let report = |object: &Value| {
         let name = match manifest::namespace(object) {
             "" => manifest::name(object).to_owned(),
             _ => fields::qualified(object),
         };
-        let mut findings = of_object(installation, &parents, object);
+        let mut findings = of_object(installation, &parents, &described, object);
         let collision = colliding.get(name.as_str()).filter(|_| kind_of(object) == Some(Kind::Secret));
         findings.extend(collision.map(|message| finding(Support::Unsupported, message.as_str())));
         findings.extend(of_shadowed(&shadowed, object));
@@ -177,7 +178,12 @@ fn identity(object: &Value) -> [String; 3] {
     [manifest::kind(object), manifest::namespace(object), manifest::name(object)].map(str::to_owned)
 }
 
-fn of_object(installation: &Installation, parents: &Parents<'_>, object: &Value) -> Vec<Finding> {
+fn of_object(
+    installation: &Installation,
+    parents: &Parents<'_>,
+    described: &BTreeSet<String>,
+    object: &Value,
+) -> Vec<Finding> {
     let Some(kind) = kind_of(object) else {
         return vec![finding(Support::Unsupported, "the hub does not store objects of this kind")];
     };
@@ -199,7 +205,7 @@ fn of_object(installation: &Installation, parents: &Parents<'_>, object: &Value)
     match kind {
         Kind::Application => {
             findings.extend(of_sources(object));
-            findings.extend(of_admission(installation, parents.admission(), object));
+            findings.extend(of_admission(installation, parents.admission(), described, object));
             findings.extend(of_parent(parents, object));
             findings.extend(of_status(installation, object));
             findings.extend(of_hashed_secrets(installation, object));
@@ -308,8 +314,14 @@ fn of_sources(application: &Value) -> Vec<Finding> {
     findings
 }
 
-/// Returns the reasons why the hub would not deploy an Application, or one of its resources.
-fn of_admission(installation: &Installation, admission: &Admission, application: &Value) -> Vec<Finding> {
+/// Returns the reasons why the hub would not deploy an Application, or one of its resources. `described` has the names
+/// of the clusters that have a Secret.
+fn of_admission(
+    installation: &Installation,
+    admission: &Admission,
+    described: &BTreeSet<String>,
+    application: &Value,
+) -> Vec<Finding> {
     // An invalid spec has its own finding.
     let Ok(spec) = parse::<ApplicationSpec>("spec", application.get("spec").unwrap_or(&Value::Null)) else {
         return Vec::new();
@@ -319,14 +331,16 @@ fn of_admission(installation: &Installation, admission: &Admission, application:
     let result = admission.check_assuming_cluster(&NamespacedName::new(namespace, manifest::name(application)), &spec);
     let (mut messages, destination, project) = (BTreeSet::new(), &spec.destination, spec.project_name());
     let is_unknown = admission.resolve(destination).1.is_some_and(|error| error.is_unknown_cluster());
-    if is_unknown && installation.clusters().iter().any(|cluster| cluster.name == destination.name) {
+    if is_unknown && described.contains(&destination.name) {
         messages.insert(format!("the cluster Secret for {} creates no Cluster: see its finding", destination.name));
     } else if is_unknown {
         let server = destination.server.trim_end_matches('/');
-        let cluster = if server.is_empty() { destination.name.clone() } else { format!("NAME --server-url {server}") };
-        messages.insert(format!(
-            "no cluster Secret describes the destination: run `windlass cluster add {cluster} --observe`"
-        ));
+        let add = if server.is_empty() {
+            command!("windlass cluster add {} --observe", destination.name)
+        } else {
+            command!("windlass cluster add NAME --server-url {} --observe", server)
+        };
+        messages.insert(format!("no cluster Secret describes the destination: run `{add}`"));
     }
     let mut refusals = BTreeSet::new();
     for denial in &result.denials {
@@ -363,9 +377,10 @@ fn of_parent(parents: &Parents<'_>, application: &Value) -> Option<Finding> {
         ParentAccess::NeedsTrust => Some(finding(
             Support::NeedsAction,
             format!(
-                "manages projects, settings or Applications of other projects, so its project needs trust, with which \
-                 everyone who deploys in it can administer the hub: import with `--trust {project}`, or run \
-                 `windlass proj trust {project}` afterwards"
+                "manages projects, settings or Applications of other projects, so its project needs trust, with \
+                 which everyone who deploys in it can administer the hub: import with `--trust {project}`, or run \
+                 `{}` afterwards",
+                command!("windlass proj trust {}", project)
             ),
         )),
         ParentAccess::Denied(denied) => Some(refusal(application, format!("its sync will fail: {denied}"))),

@@ -95,7 +95,7 @@ fn missing_charts_are_requested_together_and_found_once_mounted() {
     ];
     assert_eq!(missing.dependencies(), expected.iter().collect::<Vec<_>>(), "{missing}");
     let how =
-        "`helm pull web --repo https://charts.example/stable --version \"1.x\" --untar --untardir charts/web-1.x`";
+        "`helm pull web --repo https://charts.example/stable --version 1.x --untar --untardir charts/web-1.x`";
     assert!(missing.to_string().contains(how), "{missing}");
 
     let mut mounted = MountedTree::new(tree);

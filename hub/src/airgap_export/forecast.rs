@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use windlass_airgap::report::problems;
-use windlass_formats::{json, time::Millis};
+use windlass_formats::{command, json, time::Millis};
 use windlass_hub_core::{ObjectKey, State};
 use windlass_model::{
     images, manifest,
@@ -41,7 +41,10 @@ impl Forecast {
             } else {
                 format!("the site cannot decrypt the keys of the group {group}, because its age key has changed")
             };
-            warnings.push(format!("{problem}; run `windlass key-group add {group} {name}`, and export again"));
+            warnings.push(format!(
+                "{problem}; run `{}`, and export again",
+                command!("windlass key-group add {} {}", group, name)
+            ));
         }
         if let Some(hold) = LocalHold::of_cluster(&cluster) {
             warnings.push(format!("{}; run `windlass-agent resume` there before the import", hold.message()));
@@ -54,8 +57,9 @@ impl Forecast {
     pub(super) fn check_values(&mut self, state: &State, cluster: &str) {
         for application in windlass_decide::planner::awaiting_site_values(state, cluster) {
             self.warnings.push(format!(
-                "the export omits {application}, because its release has cluster values that the site has not reported; \
-                 import the export, bring a report back, check `windlass app get {application}`, and export again"
+                "the export omits {application}, because its release has cluster values that the site has not \
+                 reported; import the export, bring a report back, check `{}`, and export again",
+                command!("windlass app get {}", application)
             ));
         }
     }
@@ -74,8 +78,8 @@ impl Forecast {
             if rules.unconfirmed_groups.contains(&group) && rules.group_keys.get(&group) != Some(&membership.wrapped) {
                 self.warnings.push(format!(
                     "the site does not get the keys of the group {group}, because its membership is unconfirmed; run \
-                     `windlass key-group add {group} {}`, and export again",
-                    manifest::name(&self.cluster)
+                     `{}`, and export again",
+                    command!("windlass key-group add {} {}", group, manifest::name(&self.cluster))
                 ));
             }
         }
@@ -146,11 +150,11 @@ impl Forecast {
         });
         if let Some(file) = of_kit {
             self.warnings.push(format!(
-                "{} of {} needs the kit's age key, which the site deletes once no stored file needs it; add the site to \
-                 its key groups again, or encrypt the file for `windlass cluster recipients {}`",
+                "{} of {} needs the kit's age key, which the site deletes once no stored file needs it; add the site \
+                 to its key groups again, or encrypt the file for `{}`",
                 file.path(),
                 assignment.application,
-                manifest::name(&self.cluster)
+                command!("windlass cluster recipients {}", manifest::name(&self.cluster))
             ));
         }
         let undecryptable = encrypted.find_map(|resource| {
@@ -158,12 +162,12 @@ impl Forecast {
             files.find(|file| !policy.permits_kind(resource) || keys.as_ref().is_some_and(|it| !it.can_decrypt(file)))
         });
         if let Some(file) = undecryptable {
+            let cluster = manifest::name(&self.cluster);
             self.warnings.push(format!(
                 "the site cannot decrypt {} of {}, because it has no key that the project {project} permits for it; run \
-                 `windlass key-group add GROUP {cluster}`, or encrypt it for `windlass cluster recipients {cluster}`",
+                 `{}`, or encrypt it for `{}`",
                 file.path(),
-                assignment.application,
-                cluster = manifest::name(&self.cluster)
+                assignment.application, command!("windlass key-group add GROUP {}", cluster), command!("windlass cluster recipients {}", cluster)
             ));
         }
     }

@@ -9,7 +9,7 @@ use windlass_engine::{
     hook::{self, Role},
     may_delete::DeletePermit,
 };
-use windlass_formats::time::Millis;
+use windlass_formats::{command, time::Millis};
 use windlass_hub_core::{ObjectKey, State};
 use windlass_model::{
     deletion_cause::{DeletionCause, DeletionOrigin, DeletionReason},
@@ -75,7 +75,8 @@ fn missing_approval(state: &State, parent: &Reconciler, (key, encloses): (&Objec
     let name = &parent.assignment().application;
     (!is_approved(parent)).then(|| {
         format!(
-            "pruning {key} {effect}: restore the manifest in Git, or run `windlass app sync {name} --prune --approve-prune`"
+            "pruning {key} {effect}: restore the manifest in Git, or run `{}`",
+            command!("windlass app sync {} --prune --approve-prune", name)
         )
     })
 }

@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use windlass_formats::command;
 
 use super::{
     kubernetes::{KubernetesError, OwnNamespace, SecretCopy},
@@ -119,17 +120,21 @@ impl<'a> Installation<'a> {
 
     /// Returns the command that makes the data of `pod` the hub cluster.
     pub(super) fn recover_command(&self, pod: &str) -> String {
-        format!(
-            "kubectl -n {} annotate --overwrite secret {} {RECOVER_FROM}={pod}",
+        command!(
+            "kubectl -n {} annotate --overwrite secret {} {}={}",
             self.namespace.name,
-            self.record_secret()
+            self.record_secret(),
+            RECOVER_FROM,
+            pod
         )
+        .to_string()
     }
 
     /// Returns the log message for a hub that waits, with the operator's next step.
     pub(super) fn explain(&self, reason: &WaitReason) -> String {
         let (namespace, set, pod) = (&self.namespace.name, self.stateful_set, self.pod);
-        let restore = format!("kubectl -n {namespace} exec -i {pod} -- windlass-hub restore --backup - < FILE");
+        let restore =
+            command!("kubectl -n {} exec -i {} -- windlass-hub restore --backup - < FILE", namespace, pod).to_string();
         match reason {
             WaitReason::Unreported(ordinals) => {
                 let pods: Vec<String> = ordinals.iter().map(|ordinal| format!("{set}-{ordinal}")).collect();
@@ -145,12 +150,12 @@ impl<'a> Installation<'a> {
                 format!("waiting for the restore to finish; if it was interrupted, run `{restore}` again")
             }
             WaitReason::Leader => format!(
-                "waiting for the leader of the existing hub cluster to admit this Pod; it will not found a second hub \
-                 cluster. No action is needed while most hubs have their volumes. If most volumes are lost, run `{}`. \
-                 If all are lost, run `{restore}`. To start again without \
-                 any data, delete all volumes and run `kubectl -n {namespace} delete secret {}`",
+                "waiting for the leader of the existing hub cluster to admit this Pod; it will not found a second \
+                 hub cluster. No action is needed while most hubs have their volumes. If most volumes are lost, run \
+                 `{}`. If all are lost, run `{restore}`. To start again without any data, delete all volumes and run \
+                 `{}`",
                 self.recover_command("SURVIVING_POD"),
-                self.record_secret()
+                command!("kubectl -n {} delete secret {}", namespace, self.record_secret())
             ),
             WaitReason::ForeignVolume => format!(
                 "this volume belongs to another hub cluster than the Secret {} names. If you restored a backup into \

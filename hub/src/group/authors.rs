@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio_util::sync::CancellationToken;
 use windlass_decide::access::resolve_older_authors;
+use windlass_formats::command;
 use windlass_hub_core::{
     Command, ObjectRecord, State,
     app_of_apps::{AUTHOR_ANNOTATION, Author},
@@ -46,10 +47,11 @@ fn log_restricted_secrets(state: &State) {
     let namespace = state.control_namespace();
     for (key, _) in state.objects(Kind::Secret, Some(namespace)).filter(|(_, it)| Author::Restricted.has_written(it)) {
         let name = &key.name.name;
+        let trust =
+            command!("kubectl --context windlass -n {} annotate secret {} {}-", namespace, name, AUTHOR_ANNOTATION);
         tracing::warn!(
             "the proxy, TLS options and plain HTTP of the Secret {name} are not trusted, because its writer is not known \
-             to be an administrator. Review it, then run `kubectl --context windlass -n {namespace} annotate secret {name} \
-             {AUTHOR_ANNOTATION}-`"
+             to be an administrator. Review it, then run `{trust}`"
         );
     }
 }

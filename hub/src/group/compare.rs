@@ -7,6 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
+use windlass_formats::command;
 use windlass_hub_core::{Command, Effect, State, snapshot, state::Hashes};
 use windlass_hub_state::replica::Replica;
 use windlass_model::ids::Digest;
@@ -86,10 +87,9 @@ fn differs(replica: &Replica, hashes: &Hashes) -> Option<String> {
     let majority: Digest = hashes.majority(&voters)?;
     (applied == hashes.applied && own != majority).then(|| {
         format!(
-            "this hub's state differs from the majority after {applied} commands (hash {own}, expected \
-             {majority}): run `windlass hub remove {}`, keep a copy of the data directory for a bug report, then \
-             empty the directory and join again",
-            replica.raft().identity().node
+            "this hub's state differs from the majority after {applied} commands (hash {own}, expected {majority}): \
+             run `{}`, keep a copy of the data directory for a bug report, then empty the directory and join again",
+            command!("windlass hub remove {}", replica.raft().identity().node)
         )
     })
 }

@@ -1,6 +1,7 @@
 // Dialogs for adding a cluster and for creating the command that starts its agent.
 
 import * as api from "../lib/api.js";
+import { commandLine } from "../lib/command.js";
 import { confirmAction } from "../lib/confirm.js";
 import { copyable, dialog, field } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
@@ -8,20 +9,12 @@ import { button } from "../lib/parts.js";
 import { may } from "../lib/rights.js";
 import { asArray } from "../lib/status.js";
 
-/** Quotes an argument for a POSIX shell, if necessary. @param {string} arg */
-const quoted = (arg) => (/^[\w./:,@%+=-]+$/.test(arg) ? arg : `'${arg.replaceAll("'", "'\\''")}'`);
-
 /** @param {string} name @param {{status: Api.JoinToken}} reply @returns {undefined} */
 function showJoinCommand(name, { status: join }) {
-  const args = [
-    ...asArray(join.hubs).flatMap((hub) => ["--hub", hub]),
-    "--root-pin",
-    join.rootPin,
-    "--token",
-    join.token,
-    "--data",
-    `./windlass-agent-${name}`,
-  ];
+  /** @type {[string, string][]} */
+  const flags = asArray(join.hubs).map((hub) => ["--hub", hub]);
+  flags.push(["--root-pin", join.rootPin], ["--token", join.token], ["--data", `./windlass-agent-${name}`]);
+  const manifestCommand = commandLine("windlass cluster token", [name], [["--manifest"]]);
   const until = new Date(join.expirationTimestamp).toLocaleTimeString();
   dialog({
     title: `Start the agent of ${name}`,
@@ -31,8 +24,8 @@ function showJoinCommand(name, { status: join }) {
         {},
         `Run this command on a host that can reach the cluster's API server and the hub. The token is valid for one agent until ${until}.`,
       ),
-      copyable(`windlass-agent ${args.map(quoted).join(" ")} --kubeconfig "\${KUBECONFIG:-$HOME/.kube/config}"`),
-      h("p.dim", {}, "To run the agent inside the cluster, use: ", h("code", {}, `windlass cluster token ${name} --manifest`)),
+      copyable(`${commandLine("windlass-agent", [], flags)} --kubeconfig "\${KUBECONFIG:-$HOME/.kube/config}"`),
+      h("p.dim", {}, "To run the agent inside the cluster, use: ", h("code", {}, manifestCommand)),
     ],
   });
 }

@@ -1,5 +1,6 @@
 // Air-gapped sites: which file has to be carried next, and the age of each site's report.
 
+import { commandLine } from "../lib/command.js";
 import { h } from "../lib/dom.js";
 import { link, notice, section, status, table, time } from "../lib/parts.js";
 import { phaseOf, tooOldProblem } from "../lib/status.js";
@@ -14,18 +15,16 @@ const airGapOf = (cluster) => cluster.object.status?.airGap;
  */
 function nextStep(cluster) {
   const [phase, airGap] = [phaseOf(cluster), airGapOf(cluster)];
-  const importCommand = `windlass airgap import ${cluster.name}.report`;
+  /** @param {[string, string][]} flags */
+  const importCommand = (...flags) => commandLine("windlass airgap import", [`${cluster.name}.report`], flags);
+  /** @param {[string, string][]} flags */
+  const exportCommand = (...flags) => commandLine("windlass airgap export", [], [["--cluster", cluster.name], ...flags, ["-o", "DIR"]]);
   if (phase === "Revoked") return { label: phase, tone: "unknown" };
-  if (phase === "Pending") return { label: "Awaits enrolment", tone: "idle", command: `${importCommand} --key AGENT_KEY` };
+  if (phase === "Pending") return { label: "Awaits enrolment", tone: "idle", command: importCommand(["--key", "AGENT_KEY"]) };
   if (tooOldProblem(cluster.object.status))
-    return {
-      label: "Needs an upgrade",
-      tone: "bad",
-      command: `windlass airgap export --cluster ${cluster.name} --agent-binary FILE -o DIR`,
-    };
-  if (airGap?.needsExport)
-    return { label: "Needs an export", tone: "warn", command: `windlass airgap export --cluster ${cluster.name} -o DIR` };
-  if (airGap?.awaitsReport) return { label: "Awaits a report", tone: "busy", command: importCommand };
+    return { label: "Needs an upgrade", tone: "bad", command: exportCommand(["--agent-binary", "FILE"]) };
+  if (airGap?.needsExport) return { label: "Needs an export", tone: "warn", command: exportCommand() };
+  if (airGap?.awaitsReport) return { label: "Awaits a report", tone: "busy", command: importCommand() };
   return { label: "Up to date", tone: "good" };
 }
 

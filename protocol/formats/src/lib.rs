@@ -8,6 +8,7 @@
 pub mod added;
 pub mod backoff;
 pub mod challenge;
+pub mod command_line;
 pub mod fair;
 pub mod glob;
 pub mod hex;

@@ -1,5 +1,7 @@
 //! The errors of copying images.
 
+use windlass_formats::command;
+
 use std::{
     io,
     path::{Path, PathBuf},
@@ -42,14 +44,16 @@ pub enum ImageError {
     Connection { registry: String, reason: String },
     #[error(
         "the registry {registry} denied access to {repository} ({reason}). Check the name. If the credentials are \
-         missing or wrong, log in with `docker login {registry}` or set DOCKER_CONFIG to a directory with a config.json"
+         missing or wrong, log in with `{}` or set DOCKER_CONFIG to a directory with a config.json",
+        command!("docker login {}", .registry)
     )]
     Denied { registry: String, repository: String, reason: String },
     #[error("the registry {registry} responded with status {status}: {message}")]
     Status { registry: String, status: u16, message: String },
     #[error(
         "the registry {registry} limits requests (status 429), and accepts the next one in {seconds} seconds. Run the \
-         command again then, or log in with `docker login {registry}`"
+         command again then, or log in with `{}`",
+        command!("docker login {}", .registry)
     )]
     Limited { registry: String, seconds: u64 },
     #[error("the registry {registry} sent an invalid response: {reason}")]

@@ -6,7 +6,10 @@
 mod names;
 
 use serde::{Deserialize, Serialize};
-use windlass_formats::glob::{self, Dialect};
+use windlass_formats::{
+    command,
+    glob::{self, Dialect},
+};
 
 pub use self::names::ClusterResourcePattern;
 use crate::manifest::{ResourceKey, Scope};
@@ -59,13 +62,15 @@ pub enum NotPermitted {
     /// The project's lists permit the kind, but not this name.
     #[error(
         "resource {group}:{kind} {name} is not permitted in project {project}: an administrator can list its name in \
-         clusterResourceWhitelist, or remove it from clusterResourceBlacklist, with `windlass proj edit {project}`"
+         clusterResourceWhitelist, or remove it from clusterResourceBlacklist, with `{}`",
+        command!("windlass proj edit {}", .project)
     )]
     Name { group: String, kind: String, name: String, project: String },
     /// The Namespace is neither a destination of the project nor named in its allow list.
     #[error(
         "Namespace {name} is not permitted in project {project}, because no destination matches it: an administrator can \
-         allow it with `windlass proj allow-cluster-resource {project} '' Namespace {name}`"
+         allow it with `{}`",
+        command!("windlass proj allow-cluster-resource {} '' Namespace {}", .project, .name)
     )]
     ForeignNamespace { name: String, project: String },
     /// Only a rule for names permits the resource, and [these are deferred](Permitted::defer_names).

@@ -15,6 +15,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, de::IgnoredAny};
 use tokio::time::{Instant, sleep};
 use windlass_airgap::kit::UNIT_FILE;
+use windlass_formats::command;
 
 use crate::{config::Config, control, site::create_data_directory};
 
@@ -96,7 +97,7 @@ impl AgentService {
         if let Err(reason) = &self.unit {
             create_data_directory(config)?;
             done.push(format!("No service was installed or started, because {reason}."));
-            let command = format!("{} --config {}", self.binary.display(), self.settings.display());
+            let command = command!("{} --config {}", self.binary.display(), self.settings.display());
             return Ok(match (was_running, is_changed) {
                 (false, _) => Some(format!("The agent is not running. Start it, now and at each boot: {command}")),
                 (true, true) => Some(format!("The running agent has its earlier settings. Restart it: {command}")),
@@ -115,7 +116,11 @@ impl AgentService {
         }
         let deadline = Instant::now() + START_DEADLINE;
         while !control::is_served(&config.data).await? {
-            ensure!(Instant::now() < deadline, "the service does not respond; see `journalctl --unit {SERVICE}`");
+            ensure!(
+                Instant::now() < deadline,
+                "the service does not respond; see `{}`",
+                command!("journalctl --unit {}", SERVICE)
+            );
             sleep(START_POLL).await;
         }
         done.push(format!("The service {SERVICE} is running"));

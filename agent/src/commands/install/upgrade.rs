@@ -28,7 +28,7 @@ use windlass_airgap::{
     export::{Anchor, Export, Site, SiteIndex},
     kit::read_binary,
 };
-use windlass_formats::semver::Version;
+use windlass_formats::{command, semver::Version};
 use windlass_transport::identity::TrustBundle;
 
 use super::service::{self, AgentService, SERVICE, START_DEADLINE, START_POLL, replace_file};
@@ -262,7 +262,10 @@ impl HostUpgrade {
     async fn try_agent(&self) -> Result<()> {
         if self.service.unit.is_ok() {
             service::run("systemctl", &["start", SERVICE])?;
-            return self.watch().await.map_err(|error| anyhow!("{error:#}; see `journalctl --unit {SERVICE}`"));
+            return self
+                .watch()
+                .await
+                .map_err(|error| anyhow!("{error:#}; see `{}`", command!("journalctl --unit {}", SERVICE)));
         }
         let mut agent = self.command(&self.service.binary)?.arg("--config").arg(&self.service.settings).spawn()?;
         let result = tokio::select! {

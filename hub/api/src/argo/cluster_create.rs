@@ -6,8 +6,11 @@ use windlass_decide::{
     planner::cluster_secrets,
     settings::cluster_settings::{SETTINGS_ANNOTATION, public_settings},
 };
-use windlass_formats::json;
-use windlass_model::resource::{CLUSTER_ALIAS_ANNOTATION, ClusterSecret, Kind};
+use windlass_formats::{command, json};
+use windlass_model::{
+    manifest,
+    resource::{CLUSTER_ALIAS_ANNOTATION, ClusterSecret, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, SECRET_TYPE_LABEL},
+};
 
 use super::{
     cluster_update, clusters,
@@ -49,8 +52,9 @@ pub(super) async fn create(gate: &ArgoRequest<'_>, wanted: &Value) -> Result<Val
     }
     let created = gate.post(&collection(Kind::Cluster, ""), &cluster).await?;
     gate.warn(format!(
-        "the fields `config` and `shard` have no effect, and Cluster {name} waits for its agent: run `windlass cluster \
-         token {name} --manifest` and apply the output to the cluster"
+        "the fields `config` and `shard` have no effect, and Cluster {name} waits for its agent: run `{}` and apply \
+         the output to the cluster",
+        command!("windlass cluster token {} --manifest", name)
     ));
     Ok(created)
 }
@@ -73,9 +77,20 @@ fn field_of(cluster: &Value, field: &str) -> Option<Value> {
     (![Value::Null, json!(""), json!(false), json!([]), json!({})].contains(&value)).then_some(value)
 }
 
+/// Returns whether a request creates the entry of the local cluster. Argo CD has that cluster before it has an entry, so
+/// an administrator may describe it once without `upsert`. The request can remove nothing, and assigns no project.
+async fn describes_local_cluster(gate: &ArgoRequest<'_>, existing: &Value, wanted: &Value) -> Result<bool, ArgoError> {
+    let shown = clusters::to_argo_cluster(existing);
+    let is_blank = json::text(&shown, &["name"]) == IN_CLUSTER_NAME
+        && json::text(&shown, &["server"]).trim_end_matches('/') == IN_CLUSTER_SERVER
+        && manifest::label(existing, SECRET_TYPE_LABEL).is_none()
+        && FIELDS.iter().all(|(_, field)| field_of(&shown, field).is_none());
+    Ok(is_blank && field_of(wanted, "project").is_none() && gate.identity().await?.is_admin())
+}
+
 /// Handles a request for a cluster that exists. A change requires `upsert`.
 async fn replace(gate: &ArgoRequest<'_>, existing: &Value, wanted: &Value) -> Result<Value, ArgoError> {
-    if gate.flag("upsert") == Some(true) {
+    if gate.flag("upsert") == Some(true) || describes_local_cluster(gate, existing, wanted).await? {
         return cluster_update::update(gate, existing, &cluster_update::with_all_fields(wanted)).await;
     }
     let shown = clusters::to_argo_cluster(existing);

@@ -4,6 +4,7 @@
 //! what its command does. A command with an unknown word therefore has no action.
 
 use serde::Serialize;
+use windlass_formats::command_line;
 use windlass_model::{
     ids::NamespacedName,
     manifest::ResourceKey,
@@ -56,7 +57,8 @@ pub(crate) enum SuggestedAction {
 impl SuggestedAction {
     /// Returns the action of a command, or `None` if the command needs files, a review or another machine.
     pub(crate) fn of(command: &str) -> Option<Self> {
-        let words: Vec<&str> = command.strip_prefix("windlass ")?.split_whitespace().collect();
+        let words = command_line::split(command.strip_prefix("windlass ")?)?;
+        let words: Vec<&str> = words.iter().map(String::as_str).collect();
         Some(match *words.as_slice() {
             ["app", "sync", name, ref flags @ ..] => sync(qualified(name)?, flags)?,
             ["rollout", verb, name] => {
@@ -84,7 +86,7 @@ impl SuggestedAction {
                 Self::DeleteResource { application: qualified(name)?, resource: resource_of_flags(flags)? }
             }
             ["app", "patch", name, "--type", "merge", "--patch", patch]
-                if patch == format!(r#"'{{"metadata":{{"annotations":{{"{SKIP_RECONCILE_ANNOTATION}":null}}}}}}'"#) =>
+                if patch == format!(r#"{{"metadata":{{"annotations":{{"{SKIP_RECONCILE_ANNOTATION}":null}}}}}}"#) =>
             {
                 Self::UnpauseApplication { application: qualified(name)? }
             }
@@ -169,6 +171,14 @@ mod tests {
         ] {
             assert_eq!(json!(SuggestedAction::of(command)), expected, "{command}");
         }
+    }
+
+    #[test]
+    fn an_action_has_the_name_that_its_command_quotes() {
+        let application = NamespacedName::new("argocd", "shop");
+        let resource = ResourceKey { kind: "Role".into(), name: "it's --group $TEAM".into(), ..Default::default() };
+        let command = deletion_command(&application, &resource);
+        assert_eq!(SuggestedAction::of(&command), Some(SuggestedAction::DeleteResource { application, resource }));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use windlass_decide::rollouts::{RequestOutcome, RolloutView};
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_hub_core::{
     ObjectKey, Rejection, Reply, State,
     command::{Part, Write},
@@ -91,9 +91,10 @@ fn still_queued(key: &ObjectKey, action: Action, cause: Option<String>) -> ApiEr
     let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
     let (name, seconds) = (&key.name, DECISION_TIME_MAX.as_secs());
     ApiError::timeout(format!(
-        "the decision {} is queued for rollout {name}, but the leader hub has not processed it within {seconds} s\
-         {cause}. It can still take effect: run `windlass rollout get {name}` before you repeat the request",
-        action.as_str()
+        "the decision {} is queued for rollout {name}, but the leader hub has not processed it within {seconds} \
+         s{cause}. It can still take effect: run `{}` before you repeat the request",
+        action.as_str(),
+        command!("windlass rollout get {}", name)
     ))
     .without_retry()
 }

@@ -11,7 +11,7 @@ use std::{
 
 use serde_json::Value;
 use tokio::sync::OnceCell;
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_hub_core::{
     ObjectKey, Rejection, State,
     command::{Part, Write},
@@ -68,9 +68,12 @@ fn listed_members(state: &State, group: &str) -> Vec<String> {
 
 fn refusal(group: &str, cluster: &str) -> CommandError {
     CommandError::Rejected(Rejection::Forbidden(format!(
-        "the hub cannot verify since its restart that cluster {cluster} is still a member of key group {group}. With a CLI \
-         of the hub's Windlass version, run `windlass key-group remove {group}` for each cluster that was removed, \
-         `windlass key-group add {group}` for all others, and then `windlass key-group rotate {group}`"
+        "the hub cannot verify since its restart that cluster {cluster} is still a member of key group {group}. With \
+         a CLI of the hub's Windlass version, run `{}` for each cluster that was removed, `{}` for all others, and \
+         then `{}`",
+        command!("windlass key-group remove {}", group),
+        command!("windlass key-group add {}", group),
+        command!("windlass key-group rotate {}", group)
     )))
 }
 

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
-use windlass_formats::json;
+use windlass_formats::{command, command_line::CommandLine, json};
 
 use super::{
     ApiError, Client, NAMESPACE, SessionFile,
@@ -70,8 +70,8 @@ pub(crate) fn selected_hub(global: &Global) -> Result<(Value, Vec<String>)> {
 /// The starts of printed commands, with the flags that select the hub that this process uses.
 #[derive(Debug)]
 pub(crate) struct HubCommands {
-    pub(crate) kubectl: String,
-    pub(crate) windlass: String,
+    pub(crate) kubectl: CommandLine,
+    pub(crate) windlass: CommandLine,
 }
 
 impl HubCommands {
@@ -80,20 +80,15 @@ impl HubCommands {
         let context = choose(global, &known)?.context_name;
         let file = global.kubeconfig.as_ref().map(|path| path.display().to_string());
         let server = global.server.as_deref().map(server_url).transpose()?;
-        let command = |program: &str, context: Option<&str>| {
-            let mut words = vec![program];
-            for (flag, value) in
-                [("--kubeconfig", file.as_deref()), ("--context", context), ("--server", server.as_deref())]
-            {
-                if let Some(value) = value {
-                    words.extend([flag, value]);
-                }
-            }
-            shlex::try_join(words)
+        let command = |program: CommandLine, context: Option<&str>| {
+            program
+                .with(file.as_ref().map(|file| command!("--kubeconfig {}", file)))
+                .with(context.map(|context| command!("--context {}", context)))
+                .with(server.as_ref().map(|server| command!("--server {}", server)))
         };
         // Without a context, kubectl would send the credentials of the current cluster.
-        let kubectl = command("kubectl", Some(context.as_deref().unwrap_or(kubeconfig::CONTEXT)))?;
-        Ok(Self { kubectl, windlass: command("windlass", context.as_deref())? })
+        let kubectl = command(command!("kubectl"), Some(context.as_deref().unwrap_or(kubeconfig::CONTEXT)));
+        Ok(Self { kubectl, windlass: command(command!("windlass"), context.as_deref()) })
     }
 }
 
@@ -286,7 +281,7 @@ mod tests {
             let commands = HubCommands::new(&global).unwrap();
             let flags = format!("--kubeconfig '{}' --context {expected}", file.display());
             assert_eq!(
-                [commands.kubectl, commands.windlass],
+                [commands.kubectl, commands.windlass].map(String::from),
                 [format!("kubectl {flags}"), format!("windlass {flags}")]
             );
         }

@@ -3,7 +3,7 @@
 use std::error::Error;
 
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_model::version::ProductVersion;
 
 /// The reason why a request to the hub failed.
@@ -28,7 +28,7 @@ pub(crate) enum ApiError {
     Timeout { server: String, seconds: u64 },
     #[error("the hub at {server} cannot reach the leader hub, so its data may be outdated")]
     Outdated { server: String },
-    #[error("the hub at {server} requires a valid token ({message}): log in with `windlass login {server}`")]
+    #[error("the hub at {server} requires a valid token ({message}): log in with `{}`", command!("windlass login {}", .server))]
     Unauthorized { server: String, message: String },
     #[error("not allowed: {message}")]
     Forbidden { message: String },

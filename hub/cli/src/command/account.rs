@@ -14,18 +14,19 @@ use clap::{Args, Subcommand};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde_json::{Value, json};
 use windlass_decide::access::Identity;
-use windlass_formats::{json, percent};
+use windlass_formats::{command, json, percent};
 use windlass_hub_core::audit::TOKEN_IDS_ANNOTATION;
 use windlass_model::{ids::Digest, resource::Kind};
 
 pub(crate) use self::password::hash;
 use crate::{
-    client::{ApiError, Client},
+    client::{ApiError, Client, WriteRequest},
     command::{
         list::{self, Columns},
         tokens::{self, NewToken},
     },
     failure::Failure,
+    forecast::{WriteFlags, Writer},
     output::{Document, ListFormat, Output, Table},
     view,
 };
@@ -101,6 +102,9 @@ pub(crate) struct Generate {
     /// Revoke and replace the account's primary token, instead of adding a token
     #[arg(long, conflicts_with_all = ["id", "expires_in"])]
     replace_primary: bool,
+    /// Print the forecast of replacing the primary token, and change nothing
+    #[arg(long, requires = "replace_primary")]
+    dry_run: bool,
     /// Replace the account's primary token without a confirmation prompt
     #[arg(short, long)]
     yes: bool,
@@ -113,9 +117,8 @@ pub(crate) struct Delete {
     /// Name of the account [default: your own account]
     #[arg(short, long, required_unless_present = "id")]
     account: Option<String>,
-    /// Skip the confirmation prompt
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 pub(crate) async fn run(client: &Client, command: Account, output: &mut Output) -> Result<()> {
@@ -222,17 +225,16 @@ async fn generate(client: &Client, options: Generate, output: &mut Output) -> Re
         }
         return output.line(json::text(&made, &["token"]));
     }
+    // Creating an account revokes nothing, so it needs no forecast.
+    let mut writer = WriteFlags { dry_run: options.dry_run, yes: options.yes || !replaces }.writer(client, output);
     if replaces {
         let question =
             format!("This revokes and replaces the primary (non-expiring) token of account '{name}'. Are you sure?");
-        if !options.yes && !output.confirm(&question)? {
-            output.print_message("cancelled: the token was not replaced");
-            return Ok(());
-        }
+        writer.require_explicit_yes(&question)?;
     }
     let token = new_token()?;
     let kept = STANDARD.encode(Digest::of(token.as_bytes()).to_string());
-    store_primary_token_hash(client, &name, Some(&kept)).await?;
+    store_primary_token_hash(&mut writer, &name, Some(&kept)).await?;
     if account.is_none() {
         output.print_message(format!("created account '{name}'. Its token never expires"));
     }
@@ -251,13 +253,15 @@ async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result
         Some(id) if *id != name => false,
         _ => has_primary_token(&find(client, &name).await?.ok_or_else(|| unknown(&name))?),
     };
+    let mut writer = options.write.writer(client, output);
     if !is_primary {
         let which = || {
             Failure::usage(format!(
-                "specify the ID of the token to delete: `windlass account get --account {name}` lists the IDs"
+                "specify the ID of the token to delete: `{}` lists the IDs",
+                command!("windlass account get --account {}", name)
             ))
         };
-        return tokens::revoke(client, &at(&name, "/tokens"), &options.id.ok_or_else(which)?, output).await;
+        return tokens::revoke(writer, &at(&name, "/tokens"), &options.id.ok_or_else(which)?).await;
     }
     if own == name {
         let message = format!(
@@ -266,26 +270,21 @@ async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result
         );
         return Err(Failure::new(message).into());
     }
-    if !options.yes && !output.confirm(&format!("Are you sure you want to delete the token of account '{name}'?"))? {
-        output.print_message("cancelled: the token was not deleted");
-        return Ok(());
-    }
-    store_primary_token_hash(client, &name, None).await?;
+    writer.require_explicit_yes(&format!("Are you sure you want to delete the token of account '{name}'?"))?;
+    store_primary_token_hash(&mut writer, &name, None).await?;
     output.line(format!("token of account '{name}' deleted"))
 }
 
 /// Stores or removes the hash of an account's primary token.
 ///
 /// The audit log omits Secret data, so an annotation records which account's token changed.
-async fn store_primary_token_hash(client: &Client, account: &str, hash: Option<&str>) -> Result<Value, ApiError> {
+async fn store_primary_token_hash(writer: &mut Writer<'_>, account: &str, hash: Option<&str>) -> Result<()> {
     let what = hash.map_or_else(|| "deleted".to_owned(), |hash| format!("is {}", Digest::of(hash.as_bytes()).short()));
     let annotations = json!({TOKEN_IDS_ANNOTATION: format!("primary token of {account} {what}")});
-    client
-        .patch(
-            &client.control_path(Kind::Secret, Some(ACCOUNTS)).await?,
-            &json!({"metadata": {"annotations": annotations}, "data": {account: hash}}),
-        )
-        .await
+    let path = writer.client.control_path(Kind::Secret, Some(ACCOUNTS)).await?;
+    let patch = json!({"metadata": {"annotations": annotations}, "data": {account: hash}});
+    writer.send(&WriteRequest::merge_patch(path, patch)).await??;
+    Ok(())
 }
 
 async fn find(client: &Client, name: &str) -> Result<Option<Value>, ApiError> {

@@ -13,7 +13,7 @@ pub(crate) mod too_old;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::json;
-use windlass_formats::time::Millis;
+use windlass_formats::{command, time::Millis};
 use windlass_model::{
     cluster_values::{PublishedValues, is_publishing},
     resource::{ClusterMode, ClusterPhase, Kind, own_server},
@@ -226,7 +226,8 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
         let output = &mut *writer.output;
         for group in groups.keys() {
             output.print_message(format!(
-                "The cluster had the keys of a key group. Run `windlass key-group rotate {group}`."
+                "The cluster had the keys of a key group. Run `{}`.",
+                command!("windlass key-group rotate {}", group)
             ));
         }
         output.line(format!("cluster '{name}' removed"))?;

@@ -7,13 +7,14 @@ mod upgrade;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use windlass_formats::json;
+use windlass_formats::{command, json};
 
 pub(crate) use self::members::{other_hubs, update_kubeconfig};
 use self::upgrade::{HubUpgrade, OldAgent};
 use crate::{
-    client::Client,
+    client::{Client, WriteRequest},
     failure::Failure,
+    forecast::WriteFlags,
     output::{Document, ListFormat, Output, Table},
     view,
 };
@@ -87,6 +88,8 @@ pub(crate) struct RotateRoot {
     /// they reconnect
     #[arg(long, requires = "finish")]
     force: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 #[derive(Args, Debug)]
@@ -107,9 +110,8 @@ pub(crate) struct Token {
 pub(crate) struct Remove {
     /// Node ID of the hub, as shown by `windlass hub members`
     node: u64,
-    /// Skip the confirmation prompt
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 #[derive(Args, Debug)]
@@ -220,9 +222,10 @@ async fn token(client: &Client, options: &Token, output: &mut Output) -> Result<
     let token = json::text(status, &["token"]);
     output.line(token)?;
     let hub = view::items(status, &["hubs"]).find_map(Value::as_str).unwrap_or("HUB:7444");
+    let serve = command!("windlass-hub serve --data DIR --join {} --token TOKEN", hub)
+        .and(command!("--operator-key-file FILE --advertise HOST:7443"));
     output.print_message(format!(
-        "\nThe token expires at {}. Copy the operator key file to the new hub's host, and run there:\n  \
-         windlass-hub serve --data DIR --join {hub} --token TOKEN --operator-key-file FILE --advertise HOST:7443",
+        "\nThe token expires at {}. Copy the operator key file to the new hub's host, and run there:\n  {serve}",
         json::text(status, &["expirationTimestamp"]),
     ));
     Ok(())
@@ -231,18 +234,17 @@ async fn token(client: &Client, options: &Token, output: &mut Output) -> Result<
 async fn remove(client: &Client, options: &Remove, output: &mut Output) -> Result<()> {
     let node = options.node;
     let question = format!("Are you sure you want to remove hub {node}? Its data directory can never be used again.");
-    if !options.yes && !output.confirm(&question)? {
-        output.print_message(format!("cancelled: hub {node} was not removed"));
-        return Ok(());
-    }
-    client.create(&format!("{HUBS}/{node}/remove"), &json!({})).await?;
+    let mut writer = options.write.writer(client, output);
+    writer.require_explicit_yes(&question)?;
+    writer.send(&WriteRequest::post(format!("{HUBS}/{node}/remove"), json!({}))).await??;
     output.line(format!("hub {node} removed"))
 }
 
 async fn rotate_root(client: &Client, options: &RotateRoot, output: &mut Output) -> Result<()> {
     let step = if options.finish { "finish" } else { "rotate" };
     let question = json!({"spec": {"force": options.force}});
-    let object = client.create(&format!("{TRUST}/{step}"), &question).await?;
+    let object =
+        options.write.writer(client, output).send(&WriteRequest::post(format!("{TRUST}/{step}"), question)).await??;
     let empty = Value::Null;
     let status = object.get("status").unwrap_or(&empty);
     for pin in view::items(status, &["rootPins"]).filter_map(Value::as_str) {

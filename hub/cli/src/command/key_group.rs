@@ -20,7 +20,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use windlass_encryption::{Keyring, Recipient, encrypt_armored};
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_hub_core::key_groups::{HOLDER_PREFIX, ROTATION_DUE};
 use windlass_model::{
     ids::Epoch,
@@ -43,7 +43,8 @@ use super::{
     revocations::Revocations,
 };
 use crate::{
-    client::{Client, Query, path},
+    client::{Client, Query, WriteRequest, path},
+    forecast::{WriteFlags, Writer},
     output::{Output, Table},
 };
 
@@ -78,6 +79,8 @@ pub(crate) enum KeyGroupCommand {
         /// Key file in which to record the removal, for a rotation on another machine after the hub was reverted
         #[arg(long, value_name = "FILE")]
         key_file: Option<PathBuf>,
+        #[command(flatten)]
+        write: WriteFlags,
     },
     /// Add a new key to a group, and give it to the current members
     ///
@@ -105,7 +108,12 @@ pub(crate) enum KeyGroupCommand {
     /// hub, add the members again.
     Restore(Restore),
     /// Delete a key group that has no members
-    Delete(GroupName),
+    Delete {
+        #[command(flatten)]
+        group: GroupName,
+        #[command(flatten)]
+        write: WriteFlags,
+    },
 }
 
 #[derive(Args, Debug)]
@@ -183,8 +191,8 @@ pub(crate) async fn run(client: &Client, command: KeyGroupCommand, output: &mut 
         KeyGroupCommand::Add(Members { group, clusters }) => {
             add_members(client, &group, &selected(client, &clusters).await?, output).await
         }
-        KeyGroupCommand::Remove { group, clusters, key_file } => {
-            Box::pin(remove(client, group, &clusters, key_file, output)).await
+        KeyGroupCommand::Remove { group, clusters, key_file, write } => {
+            Box::pin(remove(write.writer(client, output), group, &clusters, key_file)).await
         }
         KeyGroupCommand::Rotate { group, dry_run, confirmation } => {
             Box::pin(rotate(client, &group, (dry_run, &confirmation), output)).await
@@ -193,10 +201,15 @@ pub(crate) async fn run(client: &Client, command: KeyGroupCommand, output: &mut 
             output.raw(&encrypt_armored(&to, group.keys(client).await?.text().as_bytes()).context("invalid --to")?)
         }
         KeyGroupCommand::Restore(options) => Box::pin(restore(client, &options, output)).await,
-        KeyGroupCommand::Delete(group) => {
+        KeyGroupCommand::Delete { group, write } => {
             let (name, count) = (&group.name, group.members(client).await?.len());
-            ensure!(count == 0, "key group {name} has {count} members; run `windlass key-group remove {name}` first");
-            client.delete(&group.path(client).await?, &json!({"kind": "DeleteOptions", "apiVersion": "v1"})).await?;
+            ensure!(
+                count == 0,
+                "key group {name} has {count} members; run `{}` first",
+                command!("windlass key-group remove {}", name)
+            );
+            let options = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
+            write.writer(client, output).send(&WriteRequest::delete(group.path(client).await?, options)).await??;
             output.line(format!("key group '{name}' deleted"))
         }
     }
@@ -242,10 +255,11 @@ async fn rotate(
     let (is_verified, unconfirmed) = (verified.include(name), &audience.unconfirmed);
     ensure!(
         unconfirmed.is_empty(),
-        "the key was not rotated, because these members predate a restore, a reverted hub or an import of the group, so they may \
-         have been removed since: {}. Confirm each with `windlass key-group add {name}`, or run `windlass key-group remove \
-         {name}`",
-        unconfirmed.join(", ")
+        "the key was not rotated, because these members predate a restore, a reverted hub or an import of the group, \
+         so they may have been removed since: {}. Confirm each with `{}`, or run `{}`",
+        unconfirmed.join(", "),
+        command!("windlass key-group add {}", name),
+        command!("windlass key-group remove {}", name)
     );
     output.print_message(audience.describe());
     if is_dry_run {
@@ -263,8 +277,9 @@ async fn rotate(
     keys.save(&options.key_file)?;
     group.distribute(client, (&keys, KeyOrigin::Generated), (audience, voucher), output).await?;
     output.print_message(format!(
-        "Back up the key file. Put the output of `windlass key-group recipients {name}` into .sops.yaml, then run `sops \
-         updatekeys` and `sops rotate --in-place` on each file."
+        "Back up the key file. Put the output of `{}` into .sops.yaml, then run `sops updatekeys` and `sops rotate \
+         --in-place` on each file.",
+        command!("windlass key-group recipients {}", name)
     ));
     Ok(())
 }
@@ -333,10 +348,15 @@ impl GroupName {
         Ok(clusters.into_iter().filter_map(member).collect())
     }
 
-    async fn annotate(&self, client: &Client, cluster: &str, value: Option<String>, voucher: Voucher) -> Result<()> {
+    /// Returns the request that sets or removes the group's annotation on a Cluster.
+    fn annotation(&self, cluster: &str, value: Option<&str>, voucher: Voucher) -> WriteRequest {
         let patch = json!({"metadata": {"annotations": {format!("{GROUP_ANNOTATION_PREFIX}{}", self.name): value}}});
         let target = format!("{}{}", path(Kind::Cluster, None, Some(cluster)), voucher.query());
-        let patched = client.patch_without_response(&target, &patch).await;
+        WriteRequest::merge_patch(target, patch).without_response()
+    }
+
+    async fn annotate(&self, client: &Client, cluster: &str, copy: &str, voucher: Voucher) -> Result<()> {
+        let patched = client.send(&self.annotation(cluster, Some(copy), voucher)).await.map(drop);
         patched.with_context(|| format!("cannot update cluster {cluster}"))
     }
 
@@ -351,7 +371,7 @@ impl GroupName {
         for (object, recipient) in clusters.iter().zip(recipients) {
             let (cluster, delay) = (manifest::name(object), delivery::delay_note(object));
             let copy = serde_json::to_string(&keys.wrap(cluster, &recipient)?)?;
-            self.annotate(client, cluster, Some(copy), voucher).await?;
+            self.annotate(client, cluster, &copy, voucher).await?;
             output.line(format!(
                 "cluster '{cluster}' has key {} of group '{}'{delay}",
                 keys.generation(),
@@ -380,15 +400,17 @@ impl GroupName {
         let outdated = entitled.into_iter().filter(|(_, membership)| membership.generation < keys.generation());
         let outdated: Vec<Value> = outdated.map(|(cluster, _)| cluster).collect();
         let name = &self.name;
-        let unfinished = || format!("some members lack the newest key; run `windlass key-group restore {name}`");
+        let unfinished =
+            || format!("some members lack the newest key; run `{}`", command!("windlass key-group restore {}", name));
         self.add(client, keys, (outdated.as_slice(), voucher), output).await.with_context(unfinished)?;
         self.publish(client, (keys, origin), (holders.as_slice(), kept), record).await.with_context(unfinished)?;
         ensure!(
             skipped.is_empty(),
-            "these clusters were skipped, because they were removed, have missed a rotation, have a new age key or only a \
-             kit, or their membership predates a restore: {}. Verify them, then run `windlass key-group add {name}` or \
-             `windlass key-group remove {name}`",
-            skipped.join(", ")
+            "these clusters were skipped, because they were removed, have missed a rotation, have a new age key or \
+             only a kit, or their membership predates a restore: {}. Verify them, then run `{}` or `{}`",
+            skipped.join(", "),
+            command!("windlass key-group add {}", name),
+            command!("windlass key-group remove {}", name)
         );
         Ok(())
     }
@@ -425,7 +447,12 @@ async fn create(client: &Client, Members { group, clusters }: &Members, output: 
     members.iter().try_for_each(|cluster| recipient_of(cluster).map(drop))?;
     let keys = GroupKeys::generate(roster(&members));
     keys.create(key_file)?;
-    let retry = || format!("the key file was written; run `windlass key-group restore {}` to register it", group.name);
+    let retry = || {
+        format!(
+            "the key file was written; run `{}` to register it",
+            command!("windlass key-group restore {}", group.name)
+        )
+    };
     group
         .publish(client, (&keys, KeyOrigin::Generated), (members.as_slice(), Vec::new()), None)
         .await
@@ -436,12 +463,12 @@ async fn create(client: &Client, Members { group, clusters }: &Members, output: 
 }
 
 async fn remove(
-    client: &Client,
+    mut writer: Writer<'_>,
     group: GroupName,
     clusters: &ClusterSelection,
     key_file: Option<PathBuf>,
-    output: &mut Output,
 ) -> Result<()> {
+    let client = writer.client;
     let (name, record) = (&group.name, group.find(client).await?);
     let mut members = selected(client, clusters).await?;
     let has_key = |key: String| record.as_ref().is_some_and(|it| json::at(it, &["data", key.as_str()]).is_some());
@@ -452,31 +479,37 @@ async fn remove(
         .retain(|it| GroupMembership::of_cluster(it).contains_key(name) || has_key(holder_key(it)) || is_repeated(it));
     ensure!(!members.is_empty(), "none of the selected clusters is a member of key group {name}");
     let names: Vec<&str> = members.iter().map(manifest::name).collect();
+    let mut data = Value::Object(members.iter().map(|cluster| (holder_key(cluster), Value::Null)).collect());
+    json::set(&mut data, &[ROTATION_DUE], "true".into());
+    let of_group = WriteRequest::merge_patch(group.path(client).await?, json!({"data": data}));
+    let of_group = record.is_some().then_some(of_group);
+    let of_clusters = Vec::from_iter(names.iter().map(|cluster| group.annotation(cluster, None, Voucher::Hub)));
+    writer.review(&Vec::from_iter(of_group.iter().chain(&of_clusters).cloned())).await?;
     let recorded = record.as_ref().map_or(Ok(()), |record| expose(record, &names));
     if let Some(key_file) = key_file {
         let mut keys =
             GroupWithKeys { group: GroupName { name: name.clone() }, key_file: key_file.clone() }.keys(client).await?;
         keys.removed.extend(members.iter().map(|cluster| manifest::name(cluster).to_owned()));
         keys.save(&key_file)?;
-        output.print_message(format!("{} records the removal; replace its other copies.", key_file.display()));
+        writer.output.print_message(format!("{} records the removal; replace its other copies.", key_file.display()));
     } else if let Err(error) = recorded {
-        output.print_message(format!(
+        writer.output.print_message(format!(
             "warning: cannot record the removal on this machine: {error:#}. Rotate the key now, because restoring \
              the hub from a backup would undo the removal"
         ));
     }
-    if record.is_some() {
-        let mut data = Value::Object(members.iter().map(|cluster| (holder_key(cluster), Value::Null)).collect());
-        json::set(&mut data, &[ROTATION_DUE], "true".into());
-        client.patch(&group.path(client).await?, &json!({"data": data})).await?;
+    if let Some(request) = &of_group {
+        writer.send(request).await??;
     }
-    for (cluster, delay) in members.iter().map(|it| (manifest::name(it), delivery::delay_note(it))) {
-        group.annotate(client, cluster, None, Voucher::Hub).await?;
-        output.line(format!("cluster '{cluster}' removed from group '{name}'{delay}"))?;
+    for (member, request) in members.iter().zip(&of_clusters) {
+        let (cluster, delay) = (manifest::name(member), delivery::delay_note(member));
+        writer.send(request).await?.with_context(|| format!("cannot update cluster {cluster}"))?;
+        writer.output.line(format!("cluster '{cluster}' removed from group '{name}'{delay}"))?;
     }
-    output.print_message(format!(
-        "A removed cluster may have kept the keys and the decrypted values. Run `windlass key-group rotate {name}`, then change \
-         the secrets in the group's files."
+    writer.output.print_message(format!(
+        "A removed cluster may have kept the keys and the decrypted values. Run `{}`, then change the secrets in the \
+         group's files.",
+        command!("windlass key-group rotate {}", name)
     ));
     Ok(())
 }

@@ -16,7 +16,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use clap::Args;
 use serde_json::{Value, json};
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_transport::identity::RootPin;
 
 use crate::{
@@ -172,8 +172,8 @@ pub(crate) async fn run(global: &Global, options: Login, output: &mut Output) ->
     output.print_message(format!("saved context {name:?} in {}", target.display()));
     if !is_current {
         output.print_message(format!(
-            "windlass uses this context automatically. For kubectl, pass --context {name}, or log in with \
-             --set-current"
+            "windlass uses this context automatically. For kubectl, pass {}, or log in with --set-current",
+            command!("--context {}", name)
         ));
     }
     output.line(name)

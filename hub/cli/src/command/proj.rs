@@ -21,6 +21,7 @@ mod window;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use windlass_formats::command;
 use windlass_model::{
     manifest,
     repository_settings::SecretType,
@@ -242,15 +243,18 @@ async fn require_unused(client: &Client, name: &str) -> Result<()> {
 async fn cleanup_commands(client: &Client, hub: &HubCommands, address: &str, name: &str) -> Vec<String> {
     let HubCommands { kubectl, windlass } = hub;
     let has_namespace = client.get(address).await.is_ok_and(|project| is_tenant(&project));
-    let mut commands = Vec::from_iter(has_namespace.then(|| format!("{kubectl} delete namespace {name}")));
+    let mut commands =
+        Vec::from_iter(has_namespace.then(|| kubectl.clone().and(command!("delete namespace {}", name))));
     let control = client.control_namespace().await.unwrap_or_default();
     for kind in [SecretType::Repository, SecretType::CredentialTemplate] {
         let entries = super::repository::entries(client, kind).await.unwrap_or_default();
         let own = entries.iter().filter(|entry| entry.text("project") == name);
-        commands.extend(own.map(|entry| format!("{kubectl} delete secret {} -n {control}", entry.secret_name)));
+        commands.extend(
+            own.map(|entry| kubectl.clone().and(command!("delete secret {} -n {}", entry.secret_name, control))),
+        );
     }
     let clusters = client.list(Kind::Cluster, None, &Query::default()).await.unwrap_or_default();
     let own = clusters.iter().filter(|cluster| ClusterRef::new(cluster).spec().project() == name);
-    commands.extend(own.map(|cluster| format!("{windlass} cluster rm {}", manifest::name(cluster))));
-    commands
+    commands.extend(own.map(|cluster| windlass.clone().and(command!("cluster rm {}", manifest::name(cluster)))));
+    commands.into_iter().map(String::from).collect()
 }

@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_model::{ids::Digest, resource::Kind};
 
 use crate::client::{Client, path};
@@ -77,8 +77,9 @@ impl Revocations {
             let is_revoked = json::at(&kit, &["status", "revoked"]) == Some(&Value::Bool(true));
             ensure!(
                 is_revoked || !kits.contains(&format!("{cluster}_{}", json::text(&kit, &["status", "id"]))),
-                "the hub has lost your revocation of the kit of cluster {cluster}, as after a restore or a reverted data \
-                 directory; run `windlass airgap revoke-kit --cluster {cluster}` again"
+                "the hub has lost your revocation of the kit of cluster {cluster}, as after a restore or a reverted \
+                 data directory; run `{}` again",
+                command!("windlass airgap revoke-kit --cluster {}", cluster)
             );
         }
         Ok(())

@@ -5,7 +5,7 @@
 //! [ApplicationSet](super::authorize_run), a fleet token or the Secret mirror.
 
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_hub_core::{
     app_of_apps::{
         CHILD_PROJECTS, DEPTH_MAX, HUB_OBJECTS, Placement, Routing, ancestors, hub_object_grants, is_hub_object,
@@ -43,8 +43,9 @@ pub enum WriteDenied {
     Permission(String),
     /// The parent's project does not list the object's project.
     #[error(
-        "{object} belongs to project '{theirs}', but its parent Application belongs to '{ours}': run `windlass proj trust \
-         {ours}`, or add the child's project to the annotation {CHILD_PROJECTS} of the parent's AppProject"
+        "{object} belongs to project '{theirs}', but its parent Application belongs to '{ours}': run `{}`, or add \
+         the child's project to the annotation {CHILD_PROJECTS} of the parent's AppProject",
+        command!("windlass proj trust {}", .ours)
     )]
     Project { object: ObjectKey, theirs: String, ours: String },
     /// Like [`Self::Project`], for a tenant, which must not be trusted.
@@ -54,32 +55,37 @@ pub enum WriteDenied {
     Tenant { object: ObjectKey, ours: String },
     /// Like [`Self::Project`], for an object whose project the parent must not learn.
     #[error(
-        "{object} is outside the projects of its parent Application, which belongs to project '{ours}': run `windlass proj \
-         trust {ours}`, or add the object's project to the annotation {CHILD_PROJECTS} of the parent's AppProject"
+        "{object} is outside the projects of its parent Application, which belongs to project '{ours}': run `{}`, or add \
+         the object's project to the annotation {CHILD_PROJECTS} of the parent's AppProject",
+        command!("windlass proj trust {}", .ours)
     )]
     HiddenProject { object: ObjectKey, ours: String },
     /// The manifest would give `project` access that an administrator has revoked.
     #[error(
-        "{object} would restore access that `windlass proj untrust {project}` has removed: remove that grant from the \
-         manifest, or run `windlass proj trust {project}`"
+        "{object} would restore access that `{}` has removed: remove that grant from the manifest, or run `{}`",
+        command!("windlass proj untrust {}", .project),
+        command!("windlass proj trust {}", .project)
     )]
     Revoked { object: ObjectKey, project: String },
     /// The write changes or uses the ConfigMap, Secret or RolloutPolicy `name`, which is not the project's own.
     #[error(
-        "{object} {}: an administrator can allow it with `windlass proj trust {ours}`, or by listing '{name}' in the \
+        "{object} {}: an administrator can allow it with `{}`, or by listing '{name}' in the \
          annotation {HUB_OBJECTS} of AppProject '{ours}'",
-        protection(.object, .name)
+        protection(.object, .name),
+        command!("windlass proj trust {}", .ours)
     )]
     HubObject { object: ObjectKey, name: String, ours: String },
     /// An AppProject would gain or lose a privilege that the parent's project lacks.
     #[error(
-        "{object} may not add or remove '{pattern}' in its annotation {annotation}: run `windlass proj trust {ours}`, or first add \
-         that value to the same annotation of the parent Application's AppProject '{ours}'"
+        "{object} may not add or remove '{pattern}' in its annotation {annotation}: run `{}`, or first add that value \
+         to the same annotation of the parent Application's AppProject '{ours}'",
+        command!("windlass proj trust {}", .ours)
     )]
     Annotation { object: ObjectKey, annotation: &'static str, pattern: String, ours: String },
     /// Only a trusted project has the permission `lack`.
     #[error(
-        "project '{ours}' may not write {object}: {lack}; an administrator can allow it with `windlass proj trust {ours}`"
+        "project '{ours}' may not write {object}: {lack}; an administrator can allow it with `{}`",
+        command!("windlass proj trust {}", .ours)
     )]
     Untrusted { object: ObjectKey, lack: String, ours: String },
     /// The parent has been deleted, so it has no project.
@@ -87,8 +93,9 @@ pub enum WriteDenied {
     ParentGone(ObjectKey),
     /// The Application would be its own child or descendant, through a parent in the untrusted project `ours`.
     #[error(
-        "application {application} can contain itself only through a trusted project: run `windlass proj trust {ours}`, or \
-         remove its manifest from the source"
+        "application {application} can contain itself only through a trusted project: run `{}`, or remove its manifest \
+         from the source",
+        command!("windlass proj trust {}", .ours)
     )]
     Itself { application: NamespacedName, ours: String },
     /// Like [`Self::Itself`], for a tenant.

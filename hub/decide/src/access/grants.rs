@@ -6,7 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use windlass_formats::glob::{self, Dialect};
+use windlass_formats::{
+    command,
+    glob::{self, Dialect},
+};
 use windlass_hub_core::{
     app_of_apps::{
         AUTHOR_ANNOTATION, Author, CHILD_PROJECTS, HUB_OBJECTS, KEPT_SETTINGS, annotation_patterns, binding,
@@ -65,10 +68,13 @@ pub(super) fn has_administrators_spec(state: &State, set: &Value) -> bool {
 
 /// Returns the command with which an administrator lifts the limits of an older ApplicationSet.
 pub(super) fn approval_command(key: &ObjectKey) -> String {
-    format!(
-        "kubectl --context windlass -n {} annotate applicationset {} {AUTHOR_ANNOTATION}-",
-        key.name.namespace, key.name.name
+    command!(
+        "kubectl --context windlass -n {} annotate applicationset {} {}-",
+        key.name.namespace,
+        key.name.name,
+        AUTHOR_ANNOTATION
     )
+    .to_string()
 }
 
 /// A right that a parent has through its project. No RBAC policy grants one.

@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use windlass_formats::{
+    command,
     glob::{self, Dialect},
     json,
     time::Millis,
@@ -103,13 +104,16 @@ pub enum RequestRefusal {
          fleet token of the Cluster's project"
     )]
     OtherProject(String),
-    #[error("a fleet token cannot enrol an agent for Cluster {0}: use a join token from `windlass cluster token {0}`")]
+    #[error(
+        "a fleet token cannot enrol an agent for Cluster {0}: use a join token from `{token}`",
+        token = command!("windlass cluster token {}", .0)
+    )]
     Reserved(String),
     #[error("Cluster {0} is air-gapped, so a fleet token cannot enrol its agent: choose another --cluster-name")]
     AirGapped(String),
     #[error(
-        "another agent has already requested Cluster {0}: choose another --cluster-name, or run `windlass cluster \
-         reject {0}`"
+        "another agent has already requested Cluster {0}: choose another --cluster-name, or run `{reject}`",
+        reject = command!("windlass cluster reject {}", .0)
     )]
     Taken(String),
     #[error("the request for Cluster {0} was rejected: delete the agent's identity to make a new request")]

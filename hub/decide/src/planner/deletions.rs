@@ -3,6 +3,7 @@
 
 use std::cell::LazyCell;
 
+use windlass_formats::command;
 use windlass_hub_core::{
     Command, ObjectKey, State, app_of_apps,
     cluster_modes::observe::ObservedCluster,
@@ -55,7 +56,7 @@ pub(crate) fn blocker(state: &State, application: &NamespacedName) -> Option<Blo
         return None;
     }
     let next_step = match state.cancel_refusal(application) {
-        None => format!("To cancel it, run `windlass app undelete {application}`"),
+        None => format!("To cancel it, run `{}`", command!("windlass app undelete {}", application)),
         Some(refusal) => format!("You cannot undelete the Application: {}", refusal_message(refusal, application)),
     };
     let message = format!("the deletion has not been sent to the cluster or exported yet. {next_step}");
@@ -65,7 +66,7 @@ pub(crate) fn blocker(state: &State, application: &NamespacedName) -> Option<Blo
 /// Returns why an Application's deletion cannot be cancelled, and the next step.
 #[must_use]
 pub fn refusal_message(refusal: CancelRefusal, application: &NamespacedName) -> String {
-    let keep = format!("run `windlass app delete {application} --cascade=false`");
+    let keep = format!("run `{}`", command!("windlass app delete {} --cascade=false", application));
     match refusal {
         CancelRefusal::NotDeleted => "it is not being deleted".to_owned(),
         CancelRefusal::Sent => format!(

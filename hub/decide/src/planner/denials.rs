@@ -1,5 +1,6 @@
 //! Describes the resources of a bundle that its project does not permit.
 
+use windlass_formats::command;
 use windlass_model::kinds::ManifestKind;
 use windlass_protocol::message::AssignmentPolicy;
 
@@ -28,7 +29,8 @@ pub(super) fn tenant_parent_rule(policy: &AssignmentPolicy, destination: &str) -
     let tenant =
         policy.permitted.hub_namespace().filter(|it| *it == destination && !policy.permitted.permits_namespace(it))?;
     Some(format!(
-        "a tenant's app-of-apps can contain only Applications, ApplicationSets and RolloutPolicies in the namespace {tenant}. \
-         Create its Secrets and ConfigMaps with `windlass apply -n {tenant}`"
+        "a tenant's app-of-apps can contain only Applications, ApplicationSets and RolloutPolicies in the namespace \
+         {tenant}. Create its Secrets and ConfigMaps with `{}`",
+        command!("windlass apply -n {}", tenant)
     ))
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use windlass_formats::{json, time::Millis};
+use windlass_formats::{command, json, time::Millis};
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, state::AssignmentRecord, status::verified_bundles};
 use windlass_model::{
     application_status::ApplicationStatus,
@@ -140,9 +140,10 @@ impl DeploymentLog {
         }
         let (id, revision) = (entry.get("id")?, &bundle.revision);
         Some(format!(
-            "cannot roll back to history ID {id}: it must be rendered again, and since the Windlass upgrade, revision \
-             {revision} gives other manifests than it deployed. Review them with `windlass app diff {name} --revision \
-             {revision}`, then run `windlass app sync {name} --revision {revision}`"
+            "cannot roll back to history ID {id}: it must be rendered again, and since the Windlass upgrade, \
+             revision {revision} gives other manifests than it deployed. Review them with `{}`, then run `{}`",
+            command!("windlass app diff {} --revision {}", name, revision),
+            command!("windlass app sync {} --revision {}", name, revision)
         ))
     }
 }

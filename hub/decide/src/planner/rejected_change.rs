@@ -4,7 +4,7 @@
 //! therefore do not become the target. Every leader derives this from the assignment, so only the condition is stored.
 
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_hub_core::{ObjectKey, ObjectRecord, State};
 use windlass_model::{
     application_status::ApplicationStatus,
@@ -66,8 +66,9 @@ impl RejectedChange {
     pub fn blocker(&self, kept: &KeptFields) -> Option<Blocker> {
         let (Self { application, revision, by, .. }, fields) = (self, kept.paths.join(", "));
         let message = format!(
-            "Revision {revision} was rolled back by {by}, and the newest manifests keep a part of that change ({fields}). \
-             Revert that part, or run `windlass app sync {application} --override` to deploy them anyway"
+            "Revision {revision} was rolled back by {by}, and the newest manifests keep a part of that change \
+             ({fields}). Revert that part, or run `{}` to deploy them anyway",
+            command!("windlass app sync {} --override", application)
         );
         (!fields.is_empty()).then(|| Blocker::new(Reason::Quarantined, message))
     }

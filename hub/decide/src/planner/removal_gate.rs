@@ -10,6 +10,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
+use windlass_formats::command;
 use windlass_hub_core::{
     app_of_apps,
     cluster_modes::observe::ObservedCluster,
@@ -194,8 +195,8 @@ pub fn waiting_message(state: &State, application: &NamespacedName, others: usiz
         format!("the deletion of Application {application}{more} waits: {why}")
     } else if state.ledger().track(application).is_some_and(|(.., track)| track.is_leaving()) {
         format!(
-            "the deletion of Application {application}{more} waits for a rollout: run `windlass app get {application}` \
-             for details"
+            "the deletion of Application {application}{more} waits for a rollout: run `{}` for details",
+            command!("windlass app get {}", application)
         )
     } else {
         format!(

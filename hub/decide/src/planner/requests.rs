@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_hub_core::operations::has_rollback_request;
 use windlass_hub_core::{
     Command,
@@ -114,8 +114,9 @@ pub fn admit(
 ) -> Result<Box<ApplicationOperation>, String> {
     if state.has_operation_from_git(name, &record.uid) {
         return Err(format!(
-            "cannot sync: the operation comes from the manifest of a parent Application, and would bypass the rollout's \
-             gates; remove it from Git, and run `windlass app sync {name}` if you need a manual sync"
+            "cannot sync: the operation comes from the manifest of a parent Application, and would bypass the \
+             rollout's gates; remove it from Git, and run `{}` if you need a manual sync",
+            command!("windlass app sync {}", name)
         ));
     }
     let mut asked = asked?;

@@ -4,7 +4,7 @@
 //! recorded names those that the spec had at the time of its sync, so it is no evidence for that.
 
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_hub_core::{
     state::{AssignmentRecord, ObjectRecord, State},
     status::cluster_values::{has_deployed, of_entry},
@@ -80,10 +80,10 @@ fn unknown_values_message(
         || releases.any(|it| has_deployed(entry, it.version.bundle.digest) && is_in_place(&it.version, assignment));
     (!is_known).then(|| {
         format!(
-            "cannot roll back to history ID {}: the hub does not have the cluster values that it was deployed with. To deploy \
-             its revision with the current values, run `windlass app sync {name} --revision {}`",
+            "cannot roll back to history ID {}: the hub does not have the cluster values that it was deployed with. \
+             To deploy its revision with the current values, run `{}`",
             entry.get("id").unwrap_or(&Value::Null),
-            json::text(entry, &["revision"])
+            command!("windlass app sync {} --revision {}", name, json::text(entry, &["revision"]))
         )
     })
 }
@@ -138,11 +138,11 @@ impl Rollback<'_> {
             return Ok(None);
         }
         Err(format!(
-            "cannot roll back to history ID {}: the entry is from before the upgrade, and its source may be an edit that \
-             never passed the Application's rollout step. Choose another ID, or restore that source in the spec and run \
-             `windlass app sync {}`",
+            "cannot roll back to history ID {}: the entry is from before the upgrade, and its source may be an edit \
+             that never passed the Application's rollout step. Choose another ID, or restore that source in the spec \
+             and run `{}`",
             self.entry.get("id").unwrap_or(&Value::Null),
-            self.name
+            command!("windlass app sync {}", self.name)
         ))
     }
 

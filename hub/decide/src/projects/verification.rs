@@ -6,7 +6,7 @@
 //! Agents exempt the bundle that they run and the target of a rollback.
 
 use serde_json::json;
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_hub_core::{
     command::TargetChange,
     state::{AssignmentRecord, ObjectKey, ObjectRecord, State},
@@ -217,9 +217,9 @@ fn blocked_release_message(state: &State, name: &NamespacedName, application: &O
     is_blocked.then(|| {
         format!(
             "revision {} is not applied, because it was not verified with the current signature rules and keys of \
-             project {project}. Abort the rollout of that revision so that a newer one can start, or run \
-             `windlass app sync {name}`",
-            released.revision
+             project {project}. Abort the rollout of that revision so that a newer one can start, or run `{}`",
+            released.revision,
+            command!("windlass app sync {}", name)
         )
     })
 }

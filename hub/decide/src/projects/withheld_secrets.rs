@@ -3,6 +3,7 @@
 //! Its Applications keep deploying everything else, so that neither an upgrade nor a restore stops a deployment that reveals
 //! nothing.
 
+use windlass_formats::command;
 use windlass_hub_core::state::AssignmentRecord;
 use windlass_model::{ids::Digest, kinds::ManifestKind};
 
@@ -34,12 +35,14 @@ impl WithheldSecrets {
         }
         let reason = match cause {
             WithholdingCause::PrivateCluster { project, tenant } => format!(
-                "a private cluster of {tenant}. The deployed resources stay. Delete the Application, or ask an administrator \
-                 to send its Secrets to that tenant with `windlass proj set {project} --tenant-clusters {tenant}/{cluster}`"
+                "a private cluster of {tenant}. The deployed resources stay. Delete the Application, or ask an \
+                 administrator to send its Secrets to that tenant with `{}`",
+                command!("windlass proj set {} --tenant-clusters {}/{}", project, tenant, cluster)
             ),
             WithholdingCause::SuspendedAgent => format!(
-                "whose removal the hub may have lost in a restore. The deployed resources stay. Remove the cluster again, or \
-                 ask an administrator to confirm it with `windlass recovery resume --credential agent/{cluster}`"
+                "whose removal the hub may have lost in a restore. The deployed resources stay. Remove the cluster \
+                 again, or ask an administrator to confirm it with `{}`",
+                command!("windlass recovery resume --credential agent/{}", cluster)
             ),
         };
         Some(format!("the new manifests contain a Secret, so they are not sent to {cluster}, {reason}"))

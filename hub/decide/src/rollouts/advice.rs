@@ -2,6 +2,7 @@
 //!
 //! The recommendation never bypasses a gate, and a rollout that waits for another one inherits its need for a user.
 
+use windlass_formats::command;
 use windlass_hub_core::{
     app_of_apps,
     dependencies::Dependant,
@@ -168,7 +169,7 @@ the check and retry the rollout",
         let updating = self.members_where(|class| class.state == state && !class.is_late);
         updating.take(EXAMINED_MAX).find_map(|(name, _)| {
             let wait = Wait::new(format!("{name} is blocked by {}", self.release_block(name)?));
-            Some(wait.or(format!("windlass app get {name}"), "shows details"))
+            Some(wait.or(command!("windlass app get {}", name).to_string(), "shows details"))
         })
     }
 
@@ -191,7 +192,8 @@ the check and retry the rollout",
                 }
                 if let Some(why) = self.stall(name, member) {
                     return Some(
-                        Wait::new(format!("{name}: {why}")).or(format!("windlass app get {name}"), "shows details"),
+                        Wait::new(format!("{name}: {why}"))
+                            .or(command!("windlass app get {}", name).to_string(), "shows details"),
                     );
                 }
                 let is_parent = record.cluster == app_of_apps::CLUSTER;
@@ -212,11 +214,13 @@ the check and retry the rollout",
             }
             // Another project shares only the name and state of a dependency, not its rollouts and ApplicationSets.
             let wait = Wait::new(format!("the rollout of {dependency} needs action from a user of its project"));
-            Some(wait.or(format!("windlass rollout explain {dependency}"), "shows what it needs"))
+            Some(wait.or(command!("windlass rollout explain {}", dependency).to_string(), "shows what it needs"))
         });
         obstacle.or_else(|| {
             let wait = Wait::new(format!("{name} cannot sync until a user acts: {reason}"));
-            dependant.needs_user().then(|| wait.or(format!("windlass app get {name}"), "lists the dependencies"))
+            dependant
+                .needs_user()
+                .then(|| wait.or(command!("windlass app get {}", name).to_string(), "lists the dependencies"))
         })
     }
 
@@ -236,7 +240,9 @@ the check and retry the rollout",
         }
         let (name, rollout) = (self.name, self.rollout);
         let wait = |state: &str| Wait::new(format!("rollout {name} {state}"));
-        let explained = |state: &str| wait(state).or(format!("windlass rollout explain {name}"), "shows what it needs");
+        let explained = |state: &str| {
+            wait(state).or(command!("windlass rollout explain {}", name).to_string(), "shows what it needs")
+        };
         match self.advice_within(examined) {
             Advice::Nothing => None,
             Advice::Elsewhere(_) => Some(explained("is blocked")),
@@ -252,5 +258,5 @@ the check and retry the rollout",
 
 fn unconfirmed_prune(application: &NamespacedName) -> Wait {
     let wait = Wait::new(format!("{application} waits for a confirmation to prune"));
-    wait.or(format!("windlass app confirm-deletion {application}"), "confirms the pruning")
+    wait.or(command!("windlass app confirm-deletion {}", application).to_string(), "confirms the pruning")
 }

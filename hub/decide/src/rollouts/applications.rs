@@ -1,5 +1,6 @@
 //! The effects of gated rollouts on single Applications: their destination, their conditions and their manual syncs.
 
+use windlass_formats::command;
 use windlass_hub_core::{
     gating::PolicyIndex,
     state::{ObjectKey, State},
@@ -43,9 +44,9 @@ pub(crate) fn placement_rejection(
     }
     if !(is_whole && is_target) && target.placement.cluster != record.cluster {
         return Some(format!(
-            "cannot sync: the Application's destination cluster has changed, and that change is waiting for \
-                 its rollout. Run `windlass app sync {application}` without a revision or resources to move the \
-                 Application now"
+            "cannot sync: the Application's destination cluster has changed, and that change is waiting for its \
+             rollout. Run `{}` without a revision or resources to move the Application now",
+            command!("windlass app sync {}", application)
         ));
     }
     None
@@ -82,8 +83,8 @@ pub(super) fn quarantine_rejection(
     let view = RolloutView::new(state, id, scope, block.rollout)?;
     let (why, change) = (quarantine_reason(&view, revision, block.cause), view.change_to_fix());
     Some(format!(
-        "cannot sync: {why}. Fix or revert {change}, or run `windlass app sync {application} --override` to deploy it \
-             to this Application anyway"
+        "cannot sync: {why}. Fix or revert {change}, or run `{}` to deploy it to this Application anyway",
+        command!("windlass app sync {} --override", application)
     ))
 }
 
@@ -141,7 +142,7 @@ pub(crate) fn blocker(state: &State, application: &NamespacedName) -> Option<Blo
     } else {
         view.blocker(Reason::Quarantined, message).with_remedy(view.fix())
     };
-    Some(blocker.ended_by(format!("windlass app sync {application} --override")))
+    Some(blocker.ended_by(command!("windlass app sync {} --override", application)))
 }
 
 impl RolloutView<'_> {
@@ -189,7 +190,7 @@ pub(crate) fn add_current_wait(state: &State, blocker: &mut Blocker) {
     }
     if is_stopped {
         blocker.ends = Ending::Manually;
-        let remedy = format!("follow the recommendation of `windlass rollout explain {}`", view.name);
+        let remedy = format!("follow the recommendation of `{}`", command!("windlass rollout explain {}", view.name));
         *blocker = std::mem::take(blocker).with_remedy(remedy);
     }
 }
@@ -237,7 +238,8 @@ fn why_waiting(
             format!("has new cluster values, which a separate rollout deploys after rollout {} ends", view.name);
         return view.blocker(Reason::RolloutStep, message);
     }
-    let (view, sync) = (RolloutView::new(state, id, scope, track.last), format!("windlass app sync {application}"));
+    let (view, sync) =
+        (RolloutView::new(state, id, scope, track.last), command!("windlass app sync {}", application).to_string());
     let member = scope.member(track.last, application).filter(|member| member.deploys(target));
     match view.zip(member) {
         Some((view, member)) if member.state == MemberState::Deferred && view.rollout.offers(member.step) => {

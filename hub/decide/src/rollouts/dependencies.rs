@@ -1,5 +1,6 @@
 //! The messages of a gated rollout whose Applications wait for their dependencies.
 
+use windlass_formats::command;
 use windlass_hub_core::{
     dependencies::{Dependant, deadlocked},
     state::{ObjectKey, State, Wait},
@@ -40,8 +41,9 @@ impl RolloutView<'_> {
             let all = deadlocked(self.state);
             let (name, dependency) = updated().find_map(|name| all.get_key_value(name))?;
             Some(format!(
-                "{name} waits for its dependency {dependency}, which is in a later step that cannot start first; change the \
-                 steps, or run `windlass app sync {dependency}`"
+                "{name} waits for its dependency {dependency}, which is in a later step that cannot start first; \
+                 change the steps, or run `{}`",
+                command!("windlass app sync {}", dependency)
             ))
         });
         let wait =

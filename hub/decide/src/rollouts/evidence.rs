@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use windlass_formats::time::Millis;
+use windlass_formats::{command, time::Millis};
 use windlass_hub_core::{
     applications::is_skipped,
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
@@ -225,12 +225,14 @@ impl<'a> RolloutView<'a> {
         Some(match inaction {
             Inaction::Terminating => {
                 format!(
-                    "let the deletion of {name} reach its cluster, or cancel it with `windlass app undelete {name}`"
+                    "let the deletion of {name} reach its cluster, or cancel it with `{}`",
+                    command!("windlass app undelete {}", name)
                 )
             }
             Inaction::PausedApplication => format!("remove the annotation {SKIP_RECONCILE_ANNOTATION} from {name}"),
             Inaction::PausedCluster(cluster) => format!(
-                "resume the cluster with `windlass cluster set {cluster} --remove-annotation {SKIP_RECONCILE_ANNOTATION}`"
+                "resume the cluster with `{}`",
+                command!("windlass cluster set {} --remove-annotation {}", cluster, SKIP_RECONCILE_ANNOTATION)
             ),
             Inaction::ObservedCluster(cluster) => {
                 format!("deploy the change to cluster {cluster} with the tool that manages it")
@@ -240,12 +242,14 @@ impl<'a> RolloutView<'a> {
                     "wait until the freeze of {name} ends, because ending it early affects all Applications that it covers"
                 )
             }
-            Inaction::Restrained(..) => format!("run `windlass recovery review {name}`"),
+            Inaction::Restrained(..) => format!("run `{}`", command!("windlass recovery review {}", name)),
             Inaction::Outage => format!("restore the API server of the cluster that {name} deploys to"),
             Inaction::Unstarted if agent_upgrade::release_block(self.state, name).is_some() => {
                 format!("upgrade the agent that deploys {name}")
             }
-            Inaction::Unstarted => format!("remove the obstacle that `windlass app get {name}` shows"),
+            Inaction::Unstarted => {
+                format!("remove the obstacle that `{}` shows", command!("windlass app get {}", name))
+            }
         })
     }
 

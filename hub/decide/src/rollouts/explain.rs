@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use windlass_formats::time::Millis;
+use windlass_formats::{command, time::Millis};
 use windlass_hub_core::{
     gating::{Opening, duration},
     state::Wait,
@@ -120,7 +120,7 @@ fn member_wait(
     (own, exits): (&Wait, &Wait),
 ) -> Wait {
     let Some(record) = view.state.assignment(name) else { return Wait::default() };
-    let look = |why: String| Wait::new(why).or(format!("windlass app get {name}"), "shows details");
+    let look = |why: String| Wait::new(why).or(command!("windlass app get {}", name).to_string(), "shows details");
     let in_progress = |deadline: &str, exits: &Wait| {
         hub.in_progress_reason(record, name, || reported(view.state, name), deadline, exits)
     };
@@ -246,7 +246,8 @@ fn unreleased(view: &RolloutView<'_>, name: &NamespacedName, member: &Member, ow
         Stage::Ended(_) => Wait::new("not updated by this rollout"),
         _ if member.step > rollout.step => Wait::new(format!("waiting for step {} to complete", rollout.step_name())),
         Stage::Running if view.pause().is_none() && rollout.rules(member.step).is_some_and(Rules::is_manual) => {
-            Wait::new("waiting for a manual sync (maxUpdate: 0)").or(format!("windlass app sync {name}"), "")
+            Wait::new("waiting for a manual sync (maxUpdate: 0)")
+                .or(command!("windlass app sync {}", name).to_string(), "")
         }
         Stage::Running if windlass_rollout::has_lost_clusters(rollout) => {
             Wait::new("not updated while the step has lost clusters")

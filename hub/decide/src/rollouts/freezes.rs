@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use windlass_formats::time::Millis;
+use windlass_formats::{command, time::Millis};
 use windlass_hub_core::{ObjectKey, State, app_of_apps, freeze::FrozenApplication, state::AssignmentRecord};
 use windlass_model::{
     ids::NamespacedName,
@@ -13,6 +13,9 @@ use windlass_model::{
         conditions,
     },
 };
+
+/// The reason in the `Status` of a request for a freeze whose selectors match no Application.
+pub const EMPTY_SELECTION: &str = "EmptySelection";
 
 /// The maximum number of Applications that a view lists.
 const LISTED_MAX: usize = 1_000;
@@ -163,7 +166,7 @@ pub(crate) fn blocker(state: &State, application: &NamespacedName) -> Option<Blo
     }
     let (ids, freezes): (Vec<&str>, Vec<_>) = state.freezes_of(application).map(|(id, it)| (id.as_str(), it)).unzip();
     let ends: Option<Vec<Millis>> = freezes.iter().map(|freeze| freeze.until).collect();
-    let blocker = Blocker::new(Reason::Frozen, message).ended_by(format!("windlass unfreeze {}", ids.join(" ")));
+    let blocker = Blocker::new(Reason::Frozen, message).ended_by(command!("windlass unfreeze").operands(ids));
     Some(blocker.since(freezes.iter().map(|freeze| freeze.at).min()).until(ends.into_iter().flatten().max()))
 }
 

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use windlass_formats::command;
 use windlass_hub_core::{
     app_of_apps,
     command::{Command, ENVELOPE_OBJECTS_MAX},
@@ -119,7 +120,7 @@ pub(crate) fn blocker(state: &State, application: &NamespacedName) -> Option<Blo
         return state.is_withheld(application).then(|| Blocker::new(Reason::Held, UNRELEASED));
     };
     let message = format!("{}. {}", state.hold_message(application)?, obstacle(state, application, hold));
-    let command = format!("windlass recovery resume {application}");
+    let command = command!("windlass recovery resume {}", application).to_string();
     Some(Blocker::new(Reason::Held, message).since(Some(hold.since)).ended_by(command))
 }
 

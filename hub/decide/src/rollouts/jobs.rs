@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use windlass_formats::time::Millis;
+use windlass_formats::{command, time::Millis};
 use windlass_hub_core::{
     ObjectKey, app_of_apps,
     rollouts::requested_checks,
@@ -120,7 +120,7 @@ impl RolloutView<'_> {
         if !has_open_job || !self.can_verify() {
             return wait;
         }
-        wait.or(format!("windlass rollout verify {}", self.name), "runs the step's Jobs again")
+        wait.or(command!("windlass rollout verify {}", self.name).to_string(), "runs the step's Jobs again")
     }
 
     /// Returns the notes about Job checks that were skipped, or that have not passed again after the rollout succeeded.

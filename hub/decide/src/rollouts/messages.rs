@@ -1,6 +1,6 @@
 //! The messages about a gated rollout. Each starts with the cause, and suggests the recommended command first.
 
-use windlass_formats::time::Millis;
+use windlass_formats::{command, time::Millis};
 use windlass_hub_core::{
     gating::{PolicyIndex, duration},
     state::{State, TriedOutcome, Wait},
@@ -325,9 +325,9 @@ impl RolloutView<'_> {
     fn manual_sync(&self, step: &str) -> Wait {
         let next = self.members().find(|(_, it)| it.step == self.rollout.step && it.state == MemberState::Waiting);
         let wait = Wait::new(format!("{step} does not update Applications automatically (maxUpdate: 0)"));
-        let wait = next
-            .into_iter()
-            .fold(wait, |wait, (name, _)| wait.or(format!("windlass app sync {name}"), "updates one Application"));
+        let wait = next.into_iter().fold(wait, |wait, (name, _)| {
+            wait.or(command!("windlass app sync {}", name).to_string(), "updates one Application")
+        });
         self.offer(wait, Decision::Skip, "continues without the remaining Applications of the step")
     }
 
@@ -372,7 +372,9 @@ impl RolloutView<'_> {
         let quarantined = || self.kept_back().filter(|name| self.overriding_hotfix(name).is_none());
         if let Some((names, first)) = some(quarantined()).zip(quarantined().next()) {
             let why = format!("all steps have passed, but a quarantine keeps {names} on an older version");
-            return Wait::new(why).or(format!("windlass app explain {first}"), "shows how to end it").and(&hotfix);
+            return Wait::new(why)
+                .or(command!("windlass app explain {}", first).to_string(), "shows how to end it")
+                .and(&hotfix);
         }
         let exceptions = some(self.exceptions().filter(|name| self.overriding_hotfix(name).is_none()));
         let exceptions =
@@ -566,7 +568,10 @@ impl RolloutView<'_> {
         let why = format!(
             "{commit} cannot be rendered for {count} of the rollout's Applications and is not deployed to them{reason}"
         );
-        Some((revision.clone(), Wait::new(why).or(format!("windlass app get {name}"), "shows the error")))
+        Some((
+            revision.clone(),
+            Wait::new(why).or(command!("windlass app get {}", name).to_string(), "shows the error"),
+        ))
     }
 
     /// Converts a replicated time to the time of day.

@@ -3,7 +3,7 @@
 //! Invariant: a rollout is not shown as Succeeded while a reachable cluster has an Application that it deletes. The rules
 //! do not wait for that, because a parent's prune can need the release of a later step.
 
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_hub_core::{
     app_of_apps,
     gating::PolicyIndex,
@@ -41,7 +41,10 @@ pub(super) fn blocker(
     let waiting = scope.rollouts_removing(application).next_back().and_then(view);
     // Until a rollout has the deletion, the hub may still find that the Application has moved to another owner.
     let shortcut = if scope.controls_removal(application) {
-        format!(". To delete it and its resources without a rollout, run `windlass app delete {application}`")
+        format!(
+            ". To delete it and its resources without a rollout, run `{}`",
+            command!("windlass app delete {}", application)
+        )
     } else {
         String::new()
     };
@@ -92,7 +95,7 @@ fn released_wait(state: &State, application: &NamespacedName) -> Wait {
     match state.objects(Kind::ApplicationSet, Some(&application.namespace)).find(|(_, set)| withholds(set)) {
         Some((set, _)) => {
             Wait::new(format!("needs an approval, because the deletion safeguard of {set} has stopped it"))
-                .or(format!("windlass appset approve {}", set.name), "")
+                .or(command!("windlass appset approve {}", set.name).to_string(), "")
         }
         None => Wait::new(NOT_BEGUN),
     }
@@ -225,7 +228,8 @@ impl<'a> RolloutView<'a> {
 
     /// Returns the state of one deletion in words.
     fn removal_wait(&self, name: &NamespacedName, stage: RemovalStage, step: &str) -> Wait {
-        let look = |why: &str| Wait::new(why).or(format!("windlass app explain {name}"), "shows details");
+        let look =
+            |why: &str| Wait::new(why).or(command!("windlass app explain {}", name).to_string(), "shows details");
         match stage {
             RemovalStage::Waiting => Wait::new(format!("will be deleted when step {step} starts")),
             RemovalStage::Released => {

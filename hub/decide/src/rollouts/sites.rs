@@ -1,6 +1,6 @@
 //! The facts and messages about rollout members on air-gapped clusters.
 
-use windlass_formats::time::Millis;
+use windlass_formats::{command, time::Millis};
 use windlass_hub_core::{
     rollouts::requested_checks,
     state::{AssignmentRecord, State, Wait, has_sync_failed},
@@ -119,7 +119,7 @@ impl RolloutView<'_> {
         let wait = match receipt {
             None if !is_enrolled => import(format!("cluster {cluster} has not enrolled yet")),
             None if !is_exported => Wait::new(format!("the change to {name} has not been exported"))
-                .or(format!("windlass airgap export --cluster {cluster} -o DIR"), "exports it"),
+                .or(command!("windlass airgap export --cluster {} -o DIR", cluster).to_string(), "exports it"),
             None => import(format!("cluster {cluster} has not reported on the exported change to {name}")),
             Some(receipt) => {
                 let facts = site_facts(self.state, name, record)?;

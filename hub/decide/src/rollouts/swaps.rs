@@ -1,5 +1,6 @@
 //! The approval of a swap of data for a whole rollout, and the messages that ask for it.
 
+use windlass_formats::command;
 use windlass_hub_core::{State, state::Wait};
 use windlass_model::{
     ids::NamespacedName,
@@ -68,7 +69,7 @@ impl RolloutView<'_> {
             format!("the change replaces {old} with an empty copy on {}, which needs an approval", some(waiting())?);
         let wait = match self.swap_command(first) {
             Some(command) => Wait::new(why).or(command, "approves that for the whole rollout"),
-            None => Wait::new(why).or(format!("windlass app explain {first}"), "prints the command"),
+            None => Wait::new(why).or(command!("windlass app explain {}", first).to_string(), "prints the command"),
         };
         Some(self.offer(wait, Decision::Rollback, "withdraws the change"))
     }
@@ -76,7 +77,7 @@ impl RolloutView<'_> {
     fn swap_command(&self, application: &NamespacedName) -> Option<String> {
         let selectors = unapproved(self.state, application).filter(|selectors| !selectors.is_empty())?;
         let is_accepted = refusal(self.scope, self.id, Action::ApproveSwap).is_none();
-        is_accepted
-            .then(|| format!("{} --resource {}", self.command(Decision::Approve), selectors.join(" --resource ")))
+        let resources = selectors.iter().map(|selector| command!("--resource {}", selector));
+        is_accepted.then(|| command!("windlass rollout approve {}", self.name).with(resources).to_string())
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use windlass_formats::command;
 use windlass_hub_core::state::{ObjectKey, State};
 use windlass_model::{
     ids::{Digest, NamespacedName},
@@ -221,7 +222,7 @@ impl<'a> RolloutView<'a> {
     }
 
     pub(super) fn command(&self, decision: Decision) -> String {
-        format!("windlass rollout {} {}", decision.as_str(), self.name)
+        command!("windlass rollout {} {}", decision.as_str(), self.name).to_string()
     }
 
     /// Returns the pause that this rollout shows: its own, or that of its scope while it is unfinished.

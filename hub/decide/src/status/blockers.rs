@@ -7,6 +7,7 @@ mod deletions;
 mod owners;
 
 use serde_json::{Value, json};
+use windlass_formats::command;
 use windlass_hub_core::{
     ObjectKey, ObjectRecord, State, app_of_apps,
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
@@ -272,8 +273,9 @@ fn is_operation_explained(assignment: &AssignmentRecord, others: &[Blocker]) -> 
 pub fn deletion_command(application: &NamespacedName, resource: &ResourceKey) -> String {
     let ResourceKey { group, kind, namespace, name } = resource;
     let flags = [("group", group), ("kind", kind), ("resource-namespace", namespace), ("resource-name", name)];
-    let flags = flags.iter().filter(|(_, value)| !value.is_empty()).map(|(flag, value)| format!(" --{flag} {value}"));
-    format!("windlass app delete-resource {application}{}", String::from_iter(flags))
+    let flags =
+        flags.iter().filter(|(_, value)| !value.is_empty()).map(|(flag, value)| command!("--{} {}", flag, value));
+    command!("windlass app delete-resource {}", application).with(flags).to_string()
 }
 
 /// Returns the blocker of an Application with the annotation `skip-reconcile`.
@@ -293,11 +295,13 @@ fn of_modes(state: &State, name: &NamespacedName, record: &ObjectRecord) -> Vec<
 /// Returns the blockers of an Application whose cluster is paused or observed.
 pub fn of_cluster_modes(state: &State, name: &NamespacedName) -> impl Iterator<Item = Blocker> {
     let paused = PausedCluster::of_application(state, name).map(|cluster| {
-        let command = format!("windlass cluster set {} --remove-annotation {SKIP_RECONCILE_ANNOTATION}", cluster.name);
+        let command =
+            command!("windlass cluster set {} --remove-annotation {}", cluster.name, SKIP_RECONCILE_ANNOTATION)
+                .to_string();
         of_cluster(Reason::Paused, cluster.message(), cluster.name).ended_by(command)
     });
     let observed = ObservedCluster::of_application(state, name).map(|cluster| {
-        let command = format!("windlass migrate cutover {}", cluster.name);
+        let command = command!("windlass migrate cutover {}", cluster.name).to_string();
         of_cluster(Reason::ObserveMode, cluster.message(), cluster.name).ended_by(command)
     });
     paused.into_iter().chain(observed)
@@ -307,7 +311,7 @@ fn of_operation(name: &NamespacedName, assignment: &AssignmentRecord) -> Option<
     let operation = assignment.receipt.as_ref()?.operation.as_ref().filter(|it| it.phase == OperationPhase::Running)?;
     let blocker = match operation.reason() {
         OperationReason::PruneConfirmation => Blocker::new(Reason::Confirmation, &operation.message)
-            .ended_by(format!("windlass app confirm-deletion {name}")),
+            .ended_by(command!("windlass app confirm-deletion {}", name)),
         _ if operation.message.is_empty() => Blocker::of(Reason::SyncRunning),
         _ => Blocker::new(Reason::SyncRunning, &operation.message),
     };
@@ -334,11 +338,11 @@ fn add_sync_wait(
     let offers_prune = blockers.iter().any(|it| it.reason == Reason::PruneDisabled && it.command.is_some());
     let is_guess = |reason| matches!(reason, Reason::OwnerFailing | Reason::OwnerPaused);
     let has_cause = blockers.iter().any(|it| !it.reason.stops_only_prunes() && !is_guess(it.reason));
-    let sync = format!("windlass app sync {name}");
+    let sync = command!("windlass app sync {}", name).to_string();
     let found = match (offline, assignment.policy.automated) {
         _ if !is_out_of_sync && !is_requested => None,
         (Some(cluster), _) if !is_explained && (is_requested || !is_applied) && is_air_gapped => {
-            let export = format!("windlass airgap export --cluster {cluster} -o export-{cluster}");
+            let export = command!("windlass airgap export --cluster {} -o export-{}", cluster, cluster).to_string();
             Some(of_cluster(Reason::ExportNeeded, Reason::ExportNeeded.summary(), cluster).ended_by(export))
         }
         (Some(cluster), _) if !is_explained && (is_requested || !is_applied) => Some(of_cluster(
@@ -360,7 +364,8 @@ fn add_sync_wait(
         (_, Some(_)) if !is_applied => None,
         _ if !blockers.is_empty() => None,
         (_, Some(automated)) if automated.self_heal => {
-            let message = format!("self-heal has not corrected the drift yet: see `windlass app diff {name}`");
+            let message =
+                format!("self-heal has not corrected the drift yet: see `{}`", command!("windlass app diff {}", name));
             Some(Blocker::new(Reason::Drift, message))
         }
         (_, Some(_) | None) => Some(Blocker::of(Reason::Drift).ended_by(sync)),
@@ -373,12 +378,13 @@ fn usual_command(blocker: &Blocker, name: &NamespacedName) -> Option<String> {
     match blocker.reason {
         Reason::DeletionBlocked => older_peers::awaited_move(&blocker.message).map(|it| deletion_command(name, &it)),
         Reason::SyncFailed | Reason::RenderingChanged | Reason::UnappliedEdits => {
-            Some(format!("windlass app sync {name}"))
+            Some(command!("windlass app sync {}", name).to_string())
         }
-        Reason::Quarantined => Some(format!("windlass app sync {name} --override")),
-        Reason::Paused => Some(format!(
-            r#"windlass app patch {name} --type merge --patch '{{"metadata":{{"annotations":{{"{SKIP_RECONCILE_ANNOTATION}":null}}}}}}'"#
-        )),
+        Reason::Quarantined => Some(command!("windlass app sync {} --override", name).to_string()),
+        Reason::Paused => {
+            let patch = serde_json::json!({"metadata": {"annotations": {SKIP_RECONCILE_ANNOTATION: null}}});
+            Some(command!("windlass app patch {} --type merge --patch {}", name, patch).to_string())
+        }
         _ => None,
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use windlass_formats::{json, time::Millis};
+use windlass_formats::{command, json, time::Millis};
 use windlass_hub_core::{
     app_of_apps,
     state::{ObjectKey, QuarantineRecord},
@@ -67,12 +67,12 @@ impl ComputedConditions for StatusInputs<'_> {
             || state.object(&ObjectKey::application(application)).is_some_and(|it| keeps_rejected_change(it));
         if let Some(held) = self.quarantine.filter(|_| !is_stored()) {
             let mut blocker = Blocker::new(Reason::Quarantined, rollback_message(self, held)).since(Some(held.at));
-            let mut command = format!("windlass app sync {application} --override");
+            let mut command = command!("windlass app sync {} --override", application).to_string();
             if is_value_rollback(self) {
                 blocker = blocker.with_remedy(FIX_VALUES);
             } else if hotfix_revision(self).is_some() {
                 if let Some(revision) = crate::rollouts::release_under_hotfix(state, application) {
-                    command = format!("windlass app rollback {application} {revision}");
+                    command = command!("windlass app rollback {} {}", application, revision).to_string();
                 }
                 blocker = Blocker { reason: Reason::Hotfix, ..blocker }
                     .with_remedy(crate::rollouts::MERGE_ADVICE)
@@ -89,7 +89,7 @@ impl ComputedConditions for StatusInputs<'_> {
                 let why = if self.track.is_some() {
                     "waits for its rollout to begin".to_owned()
                 } else {
-                    format!("waits for a manual sync: run `windlass app sync {application}`")
+                    format!("waits for a manual sync: run `{}`", command!("windlass app sync {}", application))
                 };
                 found.block(Blocker::new(Reason::RolloutStep, format!("commit {} {why}", target.revision)));
             }
@@ -203,7 +203,7 @@ fn values_blocker(inputs: &StatusInputs<'_>) -> Option<Blocker> {
     if !crate::planner::awaits_agent_values(state, name, record) {
         return None;
     }
-    let sync = format!("windlass app sync {name}");
+    let sync = command!("windlass app sync {}", name).to_string();
     let blocker = Blocker::new(Reason::RolloutDecision, message).with_remedy(FIX_VALUES).ended_by(&sync);
     Some(blocker.with_override(sync, "deploys cluster values that may be wrong for this cluster"))
 }
@@ -278,8 +278,9 @@ fn former_clusters(inputs: &StatusInputs<'_>, now: Millis) -> Vec<Condition> {
 fn rendering_changed(application: &NamespacedName, revision: &str) -> Blocker {
     let message = format!(
         "since the upgrade, Windlass renders commit {revision} differently. The new manifests are not deployed \
-         automatically: review them with `windlass app diff {application}`, then run `windlass app sync {application}` or commit a \
-         change to them"
+         automatically: review them with `{}`, then run `{}` or commit a change to them",
+        command!("windlass app diff {}", application),
+        command!("windlass app sync {}", application)
     );
     Blocker::new(Reason::RenderingChanged, message)
 }

@@ -6,6 +6,7 @@
 mod members;
 
 use serde::Serialize;
+use windlass_formats::command;
 use windlass_hub_core::state::{MemberState, RolloutRecord, State, TriedOutcome, Wait};
 use windlass_model::{
     ids::NamespacedName,
@@ -228,7 +229,7 @@ impl Explainer<'_> {
             "{before}{commit} cannot be rendered for {count} of the rollout's Applications and is not deployed to \
              them{reason}"
         );
-        let wait = Wait { why, ..wait }.or(format!("windlass app get {application}"), "shows the error");
+        let wait = Wait { why, ..wait }.or(command!("windlass app get {}", application).to_string(), "shows the error");
         (wait, Some(revision.to_owned()))
     }
 

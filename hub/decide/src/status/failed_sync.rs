@@ -1,5 +1,6 @@
 //! Corrects the advice for an Application whose sync has failed, because the same sync would fail again.
 
+use windlass_formats::command;
 use windlass_hub_core::State;
 use windlass_model::{
     data_kinds::{DataKinds, is_container},
@@ -79,13 +80,11 @@ fn after_failures(
     if blocker.reason == Reason::SyncRetrying || immutable.iter().any(|it| is_container(&key_of(it))) {
         return blocker;
     }
-    let force = format!("windlass app sync {application} --force");
+    let force = command!("windlass app sync {} --force", application);
     for result in immutable {
         let key = key_of(result);
         if data_kinds.contains(&key) || older_peers::needs_named_recreation(&result.message) {
-            let ResourceKey { group, kind, namespace, name } = &key;
-            let separator = if namespace.is_empty() { "" } else { "/" };
-            let command = format!("{force} --resource {group}:{kind}:{namespace}{separator}{name}");
+            let command = force.and(command!("--resource {}", key.selector()));
             return blocker.with_override(command, format!("deletes {key} with any data in it, and creates it again"));
         }
     }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use windlass_decide::{access::first_denied_write, change_plan::Draft, settings::kind_of};
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_hub_core::app_of_apps::{Routing, SKIP_ARGO_CD_SETTING, installs_argo_cd};
 use windlass_model::resource::AppProjectSpec;
 
@@ -52,7 +52,10 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
             let message =
                 format!("{} creates {kind} {name}, so its project '{project}' must be trusted", parent.title());
             let finding = Finding::new(&NEEDS_TRUST, file, parent.at(&["spec", "project"]).place(), message);
-            findings.push_for(parent, finding.help(format!("run `windlass proj trust {project}` as an administrator")));
+            findings.push_for(
+                parent,
+                finding.help(format!("run `{}` as an administrator", command!("windlass proj trust {}", project))),
+            );
         }
     }
 }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use windlass_formats::command;
 use windlass_model::sops::{KeySource, SopsPolicy};
 use windlass_sops::{SopsFile, attached_files};
 
@@ -35,8 +36,10 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
                 let message = format!("{}: {} {reason}", application.title(), file.path());
                 let place = application.document.at(&["spec"]).place();
                 let finding = Finding::new(&UNDECRYPTABLE, application.document.file, place, message);
-                let help =
-                    format!("make sure that .sops.yaml lists that key, and run `sops updatekeys {}`", file.path());
+                let help = format!(
+                    "make sure that .sops.yaml lists that key, and run `{}`",
+                    command!("sops updatekeys {}", file.path())
+                );
                 findings.push_for(application, finding.severity(severity).help(help));
             }
         }

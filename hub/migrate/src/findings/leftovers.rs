@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_model::{
     data_kinds::DataKinds,
     manifest::{self, ResourceKey},
@@ -66,7 +66,7 @@ pub(super) fn advice(application: &Value) -> Option<String> {
         Some(data) => format!(
             "{data} may contain data, so review the list, and delete only the resources that you no longer need"
         ),
-        None => format!("run `argocd app sync {name} --prune` before the cutover"),
+        None => format!("run `{}` before the cutover", command!("argocd app sync {} --prune", name)),
     };
     Some(format!(
         "has resources that are no longer in Git ({first}{others}), which Windlass would not prune automatically: {step}"

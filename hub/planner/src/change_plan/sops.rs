@@ -8,6 +8,7 @@ use windlass_decide::{
     agents::agent_upgrade,
     change_plan::{Finding, ProblemType},
 };
+use windlass_formats::command;
 use windlass_hub_core::{ObjectKey, State};
 use windlass_model::{
     resource::Kind,
@@ -39,9 +40,10 @@ pub(super) fn undecryptable_files(state: &State, project: &str, comparison: &Com
     let lacking = new.filter(|file| !keys.can_decrypt(file));
     let warn = |path: &str| {
         let message = format!(
-            "{path} is not encrypted to a key that cluster {} has and project {project} may use, so the sync will fail: \
-             add the key to .sops.yaml, and run `sops updatekeys {path}`",
-            cluster.name
+            "{path} is not encrypted to a key that cluster {} has and project {project} may use, so the sync will \
+             fail: add the key to .sops.yaml, and run `{}`",
+            cluster.name,
+            command!("sops updatekeys {}", path)
         );
         Finding::new(ProblemType::Warning, message)
     };

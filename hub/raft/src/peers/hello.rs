@@ -4,6 +4,7 @@
 //! wiped must not rejoin under its old node ID, because it has forgotten votes and entries that it acknowledged.
 
 use serde::{Deserialize, Serialize};
+use windlass_formats::command;
 use windlass_model::version::ProductVersion;
 use windlass_store::{Identity, StoreId};
 
@@ -91,9 +92,10 @@ impl Hello {
         }
         match expected {
             PeerMembership::Known(known) if known.as_bytes() != store => Err(format!(
-                "node {node} has the data directory ID {} instead of {known}, so its disk was wiped or \
-                     replaced; remove it with `windlass hub remove {node}` and join it again",
-                StoreId::from_bytes(*store)
+                "node {node} has the data directory ID {} instead of {known}, so its disk was wiped or replaced; \
+                 remove it with `{}` and join it again",
+                StoreId::from_bytes(*store),
+                command!("windlass hub remove {}", node)
             )),
             PeerMembership::Impostor => Err(format!(
                 "the certificate of node {node} was not signed with the CA key that is registered for that node: \

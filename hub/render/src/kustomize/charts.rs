@@ -6,7 +6,10 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use windlass_formats::yaml::{self, Node, Outline, OutlineContent};
+use windlass_formats::{
+    command,
+    yaml::{self, Node, Outline, OutlineContent},
+};
 use windlass_model::repository_url::without_password;
 
 use super::{
@@ -165,12 +168,14 @@ fn wanted(chart: &HelmChart, directory: &str) -> ChartDependency {
 fn pulling(chart: &HelmChart) -> String {
     let (name, repo, entry) = (&chart.name, without_password(chart.repo.trim_end_matches('/')), entry(chart));
     let home = entry.strip_suffix(name).unwrap_or_default().trim_end_matches('/');
-    let chart_at = if repo.starts_with("oci://") { format!("{repo}/{name}") } else { format!("{name} --repo {repo}") };
-    let version = if chart.version.is_empty() { String::new() } else { format!(" --version {:?}", chart.version) };
-    format!(
-        "to fetch it, run `helm pull {chart_at}{version} --untar --untardir {home}` in the kustomization's \
-         directory"
-    )
+    let pull = if repo.starts_with("oci://") {
+        command!("helm pull {}/{}", repo, name)
+    } else {
+        command!("helm pull {} --repo {}", name, repo)
+    };
+    let version = (!chart.version.is_empty()).then(|| command!("--version {}", chart.version));
+    let pull = pull.with(version).and(command!("--untar --untardir {}", home));
+    format!("to fetch it, run `{pull}` in the kustomization's directory")
 }
 
 fn not_enabled() -> Problem {

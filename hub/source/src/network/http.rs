@@ -12,6 +12,7 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use gix::protocol::transport::client::blocking_io::http::{GetResponse, Http, PostBodyDataKind, PostResponse};
+use windlass_formats::command;
 use windlass_outgoing::{
     Addresses, Cause, Connection, Failure, FailureKind, Method, Purpose, Redirects, Request, Response, StatusCode,
     TimeLimit, Trust, Url, github,
@@ -107,8 +108,8 @@ pub(crate) fn failure_error(label: &str, subject: Option<&str>, failure: &Failur
         (Cause::UnknownIssuer(host), _) => {
             // The wording must differ from the one that `is_unknown_ca_of_release_02` recognizes.
             let reason = format!(
-                "the server's certificate is signed by an unknown CA ({reason}); if you trust that CA, run \
-                 `windlass cert add-tls {host} --from ca.pem`"
+                "the server's certificate is signed by an unknown CA ({reason}); if you trust that CA, run `{}`",
+                command!("windlass cert add-tls {} --from ca.pem", host)
             );
             SourceError::Unreachable { repository, reason }
         }

@@ -7,9 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_model::{
-    generated_values::{CertificateFacts, GeneratedField, is_marked, remove_marks, renewals, secret_data},
+    generated_values::{
+        CertificateFacts, GeneratedField, SeparateMarks, is_marked, remove_marks, renewals, secret_data,
+    },
     manifest::ResourceKey,
     secrets::is_secret_key,
 };
@@ -40,6 +42,19 @@ struct FieldValues {
     desired: Vec<u8>,
     /// Empty if the cluster has no value to keep.
     live: Vec<u8>,
+}
+
+/// Marks the generated fields of a bundle that has no marks of its own. `namespace` is the destination namespace.
+pub(super) fn add_marks(placed: &mut ResolvedBundle, marks: &SeparateMarks, namespace: &str) {
+    let mut by_secret: BTreeMap<ResourceKey, Vec<&GeneratedField>> = BTreeMap::new();
+    for (key, field) in &marks.fields {
+        let namespace = if key.namespace.is_empty() { namespace } else { &key.namespace };
+        by_secret.entry(ResourceKey { namespace: namespace.to_owned(), ..key.clone() }).or_default().push(field);
+    }
+    placed.edit(
+        |item| by_secret.contains_key(&item.key),
+        |item, secret| by_secret.get(&item.key).into_iter().flatten().for_each(|it| (*it).clone().mark(secret)),
+    );
 }
 
 /// Keeps the live values in `placed`, and removes the marks.
@@ -144,10 +159,10 @@ pub(crate) fn removal_command(
     let is_reachable = inputs.rules.site.is_none() && cache.get(secret).is_some_and(|live| live.owner == Owner::Ours);
     let (application, ResourceKey { namespace, name, .. }) = (&inputs.assignment.application, secret);
     is_reachable.then(|| {
-        format!(
-            "windlass app patch-resource {application} --kind Secret --resource-namespace {namespace} --resource-name {name} \
-             --patch '{{\"data\":{{\"{key}\":null}}}}'"
-        )
+        command!("windlass app patch-resource {} --kind Secret", application)
+            .and(command!("--resource-namespace {} --resource-name {}", namespace, name))
+            .and(command!("--patch {}", serde_json::json!({"data": {key: null}})))
+            .to_string()
     })
 }
 

@@ -3,11 +3,15 @@
 //! A crashing container or an image that cannot be pulled also makes a Progressing workload Degraded in status reports.
 //! Sync waves use only the workload's own health, and a Job's status never depends on its Pods.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 use serde_json::Value;
 use windlass_formats::{
     backoff::Backoff,
+    command,
     json::{self, text},
     time::Millis,
 };
@@ -37,6 +41,8 @@ pub(crate) struct PodChecks {
     /// The inspection of each unhealthy workload.
     workloads: BTreeMap<ResourceKey, PodInspection>,
     services: ServiceChecks,
+    /// The workloads and Services whose inspection has yet to start. One visit of all objects finds many.
+    due: VecDeque<ResourceKey>,
 }
 
 /// The result of inspecting one workload's Pods.
@@ -95,6 +101,20 @@ impl PodChecks {
         if !inputs.environment.settings.looks_at_pods {
             return None;
         }
+        while self.due.pop_front_if(|owner| cache.object(owner).is_none()).is_some() {}
+        if self.due.is_empty() {
+            self.collect_due(cache, schedule, now);
+            self.services.collect_due(cache, schedule, now, &mut self.due);
+        }
+        let owner = self.due.pop_front()?;
+        let live = cache.object(&owner)?;
+        let path: &[&str] =
+            if owner.group.is_empty() { &["spec", "selector"] } else { &["spec", "selector", "matchLabels"] };
+        let (uid, selector) = (tracking::uid(live).to_owned(), selected_by(&live.parse_fields(&["spec"]), path));
+        Some(schedule.start(Work::Pods { owner: owner.clone(), uid, selector }, Purpose::InspectPods(owner)))
+    }
+
+    fn collect_due(&mut self, cache: &LiveCache, schedule: &mut Schedule, now: Millis) {
         let workloads = WORKLOAD_KINDS.into_iter().flat_map(|kind| cache.ours_of_kind("apps", kind));
         let unhealthy = workloads.chain(cache.ours_of_kind("batch", "Job")).filter_map(|(key, live)| {
             let status = live.health.as_ref()?.0.status;
@@ -103,31 +123,20 @@ impl PodChecks {
         });
         let unhealthy: BTreeMap<ResourceKey, bool> = unhealthy.collect();
         self.workloads.retain(|key, _| unhealthy.contains_key(key));
-        let (mut due, mut wake) = (None, None);
         for (key, is_degraded) in unhealthy {
             let inspection = self.workloads.entry(key.clone()).or_insert_with(|| PodInspection::new(now));
             inspection.set_degraded(is_degraded, now);
             let Some(next) = inspection.next else { continue };
             if next > now {
-                wake = Some(wake.map_or(next, |known: Millis| known.min(next)));
-            } else if due.is_none() {
+                schedule.wake(next);
+            } else {
                 let longest = if is_degraded || is_job(&key) { CAUSE_INTERVAL_MAX } else { CHECK_INTERVAL_MAX };
                 inspection.checks = inspection.checks.saturating_add(1);
                 inspection.next =
                     Some(now.plus(Backoff::doubling(FIRST_CHECK_DELAY, longest).delay(inspection.checks)));
-                due = Some(key);
+                self.due.push_back(key);
             }
         }
-        if let Some(wake) = wake {
-            schedule.wake(wake);
-        }
-        let Some(owner) = due else { return self.services.poll(cache, schedule, now) };
-        let live = cache.object(&owner)?;
-        let (uid, selector) = (
-            tracking::uid(live).to_owned(),
-            selected_by(&live.parse_fields(&["spec"]), &["spec", "selector", "matchLabels"]),
-        );
-        Some(schedule.start(Work::Pods { owner: owner.clone(), uid, selector }, Purpose::InspectPods(owner)))
     }
 
     /// Records the result of listing the Pods of a workload or Service.
@@ -238,8 +247,8 @@ fn advice(set: &Value, pods: &[Arc<Value>]) -> Option<String> {
     })?;
     let (name, namespace) = (text(pod, &["metadata", "name"]), text(set, &["metadata", "namespace"]));
     Some(format!(
-        "run `kubectl delete pod {name} -n {namespace}`: Kubernetes does not replace an unready pod that runs an \
-         outdated revision of the StatefulSet"
+        "run `{}`: Kubernetes does not replace an unready pod that runs an outdated revision of the StatefulSet",
+        command!("kubectl delete pod {} -n {}", name, namespace)
     ))
 }
 

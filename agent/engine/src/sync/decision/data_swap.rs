@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use windlass_formats::command;
 use windlass_model::{
     data_kinds::is_claim,
     ids::Digest,
@@ -201,11 +202,10 @@ fn early_approval(view: View<'_>, requested: &Operation, bundle: &BundleRef) -> 
     let is_early = |key: &&ResourceKey| names(requested, key) && !newer.desires(key) && view.may_contain_data(key);
     let early = running.placed.keys().find(is_early)?;
     Some(format!(
-        "nothing was approved: revision {}, which removes {early}, has not been released to this Application yet. To approve \
-         its swap in advance, run `windlass rollout approve {} --resource {}`",
+        "nothing was approved: revision {}, which removes {early}, has not been released to this Application yet. To \
+         approve its swap in advance, run `{}`",
         target.revision,
-        view.inputs.assignment.application,
-        early.selector()
+        command!("windlass rollout approve {} --resource {}", view.inputs.assignment.application, early.selector())
     ))
 }
 

@@ -5,6 +5,7 @@
 //!
 //! Only the start of a sync waits. Self-heal continues with the applied bundle, and rollbacks start at once.
 
+use windlass_formats::command;
 use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::{BY_STEP_OPTION, OVERRIDE_OPTION},
@@ -52,7 +53,7 @@ fn is_update(view: View<'_>, record: &Record, bundle: Digest) -> bool {
 
 /// Returns why an update to `bundle` must wait.
 pub(crate) fn sync_obstacle(view: View<'_>, rules: &DependencyRules, bundle: Digest) -> Option<Blocker> {
-    let command = format!("windlass app sync {} --override", view.inputs.assignment.application);
+    let command = command!("windlass app sync {} --override", view.inputs.assignment.application).to_string();
     let wait = |message: String| Some(Blocker::new(Reason::Dependency, message).ended_by(command));
     if !rules.blocked.is_empty() {
         return wait(format!("waiting for dependencies: {}", rules.blocked));

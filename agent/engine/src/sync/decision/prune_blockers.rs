@@ -1,5 +1,6 @@
 //! Explains the resources that stay in the cluster although the running revision lacks them, with one blocker for each cause.
 
+use windlass_formats::command;
 use windlass_model::{
     manifest::ResourceKey,
     status::blocker::{Blocker, Ending, Reason},
@@ -81,8 +82,9 @@ pub(crate) fn approval_by_name(view: View<'_>, resources: &[ResourceKey]) -> Opt
 
 /// Returns the same approval for a user at an air-gapped site.
 pub(crate) fn approval_at_site(view: View<'_>, resources: &[ResourceKey]) -> String {
-    let named = Vec::from_iter(selectors(resources)).join(" --resource ");
-    format!("windlass-agent sync {} --prune --approve-prune --resource {named}", view.inputs.assignment.application)
+    command!("windlass-agent sync {} --prune --approve-prune", view.inputs.assignment.application)
+        .with(selectors(resources).map(|selector| command!("--resource {}", selector)))
+        .to_string()
 }
 
 /// Returns the values of `--resource` for these resources.

@@ -5,11 +5,11 @@
 //! state is never deleted.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     mem,
 };
 
-use windlass_formats::time::Millis;
+use windlass_formats::{command, time::Millis};
 use windlass_model::{
     data_kinds::{is_claim, is_volume},
     manifest::ResourceKey,
@@ -63,6 +63,8 @@ pub(crate) struct Deletion {
     failures: BTreeMap<ResourceKey, (u32, Millis, String)>,
     /// The claims of the StatefulSets, which may be gone by the time at which their Namespace is deleted.
     claim_series: BTreeSet<ClaimSeries>,
+    /// The resources of the current wave that have yet to get a request. Finding the wave visits all resources.
+    due: VecDeque<ResourceKey>,
     progress: DeletionProgress,
     /// Whether `progress` names the dependants that must be deleted first.
     awaits_dependants: bool,
@@ -117,6 +119,7 @@ impl Deletion {
             kept: BTreeSet::new(),
             failures: BTreeMap::new(),
             claim_series: BTreeSet::new(),
+            due: VecDeque::new(),
             awaits_dependants: false,
             progress: DeletionProgress::Pending(
                 "waiting for the live resources to be read from the cluster".to_owned(),
@@ -209,6 +212,9 @@ impl Deleter<'_> {
 
     /// Returns the next request that deletes or untracks a resource of the highest remaining wave.
     fn next_removal(&mut self, now: Millis) -> Option<(Work, ResourceKey)> {
+        if let Some(request) = self.next_due(now) {
+            return Some(request);
+        }
         let needed = NeededObjects::collect(view_of!(self), DueHooks::of(self.record), self.operations.task_objects());
         if !self.observer.has_read(&needed, self.cache) {
             return None;
@@ -218,11 +224,6 @@ impl Deleter<'_> {
             self.deletion.progress = state;
             return None;
         }
-        let busy: BTreeSet<ResourceKey> = self
-            .schedule
-            .in_flight()
-            .filter_map(|purpose| if let Purpose::Deletion(key) = purpose { Some(key.clone()) } else { None })
-            .collect();
         let rest = self.remaining_waves();
         let Some(wave) = rest.iter().map(|(_, wave)| *wave).max() else {
             if self.record.end_stage == DeletionStage::Objects {
@@ -242,17 +243,9 @@ impl Deleter<'_> {
             .map(|(key, _)| key)
             .collect();
         stage.sort_by(|a, b| order::rank(b).cmp(&order::rank(a)));
-        for key in &stage {
-            if busy.contains(key) {
-                continue;
-            }
-            if let Some((_, until, _)) = self.deletion.failures.get(key).filter(|(_, until, _)| now < *until) {
-                self.schedule.wake(*until);
-                continue;
-            }
-            if let Some(work) = self.removal_request(key) {
-                return Some((work, key.clone()));
-            }
+        self.deletion.due = stage.iter().cloned().collect();
+        if let Some(request) = self.next_due(now) {
+            return Some(request);
         }
         // A user may have deleted a resource whose request has failed, or another Application may have taken it over.
         let is_orphaning = self.deletion.cascade == Cascade::Orphan || self.record.end_stage == DeletionStage::Over;
@@ -262,6 +255,22 @@ impl Deleter<'_> {
             })
         });
         self.deletion.progress = self.wave_progress(&stage);
+        None
+    }
+
+    /// Returns the next request of the current wave. Each one is decided on the resource's newest state.
+    fn next_due(&mut self, now: Millis) -> Option<(Work, ResourceKey)> {
+        while let Some(key) = self.deletion.due.pop_front() {
+            let is_busy = self.schedule.in_flight().any(|it| matches!(it, Purpose::Deletion(other) if *other == key));
+            if is_busy || self.cache.get(&key).is_none_or(|live| live.owner != tracking::Owner::Ours) {
+                continue;
+            }
+            match self.deletion.failures.get(&key) {
+                Some((_, until, _)) if now < *until => self.schedule.wake(*until),
+                _ if let Some(work) = self.removal_request(&key) => return Some((work, key)),
+                _ => {}
+            }
+        }
         None
     }
 
@@ -292,7 +301,7 @@ impl Deleter<'_> {
         }
         let kept = self.cache.ours().filter(|(key, _)| self.has_blocker(key, Reason::Protected));
         self.deletion.kept = kept.map(|(key, _)| key.clone()).collect();
-        // Each request leads to this function, and a StatefulSet is parsed only until the first one is accepted.
+        // This function runs after each event, so a StatefulSet is parsed only until the first request is accepted.
         if self.deletion.requested.is_empty() {
             for (_, live) in self.cache.ours().filter(|(_, live)| live.facts.has_claim_templates) {
                 self.deletion.claim_series.extend(ClaimSeries::of(&live.object.parse()));
@@ -345,7 +354,8 @@ impl Deleter<'_> {
         };
         let name = &self.inputs.assignment.application;
         Some(DeletionProgress::Failing(format!(
-            "deletion of {first}{more} needs confirmation: run `windlass app confirm-deletion {name}`"
+            "deletion of {first}{more} needs confirmation: run `{}`",
+            command!("windlass app confirm-deletion {}", name)
         )))
     }
 
@@ -393,6 +403,7 @@ impl Deleter<'_> {
                     .failures
                     .insert(key.clone(), (attempts.saturating_add(1), now.plus(wait), failure.message));
                 self.cache.forget(Some(&GroupKind::of(key)));
+                self.deletion.due.clear();
             }
             Outcome::Done | Outcome::Observed(_) => {}
         }

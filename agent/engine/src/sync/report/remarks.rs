@@ -1,5 +1,6 @@
 //! The messages and conditions that explain the result of a comparison.
 
+use windlass_formats::command;
 use windlass_model::status::{
     Condition,
     blocker::{Blocker, Reason},
@@ -79,9 +80,11 @@ pub(super) fn unapplied_edits(comparison: &Comparison, name: &str) -> Option<Blo
         Some(edited.count()).filter(|more| *more > 0).map(|more| format!(" and {more} more")).unwrap_or_default();
     let unapplied = (!named.is_empty()).then(|| {
         format!(
-            "Git has edits that were never applied to {}{more}. Review them with `windlass app diff {name}`, and deploy them \
-             with `windlass app sync {name}`. The next commit that changes such a resource deploys its edits too",
-            named.join(", ")
+            "Git has edits that were never applied to {}{more}. Review them with `{}`, and deploy them with `{}`. \
+             The next commit that changes such a resource deploys its edits too",
+            named.join(", "),
+            command!("windlass app diff {}", name),
+            command!("windlass app sync {}", name)
         )
     });
     Some(Blocker::new(Reason::UnappliedEdits, unapplied?))

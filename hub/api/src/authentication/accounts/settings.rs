@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde_json::Value;
 pub(super) use windlass_decide::projects::{SUSPENDED, SUSPENSIONS_CONFIG_MAP};
 use windlass_decide::settings::ANONYMOUS_SETTING;
-use windlass_formats::{time::Millis, yaml};
+use windlass_formats::{command, time::Millis, yaml};
 use windlass_hub_core::{ObjectKey, ObjectRecord, State};
 use windlass_hub_state::sealing::{SealError, Sealer};
 use windlass_model::{ids::StateRevision, resource::Kind};
@@ -228,8 +228,9 @@ impl<'a> SettingsReader<'a> {
             match (accounts.get_mut(name), ended.contains(&fingerprint)) {
                 (Some(account), false) => account.password = Some(hash),
                 (Some(_), true) => self.problems.push(format!(
-                    "{SETTINGS_SECRET}: {key} is ignored, because it belonged to a removed account: set a new password \
-                     with `windlass account update-password --account {name}`"
+                    "{SETTINGS_SECRET}: {key} is ignored, because it belonged to a removed account: set a new \
+                     password with `{}`",
+                    command!("windlass account update-password --account {}", name)
                 )),
                 (None, false) => self.problems.push(format!(
                     "{SETTINGS_SECRET}: {key} belongs to no account: add the account {name}, or remove the key"

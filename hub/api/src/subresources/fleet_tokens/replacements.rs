@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use http::StatusCode;
 use serde_json::{Value, json};
 use windlass_decide::agents::replacements::{GuardedCommand, Replacement};
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_hub_core::{
     ObjectKey, State,
     audit::{AuditEvent, AuditOutcome},
@@ -99,8 +99,9 @@ impl ApiServer {
         }
         if replacement.is_connected && json::at(input, &["spec", "replaceConnected"]) != Some(&Value::Bool(true)) {
             let message = format!(
-                "the agent of Cluster {name} is still connected, and the approval would revoke it: stop that agent, or \
-                 run `windlass cluster approve {name} --replace-connected`"
+                "the agent of Cluster {name} is still connected, and the approval would revoke it: stop that agent, \
+                 or run `{}`",
+                command!("windlass cluster approve {} --replace-connected", name)
             );
             return Err(ApiError::new(StatusCode::CONFLICT, "Conflict", message));
         }

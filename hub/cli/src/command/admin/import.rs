@@ -16,6 +16,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
+use windlass_formats::command;
 use windlass_hub_core::app_of_apps::SKIP_ARGO_CD_SETTING;
 use windlass_migrate::{
     export::is_accounts,
@@ -227,22 +228,22 @@ impl Importer<'_> {
         for project in &rules.still_revoked {
             output.print_message(format!(
                 "Warning: the project {0} stays untrusted, so its Applications cannot manage projects or settings; to allow \
-                 that again, run `windlass proj trust {0}`",
-                clean(project)
+                 that again, run `{1}`",
+ clean(project), command!("windlass proj trust {}", clean(project))
             ));
         }
         for project in &rules.unconfirmed {
             output.print_message(format!(
                 "Warning: the Applications of the project {0} cannot manage projects or settings, as they do in Argo CD. If \
-                 everyone who can deploy with it may administer the hub, repeat the import with `--trust {0}`",
-                clean(project)
+                 everyone who can deploy with it may administer the hub, repeat the import with `{1}`",
+ clean(project), command!("--trust {}", clean(project))
             ));
         }
         for project in &rules.trusted {
             output.print_message(format!(
                 "the project {0} is trusted to manage projects and settings, as its Applications do in Argo CD; undo this \
-                 with `windlass proj untrust {0}`{1}",
-                clean(project),
+                 with `{1}`{2}",
+ clean(project), command!("windlass proj untrust {}", clean(project)),
                 note(self.options.dry_run)
             ));
         }

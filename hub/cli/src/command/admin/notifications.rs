@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value};
+use windlass_formats::command;
 use windlass_notify::{CONFIG_MAP, Settings};
 
 use self::inputs::Inputs;
@@ -176,7 +177,8 @@ impl Listing {
         }
         match &self.name {
             Some(name) if is_empty => Err(Failure::new(format!(
-                "{CONFIG_MAP} has no key {kind}.{name}: list the names with `windlass admin notifications {kind} get`"
+                "{CONFIG_MAP} has no key {kind}.{name}: list the names with `{}`",
+                command!("windlass admin notifications {} get", kind)
             ))
             .into()),
             _ => Ok(()),

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use serde_json::{Value, json};
 use windlass_airgap::report::{REPORT_BYTES_MAX, ReportError, SiteReport, problems};
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_model::resource::Kind;
 
 use crate::{
@@ -96,8 +96,8 @@ fn describe(answer: &Value, cluster: &str, (number, newest): (u64, u64), key: &s
             format!("cluster {cluster}: report {number} is older than the imported report {newest}; nothing changed")
         }
         "Enrolled" => format!(
-            "cluster {cluster}: enrolled the agent with the key {key}; next, run `windlass airgap export --cluster \
-             {cluster} -o DIR`"
+            "cluster {cluster}: enrolled the agent with the key {key}; next, run `{}`",
+            command!("windlass airgap export --cluster {} -o DIR", cluster)
         ),
         _ => format!("cluster {cluster}: imported report {number}"),
     };

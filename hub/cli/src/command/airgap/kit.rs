@@ -17,7 +17,7 @@ use windlass_airgap::{
     kit::{BINARY_FILE, CHECKSUMS_FILE, Kit, KitKeys, KitSecrets, REGISTRY_DEFAULT},
 };
 use windlass_encryption::{PASSPHRASE_CHARS, Passphrase};
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_images::{built_in_settings, serves_default_mirror};
 use windlass_model::ids::Digest;
 
@@ -27,11 +27,12 @@ use super::{
     warnings,
 };
 use crate::{
-    client::Client,
+    client::{Client, WriteRequest},
     command::{
         key_group::kits::{KitGroup, expose_group},
         revocations::{Revocations, kit_path},
     },
+    forecast::WriteFlags,
     output::{Output, clean},
 };
 
@@ -69,6 +70,8 @@ pub(crate) struct RevokeKit {
     /// Name of the cluster whose kit is lost
     #[arg(long, value_name = "NAME")]
     cluster: String,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 pub(super) async fn create(client: &Client, options: CreateKit, output: &mut Output) -> Result<()> {
@@ -176,7 +179,8 @@ fn warn(warnings: Vec<String>, output: &mut Output) {
 
 pub(super) async fn revoke(client: &Client, options: &RevokeKit, output: &mut Output) -> Result<()> {
     let cluster = &options.cluster;
-    let answer = client.delete(&kit_path(cluster), &json!({})).await?;
+    let answer =
+        options.write.writer(client, output).send(&WriteRequest::delete(kit_path(cluster), json!({}))).await??;
     let id: Digest = json::text(&answer, &["status", "id"]).parse().context("the hub's response names no kit")?;
     let has_agent = json::at(&answer, &["status", "hasAgent"]) == Some(&Value::Bool(true));
     let effect = if has_agent { "its enrolled agent keeps working" } else { "it needs a new kit" };
@@ -185,7 +189,10 @@ pub(super) async fn revoke(client: &Client, options: &RevokeKit, output: &mut Ou
     for group in json::at(&answer, &["status", "keyGroups"]).and_then(Value::as_array).into_iter().flatten() {
         recorded = recorded.and(expose_group(client, group.as_str().unwrap_or_default()).await);
         let group = clean(group.as_str().unwrap_or_default());
-        output.line(format!("key group '{group}' is due for rotation; run `windlass key-group rotate {group}`"))?;
+        output.line(format!(
+            "key group '{group}' is due for rotation; run `{}`",
+            command!("windlass key-group rotate {}", group)
+        ))?;
     }
     warn(
         Vec::from_iter(recorded.err().map(|error| format!("only the hub records this revocation: {error:#}"))),

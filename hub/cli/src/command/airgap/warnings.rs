@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::Value;
 use windlass_airgap::{export::SiteIndex, kit::knows_kits};
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_images::Platform;
 use windlass_model::{
     ids::NamespacedName,
@@ -62,7 +62,10 @@ pub(super) async fn of_applications(client: &Client, index: &SiteIndex) -> Resul
     for application in client.list(Kind::Application, None, &Query { selector: None }).await? {
         let name = NamespacedName::new(manifest::namespace(&application), manifest::name(&application));
         if is_destination(&cluster, &application) && !assigned.contains(&name) {
-            warnings.push(format!("the Application {name} is not in the kit; see `windlass app get {name}`"));
+            warnings.push(format!(
+                "the Application {name} is not in the kit; see `{}`",
+                command!("windlass app get {}", name)
+            ));
         }
     }
     if assigned.is_empty() {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_model::{
     application_status::ApplicationStatus,
     resource::{ClusterPhase, Kind},
@@ -97,11 +97,15 @@ fn disconnected_hint(app: &Value, clusters: &[Value]) -> Option<String> {
     let since = if since.is_empty() { String::new() } else { format!(" since {since}") };
     if phase == ClusterPhase::Disconnected {
         return Some(format!(
-            "{app}: cluster {name} is {phase}{since}. Check that windlass-agent is running and can reach the hub; run \
-             `windlass cluster get {name}` for details"
+            "{app}: cluster {name} is {phase}{since}. Check that windlass-agent is running and can reach the hub; \
+             run `{}` for details",
+            command!("windlass cluster get {}", name)
         ));
     }
-    Some(format!("{app}: cluster {name} is {phase}{since}; run `windlass cluster get {name}` for details"))
+    Some(format!(
+        "{app}: cluster {name} is {phase}{since}; run `{}` for details",
+        command!("windlass cluster get {}", name)
+    ))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_model::{
     helm_release::{LIFECYCLE_OPTION, is_carrier, needs_lifecycle},
     repository_url::has_masked_password,
@@ -130,8 +130,8 @@ impl Create {
         if let Some(url) = self.files.iter().find(|file| file.to_string_lossy().contains("://")) {
             let url = url.display();
             return Err(Failure::usage(format!(
-                "cannot read {url}: --file accepts only local files; use `curl -fsSL {url} | windlass app create \
-                 -f -`"
+                "cannot read {url}: --file accepts only local files; use `{}`",
+                command!("curl -fsSL {} | windlass app create -f -", url)
             ))
             .into());
         }

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::json;
+use windlass_formats::command;
 use windlass_model::{application_status::ApplicationStatus, status::SyncStatus};
 
 use super::app_path;
@@ -32,10 +33,16 @@ pub(super) async fn run(client: &Client, options: Explain, output: &mut Output) 
     if blockers.is_empty() {
         return output.line(match status.sync().status() {
             Some(SyncStatus::Synced) => {
-                format!("Nothing is waiting. To look for a newer commit, run `windlass app get {name} --refresh`.")
+                format!(
+                    "Nothing is waiting. To look for a newer commit, run `{}`.",
+                    command!("windlass app get {} --refresh", name)
+                )
             }
             Some(SyncStatus::OutOfSync | SyncStatus::Unknown) | None => {
-                format!("The hub reports no blocker. To follow the progress, run `windlass app wait {name}`.")
+                format!(
+                    "The hub reports no blocker. To follow the progress, run `{}`.",
+                    command!("windlass app wait {}", name)
+                )
             }
         });
     }

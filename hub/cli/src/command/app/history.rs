@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_model::{
     application_status::{ApplicationStatus, has_unverified_source},
     resource::HISTORY_ID_INFO,
@@ -187,7 +187,7 @@ pub(super) async fn rollback(client: &Client, options: Rollback, output: &mut Ou
     let asked = start_operation(writer, app.clone(), false, async |_| Ok(operation.clone())).await?;
     warn_disconnected(&clusters(client).await, std::slice::from_ref(&asked), output);
     let before = std::iter::once((key, OperationTracker::of(&asked))).collect();
-    let again = format!("run `windlass app rollback {} {}` again with", options.name, id(entry));
+    let again = format!("run `{}` again with", command!("windlass app rollback {} {}", options.name, id(entry)));
     follow(client, before, options.timeout, options.output, Some(&again), output).await
 }
 
@@ -218,8 +218,9 @@ pub(super) fn find<'a>(app: &'a Value, to: Option<&str>) -> Result<&'a Value> {
         let first = entries.iter().position(|entry| Some(source(entry)) == now);
         let before = entries.iter().take(first.unwrap_or_default()).copied().rfind(|entry| is_usable(entry));
         let message = format!(
-            "application '{name}' has no history entry older than the current one to roll back to; run \
-                 `windlass app history {name}` to choose an ID"
+            "application '{name}' has no history entry older than the current one to roll back to; run `{}` to \
+             choose an ID",
+            command!("windlass app history {}", name)
         );
         return before.ok_or_else(|| Failure::new(message).into());
     };
@@ -232,8 +233,8 @@ pub(super) fn find<'a>(app: &'a Value, to: Option<&str>) -> Result<&'a Value> {
     // If a revision was deployed several times, use its most recent deployment.
     let found = by_id.or_else(|| entries.iter().rev().find(is_revision)).copied();
     let message = format!(
-        "application '{name}' does not have deployment id '{to}' in history; run `windlass app history {name}` to \
-         list the IDs"
+        "application '{name}' does not have deployment id '{to}' in history; run `{}` to list the IDs",
+        command!("windlass app history {}", name)
     );
     found.ok_or_else(|| Failure::new(message).into())
 }

@@ -4,7 +4,7 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::json;
-use windlass_formats::{json, percent, time::Millis};
+use windlass_formats::{command, json, percent, time::Millis};
 use windlass_model::resource::{DELETION_APPROVED_ANNOTATION, NOT_MOVED_ANNOTATION};
 
 use super::{app_path, is_operating, now, update};
@@ -52,7 +52,7 @@ pub(super) async fn terminate(client: &Client, options: AppName, output: &mut Ou
 pub(super) async fn undelete(client: &Client, options: AppName, output: &mut Output) -> Result<()> {
     let key = client.qualified(&options.name);
     let request = WriteRequest::post(format!("{}/undelete", app_path(&key)), json!({}));
-    options.write.writer(client, output).send(&request).await??;
+    options.write.writer(client, output).restoring().send(&request).await??;
     output.line(format!(
         "application '{}/{}' deletion cancelled; the Application's resources were not affected",
         key.0, key.1
@@ -65,7 +65,10 @@ pub(super) async fn confirm_deletion(client: &Client, options: ConfirmDeletion, 
         if options.not_moved {
             let Some(deleted_at) = json::at(app, &["metadata", "deletionTimestamp"]).cloned() else {
                 let name = format!("{}/{}", key.0, key.1);
-                let message = format!("cannot use --not-moved: Application {name} is not being deleted. For a prune, see `windlass app explain {name}`");
+                let message = format!(
+                    "cannot use --not-moved: Application {name} is not being deleted. For a prune, see `{}`",
+                    command!("windlass app explain {}", name)
+                );
                 return Err(Failure::new(message).into());
             };
             json::set(app, &["metadata", "annotations", NOT_MOVED_ANNOTATION], deleted_at);

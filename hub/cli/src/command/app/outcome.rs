@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use anyhow::Result;
 use serde_json::Value;
 use tokio::time::Instant;
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_model::{
     application_status::{ApplicationStatus, SyncResultView},
     older_peers::{self, ConditionCause},
@@ -166,7 +166,8 @@ fn check_results<'a>(
                 ),
                 Replacement::AutomatedSync => format!(
                     "{name}: the result of this sync is unknown, because the status already shows an automated sync \
-                     with phase {phase}. Run `windlass app history {name}` to see which revisions were deployed"
+                     with phase {phase}. Run `{}` to see which revisions were deployed",
+                    command!("windlass app history {}", name)
                 ),
             });
         } else if let Some(failure) = failed(app) {
@@ -271,24 +272,29 @@ fn pending_prune_message(app: &Value, again: &str) -> Option<String> {
         () if reasons.is_empty() => return None,
         () if reasons.contains(&PruneSkipReason::NeedsApproval) => {
             format!(
-                "require an approval: `windlass app explain {name}` prints the command. Unless they contain data, you \
-                 can {again} --approve-prune"
+                "require an approval: `{}` prints the command. Unless they contain data, you can {again} \
+                 --approve-prune",
+                command!("windlass app explain {}", name)
             )
         }
         () if reasons.contains(&PruneSkipReason::IncompleteBundle) => {
             format!(
-                "were not pruned because a manifest in Git is invalid: run `windlass app get {name}` to see the \
-                 error"
+                "were not pruned because a manifest in Git is invalid: run `{}` to see the error",
+                command!("windlass app get {}", name)
             )
         }
         () if reasons.contains(&PruneSkipReason::MayHaveMoved) => {
             format!(
-                "were not pruned because they may have moved to another Application: run `windlass app get {name}` \
-                 to see the cause and the next step"
+                "were not pruned because they may have moved to another Application: run `{}` to see the cause and \
+                 the next step",
+                command!("windlass app get {}", name)
             )
         }
         () if reasons.contains(&PruneSkipReason::Blocked) => {
-            format!("were not pruned: run `windlass app get {name}`, and see the condition PruneBlocked")
+            format!(
+                "were not pruned: run `{}`, and see the condition PruneBlocked",
+                command!("windlass app get {}", name)
+            )
         }
         () if reasons.contains(&PruneSkipReason::Frozen) => {
             format!("were not pruned because the Application was frozen during the sync: {again} --prune")
@@ -297,7 +303,10 @@ fn pending_prune_message(app: &Value, again: &str) -> Option<String> {
             "were not pruned: remove them from Git, then sync the whole Application with --prune".to_owned()
         }
         () if reasons.iter().all(|reason| *reason == PruneSkipReason::Postponed) => {
-            format!("are not pruned yet: run `windlass app get {name}` to see why their deletion waits")
+            format!(
+                "are not pruned yet: run `{}` to see why their deletion waits",
+                command!("windlass app get {}", name)
+            )
         }
         () => format!("require pruning: {again} --prune"),
     };

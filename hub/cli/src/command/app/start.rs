@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Error, Result};
 use serde_json::{Value, json};
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_model::{application_status::ApplicationStatus, status::OperationReason};
 
 use super::{app_path, can_replace_operation, is_deleting, is_operating, key};
@@ -23,10 +23,12 @@ pub(super) enum StartError {
     #[error("{0} is being deleted")]
     Deleting(String),
     #[error(
-        "another operation is already in progress on {names}; wait for it with `windlass app wait --operation \
-         {names}`, or stop it with `windlass app terminate-op {one}`{hint}{others}"
+        "another operation is already in progress on {}; wait for it with `{}`, or stop it with `{}`{hint}{others}",
+        .names.join(" "),
+        command!("windlass app wait --operation").operands(.names),
+        command!("windlass app terminate-op {}", .one)
     )]
-    Busy { names: String, one: String, hint: &'static str, others: &'static str },
+    Busy { names: Vec<String>, one: String, hint: &'static str, others: &'static str },
 }
 
 /// Returns whether the error means that the Application is being deleted or no longer exists.
@@ -57,7 +59,7 @@ pub(super) fn check_can_start(apps: &[Value], is_dry_run: bool) -> Result<(), St
     };
     let hint = if busy.iter().any(awaits_hook) { HOOK_HINT } else { "" };
     let others = if apps.len() > busy.len() { ". No operation was started on the other Applications" } else { "" };
-    Err(StartError::Busy { names: names.join(" "), one, hint, others })
+    Err(StartError::Busy { names, one, hint, others })
 }
 
 /// Requests an operation and returns the version of the Application that the request was based on. If the Application

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Error, Result};
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
-use windlass_formats::{json, percent};
+use windlass_formats::{command, json, percent};
 use windlass_model::{
     application_status::ApplicationStatus,
     manifest,
@@ -206,9 +206,10 @@ fn warn_skipped(app: &Value, output: &mut Output) {
         )
     } else {
         format!(
-            "Warning: skipping {name}: it is being deleted. Run `windlass app get {name}` to see what the deletion \
-             is waiting for, or `windlass app delete {name} --cascade=false` to finish the deletion and keep the \
-             resources"
+            "Warning: skipping {name}: it is being deleted. Run `{}` to see what the deletion is waiting for, or \
+             `{}` to finish the deletion and keep the resources",
+            command!("windlass app get {}", name),
+            command!("windlass app delete {} --cascade=false", name)
         )
     });
 }
@@ -229,7 +230,8 @@ async fn refresh_for_approval(client: &Client, apps: Vec<Value>, output: &mut Ou
             let name = view::qualified(&app);
             let message = format!(
                 "{name}: pruning was not approved because the newer commit {newest} changes the manifests: review \
-                 them with `windlass app diff {name}`, then sync again with --approve-prune"
+                 them with `{}`, then sync again with --approve-prune",
+                command!("windlass app diff {}", name)
             );
             return Err(Failure::new(message).into());
         }

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result};
 use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
-use windlass_formats::{json, time::Millis};
+use windlass_formats::{command, json, time::Millis};
 use windlass_model::resource::{ClusterMode, Kind};
 
 use super::{install, join::Join};
@@ -212,17 +212,23 @@ async fn show_enrolment_by_file(client: &Client, name: &str, verb: &str, output:
     let preview = airgap::export::preview(client, name).await;
     let preview = preview.with_context(|| format!("cluster '{name}' {verb}, but the hub cannot export it"))?;
     output.print_message(format!(
-        "cluster '{name}' {verb}; create its Applications, and then the drive that starts the site: `windlass airgap kit \
-         --cluster {name} --agent-binary FILE -o DIR`"
+        "cluster '{name}' {verb}; create its Applications, and then the drive that starts the site: `{}`",
+        command!("windlass airgap kit --cluster {} --agent-binary FILE -o DIR", name)
     ));
     output.print_message(format!(
         "without a kit, start the agent with --air-gapped and run this command with its --data; then enrol the site \
-         with `windlass airgap import {name}.report --key KEY`, where KEY is the agent key that it prints:"
+         with `{}`, where KEY is the agent key that it prints:",
+        command!("windlass airgap import {}.report --key KEY", name)
     ));
-    output.line(format!(
-        "windlass-agent report --data /var/lib/windlass-agent --cluster {name} --root-pin {} -o {name}.report",
-        preview.root_pin
-    ))
+    output.line(
+        command!(
+            "windlass-agent report --data /var/lib/windlass-agent --cluster {} --root-pin {} -o {}.report",
+            name,
+            preview.root_pin,
+            name
+        )
+        .to_string(),
+    )
 }
 
 /// Creates the Cluster or, with `--upsert`, updates the specified fields. Returns the verb to print.
@@ -238,8 +244,8 @@ async fn store(writer: &mut Writer<'_>, name: &str, fields: &ClusterFields) -> R
         }
         Err(error) if error.is_already_exists() => {
             let message = format!(
-                "cluster '{name}' already exists: pass --upsert to update it, or run `windlass cluster token \
-                 {name}` to get a new join token"
+                "cluster '{name}' already exists: pass --upsert to update it, or run `{}` to get a new join token",
+                command!("windlass cluster token {}", name)
             );
             Err(Failure::new(message).into())
         }

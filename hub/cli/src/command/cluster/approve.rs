@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
-use windlass_formats::{json, percent};
+use windlass_formats::{command, json, percent};
 
 use crate::{
     client::{Client, WriteRequest},
@@ -111,8 +111,8 @@ pub(super) async fn approve(client: &Client, options: &Approval, output: &mut Ou
         }
         for group in names(request, "keyGroups") {
             output.print_message(format!(
-                "The new agent lacks the keys of a key group. Once it has connected, run `windlass key-group add {group} \
-                 {name} --key-file FILE`."
+                "The new agent lacks the keys of a key group. Once it has connected, run `{}`.",
+                command!("windlass key-group add {} {} --key-file FILE", group, name)
             ));
         }
     }

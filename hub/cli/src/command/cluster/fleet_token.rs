@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use windlass_formats::{json, percent, time::Millis};
+use windlass_formats::{command, json, percent, time::Millis};
 use windlass_hub_core::fleet_tokens::{FleetGrant, TOKEN_USES_MAX};
 use windlass_model::resource::Kind;
 
@@ -123,7 +123,10 @@ fn by_key(flag: &str, pairs: Vec<(String, String)>) -> Result<BTreeMap<String, S
     let mut map = BTreeMap::new();
     for (key, value) in pairs {
         if map.insert(key.clone(), value).is_some() {
-            let advice = format!("to let agents choose a value, pass --allow-label '{key}={{ONE,OTHER}}'");
+            let advice = format!(
+                "to let agents choose a value, pass {}",
+                command!("--allow-label {}", format!("{key}={{ONE,OTHER}}"))
+            );
             return Err(Failure::usage(format!("{flag} has the key {key} more than once: {advice}")));
         }
     }

@@ -18,6 +18,7 @@ use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 use windlass_formats::{
+    command,
     glob::{Dialect, Glob},
     json,
     time::Millis,
@@ -387,9 +388,8 @@ async fn wait_for_agents<'r>(
         report.outcome = Outcome::Failed;
         report.message = problem.clone().unwrap_or_else(|| {
             format!(
-                "the agent is installed but has not connected: check --image, UDP or TCP access to the hubs, and `kubectl \
-                 --context {} -n windlass-system logs deployment/windlass-agent`",
-                report.context
+                "the agent is installed but has not connected: check --image, UDP or TCP access to the hubs, and `{}`",
+                command!("kubectl --context {} -n windlass-system logs deployment/windlass-agent", report.context)
             )
         });
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::{command, command_line::CommandLine, json};
 use windlass_model::resource::ClusterMode;
 
 use crate::{failure::Failure, view};
@@ -82,27 +82,21 @@ impl<'a> Join<'a> {
 
     /// Returns the shell command that starts the agent.
     pub(super) fn command(&self) -> String {
-        format!(
-            "{} --data {} --kubeconfig \"${{KUBECONFIG:-$HOME/.kube/config}}\"",
-            self.command_start(),
-            quoted(&format!("./windlass-agent-{}", self.cluster))
-        )
+        let kubeconfig = CommandLine::new(r#"--kubeconfig "${KUBECONFIG:-$HOME/.kube/config}""#, &[]);
+        self.command_start().and(command!("--data ./windlass-agent-{}", self.cluster)).and(kubeconfig).to_string()
     }
 
     /// Returns the shell command that registers the host's cluster with a fleet token.
     pub(super) fn fleet_command(&self) -> String {
-        format!("{} --cluster-name \"$(hostname -s)\"", self.command_start())
+        self.command_start().and(command!(r#"--cluster-name "$(hostname -s)""#)).to_string()
     }
 
-    fn command_start(&self) -> String {
-        let mut words = vec!["windlass-agent".to_owned()];
-        for hub in &self.hubs {
-            words.extend(["--hub".to_owned(), quoted(hub)]);
-        }
-        for (option, value) in [("--root-pin", self.pin), ("--token", self.token)] {
-            words.extend([option.to_owned(), quoted(value)]);
-        }
-        words.join(" ")
+    fn command_start(&self) -> CommandLine {
+        command!("windlass-agent").with(self.hubs.iter().map(|hub| command!("--hub {}", hub))).and(command!(
+            "--root-pin {} --token {}",
+            self.pin,
+            self.token
+        ))
     }
 
     /// Returns the manifests that run the agent inside the cluster.
@@ -142,15 +136,6 @@ impl<'a> Join<'a> {
         }
         Ok(text)
     }
-}
-
-/// Quotes an argument for a POSIX shell, if necessary.
-fn quoted(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:,@%+=[]".contains(letter);
-    if !word.is_empty() && word.chars().all(is_plain) && !word.contains(['[', ']']) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]
@@ -218,13 +203,5 @@ mod tests {
             let token = json!({"status": {"hubs": hubs}});
             assert_eq!(Join::of("eu-1", &token).unwrap().address_warning().is_some(), warns, "{token}");
         }
-    }
-
-    #[test]
-    fn words_are_quoted_for_the_shell() {
-        assert_eq!(quoted("a-b:1"), "a-b:1");
-        assert_eq!(quoted("a b"), "'a b'");
-        assert_eq!(quoted("it's"), r"'it'\''s'");
-        assert_eq!(quoted(""), "''");
     }
 }

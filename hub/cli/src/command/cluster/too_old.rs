@@ -1,6 +1,7 @@
 //! Describes an agent that is older than the oldest version that the hubs work with.
 
 use anyhow::Result;
+use windlass_formats::command;
 use windlass_model::{version::ProductVersion, views::ClusterRef};
 
 use crate::output::Output;
@@ -23,8 +24,8 @@ pub(super) fn show(cluster: ClusterRef<'_>, output: &mut Output) -> Result<()> {
     )?;
     let next_step = if cluster.spec().is_air_gapped() {
         format!(
-            "run `windlass airgap export --cluster {} --agent-binary FILE -o DIR`, then `windlass-agent upgrade DIR` at the site",
-            cluster.metadata().name()
+            "run `{}`, then `windlass-agent upgrade DIR` at the site",
+            command!("windlass airgap export --cluster {} --agent-binary FILE -o DIR", cluster.metadata().name())
         )
     } else {
         format!("upgrade the agent to {oldest} or newer in its cluster, with its chart, manifest or binary")

@@ -4,7 +4,7 @@
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_hub_core::STATE_VERSION;
 use windlass_model::{resource::Kind, version::ProductVersion, views::ClusterRef};
 
@@ -165,7 +165,8 @@ fn names(agents: &[&OldAgent]) -> String {
     match agents.len().saturating_sub(NAMED_MAX) {
         0 => named,
         more => format!(
-            "{named} and {more} more (see -o json, or `windlass cluster list --agent-version='<{OLDEST_PEER}'`)"
+            "{named} and {more} more (see -o json, or `{}`)",
+            command!("windlass cluster list --agent-version={}", format!("<{OLDEST_PEER}"))
         ),
     }
 }

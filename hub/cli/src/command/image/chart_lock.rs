@@ -9,7 +9,7 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_formats::{
-    hex,
+    command, hex,
     semver::{Constraint, Version},
 };
 
@@ -59,8 +59,8 @@ pub(super) fn update_locks(checkout: &mut Checkout, before: &Files) -> BTreeMap<
                 Ok(text) => _ = checkout.edited.insert(lock, text),
                 Err(error) => {
                     let error = anyhow!(
-                        "cannot update {lock}, because {error}. Run `helm dependency update {directory}`, and commit \
-                         the result"
+                        "cannot update {lock}, because {error}. Run `{}`, and commit the result",
+                        command!("helm dependency update {}", directory)
                     );
                     errors.insert(join(directory, "Chart.yaml").unwrap_or_default(), error);
                 }

@@ -15,6 +15,7 @@ use windlass_decide::{
     change_plan::{ApplicationAction, ChangePlan, ChangedApplication, PlanRequest, ProblemType, ResourceAction},
     rollouts::images::Image,
 };
+use windlass_formats::command;
 use windlass_model::resource::Kind;
 
 use self::uploads::Uploads;
@@ -123,8 +124,9 @@ impl<'a> Trials<'a> {
         let ChangePlan { base, base_commit, .. } = self.render(&Files::new()).await?;
         Ok((!self.checkout.contains_commit(&base_commit)).then(|| {
             format!(
-                "Warning: the checkout is behind the hub, which has commit {base_commit:.7} of {base}, so its files may \
-                 have other versions. Run `git pull origin {base}`."
+                "Warning: the checkout is behind the hub, which has commit {base_commit:.7} of {base}, so its files \
+                 may have other versions. Run `{}`.",
+                command!("git pull origin {}", base)
             )
         }))
     }

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use clap::Args;
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_model::manifest;
 
 use crate::{client::Client, command::hub::STATUS, output::Output};
@@ -50,8 +50,9 @@ impl MemberConfirmation {
         let may_ask = output.is_interactive() && self.confirm_members.is_empty();
         ensure!(
             may_ask && output.confirm(&format!("{problem}. Are all of these still members: {names}?"))?,
-            "no key was sent, because {problem}. Run `windlass key-group remove {group}` for each cluster that was removed, \
-             and name all others with --confirm-members. The hub lists: {names}"
+            "no key was sent, because {problem}. Run `{}` for each cluster that was removed, and name all others \
+             with --confirm-members. The hub lists: {names}",
+            command!("windlass key-group remove {}", group)
         );
         Ok(Voucher::User)
     }

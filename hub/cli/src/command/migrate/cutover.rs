@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
-use windlass_formats::percent;
+use windlass_formats::{command, percent};
 use windlass_migrate::{
     argo_cd::ArgoCd,
     readiness::{ClusterView, Controllers, is_observing},
@@ -112,11 +112,12 @@ pub(super) async fn revert(global: &Global, options: &Revert, output: &mut Outpu
         // An agent that stops in the middle of a sync could no longer remove its finalizers from the hooks.
         if fleet.clusters.get(&name).is_some_and(|cluster| ClusterMode::of_cluster(cluster) == ClusterMode::Manage) {
             let busy = applications.into_iter().filter(|it| is_operating(it)).map(view::qualified);
-            problems.extend(
-                busy.map(|it| {
-                    format!("cluster {name}: {it} is syncing; wait, or run `windlass app terminate-op {it}`")
-                }),
-            );
+            problems.extend(busy.map(|it| {
+                format!(
+                    "cluster {name}: {it} is syncing; wait, or run `{}`",
+                    command!("windlass app terminate-op {}", it)
+                )
+            }));
         }
     }
     refuse(&problems, output)?;

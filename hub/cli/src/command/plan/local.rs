@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use windlass_formats::command;
 
 /// The maximum total size of the changed files. The hub's own limit on a request is usually lower.
 const UPLOAD_BYTES_MAX: u64 = 64 << 20;
@@ -39,8 +40,9 @@ pub(crate) fn changed_files(directory: &Path, base: Option<&str>) -> Result<BTre
     let fork = fork.with_context(|| {
         let branch = base.unwrap_or("main");
         format!(
-            "{} shares no commit with origin/{branch}: run `git fetch origin {branch}`, with its history",
-            root.display()
+            "{} shares no commit with origin/{branch}: run `{}`, with its history",
+            root.display(),
+            command!("git fetch origin {}", branch)
         )
     })?;
     let tracked =

@@ -7,7 +7,7 @@ use windlass_decide::{
     access::assumed_project,
     projects::{PLUGINS_ANNOTATION, PRIVATE_HOSTS_ANNOTATION, is_source_permitted, limiting_list},
 };
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_generate::GenerateError;
 use windlass_hub_core::app_of_apps::{
     Author, KEPT_SETTINGS, PARENT_ANNOTATION, PARENT_PROJECT_ANNOTATION, binding, patterns,
@@ -35,7 +35,7 @@ pub(super) fn warnings(project: &Value, sources: &[String]) -> Vec<String> {
         (is_open(PRIVATE_HOSTS_ANNOTATION), format!("is a tenant that can reach private networks; list its hosts there in the annotation {PRIVATE_HOSTS_ANNOTATION}")),
         (is_local, "can read file:// repositories on the hub's disk, unless the hub configuration has git.local = false".to_owned()),
         (is_private, "can read repositories in private networks, unless outgoing.private_networks in the hub configuration limits them".to_owned()),
-        (!kept.is_empty(), format!("can still change these settings of the hub: {kept}; to end that, run `windlass proj untrust {name}`")),
+        (!kept.is_empty(), format!("can still change these settings of the hub: {kept}; to end that, run `{}`", command!("windlass proj untrust {}", name))),
     ];
     all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| format!("warning: project {name} {text}")).collect()
 }
@@ -47,9 +47,14 @@ pub(super) fn of_checks(project: &Value, spec: &AppProjectSpec) -> Option<String
     let is_open = manifest::annotation(project, CHECK_ENDPOINTS_ANNOTATION).is_none();
     (is_shared && is_open && !spec.source_namespaces.is_empty()).then(|| {
         format!(
-            "warning: the RolloutPolicies of project {name} can query every endpoint of a shared cluster, and read the metrics \
-             of other tenants; to limit that, run `kubectl --context windlass annotate appproject {name} -n {namespace} \
-             {CHECK_ENDPOINTS_ANNOTATION}=ENDPOINT`"
+            "warning: the RolloutPolicies of project {name} can query every endpoint of a shared cluster, and read \
+             the metrics of other tenants; to limit that, run `{}`",
+            command!(
+                "kubectl --context windlass annotate appproject {} -n {} {}=ENDPOINT",
+                name,
+                namespace,
+                CHECK_ENDPOINTS_ANNOTATION
+            )
         )
     })
 }

@@ -8,6 +8,7 @@ use windlass_decide::{
     planner::Admission,
     projects::{self, ClusterEntry, ResolvedDestination},
 };
+use windlass_formats::command;
 use windlass_model::{
     manifest,
     resource::{
@@ -80,9 +81,9 @@ pub(crate) async fn show(client: &Client, cluster: &Value, output: &mut Output) 
         return Ok(());
     }
     let remedy = if private.former_tenant.is_empty() {
-        format!("windlass proj set PROJECT --tenant-clusters {}", private.tenant())
+        command!("windlass proj set PROJECT --tenant-clusters {}", private.tenant()).to_string()
     } else {
-        format!("windlass cluster set {} --annotation {FORMER_TENANT_ANNOTATION}=", private.name)
+        command!("windlass cluster set {} --annotation {}=", private.name, FORMER_TENANT_ANNOTATION).to_string()
     };
     output.field(
         "Private",
@@ -136,9 +137,10 @@ pub(super) fn exposures(
         }
         if !others.is_empty() {
             warnings.push(format!(
-                "warning: tenant {tenant} can add a cluster that receives the manifests and Secrets of these projects, because \
-                 their destinations have wildcards: {}; to end that, run `windlass proj set {tenant} --private-clusters`",
-                others.join(", ")
+                "warning: tenant {tenant} can add a cluster that receives the manifests and Secrets of these \
+                 projects, because their destinations have wildcards: {}; to end that, run `{}`",
+                others.join(", "),
+                command!("windlass proj set {} --private-clusters", tenant)
             ));
         }
     }

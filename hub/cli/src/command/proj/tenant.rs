@@ -8,7 +8,7 @@ use windlass_decide::{
     projects::{self, GlobalProjects, ResolvedDestination},
     settings::parameters::{APPLICATION_NAMESPACES, PARAMETERS_CONFIG_MAP, SET_NAMESPACES},
 };
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_model::{
     manifest,
     resource::{
@@ -193,8 +193,9 @@ fn check_namespace_is_free(name: &str, projects: &[Value]) -> Result<()> {
         return Ok(());
     };
     let message = format!(
-        "project {other} uses the hub namespace {name}, whose Secrets the tenant would get: choose another name, or run \
-         `windlass proj remove-source-namespace {other} {name}`"
+        "project {other} uses the hub namespace {name}, whose Secrets the tenant would get: choose another name, or \
+         run `{}`",
+        command!("windlass proj remove-source-namespace {} {}", other, name)
     );
     Err(Failure::new(message).into())
 }
@@ -243,7 +244,10 @@ fn inherited_risks(project: &Value, policy: &Value, settings: &Value) -> Vec<Str
     });
     let globals = GlobalProjects::parse(json::text(settings, &["data", "globalProjects"])).unwrap_or_default();
     let inherited = globals.names_for(project).map(|global| {
-        format!("inherits the rules of the global project {global}: check them with `windlass proj get {global}`")
+        format!(
+            "inherits the rules of the global project {global}: check them with `{}`",
+            command!("windlass proj get {}", global)
+        )
     });
     role.into_iter().chain(inherited).collect()
 }

@@ -7,6 +7,7 @@ use clap::Args;
 use serde_json::{Map, Value, json};
 use windlass_decide::access::matches_setting;
 use windlass_formats::{
+    command,
     glob::{self, Dialect},
     json,
 };
@@ -142,8 +143,9 @@ async fn passed_on(client: &Client, name: &str) -> Result<(Vec<Value>, Vec<Strin
         }
         if has_grants || trusted.contains(other) {
             warnings.push(format!(
-                "warning: project {name} can still change settings of the hub through Applications in project {other}; to \
-                 end that, run `windlass proj untrust {other}`"
+                "warning: project {name} can still change settings of the hub through Applications in project \
+                 {other}; to end that, run `{}`",
+                command!("windlass proj untrust {}", other)
             ));
         }
     }

@@ -1,6 +1,7 @@
 //! `rollout verify`, and the logs of the Jobs that `rollout get` shows.
 
 use anyhow::Result;
+use windlass_formats::command;
 use windlass_hub_core::rollouts::Action;
 use windlass_model::{
     resource::Decision,
@@ -43,7 +44,7 @@ pub(super) async fn print_logs(client: &Client, explanation: ExplanationRef<'_>,
     checks.retain(|check| !check.job().name().is_empty());
     for check in checks.into_iter().take(LOGS_MAX) {
         let (application, job) = (check.application(), check.job());
-        let command = format!("windlass app logs {application} --kind Job --name {}", job.name());
+        let command = command!("windlass app logs {} --kind Job --name {}", application, job.name()).to_string();
         output.line("")?;
         output.line(clean(&format!("Log of check {} (for all lines, run `{command}`):", check.check())))?;
         let request = Logs::of_job(application, (job.namespace(), job.name()), LOG_LINES);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use windlass_formats::{json, time::Millis};
+use windlass_formats::{command, json, time::Millis};
 use windlass_generate::{ApplicationSetCondition, GenerateError, GeneratorCount, GeneratorRun, conditions};
 use windlass_hub_core::{
     command::{Part, Write},
@@ -29,6 +29,11 @@ const PLAN_PROBLEM: &str = "ApplicationGenerationError";
 pub(super) fn stored_condition(set: &Value, kind: &str) -> Option<ApplicationSetCondition> {
     let all = json::at(set, &["status", "conditions"])?.as_array()?;
     all.iter().filter_map(|it| ApplicationSetCondition::deserialize(it).ok()).find(|it| it.kind == kind)
+}
+
+/// Returns whether the last run of an ApplicationSet has left some of its creations or updates undone.
+pub(crate) fn is_stopped(set: &Value) -> bool {
+    stored_condition(set, UP_TO_DATE).is_some_and(|it| it.status == "False" && it.reason != DELETION_PENDING)
 }
 
 /// A builder for an ApplicationSet's updated status and annotations.
@@ -123,9 +128,10 @@ impl<'a> SetReport<'a> {
         let (name, stopped) = (&self.key.name, if stops_all { "changes" } else { "is deleted" });
         self.problem_reason = if stops_all { ERROR } else { DELETION_PENDING };
         self.problems.push(format!(
-            "ApprovalRequired: {why}. No Application of this ApplicationSet {stopped} until you run `windlass \
-             appset approve {name}` (which sets the annotation windlass.io/approved: {approval}), you raise \
-             windlass.io/deletion-budget, or the generators return a different result"
+            "ApprovalRequired: {why}. No Application of this ApplicationSet {stopped} until you run `{}` (which sets \
+             the annotation windlass.io/approved: {approval}), you raise windlass.io/deletion-budget, or the \
+             generators return a different result",
+            command!("windlass appset approve {}", name)
         ));
         self.annotate(WITHHELD_ANNOTATION, Some(approval));
     }

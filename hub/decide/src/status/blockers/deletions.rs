@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_hub_core::{ObjectKey, ObjectRecord, State};
 use windlass_model::{
     ids::NamespacedName,
@@ -96,7 +96,7 @@ pub(super) fn add_receiver_wait(
     // The last status report also lists the resources without data, which may be gone by now.
     let kinds = data_kinds(state);
     kept.retain(|key| Some(key) == reported.as_ref() || (!key.name.is_empty() && kinds.may_own(key)));
-    let command = Some(format!("windlass app confirm-deletion {name} --not-moved"));
+    let command = Some(command!("windlass app confirm-deletion {} --not-moved", name).to_string());
     let blocker = Blocker::new(Reason::DeletionBlocked, message)
         .caused_by(Kind::Application.info().name, &cause)
         .with_remedy(remedy);

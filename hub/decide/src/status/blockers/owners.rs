@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt, sync::OnceLock};
 
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, state::AssignmentRecord};
 use windlass_model::{
     ids::NamespacedName,
@@ -85,7 +85,7 @@ impl<'a> Owners<'a> {
         let known = inputs.assignment.filter(|_| is_known).and_then(|it| self.unapplied_change(key, (name, it)));
         let unknown = || {
             let (reason, problem) = problem?;
-            let see = format!("see `windlass app explain {name}`");
+            let see = format!("see `{}`", command!("windlass app explain {}", name));
             Some(Blocker::new(reason, format!("the parent {name} {problem}, so {key} may be behind Git: {see}")))
         };
         Some(known.or_else(unknown)?.caused_by(Kind::Application.info().name, name))
@@ -98,7 +98,10 @@ impl<'a> Owners<'a> {
         (name, parent): (&NamespacedName, &AssignmentRecord),
     ) -> Option<Blocker> {
         let (target, receipt) = parent.target.as_ref().zip(parent.receipt.as_ref())?;
-        let (facts, see) = (self.content.report_facts(&receipt.detail?)?, format!("see `windlass app explain {name}`"));
+        let (facts, see) = (
+            self.content.report_facts(&receipt.detail?)?,
+            format!("see `{}`", command!("windlass app explain {}", name)),
+        );
         if facts.removed_children.contains(key) {
             let message = format!("Git no longer contains {key}, and the parent {name} has not pruned it: {see}");
             return Some(Blocker::new(Reason::RemovedFromGit, message));
@@ -108,7 +111,7 @@ impl<'a> Owners<'a> {
             let revision = &target.revision;
             let message =
                 format!("the parent {name} has not applied the change to {key} in revision {revision}: {see}");
-            let command = parent.policy.automated.is_none().then(|| format!("windlass app sync {name}"));
+            let command = parent.policy.automated.is_none().then(|| command!("windlass app sync {}", name).to_string());
             Blocker { command, ..Blocker::new(Reason::OwnerPending, message) }
         })
     }
@@ -128,9 +131,10 @@ fn of_set(key: &ObjectKey, set: &Value) -> (Blocker, Vec<String>) {
     let needs_approval = json::at(set, &["metadata", "annotations", WITHHELD_ANNOTATION]).is_some();
     let condition = items("conditions").find(|it| json::text(it, &["type"]) == "ResourcesUpToDate");
     let blocker = Blocker {
-        command: needs_approval.then(|| format!("windlass appset approve {name}")),
+        command: needs_approval.then(|| command!("windlass appset approve {}", name).to_string()),
         since: condition.map(|it| json::text(it, &["lastTransitionTime"]).to_owned()),
-        ..Blocker::new(reason, format!("{key} {problem}: see `windlass appset get {name}`")).caused_by(kind, name)
+        ..Blocker::new(reason, format!("{key} {problem}: see `{}`", command!("windlass appset get {}", name)))
+            .caused_by(kind, name)
     };
     (blocker, names)
 }

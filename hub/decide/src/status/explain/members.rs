@@ -1,5 +1,6 @@
 //! Explains the state of one Application in a Rollout, and why it is not progressing.
 
+use windlass_formats::command;
 use windlass_hub_core::{
     dependencies::Dependant,
     state::{AssignmentRecord, MemberState, ObjectKey, State, Wait, awaits_consent, failure_message},
@@ -31,11 +32,13 @@ impl Explainer<'_> {
             Some(MemberState::Proven) => (MemberProgress::Proven, Wait::default()),
             Some(MemberState::Superseded | MemberState::Gone) => (MemberProgress::Superseded, Wait::default()),
             Some(MemberState::Manual) => {
-                let wait = Wait::new("waiting for a manual sync").or(format!("windlass app sync {application}"), "");
+                let wait = Wait::new("waiting for a manual sync")
+                    .or(command!("windlass app sync {}", application).to_string(), "");
                 (MemberProgress::Waiting, wait)
             }
             Some(MemberState::Failed) => {
-                let wait = Wait::new(reported()).or(format!("windlass app get {application}"), "shows details");
+                let wait =
+                    Wait::new(reported()).or(command!("windlass app get {}", application).to_string(), "shows details");
                 (MemberProgress::Failed, wait)
             }
             Some(MemberState::Unreached) => (MemberProgress::Unreachable, Wait::default()),
@@ -72,24 +75,31 @@ impl MemberExplainer<'_> {
             return Wait::new(self.state.freeze_message(application)).and(exits);
         }
         if let Some(block) = crate::agents::agent_upgrade::release_block(self.state, application) {
-            return Wait::new(block).or(format!("windlass app get {application}"), "shows details").and(exits);
+            return Wait::new(block)
+                .or(command!("windlass app get {}", application).to_string(), "shows details")
+                .and(exits);
         }
         if let Some(silence) = self.disconnection_message(&record.cluster) {
             return Wait::new(silence).and(exits);
         }
         if let Some(closed) = self.closed(application) {
             let wait = Wait::new(format!("{closed}; the deadline of the rollout step does not run during this time"));
-            return wait.or(format!("windlass proj windows list {}", self.project(application)), "shows the windows");
+            return wait.or(
+                command!("windlass proj windows list {}", self.project(application)).to_string(),
+                "shows the windows",
+            );
         }
         if let Some(reason) = Dependant::of(self.state, application).and_then(|dependant| dependant.wait_reason()) {
             let why = format!("waiting for dependencies: {reason}; no deadline runs during this time");
-            return Wait::new(why).or(format!("windlass app get {application}"), "lists the dependencies").and(exits);
+            return Wait::new(why)
+                .or(command!("windlass app get {}", application).to_string(), "lists the dependencies")
+                .and(exits);
         }
         if awaits_consent(record) {
             let wait =
                 Wait::new(format!("{}; the deadline of the rollout step does not run during this time", reported()));
             return wait
-                .or(format!("windlass app confirm-deletion {}", application), "confirms the pruning")
+                .or(command!("windlass app confirm-deletion {}", application).to_string(), "confirms the pruning")
                 .and(exits);
         }
         let released = record.released.as_ref().map(|bundle| bundle.digest);

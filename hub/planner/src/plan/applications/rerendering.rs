@@ -1,6 +1,7 @@
 //! Renders the revisions that an earlier Windlass version has stored, for the decision of [`OutdatedTarget`].
 
 use windlass_decide::planner::{NewestRender, OutdatedTarget, StoredRender, UpgradeEffect};
+use windlass_formats::command;
 use windlass_model::{ids::Digest, sources};
 use windlass_source::SourceError;
 
@@ -33,8 +34,8 @@ impl RenderJob {
                     let (revision, application) = (needed.revision, self.render.application());
                     return Err(Unfinished::Transient(format!(
                         "cannot check whether the Windlass upgrade has changed the manifests, because the earlier \
-                         revision {revision} cannot be rendered: {error}. To deploy without this check, run `windlass \
-                         app sync {application}`"
+                         revision {revision} cannot be rendered: {error}. To deploy without this check, run `{}`",
+                        command!("windlass app sync {}", application)
                     )));
                 }
                 result => result?,

@@ -6,6 +6,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use windlass_formats::command_line;
 
 use super::{
     Blocker, Reason,
@@ -98,7 +99,9 @@ fn demote(blocker: &mut Blocker, message: String, risk: String) {
 
 /// Returns the risk of a command that defeats a safeguard, whichever blocker offers it.
 fn inherent_risk(command: &str) -> Option<&'static str> {
-    let words: Vec<&str> = command.split_whitespace().skip(1).collect();
+    // An agent of 0.4.0 does not quote names, so its command can have an unclosed quote.
+    let words = command_line::split(command).unwrap_or_else(|| command.split_whitespace().map(str::to_owned).collect());
+    let words: Vec<&str> = words.iter().skip(1).map(String::as_str).collect();
     match words.as_slice() {
         ["app", "delete" | "delete-resource", ..] => Some(remedies::DELETES),
         ["appset", "approve", ..] => Some("deletes the Applications that the deletion safeguard has kept"),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use windlass_formats::time::Millis;
+use windlass_formats::{command, time::Millis};
 use windlass_model::{
     manifest::ResourceKey,
     secret_references::REFERENCES_ANNOTATION,
@@ -119,7 +119,7 @@ impl Decider<'_> {
         let approval = if large.resources.iter().any(|key| view_of!(self).may_contain_data(key)) {
             "an approval that names the data: --approve-prune with --resource".to_owned()
         } else {
-            format!("an approval: `windlass app sync {name} --approve-prune`")
+            format!("an approval: `{}`", command!("windlass app sync {} --approve-prune", name))
         };
         Blocker::new(Reason::LargePrune, format!("Pruning {} at once needs {approval}", large.size()))
     }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use windlass_formats::{json, time::Millis};
+use windlass_formats::{command, json, time::Millis};
 pub(super) use windlass_model::resource::KUBE_SYSTEM_ANNOTATION;
 use windlass_model::{
     manifest,
@@ -98,9 +98,10 @@ fn decide(name: &str, facts: &TargetFacts, clusters: &BTreeMap<String, Value>, o
         let reason = format!("this cluster is already enrolled as {other}");
         return match options.skips_duplicates {
             true => Action::Skip(reason),
-            false => {
-                Action::Fail(format!("{reason}: to rename it, run `windlass cluster rm {other}` and pass --reinstall"))
-            }
+            false => Action::Fail(format!(
+                "{reason}: to rename it, run `{}` and pass --reinstall",
+                command!("windlass cluster rm {}", other)
+            )),
         };
     }
     let cluster = clusters.get(name);
@@ -134,7 +135,8 @@ fn decide(name: &str, facts: &TargetFacts, clusters: &BTreeMap<String, Value>, o
     }
     if let Some(foreign) = &facts.foreign_agent {
         return Action::Fail(format!(
-            "{foreign}: remove that agent, or give it a token from `windlass cluster token {name}`"
+            "{foreign}: remove that agent, or give it a token from `{}`",
+            command!("windlass cluster token {}", name)
         ));
     }
     if options.reinstall {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use windlass_decide::change_plan::ChangePlan;
+use windlass_formats::command;
 
 use super::{
     super::{
@@ -58,7 +59,8 @@ impl Trials<'_> {
         Ok(remaining.find_map(|it| it.committed_archive(&self.checkout)).map(|(directory, archive)| {
             format!(
                 "{from} may come from the committed archive {archive}, which only Helm can replace. Set the \
-                 dependency's version manually, run `helm dependency update {directory}`, and commit the result"
+                 dependency's version manually, run `{}`, and commit the result",
+                command!("helm dependency update {}", directory)
             )
         }))
     }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use windlass_formats::command;
+
 use crate::rollouts::images::{Image, ImageState};
 
 /// A replacement that is not made.
@@ -70,6 +72,6 @@ impl fmt::Display for Omission {
             }
         }?;
         f.write_str(". To promote anyway, pass")?;
-        change.iter().try_for_each(|image| write!(f, " --image {image}"))
+        change.iter().try_for_each(|image| write!(f, " {}", command!("--image {}", image)))
     }
 }
