@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 use windlass_model::{
     deletion_cause::{DeletionOrigin, StepApproval},
+    generated_values::SeparateMarks,
     ids::{Digest, NamespacedName, OperationId, Ordinal},
     manifest::ResourceKey,
     permitted::Permitted,
@@ -237,6 +238,9 @@ pub struct ApplicationRules {
     /// The creation time of an Application that is the preview of a pull request. Its data is disposable, unless it is marked to stay.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub preview_since: Option<Millis>,
+    /// The generated values of a bundle that has no marks of its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub marks: Option<Arc<SeparateMarks>>,
     /// The frozen Applications of the cluster, filled in from [`ClusterRules::frozen_owners`].
     #[serde(skip)]
     pub frozen_owners: Arc<BTreeSet<String>>,
@@ -591,6 +595,7 @@ mod tests {
             }),
             withdrawn: Vec::new(),
             dependencies: None,
+            marks: None,
             frozen_owners: Arc::default(),
             argo_cd_namespace: None,
             sync_timeout: None,

@@ -228,6 +228,7 @@ impl World {
             kinds: rendered.kinds,
             shares: windlass_hub_core::app_of_apps::ApplyTargets::default(),
             warnings: Vec::new(),
+            marks: None,
         };
         Ok((observed, files))
     }

@@ -258,6 +258,8 @@ pub struct AssignmentRecord {
     /// The time and the agent's description of the resources that the Application has left in each former cluster, by its uid.
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
     pub left_behind: BTreeMap<String, (Millis, String)>,
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub marks: Option<Arc<windlass_model::generated_values::SeparateMarks>>,
 }
 
 /// The state that a requested sync has replaced. It returns if a user terminates the sync before the agent has begun it.

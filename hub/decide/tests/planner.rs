@@ -442,6 +442,18 @@ fn a_cluster_follows_its_secret_or_the_write_gets_a_warning() {
 }
 
 #[test]
+fn a_second_secret_of_the_local_cluster_is_ignored_under_any_name() {
+    let mut hub = Hub::new();
+    let [first, second] = ["first", "second"].map(|name| {
+        let key = ObjectKey::new(Kind::Secret, "argocd", name);
+        write_cluster_secret(&mut hub, &key, [name, "https://kubernetes.default.svc", name])
+    });
+    assert_eq!(first, None);
+    assert!(second.unwrap().contains("another cluster Secret already describes the local cluster"));
+    assert_eq!(hub.value(&ObjectKey::new(Kind::Cluster, "", "in-cluster"))["metadata"]["labels"]["ring"], "first");
+}
+
+#[test]
 fn only_a_secret_without_a_project_claims_in_cluster() {
     let (key, local) =
         (ObjectKey::new(Kind::Secret, "argocd", "local"), ObjectKey::new(Kind::Cluster, "", "in-cluster"));
@@ -549,5 +561,6 @@ fn observed() -> RenderedSources {
         kinds: Vec::new(),
         shares: ApplyTargets { hub: false, agent: true },
         warnings: Vec::new(),
+        marks: None,
     }
 }

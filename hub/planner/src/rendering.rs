@@ -25,6 +25,7 @@ mod sources;
 #[cfg(test)]
 mod tests;
 mod timeouts;
+mod unmarked;
 mod unreviewed;
 mod work;
 
@@ -64,6 +65,7 @@ use self::{
     fetching::FetchedCharts,
     memo::Memo,
     timeouts::{CancelOnDrop, Interruption, Postponement, RenderTimeouts},
+    unmarked::Unmarked,
     work::{Attempt, SourceInput, UnstoredBundle, Work, cache_key},
 };
 pub(crate) use self::{plugin_jobs::Purpose, removed_data::RemovedKinds};
@@ -141,8 +143,8 @@ pub struct Rendering {
     pub observed: RenderedSources,
     /// For each source, the files that were skipped because they cannot be parsed as manifests.
     pub(crate) unreadable: Arc<[Vec<String>]>,
-    /// The digest of the bundle without the marks of generated values, if it has any.
-    unmarked: Option<Digest>,
+    /// Set if the bundle has generated values.
+    unmarked: Option<Unmarked>,
     /// Protects the bundle from garbage collection until it is committed.
     pub lease: Option<BlobLease>,
     /// The paths that the result depends on. A commit that changes none of them renders the same bundle. `None` if the
@@ -281,12 +283,7 @@ impl Renderer {
         let started = Instant::now();
         let mut result = self.render_with_remotes(application, opened, repositories, outputs).await;
         if let Ok(Rendering { unmarked: Some(unmarked), observed, .. }) = &mut result {
-            // A bundle from 0.4.0 lacks the marks. They alone are no reason for a sync, which would run the hooks.
-            let (state, name) = ((self.surroundings.now.0)(), application.application());
-            let target = state.assignment(name).and_then(|it| it.target.as_ref()).map(|it| it.digest);
-            if state.newest_version(name).map(|it| it.bundle.digest).or(target) == Some(*unmarked) {
-                observed.bundle.digest = *unmarked;
-            }
+            unmarked.apply(&(self.surroundings.now.0)(), application, observed);
         }
         let labels = [application.application().namespace.as_str(), application.cluster().unwrap_or_default()];
         self.metrics.reconciles.observe(labels, started.elapsed());

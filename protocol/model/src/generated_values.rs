@@ -7,7 +7,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_formats::json;
 
-use crate::manifest;
+use crate::{
+    ids::Digest,
+    manifest::{self, ResourceKey},
+};
 
 /// The annotation of a rendered Secret that lists its generated fields. An agent removes it before it applies the Secret.
 pub const GENERATED_ANNOTATION: &str = "windlass.io/generated";
@@ -29,6 +32,14 @@ pub struct GeneratedField {
     /// Whether the value is a certificate or its key, which is renewed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_certificate: bool,
+}
+
+/// The marks of a bundle that 0.4.0 has rendered without them. They travel beside it, because a new bundle would be deployed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeparateMarks {
+    pub bundle: Digest,
+    /// Each field with the key of its Secret as rendered, where the namespace can be empty.
+    pub fields: Vec<(ResourceKey, GeneratedField)>,
 }
 
 /// The key and the validity of a certificate, in Unix milliseconds.

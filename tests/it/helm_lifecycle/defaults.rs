@@ -53,6 +53,37 @@ async fn a_live_password_stays_with_its_copies(fleet: &Fleet) -> Result<()> {
     Ok(())
 }
 
+/// A directory with the chart's manifests gives the bundle that 0.4.0 has rendered for the chart.
+async fn a_rotated_password_stays_in_a_bundle_without_marks(fleet: &Fleet) -> Result<()> {
+    let (site, repository) = (fleet.first()?, fleet.repository("unmarked")?);
+    let password = async || anyhow::Ok(decoded(&site.look.get("secrets", "unmarked", "db").await?, "password"));
+    let use_path = async |path: &str| {
+        fleet.hub.apply(&fleet.application("unmarked", &repository, path, automated(true, true))?).await?;
+        fleet.hub.until("unmarked", |it| same(it, "/status/sync/comparedTo/source/path", path)).await
+    };
+    let commit = push_chart(&repository, &(SECRET.to_owned() + &marker("a")))?;
+    use_path("chart").await?;
+    fleet.hub.settled("unmarked", &commit).await?;
+    let secret = SECRET.split_once('\n').unwrap_or_default().1.replace("{{ $password }}", &password().await?);
+    repository.write("plain/all.yaml", &(secret + &marker("a")))?;
+    let commit = repository.commit_and_push("add the rendered manifests")?;
+    for (path, source_type) in [("plain", "Directory"), ("chart", "Helm")] {
+        use_path(path).await?;
+        fleet.hub.until("unmarked", |it| same(it, "/status/sourceType", source_type)).await?;
+        fleet.hub.settled("unmarked", &commit).await?;
+    }
+    windlass(&fleet.hub, &["app", "sync", "unmarked"]).await?;
+    let rotation = json!({"stringData": {"password": LIVE}}).to_string();
+    site.plane.kubectl(&["patch", "secret", "db", "-n", "unmarked", "-p", &rotation]).await?;
+    wait_until(WAIT_DEADLINE, "the copy follows the rotated password", async || {
+        let secret = site.look.get("secrets", "unmarked", "db").await?;
+        Ok((decoded(&secret, "url") == format!("db://{LIVE}@db")).then_some(()))
+    })
+    .await?;
+    ensure!(password().await? == LIVE, "self-heal has reverted the password");
+    Ok(())
+}
+
 async fn a_derived_value_blocks_the_sync_until_the_agent_renders(fleet: &Fleet) -> Result<()> {
     let (look, (_repository, commit)) =
         (&fleet.first()?.look, start(fleet, "derived", &[SECRET, CHECKSUM].concat()).await?);
@@ -156,6 +187,7 @@ fn generated_values_and_jobs_change_only_with_a_reason() -> Result<()> {
         let fleet = Fleet::start(["east"]).await?;
         parts(vec![
             ("copies", Box::pin(a_live_password_stays_with_its_copies(&fleet))),
+            ("unmarked", Box::pin(a_rotated_password_stays_in_a_bundle_without_marks(&fleet))),
             ("derived", Box::pin(a_derived_value_blocks_the_sync_until_the_agent_renders(&fleet))),
             ("explicit", Box::pin(the_blocker_of_a_reverted_password_has_a_working_command(&fleet))),
             ("issued", Box::pin(a_certificate_stays_whoever_issued_it(&fleet))),

@@ -137,6 +137,7 @@ fn refused_by_hub(tree: &MemoryTree) -> BTreeSet<String> {
             kinds,
             shares: ApplyTargets { hub: false, agent: true },
             warnings: Vec::new(),
+            marks: None,
         }));
         change.blockers.iter().any(|blocker| blocker.reason == Reason::SyncFailed)
     });

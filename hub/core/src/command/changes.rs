@@ -45,7 +45,7 @@ pub struct PlannedChange {
     pub change: TargetChange,
 }
 
-/// The facts about the target of a planned change, or about the bundle of a requested sync. No agent receives them.
+/// The facts about the target of a planned change, or about the bundle of a requested sync. They are not part of the bundle.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BundleNotes {
@@ -58,4 +58,6 @@ pub struct BundleNotes {
     /// The only revision that a failed verification is about. Without it, the failure also applies to the earlier bundles.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused_revision: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub marks: Option<windlass_model::generated_values::SeparateMarks>,
 }

@@ -39,7 +39,7 @@ fn parse(values: Option<&str>, requirement: Option<&str>) -> BundleNotes {
     BundleNotes {
         cluster_values: values.map(|text| serde_json::from_str(text).unwrap_or_default()),
         requirement: requirement.and_then(|text| text.parse().ok()),
-        refused_revision: None,
+        ..BundleNotes::default()
     }
 }
 

@@ -483,6 +483,7 @@ impl<'a> RulesBuilder<'a> {
             ReleaseCheck::Verified(bundle) => rules.verified_release = Some(bundle),
             ReleaseCheck::Blocked => rules.unverified = true,
         }
+        rules.marks = state.assignment(name).and_then(|it| it.marks.clone());
         add_receiver_waits(record, &mut rules);
         // The hub learns from OutOfSync that an air-gapped site needs an export in order to prune.
         rules.stays_synced = (rules.has_pending_prune || rules.has_delayed_prune)

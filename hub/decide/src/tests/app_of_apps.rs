@@ -232,7 +232,8 @@ fn the_hubs_api_needs_no_agent() {
         let bundle = windlass_protocol::message::BundleRef::new(windlass_model::ids::Digest::of(b"x"), String::new());
         let source_type = "Directory".to_owned();
         let (images, kinds, warnings) = (Vec::new(), Vec::new(), Vec::new());
-        let change = render.finish(Ok(RenderedSources { bundle, source_type, images, kinds, shares, warnings }));
+        let change =
+            render.finish(Ok(RenderedSources { marks: None, bundle, source_type, images, kinds, shares, warnings }));
         assert_eq!(change.cluster.as_deref(), cluster);
         assert_eq!(change.target.is_some(), condition.is_none());
         assert_eq!(change.blockers.first().map(|blocker| blocker.stored_type()), condition);

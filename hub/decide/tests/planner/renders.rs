@@ -45,6 +45,7 @@ pub(super) fn rendered(content: &str) -> RenderedSources {
         kinds: Vec::new(),
         shares: ApplyTargets::default(),
         warnings: Vec::new(),
+        marks: None,
     }
 }
 

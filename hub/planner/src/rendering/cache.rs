@@ -42,7 +42,7 @@ pub(super) struct CachedRender {
     pub(super) has_keys: bool,
     pub(super) observed: RenderedSources,
     /// See [`super::Rendering::unmarked`].
-    pub(super) unmarked: Option<Digest>,
+    pub(super) unmarked: Option<super::Unmarked>,
     pub(super) unreadable: Arc<[Vec<String>]>,
 }
 

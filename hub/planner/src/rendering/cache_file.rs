@@ -41,7 +41,7 @@ struct SavedRender {
     has_charts: bool,
     unreadable: Vec<Vec<String>>,
     bundle: BundleRef,
-    unmarked: Option<Digest>,
+    unmarked: Option<super::Unmarked>,
     source_type: String,
     images: Vec<String>,
     kinds: Vec<windlass_model::kinds::ManifestKind>,
@@ -51,7 +51,7 @@ struct SavedRender {
 
 impl SavedRender {
     fn of(digest: Digest, result: &CachedRender) -> Self {
-        let RenderedSources { bundle, source_type, images, kinds, shares, warnings } = result.observed.clone();
+        let RenderedSources { bundle, source_type, images, kinds, shares, warnings, .. } = result.observed.clone();
         Self {
             digest,
             common: result.common,
@@ -60,7 +60,7 @@ impl SavedRender {
             environment_reads: result.environment_reads,
             api_answers: result.api_answers.clone(),
             has_charts: result.has_charts,
-            unmarked: result.unmarked,
+            unmarked: result.unmarked.clone(),
             unreadable: result.unreadable.to_vec(),
             bundle,
             source_type,
@@ -89,6 +89,7 @@ impl SavedRender {
                 kinds,
                 shares: ApplyTargets { hub, agent },
                 warnings,
+                marks: None,
             },
             unreadable: self.unreadable.into(),
         };

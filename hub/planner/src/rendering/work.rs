@@ -15,7 +15,6 @@ use windlass_decide::{
 use windlass_hub_core::app_of_apps::ApplyTargets;
 use windlass_hub_state::blobs::{BundleError, EncodedBundle};
 use windlass_model::{
-    generated_values,
     helm_release::{self, HelmLifecycle, LIFECYCLE_OPTION},
     ids::Digest,
     kinds::ManifestKind,
@@ -163,7 +162,7 @@ impl Work {
         metrics.peaks.observe_bundle(bundle.sizes);
         let stored = BundleRef::new(bundle.digest, self.revision.clone());
         let observed = observe(&self.renderer, &manifests, stored, sources::join(types), namespace, warnings);
-        let unmarked = self.unmarked_digest(&manifests);
+        let unmarked = super::Unmarked::of(&manifests, &self.renderer.bundles);
         self.renderer.capture(manifests, has_charts);
         let inputs = self.inputs(&read, environment_reads);
         let (read, unreadable) = (read.into(), unreadable.into());
@@ -183,13 +182,6 @@ impl Work {
         });
         let rendering = self.rendering(&shared, own);
         Ok(Attempt::New(Box::new(UnstoredBundle { bundle, shared, rendering })))
-    }
-
-    /// Returns the digest that the bundle would have without the marks of generated values, if it has any.
-    fn unmarked_digest(&self, manifests: &[Value]) -> Option<Digest> {
-        let mut manifests = manifests.iter().any(generated_values::is_marked).then(|| manifests.to_vec())?;
-        manifests.iter_mut().for_each(generated_values::remove_marks);
-        self.renderer.bundles.encode(&manifests).ok().map(|bundle| bundle.digest)
     }
 
     /// Removes the charts for an agent from manifests that the hub applies itself, at least in part.
@@ -283,7 +275,7 @@ impl Work {
         let read = RenderReads { shared: Arc::clone(&shared.read), ..missing };
         let bundle = BundleRef { revision: self.revision.clone(), ..shared.observed.bundle.clone() };
         Rendering {
-            unmarked: shared.unmarked,
+            unmarked: shared.unmarked.clone(),
             observed: RenderedSources { bundle, ..shared.observed.clone() },
             unreadable: Arc::clone(&shared.unreadable),
             lease: None,
@@ -339,5 +331,6 @@ pub(super) fn observe(
         kinds: ManifestKind::of_all(manifests),
         shares: ApplyTargets::of(manifests, namespace, (renderer.surroundings.now.0)().control_namespace()),
         warnings,
+        marks: None,
     }
 }

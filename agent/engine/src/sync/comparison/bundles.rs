@@ -314,7 +314,7 @@ impl Bundles {
             let mut resolved =
                 scope::resolve_packed_bundle(manifests, &destination, earlier.map(|it| &it.placed), &share);
             let hook_fingerprints = hook_fingerprints(&resolved, record_key);
-            let generated = generated::keep(&mut resolved, cache, &self.ignore);
+            let generated = generated::keep((digest, &mut resolved), inputs, cache, &self.ignore);
             let jobs = finished_jobs::skip(&mut resolved, (digest, record_key), cache, record);
             comparer.baselines.assume(
                 (digest, &resolved),
@@ -431,6 +431,7 @@ fn criteria<'a>(ignore: &'a IgnoreRules, inputs: &'a Inputs) -> Criteria<'a> {
     Criteria {
         ignore,
         extension: &*inputs.environment.extension,
+        customizations: &inputs.environment.customizations,
         options: SyncOptions::new(&inputs.assignment.policy.sync_options),
         record_key: inputs.environment.record_key,
         instance_label: inputs.environment.customizations.instance_label(),

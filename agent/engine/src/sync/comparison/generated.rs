@@ -12,6 +12,7 @@ use windlass_model::{
     generated_values::{
         CertificateFacts, GeneratedField, SeparateMarks, is_marked, remove_marks, renewals, secret_data,
     },
+    ids::Digest,
     manifest::ResourceKey,
     secrets::is_secret_key,
 };
@@ -45,7 +46,7 @@ struct FieldValues {
 }
 
 /// Marks the generated fields of a bundle that has no marks of its own. `namespace` is the destination namespace.
-pub(super) fn add_marks(placed: &mut ResolvedBundle, marks: &SeparateMarks, namespace: &str) {
+fn add_marks(placed: &mut ResolvedBundle, marks: &SeparateMarks, namespace: &str) {
     let mut by_secret: BTreeMap<ResourceKey, Vec<&GeneratedField>> = BTreeMap::new();
     for (key, field) in &marks.fields {
         let namespace = if key.namespace.is_empty() { namespace } else { &key.namespace };
@@ -58,7 +59,15 @@ pub(super) fn add_marks(placed: &mut ResolvedBundle, marks: &SeparateMarks, name
 }
 
 /// Keeps the live values in `placed`, and removes the marks.
-pub(super) fn keep(placed: &mut ResolvedBundle, cache: &LiveCache, ignore: &IgnoreRules) -> GeneratedValues {
+pub(super) fn keep(
+    (bundle, placed): (Digest, &mut ResolvedBundle),
+    inputs: &Inputs,
+    cache: &LiveCache,
+    ignore: &IgnoreRules,
+) -> GeneratedValues {
+    if let Some(marks) = inputs.rules.marks.as_ref().filter(|it| it.bundle == bundle) {
+        add_marks(placed, marks, &inputs.assignment.namespace);
+    }
     let (mut found, mut fields) = (GeneratedValues::default(), Vec::new());
     placed.edit(
         |item| {

@@ -44,6 +44,10 @@ impl Reconciler {
             != self.inputs.assignment.released.as_ref().map(|it| it.digest)
         {
             self.decisions.forget_settled();
+            // A rollback that needed no sync can leave the failed attempt of a bundle that is now released again.
+            let released = assignment.released.as_ref().map(|it| it.digest);
+            self.record
+                .update(|point| point.attempt.take_if(|it| !it.succeeded && Some(it.digest) == released).is_some());
         }
         let created_namespace = self.inputs.creates_namespace();
         self.inputs.assignment = assignment;
@@ -74,6 +78,9 @@ impl Reconciler {
             self.baselines = Baselines::default();
             self.record.edit_lazily().has_assumed_manifests = false;
             self.record.edit_lazily().is_upgrade_checked = false;
+            self.bundles.discard_comparisons();
+        }
+        if rules.marks != self.inputs.rules.marks {
             self.bundles.discard_comparisons();
         }
         self.cache.set_argo_cd_namespace(rules.argo_cd_namespace.clone());

@@ -120,6 +120,7 @@ impl Transaction {
         if *record.policy != change.policy {
             record.policy = change.policy.clone().into();
         }
+        record.marks = record.marks.or_else(|| change.notes.marks.clone().map(Into::into));
         record.namespace.clone_from(&change.namespace);
         record.tracking_name.clone_from(&change.tracking_name);
         // If a later commit renders the same bundle, the target keeps the revision that first produced it.
@@ -432,6 +433,7 @@ fn new_assignment(change: &TargetChange, cluster: &str) -> AssignmentRecord {
         receipt: None,
         rollout: None,
         left_behind: Default::default(),
+        marks: None,
     }
 }
 

@@ -125,6 +125,7 @@ fn differs_from_state(state: &State, change: &TargetChange) -> bool {
             || assignment.uid != change.uid
             || policy != change.policy
             || assignment.tracking_name != change.tracking_name
+            || (assignment.marks.is_none() && change.notes.marks.is_some())
             || (change.target.is_some() && digest(&change.target) != digest(&assignment.target))
         {
             return true;

@@ -9,6 +9,7 @@ use windlass_hub_core::{
 };
 use windlass_model::{
     cluster_values::{PublishedValues, ValueProblem},
+    generated_values::SeparateMarks,
     helm_release::HelmLifecycle,
     ids::{Digest, NamespacedName},
     kinds::ManifestKind,
@@ -81,6 +82,8 @@ pub struct RenderedSources {
     pub shares: ApplyTargets,
     /// Problems that did not prevent rendering. They become `SourceWarning` conditions.
     pub warnings: Vec<String>,
+    /// The generated values of the released bundle, if an earlier version has rendered it.
+    pub marks: Option<SeparateMarks>,
 }
 
 impl RenderableApplication {
@@ -168,6 +171,7 @@ impl RenderableApplication {
                 change.source_type = observed.source_type;
                 change.images = observed.images;
                 change.target = Some(observed.bundle);
+                change.notes.marks = observed.marks;
             }
             Err(problems) => {
                 change.blockers.extend(problems.into_iter().map(|text| blocker(Reason::ComparisonFailed, text)));

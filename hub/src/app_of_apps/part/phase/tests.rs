@@ -53,6 +53,7 @@ pub(in crate::app_of_apps::part) fn part(digest: Digest) -> AssignmentRecord {
         receipt: None,
         rollout: None,
         left_behind: Default::default(),
+        marks: None,
     }
 }
 
